@@ -6,6 +6,8 @@
 
 #[cfg(feature = "server")]
 pub mod admin;
+#[cfg(feature = "server")]
+pub mod aof;
 pub mod compact;
 #[cfg(feature = "server")]
 pub mod execute;
@@ -15,4 +17,6 @@ pub mod glob;
 pub mod lua;
 #[cfg(feature = "server")]
 pub mod parser;
+#[cfg(feature = "server")]
+pub mod replication;
 pub mod restore;

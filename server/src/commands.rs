@@ -20,8 +20,10 @@ const FAMILIES: &[&[ServerCommand]] = &[
     crate::admin::replication::ROWS,
     crate::admin::reports::ROWS,
     crate::admin::script::ROWS,
+    crate::admin::sentinel::ROWS,
     crate::admin::server::ROWS,
     crate::admin::subscribe::ROWS,
+    crate::admin::sync::ROWS,
 ];
 
 /// Completes the command table. Call it once, before a node is created.

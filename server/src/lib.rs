@@ -15,5 +15,6 @@ pub mod net;
 pub mod node;
 pub mod observe;
 pub mod pubsub;
+pub mod replicaof;
 pub mod route;
 pub mod session;

@@ -32,6 +32,7 @@ fn main() -> ExitCode {
     let config = match Config::from_args(std::env::args_os()) {
         Ok(Request::Serve(config)) => *config,
         Ok(Request::RepairJournal(dir)) => return repair_journal(dir),
+        Ok(Request::CheckMigration(address)) => return check_migration(&address),
         Ok(Request::Check(config, text)) => return check(&config, &text),
         Ok(Request::Restore(config, file)) => return told(recovery::restore(*config, &file)),
         Ok(Request::ForceNewCluster(config)) => return told(recovery::force_new_cluster(&config)),
@@ -138,6 +139,7 @@ async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode 
         tracing::error!("{error}");
         return ExitCode::FAILURE;
     }
+    holdfast::replicaof::follow_settings(&node);
     holdfast_alloc::note_start();
     let loader = Arc::clone(&node);
     let mut loading = tokio::task::spawn_blocking(move || saves::load_at_start(&loader));
@@ -190,6 +192,9 @@ async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode 
     tokio::spawn(holdfast::net::cron::run(Arc::clone(&node), Arc::clone(&workers)));
     tokio::spawn(holdfast::route::wake::timer::run(Arc::clone(&node)));
     warnings::log_all(&node);
+    if node.replica.log_time().is_some() {
+        tokio::spawn(holdfast::replicaof::cluster::run(Arc::clone(&node)));
+    }
     logging::set_role(logging::Role::Master);
     tracing::info!(
         "Ready to accept connections on {} ({count} worker thread{})",
@@ -324,6 +329,23 @@ fn repair_journal(dir: std::path::PathBuf) -> ExitCode {
         }
         Err(error) => {
             let _ = writeln!(std::io::stderr(), "the journal cannot be repaired: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// `--check-migration HOST[:PORT]`. Ends with an error if something would not work here.
+fn check_migration(address: &str) -> ExitCode {
+    use std::io::Write;
+    // The variable that redis-cli reads.
+    let password = std::env::var("REDISCLI_AUTH").ok().filter(|text| !text.is_empty());
+    match holdfast::replicaof::survey::survey(address, password.as_deref()) {
+        Ok(found) => {
+            let _ = write!(std::io::stdout(), "{found}");
+            if found.problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+        }
+        Err(error) => {
+            let _ = writeln!(std::io::stderr(), "{address} cannot be checked: {error}");
             ExitCode::FAILURE
         }
     }

@@ -3,6 +3,7 @@
 //! This module keeps each piece of that state consistent. `route` runs commands on it, and
 //! `lifecycle` prepares it at the start and saves it at the end.
 
+pub mod backlog;
 pub mod eviction;
 pub mod holders;
 pub mod lock_queue;
@@ -10,6 +11,7 @@ pub mod monitors;
 pub mod pause;
 pub mod replica;
 pub mod scripts;
+pub mod source;
 pub mod waiters;
 
 use std::sync::Arc;
@@ -18,6 +20,7 @@ use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
 
 use holdfast_config::settings::EvictionPolicy;
 use holdfast_config::{Config, Settings};
+use holdfast_engine::CommandError;
 use holdfast_engine::effects::EventClass;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_store::Persist;
@@ -27,17 +30,19 @@ use holdfast_store::quarantine::Quarantine;
 use holdfast_tls::Tls;
 use tokio::sync::watch;
 
+use self::backlog::Backlog;
 use self::eviction::Eviction;
 use self::holders::Holders;
 use self::monitors::Monitors;
 use self::pause::Pause;
 use self::replica::Replica;
 use self::scripts::Scripts;
+use self::source::Source;
 use crate::acl::{Catalogue, Users};
 use crate::observe::Observed;
 use crate::pubsub::Registry as PubSub;
-use crate::session::Registry;
 use crate::session::tracking::Tracking;
+use crate::session::{Registry, Sender};
 
 /// Whether the process is to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,6 +62,10 @@ pub struct Node {
     pub settings: Arc<Settings>,
     /// The data, and what replicates it.
     pub replica: Replica,
+    /// The server that this node replicates, if any (REPLICAOF).
+    pub source: Source,
+    /// The servers that replicate this one by Redis's protocol, and what they are fed.
+    pub backlog: Arc<Backlog>,
     /// The server's clock.
     pub clock: Clock,
     /// Whether eviction keeps up with `maxmemory`.
@@ -80,8 +89,8 @@ pub struct Node {
     /// Certificates and keys.
     pub tls: Arc<Tls>,
     /// The classes of keyspace events to record. They follow from `notify-keyspace-events`, from
-    /// whether any client uses tracking, and from `admin-port`. Each command reads them, so they are
-    /// one word.
+    /// whether any client uses tracking, and from `admin-port`. Each command reads them, so they
+    /// are one word.
     events: AtomicU32,
     refreshing: parking_lot::Mutex<()>,
     /// The offset from wall time, in ms, when it was last checked.
@@ -126,6 +135,8 @@ impl Node {
         Self {
             started_unix_s,
             replica: Replica::new(databases, hash_seed, log_time, holders),
+            source: Source::default(),
+            backlog: Arc::new(Backlog::new(Arc::clone(&settings))),
             clock,
             eviction: Eviction::default(),
             acl: Users::new(catalogue, Arc::clone(&settings)),
@@ -211,6 +222,15 @@ impl Node {
         let evicts = self.settings.maxmemory_policy() != EvictionPolicy::NoEviction;
         let hopeless = !evicts || self.eviction.exhausted.load(Relaxed);
         hopeless && self.is_full()
+    }
+
+    /// The error for commands that change keys; `None` if their sender may change them now.
+    #[must_use]
+    pub fn refusal(&self, sender: Sender) -> Option<CommandError> {
+        if sender == Sender::Client && self.persist.is_read_only() {
+            return Some(CommandError::READ_ONLY);
+        }
+        self.persist.refusal()
     }
 
     /// Counts a new client as connected. Returns `false` if there are `maxclients` already.

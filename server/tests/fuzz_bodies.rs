@@ -5,6 +5,9 @@
 #[path = "../../fuzz/src/admin.rs"]
 mod admin;
 #[allow(unreachable_pub, reason = "the fuzz package exports it")]
+#[path = "../../fuzz/src/aof.rs"]
+mod aof;
+#[allow(unreachable_pub, reason = "the fuzz package exports it")]
 #[path = "../../fuzz/src/compact.rs"]
 mod compact;
 #[allow(unreachable_pub, reason = "the fuzz package exports it")]
@@ -22,6 +25,9 @@ mod lua;
 #[allow(unreachable_pub, reason = "the fuzz package exports it")]
 #[path = "../../fuzz/src/parser.rs"]
 mod parser;
+#[allow(unreachable_pub, reason = "the fuzz package exports it")]
+#[path = "../../fuzz/src/replication.rs"]
+mod replication;
 #[allow(unreachable_pub, reason = "the fuzz package exports it")]
 #[path = "../../fuzz/src/restore.rs"]
 mod restore;
@@ -83,6 +89,31 @@ const HTTP: &[&[u8]] = &[
     b"\n",
 ];
 
+const CHANGES: &[&[u8]] = &[
+    b"*2\r\n$6\r\nSELECT\r\n$1\r\n3\r\n",
+    b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n",
+    b"#TS:1700000000\r\n",
+    b"SET a 1 PXAT 1700000000000\r\n",
+    b"PEXPIREAT a 1\r\n",
+    b"MULTI\r\n",
+    b"EXEC\r\n",
+    b"DISCARD\r\n",
+    b"INCR a\r\n",
+    b"LPUSH a x\r\n",
+    b"BLPOP a b 0\r\n",
+    b"XADD s 1-1 f v\r\n",
+    b"XGROUP CREATE s g 0\r\n",
+    b"XCLAIM s g c 0 1-1 TIME 1 RETRYCOUNT 1 FORCE JUSTID LASTID 1-1\r\n",
+    b"EVAL 'while 1 do end' 0\r\n",
+    b"REPLCONF GETACK *\r\n",
+    b"SHUTDOWN\r\n",
+    b"file a.1.base.rdb seq 1 type b\n",
+    b"$",
+    b"*",
+    b"\r\n",
+    b"1",
+];
+
 const GLOB: &[&[u8]] =
     &[b"*", b"?", b"[", b"]", b"^", b"-", b"\\", b"a", b"b", b"A", b"Z", b"[^]", b"[a-c]", b"\xff"];
 
@@ -114,6 +145,11 @@ proptest! {
     }
 
     #[test]
+    fn replication_body(input in prop::collection::vec(any::<u8>(), 0..200)) {
+        replication::run(&input);
+    }
+
+    #[test]
     fn glob_body(pattern in tokens(GLOB), text in tokens(GLOB)) {
         let pattern = &pattern[..pattern.len().min(12)];
         glob::run(&[&[pattern.len() as u8], pattern, &text].concat());
@@ -130,6 +166,11 @@ proptest! {
     #[test]
     fn execute_streams(input in prop::collection::vec(any::<u8>(), 0..600)) {
         execute::run_group(&input, Group::Stream);
+    }
+
+    #[test]
+    fn aof_body(step in any::<u8>(), input in tokens(CHANGES)) {
+        aof::run(&[&[step][..], &input].concat());
     }
 
     #[test]

@@ -18,6 +18,7 @@ pub mod netns;
 pub mod power;
 pub mod preload;
 pub mod process;
+pub mod samples;
 pub mod server;
 pub mod slow_disk;
 pub mod torture;

@@ -3,8 +3,8 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec, Scope};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;
+use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::value::hyperloglog::{self as hll, Encoding, REGISTERS};
@@ -220,7 +220,7 @@ fn pfselftest(_view: &View<'_>, _args: Args<'_>) -> CommandResult {
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("pfadd", -2, Group::HyperLogLog, pfadd)
+    Command::write("pfadd", -2, Group::HyperLogLog, pfadd).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Insert)])
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .doc(
@@ -229,7 +229,7 @@ pub const ROWS: &[Command] = &[
             "key [element [element ...]]",
             "Adds elements to a HyperLogLog key. Creates the key if it doesn't exist.",
         ),
-    Command::write("pfcount", -2, Group::HyperLogLog, pfcount)
+    Command::write("pfcount", -2, Group::HyperLogLog, pfcount).retold(Retold::Same)
         .keys(&[KeySpec::range(1, -1, 1, Access::ReadInPlace)])
         .without_key_flags()
         .flags(Flags::READONLY.with(Flags::MAY_REPLICATE))
@@ -249,7 +249,7 @@ pub const ROWS: &[Command] = &[
             "subcommand key",
             "Internal commands for debugging HyperLogLog values.",
         ),
-    Command::write("pfmerge", -2, Group::HyperLogLog, pfmerge)
+    Command::write("pfmerge", -2, Group::HyperLogLog, pfmerge).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Merge), KeySpec::range(2, -1, 1, Access::Read)])
         .flags(Flags::DENYOOM)
         .doc(

@@ -24,6 +24,8 @@ pub enum Request {
     ForceNewCluster(Box<Config>),
     /// Truncate the journal in this directory at its first fault, and exit.
     RepairJournal(PathBuf),
+    /// Look at the Redis server at this address, say what would not work here, and exit.
+    CheckMigration(String),
 }
 
 impl Config {
@@ -54,6 +56,11 @@ fn read(argv: &[Vec<u8>]) -> Result<Request, ConfigError> {
         && first == b"--repair-journal"
     {
         return Ok(Request::RepairJournal(super::settings::path(dir)));
+    }
+    if let [first, address] = options
+        && first == b"--check-migration"
+    {
+        return Ok(Request::CheckMigration(String::from_utf8_lossy(address).into_owned()));
     }
     let (mut check, options) = match options {
         [first, rest @ ..] if first == b"--check" => (true, rest),

@@ -59,6 +59,9 @@ Usage: holdfast-server [/path/to/holdfast.conf] [--directive value ...] [-]
        holdfast-server [...] --force-new-cluster yes
                                           go on with this member alone, after the others are
                                           lost for good; exit. See OPERATIONS.md
+       holdfast-server --check-migration HOST[:PORT]
+                                          look at a running Redis, say what would not work
+                                          here, exit; REDISCLI_AUTH holds its password
        holdfast-server -v | --version
        holdfast-server -h | --help
 

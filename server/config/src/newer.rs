@@ -9,7 +9,7 @@ const INT: i128 = i32::MAX as i128;
 const LONG: i128 = i64::MAX as i128;
 const PORT: i128 = 65_535;
 
-const NO_REPLICAS: &str = "there are no Redis replicas here; Raft replicates the data";
+const NO_REPLICAS: &str = "replication from and to Redis does not need it here";
 const NO_BUS: &str = "there is no Redis Cluster bus here";
 const NO_THREADS: &str = "every connection is already served by worker-threads threads";
 const NO_MPTCP: &str = "connections use plain TCP";

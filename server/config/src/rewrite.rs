@@ -67,6 +67,10 @@ fn rewritten(old: &[u8], values: &[Value], users: &[Vec<u8>]) -> Vec<u8> {
         }
     }
     for (index, row) in rows().iter().enumerate() {
+        if row.hidden && row.shared {
+            // The log of a cluster keeps it.
+            continue;
+        }
         let value = &values[index];
         let places = &places[index];
         if !places.is_empty() && value_set_by(index, places, &lines).as_ref() == Some(value) {

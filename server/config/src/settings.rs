@@ -354,6 +354,8 @@ settings! {
         raft_snapshot_log_size: u64 = "raft-snapshot-log-size",
         /// Whether READONLY clients of a follower read its own, perhaps stale, data.
         raft_stale_reads: bool = "raft-stale-reads",
+        /// Whether this node answers SENTINEL.
+        sentinel: bool = "sentinel",
         /// Seconds between keep-alive probes, 0 for none.
         tcp_keepalive_s: u32 = "tcp-keepalive",
         /// Seconds after which an idle client is disconnected, 0 for never.
@@ -475,6 +477,18 @@ settings! {
         stop_writes_on_bgsave_error: bool = "stop-writes-on-bgsave-error",
         /// Number of Redis replicas needed for writes. Holdfast has no such replicas.
         min_replicas_to_write: u32 = "min-replicas-to-write",
+        /// Whether clients may not write while this server is a replica.
+        replica_read_only: bool = "replica-read-only",
+        /// Seconds of silence after which the connection to the source is given up.
+        repl_timeout_s: u32 = "repl-timeout",
+        /// Seconds between two signs of life for replicas.
+        repl_ping_s: u32 = "repl-ping-replica-period",
+        /// Bytes of changes that are kept for replicas that come back.
+        repl_backlog_size: u64 = "repl-backlog-size",
+        /// Seconds after the last replica for which changes are kept; 0 for ever.
+        repl_backlog_ttl_s: u64 = "repl-backlog-ttl",
+        /// Whether the connection to the source uses TLS.
+        tls_replication: bool = "tls-replication",
     }
     texts {
         /// The password of the default user, empty for none.
@@ -483,6 +497,10 @@ settings! {
         admin_bind = "admin-bind",
         /// What requests to the admin port prove themselves with, empty for none.
         admin_token = "admin-token",
+        /// The user with which a replica logs in to its source, empty for `default`.
+        masteruser = "masteruser",
+        /// The password with which a replica logs in to its source, empty for none.
+        masterauth = "masterauth",
         /// The file that holds the users, empty for none.
         aclfile = "aclfile",
         /// `auto`, `no` or milliseconds.
@@ -507,6 +525,10 @@ settings! {
         raft_secret = "raft-secret",
         /// The host announced to other members; empty to use the connection's address.
         raft_announce = "raft-announce",
+        /// The source of a cluster, and the position up to which its changes are applied.
+        replicaof_state = "replicaof-state",
+        /// The name of the service in SENTINEL.
+        sentinel_master_name = "sentinel-master-name",
         /// Path of the Unix socket, empty for none.
         unixsocket = "unixsocket",
         /// Path of the process id file, empty for none.

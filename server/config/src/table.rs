@@ -17,7 +17,7 @@ const ULONG: i128 = u64::MAX as i128;
 const PORT: i128 = 65_535;
 const MEGABYTE: i128 = 1 << 20;
 
-const NO_REPLICAS: &str = "there are no Redis replicas here; Raft replicates the data";
+const NO_REPLICAS: &str = "replication from and to Redis does not need it here";
 const NO_BUS: &str = "there is no Redis Cluster bus here";
 const NO_ENCRYPTED_KEYS: &str = "encrypted keys cannot be read: decrypt the key with 'openssl pkey \
     -in FILE -out NEWFILE', let only the server read it, and remove this line";
@@ -284,14 +284,15 @@ const JOURNAL: &[Directive] = &[
 
 const REPLICATION: &[Directive] = &[
     Directive::special("replicaof", Kind::HostPort, "").alias("slaveof").immutable().refused(
-        "this server cannot follow a Redis primary: replication is through Raft; remove the line",
+        "a restart would replace this server's data; remove the line, and send REPLICAOF to \
+         the running server",
     ),
-    Directive::text("masteruser", "").alias("primaryuser").sensitive().inert(NO_REPLICAS),
-    Directive::text("masterauth", "").alias("primaryauth").sensitive().inert(NO_REPLICAS),
+    Directive::text("masteruser", "").alias("primaryuser").sensitive(),
+    Directive::text("masterauth", "").alias("primaryauth").sensitive(),
     Directive::yes_no("replica-serve-stale-data", "yes")
         .alias("slave-serve-stale-data")
         .inert(NO_REPLICAS),
-    Directive::yes_no("replica-read-only", "yes").alias("slave-read-only").inert(NO_REPLICAS),
+    Directive::yes_no("replica-read-only", "yes").alias("slave-read-only"),
     Directive::yes_no("replica-lazy-flush", "no").alias("slave-lazy-flush").inert(NO_REPLICAS),
     Directive::yes_no("replica-ignore-maxmemory", "yes")
         .alias("slave-ignore-maxmemory")
@@ -308,12 +309,10 @@ const REPLICATION: &[Directive] = &[
     Directive::int("repl-diskless-sync-max-replicas", "0", 0, INT).inert(NO_REPLICAS),
     Directive::one_of("repl-diskless-load", DISKLESS_LOAD, "disabled").inert(NO_REPLICAS),
     Directive::yes_no("repl-disable-tcp-nodelay", "no").inert(NO_REPLICAS),
-    Directive::int("repl-ping-replica-period", "10", 1, INT)
-        .alias("repl-ping-slave-period")
-        .inert(NO_REPLICAS),
-    Directive::int("repl-timeout", "60", 1, INT).inert(NO_REPLICAS),
-    Directive::size("repl-backlog-size", "1048576", 1, LONG).inert(NO_REPLICAS),
-    Directive::int("repl-backlog-ttl", "3600", 0, LONG).inert(NO_REPLICAS),
+    Directive::int("repl-ping-replica-period", "10", 1, INT).alias("repl-ping-slave-period"),
+    Directive::int("repl-timeout", "60", 1, INT),
+    Directive::size("repl-backlog-size", "1048576", 1, LONG),
+    Directive::int("repl-backlog-ttl", "3600", 0, LONG),
     Directive::int("min-replicas-to-write", "0", 0, INT).alias("min-slaves-to-write"),
     Directive::int("min-replicas-max-lag", "10", 0, INT)
         .alias("min-slaves-max-lag")
@@ -331,6 +330,10 @@ const RAFT: &[Directive] = &[
     Directive::int("raft-election-timeout", "150", 100, 60_000).immutable(),
     Directive::size("raft-snapshot-log-size", "67108864", 65_536, ULONG).immutable(),
     Directive::yes_no("raft-stale-reads", "no").shared(),
+    // Which server the cluster replicates, and how far: the members write it themselves.
+    Directive::text("replicaof-state", "").hidden().shared(),
+    Directive::yes_no("sentinel", "no"),
+    Directive::text("sentinel-master-name", "mymaster"),
 ];
 
 const CLUSTER: &[Directive] = &[
@@ -363,8 +366,7 @@ const CLUSTER: &[Directive] = &[
 
 const TLS: &[Directive] = &[
     Directive::int("tls-port", "0", 0, PORT).by_hook(),
-    Directive::yes_no("tls-replication", "no")
-        .inert("there are no Redis replicas here; for the members of a cluster there is raft-tls"),
+    Directive::yes_no("tls-replication", "no").by_hook(),
     Directive::yes_no("tls-cluster", "no").by_hook(),
     Directive::one_of("tls-auth-clients", TLS_MODES, "yes").by_hook(),
     Directive::one_of("tls-auth-clients-user", TLS_USER, "off"),
@@ -473,14 +475,16 @@ fn plain_journal_dir(value: &Value) -> Result<(), &'static str> {
 }
 
 /// All rows of the table, in order. Directives are identified by their index in it.
-pub(super) fn rows() -> &'static [&'static Directive] {
+#[must_use]
+pub fn rows() -> &'static [&'static Directive] {
     static ROWS: LazyLock<Vec<&'static Directive>> =
         LazyLock::new(|| THEMES.iter().copied().flatten().collect());
     &ROWS
 }
 
 /// The index of the directive with this name or alias, ignoring case.
-pub(super) fn find(name: &[u8]) -> Option<usize> {
+#[must_use]
+pub fn find(name: &[u8]) -> Option<usize> {
     rows().iter().position(|row| row.is_named(name))
 }
 

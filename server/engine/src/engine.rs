@@ -16,6 +16,7 @@ use crate::host::{Alone, Host};
 use crate::keyspace::{Candidate, Keyspace, LONG_STEPS, LockMode, Plan, ShardId, View, hooks};
 use crate::record::is_lock;
 use crate::reply::{CommandResult, Reply};
+use crate::retell;
 use crate::script::{self, Sha, Shebang};
 use crate::scripts::Scripts;
 use crate::time::DbIndex;
@@ -292,7 +293,7 @@ impl Engine {
             Handler::Script(_) => self.call(row, args, &mut view, effects),
             _ => match refusal(row, &view) {
                 Some(error) => Err(error),
-                None => self.call(row, args, &mut view, effects),
+                None => self.call_and_tell(row, args, &mut view, effects),
             },
         };
         if view.hooks() & hooks::JOURNAL != 0 {
@@ -301,6 +302,7 @@ impl Engine {
                 _ => view.journal_command(args),
             }
         }
+        view.feed();
         match result {
             Ok(reply) => CommandOutcome::of(reply, &view),
             Err(_) if view.wants_everything() => {
@@ -338,6 +340,10 @@ impl Engine {
         if view.hooks() & hooks::JOURNAL != 0 {
             view.journal_command(&[b"UNLINK", key]);
         }
+        if view.hooks() & hooks::FEED != 0 {
+            view.retell_call(View::note_write, |view, (), told| told.value(view.db(), key, None));
+            view.feed();
+        }
         true
     }
 
@@ -357,6 +363,7 @@ impl Engine {
         };
         let reply = Reply::from(self.call_in_view(row, args, &mut view, effects));
         view.journal_calls();
+        view.feed();
         CommandOutcome::of(reply, &view)
     }
 
@@ -375,6 +382,24 @@ impl Engine {
             Err(_) if view.needs_long_run() => self.call_long(row, args, view, effects),
             result => result,
         }
+    }
+
+    /// Runs a command, and collects what it changed if replicas are fed.
+    fn call_and_tell(
+        &self,
+        row: &'static Command,
+        args: Args<'_>,
+        view: &mut View<'_>,
+        effects: &mut Effects,
+    ) -> CommandResult {
+        if view.hooks() & hooks::FEED == 0 {
+            return self.call(row, args, view, effects);
+        }
+        let repeatable = retell::is_repeatable(row, args, view);
+        view.retell_call(
+            |view| self.call(row, args, view, effects),
+            |view, result, told| retell::retell((row, args), view, result, repeatable, told),
+        )
     }
 
     /// Runs a command that takes long, without delaying the other clients of this thread.
@@ -432,9 +457,9 @@ impl Engine {
         } else if let Some(error) = refusal(row, view) {
             Err(error)
         } else if view.hooks() & hooks::JOURNAL != 0 {
-            view.note_call(args, |view| self.call(row, args, view, effects))
+            view.note_call(args, |view| self.call_and_tell(row, args, view, effects))
         } else {
-            self.call(row, args, view, effects)
+            self.call_and_tell(row, args, view, effects)
         };
         assert!(!view.wants_everything(), "Invariant: a view of all shards needs no further shard");
         result

@@ -57,6 +57,9 @@ impl CommandError {
     pub const NO_SCRIPT: Self = Self::known("NOSCRIPT No matching script. Please use EVAL.");
     /// `NOTBUSY …`
     pub const NOT_BUSY: Self = Self::known("NOTBUSY No scripts in execution right now.");
+    /// `READONLY …` for writes of clients to a replica.
+    pub const READ_ONLY: Self =
+        Self::known("READONLY You can't write against a read only replica.");
     /// `BUSY …` while a function runs, which FUNCTION KILL can stop.
     pub const BUSY_FUNCTION: Self = Self::known(
         "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.",

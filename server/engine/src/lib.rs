@@ -21,6 +21,7 @@ pub mod limits;
 mod random;
 pub mod record;
 pub mod reply;
+mod retell;
 pub mod script;
 pub mod scripts;
 pub mod time;

@@ -148,6 +148,7 @@ impl Engine {
             });
         }
         view.journal_calls();
+        view.feed();
         Ok(Some(outcomes))
     }
 

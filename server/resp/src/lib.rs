@@ -11,6 +11,7 @@ mod inline;
 mod limits;
 mod output;
 mod parse;
+mod reader;
 
 pub use batch::{ArgRoom, Batch, Commands};
 pub use encode::{Protocol, encode, encode_attributes, encode_into, encode_protocol_error};
@@ -20,6 +21,7 @@ pub use limits::{
 };
 pub use output::{Output, SHARED_LEN_MIN};
 pub use parse::{Parsed, RequestParser, Status};
+pub use reader::CommandReader;
 
 /// The text of a double, as in ZSCORE, INCRBYFLOAT and RESP3.
 ///

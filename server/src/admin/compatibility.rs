@@ -42,7 +42,11 @@ Files keep all of this in fields that Redis ignores.
 - Scripts may use undeclared keys; such a script runs with every key locked.
 - The order of KEYS, SCAN, HGETALL, SMEMBERS and their like is not Redis's, which leaves it open.
 - SORT of a set `BY` a constant answers in alphabetical order, as Redis does in scripts and with STORE.
-- There are no replicas of Redis's kind: `min-replicas-to-write` above 0 refuses every write (`NOREPLICAS`).
+- Replicas of Redis's kind get a change after its client has the reply, so none counts for `min-replicas-to-write`: above
+  0 it refuses every write (`NOREPLICAS`). WAIT answers 0.
+- REPLICAOF makes this server a replica of a Redis or Valkey server. It is not kept over a restart, after which the
+  server is a master with the data that it had; the directive `replicaof` is refused. If the source sends a command
+  that is not supported here, the replication stops, and INFO names the command in `holdfast_master_link_failure`.
 - DBSIZE does not count expired keys that have not been removed yet.
 - A request has at most 1,048,576 arguments.
 - Scripts are limited by `lua-memory-limit` and `lua-instruction-limit`. A pattern may make Lua's search nest 2,000
@@ -89,6 +93,9 @@ Files keep all of this in fields that Redis ignores.
 - Scripts cannot be killed; `lua-instruction-limit` (at most 100 million) stops them.
 - The commands that a script calls count in the statistics of the leader, which runs it for all clients.
 - CLIENT TRACKING: of read-only scripts the declared keys are tracked, not those that they read.
+- REPLICAOF makes the whole cluster a replica, also over restarts. While the source's snapshot is written to the log,
+  all nodes answer `-LOADING`. Then they refuse writes, and EVAL too: EVAL_RO runs. INFO shows the link on the leader. A
+  change that arrives after the expiry of its key is lost, because keys expire by the time of the log.
 - Nothing is evicted: `maxmemory` with a policy other than noeviction is refused, else commands that need memory are.
   SAVE and its like are refused: the log keeps the data set. DEBUG POPULATE is refused. `min-replicas-to-write` is
   ignored: a majority has every write.
@@ -108,8 +115,8 @@ follower; what differs there stands in `tests/compat/cluster-differs.txt`.
 
 ## What is not here
 
-Modules, asynchronous replication (PSYNC, REPLICAOF), slots on several shards (CLUSTER ADDSLOTS), JSON, probabilistic
-filters, search, time series, vector sets and arrays. Such a command says what is missing.
+Modules, slots on several shards (CLUSTER ADDSLOTS), JSON, probabilistic filters, search, time series, vector sets and
+arrays. Such a command says what is missing.
 
 ## Commands
 ";

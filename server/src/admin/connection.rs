@@ -176,7 +176,7 @@ fn reset(call: &mut Call<'_>) -> Answer {
     session.subscriptions.clear();
     session.reply_mode = ReplyMode::On;
     session.wants_debugger = false;
-    session.rdb_only = false;
+    session.copier = Default::default();
     session.db = Default::default();
     session.touch = Default::default();
     session.client.rename(|names| names.name.clear());

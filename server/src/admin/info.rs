@@ -212,6 +212,7 @@ fn stats(node: &Node, out: &mut String) {
     let stats = &node.observe.stats;
     let get = |counter| stats.get(counter);
     let now = stats.instantaneous();
+    let syncs = node.backlog.syncs();
     let totals = stats.totals();
     let [_, tracked_keys, tracked_items, tracked_prefixes] = node.tracking.sizes();
     let sizes = node.replica.engine.keyspace().sizes(node.now());
@@ -233,9 +234,9 @@ fn stats(node: &Node, out: &mut String) {
         "instantaneous_input_repl_kbps": format_args!("{:.2}", now.repl_input_kbps),
         "instantaneous_output_repl_kbps": format_args!("{:.2}", now.repl_output_kbps),
         "rejected_connections": get(Counter::ConnectionsRejected),
-        "sync_full": 0,
-        "sync_partial_ok": 0,
-        "sync_partial_err": 0,
+        "sync_full": syncs.full,
+        "sync_partial_ok": syncs.partial,
+        "sync_partial_err": syncs.refused,
         "expired_keys": get(Counter::ExpiredKeys),
         "expired_stale_perc": format_args!("{:.2}", 100.0 * expired as f64 / expires.max(1) as f64),
         "expired_time_cap_reached_count": get(Counter::ExpireTimeCapReached),
@@ -286,22 +287,15 @@ fn stats(node: &Node, out: &mut String) {
 }
 
 fn replication(node: &Node, out: &mut String) {
-    if let Some(raft) = node.replica.raft() {
+    let raft = node.replica.raft();
+    // In a cluster the leader has the link.
+    if let Some(link) = node.source.link().filter(|_| raft.is_none_or(|raft| raft.leads())) {
+        return super::replication::info(node, &link, out);
+    }
+    if let Some(raft) = raft {
         return super::raft::replication(node, &raft.status(), out);
     }
-    lines!(out,
-        "role": "master",
-        "connected_slaves": 0,
-        "master_failover_state": "no-failover",
-        "master_replid": node.run_id,
-        "master_replid2": "0000000000000000000000000000000000000000",
-        "master_repl_offset": 0,
-        "second_repl_offset": -1,
-        "repl_backlog_active": 0,
-        "repl_backlog_size": 0,
-        "repl_backlog_first_byte_offset": 0,
-        "repl_backlog_histlen": 0,
-    );
+    super::replication::info_of_master(node, out);
 }
 
 fn cpu(_: &Node, out: &mut String) {

@@ -3,7 +3,7 @@
 //! A key is deleted here only if it has not changed since it was sent. Otherwise it is sent again.
 //! So no failure between the two servers loses a key; at worst it exists on both.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -18,8 +18,7 @@ use holdfast_engine::transaction::{Step, Watch};
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::threads::run_long;
-use holdfast_tls::any_name;
-use holdfast_tls::tokio_rustls::rustls::{ClientConnection, StreamOwned};
+use holdfast_tls::Outgoing;
 
 use crate::context;
 use crate::node::Node;
@@ -218,54 +217,9 @@ impl Failure {
     }
 }
 
-/// The target's socket. With `tls-cluster yes` it uses TLS, as in Redis.
-enum Socket {
-    Plain(TcpStream),
-    Tls(Box<StreamOwned<ClientConnection, TcpStream>>),
-}
-
-impl Socket {
-    /// Performs the TLS handshake.
-    fn encrypted(node: &Node, mut stream: TcpStream) -> io::Result<Self> {
-        let config = node.tls.current().and_then(|loaded| loaded.client.clone());
-        let config = config.ok_or_else(|| io::Error::other("there is no certificate"))?;
-        let connection = ClientConnection::new(config, any_name());
-        let mut connection = connection.map_err(io::Error::other)?;
-        while connection.is_handshaking() {
-            connection.complete_io(&mut stream)?;
-        }
-        Ok(Self::Tls(Box::new(StreamOwned::new(connection, stream))))
-    }
-}
-
-impl Read for Socket {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        match self {
-            Self::Plain(stream) => stream.read(buffer),
-            Self::Tls(stream) => stream.read(buffer),
-        }
-    }
-}
-
-impl Write for Socket {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        match self {
-            Self::Plain(stream) => stream.write(bytes),
-            Self::Tls(stream) => stream.write(bytes),
-        }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        match self {
-            Self::Plain(stream) => stream.flush(),
-            Self::Tls(stream) => stream.flush(),
-        }
-    }
-}
-
 /// A connection to the target.
 struct Target {
-    stream: BufReader<Socket>,
+    stream: BufReader<Outgoing>,
 }
 
 impl Target {
@@ -294,11 +248,12 @@ impl Target {
             .and_then(|()| stream.set_write_timeout(Some(request.timeout)));
         prepared.map_err(|_| Failure::Connecting)?;
         let socket = match node.settings.tls_cluster() {
-            true => Socket::encrypted(node, stream).map_err(|error| {
+            // As in Redis.
+            true => Outgoing::encrypted(node.tls.current(), stream).map_err(|error| {
                 tracing::warn!("MIGRATE: no TLS connection to the target: {error}");
                 Failure::Connecting
             })?,
-            false => Socket::Plain(stream),
+            false => Outgoing::Plain(stream),
         };
         Ok(Self { stream: BufReader::new(socket) })
     }

@@ -27,8 +27,10 @@ pub mod raft;
 pub mod replication;
 pub mod reports;
 pub mod script;
+pub mod sentinel;
 pub mod server;
 pub mod subscribe;
+pub mod sync;
 mod system;
 mod tracking;
 

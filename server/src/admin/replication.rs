@@ -1,28 +1,55 @@
-//! ROLE, and the commands of Redis's asynchronous replication. These are refused, because the
-//! members of a cluster replicate through the Raft log.
+//! ROLE, REPLICAOF and FAILOVER, and what INFO says of the source and of replicas.
 
-use std::io;
+use std::fmt::Write;
 use std::sync::Arc;
 
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
+use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::cluster::MemberStatus;
 
-use crate::lifecycle::saves::snapshot_for_client;
-use crate::route::waiting::LaterFile;
-use crate::route::{Answer, At, Call, ServerCommand, Waiting};
+use crate::node::Node;
+use crate::node::backlog::Replica;
+use crate::node::source::{Address, Link, Stage};
+use crate::replicaof;
+use crate::route::{Answer, At, Call, ServerCommand};
 
-const NO_REPLICATION: CommandError =
-    CommandError::known("ERR asynchronous replication is not supported by Holdfast");
+const NOBODY: &str = "0000000000000000000000000000000000000000";
 
 /// `ROLE`
 fn role(call: &mut Call<'_>) -> Answer {
     let number = |number: u64| Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX));
     let raft = call.node.replica.raft().filter(|raft| raft.running().is_some());
+    // In a cluster the leader has the link.
+    let here = raft.is_none_or(|raft| raft.leads());
+    if let Some(link) = call.node.source.link().filter(|_| here) {
+        let state: &[u8] = match link.stage {
+            Stage::Down | Stage::Stopped => b"connect",
+            Stage::Connecting => b"connecting",
+            Stage::Receiving { .. } | Stage::Loading => b"sync",
+            Stage::Up => b"connected",
+        };
+        let offset = if link.history.is_empty() { Reply::Integer(-1) } else { number(link.offset) };
+        return Reply::Array(vec![
+            Reply::bulk(b"slave"),
+            Reply::bulk(link.address.host.as_bytes()),
+            Reply::Integer(link.address.port.into()),
+            Reply::bulk(state),
+            offset,
+        ])
+        .into();
+    }
     let Some(raft) = raft else {
-        let nobody = Reply::Array(Vec::new());
-        return Reply::Array(vec![Reply::bulk(b"master"), Reply::Integer(0), nobody]).into();
+        let status = call.node.backlog.status();
+        let (end, fed) = status.map_or((0, Vec::new()), |now| (now.end.offset, now.replicas));
+        let replica = |replica: &Replica| {
+            let Replica { named, acknowledged, .. } = replica;
+            let fields = [named.host.clone(), named.port.to_string(), acknowledged.to_string()];
+            Reply::Array(fields.map(|field| Reply::bulk(field.as_bytes())).into())
+        };
+        let replicas = Reply::Array(fed.iter().map(replica).collect());
+        return Reply::Array(vec![Reply::bulk(b"master"), number(end), replicas]).into();
     };
     let status = raft.status();
     if raft.leads() {
@@ -50,44 +77,137 @@ fn role(call: &mut Call<'_>) -> Answer {
     .into()
 }
 
-/// `REPLICAOF host port | NO ONE`
+/// `REPLICAOF host port | NO ONE`: after `NO ONE` clients can write, and the source changes nothing
+/// any more.
 fn replicaof(call: &mut Call<'_>) -> Answer {
-    if call.args[1].eq_ignore_ascii_case(b"no") && call.args[2].eq_ignore_ascii_case(b"one") {
+    let node = call.node;
+    let to_none =
+        call.args[1].eq_ignore_ascii_case(b"no") && call.args[2].eq_ignore_ascii_case(b"one");
+    if to_none {
+        if node.source.is_set() {
+            tracing::warn!("MASTER MODE enabled (user request)");
+            return choose(call, None);
+        }
         return Reply::Ok.into();
     }
-    NO_REPLICATION.into()
-}
-
-/// `SYNC`: a snapshot as an RDB file, for `redis-cli --rdb`. A replica of Redis, which would wait for
-/// changes after it, is refused.
-fn sync(call: &mut Call<'_>) -> Answer {
-    if !call.session.rdb_only {
-        return NO_REPLICATION.into();
+    let port = integer_text(call.args[2]).and_then(|port| u16::try_from(port).ok());
+    let Some(port) = port else {
+        return CommandError::known("ERR Invalid master port").into();
+    };
+    let Ok(host) = std::str::from_utf8(call.args[1]) else {
+        return CommandError::known("ERR Invalid master host").into();
+    };
+    let address = Address { host: host.to_owned(), port };
+    let same = |link: Link| link.address == address && link.stage != Stage::Stopped;
+    if node.source.link().is_some_and(same) {
+        return Reply::simple("OK Already connected to specified master").into();
     }
-    let node = Arc::clone(call.node);
-    let work = tokio::task::spawn_blocking(move || snapshot_for_client(&node));
-    Answer::Wait(Waiting::File(LaterFile(Box::pin(async {
-        let written = work.await.unwrap_or_else(|error| Err(io::Error::other(error)));
-        written.map_err(|error| CommandError::new(format!("ERR no snapshot can be sent: {error}")))
-    }))))
+    tracing::warn!("REPLICAOF {address} enabled (user request)");
+    choose(call, Some(address))
 }
 
-/// `REPLCONF capa name ... | rdb-only 0|1`: what a client says about itself before SYNC.
-fn replconf(call: &mut Call<'_>) -> Answer {
-    let (pairs, []) = call.args[1..].as_chunks::<2>() else { return CommandError::SYNTAX.into() };
-    for [name, value] in pairs {
-        if name.eq_ignore_ascii_case(b"rdb-only") {
-            call.session.rdb_only = *value == b"1";
-        } else if !name.eq_ignore_ascii_case(b"capa") {
-            return NO_REPLICATION.into();
-        }
+/// Replicates `address`, or nothing any more.
+fn choose(call: &Call<'_>, address: Option<Address>) -> Answer {
+    if call.node.replica.log_time().is_none() {
+        replicaof::follow(call.node, address);
+        return Reply::Ok.into();
     }
-    Reply::Ok.into()
+    if call.in_transaction {
+        return super::config::shared_in_transaction("REPLICAOF in a cluster");
+    }
+    super::config::proposed(replicaof::cluster::choose(Arc::clone(call.node), address))
 }
 
-/// `PSYNC`: what a replica of Redis sends.
-fn no_replication(_: &mut Call<'_>) -> Answer {
-    NO_REPLICATION.into()
+/// INFO's section `replication` on a replica.
+pub(super) fn info(node: &Node, link: &Link, out: &mut String) {
+    let now_us = node.clock.monotonic_us();
+    let seconds_since = |us: u64| now_us.saturating_sub(us) / 1_000_000;
+    let silent_s = link.last_io_us.map_or(-1, |us| seconds_since(us) as i64);
+    let syncs = matches!(link.stage, Stage::Receiving { .. } | Stage::Loading);
+    let is_up = link.stage == Stage::Up;
+    lines!(out,
+        "role": "slave",
+        "master_host": link.address.host,
+        "master_port": link.address.port,
+        "master_link_status": if is_up { "up" } else { "down" },
+        "master_last_io_seconds_ago": silent_s,
+        "master_sync_in_progress": u8::from(syncs),
+        "slave_read_repl_offset": link.offset,
+        "slave_repl_offset": link.offset,
+    );
+    if let Stage::Receiving { total, received } = link.stage {
+        // As in Redis, 0 stands for an unknown length.
+        let total = total.unwrap_or(0);
+        let percent = 100.0 * received as f64 / total.max(1) as f64;
+        lines!(out,
+            "master_sync_total_bytes": total,
+            "master_sync_read_bytes": received,
+            "master_sync_left_bytes": total as i64 - received as i64,
+            "master_sync_perc": format_args!("{:.2}", if total == 0 { 0.0 } else { percent }),
+            "master_sync_last_io_seconds_ago": silent_s,
+        );
+    }
+    if !is_up {
+        lines!(out, "master_link_down_since_seconds": seconds_since(link.down_since_us));
+    }
+    if let Some(failure) = &link.failure {
+        let failure = failure.replace(['\r', '\n'], " ");
+        lines!(out, "holdfast_master_link_failure": failure);
+    }
+    lines!(out,
+        "slave_priority": 100,
+        "slave_read_only": u8::from(node.settings.replica_read_only()),
+        "replica_announced": 1,
+    );
+    let fed = node.backlog.status().map_or(Vec::new(), |status| status.replicas);
+    replicas(&fed, now_us, out);
+    lines!(out,
+        "master_failover_state": "no-failover",
+        "master_replid": if link.history.is_empty() { NOBODY } else { link.history.as_str() },
+        "master_replid2": NOBODY,
+        "master_repl_offset": link.offset,
+        "second_repl_offset": -1,
+        "repl_backlog_active": 0,
+        "repl_backlog_size": node.settings.repl_backlog_size(),
+        "repl_backlog_first_byte_offset": 0,
+        "repl_backlog_histlen": 0,
+    );
+}
+
+/// The replicas that this server feeds.
+fn replicas(fed: &[Replica], now_us: u64, out: &mut String) {
+    lines!(out, "connected_slaves": fed.len());
+    for (nth, Replica { named, acknowledged, heard_us, .. }) in fed.iter().enumerate() {
+        let state = if heard_us.is_some() { "online" } else { "send_bulk" };
+        let lag_s = heard_us.map_or(0, |at| now_us.saturating_sub(at) / 1_000_000);
+        let (host, port) = (&named.host, named.port);
+        let _ = write!(
+            out,
+            "slave{nth}:ip={host},port={port},state={state},offset={acknowledged},lag={lag_s}\r\n"
+        );
+    }
+}
+
+/// INFO's section `replication` on a server without a source that belongs to no cluster.
+pub(super) fn info_of_master(node: &Node, out: &mut String) {
+    let status = node.backlog.status();
+    let (history, end, kept, fed) = match &status {
+        Some(now) => (&now.end.history, now.end.offset, now.kept, &now.replicas[..]),
+        None => (&node.run_id, 0, 0, &[][..]),
+    };
+    lines!(out, "role": "master");
+    replicas(fed, node.clock.monotonic_us(), out);
+    lines!(out,
+        "master_failover_state": "no-failover",
+        "master_replid": history,
+        "master_replid2": NOBODY,
+        "master_repl_offset": end,
+        "second_repl_offset": -1,
+        "repl_backlog_active": u8::from(status.is_some()),
+        "repl_backlog_size": node.settings.repl_backlog_size(),
+        "repl_backlog_first_byte_offset": if status.is_some() { end - kept + 1 } else { 0 },
+        "repl_backlog_histlen": kept,
+    );
 }
 
 /// `FAILOVER`: there is never a replica to hand over to.
@@ -105,7 +225,7 @@ fn failover(call: &mut Call<'_>) -> Answer {
 
 const ADMIN: Flags = Flags::ADMIN.with(Flags::NOSCRIPT);
 const HERE: Flags = ADMIN.with(Flags::LOADING).with(Flags::STALE);
-const NONE: &str = "refused: replication is by Raft, never asynchronous";
+const DIFFERS: &str = "the old data is served until the snapshot of the source is complete";
 
 /// The rows of this file.
 pub const ROWS: &[ServerCommand] = &[
@@ -125,8 +245,8 @@ pub const ROWS: &[ServerCommand] = &[
                 "<host port | NO ONE>",
                 "Configures a server as replica of another, or promotes it to a master.",
             )
-            .differs("only `NO ONE`: replication is by Raft, never asynchronous"),
-        At::Here,
+            .differs(DIFFERS),
+        At::Leader,
         replicaof,
     ),
     ServerCommand::new(
@@ -138,8 +258,8 @@ pub const ROWS: &[ServerCommand] = &[
                 "<host port | NO ONE>",
                 "Sets a Redis server as a replica of another, or promotes it to being a master.",
             )
-            .differs("only `NO ONE`: replication is by Raft, never asynchronous"),
-        At::Here,
+            .differs(DIFFERS),
+        At::Leader,
         replicaof,
     ),
     ServerCommand::new(
@@ -154,29 +274,5 @@ pub const ROWS: &[ServerCommand] = &[
             .differs("there are no replicas; in a cluster use RAFT.TRANSFER_LEADER"),
         At::Here,
         failover,
-    ),
-    ServerCommand::new(
-        Command::server("sync", 1, Group::Server)
-            .flags(ADMIN.with(Flags::NO_MULTI))
-            .doc("1.0.0", "", "", "An internal command used in replication.")
-            .differs("only after `REPLCONF rdb-only 1`, as by `redis-cli --rdb`"),
-        At::Here,
-        sync,
-    ),
-    ServerCommand::new(
-        Command::server("psync", -3, Group::Server)
-            .flags(ADMIN.with(Flags::NO_MULTI))
-            .doc("2.8.0", "", "replicationid offset", "An internal command used in replication.")
-            .differs(NONE),
-        At::Here,
-        no_replication,
-    ),
-    ServerCommand::new(
-        Command::server("replconf", -1, Group::Server)
-            .flags(HERE.with(Flags::ALLOW_BUSY))
-            .doc("3.0.0", "O(1)", "", "An internal command for configuring the replication stream.")
-            .differs("only `capa` and `rdb-only`"),
-        At::Here,
-        replconf,
     ),
 ];

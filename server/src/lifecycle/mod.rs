@@ -6,6 +6,7 @@ pub mod limits;
 pub mod locks;
 pub mod raft;
 pub mod recovery;
+pub mod redis_aof;
 pub mod saves;
 mod start;
 pub mod tls;

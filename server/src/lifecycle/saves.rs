@@ -9,6 +9,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_engine::CommandError;
+use holdfast_engine::context::Context;
+use holdfast_engine::keyspace::Keyspace;
 use holdfast_raft::on_command::Paused;
 use holdfast_raft::threads::run_long;
 use holdfast_store::files;
@@ -17,8 +19,10 @@ use holdfast_store::rdb::Written;
 use holdfast_store::save::{Checksum, SnapshotPath};
 use holdfast_store::{Job, JobEnd};
 
-use super::limits;
+use super::{limits, redis_aof};
+use crate::context::next_sequence;
 use crate::node::Node;
+use crate::route::deliver;
 use crate::route::live::Live;
 
 /// Delay before the next save after one that failed.
@@ -131,12 +135,12 @@ pub(crate) fn save_now(node: &Arc<Node>, job: Job, after: After) -> io::Result<(
     }
 }
 
-/// Writes a snapshot for a client, as soon as no other job is running. The file has no name any
-/// more, so it is gone once it is closed.
-pub(crate) fn snapshot_for_client(node: &Arc<Node>) -> io::Result<File> {
+/// Writes a snapshot for a client, as soon as no other job is running. Calls `at_cut` at the moment
+/// whose state it holds. The file has no name any more, so it is gone once it is closed.
+pub(crate) fn snapshot_for_client(node: &Arc<Node>, at_cut: impl FnOnce()) -> io::Result<File> {
     wait_for_place(node, Job::Save);
     let path = files::temporary(&node.settings.dir().join("sync.rdb"));
-    let file = write(node, &path, || {}).and_then(|_| File::open(&path));
+    let file = write(node, &path, at_cut).and_then(|_| File::open(&path));
     let _ = std::fs::remove_file(&path);
     let now_us = node.clock.monotonic_us();
     // Not a save of this server: LASTSAVE stays.
@@ -291,6 +295,34 @@ fn switch_journal(node: &Arc<Node>, on: bool) -> Result<(), String> {
     started.map(drop).map_err(|error| format!("the journal could not be started: {error}"))
 }
 
+/// Replaces all keys and functions by those of `staged`, in the journal too. Clients, and the next
+/// start after a crash, find either the old data or the new data, never a mix.
+///
+/// # Errors
+/// If a script holds keys for too long, and nothing has changed; or if the journal cannot be
+/// written, and the new data is only in memory.
+pub(crate) fn replace_data(node: &Arc<Node>, staged: &Keyspace) -> io::Result<()> {
+    let records = node.settings.appendonly();
+    if records {
+        wait_for_place(node, Job::Rewrite);
+        node.persist.stop_journal(&node.replica.engine);
+    }
+    let context = Context::at(node.now(), next_sequence());
+    let replaced = node.replica.engine.keyspace().take_over(staged, context);
+    let replaced = replaced
+        .map(|mut effects| deliver::deliver(node, &mut effects, None))
+        .map_err(|error| io::Error::other(error.text().to_owned()));
+    if records {
+        let (engine, live) = (&node.replica.engine, Live::new(node));
+        let started = node.persist.start_journal(engine, &live, on_failure(node));
+        let now_us = node.clock.monotonic_us();
+        let unix_s = node.clock.now_ms() / 1000;
+        node.persist.finish(Job::Rewrite, JobEnd::from(&started), now_us, unix_s);
+        started?;
+    }
+    replaced
+}
+
 /// Loads the data set from its files. Call it once, before the first command is admitted.
 ///
 /// # Errors
@@ -299,6 +331,14 @@ pub fn load_at_start(node: &Arc<Node>) -> io::Result<()> {
     if node.replica.raft().is_some_and(|raft| raft.running().is_some()) {
         // A member's data is in its Raft log. Other files are from before it joined.
         return Ok(());
+    }
+    if node.settings.appendonly()
+        && let Some(files) = redis_aof::find(node)?
+    {
+        redis_aof::load(node, &files)?;
+        let engine = &node.replica.engine;
+        node.persist.start_journal(engine, &Live::new(node), on_failure(node))?;
+        return files.note_imported();
     }
     let now = node.now();
     let loaded =

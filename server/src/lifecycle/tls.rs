@@ -22,6 +22,7 @@ const WARN_DAYS: i64 = 30;
 const DIRECTIVES: &[&str] = &[
     "tls-port",
     "tls-cluster",
+    "tls-replication",
     "tls-auth-clients",
     "tls-cert-file",
     "tls-key-file",
@@ -59,15 +60,16 @@ fn options(settings: &Settings) -> Options {
 /// # Errors
 /// A text for the operator that names the file.
 pub fn read(settings: &Settings) -> Result<Option<Loaded>, String> {
-    let between_servers = settings.tls_cluster() || settings.raft_tls() != TlsMode::No;
+    let between_servers =
+        settings.tls_cluster() || settings.tls_replication() || settings.raft_tls() != TlsMode::No;
     let at_admin_port = settings.admin_port() != 0 && !settings.tls_cert_file().is_empty();
     if settings.tls_port() == 0 && !between_servers && !at_admin_port {
         return Ok(None);
     }
     let loaded = Loaded::read(&options(settings))?;
     if between_servers && loaded.client.is_none() {
-        return Err("raft-tls and tls-cluster need tls-ca-cert-file or tls-ca-cert-dir, because \
-                    the servers check one another's certificates"
+        return Err("raft-tls, tls-cluster and tls-replication need tls-ca-cert-file or \
+                    tls-ca-cert-dir, because the servers check one another's certificates"
             .to_owned());
     }
     Ok(Some(loaded))

@@ -1,9 +1,10 @@
 //! One client's connection.
 //!
 //! [`state`] has its fields and [`serve`] its loop. `lane` and `cluster` run commands, `waits` has
-//! the commands that wait, and `io` reads and writes.
+//! the commands that wait, `feed` serves replicas, and `io` reads and writes.
 
 mod cluster;
+mod feed;
 mod io;
 mod lane;
 pub mod serve;

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::balance::Balance;
 use super::workers::Workers;
+use crate::admin::sentinel::Announcer;
 use crate::context;
 use crate::lifecycle::locks;
 use crate::node::{Node, Shutdown};
@@ -49,6 +50,8 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
     let (mut next_tidy, mut next_shrink) = (next_round + TIDY_EVERY, next_round + SHRINK_EVERY);
     let mut clock = ClockCorrection::default();
     let mut excess = Excess::default();
+    let mut announcer = Announcer::default();
+    let mut next_ping = next_round;
     while *shutdown.borrow_and_update() == Shutdown::No {
         tokio::select! {
             () = tokio::time::sleep_until(next_round) => {}
@@ -59,12 +62,15 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
         node.observe.stats.sample(node.clock.monotonic_us(), totals(&workers));
         workers.follow_load(&node, &mut balance).await;
         // In a cluster only entries of the log remove keys, so that all members have the same keys.
-        if node.active_expire.load(Relaxed) && node.replica.log_time().is_none() {
+        // The source of a replica sends a DEL for each key that expires.
+        let decides = node.replica.log_time().is_none() && !node.source.is_set();
+        if node.active_expire.load(Relaxed) && decides {
             expire(&node).await;
         }
         crate::lifecycle::raft::end_if_stopped(&node);
         crate::lifecycle::saves::tick(&node);
         note_pauses(&node);
+        announcer.look(&node);
         // Evicts what commands had no time for, and what a lower `maxmemory` requires.
         let _ = memory::has_room(&node);
         node.eviction.note(node.is_full(), node.clock.monotonic_us());
@@ -76,6 +82,7 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
         if is_tidying {
             next_tidy = began + TIDY_EVERY;
             show_role(&node);
+            feed_replicas(&node, &mut next_ping);
             lower_mark(&node);
             tidy(&node);
             clock.look(&node);
@@ -96,8 +103,21 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
 
 /// Lets the log's lines say whether this node follows another.
 fn show_role(node: &Node) {
-    let follows = node.replica.raft().is_some_and(|raft| raft.running().is_some() && !raft.leads());
+    let follows = node.source.is_set()
+        || node.replica.raft().is_some_and(|raft| raft.running().is_some() && !raft.leads());
     logging::set_role(if follows { logging::Role::Follower } else { logging::Role::Master });
+}
+
+/// Shows replicas that the connection is alive, and ends the recording of changes for replicas that
+/// have not come back.
+fn feed_replicas(node: &Node, next_ping: &mut Instant) {
+    let now = Instant::now();
+    if now >= *next_ping {
+        *next_ping = now + Duration::from_secs(node.settings.repl_ping_s().into());
+        node.backlog.ping();
+    }
+    let keyspace = node.replica.engine.keyspace();
+    node.backlog.end_if_idle(node.clock.monotonic_us(), || keyspace.tell_changes(false));
 }
 
 /// Forgets which clients held locks that do not exist any more.
@@ -311,6 +331,7 @@ fn tidy(node: &Node) {
         let waits = shown.blocked.load(Relaxed)
             || shown.paused.load(Relaxed)
             || shown.monitor.load(Relaxed)
+            || shown.replica.load(Relaxed)
             || shown.sub.load(Relaxed) + shown.psub.load(Relaxed) + shown.ssub.load(Relaxed) > 0;
         if timeout_us > 0 && !waits && idle_us > timeout_us {
             tracing::debug!(client = client.id, "closing idle client");

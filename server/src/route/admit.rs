@@ -180,7 +180,7 @@ pub(super) fn enqueue(
     }
     if node.replica.engine.keyspace().refuses_changes()
         && entry.row.flags.has(Flags::WRITE)
-        && let Some(error) = node.persist.refusal()
+        && let Some(error) = node.refusal(session.sender)
     {
         queue.failed = true;
         return Err(error);

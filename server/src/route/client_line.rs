@@ -14,7 +14,7 @@ pub(crate) enum Kind {
     Normal,
     /// A master that this server replicates from. No client has this type.
     Master,
-    /// A replica. No client has this type.
+    /// A replica that is fed with the changes of this server.
     Replica,
     /// Has a subscription.
     PubSub,
@@ -44,7 +44,11 @@ impl Kind {
         let shown = &client.shown;
         let subscriptions =
             shown.sub.load(Relaxed) + shown.psub.load(Relaxed) + shown.ssub.load(Relaxed);
-        if subscriptions > 0 { Self::PubSub } else { Self::Normal }
+        match subscriptions {
+            _ if shown.replica.load(Relaxed) => Self::Replica,
+            0 => Self::Normal,
+            _ => Self::PubSub,
+        }
     }
 }
 
@@ -56,6 +60,7 @@ fn flags(client: &Client) -> String {
             flags.push(flag);
         }
     };
+    when(shown.replica.load(Relaxed), 'S');
     when(shown.monitor.load(Relaxed), 'O');
     when(shown.multi.load(Relaxed) >= 0, 'x');
     when(Kind::of(client) == Kind::PubSub, 'P');

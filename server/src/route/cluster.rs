@@ -18,6 +18,7 @@ use holdfast_raft::RaftNode;
 use holdfast_raft::batch::{Items, Seen, Sender, Tag};
 use holdfast_raft::forward::Publication;
 
+use super::admit::IS_LOADING;
 use super::live::Live;
 use super::rights::Heard;
 use super::slots::slot_of;
@@ -203,6 +204,38 @@ fn each_queued(session: &Session, mut look: impl FnMut(&'static CommandEntry, Ar
             look(entry, &args);
         }
     }
+}
+
+/// Why a cluster that replicates another server refuses a client's command now; `None` if it does
+/// not.
+#[must_use]
+pub fn refused_on_replica(
+    node: &Node,
+    session: &Session,
+    (kind, entry): (Kind, &CommandEntry),
+) -> Option<CommandError> {
+    // Commands of a transaction are refused when they are queued.
+    if kind == Kind::Local {
+        return None;
+    }
+    let mut needs_data = !entry.row.flags.has(Flags::LOADING);
+    let mut writes = kind == Kind::Once || may_write(entry);
+    if kind == Kind::Exec {
+        each_queued(session, |entry, _| {
+            needs_data |= !entry.row.flags.has(Flags::LOADING);
+            writes |= may_write(entry);
+        });
+    }
+    if needs_data && node.source.is_loading() {
+        return Some(IS_LOADING);
+    }
+    (writes && node.persist.is_read_only()).then_some(CommandError::READ_ONLY)
+}
+
+/// Whether a command may change data. A script may, unless it is called as one that only reads.
+#[must_use]
+pub fn may_write(entry: &CommandEntry) -> bool {
+    entry.row.flags.has(Flags::WRITE) || matches!(entry.run, RunBy::Script) && !is_read(entry)
 }
 
 /// Parses the arguments of RAFT.ONCE: returns the tag and the command to run.

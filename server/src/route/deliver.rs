@@ -175,7 +175,8 @@ pub fn expire_met(
     effects: &mut Effects,
 ) {
     let now = node.now();
-    if node.pause.stops_expiry(node.clock.monotonic_us()) {
+    // The source of a replica says when a key has gone.
+    if node.source.is_set() || node.pause.stops_expiry(node.clock.monotonic_us()) {
         return;
     }
     let _ = row.each_key(args, |index, _| {

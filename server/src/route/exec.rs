@@ -21,8 +21,8 @@ use super::track::track_reads;
 use super::{cluster, deliver, memory, rights};
 use crate::context;
 use crate::node::Node;
-use crate::session::Session;
 use crate::session::tracking::{Reads, Tracked};
+use crate::session::{Sender, Session};
 
 /// The error of an EXEC that may need memory when memory is full.
 pub const OUT_OF_MEMORY: CommandError = CommandError::known(
@@ -81,7 +81,9 @@ pub fn prepare(node: &Arc<Node>, session: &mut Session) -> Result<Transaction, R
         let entry = table().resolve(&borrowed).map_err(Reply::error)?;
         commands.push(Queued { entry, args, db: session.db, refused: None });
     }
-    may_run_now(node, &commands).map_err(Reply::error)?;
+    if session.sender == Sender::Client {
+        may_run_now(node, &commands).map_err(Reply::error)?;
+    }
     let mut db = session.db;
     for queued in &mut commands {
         let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
@@ -112,7 +114,7 @@ fn may_run_now(node: &Arc<Node>, commands: &[Queued]) -> Result<(), CommandError
     } else if node.replica.engine.keyspace().refuses_changes()
         && any(|flags| flags.has(Flags::WRITE))
     {
-        node.persist.refusal()
+        node.refusal(Sender::Client)
     } else {
         None
     };
@@ -138,10 +140,11 @@ pub fn run(
     let steps = commands.iter().zip(&args).filter(|(queued, _)| queued.is_step());
     let steps: Vec<Step<'_>> =
         steps.map(|(queued, args)| Step { row: queued.entry.row, args, db: queued.db }).collect();
-    let context = context::new(session.db, node.now(), session.touch);
+    let now = session.at.unwrap_or_else(|| node.now());
+    let context = context::new(session.db, now, session.touch);
     scratch.effects.want(deliver::wanted_events(node));
     let began_ns = scratch.tally.begin(node);
-    let live = Live::new(node).by(session.caller()).tracked(tracked);
+    let live = Live::new(node).by(session.caller()).tracked(tracked).sent_by(session.sender);
     let outcomes =
         node.replica.engine.transaction(&steps, watches, context, &live, &mut scratch.effects);
     let done = match outcomes {

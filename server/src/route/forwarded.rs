@@ -127,6 +127,11 @@ async fn submit(
             && commands.iter().any(|(_, entry, args)| {
                 node.pause.holds(&node.replica.engine, entry.row, args, now_us)
             });
+        if node.persist.is_read_only()
+            && commands.iter().any(|(_, entry, _)| cluster::may_write(entry))
+        {
+            return Err(CommandError::READ_ONLY);
+        }
         if flagged(Flags::DENYOOM) && !memory::has_room(node) {
             return Err(match item {
                 Proposal::Transaction { .. } => super::exec::OUT_OF_MEMORY,

@@ -17,8 +17,8 @@ use super::track::track_reads;
 use super::{from_script, rights, tally};
 use crate::node::Node;
 use crate::node::scripts;
-use crate::session::Caller;
 use crate::session::tracking::{Reads, Tracked};
+use crate::session::{Caller, Sender};
 
 /// The engine's host for one command. Each command gets a new one, so no state survives a command,
 /// however it ends.
@@ -30,6 +30,8 @@ pub struct Live<'a> {
     caller: Option<Caller>,
     /// The tracking client whose command this is.
     tracked: Option<&'a Tracked>,
+    /// Who sent the command.
+    sender: Sender,
     /// The command is at the head of the queue for its lock, so it need not wait behind others.
     is_next: bool,
     /// The script that the command runs.
@@ -41,7 +43,14 @@ impl<'a> Live<'a> {
     #[inline]
     #[must_use]
     pub const fn new(node: &'a Arc<Node>) -> Self {
-        Self { node, caller: None, tracked: None, is_next: false, script: Mutex::new(None) }
+        Self {
+            node,
+            caller: None,
+            tracked: None,
+            sender: Sender::Client,
+            is_next: false,
+            script: Mutex::new(None),
+        }
     }
 
     /// Limits what scripts may call to what this caller may.
@@ -57,6 +66,14 @@ impl<'a> Live<'a> {
     #[must_use]
     pub fn tracked(mut self, tracked: Option<&'a Tracked>) -> Self {
         self.tracked = tracked;
+        self
+    }
+
+    /// Sets who sent the command. Only the source of a replica may write to it.
+    #[inline]
+    #[must_use]
+    pub fn sent_by(mut self, sender: Sender) -> Self {
+        self.sender = sender;
         self
     }
 
@@ -142,7 +159,7 @@ impl Host for Live<'_> {
     }
 
     fn refusal(&self) -> Option<CommandError> {
-        self.node.persist.refusal()
+        self.node.refusal(self.sender)
     }
 
     fn script_log(&self, level: i64, text: &[u8]) {

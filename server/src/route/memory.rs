@@ -53,6 +53,10 @@ pub fn make_room(node: &Arc<Node>) -> bool {
     if !node.is_full() {
         return true;
     }
+    if node.source.is_set() {
+        // A replica has the keys of its source, which evicts by its own limit.
+        return true;
+    }
     let Some(by) = order(node.settings.maxmemory_policy()) else {
         return false;
     };

@@ -18,6 +18,8 @@ pub mod live;
 pub mod member;
 pub mod memory;
 pub mod rename;
+pub mod replay;
+pub mod repropose;
 pub mod rights;
 pub mod run;
 pub mod shared;

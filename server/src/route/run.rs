@@ -16,7 +16,7 @@ use holdfast_resp::{Output, encode_attributes};
 use super::admit::{admit, after_command, enqueue, is_paused, refuse, send};
 use super::deliver;
 use super::live::Live;
-use super::table::{Answer, Call, CommandEntry, RunBy};
+use super::table::{Answer, At, Call, CommandEntry, RunBy};
 use super::tally::{self, Tally};
 use super::track::track_reads;
 use super::waiting::Waiting;
@@ -131,6 +131,39 @@ fn answer(
     run_entry(node, session, entry, args, None, scratch)
 }
 
+/// Runs a command that another server has run already. Neither CLIENT PAUSE nor full memory holds
+/// it back.
+///
+/// # Errors
+/// The reason why it did not run, or not completely. The data then differs from the source's.
+pub(super) fn run_of_source(
+    node: &Arc<Node>,
+    session: &mut Session,
+    entry: &'static CommandEntry,
+    args: Args<'_>,
+    scratch: &mut Scratch,
+) -> Result<(), CommandError> {
+    let answer = if session.queue.is_some() && !entry.row.flags.has(Flags::NOT_QUEUED) {
+        enqueue(node, session, entry, args).into()
+    } else if node.monitors.any() {
+        run_monitored(node, session, entry, args, None, scratch)
+    } else {
+        run_entry(node, session, entry, args, None, scratch)
+    };
+    match answer {
+        Answer::Reply(Reply::Error(error)) => Err(*error),
+        Answer::Reply(Reply::Array(replies)) if entry.at == At::Exec => {
+            let failed = replies.into_iter().find_map(|reply| match reply {
+                Reply::Error(error) => Some(*error),
+                _ => None,
+            });
+            failed.map_or(Ok(()), Err)
+        }
+        Answer::Wait(_) => Err(CommandError::known("ERR the command would block")),
+        Answer::Reply(_) | Answer::Attributed(..) | Answer::Many(_) => Ok(()),
+    }
+}
+
 /// Runs a command of a client with CLIENT TRACKING: remembers the keys that it reads, and
 /// attributes its changes to the client.
 #[cold]
@@ -223,7 +256,8 @@ fn run_in_engine(
     tracked: Option<&Tracked>,
     scratch: &mut Scratch,
 ) -> Answer {
-    let context = context::new(session.db, scratch.tally.now(), session.touch);
+    let now = session.at.unwrap_or(scratch.tally.now());
+    let context = context::new(session.db, now, session.touch);
     let effects = &mut scratch.effects;
     effects.want(deliver::wanted_events(node));
     let blocking = entry.row.flags.has(Flags::BLOCKING);
@@ -239,7 +273,7 @@ fn run_in_engine(
         RunBy::Script => session.caller(),
         _ => None,
     };
-    let live = Live::new(node).by(caller).tracked(tracked);
+    let live = Live::new(node).by(caller).tracked(tracked).sent_by(session.sender);
     let outcome = node.replica.engine.run(entry.row, args, context, &live, effects);
     scratch.tally.lookups(outcome.hits, outcome.misses);
     finish(node, session, (entry, args), outcome, tracked, scratch)

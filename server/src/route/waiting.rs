@@ -5,6 +5,9 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use holdfast_engine::{CommandError, Reply};
+use tokio::sync::oneshot;
+
+use crate::node::backlog::Place;
 
 /// Work that ends with a reply.
 pub struct Later(pub Pin<Box<dyn Future<Output = Reply> + Send>>);
@@ -22,6 +25,20 @@ impl std::fmt::Debug for LaterFile {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("LaterFile")
     }
+}
+
+/// How the feeding of a replica begins.
+#[derive(Debug)]
+pub enum Feeding {
+    /// With the changes that it lacks, of the history with this id.
+    GoesOn(String),
+    /// With a snapshot.
+    Begins {
+        /// Where the changes after the snapshot begin, if the replica is told (PSYNC).
+        place: Option<oneshot::Receiver<Place>>,
+        /// The snapshot.
+        file: LaterFile,
+    },
 }
 
 /// A reply that comes later; the connection waits without holding a thread.
@@ -57,9 +74,11 @@ pub enum Waiting {
     },
     /// Until this future is done, which returns the reply.
     Later(Later),
-    /// Until this future is done, which returns a file. It is sent in parts: `$length`, a line break
-    /// and its bytes, without a line break at the end (SYNC).
+    /// Until this future is done, which returns a file. It is sent in parts: `$length`, a line
+    /// break and its bytes, without a line break at the end (SYNC).
     File(LaterFile),
+    /// Until the client disconnects: from now on it gets every change of this server (PSYNC).
+    Feed(Feeding),
     /// Until CLIENT PAUSE has ended. Then the command runs.
     Pause,
 }
@@ -72,7 +91,7 @@ impl Waiting {
             Self::Replicas { timeout, .. }
             | Self::Journal { timeout, .. }
             | Self::Keys { timeout, .. } => timeout.is_some(),
-            Self::Sleep(..) | Self::Later(_) | Self::File(_) | Self::Pause => false,
+            Self::Sleep(..) | Self::Later(_) | Self::File(_) | Self::Feed(_) | Self::Pause => false,
         }
     }
 }

@@ -40,6 +40,8 @@ pub struct Shown {
     pub psub: AtomicUsize,
     pub ssub: AtomicUsize,
     pub monitor: AtomicBool,
+    /// It is a replica that is being fed.
+    pub replica: AtomicBool,
     pub closing: AtomicBool,
     pub no_touch: AtomicBool,
     pub no_evict: AtomicBool,

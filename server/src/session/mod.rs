@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 pub use client::{Client, Kill};
 use holdfast_engine::context::Touch;
-use holdfast_engine::time::DbIndex;
+use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Watch;
 use holdfast_resp::Protocol;
 pub use registry::Registry;
@@ -33,6 +33,28 @@ pub enum ReplyMode {
     Skip,
 }
 
+/// Who sends a session's commands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Sender {
+    /// A client.
+    #[default]
+    Client,
+    /// Another server, whose changes are repeated here. It may write to a replica, and no user
+    /// limits it.
+    Source,
+}
+
+/// What a replica or a tool says about itself before it asks for a copy of the data (REPLCONF).
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Copier {
+    /// Whether it asks SYNC for a snapshot only, and for no changes after it.
+    pub rdb_only: bool,
+    /// Its host; empty for the one from which it connects.
+    pub host: String,
+    /// The port at which it serves clients; 0 if it has not told any.
+    pub port: u16,
+}
+
 /// A user, and the client that runs a command for it.
 pub type Caller = (Arc<User>, Arc<Client>);
 
@@ -52,6 +74,10 @@ pub struct Queue {
 pub struct Session {
     /// The part that other tasks see.
     pub client: Arc<Client>,
+    /// Who sends its commands.
+    pub sender: Sender,
+    /// The time at which its commands run; `None` for the node's clock, as for all clients.
+    pub at: Option<UnixMillis>,
     /// The selected database.
     pub db: DbIndex,
     /// RESP2 or RESP3.
@@ -83,8 +109,8 @@ pub struct Session {
     pub subscriptions: Subscriptions,
     /// Whether it is in MONITOR mode.
     pub monitor: bool,
-    /// Whether it asks SYNC for a snapshot only, and for no stream of changes after it.
-    pub rdb_only: bool,
+    /// What it has said about itself before it asks for a copy of the data.
+    pub copier: Copier,
     /// Whether it may read from this node although another one leads (READONLY).
     pub readonly: bool,
     /// Whether it speaks the protocol of Redis Cluster. It is then redirected to the leader
@@ -104,6 +130,8 @@ impl Session {
         let subscriptions = Subscriptions::new(Arc::clone(pubsub), client.id, sink);
         let mut session = Self {
             client,
+            sender: Sender::Client,
+            at: None,
             db: DbIndex(0),
             protocol: Protocol::Resp2,
             authenticated: false,
@@ -119,13 +147,23 @@ impl Session {
             tracking: None,
             subscriptions,
             monitor: false,
-            rdb_only: false,
+            copier: Copier::default(),
             readonly: false,
             moves: false,
             seen_index: 0,
             closing: false,
         };
         session.log_out(users);
+        session
+    }
+
+    /// The session in which commands of another server run again.
+    #[must_use]
+    pub fn of_source(pubsub: &Arc<PubSub>, client: Arc<Client>, users: &Users) -> Self {
+        let mut session = Self::new(pubsub, client, users);
+        session.sender = Sender::Source;
+        session.authenticated = true;
+        session.unrestricted = true;
         session
     }
 
@@ -166,7 +204,7 @@ impl Session {
             _ => self.closing = true,
         }
         let known = self.authenticated || !users.asks_password();
-        self.unrestricted = known && self.user.is_unrestricted();
+        self.unrestricted = self.sender == Sender::Source || known && self.user.is_unrestricted();
     }
 
     /// The caller whose permissions limit its scripts. `None` if its user may run everything.

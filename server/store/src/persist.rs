@@ -186,6 +186,8 @@ pub struct Persist {
     pub(super) cancelled: AtomicBool,
     /// Whether the final snapshot was taken, after which all changes are refused.
     pub(super) sealed: AtomicBool,
+    /// Whether only the server that this one replicates may change data.
+    read_only: AtomicBool,
 }
 
 impl Persist {
@@ -218,6 +220,7 @@ impl Persist {
             replayed_whole: AtomicBool::new(false),
             cancelled: AtomicBool::new(false),
             sealed: AtomicBool::new(false),
+            read_only: AtomicBool::new(false),
         }
     }
 
@@ -335,9 +338,22 @@ impl Persist {
         self.report.lock().last_load = (keys, expired);
     }
 
-    /// Tells the engine whether to refuse changes; see `refusal`.
+    /// Tells the engine whether to ask its host for a refusal before changes; see `refusal` and
+    /// `is_read_only`.
     pub fn update_refusal(&self, engine: &Engine) {
-        engine.keyspace().refuse_changes(self.refusal().is_some());
+        engine.keyspace().refuse_changes(self.is_read_only() || self.refusal().is_some());
+    }
+
+    /// Sets whether only the server that this one replicates may change data.
+    pub fn set_read_only(&self, engine: &Engine, on: bool) {
+        self.read_only.store(on, Release);
+        self.update_refusal(engine);
+    }
+
+    /// Whether only the server that this one replicates may change data.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.read_only.load(Acquire)
     }
 
     /// The error for every command that changes keys; `None` if changes are allowed.
@@ -358,9 +374,11 @@ impl Persist {
             && self.settings.stop_writes_on_bgsave_error()
             && !self.settings.save_points().is_empty();
         if !failed {
-            // There are no Redis replicas. Refuse changes, so that the operator does not rely on
-            // some. In a cluster, a majority has every write.
-            return (self.settings.min_replicas_to_write() > 0 && !self.settings.raft())
+            // Replicas get changes after the client has its reply, so none can be relied on. In a
+            // cluster, a majority has every write. What a replica gets from its source is not
+            // meant.
+            let must_have = self.settings.min_replicas_to_write() > 0;
+            return (must_have && !self.settings.raft() && !self.is_read_only())
                 .then_some(CommandError::NOT_ENOUGH_REPLICAS);
         }
         Some({

@@ -6,6 +6,7 @@
 
 mod certificate;
 mod load;
+mod outgoing;
 mod peers;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ use parking_lot::{Mutex, RwLock};
 
 pub use certificate::common_name;
 pub use load::{ClientCertificates, Loaded, Options};
+pub use outgoing::Outgoing;
 use tokio::net::TcpStream;
 pub use tokio_rustls;
 use tokio_rustls::rustls::pki_types::{IpAddr, Ipv4Addr, ServerName};

@@ -137,7 +137,7 @@ fn token(client: &mut Client, key: &str) -> i64 {
     client.line(&format!("LOCK.ACQUIRE {key} owner 100000")).elements()[0].int()
 }
 
-/// What `redis-cli --rdb` sends. A replica of Redis is refused, because nothing would follow.
+/// What `redis-cli --rdb` sends.
 #[test]
 fn sync_sends_a_snapshot_to_clients_that_want_no_more() {
     with_server(|| {
@@ -145,7 +145,6 @@ fn sync_sends_a_snapshot_to_clients_that_want_no_more() {
         assert!(cluster.nodes[0].client().line("SET k v").is_ok());
         for node in &cluster.nodes {
             let mut client = node.client();
-            assert!(client.line("SYNC").is_any_error());
             assert!(client.line("REPLCONF rdb-only 1").is_ok());
             client.send_raw(b"SYNC\r\nPING\r\n").unwrap();
             let mut header = Vec::new();

@@ -3,8 +3,8 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;
+use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::CommandResult;
 
@@ -36,6 +36,7 @@ fn geoadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[Command::write("geoadd", -5, Group::Geo, geoadd)
+    .retold(Retold::Same)
     .keys(&[KeySpec::one(1, Access::Modify)])
     .flags(Flags::DENYOOM)
     .doc(

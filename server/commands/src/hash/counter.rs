@@ -3,14 +3,14 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::integer;
+use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::value::hash::FieldExpiry;
 use holdfast_engine::value::long_double::LongDouble;
 
-use super::{Draft, change_or_create};
+use super::{Draft, change_or_create, tell_field};
 
 /// Sets the field to a new sum. The expiry stays.
 fn store(draft: &mut Draft<'_>, field: &[u8], sum: &[u8]) {
@@ -63,13 +63,13 @@ const FLAGS: Flags = Flags::DENYOOM.with(Flags::FAST);
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("hincrby", 4, Group::Hash, hincrby).keys(KEY).flags(FLAGS).doc(
+    Command::write("hincrby", 4, Group::Hash, hincrby).retold(Retold::With(tell_field)).keys(KEY).flags(FLAGS).doc(
         "2.0.0",
         "O(1)",
         "key field increment",
         "Increments the integer value of a field in a hash by a number. Uses 0 as initial value if the field doesn't exist.",
     ),
-    Command::write("hincrbyfloat", 4, Group::Hash, hincrbyfloat).keys(KEY).flags(FLAGS).doc(
+    Command::write("hincrbyfloat", 4, Group::Hash, hincrbyfloat).retold(Retold::With(tell_field)).keys(KEY).flags(FLAGS).doc(
         "2.6.0",
         "O(1)",
         "key field increment",

@@ -3,10 +3,10 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{ExpiryForm, integer, is};
-use holdfast_engine::keyspace::{Edit, View};
-use holdfast_engine::record::Value;
+use holdfast_engine::handler::{Command, Retold};
+use holdfast_engine::keyspace::{Edit, Told, View};
+use holdfast_engine::record::{Record, Value};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::Object;
@@ -279,8 +279,18 @@ const SET_FLAGS: Flags = Flags::DENYOOM.with(Flags::FAST);
 const COMPLEXITY: &str = "O(N) where N is the number of specified fields";
 const FIELDS: &str = "key FIELDS numfields field [field ...]";
 
+/// Tells replicas what a hash or set is now. The entries of streams were told when they were added.
+fn tell_swept(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
+    let record = view.peek(args[1]);
+    let is_stream = |record: &Record| matches!(record.value(), Value::Object(Object::Stream(_)));
+    if !record.is_some_and(is_stream) {
+        told.value(view.db(), args[1], record);
+    }
+}
+
 /// HSWEEP. The server also runs it on its own.
 pub const HSWEEP: Command = Command::write("hsweep", 2, Group::Hash, hsweep)
+    .retold(Retold::With(tell_swept))
     .keys(UPDATE)
     .flags(Flags::FAST)
     .doc(

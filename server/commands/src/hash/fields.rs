@@ -3,13 +3,13 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
+use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::value::hash::FieldExpiry;
 use holdfast_engine::value::listpack::Entry;
 
-use super::{change, change_or_create, find};
+use super::{change, change_or_create, find, tell_field};
 
 /// Sets alternating fields and values. Returns the number of new fields.
 fn set_all(
@@ -121,19 +121,19 @@ const SET_FLAGS: Flags = Flags::DENYOOM.with(Flags::FAST);
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("hset", -4, Group::Hash, hset).keys(MODIFY).flags(SET_FLAGS).doc(
+    Command::write("hset", -4, Group::Hash, hset).retold(Retold::Same).keys(MODIFY).flags(SET_FLAGS).doc(
         "2.0.0",
         "O(1) for each field/value pair added, so O(N) to add N field/value pairs when the command is called with multiple field/value pairs.",
         "key field value [field value ...]",
         "Creates or modifies the value of a field in a hash.",
     ),
-    Command::write("hmset", -4, Group::Hash, hmset).keys(MODIFY).flags(SET_FLAGS).doc(
+    Command::write("hmset", -4, Group::Hash, hmset).retold(Retold::Same).keys(MODIFY).flags(SET_FLAGS).doc(
         "2.0.0",
         "O(N) where N is the number of fields being set.",
         "key field value [field value ...]",
         "Sets the values of multiple fields.",
     ),
-    Command::write("hsetnx", 4, Group::Hash, hsetnx)
+    Command::write("hsetnx", 4, Group::Hash, hsetnx).retold(Retold::With(tell_field))
         .keys(&[KeySpec::one(1, Access::Insert)])
         .flags(SET_FLAGS)
         .doc(
@@ -154,7 +154,7 @@ pub const ROWS: &[Command] = &[
         "key field [field ...]",
         "Returns the values of all fields in a hash.",
     ),
-    Command::write("hdel", -3, Group::Hash, hdel)
+    Command::write("hdel", -3, Group::Hash, hdel).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Remove)])
         .flags(Flags::FAST)
         .doc(

@@ -10,10 +10,12 @@ pub mod fields;
 pub mod lifetime;
 pub mod whole;
 
+use holdfast_engine::command::Args;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::keyspace::{Edit, View};
+use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::record::{Record, Value};
+use holdfast_engine::reply::Reply;
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::Object;
 use holdfast_engine::value::hash::{Hash, HashLimits};
@@ -146,6 +148,15 @@ fn change_or_create<T>(
         effects.event(EventClass::HASH, event, view.db(), key);
     }
     Ok(result)
+}
+
+/// Tells replicas the new value of the field that is the second argument.
+fn tell_field(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
+    let (key, field) = (args[1], args[2]);
+    let hash = view.peek(key).and_then(|record| hash_in(record).ok());
+    if let Some(value) = hash.and_then(|hash| hash.get(field, view.now())) {
+        told.push(view.db(), &[b"HSET", key, field, value.text(&mut itoa::Buffer::new())]);
+    }
 }
 
 #[cfg(test)]

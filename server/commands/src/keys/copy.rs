@@ -4,7 +4,7 @@ use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec, Scope};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{Options, database, is};
-use holdfast_engine::handler::{Command, NamedDatabases};
+use holdfast_engine::handler::{Command, NamedDatabases, Retold};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::DbIndex;
@@ -96,7 +96,7 @@ fn named_by_copy(args: Args<'_>) -> NamedDatabases {
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("copy", -3, Group::Generic, copy)
+    Command::write("copy", -3, Group::Generic, copy).retold(Retold::Same)
         .keys(&[
             KeySpec::one(1, Access::Read),
             KeySpec::one(2, Access::Overwrite),
@@ -110,7 +110,7 @@ pub const ROWS: &[Command] = &[
             "source destination [DB destination-db] [REPLACE]",
             "Copies the value of a key to a new key.",
         ),
-    Command::write("move", 3, Group::Generic, move_)
+    Command::write("move", 3, Group::Generic, move_).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Update)])
         .scope(Scope::All)
         .databases(|args| NamedDatabases::These([integer_text(args[2]), None]))

@@ -262,4 +262,22 @@ mod tests {
         let record: Record = value.into_record(b"k", None);
         assert!(matches!(record.value(), holdfast_engine::record::Value::Integer(10)));
     }
+
+    #[test]
+    fn a_stream_of_redis_8_6_is_read() {
+        // From redis-server 8.6.2, after XADD with IDMP by two producers.
+        let payload = b"\x1a\x01\x10\x00\x00\x01\xa2\xa1\xd0\x98\xf7\x00\x00\x00\x00\x00\x00\
+            \x00\x00\xc3*3\x113\x00\x00\x00\x14\x00\x03\x01\x00\x01\x01\x01\x81a\x02\x00\x01\x02 \n\
+            \x05\x00\x01\x81b\x02\x04 \n\x00\x05\xe0\x01\n\x00\x0b\xa0\n\x01\x01\xff\x03\x81\x00\x00\
+            \x01\xa2\xa1\xd0\x99\x02\x00\x81\x00\x00\x01\xa2\xa1\xd0\x98\xf7\x00\x00\x00\x03\x00@d@d\
+            \x02\x02p1\x02\x02i2\x81\x00\x00\x01\xa2\xa1\xd0\x98\xf7\x00\x02i1\x81\x00\x00\x01\xa2\xa1\
+            \xd0\x99\x02\x00\x02p2\x01\x02i2\x81\x00\x00\x01\xa2\xa1\xd0\x98\xfc\x00\x03\x00\r\x00\xfeMs\r\
+            \xcc\x9b\xc0\xb9";
+        let mut bench = Bench::new();
+        assert_eq!(restored(&mut bench, &[b"RESTORE", b"s", b"0", payload]), "OK");
+        bench.check(&[
+            ("XLEN s", "3"),
+            ("XRANGE s - + COUNT 1", "[[\"1798011132151-0\" [\"a\" \"b\"]]]"),
+        ]);
+    }
 }

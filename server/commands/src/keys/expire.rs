@@ -3,8 +3,8 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{ExpiryForm, Options, integer, is};
+use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
@@ -130,36 +130,51 @@ const KEY: &[KeySpec] = &[KeySpec::one(1, Access::Modify)];
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("expire", -3, Group::Generic, expire).keys(KEY).flags(Flags::FAST).doc(
-        "1.0.0",
-        "O(1)",
-        "key seconds [NX | XX | GT | LT]",
-        "Sets the expiration time of a key in seconds.",
-    ),
-    Command::write("pexpire", -3, Group::Generic, pexpire).keys(KEY).flags(Flags::FAST).doc(
-        "2.6.0",
-        "O(1)",
-        "key milliseconds [NX | XX | GT | LT]",
-        "Sets the expiration time of a key in milliseconds.",
-    ),
-    Command::write("expireat", -3, Group::Generic, expireat).keys(KEY).flags(Flags::FAST).doc(
-        "1.2.0",
-        "O(1)",
-        "key unix-time-seconds [NX | XX | GT | LT]",
-        "Sets the expiration time of a key to a Unix timestamp.",
-    ),
-    Command::write("pexpireat", -3, Group::Generic, pexpireat).keys(KEY).flags(Flags::FAST).doc(
-        "2.6.0",
-        "O(1)",
-        "key unix-time-milliseconds [NX | XX | GT | LT]",
-        "Sets the expiration time of a key to a Unix milliseconds timestamp.",
-    ),
-    Command::write("persist", 2, Group::Generic, persist).keys(KEY).flags(Flags::FAST).doc(
-        "2.2.0",
-        "O(1)",
-        "key",
-        "Removes the expiration time of a key.",
-    ),
+    Command::write("expire", -3, Group::Generic, expire)
+        .retold(Retold::Expiry)
+        .keys(KEY)
+        .flags(Flags::FAST)
+        .doc(
+            "1.0.0",
+            "O(1)",
+            "key seconds [NX | XX | GT | LT]",
+            "Sets the expiration time of a key in seconds.",
+        ),
+    Command::write("pexpire", -3, Group::Generic, pexpire)
+        .retold(Retold::Expiry)
+        .keys(KEY)
+        .flags(Flags::FAST)
+        .doc(
+            "2.6.0",
+            "O(1)",
+            "key milliseconds [NX | XX | GT | LT]",
+            "Sets the expiration time of a key in milliseconds.",
+        ),
+    Command::write("expireat", -3, Group::Generic, expireat)
+        .retold(Retold::Expiry)
+        .keys(KEY)
+        .flags(Flags::FAST)
+        .doc(
+            "1.2.0",
+            "O(1)",
+            "key unix-time-seconds [NX | XX | GT | LT]",
+            "Sets the expiration time of a key to a Unix timestamp.",
+        ),
+    Command::write("pexpireat", -3, Group::Generic, pexpireat)
+        .retold(Retold::Expiry)
+        .keys(KEY)
+        .flags(Flags::FAST)
+        .doc(
+            "2.6.0",
+            "O(1)",
+            "key unix-time-milliseconds [NX | XX | GT | LT]",
+            "Sets the expiration time of a key to a Unix milliseconds timestamp.",
+        ),
+    Command::write("persist", 2, Group::Generic, persist)
+        .retold(Retold::Expiry)
+        .keys(KEY)
+        .flags(Flags::FAST)
+        .doc("2.2.0", "O(1)", "key", "Removes the expiration time of a key."),
 ];
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
+use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{CommandResult, Reply};
 
@@ -54,9 +54,11 @@ fn renamenx(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comma
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
     Command::write("rename", 3, Group::Generic, rename)
+        .retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Take), KeySpec::one(2, Access::Overwrite)])
         .doc("1.0.0", "O(1)", "key newkey", "Renames a key and overwrites the destination."),
     Command::write("renamenx", 3, Group::Generic, renamenx)
+        .retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Take), KeySpec::one(2, Access::Create)])
         .flags(Flags::FAST)
         .doc(

@@ -3,7 +3,7 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
+use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::value::integer_text;
@@ -128,37 +128,37 @@ const PUSH_FLAGS: Flags = Flags::DENYOOM.with(Flags::FAST);
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("lpush", -3, Group::List, lpush).keys(INSERT).flags(PUSH_FLAGS).doc(
+    Command::write("lpush", -3, Group::List, lpush).retold(Retold::Same).keys(INSERT).flags(PUSH_FLAGS).doc(
         "1.0.0",
         "O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.",
         "key element [element ...]",
         "Prepends one or more elements to a list. Creates the key if it doesn't exist.",
     ),
-    Command::write("rpush", -3, Group::List, rpush).keys(INSERT).flags(PUSH_FLAGS).doc(
+    Command::write("rpush", -3, Group::List, rpush).retold(Retold::Same).keys(INSERT).flags(PUSH_FLAGS).doc(
         "1.0.0",
         "O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.",
         "key element [element ...]",
         "Appends one or more elements to a list. Creates the key if it doesn't exist.",
     ),
-    Command::write("lpushx", -3, Group::List, lpushx).keys(INSERT).flags(PUSH_FLAGS).doc(
+    Command::write("lpushx", -3, Group::List, lpushx).retold(Retold::Same).keys(INSERT).flags(PUSH_FLAGS).doc(
         "2.2.0",
         "O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.",
         "key element [element ...]",
         "Prepends one or more elements to a list only when the list exists.",
     ),
-    Command::write("rpushx", -3, Group::List, rpushx).keys(INSERT).flags(PUSH_FLAGS).doc(
+    Command::write("rpushx", -3, Group::List, rpushx).retold(Retold::Same).keys(INSERT).flags(PUSH_FLAGS).doc(
         "2.2.0",
         "O(1) for each element added, so O(N) to add N elements when the command is called with multiple arguments.",
         "key element [element ...]",
         "Appends an element to a list only when the list exists.",
     ),
-    Command::write("lpop", -2, Group::List, lpop).keys(TAKE).flags(Flags::FAST).doc(
+    Command::write("lpop", -2, Group::List, lpop).retold(Retold::Same).keys(TAKE).flags(Flags::FAST).doc(
         "1.0.0",
         "O(N) where N is the number of elements returned",
         "key [count]",
         "Returns the first elements in a list after removing it. Deletes the list if the last element was popped.",
     ),
-    Command::write("rpop", -2, Group::List, rpop).keys(TAKE).flags(Flags::FAST).doc(
+    Command::write("rpop", -2, Group::List, rpop).retold(Retold::Same).keys(TAKE).flags(Flags::FAST).doc(
         "1.0.0",
         "O(N) where N is the number of elements returned",
         "key [count]",

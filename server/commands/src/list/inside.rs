@@ -3,8 +3,8 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{self, integer};
+use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::record::Value;
 use holdfast_engine::reply::{CommandResult, Reply};
@@ -120,7 +120,7 @@ const REMOVE: &[KeySpec] = &[KeySpec::one(1, Access::Remove)];
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("lset", 4, Group::List, lset)
+    Command::write("lset", 4, Group::List, lset).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Modify)])
         .flags(Flags::DENYOOM)
         .doc(
@@ -129,7 +129,7 @@ pub const ROWS: &[Command] = &[
             "key index element",
             "Sets the value of an element in a list by its index.",
         ),
-    Command::write("linsert", 5, Group::List, linsert)
+    Command::write("linsert", 5, Group::List, linsert).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Insert)])
         .flags(Flags::DENYOOM)
         .doc(
@@ -138,13 +138,13 @@ pub const ROWS: &[Command] = &[
             "key <BEFORE | AFTER> pivot element",
             "Inserts an element before or after another element in a list.",
         ),
-    Command::write("lrem", 4, Group::List, lrem).keys(REMOVE).doc(
+    Command::write("lrem", 4, Group::List, lrem).retold(Retold::Same).keys(REMOVE).doc(
         "1.0.0",
         "O(N+M) where N is the length of the list and M is the number of elements removed.",
         "key count element",
         "Removes elements from a list. Deletes the list if the last element was removed.",
     ),
-    Command::write("ltrim", 4, Group::List, ltrim).keys(REMOVE).doc(
+    Command::write("ltrim", 4, Group::List, ltrim).retold(Retold::Same).keys(REMOVE).doc(
         "1.0.0",
         "O(N) where N is the number of elements to be removed by the operation.",
         "key start stop",

@@ -3,7 +3,7 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::{Command, options};
+use holdfast_engine::handler::{Command, Retold, options};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::value::integer_text;
@@ -184,13 +184,13 @@ pub(super) const MOVE_KEYS: &[KeySpec] =
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("lmove", 5, Group::List, lmove).keys(MOVE_KEYS).flags(Flags::DENYOOM).doc(
+    Command::write("lmove", 5, Group::List, lmove).retold(Retold::Same).keys(MOVE_KEYS).flags(Flags::DENYOOM).doc(
         "6.2.0",
         "O(1)",
         "source destination <LEFT | RIGHT> <LEFT | RIGHT>",
         "Returns an element after popping it from one list and pushing it to another. Deletes the list if the last element was moved.",
     ),
-    Command::write("rpoplpush", 3, Group::List, rpoplpush)
+    Command::write("rpoplpush", 3, Group::List, rpoplpush).retold(Retold::Same)
         .keys(MOVE_KEYS)
         .flags(Flags::DENYOOM)
         .doc(
@@ -199,7 +199,7 @@ pub const ROWS: &[Command] = &[
             "source destination",
             "Returns the last element of a list after removing and pushing it to another list. Deletes the list if the last element was popped.",
         ),
-    Command::write("lmpop", -4, Group::List, lmpop)
+    Command::write("lmpop", -4, Group::List, lmpop).retold(Retold::Same)
         .keys(&[KeySpec::counted(1, Access::Take)])
         .flags(Flags::MOVABLE_KEYS)
         .doc(

@@ -3,8 +3,8 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;
+use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::host::{Grant, GrantKind};
 use holdfast_engine::keyspace::{View, locks};
 use holdfast_engine::reply::{CommandResult, Reply};
@@ -113,6 +113,7 @@ fn check(view: &View<'_>, args: Args<'_>) -> CommandResult {
 
 /// LOCK.RELEASE. The server also runs it on its own.
 pub const RELEASE: Command = Command::write("lock.release", -3, Group::Lock, release)
+    .retold(Retold::Never)
     .keys(&[KeySpec::one(1, Access::Remove)])
     .flags(Flags::FAST)
     .doc(
@@ -126,6 +127,7 @@ pub const RELEASE: Command = Command::write("lock.release", -3, Group::Lock, rel
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
     Command::write("lock.renew", -4, Group::Lock, renew)
+        .retold(Retold::Never)
         .keys(LOCK_KEY)
         .flags(Flags::FAST)
         .doc(

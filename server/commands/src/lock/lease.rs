@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use holdfast_engine::command::{Args, Flags, Group, Scope};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::integer;
+use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::host::{Grant, GrantKind};
 use holdfast_engine::keyspace::{View, locks};
 use holdfast_engine::record::is_lock;
@@ -169,6 +169,7 @@ fn info(view: &View<'_>, args: Args<'_>) -> CommandResult {
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
     Command::write("lease.grant", 2, Group::Lock, grant)
+        .retold(Retold::Never)
         .scope(Scope::All)
         .flags(Flags::DENYOOM)
         .doc(
@@ -179,6 +180,7 @@ pub const ROWS: &[Command] = &[
         )
         .differs("Holdfast's own."),
     Command::write("lease.renew", 2, Group::Lock, renew)
+        .retold(Retold::Never)
         .scope(Scope::All)
         .doc(
             "holdfast 0.1",
@@ -188,6 +190,7 @@ pub const ROWS: &[Command] = &[
         )
         .differs("Holdfast's own."),
     Command::write("lease.revoke", 2, Group::Lock, revoke)
+        .retold(Retold::Never)
         .scope(Scope::All)
         .doc(
             "holdfast 0.1",

@@ -2,7 +2,7 @@
 
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
-use holdfast_engine::handler::Command;
+use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::value::Object;
@@ -156,7 +156,7 @@ pub(super) fn members_of(set: &Set) -> BulkList {
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("sadd", -3, Group::Set, sadd)
+    Command::write("sadd", -3, Group::Set, sadd).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Insert)])
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .doc(
@@ -165,7 +165,7 @@ pub const ROWS: &[Command] = &[
             "key member [member ...]",
             "Adds one or more members to a set. Creates the key if it doesn't exist.",
         ),
-    Command::write("srem", -3, Group::Set, srem)
+    Command::write("srem", -3, Group::Set, srem).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Remove)])
         .flags(Flags::FAST)
         .doc(
@@ -174,7 +174,7 @@ pub const ROWS: &[Command] = &[
             "key member [member ...]",
             "Removes one or more members from a set. Deletes the set if the last member was removed.",
         ),
-    Command::write("smove", 4, Group::Set, smove)
+    Command::write("smove", 4, Group::Set, smove).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Take), KeySpec::one(2, Access::Insert)])
         .flags(Flags::FAST)
         .doc(

@@ -4,9 +4,9 @@ use holdfast_engine::collections::FixedMap;
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::integer;
-use holdfast_engine::keyspace::{Edit, View};
+use holdfast_engine::handler::{Command, Retold};
+use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::value::listpack::Listpack;
 use holdfast_engine::value::set::Set;
@@ -238,9 +238,24 @@ fn srandmember(view: &View<'_>, args: Args<'_>) -> CommandResult {
     Ok(Reply::Bulks(list))
 }
 
+/// Tells replicas which members were drawn here.
+fn tell_popped(view: &View<'_>, args: Args<'_>, reply: &Reply, told: &mut Told) {
+    let key = args[1];
+    if view.peek(key).is_none() {
+        return told.value(view.db(), key, None);
+    }
+    let mut remove: Vec<&[u8]> = vec![b"SREM", key];
+    match reply {
+        Reply::Bulk(member) => remove.push(member),
+        Reply::BulkSet(members) => remove.extend(members.iter().flatten()),
+        _ => return,
+    }
+    told.push(view.db(), &remove);
+}
+
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("spop", -2, Group::Set, spop)
+    Command::write("spop", -2, Group::Set, spop).retold(Retold::With(tell_popped))
         .keys(&[KeySpec::one(1, Access::Take)])
         .flags(Flags::FAST)
         .doc(

@@ -3,8 +3,8 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;
+use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::limits::Limits;
 use holdfast_engine::reply::{CommandResult, Reply};
@@ -205,7 +205,7 @@ fn zincrby(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("zadd", -4, Group::SortedSet, zadd)
+    Command::write("zadd", -4, Group::SortedSet, zadd).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Modify)])
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .doc(
@@ -214,7 +214,7 @@ pub const ROWS: &[Command] = &[
             "key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]",
             "Adds one or more members to a sorted set, or updates their scores. Creates the key if it doesn't exist.",
         ),
-    Command::write("zincrby", 4, Group::SortedSet, zincrby)
+    Command::write("zincrby", 4, Group::SortedSet, zincrby).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Update)])
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .doc(

@@ -6,8 +6,8 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass, Wait};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;
+use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::value::number::parse_f64;
@@ -241,7 +241,7 @@ const MANY_KEYS_COMPLEXITY: &str = "O(K) + O(M*log(N)) where K is the number of 
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("zpopmin", -2, Group::SortedSet, zpopmin)
+    Command::write("zpopmin", -2, Group::SortedSet, zpopmin).retold(Retold::Same)
         .keys(KEY)
         .flags(Flags::FAST)
         .doc(
@@ -250,7 +250,7 @@ pub const ROWS: &[Command] = &[
             "key [count]",
             "Returns the lowest-scoring members from a sorted set after removing them. Deletes the sorted set if the last member was popped.",
         ),
-    Command::write("zpopmax", -2, Group::SortedSet, zpopmax)
+    Command::write("zpopmax", -2, Group::SortedSet, zpopmax).retold(Retold::Same)
         .keys(KEY)
         .flags(Flags::FAST)
         .doc(
@@ -259,7 +259,7 @@ pub const ROWS: &[Command] = &[
             "key [count]",
             "Returns the highest-scoring members from a sorted set after removing them. Deletes the sorted set if the last member was popped.",
         ),
-    Command::write("zmpop", -4, Group::SortedSet, zmpop)
+    Command::write("zmpop", -4, Group::SortedSet, zmpop).retold(Retold::Same)
         .keys(&[KeySpec::counted(1, Access::Take)])
         .flags(Flags::MOVABLE_KEYS)
         .doc(
@@ -268,7 +268,7 @@ pub const ROWS: &[Command] = &[
             "numkeys key [key ...] <MIN | MAX> [COUNT count]",
             "Returns the highest- or lowest-scoring members from one or more sorted sets after removing them. Deletes the sorted set if the last member was popped.",
         ),
-    Command::write("bzpopmin", -3, Group::SortedSet, bzpopmin)
+    Command::write("bzpopmin", -3, Group::SortedSet, bzpopmin).retold(Retold::Same)
         .keys(KEYS_BEFORE_TIMEOUT)
         .flags(Flags::BLOCKING.with(Flags::FAST))
         .doc(
@@ -277,7 +277,7 @@ pub const ROWS: &[Command] = &[
             "key [key ...] timeout",
             "Removes and returns the member with the lowest score from one or more sorted sets. Blocks until a member is available otherwise. Deletes the sorted set if the last element was popped.",
         ),
-    Command::write("bzpopmax", -3, Group::SortedSet, bzpopmax)
+    Command::write("bzpopmax", -3, Group::SortedSet, bzpopmax).retold(Retold::Same)
         .keys(KEYS_BEFORE_TIMEOUT)
         .flags(Flags::BLOCKING.with(Flags::FAST))
         .doc(
@@ -286,7 +286,7 @@ pub const ROWS: &[Command] = &[
             "key [key ...] timeout",
             "Removes and returns the member with the highest score from one or more sorted sets. Blocks until a member available otherwise.  Deletes the sorted set if the last element was popped.",
         ),
-    Command::write("bzmpop", -5, Group::SortedSet, bzmpop)
+    Command::write("bzmpop", -5, Group::SortedSet, bzmpop).retold(Retold::Same)
         .keys(&[KeySpec::counted(2, Access::Take)])
         .flags(Flags::BLOCKING.with(Flags::MOVABLE_KEYS))
         .doc(

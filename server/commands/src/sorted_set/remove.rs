@@ -2,8 +2,8 @@
 
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::integer;
+use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::record::Value;
 use holdfast_engine::reply::{CommandResult, Reply};
@@ -94,7 +94,7 @@ const COMPLEXITY: &str = "O(log(N)+M) with N being the number of elements in the
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("zrem", -3, Group::SortedSet, zrem)
+    Command::write("zrem", -3, Group::SortedSet, zrem).retold(Retold::Same)
         .keys(KEY)
         .flags(Flags::FAST)
         .doc(
@@ -103,7 +103,7 @@ pub const ROWS: &[Command] = &[
             "key member [member ...]",
             "Removes one or more members from a sorted set. Deletes the sorted set if all members were removed.",
         ),
-    Command::write("zremrangebyrank", 4, Group::SortedSet, zremrangebyrank)
+    Command::write("zremrangebyrank", 4, Group::SortedSet, zremrangebyrank).retold(Retold::Same)
         .keys(KEY)
         .doc(
             "2.0.0",
@@ -111,7 +111,7 @@ pub const ROWS: &[Command] = &[
             "key start stop",
             "Removes members in a sorted set within a range of indexes. Deletes the sorted set if all members were removed.",
         ),
-    Command::write("zremrangebyscore", 4, Group::SortedSet, zremrangebyscore)
+    Command::write("zremrangebyscore", 4, Group::SortedSet, zremrangebyscore).retold(Retold::Same)
         .keys(KEY)
         .doc(
             "1.2.0",
@@ -119,7 +119,7 @@ pub const ROWS: &[Command] = &[
             "key min max",
             "Removes members in a sorted set within a range of scores. Deletes the sorted set if all members were removed.",
         ),
-    Command::write("zremrangebylex", 4, Group::SortedSet, zremrangebylex)
+    Command::write("zremrangebylex", 4, Group::SortedSet, zremrangebylex).retold(Retold::Same)
         .keys(KEY)
         .doc(
             "2.8.9",

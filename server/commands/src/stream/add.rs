@@ -3,9 +3,9 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{integer, is};
-use holdfast_engine::keyspace::{Edit, View};
+use holdfast_engine::handler::{Command, Retold};
+use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::limits::Limits;
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
@@ -14,7 +14,7 @@ use holdfast_engine::value::stream::entries::BLOCK_LEN_MAX;
 use holdfast_engine::value::stream::{BlockLimits, Keep, Stream, StreamId, Trim};
 
 use super::producers::Mark;
-use super::{bookkeeping_event, edit_stream, event, id_reply, strict_id};
+use super::{bookkeeping_event, edit_stream, event, id_reply, peek_stream, strict_id, tell_length};
 
 /// The options of XADD before the id, or those of XTRIM.
 #[derive(Debug, Default)]
@@ -327,6 +327,8 @@ fn xadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
     };
     effects.changed(1);
     let Some(trimmed) = trimmed else { return Ok(id_reply(id)) };
+    let added = due_ms.is_none().then_some(id);
+    tell_added(view, key, (added, fields), options.trim.is_some());
     match due_ms {
         Some(_) => bookkeeping_event(view, "xdelay", key, effects),
         None => event(view, "xadd", key, effects),
@@ -335,6 +337,32 @@ fn xadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
         event(view, "xtrim", key, effects);
     }
     Ok(id_reply(id))
+}
+
+/// Tells replicas the entry that XADD has made, with the id that it got here.
+fn tell_added(
+    view: &mut View<'_>,
+    key: &[u8],
+    (id, fields): (Option<StreamId>, &[&[u8]]),
+    is_trimmed: bool,
+) {
+    if !view.tells() {
+        return;
+    }
+    let mut told = Told::default();
+    if let Some(id) = id {
+        let id = id.text();
+        let mut add: Vec<&[u8]> = vec![b"XADD", key, &id[..]];
+        add.extend(fields);
+        told.push(view.db(), &add);
+    } else if peek_stream(view, key).is_ok_and(|of| of.is_some_and(|of| of.entries.is_empty())) {
+        // The stream exists, for commands on its groups.
+        told.value(view.db(), key, view.peek(key));
+    }
+    if is_trimmed {
+        tell_length(view, key, &mut told);
+    }
+    view.tell(&told);
 }
 
 /// Adds an entry of alternating fields and values with the next id. Creates the stream if it does
@@ -350,25 +378,33 @@ pub(super) fn append(
 ) -> Result<(), CommandError> {
     let limits = view.limits();
     let now_ms = u64::try_from(view.now().0).unwrap_or(0);
-    let add = |stream: &mut Stream| -> Result<(), CommandError> {
+    let add = |stream: &mut Stream| -> Result<StreamId, CommandError> {
         let id = NewId::Any.resolve(stream, now_ms)?;
         stream.entries.add(id, fields, BlockLimits::from(limits));
-        Ok(())
+        Ok(id)
     };
-    if edit_stream(view, key, effects, |stream| add(stream).map(Edit::Made))?.is_none() {
-        let mut stream = Stream::default();
-        add(&mut stream)?;
-        view.set_object(key, Object::Stream(Box::new(stream)), None, effects);
-    } else if view.host().has_blocked_clients() {
-        effects.ready(view.db(), key);
-    }
+    let id = match edit_stream(view, key, effects, |stream| add(stream).map(Edit::Made))? {
+        Some(id) => {
+            if view.host().has_blocked_clients() {
+                effects.ready(view.db(), key);
+            }
+            id
+        }
+        None => {
+            let mut stream = Stream::default();
+            let id = add(&mut stream)?;
+            view.set_object(key, Object::Stream(Box::new(stream)), None, effects);
+            id
+        }
+    };
+    tell_added(view, key, (Some(id), fields), false);
     event(view, "xadd", key, effects);
     effects.changed(1);
     Ok(())
 }
 
 /// The rows of this file.
-pub const ROWS: &[Command] = &[Command::write("xadd", -5, Group::Stream, xadd)
+pub const ROWS: &[Command] = &[Command::write("xadd", -5, Group::Stream, xadd).retold(Retold::Never)
     .keys(&[KeySpec::one(1, Access::Modify)])
     .flags(Flags::DENYOOM.with(Flags::FAST))
     .doc(

@@ -5,9 +5,9 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec, Scope};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{integer, is};
-use holdfast_engine::keyspace::{Edit, View};
+use holdfast_engine::handler::{Command, Retold};
+use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::stream::{Entries, Group as StreamGroup, StreamId};
@@ -16,7 +16,8 @@ use super::budget::Budget;
 use super::dead::{Dead, bury, can_bury};
 use super::pending::idle_ms;
 use super::{
-    bookkeeping_event, edit_group, entry_reply, id_reply, no_key_or_group, range_start, stream_at,
+    bookkeeping_event, edit_group, entry_reply, id_reply, ids_in, no_key_or_group, range_start,
+    stream_at, tell_group,
 };
 
 /// Parses an integer, with a specific error.
@@ -344,9 +345,22 @@ fn xautoclaim(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Com
     Ok(Reply::Array(vec![id_reply(cursor), Reply::Array(taken), Reply::Array(deleted)]))
 }
 
+/// Also tells what became of the entries that were not claimed: deleted ones are not pending now.
+fn tell_claimed(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
+    let ids: Vec<StreamId> = args[5..].iter().map_while(|id| StreamId::parse(id, 0)).collect();
+    tell_group(view, (args[1], args[2], args[3]), &ids, told);
+}
+
+fn tell_auto_claimed(view: &View<'_>, args: Args<'_>, reply: &Reply, told: &mut Told) {
+    let Reply::Array(parts) = reply else { return };
+    // The claimed entries, and the ids of deleted ones.
+    let ids: Vec<StreamId> = parts.iter().skip(1).flat_map(ids_in).collect();
+    tell_group(view, (args[1], args[2], args[3]), &ids, told);
+}
+
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("xclaim", -6, Group::Stream, xclaim)
+    Command::write("xclaim", -6, Group::Stream, xclaim).retold(Retold::With(tell_claimed))
         .keys(&[KeySpec::one(1, Access::Modify)])
         .scope(Scope::KeysUnlessDeadLetters)
         .flags(Flags::FAST)
@@ -356,7 +370,7 @@ pub const ROWS: &[Command] = &[
             "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]",
             "Changes, or acquires, ownership of a message in a consumer group, as if the message was delivered a consumer group member.",
         ),
-    Command::write("xautoclaim", -6, Group::Stream, xautoclaim)
+    Command::write("xautoclaim", -6, Group::Stream, xautoclaim).retold(Retold::With(tell_auto_claimed))
         .keys(&[KeySpec::one(1, Access::Take)])
         .scope(Scope::KeysUnlessDeadLetters)
         .flags(Flags::FAST)

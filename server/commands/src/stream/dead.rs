@@ -5,7 +5,7 @@
 
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
-use holdfast_engine::keyspace::View;
+use holdfast_engine::keyspace::{Told, View};
 use holdfast_engine::value::stream::StreamId;
 use holdfast_engine::value::stream::block::Item;
 use holdfast_engine::value::stream::entries::BLOCK_LEN_MAX;
@@ -107,6 +107,9 @@ pub(super) fn bury(
             texts.extend(origin);
         }
         append(view, &to, &texts, effects)?;
+        let mut told = Told::default();
+        told.push(view.db(), &[b"XACK", key, group, &id]);
+        view.tell(&told);
     }
     Ok(())
 }

@@ -3,9 +3,9 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{integer, is};
-use holdfast_engine::keyspace::{Edit, View};
+use holdfast_engine::handler::{Command, Retold};
+use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::value::Object;
 use holdfast_engine::value::stream::group::DeadLetters;
@@ -252,8 +252,25 @@ fn help(_view: &View<'_>, _args: Args<'_>) -> CommandResult {
     Ok(Reply::Array(HELP.iter().copied().map(Reply::simple).collect()))
 }
 
+/// Tells replicas of a new group, without its dead letters, which Redis does not have.
+fn tell_created(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
+    let mut create = vec![&b"XGROUP"[..]];
+    let mut rest = &args[1..];
+    while let [word, after @ ..] = rest {
+        // The first four are no options.
+        if create.len() > 4 && is(word, DEADLETTER) {
+            rest = after.get(3..).unwrap_or_default();
+        } else {
+            create.push(word);
+            rest = after;
+        }
+    }
+    told.push(view.db(), &create);
+}
+
 const SUBCOMMANDS: &[Command] = &[
     Command::write("create", -5, Group::Stream, create)
+        .retold(Retold::With(tell_created))
         .of("xgroup")
         .keys(&[
             KeySpec::one(2, Access::Insert),
@@ -268,15 +285,18 @@ const SUBCOMMANDS: &[Command] = &[
         )
         .differs("Has DEADLETTER: what was delivered so often goes to another stream."),
     Command::write("createconsumer", 5, Group::Stream, createconsumer)
+        .retold(Retold::Same)
         .of("xgroup")
         .keys(&[KeySpec::one(2, Access::Insert)])
         .flags(Flags::DENYOOM)
         .doc("6.2.0", "O(1)", "key group consumer", "Creates a consumer in a consumer group."),
     Command::write("delconsumer", 5, Group::Stream, delconsumer)
+        .retold(Retold::Same)
         .of("xgroup")
         .keys(&[KeySpec::one(2, Access::Remove)])
         .doc("5.0.0", "O(1)", "key group consumer", "Deletes a consumer from a consumer group."),
     Command::write("destroy", 4, Group::Stream, destroy)
+        .retold(Retold::Same)
         .of("xgroup")
         .keys(&[KeySpec::one(2, Access::Remove)])
         .doc(
@@ -291,6 +311,7 @@ const SUBCOMMANDS: &[Command] = &[
         .flags(Flags::LOADING.with(Flags::STALE))
         .doc("5.0.0", "O(1)", "", "Returns helpful text about the different subcommands."),
     Command::write("setid", -5, Group::Stream, setid)
+        .retold(Retold::Same)
         .of("xgroup")
         .keys(&[KeySpec::one(2, Access::Modify)])
         .doc(

@@ -24,9 +24,10 @@ mod tests;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::integer;
-use holdfast_engine::keyspace::{Edit, View};
+use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::record::{Record, Value};
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
+use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::Object;
 use holdfast_engine::value::stream::block::Item;
 use holdfast_engine::value::stream::{BlockLimits, Entries, Group, Stream, StreamId};
@@ -87,12 +88,17 @@ fn edit_stream<T>(
 ) -> Result<Option<T>, CommandError> {
     let (now, limits) = (view.now(), BlockLimits::from(view.limits()));
     let (mut released, mut has_new_due) = (0, false);
+    let (tells, db, mut told) = (view.tells(), view.db(), Told::default());
     let edited = view.edit(key, effects, |record| {
         let Some(Object::Stream(stream)) = record.object_mut() else {
             return Edit::Declined(Err(CommandError::WRONG_TYPE));
         };
         let due = stream.first_due();
+        let last_id = stream.entries.last_id;
         released = stream.release_due(now, RELEASED_AT_ONCE, limits);
+        if released > 0 && tells {
+            tell_after(&stream.entries, last_id, (db, key), &mut told);
+        }
         let edit = match work(stream) {
             Ok(edit) => edit.map(Ok),
             Err(error) => Edit::Declined(Err(error)),
@@ -104,6 +110,7 @@ fn edit_stream<T>(
         view.note_due(key);
     }
     if released > 0 {
+        view.tell(&told);
         event(view, "xadd", key, effects);
         effects.changed(released as u64);
     }
@@ -216,6 +223,92 @@ fn event(view: &View<'_>, name: &'static str, key: &[u8], effects: &mut Effects)
 /// Reports a change that does not affect the stream's entries.
 fn bookkeeping_event(view: &View<'_>, name: &'static str, key: &[u8], effects: &mut Effects) {
     effects.bookkeeping_event(EventClass::STREAM, name, view.db(), key);
+}
+
+/// Tells replicas the entries after `last_id`.
+fn tell_after(entries: &Entries, last_id: StreamId, (db, key): (DbIndex, &[u8]), told: &mut Told) {
+    let Some(from) = last_id.next() else { return };
+    let room = &mut itoa::Buffer::new();
+    for item in entries.range(from, StreamId::MAX) {
+        let id = item.id.text();
+        let mut texts = Vec::with_capacity(2 * item.fields.len());
+        for (field, value) in item.fields {
+            texts.push(field.text(room).to_vec());
+            texts.push(value.text(room).to_vec());
+        }
+        let mut add: Vec<&[u8]> = vec![b"XADD", key, &id[..]];
+        add.extend(texts.iter().map(Vec::as_slice));
+        told.push(db, &add);
+    }
+}
+
+/// Tells replicas how many entries a stream has after a trim. The blocks that `~` removes differ
+/// there.
+fn tell_length(view: &View<'_>, key: &[u8], told: &mut Told) {
+    if let Ok(Some(stream)) = peek_stream(view, key) {
+        let len = stream.entries.len().to_string();
+        told.push(view.db(), &[b"XTRIM", key, b"MAXLEN", b"=", len.as_bytes()]);
+    }
+}
+
+/// Tells replicas which of these entries a group has pending, and how far it has read.
+fn tell_group(
+    view: &View<'_>,
+    (key, name, consumer): (&[u8], &[u8], &[u8]),
+    ids: &[StreamId],
+    told: &mut Told,
+) {
+    let Ok(Some(stream)) = peek_stream(view, key) else { return };
+    let Some(group) = stream.groups.get(name) else { return };
+    let db = view.db();
+    if ids.is_empty() {
+        told.push(db, &[b"XGROUP", b"CREATECONSUMER", key, name, consumer]);
+    }
+    for id in ids {
+        let text = id.text();
+        let Some(pending) = group.pending().get(id) else {
+            told.push(db, &[b"XACK", key, name, &text]);
+            continue;
+        };
+        let at = pending.delivered_at.0.to_string();
+        let count = pending.deliveries.to_string();
+        let owner = &pending.consumer[..];
+        let claim: [&[u8]; 12] = [
+            b"XCLAIM",
+            key,
+            name,
+            owner,
+            b"0",
+            &text,
+            b"TIME",
+            at.as_bytes(),
+            b"RETRYCOUNT",
+            count.as_bytes(),
+            b"FORCE",
+            b"JUSTID",
+        ];
+        told.push(db, &claim);
+    }
+    let last = group.last_id.text();
+    let read = group.entries_read.unwrap_or(-1).to_string();
+    told.push(db, &[b"XGROUP", b"SETID", key, name, &last, b"ENTRIESREAD", read.as_bytes()]);
+}
+
+/// The ids in a list of entries or ids, without those of deleted entries.
+fn ids_in(replies: &Reply) -> Vec<StreamId> {
+    let Reply::Array(replies) = replies else { return Vec::new() };
+    let id_of = |reply: &Reply| {
+        let id = match reply {
+            Reply::Array(entry) if matches!(entry.get(1), Some(Reply::NilArray)) => return None,
+            Reply::Array(entry) => entry.first()?,
+            id => id,
+        };
+        match id {
+            Reply::Bulk(text) => StreamId::parse(text, 0),
+            _ => None,
+        }
+    };
+    replies.iter().filter_map(id_of).collect()
 }
 
 /// `NOGROUP No such key '…' or consumer group '…'`, followed by `rest`.

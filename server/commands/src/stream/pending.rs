@@ -3,8 +3,8 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{integer, is};
+use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
@@ -138,7 +138,7 @@ fn xpending(view: &View<'_>, args: Args<'_>) -> CommandResult {
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("xack", -4, Group::Stream, xack)
+    Command::write("xack", -4, Group::Stream, xack).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Modify)])
         .flags(Flags::FAST)
         .doc(

@@ -7,9 +7,9 @@
 use holdfast_engine::command::{Access, Args, Begin, Find, Flags, Group, KeySpec, Scope};
 use holdfast_engine::effects::{Effects, Wait};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{integer, is};
-use holdfast_engine::keyspace::{Edit, View};
+use holdfast_engine::handler::{Command, Retold};
+use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::stream::{Entries, StreamId};
@@ -18,8 +18,8 @@ use super::budget::{self, Budget};
 use super::claim::{Claims, Done};
 use super::dead::{Dead, bury, can_bury};
 use super::{
-    bookkeeping_event, due_entries, edit_group, entry_reply, last_id, no_key_or_group, peek_stream,
-    stream_at, strict_id,
+    bookkeeping_event, due_entries, edit_group, entry_reply, ids_in, last_id, no_key_or_group,
+    peek_stream, stream_at, strict_id, tell_group,
 };
 
 /// The command whose arguments are parsed.
@@ -464,6 +464,28 @@ fn read_again(
     (Some(Reply::Array(replies)), delivered)
 }
 
+/// Tells replicas which entries the consumer got, and when.
+fn tell_read(view: &View<'_>, args: Args<'_>, reply: &Reply, told: &mut Told) {
+    let Ok(Request { keys, member: Some(member), claim_idle_ms, .. }) =
+        Request::parse(args, Form::Xreadgroup, view.now())
+    else {
+        return;
+    };
+    if claim_idle_ms.is_some() {
+        // The reply does not name the deleted entries that were no longer pending.
+        for key in keys {
+            told.value(view.db(), key, view.peek(key));
+        }
+        return;
+    }
+    let found: &[(Reply, Reply)] = if let Reply::PairMap(found) = reply { found } else { &[] };
+    for key in keys {
+        let entries = found.iter().find(|(name, _)| *name == Reply::bulk(key));
+        let ids = entries.map_or(Vec::new(), |(_, entries)| ids_in(entries));
+        tell_group(view, (key, member.group, member.consumer), &ids, told);
+    }
+}
+
 const fn keys(from: i64) -> KeySpec {
     KeySpec {
         begin: Begin::Keyword("STREAMS", from, first_key),
@@ -488,7 +510,7 @@ pub const ROWS: &[Command] = &[
             "Returns messages from multiple streams with IDs greater than the ones requested. Blocks until a message is available otherwise.",
         )
         .differs("Has MAXCOUNT and MAXSIZE, as Redis 8.10; the size is an estimate."),
-    Command::write("xreadgroup", -7, Group::Stream, xreadgroup)
+    Command::write("xreadgroup", -7, Group::Stream, xreadgroup).retold(Retold::With(tell_read))
         .keys(&[keys(4)])
         .scope(Scope::KeysUnlessClaims)
         .flags(Flags::BLOCKING.with(Flags::MOVABLE_KEYS))

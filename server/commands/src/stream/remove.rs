@@ -3,14 +3,14 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{integer, is};
-use holdfast_engine::keyspace::{Edit, View};
+use holdfast_engine::handler::{Command, Retold};
+use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::value::stream::StreamId;
 
 use super::add::{AddOptions, Reader};
-use super::{bookkeeping_event, edit_stream, event, strict_id};
+use super::{bookkeeping_event, edit_stream, event, strict_id, tell_length};
 
 /// `XDEL key id [id ...]`: the number of removed entries. O(1) per entry.
 fn xdel(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
@@ -114,9 +114,13 @@ fn xsetid(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
     Ok(Reply::Ok)
 }
 
+fn tell_trimmed(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
+    tell_length(view, args[1], told);
+}
+
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("xdel", -3, Group::Stream, xdel)
+    Command::write("xdel", -3, Group::Stream, xdel).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Remove)])
         .flags(Flags::FAST)
         .doc(
@@ -125,7 +129,7 @@ pub const ROWS: &[Command] = &[
             "key id [id ...]",
             "Returns the number of messages after removing them from a stream.",
         ),
-    Command::write("xtrim", -4, Group::Stream, xtrim)
+    Command::write("xtrim", -4, Group::Stream, xtrim).retold(Retold::With(tell_trimmed))
         .keys(&[KeySpec::one(1, Access::Remove)])
         .doc(
             "5.0.0",
@@ -133,7 +137,7 @@ pub const ROWS: &[Command] = &[
             "key <MAXLEN | MINID> [= | ~] threshold [LIMIT count]",
             "Deletes messages from the beginning of a stream.",
         ),
-    Command::write("xsetid", -3, Group::Stream, xsetid)
+    Command::write("xsetid", -3, Group::Stream, xsetid).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Modify)])
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .doc(

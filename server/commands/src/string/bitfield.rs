@@ -4,7 +4,7 @@ use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{Options, integer, is};
-use holdfast_engine::handler::{Command, KeyUse};
+use holdfast_engine::handler::{Command, KeyUse, Retold};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::record::Value;
 use holdfast_engine::reply::{CommandResult, Reply};
@@ -291,7 +291,7 @@ fn use_by_bitfield(args: Args<'_>) -> KeyUse {
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("bitfield", -2, Group::Bitmap, bitfield)
+    Command::write("bitfield", -2, Group::Bitmap, bitfield).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::UpdateVaries)])
         .use_of_key(use_by_bitfield)
         .flags(Flags::DENYOOM)

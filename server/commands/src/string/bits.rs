@@ -3,8 +3,8 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{integer, is};
+use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::record::Value;
 use holdfast_engine::reply::{CommandResult, Reply};
@@ -220,7 +220,7 @@ pub(super) fn len_of(view: &View<'_>, key: &[u8]) -> Result<usize, CommandError>
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("setbit", 4, Group::Bitmap, setbit)
+    Command::write("setbit", 4, Group::Bitmap, setbit).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Update)])
         .flags(Flags::DENYOOM)
         .doc(

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::integer;
+use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::record::{INLINE_VALUE_LEN_MAX, Record, StringValue};
 use holdfast_engine::reply::{CommandResult, Reply};
@@ -141,7 +141,7 @@ const RANGE_COMPLEXITY: &str = "O(N) where N is the length of the returned strin
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("append", 3, Group::String, append)
+    Command::write("append", 3, Group::String, append).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Insert)])
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .doc(
@@ -150,7 +150,7 @@ pub const ROWS: &[Command] = &[
             "key value",
             "Appends a string to the value of a key. Creates the key if it doesn't exist.",
         ),
-    Command::write("setrange", 4, Group::String, setrange)
+    Command::write("setrange", 4, Group::String, setrange).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Modify)])
         .flags(Flags::DENYOOM)
         .doc(

@@ -4,7 +4,7 @@ use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{ExpiryArg, ExpiryForm, Options, is};
-use holdfast_engine::handler::{Command, KeyUse};
+use holdfast_engine::handler::{Command, KeyUse, Retold};
 use holdfast_engine::host::{Grant, GrantKind};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::record::StringValue;
@@ -313,7 +313,7 @@ pub const ROWS: &[Command] = &[
             "key milliseconds value",
             "Sets both string value and expiration time in milliseconds of a key. The key is created if it doesn't exist.",
         ),
-    Command::write("getex", -2, Group::String, getex)
+    Command::write("getex", -2, Group::String, getex).retold(Retold::Expiry)
         .keys(&[KeySpec::one(1, Access::Update)])
         .flags(Flags::FAST)
         .doc(

@@ -1,4 +1,4 @@
-//! Reads values in RDB's encodings: those of every Redis up to 7.4, and of Valkey 9.
+//! Reads values in RDB's encodings: those of every Redis up to 8.6, and of Valkey 9.
 
 use std::io::Read;
 
@@ -14,8 +14,8 @@ use crate::value::listpack::{Entry, Listpack};
 use crate::value::set::Set;
 use crate::value::sorted_set::{Accumulator, SortedSet};
 
-/// Checks that [`decode()`] knows a type, at least by name. After an unknown type the rest of a file
-/// cannot be parsed.
+/// Checks that [`decode()`] knows a type, at least by name. After an unknown type the rest of a
+/// file cannot be parsed.
 ///
 /// # Errors
 /// If the type is unknown.
@@ -23,7 +23,7 @@ pub fn known(kind: u8, writer: Writer) -> Result<(), DumpError> {
     /// Opcodes are numbered down from 255 and types up from 0. No type is near this bound yet.
     const MARKS_FROM: u8 = 224;
     let newest = match writer {
-        Writer::Redis => kind::HASH_LISTPACK_EX,
+        Writer::Redis => kind::STREAM_4,
         Writer::Valkey => kind::HASH_METADATA_PRE_GA,
     };
     match kind {
@@ -68,7 +68,7 @@ pub fn decode<R: Read>(
         kind::HASH_METADATA_PRE_GA..=kind::HASH_LISTPACK_EX => {
             Object::Hash(hash_with_expiries(kind, source, fit)?)
         }
-        kind::STREAM | kind::STREAM_2 | kind::STREAM_3 => {
+        kind::STREAM | kind::STREAM_2 | kind::STREAM_3 | kind::STREAM_4 => {
             Object::Stream(Box::new(super::stream::decode(kind, source)?))
         }
         6 | 7 => return Err(DumpError::Unsupported("a value of a module")),

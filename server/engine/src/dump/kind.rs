@@ -47,6 +47,8 @@ pub const HASH_LISTPACK_EX_PRE_GA: u8 = 23;
 pub const HASH_METADATA: u8 = 24;
 /// A small hash with expiring fields, of Redis 7.4.
 pub const HASH_LISTPACK_EX: u8 = 25;
+/// A stream of Redis 8.6.
+pub const STREAM_4: u8 = 26;
 
 /// A list node that is one long element, stored as a plain string.
 pub const NODE_PLAIN: u64 = 1;

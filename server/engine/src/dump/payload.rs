@@ -35,6 +35,15 @@ pub fn dump(record: &Record) -> Vec<u8> {
     framed(sink, version)
 }
 
+/// The payload of a record's value as Redis 7.0 reads it: without the expiries of a hash's fields.
+#[must_use]
+pub fn dump_value(record: &Record) -> Vec<u8> {
+    let mut sink = Sink::compressing();
+    sink.byte(kind_of(record));
+    encode(record, &mut sink);
+    framed(sink, RDB_VERSION_WRITTEN)
+}
+
 /// Appends the version and the checksum to a body.
 fn framed(mut sink: Sink, version: u16) -> Vec<u8> {
     sink.raw(&version.to_le_bytes());

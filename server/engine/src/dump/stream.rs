@@ -1,9 +1,9 @@
 //! Streams in RDB's encoding.
 //!
 //! Streams are written as type 19 of Redis 7.0. Types 15 of Redis 5 and 21 of Redis 7.2 can be read
-//! too. Type 15 lacks the counters. Only type 21 has the time at which a consumer last received an
-//! entry, so Holdfast's files have it in an AUX field before the key. Another one has what no Redis
-//! knows: delayed messages, and where groups send dead letters.
+//! too, and 26 of Redis 8.6. Type 15 lacks the counters. Only types 21 and 26 have the time at which
+//! a consumer last received an entry, so Holdfast's files have it in an AUX field before the key.
+//! Another one has what no Redis knows: delayed messages, and where groups send dead letters.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -136,7 +136,31 @@ pub(super) fn decode<R: Read>(kind: u8, source: &mut Source<R>) -> Result<Stream
             return Err(BAD_GROUP);
         }
     }
+    if kind == kind::STREAM_4 {
+        let producers = read_producers(source)?;
+        stream.producers = Some(producers).filter(|of| *of != Producers::default()).map(Box::new);
+    }
     Ok(stream)
+}
+
+/// Reads what producers have sent that they may send again, as Redis 8.6 writes it.
+fn read_producers<R: Read>(source: &mut Source<R>) -> Result<Producers, DumpError> {
+    let mut small = || u32::try_from(source.length()?).map_err(|_| BAD_EXTRAS);
+    let (duration_s, messages_max) = (small()?, small()?);
+    let mut producers = Producers::default();
+    producers.configure(Some(duration_s), Some(messages_max));
+    for _ in 0..source.length()? {
+        let name = source.string()?;
+        for _ in 0..source.length()? {
+            let message = source.string()?;
+            let entry = read_id(source)?;
+            // Their ids are those of the time at which they were added.
+            let at = UnixMillis(i64::try_from(entry.ms).unwrap_or(i64::MAX));
+            producers.remember(&name, &message, entry, at);
+        }
+    }
+    (producers.added, producers.duplicates) = (source.length()?, source.length()?);
+    Ok(producers)
 }
 
 /// Decodes the pending entries of a group, and its consumers with their share of them.
@@ -160,7 +184,7 @@ fn read_group<R: Read>(
             return Err(BAD_GROUP);
         }
         let active_at = match kind {
-            kind::STREAM_3 => Some(read_time(source)?).filter(|at| at.0 != -1),
+            kind::STREAM_3 | kind::STREAM_4 => Some(read_time(source)?).filter(|at| at.0 != -1),
             // The best available estimate.
             _ => Some(seen_at),
         };

@@ -4,7 +4,8 @@ use std::ops::Range;
 
 use crate::command::Args;
 use crate::error::CommandError;
-use crate::keyspace::View;
+use crate::keyspace::{Told, View};
+use crate::reply::Reply;
 
 /// How a command names the script that it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,3 +66,22 @@ pub type Waits = fn(&View<'_>, Args<'_>) -> Option<Vec<Vec<u8>>>;
 
 /// The error for a user who may not read every key, if the command reads keys not named in it.
 pub type ReadsUnnamed = fn(Args<'_>) -> Option<CommandError>;
+
+/// How replicas that speak Redis's protocol learn what a command has changed.
+#[derive(Debug, Clone, Copy)]
+pub enum Retold {
+    /// By the new values of its keys. Right for every command on keys, but slow for large values.
+    Values,
+    /// By the command itself: it does the same there, at any time.
+    Same,
+    /// By the new expiry of its key. Nothing else changes.
+    Expiry,
+    /// Not at all, because Redis has nothing like it; or by the command itself, with
+    /// [`View::tell`].
+    Never,
+    /// By the commands that this function adds. It is called after the command, with its reply.
+    With(Retell),
+}
+
+/// Adds the commands that repeat a change.
+pub type Retell = fn(&View<'_>, Args<'_>, &Reply, &mut Told);

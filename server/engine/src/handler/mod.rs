@@ -13,7 +13,9 @@ mod row;
 mod table;
 
 pub use acl::{CATEGORIES, categories};
-pub use arguments::{Channels, KeyUse, Passwords, ReadsUnnamed, ScriptName, UseOfKey, Waits};
+pub use arguments::{
+    Channels, KeyUse, Passwords, ReadsUnnamed, Retell, Retold, ScriptName, UseOfKey, Waits,
+};
 pub use row::{
     Command, Handler, NamedDatabases, ReadHandler, Runner, ScriptError, ScriptHandler, WaitHandler,
     WriteHandler,

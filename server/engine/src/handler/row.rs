@@ -1,6 +1,8 @@
 //! A row of the command table: a command and the function that runs it.
 
-use super::arguments::{Channels, KeyUse, Passwords, ReadsUnnamed, ScriptName, UseOfKey, Waits};
+use super::arguments::{
+    Channels, KeyUse, Passwords, ReadsUnnamed, Retold, ScriptName, UseOfKey, Waits,
+};
 use crate::command::Flags;
 use crate::command::{Args, Group};
 use crate::command::{KeySpec, Scope, legacy_triple};
@@ -126,6 +128,8 @@ pub struct Command {
     pub databases: fn(Args<'_>) -> NamedDatabases,
     /// Returns the arguments with which it runs again after it was blocked, if they change.
     pub waits_with: Option<Waits>,
+    /// How replicas that speak Redis's protocol learn what it has changed.
+    pub retold: Retold,
     /// The version of Redis (or `holdfast 0.1`) that introduced it.
     pub since: &'static str,
     /// The version of the protocol between members in which it exists, see
@@ -161,6 +165,7 @@ impl Command {
             reads_unnamed: |_| None,
             databases: |_| NamedDatabases::None,
             waits_with: None,
+            retold: Retold::Values,
             since: "1.0.0",
             protocol: 1,
             complexity: "O(1)",
@@ -299,6 +304,13 @@ impl Command {
     #[must_use]
     pub const fn waits_with(mut self, waits_with: Waits) -> Self {
         self.waits_with = Some(waits_with);
+        self
+    }
+
+    /// Sets how replicas that speak Redis's protocol learn what it has changed.
+    #[must_use]
+    pub const fn retold(mut self, retold: Retold) -> Self {
+        self.retold = retold;
         self
     }
 

@@ -9,6 +9,7 @@ use foldhash::SharedSeed;
 use foldhash::fast::{FixedState, FoldHasher};
 
 use super::capture::Orphan;
+use super::feed::Feed;
 use super::libraries::Libraries;
 use super::locks::Locks;
 use super::place::{SHARD_BITS, SHARDS};
@@ -38,6 +39,8 @@ pub struct Keyspace {
     pub(super) snapshotting: AtomicBool,
     pub(super) orphans: Mutex<Vec<Orphan>>,
     pub(super) libraries: RwLock<Arc<Libraries>>,
+    /// Where changes are told while replicas are fed.
+    pub(super) feed: OnceLock<Arc<dyn Feed>>,
 }
 
 /// One database.
@@ -92,6 +95,7 @@ impl Keyspace {
             snapshotting: AtomicBool::new(false),
             orphans: Mutex::default(),
             libraries: RwLock::default(),
+            feed: OnceLock::new(),
         }
     }
 

@@ -4,5 +4,7 @@
 pub(crate) const CAPTURE: u8 = 1;
 /// Record changes for the journal.
 pub(crate) const JOURNAL: u8 = 2;
+/// Tell changes to the feed of replicas.
+pub(crate) const FEED: u8 = 8;
 /// Refuse changes.
 pub(crate) const REFUSE: u8 = 4;

@@ -1,8 +1,10 @@
 //! Loads snapshots, and switches the hooks of commands on and off.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 use super::databases::Keyspace;
+use super::feed::{Feed, Told};
 use super::hooks;
 use super::libraries::Libraries;
 use super::place::{LockMode, Plan, SHARDS, ShardId};
@@ -12,7 +14,7 @@ use crate::context::{Context, Touch};
 use crate::effects::{Effects, EventClass, Notice};
 use crate::error::CommandError;
 use crate::host::{Alone, Host};
-use crate::record::Record;
+use crate::record::{Record, is_lock, iterate};
 use crate::time::{DbIndex, UnixMillis};
 
 impl Keyspace {
@@ -45,6 +47,57 @@ impl Keyspace {
     #[must_use]
     pub fn records_changes(&self) -> bool {
         self.hooks.load(Acquire) & hooks::JOURNAL != 0
+    }
+
+    /// Sets the feed of replicas, to which nothing is told until [`Keyspace::tell_changes`]. Only
+    /// the first call has an effect.
+    pub fn feed_to(&self, feed: Arc<dyn Feed>) {
+        let _ = self.feed.set(feed);
+    }
+
+    /// Sets whether changes are told to the feed. To begin, call it at the cut of the snapshot that
+    /// replicas get.
+    pub fn tell_changes(&self, on: bool) {
+        self.set_hook(hooks::FEED, on);
+    }
+
+    /// Appends commands to the feed. The shards that they are about must be locked.
+    pub(super) fn tell(&self, told: &Told) {
+        if let Some(feed) = self.feed.get() {
+            feed.append(told);
+        }
+    }
+
+    /// Tells the feed, if it is used, that a key has expired. Its shard must be locked.
+    #[inline]
+    pub(super) fn tell_expired(&self, db: DbIndex, record: &Record) {
+        if self.hooks.load(Relaxed) & hooks::FEED != 0 && !is_lock(record) {
+            let mut told = Told::default();
+            told.value(db, record.key(), None);
+            self.tell(&told);
+        }
+    }
+
+    /// Removes all locks. Call it before anything else uses this keyspace. Returns their number.
+    pub fn drop_locks(&self) -> usize {
+        let mut dropped = 0;
+        for db in self.dbs.iter().filter_map(std::sync::OnceLock::get) {
+            for (shard, side) in db.map.shards().iter().zip(&db.sides) {
+                let mut table = shard.write();
+                let locks = iterate(&table).filter(|record| is_lock(record));
+                let hashes: Vec<u64> = locks.map(|record| self.hash(record.key())).collect();
+                for hash in hashes {
+                    let gone = table.remove_entry(hash, |(record, _)| {
+                        is_lock(record) && self.hash(record.key()) == hash
+                    });
+                    if let Some((record, _)) = gone {
+                        side.note_removed(hash, &record);
+                        dropped += 1;
+                    }
+                }
+            }
+        }
+        dropped
     }
 
     /// Sets whether commands that may change keys are refused. The host supplies the error.
@@ -120,6 +173,10 @@ impl Keyspace {
         view.set_libraries(Libraries::clone(&staged.libraries()));
         // Cannot fail: these bytes were made by the same code.
         let _ = self.locks.restore(&staged.locks.save());
+        if let Some(feed) = self.feed.get() {
+            self.tell_changes(false);
+            feed.replaced();
+        }
         Ok(effects)
     }
 

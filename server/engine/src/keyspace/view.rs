@@ -16,6 +16,7 @@ use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 
 use super::databases::Keyspace;
+use super::feed::Told;
 use super::hooks;
 use super::libraries::Libraries;
 use super::lock::Held;
@@ -99,6 +100,8 @@ pub struct View<'k> {
     hooks: u8,
     /// The calls of a script or transaction that changed something, for the journal.
     changes: Changes,
+    /// What its calls have changed, for replicas.
+    told: Option<Box<Told>>,
     /// The fencing token that the current call has drawn; 0 if none.
     drawn: Cell<u64>,
     /// Whether a script has stopped, and must run again with all shards.
@@ -136,6 +139,7 @@ impl<'k> View<'k> {
         Self {
             hooks: 0,
             changes: Changes::default(),
+            told: None,
             drawn: Cell::new(0),
             shelf: OnceCell::new(),
             keyspace,
@@ -319,6 +323,46 @@ impl<'k> View<'k> {
         }
         self.wrote |= wrote;
         result
+    }
+
+    /// Runs a call. If it changed anything, `tell` says what, for replicas.
+    pub(crate) fn retell_call<T>(
+        &mut self,
+        call: impl FnOnce(&mut Self) -> T,
+        tell: impl FnOnce(&Self, &T, &mut Told),
+    ) -> T {
+        let wrote = std::mem::replace(&mut self.wrote, false);
+        let result = call(self);
+        if self.wrote {
+            let mut told = self.told.take().unwrap_or_default();
+            tell(self, &result, &mut told);
+            self.told = Some(told);
+        }
+        self.wrote |= wrote;
+        result
+    }
+
+    /// Whether there are replicas that [`View::tell`] tells.
+    #[inline]
+    #[must_use]
+    pub fn tells(&self) -> bool {
+        self.hooks() & hooks::FEED != 0
+    }
+
+    /// Tells replicas what the running command has done that neither its arguments nor its reply
+    /// say. It comes before what its row tells.
+    pub fn tell(&mut self, told: &Told) {
+        if self.tells() {
+            self.told.get_or_insert_default().append(told);
+        }
+    }
+
+    /// Hands what was told to the feed of replicas. The shards are still locked.
+    #[inline]
+    pub(crate) fn feed(&mut self) {
+        if let Some(told) = self.told.take().filter(|told| !told.is_empty()) {
+            self.keyspace.tell(&told);
+        }
     }
 
     /// Writes the recorded calls to the journal. The shards are still locked.

@@ -213,6 +213,15 @@ impl Lane for ThroughLog {
         {
             return Submitted::Later;
         }
+        if node.source.is_set()
+            && let Some(error) = cluster::refused_on_replica(node, parts.session, (kind, entry))
+        {
+            if !self.group.slots.is_empty() {
+                return Submitted::Later;
+            }
+            refuse_and_keep_transaction_state(parts, kind, error);
+            return Submitted::Done;
+        }
         if kind == Kind::Local {
             if !leads && !self.caught_up && must_catch_up(raft, parts.session, entry) {
                 return Submitted::Wait(Wait::OwnWrites);

@@ -45,6 +45,7 @@ impl Connection {
                 Ok(file) => self.send_file(file).await?,
                 Err(error) => self.reply(&Reply::error(error)),
             },
+            Waiting::Feed(feeding) => return self.feed(feeding).await,
             Waiting::Sleep(duration, reply) => {
                 let until = Instant::now() + duration;
                 self.wait_until(Some(until)).await?;
@@ -123,7 +124,7 @@ impl Connection {
     }
 
     /// Sends a file in parts, each once the client has taken the one before it.
-    async fn send_file(&mut self, file: std::fs::File) -> Result<(), End> {
+    pub(super) async fn send_file(&mut self, file: std::fs::File) -> Result<(), End> {
         let len = file.metadata()?.len();
         self.output.push_copy(format!("${len}\r\n").as_bytes());
         let mut file = tokio::fs::File::from_std(file);

@@ -112,9 +112,8 @@ impl Manifest {
 
     fn parse(text: &str) -> Result<Self, String> {
         if text.starts_with("file ") {
-            return Err("this is the manifest of an append-only file of Redis, which is not read \
-                        here: load its data set as an RDB file instead (start Redis, SAVE, and \
-                        put dump.rdb into 'dir' with another 'appenddirname')"
+            return Err("this is the manifest of an append-only file of Redis: start the server \
+                        with 'appendonly yes', which makes a journal of it"
                 .to_owned());
         }
         let (lines, crc) = text

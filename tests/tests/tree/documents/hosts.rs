@@ -1,5 +1,6 @@
-//! The machines that the documents name: `a` to `f`, each with a server that runs Raft. A reader
-//! reaches them by `redis-cli -h`, `ssh` and `scp`; `systemctl` there stops and starts the server.
+//! The machines that the documents name: `a` to `f`, each with a server that runs Raft, and `old`
+//! with a redis-server, if there is one here. A reader reaches them by `redis-cli -h`, `ssh` and
+//! `scp`; `systemctl` there stops and starts the server.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -8,7 +9,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use holdfast_tests::cluster::Node;
-use holdfast_tests::server::Kind;
+use holdfast_tests::server::{Kind, Server, available};
 
 /// The password of every server.
 pub(super) const PASSWORD: &str = "the password of the documents";
@@ -19,6 +20,7 @@ const BLOCK_TIMEOUT: Duration = Duration::from_secs(300);
 /// The machines, and the directory in which the reader works.
 pub(super) struct Hosts {
     pub nodes: Vec<Node>,
+    old: Server,
     reader: PathBuf,
 }
 
@@ -39,19 +41,23 @@ impl Hosts {
             fs::write(node.dir().join("holdfast.conf"), "").unwrap();
         }
         fs::create_dir(reader.join("requests")).unwrap();
-        let hosts = Self { nodes, reader: reader.to_owned() };
+        let kind = available().pop().unwrap();
+        let old = Server::start(kind, &["--save", "", "--repl-diskless-sync-delay", "0"]);
+        let hosts = Self { nodes, old, reader: reader.to_owned() };
         hosts.write_redis_cli((port, tls_port));
         hosts.write_others();
         hosts
     }
 
     fn write_redis_cli(&self, (port, tls_port): (u16, u16)) {
-        let mut hosts = String::new();
+        let old = self.old.addr().port();
+        let mut hosts = format!("old) port={old} ;;\n");
         let mut addresses = format!("6380) arg={tls_port} ;;\n");
         for (host, node) in HOSTS.iter().zip(&self.nodes) {
             hosts.push_str(&format!("{host}) port={} ;;\n", node.port));
             addresses.push_str(&format!("{host}:6379) arg={} ;;\n", node.addr()));
         }
+        let new = port;
         // On a busy machine the leader may miss answers for a moment, and then changes no members.
         let text = format!(
             r#"#!/bin/sh
@@ -69,6 +75,10 @@ case "$arg" in
 set -- "$@" "$arg"
 done
 PATH=$READERS_PATH
+case "$*" in
+"REPLICAOF old 6379") set -- REPLICAOF 127.0.0.1 {old} ;;
+"REPLICAOF new 6379") set -- REPLICAOF 127.0.0.1 {new} ;;
+esac
 case "$*" in
 *JOIN*|*REMOVE*) ;;
 *) exec redis-cli -e -p "$port" "$@" ;;

@@ -17,6 +17,7 @@ pub(in crate::keyspace) fn drop_expired(
     db: DbIndex,
     effects: &mut Effects,
 ) {
+    keyspace.tell_expired(db, &record);
     effects.expired_keys += 1;
     effects.event(EventClass::EXPIRED, "expired", db, record.key());
     if is_stream(&record) {

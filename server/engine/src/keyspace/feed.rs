@@ -1,0 +1,103 @@
+//! Changes as commands of Redis, for replicas that speak Redis's protocol.
+//!
+//! While there is such a replica, each view collects what its commands have changed ([`Told`]) and
+//! appends it to the feed before it unlocks its shards. So the commands about a key have the order
+//! of its changes.
+
+use crate::command::Args;
+use crate::dump::payload::dump_value;
+use crate::record::{Record, Value, is_lock};
+use crate::time::DbIndex;
+use crate::value::Object;
+
+/// Receives the changes.
+pub trait Feed: Send + Sync {
+    /// Appends commands that replicas must run together. Shards are locked meanwhile, so this must
+    /// not wait.
+    fn append(&self, told: &Told);
+
+    /// All data was replaced, and no commands say so: replicas need a new snapshot.
+    fn replaced(&self);
+}
+
+/// The commands that repeat one change at a replica, encoded as clients send them.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct Told {
+    bytes: Vec<u8>,
+    /// The database of each command, and where it ends in `bytes`.
+    commands: Vec<(DbIndex, usize)>,
+}
+
+impl Told {
+    /// Appends a command, whose name is the first argument.
+    pub fn push(&mut self, db: DbIndex, args: Args<'_>) {
+        let room = &mut itoa::Buffer::new();
+        self.bytes.push(b'*');
+        self.bytes.extend_from_slice(room.format(args.len()).as_bytes());
+        self.bytes.extend_from_slice(b"\r\n");
+        for arg in args {
+            self.bytes.push(b'$');
+            self.bytes.extend_from_slice(room.format(arg.len()).as_bytes());
+            self.bytes.extend_from_slice(b"\r\n");
+            self.bytes.extend_from_slice(arg);
+            self.bytes.extend_from_slice(b"\r\n");
+        }
+        self.commands.push((db, self.bytes.len()));
+    }
+
+    /// Appends the command that sets a key to the value of `record`. Without one, or if it is a
+    /// lock, which Redis does not have, the key is removed.
+    pub fn value(&mut self, db: DbIndex, key: &[u8], record: Option<&Record>) {
+        let Some(record) = record.filter(|record| !is_lock(record)) else {
+            return self.push(db, &[b"UNLINK", key]);
+        };
+        let expires_at = record.own_expiry().map(|at| at.0.to_string());
+        let room = &mut itoa::Buffer::new();
+        let text = match record.value() {
+            Value::Integer(number) => Some(room.format(number).as_bytes()),
+            Value::String(text) => Some(text),
+            Value::Object(Object::String(text)) => Some(&text[..]),
+            Value::Object(_) => None,
+        };
+        match (text, &expires_at) {
+            (Some(text), None) => self.push(db, &[b"SET", key, text]),
+            (Some(text), Some(at)) => {
+                self.push(db, &[b"SET", key, text, b"PXAT", at.as_bytes()]);
+            }
+            (None, at) => {
+                let at = at.as_deref().unwrap_or("0").as_bytes();
+                let payload = dump_value(record);
+                self.push(db, &[b"RESTORE", key, at, &payload, b"REPLACE", b"ABSTTL"]);
+            }
+        }
+    }
+
+    /// Appends the commands of `other`.
+    pub(super) fn append(&mut self, other: &Self) {
+        let begin = self.bytes.len();
+        self.bytes.extend_from_slice(&other.bytes);
+        self.commands.extend(other.commands.iter().map(|(db, end)| (*db, begin + end)));
+    }
+
+    /// Number of commands.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.commands.len()
+    }
+
+    /// Whether there are no commands.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.commands.is_empty()
+    }
+
+    /// The commands in order, each with its database.
+    pub fn each(&self) -> impl Iterator<Item = (DbIndex, &[u8])> {
+        let mut begin = 0;
+        self.commands.iter().map(move |(db, end)| {
+            let command = &self.bytes[begin..*end];
+            begin = *end;
+            (*db, command)
+        })
+    }
+}

@@ -1,0 +1,70 @@
+//! Says what a command has changed in commands that a replica of Redis understands.
+//!
+//! A row says how ([`Retold`]). What a replica gets must not depend on when it runs it: expiries
+//! are points in time, ids and random choices are those that were made here.
+
+use crate::command::{Access, Args, Group};
+use crate::handler::{Command, Retold};
+use crate::keyspace::{Told, View};
+use crate::record::Value;
+use crate::reply::CommandResult;
+use crate::value::Object;
+use crate::value::mortal::Perishable;
+
+/// Whether a replica that runs this command does the same, as far as the values of its keys decide.
+/// Must be called before the command runs here.
+///
+/// Redis 7.0 has no expiries of fields and members, so a replica may still have some that are gone
+/// here.
+pub(crate) fn is_repeatable(row: &Command, args: Args<'_>, view: &View<'_>) -> bool {
+    let mut repeatable = true;
+    if matches!(row.group, Group::Hash | Group::Set | Group::SortedSet) {
+        let _ = row.each_key(args, |index, _| {
+            let record = view.peek(args[index]);
+            repeatable &= record.is_none_or(|record| match record.value() {
+                Value::Object(Object::Set(set)) => set.mortal().is_none(),
+                Value::Object(Object::SortedSet(set)) => set.mortal().is_none(),
+                _ => record.first_field_expiry().is_none(),
+            });
+        });
+    }
+    repeatable
+}
+
+/// Adds the commands that repeat a change. `repeatable` is the answer of [`is_repeatable`].
+pub(crate) fn retell(
+    (row, args): (&Command, Args<'_>),
+    view: &View<'_>,
+    result: &CommandResult,
+    repeatable: bool,
+    told: &mut Told,
+) {
+    match (row.retold, result) {
+        (Retold::Never, _) => {}
+        (Retold::Same, Ok(_)) if repeatable => {
+            // Not the name in the arguments, which `rename-command` may have changed.
+            let mut own = args.to_vec();
+            own[0] = row.parent.unwrap_or(row.name).as_bytes();
+            told.push(view.db(), &own);
+        }
+        (Retold::With(retell), Ok(reply)) if repeatable => retell(view, args, reply, told),
+        (Retold::Expiry, _) => expiry(view, args[1], told),
+        _ => {
+            let _ = row.each_key(args, |index, access| {
+                if !matches!(access, Access::Read | Access::Look | Access::NotKey) {
+                    told.value(view.db(), args[index], view.peek(args[index]));
+                }
+            });
+        }
+    }
+}
+
+fn expiry(view: &View<'_>, key: &[u8], told: &mut Told) {
+    match view.peek(key).map(|record| record.own_expiry()) {
+        None => told.push(view.db(), &[b"UNLINK", key]),
+        Some(None) => told.push(view.db(), &[b"PERSIST", key]),
+        Some(Some(at)) => {
+            told.push(view.db(), &[b"PEXPIREAT", key, at.0.to_string().as_bytes()]);
+        }
+    }
+}

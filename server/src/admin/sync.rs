@@ -1,0 +1,152 @@
+//! SYNC, PSYNC and REPLCONF: what replicas of Redis send, and tools that copy the data.
+
+use std::io;
+use std::sync::Arc;
+
+use holdfast_engine::command::{Flags, Group};
+use holdfast_engine::handler::Command;
+use holdfast_engine::value::integer_text;
+use holdfast_engine::{CommandError, Reply};
+use tokio::sync::oneshot;
+
+use crate::lifecycle::saves::snapshot_for_client;
+use crate::node::backlog::{Named, Place};
+use crate::node::source::Stage;
+use crate::node::{Node, random_hex};
+use crate::route::waiting::{Feeding, LaterFile};
+use crate::route::{Answer, At, Call, ServerCommand, Waiting};
+
+/// Writes a snapshot. Calls `at_cut` at the moment whose state it holds.
+fn snapshot(node: &Arc<Node>, at_cut: impl FnOnce() + Send + 'static) -> LaterFile {
+    let node = Arc::clone(node);
+    let work = tokio::task::spawn_blocking(move || snapshot_for_client(&node, at_cut));
+    LaterFile(Box::pin(async {
+        let written = work.await.unwrap_or_else(|error| Err(io::Error::other(error)));
+        written.map_err(|error| CommandError::new(format!("ERR no snapshot can be sent: {error}")))
+    }))
+}
+
+/// Begins to feed a replica, after a snapshot. PSYNC also tells it where the changes begin.
+fn begin(call: &Call<'_>, tells_place: bool) -> Answer {
+    let node = Arc::clone(call.node);
+    let (client, named) = (call.session.client.id, named(call));
+    let (tell, place) = oneshot::channel::<Place>();
+    let at_cut = move || {
+        let record = || {
+            node.replica.engine.keyspace().tell_changes(true);
+            random_hex(40)
+        };
+        let _ = tell.send(node.backlog.begin(client, named, record));
+    };
+    let file = snapshot(call.node, at_cut);
+    Answer::Wait(Waiting::Feed(Feeding::Begins { place: tells_place.then_some(place), file }))
+}
+
+/// The address that INFO shows for a replica.
+fn named(call: &Call<'_>) -> Named {
+    let copier = &call.session.copier;
+    let seen = call.session.client.addr.rsplit_once(':').map_or("", |(host, _)| host);
+    let host = if copier.host.is_empty() { seen } else { &copier.host };
+    Named { host: host.trim_matches(['[', ']']).to_owned(), port: copier.port }
+}
+
+/// The error for replicas while this server does not have the data of its own source. It also ends
+/// the attempt of a server to replicate itself.
+fn refusal(node: &Node) -> Option<CommandError> {
+    let is_incomplete = match node.replica.raft() {
+        Some(_) => node.source.is_loading(),
+        None => node.source.link().is_some_and(|link| link.stage != Stage::Up),
+    };
+    is_incomplete.then_some(CommandError::known(
+        "NOMASTERLINK Can't SYNC while not connected with my master",
+    ))
+}
+
+/// `SYNC`: a snapshot as an RDB file, and then all changes. After `REPLCONF rdb-only 1`, as from
+/// `redis-cli --rdb`, only the snapshot.
+fn sync(call: &mut Call<'_>) -> Answer {
+    if call.session.copier.rdb_only {
+        return Answer::Wait(Waiting::File(snapshot(call.node, || {})));
+    }
+    refusal(call.node).map_or_else(|| begin(call, false), Answer::from)
+}
+
+/// `PSYNC replicationid offset`: all changes from this byte on; before them a snapshot, if this
+/// server has not kept them so long.
+fn psync(call: &mut Call<'_>) -> Answer {
+    if let Some(error) = refusal(call.node) {
+        return error.into();
+    }
+    let (history, next) = (call.args[1], integer_text(call.args[2]));
+    let Some(next) = next else { return CommandError::NOT_AN_INTEGER.into() };
+    if history != b"?"
+        && let Some(history) =
+            call.node.backlog.resume(call.session.client.id, named(call), (history, next))
+    {
+        return Answer::Wait(Waiting::Feed(Feeding::GoesOn(history)));
+    }
+    begin(call, true)
+}
+
+/// `REPLCONF option value ...`: what a client says about itself before it asks for a copy.
+fn replconf(call: &mut Call<'_>) -> Answer {
+    let (pairs, []) = call.args[1..].as_chunks::<2>() else { return CommandError::SYNTAX.into() };
+    let text = |value: &[u8]| String::from_utf8_lossy(value).into_owned();
+    for [name, value] in pairs {
+        let copier = &mut call.session.copier;
+        match name.to_ascii_lowercase().as_slice() {
+            b"rdb-only" => copier.rdb_only = *value == b"1",
+            b"ip-address" => copier.host = text(value),
+            b"listening-port" => match integer_text(value).and_then(|port| port.try_into().ok()) {
+                Some(port) => copier.port = port,
+                None => return CommandError::NOT_AN_INTEGER.into(),
+            },
+            // A file of known length suits every replica. None depends on this server's release.
+            b"capa" | b"version" => {}
+            // Only a replica that is being fed has anything to acknowledge.
+            b"ack" | b"getack" => return Answer::Many(Vec::new()),
+            _ => {
+                let name = text(name);
+                return CommandError::new(format!("ERR Unrecognized REPLCONF option: {name}"))
+                    .into();
+            }
+        }
+    }
+    Reply::Ok.into()
+}
+
+const ADMIN: Flags = Flags::ADMIN.with(Flags::NOSCRIPT);
+const DIFFERS: &str = "for replicas of version 7 and later, which get no locks and no expiries of \
+                       hash fields";
+
+/// The rows of this file.
+pub const ROWS: &[ServerCommand] = &[
+    ServerCommand::new(
+        Command::server("sync", 1, Group::Server)
+            .flags(ADMIN.with(Flags::NO_MULTI))
+            .doc("1.0.0", "", "", "An internal command used in replication.")
+            .differs(DIFFERS),
+        At::Here,
+        sync,
+    ),
+    ServerCommand::new(
+        Command::server("psync", -3, Group::Server)
+            .flags(ADMIN.with(Flags::NO_MULTI))
+            .doc("2.8.0", "", "replicationid offset", "An internal command used in replication.")
+            .differs(DIFFERS),
+        At::Here,
+        psync,
+    ),
+    ServerCommand::new(
+        Command::server("replconf", -1, Group::Server)
+            .flags(ADMIN.with(Flags::LOADING).with(Flags::STALE).with(Flags::ALLOW_BUSY))
+            .doc(
+                "3.0.0",
+                "O(1)",
+                "",
+                "An internal command for configuring the replication stream.",
+            ),
+        At::Here,
+        replconf,
+    ),
+];

@@ -1,0 +1,95 @@
+//! A cluster as a replica: the leader has the link, and the log has the source and the position. So
+//! the next leader continues at the same byte.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_engine::context::Touch;
+use holdfast_engine::time::DbIndex;
+use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::batch::Items;
+use tokio::runtime::Handle;
+use tokio::task::JoinHandle;
+
+use super::kept::{Kept, Progress, SETTING};
+use super::link;
+use crate::node::source::{Address, Stage};
+use crate::node::{Node, Shutdown};
+use crate::route::shared;
+
+/// How often a node looks whether it must begin to replicate.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// REPLICAOF on the leader: proposes the source, or its end. When this returns, no change of an
+/// earlier source can follow.
+///
+/// # Errors
+/// If the cluster did not take it, or the outcome is unknown.
+pub async fn choose(node: Arc<Node>, address: Option<Address>) -> Result<Reply, CommandError> {
+    if address.as_ref().is_some_and(|address| address.host.contains(' ')) {
+        return Err(CommandError::known("ERR Invalid master host"));
+    }
+    let handle = Handle::current();
+    let chosen = tokio::task::spawn_blocking(move || {
+        let mut items = Items::default();
+        if address.is_none() && node.source.is_loading() {
+            // The snapshot is incomplete, so nothing of it may be seen.
+            items.command(DbIndex(0), Touch::No, &[b"FLUSHALL"]);
+        }
+        let kept = address.clone().map(|address| Kept { address, progress: Progress::Nothing });
+        let text = kept.map(|kept| kept.text()).unwrap_or_default();
+        items.settings(&[SETTING, text.as_bytes()]);
+        let raft = node.replica.raft().map(Arc::clone);
+        let mut proposed = Err(CommandError::known("ERR Raft is off on this node"));
+        // Meanwhile the link cannot propose anything.
+        node.source.choose(address, node.clock.monotonic_us(), || {
+            if let Some(raft) = raft {
+                proposed = handle.block_on(shared::propose(&raft, items));
+            }
+        });
+        // If the proposal failed, the earlier source is still in force.
+        follow_log(&node);
+        link::update_read_only(&node);
+        proposed
+    });
+    match chosen.await {
+        Ok(proposed) => proposed.map(|()| Reply::Ok),
+        Err(_) => Err(CommandError::known("ERR REPLICAOF crashed; see the log")),
+    }
+}
+
+/// Brings this node in line with the source that the log names. Called when that setting changes,
+/// also while an entry is applied: it must not wait.
+pub(super) fn follow_log(node: &Node) {
+    if node.replica.log_time().is_none() {
+        return;
+    }
+    let kept = Kept::of(node);
+    let is_loading = kept.as_ref().is_some_and(|kept| kept.progress == Progress::Loading);
+    node.source.set_loading(is_loading);
+    let address = kept.map(|kept| kept.address);
+    if node.source.link().map(|link| link.address) != address {
+        node.source.learn(address, node.clock.monotonic_us());
+    }
+}
+
+/// Runs the link while this node leads. Ends with the process.
+pub async fn run(node: Arc<Node>) {
+    let mut running: Option<JoinHandle<()>> = None;
+    let mut shutdown = node.shutdown_signal();
+    while *shutdown.borrow_and_update() == Shutdown::No {
+        tokio::select! {
+            () = tokio::time::sleep(LOOK_EVERY) => {}
+            _ = shutdown.changed() => return,
+        }
+        let leads = node.replica.raft().is_some_and(|raft| raft.leads());
+        if !leads || running.as_ref().is_some_and(|link| !link.is_finished()) {
+            continue;
+        }
+        let turn = node.source.turn();
+        let Some(source) = node.source.link().filter(|link| link.stage != Stage::Stopped) else {
+            continue;
+        };
+        running = Some(link::spawn(&node, turn, source.address));
+    }
+}

@@ -1,0 +1,73 @@
+//! A cluster as a replica of Redis, and Redis as a replica of a member.
+#![allow(clippy::unwrap_used)]
+
+use holdfast_tests::client::Client;
+use holdfast_tests::cluster::Cluster;
+use holdfast_tests::samples::{assert_alike, write_all};
+use holdfast_tests::server::{Kind, Server, available, is_available};
+use holdfast_tests::wait::wait_until;
+
+/// Waits until the replica has acknowledged everything that the source's clients wrote.
+#[track_caller]
+fn catch_up(source: &mut Client) {
+    wait_until("the replica has caught up", || source.line("WAIT 1 1000").int() == 1);
+}
+
+#[test]
+fn the_next_leader_goes_on_where_the_last_one_was() {
+    if !is_available(Kind::Ours) || !available().contains(&Kind::Oracle) {
+        return;
+    }
+    let at_once = ["--save", "", "--repl-diskless-sync-delay", "0"];
+    let source = Server::start(Kind::Oracle, &at_once);
+    let mut cluster = Cluster::new(3, &[]);
+    let mut theirs = source.client();
+    write_all(&mut theirs);
+    cluster.client().line("SET old data");
+    // Any node passes it on to the leader.
+    let follower = (cluster.leader() + 1) % 3;
+    let port = source.addr().port().to_string();
+    let told = cluster.nodes[follower].client().cmd(&["REPLICAOF", "127.0.0.1", &port]);
+    assert!(told.is_ok(), "{told:?}");
+    catch_up(&mut theirs);
+    for round in 1..=2 {
+        theirs.line("INCR rounds");
+        let leader = cluster.leader();
+        cluster.nodes[leader].kill();
+        theirs.line("INCR rounds");
+        let _ = cluster.leader();
+        catch_up(&mut theirs);
+        let mut ours = cluster.client();
+        assert_eq!(ours.line("GET rounds").int(), 2 * round);
+        assert!(ours.line("SET k v").is_error("READONLY"));
+        cluster.nodes[leader].start();
+    }
+    assert_eq!(theirs.info("stats", "sync_full"), "1");
+    let mut ours = cluster.client();
+    assert_alike(&mut theirs, &mut ours);
+    assert!(ours.line("REPLICAOF NO ONE").is_ok());
+    assert!(ours.line("SET k v").is_ok());
+    cluster.assert_alike();
+}
+
+#[test]
+fn a_member_feeds_a_replica_of_redis() {
+    if !is_available(Kind::Ours) || !available().contains(&Kind::Oracle) {
+        return;
+    }
+    let mut cluster = Cluster::new(2, &[]);
+    let follower = (cluster.leader() + 1) % 2;
+    let mut ours = cluster.client();
+    write_all(&mut ours);
+    let port = cluster.nodes[follower].port.to_string();
+    let args = ["--save", "", "--replicaof", "127.0.0.1", &port];
+    let replica = Server::start(Kind::Oracle, &args);
+    let mut theirs = replica.client();
+    wait_until("the link is up", || theirs.info("replication", "master_link_status") == "up");
+    assert_alike(&mut ours, &mut theirs);
+    ours.line("FLUSHALL");
+    write_all(&mut ours);
+    ours.line("SET last change");
+    wait_until("the last change is there", || theirs.line("EXISTS last").int() == 1);
+    assert_alike(&mut ours, &mut theirs);
+}

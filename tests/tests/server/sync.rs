@@ -1,0 +1,144 @@
+//! PSYNC and SYNC: redis-server as a replica of ours, and the tools that copy the data.
+#![allow(clippy::unwrap_used)]
+
+use std::io::Read;
+use std::process::{Command, Stdio};
+
+use holdfast_tests::client::Client;
+use holdfast_tests::samples::{assert_alike, write_all};
+use holdfast_tests::server::{Kind, Server, available, is_available};
+use holdfast_tests::wait::wait_until;
+
+/// Starts a server of ours, and a redis-server that replicates it. `None` if this machine has no
+/// redis-server.
+fn pair(args: &[&str]) -> Option<(Server, Server)> {
+    let both = is_available(Kind::Ours) && available().contains(&Kind::Oracle);
+    both.then(|| {
+        let source = Server::start(Kind::Ours, args);
+        let port = source.addr().port().to_string();
+        let replica =
+            Server::start(Kind::Oracle, &["--save", "", "--replicaof", "127.0.0.1", &port]);
+        (source, replica)
+    })
+}
+
+/// Waits until redis-server has acknowledged everything.
+#[track_caller]
+fn catch_up(ours: &mut Client, theirs: &mut Client) {
+    wait_until("the replica has caught up", || {
+        theirs.info("replication", "master_link_status") == "up"
+            && theirs.info("replication", "slave_repl_offset")
+                == ours.info("replication", "master_repl_offset")
+    });
+}
+
+#[test]
+fn redis_gets_the_data_and_every_change() {
+    let Some((source, replica)) = pair(&[]) else { return };
+    let (mut ours, mut theirs) = (source.client(), replica.client());
+    write_all(&mut ours);
+    catch_up(&mut ours, &mut theirs);
+    assert_alike(&mut ours, &mut theirs);
+    ours.line("FLUSHALL");
+    write_all(&mut ours);
+    for line in [
+        // Each of these ends on ours in a way that a replica could not find out by itself.
+        "SET expired value PX 20",
+        "HSET fields a 1 b 2 c 3",
+        "HPEXPIRE fields 20 FIELDS 1 a",
+        "XADD trimmed MAXLEN ~ 10 * f v",
+        "LOCK.ACQUIRE lock owner 10000",
+        "MULTI",
+        "INCR n",
+        "SELECT 3",
+        "INCR n",
+        "EXEC",
+        "SELECT 0",
+    ] {
+        assert!(!ours.line(line).is_any_error(), "{line}");
+    }
+    for n in 0..300 {
+        ours.line(&format!("XADD trimmed MAXLEN ~ 10 * f {n}"));
+    }
+    wait_until("key and field have expired", || {
+        ours.info("stats", "expired_keys") == "1" && theirs.line("HLEN fields").int() == 2
+    });
+    ours.line("HINCRBY fields a 1");
+    catch_up(&mut ours, &mut theirs);
+    for line in ["HMGET fields a b c", "XLEN trimmed", "GET n"] {
+        assert_eq!(theirs.line(line), ours.line(line), "{line}");
+    }
+    assert_eq!(theirs.line("EXISTS lock").int(), 0, "Redis has no locks");
+    ours.line("LOCK.RELEASE lock owner");
+    ours.line("DEL trimmed fields n");
+    catch_up(&mut ours, &mut theirs);
+    assert_alike(&mut ours, &mut theirs);
+    let shown = ours.line("CLIENT LIST TYPE replica").text();
+    assert!(shown.contains("flags=S"), "{shown}");
+    wait_until("the replica is heard of", || {
+        ours.info("replication", "slave0").contains("state=online")
+    });
+}
+
+#[test]
+fn a_replica_that_comes_back_gets_what_it_lacks_unless_it_was_away_too_long() {
+    let Some((source, replica)) = pair(&["--repl-backlog-size", "16kb"]) else { return };
+    let (mut ours, mut theirs) = (source.client(), replica.client());
+    ours.line("SET k 0");
+    catch_up(&mut ours, &mut theirs);
+    assert_eq!(ours.line("CLIENT KILL TYPE replica").int(), 1);
+    ours.line("SET k 1");
+    wait_until("the replica is back", || ours.info("stats", "sync_partial_ok") == "1");
+    // Now it misses more than is kept.
+    replica.signal("STOP");
+    assert_eq!(ours.line("CLIENT KILL TYPE replica").int(), 1);
+    let long = "x".repeat(10_000);
+    for n in 0..10 {
+        ours.cmd(&["SET", &format!("k{n}"), &long]);
+    }
+    replica.signal("CONT");
+    catch_up(&mut ours, &mut theirs);
+    assert_eq!(theirs.line("DBSIZE").int(), 11);
+    assert_eq!(ours.info("stats", "sync_full"), "2");
+    // A snapshot that replaces all data is told, too.
+    let other = Server::start(Kind::Ours, &[]);
+    other.client().line("SET only this");
+    let port = other.addr().port().to_string();
+    assert!(ours.cmd(&["REPLICAOF", "127.0.0.1", &port]).is_ok());
+    wait_until("the replica of the replica follows", || theirs.line("GET only").text() == "this");
+    assert_eq!(theirs.line("DBSIZE").int(), 1);
+}
+
+#[test]
+fn redis_cli_copies_the_data_and_shows_the_changes() {
+    if !is_available(Kind::Ours) || Command::new("redis-cli").arg("-v").output().is_err() {
+        return;
+    }
+    let source = Server::start(Kind::Ours, &[]);
+    let mut ours = source.client();
+    write_all(&mut ours);
+    let port = source.addr().port().to_string();
+    let file = source.dir().join("copy.rdb");
+    let mut cli = Command::new("redis-cli");
+    let copied = cli.args(["-p", &port, "--rdb", file.to_str().unwrap()]).output().unwrap();
+    assert!(copied.status.success(), "{copied:?}");
+    let dump = std::fs::read(&file).unwrap();
+    for kind in available() {
+        let copy = Server::start_with_files(kind, &[], &[("dump.rdb", &dump)]);
+        assert_alike(&mut ours, &mut copy.client());
+    }
+    let mut cli = Command::new("redis-cli");
+    cli.args(["-p", &port, "--replica"]).stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut shown = cli.spawn().unwrap();
+    wait_until("redis-cli is fed", || ours.info("replication", "connected_slaves") == "1");
+    ours.line("SET shown here");
+    let (mut text, mut output) = (String::new(), shown.stdout.take().unwrap());
+    let mut part = [0; 1024];
+    while !text.contains("\"SET\",\"shown\",\"here\"") {
+        let len = output.read(&mut part).unwrap();
+        assert!(len > 0, "redis-cli has ended: {text}");
+        text += &String::from_utf8_lossy(&part[..len]);
+    }
+    shown.kill().unwrap();
+    shown.wait().unwrap();
+}
