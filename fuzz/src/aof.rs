@@ -8,6 +8,7 @@ use holdfast::lifecycle::redis_aof::{Damage, End, files_of, run_commands};
 use holdfast::node::Node;
 use holdfast::route::replay::Replay;
 use holdfast_config::{Config, Request};
+use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::UnixMillis;
 use holdfast_store::claim::Claims;
 
@@ -38,7 +39,7 @@ impl Read for Pieces<'_> {
 /// Runs the commands on an empty server. Returns where they end, and whether that is an error.
 fn replayed(input: &[u8], step: usize) -> (u64, Option<bool>) {
     let mut replay = Replay::new(node());
-    replay.set_time(Some(UnixMillis(1000)));
+    replay.set_time(SourceTime::After(UnixMillis(1000)));
     for command in [&[&b"FLUSHALL"[..]][..], &[b"FUNCTION", b"FLUSH"]] {
         replay.run(node(), command).expect("it runs");
     }

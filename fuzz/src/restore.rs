@@ -176,7 +176,7 @@ static BODIES: LazyLock<Vec<Vec<u8>>> = LazyLock::new(|| {
             assert!(!bench.line(line).is_error(), "{line}");
         }
         let payload = bench.dumped().expect("a value");
-        payload::unframe(&payload).expect("a frame").to_vec()
+        payload::unframe(&payload).expect("a frame").0.to_vec()
     };
     MAKERS.iter().map(body).collect()
 });

@@ -90,6 +90,14 @@ class Server:
                 break
         sys.exit(f"bench: {binary} {' '.join(args)} did not start")
 
+    def info(self, field):
+        """Returns a field of INFO, or None."""
+        conn = Conn(self.port)
+        conn.sock.sendall(conn.encode(["INFO", "replication", "stats", "raft"]))
+        reply = conn.sock.makefile("rb")
+        found = re.search(rf"^{field}:(.*)\r$", reply.read(int(reply.readline()[1:])).decode(), re.M)
+        return found and found.group(1)
+
     def rss_of_all(self):
         """Returns the resident bytes of the server and its children. Shared pages count once."""
         children = Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text()
@@ -128,3 +136,14 @@ class Server:
         self.process.kill()
         self.process.wait()
         shutil.rmtree(self.dir, ignore_errors=True)
+
+
+def cluster(binary, running):
+    """Forms a cluster of three, the first of which leads. Adds the nodes to `running`."""
+    for nth in range(3):
+        raft_port = str(Server.next_port - 2000)
+        running.append(Server("holdfast", binary, ["--raft", "yes", "--raft-port", raft_port]))
+        running[-1].is_ours = True
+        step = ["JOIN", f"127.0.0.1:{running[-1 - nth].port}"] if nth else ["INIT"]
+        Conn(running[-1].port).one("RAFT.CLUSTER", *step)
+    return running[-3:]

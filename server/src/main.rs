@@ -185,6 +185,8 @@ async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode 
         );
         return ExitCode::FAILURE;
     }
+    // Before clients are served, because a replica refuses their writes.
+    holdfast::replicaof::start(&node);
     node.persist.loading.end();
     if let Some(listeners) = listeners {
         listeners.accept(&node, &workers);
@@ -192,9 +194,6 @@ async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode 
     tokio::spawn(holdfast::net::cron::run(Arc::clone(&node), Arc::clone(&workers)));
     tokio::spawn(holdfast::route::wake::timer::run(Arc::clone(&node)));
     warnings::log_all(&node);
-    if node.replica.log_time().is_some() {
-        tokio::spawn(holdfast::replicaof::cluster::run(Arc::clone(&node)));
-    }
     logging::set_role(logging::Role::Master);
     tracing::info!(
         "Ready to accept connections on {} ({count} worker thread{})",

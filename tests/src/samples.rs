@@ -1,6 +1,7 @@
 //! Data of every type, for tests that copy it from one server to another.
 
 use crate::client::Client;
+use crate::wait::wait_until;
 
 /// Commands that write values of every type, and some whose effects a server tells its replicas in
 /// other words.
@@ -104,4 +105,42 @@ pub fn assert_alike(original: &mut Client, copy: &mut Client) {
     for line in READS {
         assert_eq!(copy.line(line), original.line(line), "{line}");
     }
+}
+
+/// Waits until a replica has applied everything that the source's clients wrote.
+///
+/// # Panics
+/// When it takes too long.
+#[track_caller]
+pub fn catch_up(source: &mut Client, replica: &mut Client) {
+    wait_until("the replica has caught up", || {
+        let end = source.info("replication", "master_repl_offset");
+        replica.info("replication", "master_link_status") == "up"
+            && replica.info("replication", "slave_repl_offset") == end
+    });
+}
+
+/// Renews a key at the source while the link is down, as the holder of a lock does, and checks that
+/// the replica has it, although the renewal arrives after the old expiry.
+///
+/// # Panics
+/// When the key is lost.
+pub fn renew_while_the_link_is_down(source: &mut Client, replica: &mut Client) {
+    source.line("SET renewed mine PX 2500");
+    source.line("SET expired mine PX 2500");
+    catch_up(source, replica);
+    assert!(source.line("ACL SETUSER default -psync").is_ok());
+    source.line("CLIENT KILL TYPE replica");
+    // 0 only if this test was held up for seconds.
+    let renewed = source.line("PEXPIRE renewed 600000").int();
+    wait_until("the old expiry has passed", || replica.line("EXISTS renewed").int() == 0);
+    wait_until("INFO says why the link is down", || {
+        replica.info("replication", "holdfast_master_link_failure").contains("NOPERM")
+    });
+    assert_eq!(replica.info("replication", "master_link_status"), "down");
+    wait_until("the other key has expired", || source.line("EXISTS expired").int() == 0);
+    assert!(source.line("ACL SETUSER default +psync").is_ok());
+    catch_up(source, replica);
+    assert_eq!(source.info("stats", "sync_full"), "1");
+    assert_eq!(replica.line("EXISTS renewed expired").int(), renewed);
 }

@@ -35,6 +35,7 @@ pub struct Server {
     process: Process,
     port: u16,
     kind: Kind,
+    program: PathBuf,
 }
 
 impl Kind {
@@ -90,6 +91,18 @@ pub fn is_available(kind: Kind) -> bool {
     false
 }
 
+/// Other releases of Redis and Valkey: the programs in `HOLDFAST_OTHER_RELEASES`, separated by
+/// colons. Reports it if there are none.
+#[must_use]
+pub fn other_releases() -> Vec<PathBuf> {
+    let named = std::env::var_os("HOLDFAST_OTHER_RELEASES").unwrap_or_default();
+    let found: Vec<_> = std::env::split_paths(&named).filter(|path| path.is_file()).collect();
+    if found.is_empty() {
+        skip_loudly("other releases of Redis and Valkey: HOLDFAST_OTHER_RELEASES names none");
+    }
+    found
+}
+
 /// Runs a check on each kind of server that this machine has, one after the other.
 pub fn each(args: &[&str], mut check: impl FnMut(&mut Server)) {
     for kind in available() {
@@ -114,7 +127,7 @@ impl Server {
     /// As [`Server::start`].
     #[must_use]
     pub fn start_with_files(kind: Kind, args: &[&str], files: &[(&str, &[u8])]) -> Self {
-        Self::start_with(kind, args, files, &Vec::new())
+        Self::start_with((kind, None), args, files, &Vec::new())
     }
 
     /// Like [`Server::start`], with additional environment variables, also for later starts.
@@ -123,15 +136,25 @@ impl Server {
     /// As [`Server::start`].
     #[must_use]
     pub fn start_in(kind: Kind, args: &[&str], environment: &Environment) -> Self {
-        Self::start_with(kind, args, &[], environment)
+        Self::start_with((kind, None), args, &[], environment)
+    }
+
+    /// Like [`Server::start`], for one of [`other_releases`].
+    ///
+    /// # Panics
+    /// As [`Server::start`].
+    #[must_use]
+    pub fn start_release(program: &Path, args: &[&str]) -> Self {
+        Self::start_with((Kind::Oracle, Some(program.to_owned())), args, &[], &Vec::new())
     }
 
     fn start_with(
-        kind: Kind,
+        (kind, program): (Kind, Option<PathBuf>),
         args: &[&str],
         files: &[(&str, &[u8])],
         environment: &Environment,
     ) -> Self {
+        let program = program.or_else(|| kind.binary()).expect("the server's binary");
         let started = with_free_ports(|| {
             let port = free_port();
             let mut process = Process::new(&format!("{} {port}", kind.name()));
@@ -139,7 +162,7 @@ impl Server {
             for (name, bytes) in files {
                 fs::write(process.dir().join(name), bytes).expect("writing a file for the server");
             }
-            let mut server = Self { process, port, kind };
+            let mut server = Self { process, port, kind, program: program.clone() };
             server.start_again(args).map(|()| server)
         });
         started.unwrap_or_else(|log| {
@@ -160,8 +183,8 @@ impl Server {
         // The configuration file, if any, must come before all directives.
         let conf_count = usize::from(args.first().is_some_and(|arg| !arg.starts_with("--")));
         let (conf, args) = args.split_at(conf_count);
-        let (binary, addr) = (self.kind.binary().expect("the server's binary"), self.addr());
-        self.process.spawn_server(Command::new(binary).args(conf), addr, args);
+        let addr = self.addr();
+        self.process.spawn_server(Command::new(&self.program).args(conf), addr, args);
         self.process.wait_ready(addr)
     }
 

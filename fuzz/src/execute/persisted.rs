@@ -42,7 +42,7 @@ fn written(side: &Side, detail: Detail, at_cut: impl FnOnce()) -> Vec<u8> {
 /// Loads such a file into a new engine.
 fn read(file: &[u8], seed: u64) -> Side {
     let side = Side::new(seed);
-    let options = ReadOptions { now: UnixMillis(i64::MIN), expired: Expired::Kept, merge: false };
+    let options = ReadOptions::new(UnixMillis(i64::MIN), Expired::Kept);
     rdb::read(side.engine.keyspace(), file, options, |_, _| {}).expect("it was just written");
     side
 }

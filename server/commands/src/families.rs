@@ -74,6 +74,7 @@ pub const FAMILIES: &[&[Command]] = &[
     stream::group::ROWS,
     stream::pending::ROWS,
     stream::producers::ROWS,
+    stream::recorded::ROWS,
     stream::references::ROWS,
     stream::claim::ROWS,
     stream::info::ROWS,

@@ -251,8 +251,7 @@ const READ: &[KeySpec] = &[KeySpec::one(1, Access::Read)];
 const SET_FLAGS: Flags = Flags::DENYOOM.with(Flags::FAST);
 const COMPLEXITY: &str = "O(N) where N is the number of specified members";
 const MEMBERS: &str = "key MEMBERS nummembers member [member ...]";
-const OURS: &str =
-    "Holdfast's own, as HEXPIRE and its like for hashes. DUMP leaves out the expiries.";
+const OURS: &str = "Holdfast's own, as HEXPIRE and its like for hashes.";
 
 const SECONDS: &str = "key seconds [NX | XX | GT | LT] MEMBERS nummembers member [member ...]";
 const MILLIS: &str = "key milliseconds [NX | XX | GT | LT] MEMBERS nummembers member [member ...]";

@@ -141,6 +141,22 @@ impl Config {
         changed
     }
 
+    /// The host and port in `replicaof`.
+    #[must_use]
+    pub fn source(&self) -> Option<(String, u16)> {
+        match &self.values.read()[find(b"replicaof")?] {
+            Value::HostPort(source) => source.clone(),
+            _ => None,
+        }
+    }
+
+    /// Records the last REPLICAOF, for CONFIG GET and CONFIG REWRITE.
+    pub fn set_source(&self, source: Option<(String, u16)>) {
+        if let Some(index) = find(b"replicaof") {
+            self.values.write()[index] = Value::HostPort(source);
+        }
+    }
+
     /// The value of a directive as CONFIG GET prints it; `None` for an unknown name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<Vec<u8>> {

@@ -479,6 +479,8 @@ settings! {
         min_replicas_to_write: u32 = "min-replicas-to-write",
         /// Whether clients may not write while this server is a replica.
         replica_read_only: bool = "replica-read-only",
+        /// Whether files and snapshots of Redis are loaded without the keys of modules.
+        rdb_skip_modules: bool = "rdb-skip-modules",
         /// Seconds of silence after which the connection to the source is given up.
         repl_timeout_s: u32 = "repl-timeout",
         /// Seconds between two signs of life for replicas.
@@ -527,6 +529,8 @@ settings! {
         raft_announce = "raft-announce",
         /// The source of a cluster, and the position up to which its changes are applied.
         replicaof_state = "replicaof-state",
+        /// Whether the leader of a cluster is connected to the source.
+        replicaof_link = "replicaof-link",
         /// The name of the service in SENTINEL.
         sentinel_master_name = "sentinel-master-name",
         /// Path of the Unix socket, empty for none.

@@ -283,16 +283,14 @@ const JOURNAL: &[Directive] = &[
 ];
 
 const REPLICATION: &[Directive] = &[
-    Directive::special("replicaof", Kind::HostPort, "").alias("slaveof").immutable().refused(
-        "a restart would replace this server's data; remove the line, and send REPLICAOF to \
-         the running server",
-    ),
-    Directive::text("masteruser", "").alias("primaryuser").sensitive(),
-    Directive::text("masterauth", "").alias("primaryauth").sensitive(),
+    Directive::special("replicaof", Kind::HostPort, "").alias("slaveof").immutable(),
+    Directive::yes_no("rdb-skip-modules", "no").shared(),
+    Directive::text("masteruser", "").alias("primaryuser").sensitive().shared(),
+    Directive::text("masterauth", "").alias("primaryauth").sensitive().shared(),
     Directive::yes_no("replica-serve-stale-data", "yes")
         .alias("slave-serve-stale-data")
         .inert(NO_REPLICAS),
-    Directive::yes_no("replica-read-only", "yes").alias("slave-read-only"),
+    Directive::yes_no("replica-read-only", "yes").alias("slave-read-only").shared(),
     Directive::yes_no("replica-lazy-flush", "no").alias("slave-lazy-flush").inert(NO_REPLICAS),
     Directive::yes_no("replica-ignore-maxmemory", "yes")
         .alias("slave-ignore-maxmemory")
@@ -332,6 +330,7 @@ const RAFT: &[Directive] = &[
     Directive::yes_no("raft-stale-reads", "no").shared(),
     // Which server the cluster replicates, and how far: the members write it themselves.
     Directive::text("replicaof-state", "").hidden().shared(),
+    Directive::text("replicaof-link", "").hidden().shared(),
     Directive::yes_no("sentinel", "no"),
     Directive::text("sentinel-master-name", "mymaster"),
 ];

@@ -171,7 +171,6 @@ fn bad_lines_are_named_as_redis_names_them() {
 fn misleading_directives_stop_the_start_unless_overridden() {
     for args in [
         &["--cluster-enabled", "yes"][..],
-        &["--replicaof", "localhost", "1"],
         &["--aclfile", "x", "--user", "x", "on"],
         &["--loadmodule", "x"],
         &["--user", "x", "on", "--user", "x", "off"],

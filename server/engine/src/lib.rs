@@ -24,6 +24,7 @@ pub mod reply;
 mod retell;
 pub mod script;
 pub mod scripts;
+pub mod source_time;
 pub mod time;
 pub mod transaction;
 pub mod value;

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use holdfast_engine::CommandError;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
+use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Watch;
 
@@ -58,7 +59,12 @@ const HAS_RULES: u8 = 8;
 const HAS_SENDER: u8 = 16;
 /// The keys that the sender reads are tracked.
 const READS_TRACKED: u8 = 32;
-const ALL_FLAGS: u8 = NO_TOUCH | MUST_QUEUE | IS_FULL | HAS_RULES | HAS_SENDER | READS_TRACKED;
+/// It comes from the server that the cluster replicates. The [`SourceTime`] follows the sender.
+const OF_SOURCE: u8 = 64;
+/// Stands for [`SourceTime::Relative`].
+const RELATIVE: i64 = i64::MAX;
+const ALL_FLAGS: u8 =
+    OF_SOURCE | NO_TOUCH | MUST_QUEUE | IS_FULL | HAS_RULES | HAS_SENDER | READS_TRACKED;
 
 /// The client of a proposal, if it uses CLIENT TRACKING. Its own node then knows whose change an
 /// entry makes, and what the client reads in it.
@@ -92,6 +98,8 @@ pub struct Items {
     rules: Option<Vec<u8>>,
     /// The sender of the next proposal.
     sender: Option<Sender>,
+    /// Set if the further proposals come from the server that the cluster replicates.
+    source: Option<SourceTime>,
     /// The ticket of all of them.
     ticket: Option<Ticket>,
 }
@@ -149,6 +157,17 @@ impl Items {
             self.bytes.extend_from_slice(&sender.node.to_le_bytes());
             self.bytes.extend_from_slice(&sender.client.to_le_bytes());
         }
+        if let Some(source) = self.source {
+            self.bytes[self.flags_at] |= OF_SOURCE;
+            let ms = if let SourceTime::After(at) = source { at.0 } else { RELATIVE };
+            self.bytes.extend_from_slice(&ms.to_le_bytes());
+        }
+    }
+
+    /// No proposals yet. All that follow come from the server that the cluster replicates.
+    #[must_use]
+    pub fn of_source(time: SourceTime) -> Self {
+        Self { source: Some(time), ..Self::default() }
     }
 
     /// Limits what the scripts of the next proposal may call, by a user's ACL rules.
@@ -401,6 +420,8 @@ pub struct Decoder<'a> {
     pub rules: Option<&'a [u8]>,
     /// Its client, if that uses tracking.
     pub sender: Option<Sender>,
+    /// Set if it comes from the server that the cluster replicates.
+    pub source: Option<SourceTime>,
 }
 
 impl<'a> Decoder<'a> {
@@ -428,7 +449,7 @@ impl<'a> Decoder<'a> {
     /// Starts to read proposals that have no header.
     fn over(rest: &'a [u8]) -> Self {
         let (db, touch, seen) = (DbIndex(0), Touch::Counts, Seen::default());
-        Self { rest, args: Vec::new(), db, touch, seen, rules: None, sender: None }
+        Self { rest, args: Vec::new(), db, touch, seen, rules: None, sender: None, source: None }
     }
 
     fn take(&mut self, len: usize) -> Result<&'a [u8], Malformed> {
@@ -512,6 +533,13 @@ impl<'a> Decoder<'a> {
                 let (node, client) = (self.u64()?, self.u64()?);
                 Some(Sender { node, client, reads_tracked: flags & READS_TRACKED != 0 })
             }
+        };
+        self.source = match flags & OF_SOURCE {
+            0 => None,
+            _ => Some(match self.u64()? as i64 {
+                RELATIVE => SourceTime::Relative,
+                ms => SourceTime::After(UnixMillis(ms)),
+            }),
         };
         let item = match kind {
             COMMAND => {

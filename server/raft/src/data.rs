@@ -68,7 +68,7 @@ pub(super) fn load(engine: &Engine, now: UnixMillis, from: &mut impl Read) -> io
             .map_err(|_| bad("a script of the snapshot does not compile"))?;
     }
     // Expired keys stay, because the log entries that follow expect them.
-    let options = ReadOptions { now, expired: Expired::Kept, merge: false };
+    let options = ReadOptions::new(now, Expired::Kept);
     let loaded = rdb::read(staged.keyspace(), source.inner_mut(), options, |_, _| {})
         .map_err(|error| bad(error.to_string()))?;
     if let Some(lost) = loaded.lost.first() {

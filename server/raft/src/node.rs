@@ -515,6 +515,9 @@ impl RaftNode {
             else {
                 return;
             };
+            if self.surroundings.has_source() {
+                return;
+            }
             let (now, keyspace) = (self.clock(), self.surroundings.engine().keyspace());
             let (mut items, sweep) = (Items::default(), self.surroundings.field_sweep());
             for (db, key) in keyspace.hashes_to_sweep(now, HASHES_PER_TICK) {

@@ -16,6 +16,7 @@ use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::keyspace::locks::TOKEN_MAX;
+use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Step;
 use holdfast_engine::{CommandError, Reply};
@@ -77,6 +78,8 @@ struct Run<'a> {
     seen: Seen,
     /// The ACL rules that limit its scripts.
     rules: Option<&'a [u8]>,
+    /// Set if it comes from the server that the cluster replicates.
+    source: Option<SourceTime>,
     /// Its client, if that uses tracking and is connected to this node.
     client: Option<Arc<dyn TrackedClient + 'a>>,
     effects: &'a mut Effects,
@@ -182,6 +185,7 @@ impl StateMachine {
             ended_us,
             seen,
             rules,
+            source: None,
             client,
             effects,
         };
@@ -203,7 +207,7 @@ impl StateMachine {
             if let Some(guard) = &self.guard {
                 guard.begin_item(id.index, number);
             }
-            (run.seen, run.rules) = (decoder.seen, decoder.rules);
+            (run.seen, run.rules, run.source) = (decoder.seen, decoder.rules, decoder.source);
             run.client = decoder.sender.and_then(|sender| node.tracked_client(sender));
             if run.client.is_some() {
                 // These are not the client's changes.
@@ -287,7 +291,7 @@ impl StateMachine {
             place.protocol = place.protocol.max(header.protocol);
             place.last = Some(id);
         });
-        if now > before {
+        if now > before && !self.node.has_source() {
             let keyspace = self.node.engine().keyspace();
             if keyspace.has_due(now) {
                 keyspace.expire_due(now, EXPIRE_PER_ENTRY, &mut self.effects);
@@ -340,6 +344,12 @@ impl<'a> Run<'a> {
         Context { db, now: self.now, seed, sequence, touch, protocol }
     }
 
+    /// The context in which these commands run: that of the entry, unless they are the source's.
+    fn context_for(&self, steps: &[Step<'_>], context: Context) -> Context {
+        let Some(source) = self.source else { return context };
+        Context { now: self.node.engine().time_for(steps, source, context.now), ..context }
+    }
+
     fn host(&self, counts_receivers: bool) -> Replica<'a> {
         let instruction_limit = self.header.instruction_limit;
         let (node, seen, rules, counts_calls) =
@@ -383,6 +393,7 @@ impl<'a> Run<'a> {
         }
         let host = self.host(!matches!(row.handler, Handler::Script(_)));
         let began_us = self.ended_us;
+        let context = self.context_for(&[Step { row, args, db: context.db }], context);
         let outcome = self.node.engine().run(row, args, context, &host, self.effects);
         let took_us = self.took_since(began_us);
         if let Some(wait) = self.effects.wait.take() {
@@ -438,6 +449,7 @@ impl<'a> Run<'a> {
         }
         let host = self.host(false);
         let began_us = self.ended_us;
+        let context = self.context_for(&rows, context);
         let done = self.node.engine().transaction(&rows, watches, context, &host, self.effects);
         self.effects.wait = None;
         let took_us = self.took_since(began_us);

@@ -36,6 +36,10 @@ pub trait Surroundings: Send + Sync + 'static {
     /// The command that removes the expired fields of a hash, whose key is its only argument.
     fn field_sweep(&self) -> &'static Command;
 
+    /// Whether the cluster replicates another server, as of the entries applied so far. Then only
+    /// that server's commands remove what has expired.
+    fn has_source(&self) -> bool;
+
     /// The classes of keyspace events that clients of this node may receive.
     fn wanted_events(&self) -> EventClass;
 

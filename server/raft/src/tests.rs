@@ -84,6 +84,10 @@ impl Surroundings for Bare {
         &self.engine
     }
 
+    fn has_source(&self) -> bool {
+        false
+    }
+
     fn field_sweep(&self) -> &'static Command {
         &HSWEEP
     }

@@ -31,7 +31,7 @@ reports version 8.0.0, and GETRANGE answers as Redis 8 does.
   for hashes, with the same replies. The other commands are called as those of hashes are: SPEXPIRE, STTL, ZPERSIST.
 - **Rate limits:** CL.THROTTLE, as the module redis-cell has it.
 
-Files keep all of this in fields that Redis ignores.
+Files and DUMP keep all of this in fields that Redis ignores.
 
 ## What is different everywhere
 
@@ -44,8 +44,8 @@ Files keep all of this in fields that Redis ignores.
 - SORT of a set `BY` a constant answers in alphabetical order, as Redis does in scripts and with STORE.
 - Replicas of Redis's kind get a change after its client has the reply, so none counts for `min-replicas-to-write`: above
   0 it refuses every write (`NOREPLICAS`). WAIT answers 0.
-- REPLICAOF makes this server a replica of a Redis or Valkey server. It is not kept over a restart, after which the
-  server is a master with the data that it had; the directive `replicaof` is refused. If the source sends a command
+- REPLICAOF makes this server a replica of a Redis or Valkey server. It serves its old data until the source's
+  snapshot is complete. Locks, and messages that are not due, stay at a source that is Holdfast. If the source sends a command
   that is not supported here, the replication stops, and INFO names the command in `holdfast_master_link_failure`.
 - DBSIZE does not count expired keys that have not been removed yet.
 - A request has at most 1,048,576 arguments.
@@ -94,8 +94,8 @@ Files keep all of this in fields that Redis ignores.
 - The commands that a script calls count in the statistics of the leader, which runs it for all clients.
 - CLIENT TRACKING: of read-only scripts the declared keys are tracked, not those that they read.
 - REPLICAOF makes the whole cluster a replica, also over restarts. While the source's snapshot is written to the log,
-  all nodes answer `-LOADING`. Then they refuse writes, and EVAL too: EVAL_RO runs. INFO shows the link on the leader. A
-  change that arrives after the expiry of its key is lost, because keys expire by the time of the log.
+  all nodes answer `-LOADING`. Then they refuse writes, and EVAL too: EVAL_RO runs. INFO shows the leader's link on
+  every node. The directive `replicaof` is refused.
 - Nothing is evicted: `maxmemory` with a policy other than noeviction is refused, else commands that need memory are.
   SAVE and its like are refused: the log keeps the data set. DEBUG POPULATE is refused. `min-replicas-to-write` is
   ignored: a majority has every write.

@@ -288,8 +288,7 @@ fn stats(node: &Node, out: &mut String) {
 
 fn replication(node: &Node, out: &mut String) {
     let raft = node.replica.raft();
-    // In a cluster the leader has the link.
-    if let Some(link) = node.source.link().filter(|_| raft.is_none_or(|raft| raft.leads())) {
+    if let Some(link) = crate::replicaof::cluster::shown_link(node) {
         return super::replication::info(node, &link, out);
     }
     if let Some(raft) = raft {

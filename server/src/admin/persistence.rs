@@ -211,7 +211,7 @@ pub(super) fn reload(call: &mut Call<'_>, options: &[&[u8]]) -> Answer {
         if flush {
             empty(node)?;
         }
-        let options = ReadOptions { now: node.now(), expired: Expired::Dropped, merge };
+        let options = ReadOptions { merge, ..ReadOptions::new(node.now(), Expired::Dropped) };
         node.persist.load_file(&node.replica.engine, &path, options)
     });
     match loaded {

@@ -21,9 +21,7 @@ const NOBODY: &str = "0000000000000000000000000000000000000000";
 fn role(call: &mut Call<'_>) -> Answer {
     let number = |number: u64| Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX));
     let raft = call.node.replica.raft().filter(|raft| raft.running().is_some());
-    // In a cluster the leader has the link.
-    let here = raft.is_none_or(|raft| raft.leads());
-    if let Some(link) = call.node.source.link().filter(|_| here) {
+    if let Some(link) = replicaof::cluster::shown_link(call.node) {
         let state: &[u8] = match link.stage {
             Stage::Down | Stage::Stopped => b"connect",
             Stage::Connecting => b"connecting",
@@ -210,7 +208,7 @@ pub(super) fn info_of_master(node: &Node, out: &mut String) {
     );
 }
 
-/// `FAILOVER`: there is never a replica to hand over to.
+/// `FAILOVER`: replicas of Redis's kind have no locks, so none can take over.
 fn failover(call: &mut Call<'_>) -> Answer {
     if call.node.replica.raft().is_some() {
         return CommandError::known("ERR FAILOVER not allowed in cluster mode.").into();
@@ -271,7 +269,7 @@ pub const ROWS: &[ServerCommand] = &[
                 "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]",
                 "Starts a coordinated failover from a server to one of its replicas.",
             )
-            .differs("there are no replicas; in a cluster use RAFT.TRANSFER_LEADER"),
+            .differs("refused; in a cluster use RAFT.TRANSFER_LEADER"),
         At::Here,
         failover,
     ),

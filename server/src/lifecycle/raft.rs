@@ -70,6 +70,13 @@ pub fn acceptable(config: &Config) -> Result<u16, String> {
                 .to_owned(),
         );
     }
+    if config.source().is_some() {
+        return Err(
+            "'replicaof' cannot be used with 'raft yes': the restart of one member would replace \
+             the data of all. Send REPLICAOF to the cluster, which keeps it over restarts"
+                .to_owned(),
+        );
+    }
     if eviction::evicts(settings) {
         return Err(eviction::NO_EVICTION_IN_A_CLUSTER.to_owned());
     }

@@ -46,7 +46,7 @@ pub fn restore(config: Config, file: &Path) -> Result<String, String> {
     }
     let engine = &node.replica.engine;
     let now = UnixMillis(node.clock.now_ms() as i64);
-    let options = ReadOptions { now, expired: Expired::Dropped, merge: false };
+    let options = ReadOptions::new(now, Expired::Dropped);
     let named = |what: String| format!("{} cannot be restored: {what}", file.display());
     let source = File::open(file).map_err(|error| named(error.to_string()))?;
     let loaded = rdb::read(engine.keyspace(), source, options, |_, _| {})

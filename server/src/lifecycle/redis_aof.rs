@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::BytesMut;
+use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::UnixMillis;
 use holdfast_resp::CommandReader;
 use holdfast_store::journal::Manifest;
@@ -140,7 +141,7 @@ pub(super) fn load(node: &Arc<Node>, files: &Files) -> io::Result<()> {
     }
     node.persist.loading.set_total(total);
     let mut replay = Replay::new(node);
-    replay.set_time(Some(BEFORE_ALL_EXPIRIES));
+    replay.set_time(SourceTime::After(BEFORE_ALL_EXPIRIES));
     let mut done = 0;
     for (nth, path) in files.paths.iter().enumerate() {
         tracing::info!("Loading {}, an append-only file of Redis", path.display());
@@ -164,7 +165,10 @@ fn load_snapshot(node: &Node, path: &Path, file: &mut File) -> io::Result<u64> {
     if !head.starts_with(b"REDIS") && head != b"VALKEY" {
         return Ok(0);
     }
-    let options = ReadOptions { now: BEFORE_ALL_EXPIRIES, expired: Expired::Kept, merge: false };
+    let options = ReadOptions {
+        skips_modules: node.settings.rdb_skip_modules(),
+        ..ReadOptions::new(BEFORE_ALL_EXPIRIES, Expired::Kept)
+    };
     let mut end = 0;
     let loaded = rdb::read(node.replica.engine.keyspace(), &*file, options, |offset, _| {
         end = offset;

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use holdfast_engine::command::Args;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::source_time::SourceTime;
+use holdfast_engine::time::DbIndex;
 use holdfast_raft::Refusal;
 
 use super::handshake::Position;
@@ -53,12 +54,14 @@ impl Applier {
         }
     }
 
-    /// Begins a batch, whose commands run at this time, or with `None` at the present one. In a
-    /// cluster they run at the time of the log.
-    pub(super) fn begin(&mut self, node: &Node, at: Option<UnixMillis>) {
-        if let Self::Here(replay) = self {
-            replay.set_time(at);
-            replay.begin(node);
+    /// Begins a batch.
+    pub(super) fn begin(&mut self, node: &Node, time: SourceTime) {
+        match self {
+            Self::Here(replay) => {
+                replay.set_time(time);
+                replay.begin(node);
+            }
+            Self::Log(_, proposals) => proposals.begin(time),
         }
     }
 
@@ -77,13 +80,18 @@ impl Applier {
     }
 
     /// Ends a batch, after which everything before `position` is applied.
-    pub(super) fn end(&mut self, node: &Node, position: Option<&Position>) -> Result<(), Failure> {
+    pub(super) fn end(
+        &mut self,
+        node: &Node,
+        position: Option<&Position>,
+        time: SourceTime,
+    ) -> Result<(), Failure> {
         match self {
             Self::Here(replay) => replay.end(node),
             Self::Log(_, proposals) if proposals.is_empty() => {}
             Self::Log(address, proposals) => {
                 let progress = match position {
-                    Some(position) => Progress::At(position.clone(), proposals.db()),
+                    Some(position) => Progress::At(position.clone(), proposals.db(), time),
                     None => Progress::Nothing,
                 };
                 let kept = Kept { address: address.clone(), progress };

@@ -13,10 +13,12 @@ use tokio::task::JoinHandle;
 
 use super::kept::{Kept, Progress, SETTING};
 use super::link;
-use crate::node::source::{Address, Stage};
+use crate::node::source::{Address, Link, Stage};
 use crate::node::{Node, Shutdown};
 use crate::route::shared;
 
+/// The shared setting by which followers know the state of the link: `up`, or `down` and why.
+const LINK: &[u8] = b"replicaof-link";
 /// How often a node looks whether it must begin to replicate.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
@@ -38,7 +40,7 @@ pub async fn choose(node: Arc<Node>, address: Option<Address>) -> Result<Reply, 
         }
         let kept = address.clone().map(|address| Kept { address, progress: Progress::Nothing });
         let text = kept.map(|kept| kept.text()).unwrap_or_default();
-        items.settings(&[SETTING, text.as_bytes()]);
+        items.settings(&[SETTING, text.as_bytes(), LINK, b""]);
         let raft = node.replica.raft().map(Arc::clone);
         let mut proposed = Err(CommandError::known("ERR Raft is off on this node"));
         // Meanwhile the link cannot propose anything.
@@ -73,8 +75,45 @@ pub(super) fn follow_log(node: &Node) {
     }
 }
 
+/// The link as INFO shows it. A follower shows the leader's, as of the log that it has applied.
+#[must_use]
+pub fn shown_link(node: &Node) -> Option<Link> {
+    let mut link = node.source.link()?;
+    if node.replica.raft().is_none_or(|raft| raft.leads()) {
+        return Some(link);
+    }
+    let state = String::from_utf8_lossy(&node.settings.replicaof_link()).into_owned();
+    link.failure = state.strip_prefix("down ").map(str::to_owned);
+    link.last_io_us = None;
+    link.stage = match Kept::of(node)?.progress {
+        Progress::Nothing => Stage::Down,
+        Progress::Loading => Stage::Loading,
+        Progress::At(position, ..) => {
+            (link.history, link.offset) = (position.history, position.offset);
+            if state == "up" { Stage::Up } else { Stage::Down }
+        }
+    };
+    Some(link)
+}
+
+/// Proposes the state of this leader's link, if the log has another.
+async fn share_link(node: &Node) {
+    let (Some(raft), Some(link)) = (node.replica.raft(), node.source.link()) else { return };
+    let state = match (link.stage, link.failure) {
+        (Stage::Up, _) => "up".to_owned(),
+        (_, Some(reason)) => format!("down {reason}"),
+        (_, None) => String::new(),
+    };
+    if state.as_bytes() != &node.settings.replicaof_link()[..] {
+        let mut items = Items::default();
+        items.settings(&[LINK, state.as_bytes()]);
+        // If it fails, the next look tries again.
+        let _ = raft.submit(items).await;
+    }
+}
+
 /// Runs the link while this node leads. Ends with the process.
-pub async fn run(node: Arc<Node>) {
+pub(super) async fn run(node: Arc<Node>) {
     let mut running: Option<JoinHandle<()>> = None;
     let mut shutdown = node.shutdown_signal();
     while *shutdown.borrow_and_update() == Shutdown::No {
@@ -83,6 +122,9 @@ pub async fn run(node: Arc<Node>) {
             _ = shutdown.changed() => return,
         }
         let leads = node.replica.raft().is_some_and(|raft| raft.leads());
+        if leads {
+            share_link(&node).await;
+        }
         if !leads || running.as_ref().is_some_and(|link| !link.is_finished()) {
             continue;
         }

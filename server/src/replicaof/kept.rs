@@ -1,7 +1,8 @@
 //! What the members of a cluster share about their source: a setting in the log, which every batch
 //! of changes moves on.
 
-use holdfast_engine::time::DbIndex;
+use holdfast_engine::source_time::SourceTime;
+use holdfast_engine::time::{DbIndex, UnixMillis};
 
 use super::handshake::Position;
 use crate::node::Node;
@@ -18,7 +19,7 @@ pub(super) enum Progress {
     /// The source's snapshot is being written to the log. Clients see no data.
     Loading,
     /// Everything before this position is applied; this database is selected.
-    At(Position, DbIndex),
+    At(Position, DbIndex, SourceTime),
 }
 
 /// The source of a cluster.
@@ -39,10 +40,14 @@ impl Kept {
         let (host, port, progress) = match words[..] {
             [host, port] => (host, port, Progress::Nothing),
             [host, port, "loading"] => (host, port, Progress::Loading),
-            [host, port, history, offset, db] => {
+            [host, port, history, offset, db, time] => {
+                let time = match time {
+                    "relative" => SourceTime::Relative,
+                    ms => SourceTime::After(UnixMillis(ms.parse().ok()?)),
+                };
                 let offset = offset.parse().ok()?;
                 let position = Position { history: history.to_owned(), offset };
-                (host, port, Progress::At(position, DbIndex(db.parse().ok()?)))
+                (host, port, Progress::At(position, DbIndex(db.parse().ok()?), time))
             }
             _ => return None,
         };
@@ -56,8 +61,12 @@ impl Kept {
         match &self.progress {
             Progress::Nothing => format!("{host} {port}"),
             Progress::Loading => format!("{host} {port} loading"),
-            Progress::At(Position { history, offset }, db) => {
-                format!("{host} {port} {history} {offset} {}", db.0)
+            Progress::At(Position { history, offset }, db, time) => {
+                let time = match time {
+                    SourceTime::After(at) => at.0.to_string(),
+                    SourceTime::Relative => "relative".to_owned(),
+                };
+                format!("{host} {port} {history} {offset} {} {time}", db.0)
             }
         }
     }
@@ -70,12 +79,14 @@ mod tests {
     #[test]
     fn the_state_is_read_as_written() {
         let position = Position { history: "a".repeat(40), offset: u64::MAX };
-        for progress in [Progress::Nothing, Progress::Loading, Progress::At(position, DbIndex(7))] {
+        let times = [SourceTime::Relative, SourceTime::After(UnixMillis(5))];
+        let at = times.map(|time| Progress::At(position.clone(), DbIndex(7), time));
+        for progress in [Progress::Nothing, Progress::Loading].into_iter().chain(at) {
             let address = Address { host: "::1".to_owned(), port: 6379 };
             let kept = Kept { address, progress };
             assert_eq!(Kept::parse(&kept.text()), Some(kept));
         }
-        for wrong in ["", "a", "a x", "a 1 x", "a 1 x y z", "a 1 x 1 99999"] {
+        for wrong in ["", "a", "a x", "a 1 x", "a 1 x y z", "a 1 x 1 99999 5"] {
             assert_eq!(Kept::parse(wrong), None, "{wrong}");
         }
     }

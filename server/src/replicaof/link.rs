@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 
 use super::handshake::{self, Begin};
 use super::snapshot;
-use super::stream::Stream;
+use super::stream::{Stream, earliest_at_source};
 use super::wire::{Failure, Wire, is_wanted};
 use crate::node::source::{Address, Link, Stage, Turn};
 use crate::node::{Node, Shutdown};
@@ -60,7 +60,8 @@ fn run(node: &Arc<Node>, turn: Turn, address: &Address) {
     while is_wanted(node, turn) && *shutdown.borrow() == Shutdown::No {
         tracing::info!("Connecting to MASTER {address}");
         let reason = match attempt(node, turn, address, &mut stream) {
-            Failure::Replaced => return,
+            // If only the leadership has moved, this node may lead again.
+            Failure::Replaced => return node.source.update(turn, |link| link.stage = Stage::Down),
             Failure::Unsupported(reason) => return stop(node, turn, reason),
             Failure::Lost(reason) => reason,
             Failure::Differs(reason) => {
@@ -103,7 +104,7 @@ fn connect(
     stream.recall(node)?;
     let mut wire = Wire::connect(node, turn, address)?;
     handshake::log_in(node, &mut wire)?;
-    let asked = node.now();
+    let asked = earliest_at_source(node);
     match handshake::begin(&mut wire, stream.position())? {
         Begin::Continue { history } => {
             tracing::info!("MASTER <-> REPLICA sync: Master accepted a Partial Resynchronization");
@@ -112,8 +113,8 @@ fn connect(
         Begin::Snapshot(position) => {
             // What is loaded from here on belongs to no earlier position.
             stream.forget_position();
-            let expiries = snapshot::sync(node, turn, &mut wire, (address, &position))?;
-            stream.start(node, position, asked, expiries);
+            let time = snapshot::sync(node, turn, &mut wire, (address, &position), asked)?;
+            stream.start(node, position, time);
         }
     }
     Ok(wire)

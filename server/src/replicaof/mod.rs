@@ -43,6 +43,19 @@ pub fn follow_settings(node: &Arc<Node>) {
     }
 }
 
+/// Begins to replicate what the configuration or the log names. Called once the data is loaded.
+pub fn start(node: &Arc<Node>) {
+    if node.replica.log_time().is_some() {
+        tokio::spawn(cluster::run(Arc::clone(node)));
+    } else if let Some((host, port)) = node.config.source() {
+        tracing::warn!(
+            "'replicaof' is configured: every start replaces the data with that of {host}:{port}. \
+             After REPLICAOF NO ONE, remove the directive or send CONFIG REWRITE"
+        );
+        follow(node, Some(Address { host, port }));
+    }
+}
+
 /// Makes this server a replica of `address`, or with `None` a master, which keeps the data that it
 /// has. Returns once no change of an earlier source can follow. Call it within the runtime, and not
 /// on a member of a cluster.
@@ -50,6 +63,7 @@ pub fn follow(node: &Arc<Node>, address: Option<Address>) {
     let now_us = node.clock.monotonic_us();
     let turn = run_long(|| {
         node.source.choose(address.clone(), now_us, || {
+            node.config.set_source(address.clone().map(|at| (at.host, at.port)));
             link::update_read_only(node);
             let role = if address.is_some() { Role::Follower } else { Role::Master };
             logging::set_role(role);

@@ -9,7 +9,8 @@ use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
-use holdfast_engine::time::DbIndex;
+use holdfast_engine::source_time::SourceTime;
+use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::batch::Items;
 
@@ -20,38 +21,44 @@ use crate::node::Node;
 use crate::node::source::{Address, Turn};
 use crate::route::repropose::{is_full, submit};
 
+/// Keys that have expired are copied too: a change that extends their life may be on its way.
+const BEFORE_ALL_EXPIRIES: UnixMillis = UnixMillis(0);
+
 /// Replaces the data of the cluster by that of `staged`, which is the source's at `position`.
+/// The source made its snapshot after `asked`.
 pub(super) fn push(
     node: &Arc<Node>,
     turn: Turn,
     address: &Address,
     staged: &Engine,
-    position: &Position,
+    (position, time): (&Position, SourceTime),
+    asked: UnixMillis,
 ) -> Result<(), Failure> {
     let state = |progress| Kept { address: address.clone(), progress }.text();
     let propose = |items: Items| -> Result<(), Failure> {
         let submitted = node.source.apply(turn, || submit(node, items));
         submitted.ok_or(Failure::Replaced)?.map_err(Failure::from)
     };
-    let mut items = Items::default();
+    let empty = || Items::of_source(SourceTime::After(asked));
+    let mut items = empty();
     items.settings(&[SETTING, state(Progress::Loading).as_bytes()]);
     items.command(DbIndex(0), Touch::No, &[b"FLUSHALL"]);
-    let functions = read(node, staged, DbIndex(0), &[b"FUNCTION", b"DUMP"])?;
+    let functions = read(staged, DbIndex(0), &[b"FUNCTION", b"DUMP"])?;
     if let Reply::Bulk(payload) = functions {
         let restore: [&[u8]; 4] = [b"FUNCTION", b"RESTORE", payload.as_slice(), b"FLUSH"];
         items.command(DbIndex(0), Touch::No, &restore);
     }
-    propose(std::mem::take(&mut items))?;
+    propose(std::mem::replace(&mut items, empty()))?;
     for db in (0..staged.keyspace().databases()).map(DbIndex) {
         let mut cursor = b"0".to_vec();
         loop {
-            let found = read(node, staged, db, &[b"SCAN", &cursor, b"COUNT", b"500"])?;
+            let found = read(staged, db, &[b"SCAN", &cursor, b"COUNT", b"500"])?;
             let Reply::Array(parts) = found else { break };
             let [Reply::Bulk(next), Reply::Bulks(keys)] = parts.as_slice() else { break };
             for key in keys.iter().flatten() {
-                add(node, staged, db, key, &mut items)?;
+                add(staged, db, key, &mut items)?;
                 if is_full(&items) {
-                    propose(std::mem::take(&mut items))?;
+                    propose(std::mem::replace(&mut items, empty()))?;
                 }
             }
             cursor = next.as_slice().to_vec();
@@ -60,21 +67,15 @@ pub(super) fn push(
             }
         }
     }
-    let done = state(Progress::At(position.clone(), DbIndex(0)));
+    let done = state(Progress::At(position.clone(), DbIndex(0), time));
     items.settings(&[SETTING, done.as_bytes()]);
     propose(items)
 }
 
 /// Adds the proposal that creates a key.
-fn add(
-    node: &Node,
-    staged: &Engine,
-    db: DbIndex,
-    key: &[u8],
-    items: &mut Items,
-) -> Result<(), Failure> {
-    let Reply::Bulk(payload) = read(node, staged, db, &[b"DUMP", key])? else { return Ok(()) };
-    let expires_at = match read(node, staged, db, &[b"PEXPIRETIME", key])? {
+fn add(staged: &Engine, db: DbIndex, key: &[u8], items: &mut Items) -> Result<(), Failure> {
+    let Reply::Bulk(payload) = read(staged, db, &[b"DUMP", key])? else { return Ok(()) };
+    let expires_at = match read(staged, db, &[b"PEXPIRETIME", key])? {
         Reply::Integer(at) if at > 0 => at,
         _ => 0,
     };
@@ -86,7 +87,7 @@ fn add(
 }
 
 /// Runs a read on the staged data.
-fn read(node: &Node, staged: &Engine, db: DbIndex, args: &[&[u8]]) -> Result<Reply, Failure> {
+fn read(staged: &Engine, db: DbIndex, args: &[&[u8]]) -> Result<Reply, Failure> {
     let failed = |error: &CommandError| Failure::Lost(format!("its data cannot be read: {error}"));
     let table = staged.table();
     // By its own name, whatever `rename-command` says.
@@ -94,7 +95,7 @@ fn read(node: &Node, staged: &Engine, db: DbIndex, args: &[&[u8]]) -> Result<Rep
     let row = named.ok_or_else(|| failed(&CommandError::SYNTAX))?;
     let row = args.get(1).and_then(|name| table.find_sub(row, name)).unwrap_or(row);
     let mut effects = Effects::new(EventClass::NONE);
-    let context = Context { touch: Touch::No, ..Context::in_db(db, node.now()) };
+    let context = Context { touch: Touch::No, ..Context::in_db(db, BEFORE_ALL_EXPIRIES) };
     match staged.run(row, args, context, &Alone, &mut effects).reply {
         Reply::Error(error) => Err(failed(&error)),
         reply => Ok(reply),

@@ -10,6 +10,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
+use holdfast_engine::source_time::SourceTime;
+use holdfast_engine::time::UnixMillis;
 use holdfast_store::files;
 use holdfast_store::rdb::{self, Expired, ReadOptions};
 use tokio::runtime::Handle;
@@ -25,34 +27,23 @@ use crate::node::source::{Address, Stage, Turn};
 /// How often a busy replica shows its source that it is alive.
 const SIGN_EVERY: Duration = Duration::from_secs(1);
 
-/// How a source sends the times at which keys expire.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Expiries {
-    /// As points in time.
-    Absolute,
-    /// As clients have sent them, often counted from now. So do Redis 5 and 6.
-    Relative,
-}
-
-impl Expiries {
-    /// Tells it from the fields at the beginning of a snapshot.
-    fn of(aux: &[(Vec<u8>, Vec<u8>)]) -> Self {
-        let version = aux.iter().find(|(name, _)| name == b"redis-ver");
-        let major = version.and_then(|(_, text)| text.split(|byte| *byte == b'.').next());
-        match major {
-            Some(b"5" | b"6") => Self::Relative,
-            _ => Self::Absolute,
-        }
+/// How the writer of a snapshot with these fields sends expiries.
+fn time_of(aux: &[(Vec<u8>, Vec<u8>)], asked: UnixMillis) -> SourceTime {
+    let version = aux.iter().find(|(name, _)| name == b"redis-ver");
+    match version.and_then(|(_, text)| text.split(|byte| *byte == b'.').next()) {
+        Some(b"5" | b"6") => SourceTime::Relative,
+        _ => SourceTime::After(asked),
     }
 }
 
-/// Receives a snapshot, which is that of `position`, and loads it.
+/// Receives a snapshot, which the source made at `position` after `asked`, and loads it.
 pub(super) fn sync(
     node: &Arc<Node>,
     turn: Turn,
     wire: &mut Wire,
     (address, position): (&Address, &Position),
-) -> Result<Expiries, Failure> {
+    asked: UnixMillis,
+) -> Result<SourceTime, Failure> {
     let line = wire.line()?;
     let bounds = Bounds::announced(&line)
         .ok_or_else(|| Failure::Lost(format!("it sent '{line}' in place of a snapshot")))?;
@@ -61,11 +52,11 @@ pub(super) fn sync(
     tracing::info!("MASTER <-> REPLICA sync: {received} bytes received, loading them");
     node.source.update(turn, |link| link.stage = Stage::Loading);
     file.seek(SeekFrom::Start(0))?;
-    let load = || load(node, turn, file, (address, position));
-    let expiries = with_signs_of_life(wire, load)?;
+    let load = || load(node, turn, file, (address, position), asked);
+    let time = with_signs_of_life(wire, load)?;
     wire.excuse_silence();
     tracing::info!("MASTER <-> REPLICA sync: Finished with success");
-    Ok(expiries)
+    Ok(time)
 }
 
 /// A file without a name, so that nothing is left of it after a crash.
@@ -102,10 +93,15 @@ fn load(
     turn: Turn,
     file: File,
     (address, position): (&Address, &Position),
-) -> Result<Expiries, Failure> {
+    asked: UnixMillis,
+) -> Result<SourceTime, Failure> {
     let staged = node.replica.engine.stage();
     // The source still has keys that have expired, and will send a DEL for each.
-    let options = ReadOptions { now: node.now(), expired: Expired::Kept, merge: false };
+    let options = ReadOptions {
+        skips_modules: node.settings.rdb_skip_modules(),
+        is_of_source: true,
+        ..ReadOptions::new(node.now(), Expired::Kept)
+    };
     let loaded = rdb::read(staged.keyspace(), file, options, |_, _| {})
         .map_err(|error| Failure::Lost(format!("its snapshot cannot be loaded {error}")))?;
     for what in &loaded.lost {
@@ -114,19 +110,22 @@ fn load(
     for what in &loaded.corrected {
         tracing::warn!("the source's snapshot: {what}: corrected");
     }
-    let locks = staged.keyspace().drop_locks();
-    if locks > 0 {
-        tracing::warn!("{locks} locks of the source are left out: its clients hold them there");
+    if loaded.left_at_source > 0 {
+        tracing::warn!(
+            "{} locks and delayed messages stay at the source; a message arrives when it is due",
+            loaded.left_at_source
+        );
     }
+    let time = time_of(&loaded.aux, asked);
     if node.replica.log_time().is_some() {
-        push(node, turn, address, &staged, position)?;
+        push(node, turn, address, &staged, (position, time), asked)?;
     } else {
         let replaced = node.source.apply(turn, || replace_data(node, staged.keyspace()));
         replaced.ok_or(Failure::Replaced)??;
     }
     node.persist.note_load(loaded.keys, loaded.expired);
     node.changes.fetch_add(loaded.keys, Relaxed);
-    Ok(Expiries::of(&loaded.aux))
+    Ok(time)
 }
 
 /// Runs `work` on another thread, and meanwhile shows the source that this server is alive.

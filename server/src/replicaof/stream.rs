@@ -7,25 +7,31 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_engine::command::Args;
+use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_raft::batch::Items;
 use holdfast_resp::CommandReader;
 
 use super::apply::Applier;
 use super::handshake::{Position, REPLCONF};
 use super::kept::{Kept, Progress};
-use super::snapshot::Expiries;
 use super::wire::{Arrived, Failure, Wire};
 use crate::node::Node;
 use crate::node::source::{Address, Stage, Turn};
+use crate::route::repropose::submit;
 use crate::session::Sender;
 
 /// How often the source is told the position.
 const ACK_EVERY: Duration = Duration::from_secs(1);
 /// Commands to apply before REPLICAOF can end the replication.
 const COMMANDS_PER_TURN: usize = 1024;
-/// Maximum difference between the clocks of two servers. Keys live this much longer here if the
-/// source does not delete them.
+/// Maximum difference between the clocks of two servers.
 const CLOCKS_DIFFER_MAX_MS: i64 = 60_000;
+
+/// The earliest time that the source's clock may show now.
+pub(super) fn earliest_at_source(node: &Node) -> UnixMillis {
+    UnixMillis(node.clock.now_ms() as i64 - CLOCKS_DIFFER_MAX_MS)
+}
 
 /// What remains of the stream from one connection to the next.
 pub(super) struct Stream {
@@ -36,9 +42,8 @@ pub(super) struct Stream {
     position: Option<Position>,
     /// Whether the position in the log of a cluster is not valid.
     differs: bool,
-    expiries: Expiries,
-    /// The changes in the input were made after this time.
-    made_after: UnixMillis,
+    /// When the changes in the input were made.
+    time: SourceTime,
     /// When the last read found everything that the source had sent; `None` if it did not.
     all_arrived_at: Option<UnixMillis>,
     /// Bytes of a transaction that is not complete.
@@ -56,8 +61,7 @@ impl Stream {
             applier: Applier::new(node, address, DbIndex(0)),
             position: None,
             differs: false,
-            expiries: Expiries::Absolute,
-            made_after: node.now(),
+            time: SourceTime::Relative,
             all_arrived_at: None,
             queued_len: 0,
             reader: CommandReader::new(0),
@@ -73,12 +77,15 @@ impl Stream {
     /// In a cluster, reads the position from the log: the outcome of the last batch may be unknown,
     /// and another node may have led.
     pub(super) fn recall(&mut self, node: &Node) -> Result<(), Failure> {
-        let Some(raft) = node.replica.raft() else { return Ok(()) };
-        let told = tokio::runtime::Handle::current().block_on(raft.read_barrier());
-        told.map_err(|refusal| Failure::Lost(format!("the cluster is not ready: {refusal:?}")))?;
+        if node.replica.raft().is_none() {
+            return Ok(());
+        }
+        // A read would not wait for a batch that is in the log but not committed. An entry does.
+        submit(node, Items::default())?;
         let kept = Kept::of(node).filter(|kept| kept.address == self.address);
         match kept.map(|kept| kept.progress) {
-            Some(Progress::At(position, db)) if !self.differs => {
+            Some(Progress::At(position, db, time)) if !self.differs => {
+                self.time = time;
                 self.applier = Applier::new(node, &self.address, db);
                 self.position = Some(position);
             }
@@ -93,19 +100,12 @@ impl Stream {
         self.differs = true;
     }
 
-    /// Begins after a snapshot that the source has made since `asked`.
-    pub(super) fn start(
-        &mut self,
-        node: &Node,
-        position: Position,
-        asked: UnixMillis,
-        expiries: Expiries,
-    ) {
+    /// Begins after a snapshot.
+    pub(super) fn start(&mut self, node: &Node, position: Position, time: SourceTime) {
         self.applier = Applier::new(node, &self.address, DbIndex(0));
         self.position = Some(position);
         self.differs = false;
-        self.made_after = asked;
-        self.expiries = expiries;
+        self.time = time;
     }
 
     /// Continues on a new connection. `history` is the new id of the source's history, if that has
@@ -133,12 +133,12 @@ impl Stream {
         let mut told = Instant::now();
         loop {
             let applied = node.source.apply(self.turn, || self.apply_some(node, wire));
-            self.show(node);
             let all = match applied {
                 None => return Failure::Replaced,
                 Some(Err(failure)) => return failure,
                 Some(Ok(all)) => all,
             };
+            self.show(node);
             if self.is_asked || told.elapsed() >= ACK_EVERY {
                 let offset = self.position.as_ref().map_or(0, |position| position.offset);
                 let offset = offset.to_string();
@@ -159,10 +159,13 @@ impl Stream {
         let is_new = wire.input.is_empty();
         let arrived = wire.fill()?;
         // The rest of a command whose beginning was there before is older than that.
-        if is_new && let Some(at) = self.all_arrived_at {
-            self.made_after = at;
+        if is_new
+            && let Some(at) = self.all_arrived_at
+            && self.time != SourceTime::Relative
+        {
+            self.time = SourceTime::After(at);
         }
-        self.all_arrived_at = (arrived == Arrived::All).then(|| node.now());
+        self.all_arrived_at = (arrived == Arrived::All).then(|| earliest_at_source(node));
         Ok(())
     }
 
@@ -184,11 +187,7 @@ impl Stream {
             // The disk fails, for example. The position stays, so nothing is lost.
             return Err(Failure::Lost(format!("changes are refused here: {error}")));
         }
-        let at = match self.expiries {
-            Expiries::Absolute => Some(UnixMillis(self.made_after.0 - CLOCKS_DIFFER_MAX_MS)),
-            Expiries::Relative => None,
-        };
-        self.applier.begin(node, at);
+        self.applier.begin(node, self.time);
         let mut all = Ok(false);
         for _ in 0..COMMANDS_PER_TURN {
             all = self.apply_next(node, wire);
@@ -197,7 +196,7 @@ impl Stream {
             }
         }
         // What was complete before an error counts.
-        let ended = self.applier.end(node, self.position.as_ref());
+        let ended = self.applier.end(node, self.position.as_ref(), self.time);
         let all = all?;
         ended.map(|()| all)
     }

@@ -167,6 +167,10 @@ impl Surroundings for Member {
         &HSWEEP
     }
 
+    fn has_source(&self) -> bool {
+        !self.node.settings.replicaof_state().is_empty()
+    }
+
     fn wanted_events(&self) -> EventClass {
         deliver::wanted_events(&self.node)
     }

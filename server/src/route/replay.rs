@@ -2,14 +2,15 @@
 //! append-only file of Redis.
 //!
 //! The other server has run them already, so permissions, pauses and full memory do not matter.
-//! Keys must not expire earlier than they did there: PEXPIREAT and a later PERSIST may both arrive
-//! after the expiry. So the commands run at a time that is no later than that at which they ran
-//! there. The other server sends a DEL for each key that has expired.
+//! They run at a time at which their keys are alive, see [`holdfast_engine::source_time`].
 
 use std::sync::Arc;
 
+use holdfast_commands::stream::recorded::split_marked;
 use holdfast_engine::command::{Args, Flags, Group};
+use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::UnixMillis;
+use holdfast_engine::transaction::Step;
 
 use super::run::{Scratch, run_of_source};
 use super::table::{At, CommandEntry, table};
@@ -37,6 +38,7 @@ impl std::fmt::Display for NotReplayed {
 pub struct Replay {
     session: Session,
     scratch: Scratch,
+    time: SourceTime,
 }
 
 impl Replay {
@@ -47,12 +49,12 @@ impl Replay {
         let addresses = (String::new(), String::new());
         let client = Client::new(node.clients.next_id(), addresses, -1, false, now_us);
         let session = Session::of_source(&node.pubsub, Arc::new(client), &node.acl);
-        Self { session, scratch: Scratch::default() }
+        Self { session, scratch: Scratch::default(), time: SourceTime::Relative }
     }
 
-    /// Sets the time at which the next commands run; `None` for this node's clock.
-    pub fn set_time(&mut self, at: Option<UnixMillis>) {
-        self.session.at = at;
+    /// Sets what is known of the time at which the other server ran the next commands.
+    pub fn set_time(&mut self, time: SourceTime) {
+        self.time = time;
     }
 
     /// Whether a transaction has begun and is not complete.
@@ -82,38 +84,34 @@ impl Replay {
     /// The reason why it did not run. Nothing may be run after it.
     pub fn run(&mut self, node: &Arc<Node>, args: Args<'_>) -> Result<(), NotReplayed> {
         let entry = resolve(args)?;
-        let at = self.session.at;
-        if self.stores_times(node, entry, args) {
-            self.session.at = None;
+        if let Some(parts) = split_marked(entry.row, args) {
+            return parts.each(|args| self.run(node, args));
         }
+        self.session.at = Some(self.time_for(node, entry, args));
         let ran = run_of_source(node, &mut self.session, entry, args, &mut self.scratch);
-        self.session.at = at;
         ran.map_err(|error| {
             NotReplayed::Failed(format!("the command '{}' failed here: {error}", named(args)))
         })
     }
-}
 
-impl Replay {
-    /// Whether a command, or all of a transaction, must run at the present time: the groups of
-    /// streams store when entries were delivered, which is never later than that.
-    fn stores_times(&self, node: &Node, entry: &CommandEntry, args: Args<'_>) -> bool {
-        let stores = |entry: &CommandEntry, args: Args<'_>| {
-            let mut lives = entry.row.group == Group::Stream;
-            let _ = entry.row.each_key(args, |index, _| {
-                let found = node.replica.engine.group_of(self.session.db, args[index], node.now());
-                // If the stream has expired by this clock, the other server still had it.
-                lives &= found.is_some();
-            });
-            lives
+    /// The time at which a command runs, or the transaction that it completes.
+    fn time_for(&self, node: &Node, entry: &CommandEntry, args: Args<'_>) -> UnixMillis {
+        let (engine, now, mut db) = (&node.replica.engine, node.now(), self.session.db);
+        let Some(queue) = self.session.queue.as_ref().filter(|_| entry.at == At::Exec) else {
+            return engine.time_for(&[Step { row: entry.row, args, db }], self.time, now);
         };
-        match &self.session.queue {
-            Some(queue) if entry.at == At::Exec => queue.commands.iter().all(|command| {
-                let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-                table().resolve(&args).is_ok_and(|entry| stores(entry, &args))
-            }),
-            _ => stores(entry, args),
+        let mut earliest = now;
+        for command in &queue.commands {
+            let args: &[&[u8]] = &command.iter().map(Vec::as_slice).collect::<Vec<_>>();
+            let Ok(entry) = table().resolve(args) else { continue };
+            if entry.at == At::Select {
+                db = node.database(args[1]).unwrap_or(db);
+            } else {
+                earliest =
+                    engine.time_for(&[Step { row: entry.row, args, db }], self.time, earliest);
+            }
         }
+        earliest
     }
 }
 

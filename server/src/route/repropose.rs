@@ -6,7 +6,9 @@
 
 use std::sync::Arc;
 
+use holdfast_commands::stream::recorded::split_marked;
 use holdfast_engine::command::{Args, Flags};
+use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::batch::Items;
@@ -40,6 +42,11 @@ impl Repropose {
         Self { session, items: Items::default(), selected: db }
     }
 
+    /// Begins a batch. The last one must have been committed.
+    pub fn begin(&mut self, time: SourceTime) {
+        self.items = Items::of_source(time);
+    }
+
     /// The selected database.
     #[must_use]
     pub fn db(&self) -> DbIndex {
@@ -70,6 +77,9 @@ impl Repropose {
     /// The reason why it cannot be proposed.
     pub fn add(&mut self, node: &Arc<Node>, args: Args<'_>) -> Result<(), NotReplayed> {
         let entry = resolve(args)?;
+        if let Some(parts) = split_marked(entry.row, args) {
+            return parts.each(|args| self.add(node, args));
+        }
         let failed = |error: &CommandError| {
             NotReplayed::Failed(format!("the command '{}' failed here: {error}", named(args)))
         };

@@ -181,7 +181,10 @@ impl Persist {
                 return Err(io::Error::new(error.kind(), format!("{}: {error}", path.display())));
             }
         }
-        let options = ReadOptions { now, expired: Expired::Dropped, merge: false };
+        let options = ReadOptions {
+            skips_modules: self.settings.rdb_skip_modules(),
+            ..ReadOptions::new(now, Expired::Dropped)
+        };
         self.load_file(engine, &path, options)?;
         Ok(true)
     }

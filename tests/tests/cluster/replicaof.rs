@@ -1,17 +1,10 @@
 //! A cluster as a replica of Redis, and Redis as a replica of a member.
 #![allow(clippy::unwrap_used)]
 
-use holdfast_tests::client::Client;
 use holdfast_tests::cluster::Cluster;
-use holdfast_tests::samples::{assert_alike, write_all};
+use holdfast_tests::samples::{assert_alike, catch_up, renew_while_the_link_is_down, write_all};
 use holdfast_tests::server::{Kind, Server, available, is_available};
 use holdfast_tests::wait::wait_until;
-
-/// Waits until the replica has acknowledged everything that the source's clients wrote.
-#[track_caller]
-fn catch_up(source: &mut Client) {
-    wait_until("the replica has caught up", || source.line("WAIT 1 1000").int() == 1);
-}
 
 #[test]
 fn the_next_leader_goes_on_where_the_last_one_was() {
@@ -29,15 +22,17 @@ fn the_next_leader_goes_on_where_the_last_one_was() {
     let port = source.addr().port().to_string();
     let told = cluster.nodes[follower].client().cmd(&["REPLICAOF", "127.0.0.1", &port]);
     assert!(told.is_ok(), "{told:?}");
-    catch_up(&mut theirs);
+    // Any node shows the leader's link.
+    let mut ours = cluster.nodes[follower].client();
+    catch_up(&mut theirs, &mut ours);
+    renew_while_the_link_is_down(&mut theirs, &mut ours);
     for round in 1..=2 {
         theirs.line("INCR rounds");
         let leader = cluster.leader();
         cluster.nodes[leader].kill();
         theirs.line("INCR rounds");
-        let _ = cluster.leader();
-        catch_up(&mut theirs);
         let mut ours = cluster.client();
+        catch_up(&mut theirs, &mut ours);
         assert_eq!(ours.line("GET rounds").int(), 2 * round);
         assert!(ours.line("SET k v").is_error("READONLY"));
         cluster.nodes[leader].start();

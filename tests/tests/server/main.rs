@@ -24,6 +24,7 @@ mod persistence_damage;
 mod redis_aof;
 mod redis_conf;
 mod redis_rs;
+mod releases;
 mod replicaof;
 mod runaway_scripts;
 mod streams;

@@ -38,8 +38,10 @@ fn the_directory_of_redis_becomes_a_journal() {
         "SET string value",
         "BGREWRITEAOF",
         "RPUSH list a b c",
+        "MULTI",
         "SET timed value PX 200",
         "PERSIST timed",
+        "EXEC",
         "SET gone value PX 200",
         "MULTI",
         "SELECT 3",
@@ -50,6 +52,9 @@ fn the_directory_of_redis_becomes_a_journal() {
         assert!(!theirs.line(line).is_any_error(), "{line}");
     }
     wait_until("both expiries have passed", || theirs.line("GET gone").is_nil());
+    wait_until("the rewrite has ended", || {
+        theirs.info("persistence", "aof_rewrite_in_progress") == "0"
+    });
     redis.crash();
     let (mut ours, started) =
         start_with(|dir| copy_dir(&redis.dir().join("appendonlydir"), &dir.join("appendonlydir")));
@@ -77,7 +82,7 @@ fn a_single_file_may_end_anywhere() {
     let encoded = commands.map(|line| encode(&line.split(' ').collect::<Vec<_>>()));
     let whole = encoded.concat();
     let ends: Vec<usize> = (1..=6).map(|count| encoded[..count].concat().len()).collect();
-    for cut in [0, 5, ends[1] - 1, ends[1], ends[2], ends[3] + 3, ends[4] - 1, ends[4], ends[5]] {
+    for cut in 0..=whole.len() {
         let (server, started) =
             start_with(|dir| fs::write(dir.join("appendonly.aof"), &whole[..cut]).unwrap());
         started.unwrap();

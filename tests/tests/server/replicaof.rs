@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use holdfast_tests::certificates::Authority;
 use holdfast_tests::client::{Client, Received};
-use holdfast_tests::samples::{assert_alike, write_all};
+use holdfast_tests::samples::{assert_alike, catch_up, write_all};
 use holdfast_tests::server::{Kind, Server, available, is_available};
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until};
 
@@ -31,15 +31,6 @@ fn replicate(replica: &mut Client, port: u16) {
 #[track_caller]
 fn wait_for_link(replica: &mut Client) {
     wait_until("the link is up", || replica.info("replication", "master_link_status") == "up");
-}
-
-/// Waits until the replica has applied everything that the source's clients wrote.
-#[track_caller]
-fn catch_up(source: &mut Client, replica: &mut Client) {
-    wait_until("the replica has caught up", || {
-        let end = source.info("replication", "master_repl_offset");
-        replica.info("replication", "slave_repl_offset") == end
-    });
 }
 
 /// Waits until INFO gives this reason for a broken link.
@@ -215,6 +206,69 @@ fn source_and_replica_may_be_killed() {
     assert_alike(&mut theirs, &mut ours);
 }
 
+#[test]
+fn the_directive_holds_over_restarts_until_it_is_rewritten() {
+    let Some(source) = redis(&[]) else { return };
+    let mut theirs = source.client();
+    let mut replica = Server::start(Kind::Ours, &[]);
+    let conf = replica.dir().join("replica.conf");
+    std::fs::write(&conf, format!("replicaof 127.0.0.1 {}\n", source.addr().port())).unwrap();
+    let mut restart = || {
+        replica.crash();
+        replica.start_again(&[conf.to_str().unwrap()]).unwrap();
+        replica.client()
+    };
+    theirs.line("SET k v");
+    let mut ours = restart();
+    assert!(ours.line("SET k mine").is_error("READONLY"));
+    catch_up(&mut theirs, &mut ours);
+    assert_eq!(ours.line("GET k").text(), "v");
+    assert!(ours.line("REPLICAOF NO ONE").is_ok());
+    assert!(ours.line("CONFIG REWRITE").is_ok());
+    assert!(restart().line("SET k mine").is_ok());
+}
+
+#[test]
+fn a_replica_of_ourselves_gets_expiries_of_members_and_messages_when_they_are_due() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let (source, replica) = (Server::start(Kind::Ours, &[]), Server::start(Kind::Ours, &[]));
+    let (mut theirs, mut ours) = (source.client(), replica.client());
+    theirs.line("XADD stream DELAY 1000 * f v");
+    theirs.line("LOCK.ACQUIRE lock me 60000");
+    replicate(&mut ours, source.addr().port());
+    wait_for_link(&mut ours);
+    for line in ["SADD set a b", "SEXPIRE set 99 MEMBERS 1 a", "HSETEX hash EX 99 FIELDS 1 f v"] {
+        assert!(!theirs.line(line).is_any_error(), "{line}");
+    }
+    wait_until("the message arrives", || ours.line("XLEN stream").int() == 1);
+    catch_up(&mut theirs, &mut ours);
+    for line in ["SPEXPIRETIME set MEMBERS 2 a b", "HPEXPIRETIME hash FIELDS 1 f", "XLEN stream"] {
+        assert_eq!(ours.line(line), theirs.line(line), "{line}");
+    }
+    assert_eq!(ours.line("EXISTS lock").int(), 0);
+    assert_eq!(theirs.info("stats", "sync_full"), "1");
+}
+
+#[test]
+fn keys_of_modules_are_named_and_refused_unless_they_may_be_skipped() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    // A key `m` of the type `vectorset` that has expired, and then `k`.
+    let module = b"\xfc\x01\0\0\0\0\0\0\0\x07\x01m\x81\xbd\xe7-\xa2\xbb\x1e\xb4\0\x05\x01e\0";
+    let mut server = Server::start(Kind::Ours, &[]);
+    server.crash();
+    let file = [&SNAPSHOT[..9], module, &SNAPSHOT[9..]].concat();
+    std::fs::write(server.dir().join("dump.rdb"), file).unwrap();
+    let log = server.start_again(&[]).unwrap_err();
+    assert!(log.contains("'vectorset'") && log.contains("rdb-skip-modules"), "{log}");
+    server.start_again(&["--rdb-skip-modules", "yes"]).unwrap();
+    server.wait_logged("the key 'm', of the module type 'vectorset'");
+    assert_eq!(server.client().line("KEYS *").texts(), ["k"]);
+}
+
 /// A snapshot with the key `k`, without a checksum.
 const SNAPSHOT: &[u8] = b"REDIS0011\x00\x01k\x03new\xff\0\0\0\0\0\0\0\0";
 
@@ -260,13 +314,13 @@ fn a_broken_snapshot_changes_nothing() {
         vec![b'x'; 100_000],
         wrong_type,
     ];
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = listener.local_addr().unwrap().port();
     let replica = Server::start(Kind::Ours, &["--save", ""]);
     let mut ours = replica.client();
     ours.line("SET k old");
     for sent in cuts.chain(others) {
-        replicate(&mut ours, port);
+        // A new port each time, because the last link may have tried again.
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        replicate(&mut ours, listener.local_addr().unwrap().port());
         drop(send_as_source(&listener, &sent));
         wait_for_failure(&mut ours, "");
         assert_eq!(ours.line("GET k").text(), "old", "{:?}", sent.escape_ascii().to_string());
@@ -347,12 +401,18 @@ fn the_script_moves_a_server_while_clients_write() {
     let written = thread::scope(|scope| {
         let writer = scope.spawn(|| {
             let (mut writer, mut written) = (source.client(), 0);
-            while !ends.load(Ordering::Relaxed) {
+            loop {
                 // The source holds this back once the target takes over.
                 writer.send(&["INCR", "written"]).unwrap();
-                match writer.receive(Duration::from_millis(500)) {
-                    Received::Reply(reply) => written = reply.int(),
-                    _ => break,
+                written = loop {
+                    match writer.receive(Duration::from_millis(200)) {
+                        Received::Reply(reply) => break reply.int(),
+                        _ if ends.load(Ordering::Relaxed) => return written,
+                        _ => {}
+                    }
+                };
+                if ends.load(Ordering::Relaxed) {
+                    break;
                 }
             }
             written

@@ -413,4 +413,4 @@ pub const ROWS: &[Command] = &[Command::write("xadd", -5, Group::Stream, xadd).r
         "key [NOMKSTREAM] [DELAY milliseconds | AT unix-time-milliseconds] [IDMPAUTO producer-id | IDMP producer-id idempotent-id] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]",
         "Appends a new message to a stream. Creates the key if it doesn't exist.",
     )
-    .differs("Has DELAY and AT: no reader sees the message before it is due; XDEL cancels it. Has IDMP and IDMPAUTO, as Redis 8.6. DUMP leaves out what is delayed, and what producers may send again.")];
+    .differs("Has DELAY and AT: no reader sees the message before it is due; XDEL cancels it. Has IDMP and IDMPAUTO, as Redis 8.6.")];

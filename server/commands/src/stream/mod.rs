@@ -16,6 +16,7 @@ pub mod pending;
 pub mod producers;
 pub mod range;
 pub mod read;
+pub mod recorded;
 pub mod references;
 pub mod remove;
 #[cfg(test)]

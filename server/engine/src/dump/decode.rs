@@ -1,4 +1,4 @@
-//! Reads values in RDB's encodings: those of every Redis up to 8.6, and of Valkey 9.
+//! Reads values in RDB's encodings: those of every Redis up to 8.8, and of Valkey 9.
 
 use std::io::Read;
 
@@ -23,7 +23,7 @@ pub fn known(kind: u8, writer: Writer) -> Result<(), DumpError> {
     /// Opcodes are numbered down from 255 and types up from 0. No type is near this bound yet.
     const MARKS_FROM: u8 = 224;
     let newest = match writer {
-        Writer::Redis => kind::STREAM_4,
+        Writer::Redis => kind::ARRAY,
         Writer::Valkey => kind::HASH_METADATA_PRE_GA,
     };
     match kind {
@@ -68,10 +68,13 @@ pub fn decode<R: Read>(
         kind::HASH_METADATA_PRE_GA..=kind::HASH_LISTPACK_EX => {
             Object::Hash(hash_with_expiries(kind, source, fit)?)
         }
-        kind::STREAM | kind::STREAM_2 | kind::STREAM_3 | kind::STREAM_4 => {
+        kind::STREAM | kind::STREAM_2 | kind::STREAM_3 | kind::STREAM_4 | kind::STREAM_5 => {
             Object::Stream(Box::new(super::stream::decode(kind, source)?))
         }
-        6 | 7 => return Err(DumpError::Unsupported("a value of a module")),
+        kind::ARRAY => return Err(DumpError::Unsupported("an array of Redis 8.8")),
+        kind::MODULE_PRE_GA | kind::MODULE => {
+            return Err(DumpError::Unsupported("a value of a module"));
+        }
         _ => return Err(DumpError::UnknownType(kind)),
     };
     Ok(Decoded::Object(object))

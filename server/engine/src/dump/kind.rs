@@ -12,6 +12,10 @@ pub const ZSET: u8 = 3;
 pub const HASH: u8 = 4;
 /// Members with binary scores.
 pub const ZSET_2: u8 = 5;
+/// A value of a module, of previews of Redis 4.
+pub const MODULE_PRE_GA: u8 = 6;
+/// A value of a module.
+pub const MODULE: u8 = 7;
 /// A hash of Redis 2.4.
 pub const HASH_ZIPMAP: u8 = 9;
 /// A small list of Redis 3.0 and older.
@@ -49,6 +53,10 @@ pub const HASH_METADATA: u8 = 24;
 pub const HASH_LISTPACK_EX: u8 = 25;
 /// A stream of Redis 8.6.
 pub const STREAM_4: u8 = 26;
+/// A stream of Redis 8.8.
+pub const STREAM_5: u8 = 27;
+/// An array of Redis 8.8.
+pub const ARRAY: u8 = 28;
 
 /// A list node that is one long element, stored as a plain string.
 pub const NODE_PLAIN: u64 = 1;

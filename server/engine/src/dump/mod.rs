@@ -1,6 +1,6 @@
 //! Values in RDB's format, for DUMP, RESTORE and snapshots.
 //!
-//! [`encode()`] writes a value. [`decode()`] reads every format that Redis up to 8.6 wrote. Both
+//! [`encode()`] writes a value. [`decode()`] reads every format that Redis up to 8.8 wrote. Both
 //! work on memory and `std::io::Read`; files and their framing belong to `holdfast-store`. RDB does
 //! not preserve the exact encoding of a value. A [`Form`] beside it does, so that a replica loaded
 //! from a snapshot iterates in the same order as the leader. [`record`] adds key and expiry, and
@@ -30,7 +30,9 @@ pub use source::{DumpError, Source, Writer};
 
 /// The RDB version that is written: the newest that redis-server 7.0 reads.
 pub const RDB_VERSION_WRITTEN: u16 = 10;
-/// The newest RDB version that is read in DUMP payloads: that of Redis 8.6.
-pub const RDB_VERSION_MAX: u16 = 13;
+/// The newest RDB version that is read in DUMP payloads: that of Redis 8.8.
+pub const RDB_VERSION_MAX: u16 = 14;
+/// The RDB version of Valkey 9. Redis uses lower numbers.
+pub const RDB_VERSION_VALKEY: u16 = 80;
 /// The RDB version of DUMP payloads with field expiries.
 const RDB_VERSION_FIELD_EXPIRY: u16 = 12;

@@ -1,13 +1,18 @@
-//! The format of DUMP: `[type] [value] [RDB version, u16 LE] [CRC-64 of all this, LE]`.
+//! The format of DUMP: `[type] [value] [AUX field]? [RDB version, u16 LE] [CRC-64 of all this, LE]`.
+//!
+//! The AUX field has what only Holdfast knows, such as delayed messages. Redis ignores whatever
+//! follows the value.
 
 use super::decode::decode;
 use super::encode::{encode, encode_hash_with_expiries, kind_of};
 use super::form::{Decoded, Fit};
 use super::kind;
-use super::record::opcode;
+use super::record::{NotDue, complete, opcode, push_extras};
 use super::sink::Sink;
-use super::source::{DumpError, Source};
-use super::{RDB_VERSION_FIELD_EXPIRY, RDB_VERSION_MAX, RDB_VERSION_WRITTEN, crc64};
+use super::source::{DumpError, Source, Writer};
+use super::{
+    RDB_VERSION_FIELD_EXPIRY, RDB_VERSION_MAX, RDB_VERSION_VALKEY, RDB_VERSION_WRITTEN, crc64,
+};
 use crate::error::CommandError;
 use crate::limits::Limits;
 use crate::record::{Record, Value};
@@ -31,16 +36,18 @@ pub fn dump(record: &Record) -> Vec<u8> {
     } else {
         sink.byte(kind_of(record));
         encode(record, &mut sink);
+        push_extras(record, NotDue::Included, &mut sink);
     }
     framed(sink, version)
 }
 
-/// The payload of a record's value as Redis 7.0 reads it: without the expiries of a hash's fields.
+/// The payload of a record's value for replicas. Redis 7.0 reads it, whatever the value is.
 #[must_use]
 pub fn dump_value(record: &Record) -> Vec<u8> {
     let mut sink = Sink::compressing();
     sink.byte(kind_of(record));
     encode(record, &mut sink);
+    push_extras(record, NotDue::Omitted, &mut sink);
     framed(sink, RDB_VERSION_WRITTEN)
 }
 
@@ -88,10 +95,12 @@ pub fn restore_libraries(body: &[u8]) -> Result<Vec<Vec<u8>>, CommandError> {
     Ok(codes)
 }
 
-/// The type and value of a payload; `None` if its version or checksum is wrong.
+/// The type and value of a payload, and who wrote it; `None` if its version or checksum is wrong.
 #[must_use]
-pub fn unframe(payload: &[u8]) -> Option<&[u8]> {
-    unframe_any(payload).filter(|body| !body.is_empty())
+pub fn unframe(payload: &[u8]) -> Option<(&[u8], Writer)> {
+    let body = unframe_any(payload).filter(|body| !body.is_empty())?;
+    let is_valkey = payload[body.len()..].starts_with(&RDB_VERSION_VALKEY.to_le_bytes());
+    Some((body, if is_valkey { Writer::Valkey } else { Writer::Redis }))
 }
 
 /// [`unframe`] for bodies that may be empty (FUNCTION RESTORE).
@@ -101,17 +110,23 @@ pub fn unframe_any(payload: &[u8]) -> Option<&[u8]> {
     let version = u16::from_le_bytes([footer[0], footer[1]]);
     let told = u64::from_le_bytes(*footer.last_chunk()?);
     let covered = &payload[..body.len() + 2];
-    (version <= RDB_VERSION_MAX && told == crc64(0, covered)).then_some(body)
+    let is_known = version <= RDB_VERSION_MAX || version == RDB_VERSION_VALKEY;
+    (is_known && told == crc64(0, covered)).then_some(body)
 }
 
 /// Decodes a body from [`unframe`].
 ///
 /// # Errors
 /// If it is invalid or contains more than one value.
-pub fn restore(body: &[u8], limits: &Limits) -> Result<Decoded, DumpError> {
+pub fn restore((body, writer): (&[u8], Writer), limits: &Limits) -> Result<Decoded, DumpError> {
     let mut source = Source::new(body);
+    source.set_writer(writer);
     let kind = source.byte()?;
-    let value = decode(kind, &mut source, Fit::By(limits))?;
+    let mut value = decode(kind, &mut source, Fit::By(limits))?;
+    if source.inner().first() == Some(&opcode::AUX) {
+        source.byte()?;
+        complete(&mut value, (&source.string()?, &source.string()?))?;
+    }
     if source.inner().is_empty() {
         Ok(value)
     } else {

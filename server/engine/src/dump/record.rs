@@ -127,40 +127,12 @@ impl Chunk {
         if self.detail == Detail::Replica {
             self.versions.extend_from_slice(&record.version().to_le_bytes()[..VERSION_LEN]);
         }
-        match record.value() {
-            Value::Object(Object::Hash(hash)) => {
-                if let Some(expiries) = hash.expiries() {
-                    self.push_expiries(AUX_FIELD_EXPIRIES, expiries.len(), |push| {
-                        expiries.iter().for_each(|(field, at)| push(field, at));
-                    });
-                }
-            }
-            Value::Object(Object::Set(set)) => {
-                self.push_expiries(AUX_MEMBER_EXPIRIES, set.expiring_len(), |push| {
-                    set.each_expiry(push);
-                });
-            }
-            Value::Object(Object::SortedSet(set)) => {
-                self.push_expiries(AUX_MEMBER_EXPIRIES, set.expiring_len(), |push| {
-                    set.each_expiry(push);
-                });
-            }
-            _ => {}
-        }
         if let Value::Object(Object::Stream(stream)) = record.value()
-            && let Some(told) = stream::active_times(stream)
+            && let Some(times) = stream::active_times(stream)
         {
-            self.keys.byte(opcode::AUX);
-            self.keys.string(AUX_ACTIVE_TIMES);
-            self.keys.string(&told);
+            push_aux(AUX_ACTIVE_TIMES, &times, &mut self.keys);
         }
-        if let Value::Object(Object::Stream(stream)) = record.value()
-            && let Some(told) = stream::extras(stream)
-        {
-            self.keys.byte(opcode::AUX);
-            self.keys.string(AUX_STREAM);
-            self.keys.string(&told);
-        }
+        push_extras(record, NotDue::Included, &mut self.keys);
         if let Some(UnixMillis(ms)) = record.own_expiry() {
             self.keys.byte(opcode::EXPIRE_MS);
             self.keys.raw(&ms.to_le_bytes());
@@ -170,37 +142,13 @@ impl Chunk {
         encode(record, &mut self.keys);
     }
 
-    /// Adds an AUX field with `count` names and their expiries, unless there are none.
-    fn push_expiries(
-        &mut self,
-        name: &[u8],
-        count: usize,
-        each: impl FnOnce(&mut dyn FnMut(&[u8], UnixMillis)),
-    ) {
-        if count == 0 {
-            return;
-        }
-        let mut told = Sink::plain();
-        told.len(count as u64);
-        each(&mut |name, at| {
-            told.len(name.len() as u64);
-            told.raw(name);
-            told.raw(&at.0.to_le_bytes());
-        });
-        self.keys.byte(opcode::AUX);
-        self.keys.string(name);
-        self.keys.string(&told.bytes);
-    }
-
     fn push_lock(&mut self, record: &Record, lock: Lock<'_>) {
         let mut told = record.version().to_le_bytes().to_vec();
         told.extend_from_slice(&(record.key().len() as u32).to_le_bytes());
         told.extend_from_slice(record.key());
         codec::encode(lock, record.expires_at().unwrap_or(UnixMillis(i64::MAX)), &mut told);
         self.locks += 1;
-        self.keys.byte(opcode::AUX);
-        self.keys.string(AUX_LOCK);
-        self.keys.string(&told);
+        push_aux(AUX_LOCK, &told, &mut self.keys);
     }
 
     /// Adds the keys of another run from the same database.
@@ -239,6 +187,66 @@ impl Chunk {
         self.locks = 0;
         self.keys.bytes.clear();
     }
+}
+
+/// Whether the delayed messages of a stream are written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NotDue {
+    Included,
+    /// For replicas, which get each message when it is due.
+    Omitted,
+}
+
+/// Writes an AUX field with what Redis 7.0 does not know of a value, if there is anything.
+pub(super) fn push_extras(record: &Record, not_due: NotDue, out: &mut Sink) {
+    match record.value() {
+        Value::Object(Object::Hash(hash)) => {
+            if let Some(expiries) = hash.expiries() {
+                push_expiries(AUX_FIELD_EXPIRIES, expiries.len(), out, |push| {
+                    expiries.iter().for_each(|(field, at)| push(field, at));
+                });
+            }
+        }
+        Value::Object(Object::Set(set)) => {
+            push_expiries(AUX_MEMBER_EXPIRIES, set.expiring_len(), out, |to| set.each_expiry(to));
+        }
+        Value::Object(Object::SortedSet(set)) => {
+            push_expiries(AUX_MEMBER_EXPIRIES, set.expiring_len(), out, |to| set.each_expiry(to));
+        }
+        Value::Object(Object::Stream(stream)) => {
+            let delayed = stream.delayed.as_deref().filter(|_| not_due == NotDue::Included);
+            if let Some(extras) = stream::extras(stream, delayed) {
+                push_aux(AUX_STREAM, &extras, out);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Writes an AUX field with `count` names and their expiries, unless there are none.
+fn push_expiries(
+    name: &[u8],
+    count: usize,
+    out: &mut Sink,
+    each: impl FnOnce(&mut dyn FnMut(&[u8], UnixMillis)),
+) {
+    if count == 0 {
+        return;
+    }
+    let mut field = Sink::plain();
+    field.len(count as u64);
+    each(&mut |name, at| {
+        field.len(name.len() as u64);
+        field.raw(name);
+        field.raw(&at.0.to_le_bytes());
+    });
+    push_aux(name, &field.bytes, out);
+}
+
+fn push_aux(name: &[u8], value: &[u8], out: &mut Sink) {
+    out.byte(opcode::AUX);
+    out.string(name);
+    out.string(value);
 }
 
 /// The forms and versions of the following keys, from an [`AUX_KEYS`] field.

@@ -1,8 +1,8 @@
 //! Streams in RDB's encoding.
 //!
-//! Streams are written as type 19 of Redis 7.0. Types 15 of Redis 5 and 21 of Redis 7.2 can be read
-//! too, and 26 of Redis 8.6. Type 15 lacks the counters. Only types 21 and 26 have the time at which
-//! a consumer last received an entry, so Holdfast's files have it in an AUX field before the key.
+//! Streams are written as type 19 of Redis 7.0. The types of Redis 5 to 8.8 can be read. Type 15
+//! lacks the counters. Only types from 21 on have the time at which a consumer last received an
+//! entry, so Holdfast's files have it in an AUX field before the key.
 //! Another one has what no Redis knows: delayed messages, and where groups send dead letters.
 
 use std::collections::BTreeMap;
@@ -136,7 +136,7 @@ pub(super) fn decode<R: Read>(kind: u8, source: &mut Source<R>) -> Result<Stream
             return Err(BAD_GROUP);
         }
     }
-    if kind == kind::STREAM_4 {
+    if kind >= kind::STREAM_4 {
         let producers = read_producers(source)?;
         stream.producers = Some(producers).filter(|of| *of != Producers::default()).map(Box::new);
     }
@@ -184,7 +184,7 @@ fn read_group<R: Read>(
             return Err(BAD_GROUP);
         }
         let active_at = match kind {
-            kind::STREAM_3 | kind::STREAM_4 => Some(read_time(source)?).filter(|at| at.0 != -1),
+            kind::STREAM_3.. => Some(read_time(source)?).filter(|at| at.0 != -1),
             // The best available estimate.
             _ => Some(seen_at),
         };
@@ -208,6 +208,14 @@ fn read_group<R: Read>(
                 },
             };
             group.assign(id, &name, delivered_at, deliveries);
+        }
+    }
+    if kind >= kind::STREAM_5 {
+        // The entries that were given back with XNACK.
+        for _ in 0..source.length()? {
+            let id = StreamId::from_bytes(source.array()?);
+            let (_, deliveries) = pending.remove(&id).ok_or(BAD_GROUP)?;
+            group.give_back(id, deliveries);
         }
     }
     if !pending.is_empty() {
@@ -249,12 +257,12 @@ pub(super) fn set_active_times(stream: &mut Stream, told: &[u8]) -> bool {
 /// What type 19 cannot express; `None` if there is nothing. Four lists, each after its length: the
 /// delayed messages, the entries that have two ids, the groups with dead letters, and, after four
 /// numbers, the messages that producers may send again.
-pub(super) fn extras(stream: &Stream) -> Option<Vec<u8>> {
+pub(super) fn extras(stream: &Stream, delayed: Option<&Delayed>) -> Option<Vec<u8>> {
     let letters = || {
         let groups = stream.groups.iter();
         groups.filter_map(|(name, group)| Some((name, group.dead_letters.as_ref()?)))
     };
-    if stream.delayed.is_none() && stream.producers.is_none() && letters().next().is_none() {
+    if delayed.is_none() && stream.producers.is_none() && letters().next().is_none() {
         return None;
     }
     let mut told = Sink::plain();
@@ -263,7 +271,7 @@ pub(super) fn extras(stream: &Stream) -> Option<Vec<u8>> {
         told.raw(text);
     };
     let none = Delayed::default();
-    let delayed = stream.delayed.as_deref().unwrap_or(&none);
+    let delayed = delayed.unwrap_or(&none);
     told.len(delayed.len() as u64);
     for (due_ms, id, packed) in delayed.iter() {
         told.raw(&due_ms.to_le_bytes());

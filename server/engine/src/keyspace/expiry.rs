@@ -107,6 +107,15 @@ impl Keyspace {
         }
     }
 
+    /// The expiry of a key that is still stored, even if it has passed.
+    #[must_use]
+    pub fn stored_expiry(&self, db: DbIndex, key: &[u8]) -> Option<UnixMillis> {
+        let hash = self.hash(key);
+        let db = self.dbs.get(db.index())?.get()?;
+        let table = db.map.shards()[usize::from(Self::shard_of(hash))].read();
+        table.get(hash, |(record, _)| record.key() == key)?.0.expires_at()
+    }
+
     /// Whether any key that has expired at `now` is not removed yet.
     #[must_use]
     pub fn has_due(&self, now: UnixMillis) -> bool {

@@ -14,7 +14,7 @@ use crate::context::{Context, Touch};
 use crate::effects::{Effects, EventClass, Notice};
 use crate::error::CommandError;
 use crate::host::{Alone, Host};
-use crate::record::{Record, is_lock, iterate};
+use crate::record::{Record, is_lock};
 use crate::time::{DbIndex, UnixMillis};
 
 impl Keyspace {
@@ -78,26 +78,17 @@ impl Keyspace {
         }
     }
 
-    /// Removes all locks. Call it before anything else uses this keyspace. Returns their number.
-    pub fn drop_locks(&self) -> usize {
-        let mut dropped = 0;
-        for db in self.dbs.iter().filter_map(std::sync::OnceLock::get) {
-            for (shard, side) in db.map.shards().iter().zip(&db.sides) {
-                let mut table = shard.write();
-                let locks = iterate(&table).filter(|record| is_lock(record));
-                let hashes: Vec<u64> = locks.map(|record| self.hash(record.key())).collect();
-                for hash in hashes {
-                    let gone = table.remove_entry(hash, |(record, _)| {
-                        is_lock(record) && self.hash(record.key()) == hash
-                    });
-                    if let Some((record, _)) = gone {
-                        side.note_removed(hash, &record);
-                        dropped += 1;
-                    }
-                }
-            }
+    /// Makes room for `keys` keys that are about to be loaded. A table that grows reads all its
+    /// records again.
+    pub fn reserve(&self, db: DbIndex, keys: u64) {
+        /// A file may lie. With this many keys in all databases, the tables take 150 MB.
+        const KEYS_MAX: usize = 8 << 20;
+        let shards = self.dbs.iter().filter_map(|db| db.get()).flat_map(|db| db.map.shards());
+        let room: usize = shards.map(|shard| shard.read().capacity()).sum();
+        let keys = usize::try_from(keys).unwrap_or(usize::MAX).min(KEYS_MAX.saturating_sub(room));
+        for shard in self.db(db).map.shards() {
+            shard.write().reserve(keys / SHARDS, |(record, _)| self.hash(record.key()));
         }
-        dropped
     }
 
     /// Sets whether commands that may change keys are refused. The host supplies the error.

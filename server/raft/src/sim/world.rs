@@ -80,6 +80,10 @@ impl Surroundings for Around {
         &self.engine
     }
 
+    fn has_source(&self) -> bool {
+        false
+    }
+
     fn field_sweep(&self) -> &'static Command {
         &HSWEEP
     }

@@ -118,8 +118,7 @@ pub fn replay(
         let path = location.dir.join(location.names.base(number));
         let file = open(&path)?;
         base_len = file.metadata()?.len();
-        let options =
-            ReadOptions { now: UnixMillis(i64::MIN), expired: Expired::Kept, merge: false };
+        let options = ReadOptions::new(UnixMillis(i64::MIN), Expired::Kept);
         let loaded = rdb::read(engine.keyspace(), file, options, |done, loaded| {
             progress(Replaying::of_file(done, loaded));
         });

@@ -6,6 +6,7 @@
 //! skips. This module must not depend on the node.
 
 mod fields;
+mod input;
 mod read;
 #[cfg(test)]
 mod tests;

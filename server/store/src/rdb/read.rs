@@ -1,20 +1,23 @@
 //! Reads an RDB file of Holdfast, Redis or Valkey into a keyspace.
 
-use std::io::{self, Read};
+use std::io::Read;
 
-use holdfast_engine::dump::known;
 use holdfast_engine::dump::record::{
     AUX_ACTIVE_TIMES, AUX_FIELD_EXPIRIES, AUX_KEYS, AUX_LOCK, AUX_MEMBER_EXPIRIES, AUX_STREAM,
     Beside, complete, opcode, read_lock, skip_module_data,
 };
-use holdfast_engine::dump::{DumpError, Fit, Source, Writer, crc64, decode};
+use holdfast_engine::dump::{
+    Decoded, DumpError, Fit, RDB_VERSION_VALKEY, Source, Writer, decode, kind, known,
+};
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{Keyspace, Marks};
 use holdfast_engine::record::Record;
 use holdfast_engine::script::{Collision, add_library};
 use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::value::Object;
 
 use super::fields::{AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT, MAGIC};
+use super::input::Input;
 
 /// What to do with keys that have expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +37,18 @@ pub struct ReadOptions {
     pub expired: Expired,
     /// Whether to replace existing keys and function libraries. Otherwise they are an error.
     pub merge: bool,
+    /// Whether to omit the keys of modules. Otherwise they are an error.
+    pub skips_modules: bool,
+    /// Whether the writer is the source of this replica. Its locks and delayed messages stay there.
+    pub is_of_source: bool,
+}
+
+impl ReadOptions {
+    /// Reads everything into an empty keyspace.
+    #[must_use]
+    pub fn new(now: UnixMillis, expired: Expired) -> Self {
+        Self { now, expired, merge: false, skips_modules: false, is_of_source: false }
+    }
 }
 
 /// The result of reading a file.
@@ -43,6 +58,8 @@ pub struct Loaded {
     pub keys: u64,
     /// Number of keys omitted because they had expired.
     pub expired: u64,
+    /// Number of locks and delayed messages omitted, see [`ReadOptions::is_of_source`].
+    pub left_at_source: u64,
     /// Names and values of the AUX fields about the file itself.
     pub aux: Vec<(Vec<u8>, Vec<u8>)>,
     /// Descriptions of what could not be loaded.
@@ -84,51 +101,6 @@ impl std::fmt::Display for RdbError {
 }
 
 impl std::error::Error for RdbError {}
-
-/// Buffers the input, counts its bytes and computes their checksum.
-struct Input<R> {
-    inner: R,
-    buffer: Box<[u8]>,
-    from: usize,
-    to: usize,
-    /// Number of bytes before the buffer.
-    before: u64,
-    /// The checksum of everything before the buffer.
-    crc: u64,
-}
-
-impl<R: Read> Input<R> {
-    fn new(inner: R) -> Self {
-        const LEN: usize = 256 * 1024;
-        let buffer = vec![0; LEN].into_boxed_slice();
-        Self { inner, buffer, from: 0, to: 0, before: 0, crc: 0 }
-    }
-
-    fn offset(&self) -> u64 {
-        self.before + self.from as u64
-    }
-
-    /// The checksum of the bytes read so far.
-    fn checksum(&self) -> u64 {
-        crc64(self.crc, &self.buffer[..self.from])
-    }
-}
-
-impl<R: Read> Read for Input<R> {
-    #[inline]
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if self.from == self.to {
-            self.crc = crc64(self.crc, &self.buffer[..self.to]);
-            self.before += self.to as u64;
-            (self.from, self.to) = (0, 0);
-            self.to = self.inner.read(&mut self.buffer)?;
-        }
-        let len = out.len().min(self.to - self.from);
-        out[..len].copy_from_slice(&self.buffer[self.from..self.from + len]);
-        self.from += len;
-        Ok(len)
-    }
-}
 
 /// Reads a file into `keyspace`. Calls `progress` periodically with the number of bytes read and
 /// the result so far.
@@ -205,7 +177,7 @@ impl<R: Read> Reader<'_, R> {
                 opcode::END => break,
                 opcode::SELECT_DB => self.select()?,
                 opcode::RESIZE_DB => {
-                    self.source.length()?;
+                    self.keyspace.reserve(self.db, self.source.length()?);
                     self.source.length()?;
                 }
                 opcode::EXPIRE_MS => {
@@ -253,6 +225,10 @@ impl<R: Read> Reader<'_, R> {
                     }
                 }
                 opcode::KEY_META_OR_SLOT_IMPORT => self.skip_mark_243()?,
+                kind::MODULE => {
+                    expires_at = None;
+                    self.skip_key_of_module()?;
+                }
                 kind => {
                     self.read_key(kind, expires_at.take(), std::mem::take(&mut aside))?;
                     if self.loaded.keys.is_multiple_of(KEYS_PER_TELL) {
@@ -273,6 +249,20 @@ impl<R: Read> Reader<'_, R> {
             }
         }
         progress(self.source.inner().offset(), &self.loaded);
+        Ok(())
+    }
+
+    fn skip_key_of_module(&mut self) -> Result<(), Failure> {
+        let key = self.key.insert(self.source.string()?).escape_ascii().to_string();
+        let name = module_name(self.source.length()?);
+        if !self.options.skips_modules {
+            return Err(Failure::Told(format!(
+                "it holds a value of a module, of the type '{name}', which is not supported: set \
+                 'rdb-skip-modules yes' to go on without such keys"
+            )));
+        }
+        skip_module_data(&mut self.source)?;
+        self.lose(&format!("the key '{key}', of the module type '{name}'"));
         Ok(())
     }
 
@@ -316,14 +306,12 @@ impl<R: Read> Reader<'_, R> {
     }
 
     fn header(&mut self) -> Result<u16, Failure> {
-        /// Valkey's first version number. Redis uses the lower ones.
-        const VALKEY_FROM: u16 = 80;
         let header: [u8; 9] = self.source.array()?;
         let number = |digits: &[u8]| std::str::from_utf8(digits).ok()?.parse::<u16>().ok();
         let (digits, versions, writer) = match (header.strip_prefix(MAGIC), &header) {
-            (Some(digits), _) => (digits, 1..=VALKEY_FROM - 1, Writer::Redis),
+            (Some(digits), _) => (digits, 1..=RDB_VERSION_VALKEY - 1, Writer::Redis),
             (None, [b'V', b'A', b'L', b'K', b'E', b'Y', digits @ ..]) => {
-                (&digits[..], VALKEY_FROM..=999, Writer::Valkey)
+                (&digits[..], RDB_VERSION_VALKEY..=999, Writer::Valkey)
             }
             _ => {
                 return Err(Failure::Told(
@@ -420,11 +408,20 @@ impl<R: Read> Reader<'_, R> {
         for (name, told) in aside {
             complete(&mut value, (&name, &told))?;
         }
+        if self.options.is_of_source
+            && let Decoded::Object(Object::Stream(stream)) = &mut value
+        {
+            self.loaded.left_at_source += stream.delayed.take().map_or(0, |all| all.len() as u64);
+        }
         let record = value.into_record(key, expires_at);
         self.take(record, version)
     }
 
     fn read_lock(&mut self, told: &[u8]) -> Result<(), Failure> {
+        if self.options.is_of_source {
+            self.loaded.left_at_source += 1;
+            return Ok(());
+        }
         let (record, version) = read_lock(told)?;
         self.key = Some(record.key().to_vec());
         self.take(record, version)

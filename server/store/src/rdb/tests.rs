@@ -59,7 +59,7 @@ fn written(engine: &Engine, detail: Detail, checksum: bool) -> Vec<u8> {
 }
 
 fn options(expired: Expired) -> ReadOptions {
-    ReadOptions { now: NOW, expired, merge: false }
+    ReadOptions::new(NOW, expired)
 }
 
 #[test]
@@ -78,8 +78,7 @@ fn a_file_comes_back_as_it_was() {
         let again = read(other.keyspace(), &bytes[..], options(Expired::Kept), |_, _| {});
         assert!(again.is_err_and(|error| error.to_string().contains("occurs twice")));
     }
-    let later =
-        ReadOptions { now: UnixMillis(NOW.0 + 5000), expired: Expired::Dropped, merge: false };
+    let later = ReadOptions::new(UnixMillis(NOW.0 + 5000), Expired::Dropped);
     let bytes = written(&engine, Detail::Plain, true);
     let loaded = read(Engine::new(table(), 16, 7).keyspace(), &bytes[..], later, |_, _| {});
     assert_eq!(loaded.expect("it is good").expired, 250);
@@ -291,7 +290,9 @@ fn a_stream_that_miscounts_is_loaded_and_corrected() {
         // The payload of RESTORE is read by the same rules.
         let body = [&bytes[..1], &bytes[3..]].concat();
         let limits = engine.keyspace().limits();
-        assert!(holdfast_engine::dump::payload::restore(&body, limits).is_ok());
+        assert!(
+            holdfast_engine::dump::payload::restore((&body, Default::default()), limits).is_ok()
+        );
         // The corrected stream is written correctly.
         run(&engine, 5, &[b"XADD", b"s", b"1-2", b"f", b"x"]);
         let mut snapshot =
