@@ -59,6 +59,8 @@ pub struct Applied {
     answered: AtomicU64,
     /// The least index in `awaited`, or `u64::MAX`. It saves `move_on` from taking the lock.
     least_awaited: AtomicU64,
+    /// `next_index` when a follower last asked this leader something for a client.
+    asked_at: AtomicU64,
     /// The version of new entries.
     protocol: AtomicU8,
 }
@@ -74,6 +76,7 @@ impl Default for Applied {
             awaited: Mutex::default(),
             delivered: watch::Sender::new(0),
             answered: AtomicU64::default(),
+            asked_at: AtomicU64::default(),
             least_awaited: AtomicU64::new(u64::MAX),
             protocol: AtomicU8::new(OURS.oldest),
         }
@@ -203,6 +206,17 @@ impl Applied {
     /// Waits until this node has delivered all entries that its clients know of now.
     pub async fn delivers_answered(&self) {
         self.delivers(self.answered.load(Relaxed)).await;
+    }
+
+    /// Notes that a follower asks this leader something for a client.
+    pub(crate) fn note_follower_asks(&self) {
+        self.asked_at.store(self.next_index(), Relaxed);
+    }
+
+    /// Whether clients of followers may be waiting for entries to be applied there.
+    pub(crate) fn followers_have_clients(&self) -> bool {
+        const RECENT_ENTRIES: u64 = 1000;
+        self.next_index() < self.asked_at.load(Relaxed) + RECENT_ENTRIES
     }
 
     /// Sets whether this node leads. A leader's clock advances by itself; a follower's follows the

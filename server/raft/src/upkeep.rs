@@ -28,6 +28,7 @@ pub(super) async fn run(node: Arc<RaftNode>) {
         ticks.tick().await;
         tick = tick.wrapping_add(1);
         node.look_for_quorum();
+        running.log.flush_commit();
         if tick.is_multiple_of(LEADER_LOOK_TICKS) {
             node.pace.note(&running.log.syncs().counts(), Instant::now());
             node.look_at_versions();

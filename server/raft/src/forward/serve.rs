@@ -66,6 +66,9 @@ async fn read(node: &Arc<RaftNode>, mut reader: FrameReader, answers: Answers) -
 }
 
 async fn answer(node: &Arc<RaftNode>, request: Request) -> Response {
+    if !matches!(request, Request::Members(..) | Request::Standing) {
+        node.applied().note_follower_asks();
+    }
     match request {
         Request::ReadAt => match node.read_barrier().await {
             // Taken after the barrier, so that it covers everything on which the barrier relied.

@@ -35,6 +35,8 @@ pub(super) struct Index {
     pub(super) purged: Option<LogId>,
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
+    /// Whether the writer has yet to get `committed`.
+    pub(super) is_commit_unsent: bool,
     /// Bytes of the entries in memory.
     pub(super) cached_len: usize,
     /// Entries before this index are not in memory.

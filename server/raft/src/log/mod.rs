@@ -127,6 +127,7 @@ impl LogStore {
             purged: state.purged,
             vote: state.vote,
             committed: state.committed,
+            is_commit_unsent: false,
             cached_len: 0,
         }));
         let (orders, received) = mpsc::channel();
@@ -213,7 +214,21 @@ impl LogStore {
         index.vote.is_none() && index.last().is_none()
     }
 
-    fn send(&self, records: Vec<Record>, done: Option<writer::Done>) -> io::Result<()> {
+    /// Has the commit index written if no entry has taken it along. It is only a hint for the next
+    /// start, and not worth waking the writer for each time that it changes.
+    pub(super) fn flush_commit(&self) {
+        if locked(&self.index).is_commit_unsent {
+            // If the writer has ended, the next append reports it.
+            let _ = self.send(Vec::new(), None);
+        }
+    }
+
+    fn send(&self, mut records: Vec<Record>, done: Option<writer::Done>) -> io::Result<()> {
+        // Locked until the order is sent, so that commit indexes keep their order.
+        let mut index = locked(&self.index);
+        if std::mem::take(&mut index.is_commit_unsent) {
+            records.insert(0, Record::Committed(index.committed));
+        }
         self.orders
             .send(Order { records, done })
             .map_err(|_| io::Error::other("the Raft log's writer has ended"))
@@ -344,8 +359,9 @@ where
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        locked(&self.index).committed = committed;
-        self.send(vec![Record::Committed(committed)], None)
+        let mut index = locked(&self.index);
+        (index.committed, index.is_commit_unsent) = (committed, true);
+        Ok(())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {

@@ -38,6 +38,9 @@ use super::socket::Encryption;
 /// An append without an answer for this long ends the stream. A slow disk answers within this time.
 /// Large entries have [`extra_time`].
 const ACK_DEADLINE: Duration = Duration::from_secs(2);
+/// A request that only announces a commit waits this long for the next entry, which announces it
+/// too. A client that writes in a row then causes half as many messages.
+const COMMIT_WAITS: Duration = Duration::from_millis(1);
 /// Maximum number of appends in flight.
 const WINDOW: usize = 32;
 /// A snapshot is sent in parts of this many bytes.
@@ -174,12 +177,15 @@ struct Appends<'s, S> {
     input_ended: bool,
     /// The unanswered appends.
     pending: VecDeque<Pending>,
+    /// A request without entries, and when it is sent unless a later one replaces it.
+    commit: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
     over: bool,
 }
 
 enum Next {
     Request(Option<AppendEntriesRequest<TypeConfig>>),
     Response(io::Result<Option<(u8, bytes::BytesMut)>>),
+    CommitDue,
     Late,
 }
 
@@ -229,6 +235,22 @@ where
         Ok(())
     }
 
+    async fn send_next(
+        &mut self,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<(), RpcError> {
+        let Some(mut connection) = self.connection.take() else { return Ok(()) };
+        self.send(&mut connection, request).await.map_err(|error| broken(&error))?;
+        self.connection = Some(connection);
+        Ok(())
+    }
+
+    /// Whether a request only announces a commit that no client waits for. Heartbeats, which confirm
+    /// reads, never come here: each is the first request of its stream.
+    fn may_wait(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        request.entries.is_empty() && !self.peer.network.applied.followers_have_clients()
+    }
+
     /// The next answer. `None` once all requests are sent and answered.
     async fn advance(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, RpcError> {
         if self.connection.is_none() {
@@ -243,11 +265,12 @@ where
             self.connection = Some(connection);
         }
         loop {
-            if self.input_ended && self.pending.is_empty() {
+            if self.input_ended && self.pending.is_empty() && self.commit.is_none() {
                 return Ok(None);
             }
             let Some(Connection { reader, .. }) = &mut self.connection else { return Ok(None) };
             let late = self.pending.front().map(|sent| sent.deadline);
+            let due = self.commit.as_ref().map(|(_, due)| *due);
             let next = tokio::select! {
                 biased;
                 answer = reader.next(), if !self.pending.is_empty() => Next::Response(answer),
@@ -255,13 +278,23 @@ where
                     Next::Request(request),
                 () = tokio::time::sleep_until(late.unwrap_or_else(Instant::now)), if late.is_some()
                     => Next::Late,
+                () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some()
+                    => Next::CommitDue,
             };
             match next {
                 Next::Request(None) => self.input_ended = true,
+                Next::Request(Some(request)) if self.may_wait(&request) => {
+                    let due = due.unwrap_or_else(|| Instant::now() + COMMIT_WAITS);
+                    self.commit = Some((request, due));
+                }
                 Next::Request(Some(request)) => {
-                    let Some(mut connection) = self.connection.take() else { return Ok(None) };
-                    self.send(&mut connection, &request).await.map_err(|error| broken(&error))?;
-                    self.connection = Some(connection);
+                    self.commit = None;
+                    self.send_next(&request).await?;
+                }
+                Next::CommitDue => {
+                    if let Some((request, _)) = self.commit.take() {
+                        self.send_next(&request).await?;
+                    }
                 }
                 Next::Response(Ok(Some((msg::APPENDED, bytes)))) => {
                     let answered = self.pending.pop_front();
@@ -317,6 +350,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 input,
                 input_ended: false,
                 pending: VecDeque::new(),
+                commit: None,
                 over: false,
             };
             let stream: BoxStream<'s, _> =
