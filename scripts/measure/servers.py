@@ -84,7 +84,7 @@ class Server:
             try:
                 if Conn(self.port).one("PING").startswith(b"+PONG"):
                     return
-            except OSError:
+            except (OSError, RuntimeError):
                 time.sleep(0.02)
             if self.process.poll() is not None:
                 break

@@ -1,19 +1,23 @@
 //! `--check-migration`: looks at a running Redis or Valkey server and says what would not work
 //! here.
 //!
-//! It only reads: INFO, CONFIG GET and MODULE LIST.
+//! It only reads: INFO, CONFIG GET, MODULE LIST, and for a moment MONITOR if scripts are in use.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_config::directive::Class;
 use holdfast_config::table::{find, rows};
+use holdfast_config::words;
+use holdfast_engine::handler::Handler;
 
 use crate::route::table;
 
 /// Time for connecting, and for each answer.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long scripts are watched. MONITOR slows the server down meanwhile.
+const WATCHED_FOR: Duration = Duration::from_secs(2);
 /// The port if the address has none.
 const PORT_DEFAULT: u16 = 6379;
 /// Maximum length of a line or text in an answer, in bytes.
@@ -28,6 +32,7 @@ pub struct Survey {
     pub problems: Vec<String>,
     /// What would work differently.
     pub differences: Vec<String>,
+    uses_scripts: bool,
 }
 
 impl std::fmt::Display for Survey {
@@ -168,7 +173,13 @@ pub fn survey(address: &str, password: Option<&str>) -> io::Result<Survey> {
     judge_info(info.text(), &mut found);
     for module in server.ask(&["MODULE", "LIST"])?.items() {
         let name = module.items().get(1).map_or("", Answer::text);
-        found.problems.push(format!("the module {name}: its commands and its keys"));
+        match name {
+            // Valkey 9.1 runs scripts in a module.
+            "lua" => {}
+            // Every Redis 8 has it. If clients use it, its commands are named as well.
+            "vectorset" => found.differences.push("there are no vector sets".to_owned()),
+            _ => found.problems.push(format!("the module {name}: its commands and its keys")),
+        }
     }
     match server.ask(&["CONFIG", "GET", "*"])? {
         Answer::Error(error) => {
@@ -176,7 +187,47 @@ pub fn survey(address: &str, password: Option<&str>) -> io::Result<Survey> {
         }
         answer => judge_config(answer.items(), &mut found),
     }
+    if found.uses_scripts {
+        watch_scripts(server, &mut found)?;
+    }
     Ok(found)
+}
+
+/// Looks for a script that uses a key which it has not declared.
+fn watch_scripts(mut server: Server, found: &mut Survey) -> io::Result<()> {
+    if let Answer::Error(error) = server.ask(&["MONITOR"])? {
+        found.differences.push(format!("unknown: its scripts cannot be watched ({error})"));
+        return Ok(());
+    }
+    server.0.get_ref().set_read_timeout(Some(WATCHED_FOR))?;
+    let end = Instant::now() + WATCHED_FOR;
+    let lines = std::iter::from_fn(|| read_line(&mut server.0).ok());
+    if let Some(key) = undeclared_key(lines.take_while(|_| Instant::now() < end)) {
+        found.differences.push(format!(
+            "a script uses the key '{}' without declaring it: it works on one server and in a \
+             cluster of one Raft group, but may run with every key locked",
+            key.escape_ascii()
+        ));
+    }
+    Ok(())
+}
+
+/// The first key in these lines of MONITOR that a script uses and has not declared.
+fn undeclared_key(mut lines: impl Iterator<Item = String>) -> Option<Vec<u8>> {
+    let mut declared = Vec::new();
+    lines.find_map(|line| {
+        let (client, _) = line.split_once(" \"")?;
+        let args = words::split(&line.as_bytes()[client.len()..])?;
+        let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+        let mut keys = Vec::new();
+        let row = table().resolve(&args).ok()?.row;
+        row.each_key(&args, |index, _| keys.push(args[index].to_vec())).ok()?;
+        if client.ends_with(" lua]") {
+            return keys.into_iter().find(|key| !declared.contains(key));
+        }
+        declared = keys;
+        None
+    })
 }
 
 /// Looks for commands that the server's clients have used, and for a cluster.
@@ -197,7 +248,9 @@ fn judge_info(info: &str, found: &mut Survey) {
         match table().names().iter().position(|known| known == name) {
             None => found.problems.push(format!("the command {name} ({calls} calls)")),
             Some(index) => {
-                let difference = table().rows()[index].difference;
+                let row = table().rows()[index];
+                found.uses_scripts |= matches!(row.handler, Handler::Script(_));
+                let difference = row.difference;
                 if !difference.is_empty() {
                     found.differences.push(format!("{name} ({calls} calls): {difference}"));
                 }
@@ -244,6 +297,18 @@ mod tests {
             assert!(read(wrong).is_err(), "{wrong:?}");
         }
         assert!(read(&"*1\r\n".repeat(100)).is_err());
+    }
+
+    #[test]
+    fn keys_that_a_script_has_not_declared_are_found() {
+        let lines = [
+            r#"+1.0 [0 [::1]:5] "evalsha" "0123" "1" "a" "b""#,
+            r#"+1.1 [0 lua] "set" "a" "c""#,
+            r#"+1.2 [0 lua] "get" "b""#,
+        ]
+        .map(str::to_owned);
+        assert_eq!(undeclared_key(lines[..2].iter().cloned()), None);
+        assert_eq!(undeclared_key(lines.into_iter()), Some(b"b".to_vec()));
     }
 
     #[test]
