@@ -14,7 +14,6 @@ const NO_BUS: &str = "there is no Redis Cluster bus here";
 const NO_THREADS: &str = "every connection is already served by worker-threads threads";
 const NO_MPTCP: &str = "connections use plain TCP";
 const NO_RDMA: &str = "clients are served over TCP and Unix sockets only";
-const NO_LARGE_LOG: &str = "only slow commands are logged, see slowlog-log-slower-than";
 const NO_AOF: &str = "the journal is not Redis's append-only file";
 const NO_IDMP: &str = "XCFGSET sets this for each stream";
 const NO_MODULES: &str = "modules cannot be loaded";
@@ -47,12 +46,12 @@ const fn text(name: &'static str, why: &'static str) -> Directive {
 pub(super) const NEWER: &[Directive] = &[
     yes_no("extended-redis-compatibility", "no", "the server always calls itself Redis 7.2"),
     yes_no("hide-user-data-from-log", "yes", "values of keys are never logged"),
-    yes_no("cluster-slot-stats-enabled", "no", NO_BUS),
+    Directive::yes_no("cluster-slot-stats-enabled", "no").hidden(),
     yes_no("dual-channel-replication-enabled", "no", NO_REPLICAS),
     yes_no("repl-rdb-channel", "no", NO_REPLICAS),
     yes_no("repl-mptcp", "no", NO_REPLICAS),
     yes_no("mptcp", "no", NO_MPTCP),
-    yes_no("key-memory-histograms", "no", "INFO has no section keysizes"),
+    yes_no("key-memory-histograms", "no", "INFO keysizes counts elements, not memory"),
     yes_no("vset-force-single-threaded-execution", "no", NO_MODULES),
     Directive::yes_no("import-mode", "no")
         .hidden()
@@ -110,8 +109,8 @@ pub(super) const NEWER: &[Directive] = &[
     int("rdma-port", "0", PORT, NO_RDMA),
     int("rdma-rx-size", "1048576", INT, NO_RDMA),
     int("rdma-completion-vector", "-1", 1024, NO_RDMA),
-    int("commandlog-large-request-max-len", "128", LONG, NO_LARGE_LOG),
-    int("commandlog-large-reply-max-len", "128", LONG, NO_LARGE_LOG),
-    int("commandlog-request-larger-than", "1048576", LONG, NO_LARGE_LOG),
-    int("commandlog-reply-larger-than", "1048576", LONG, NO_LARGE_LOG),
+    Directive::int("commandlog-large-request-max-len", "128", 0, LONG).hidden(),
+    Directive::int("commandlog-large-reply-max-len", "128", 0, LONG).hidden(),
+    Directive::int("commandlog-request-larger-than", "1048576", -1, LONG).hidden(),
+    Directive::int("commandlog-reply-larger-than", "1048576", -1, LONG).hidden(),
 ];

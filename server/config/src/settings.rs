@@ -447,6 +447,16 @@ settings! {
         slowlog_log_slower_than_us: i64 = "slowlog-log-slower-than",
         /// Maximum number of entries of the slow log.
         slowlog_max_len: usize = "slowlog-max-len",
+        /// Bytes from which COMMANDLOG logs a request; -1 for never.
+        large_request_len_min: i64 = "commandlog-request-larger-than",
+        /// Bytes from which COMMANDLOG logs a reply; -1 for never.
+        large_reply_len_min: i64 = "commandlog-reply-larger-than",
+        /// Maximum number of entries of the log of large requests.
+        large_requests_max: usize = "commandlog-large-request-max-len",
+        /// Maximum number of entries of the log of large replies.
+        large_replies_max: usize = "commandlog-large-reply-max-len",
+        /// Whether processor time and network bytes are counted for each hash slot.
+        cluster_slot_stats_enabled: bool = "cluster-slot-stats-enabled",
         /// Milliseconds from which an event is recorded by the latency monitor, 0 for never.
         latency_monitor_threshold_ms: u64 = "latency-monitor-threshold",
         /// Whether commands are recorded in histograms.

@@ -50,6 +50,14 @@ pub fn encode_protocol_error(error: ProtocolError, out: &mut Output) {
     out.push_copy(b"\r\n");
 }
 
+/// The length of a command in bytes, as an array of bulk strings.
+#[must_use]
+pub fn request_len(args: &[&[u8]]) -> usize {
+    let header_len = |count: usize| "*0\r\n".len() + count.checked_ilog10().unwrap_or(0) as usize;
+    let bulks = args.iter().map(|arg| header_len(arg.len()) + arg.len() + "\r\n".len());
+    header_len(args.len()) + bulks.sum::<usize>()
+}
+
 /// Destination of encoded bytes.
 trait Sink {
     fn tail(&mut self) -> &mut Vec<u8>;

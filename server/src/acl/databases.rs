@@ -28,9 +28,13 @@ impl Databases {
             self.only = Some(BTreeSet::new());
         } else if let Some((b"db=", list)) = rule.split_at_checked(3) {
             let numbers = list.split(|byte| *byte == b',');
-            let numbers = numbers.map(|text| integer_text(text).filter(|number| *number >= 0));
-            let numbers: Option<BTreeSet<i64>> = numbers.collect();
-            self.only.get_or_insert_default().extend(numbers.ok_or(RuleError::Syntax)?);
+            let numbers = numbers.map(|text| match integer_text(text) {
+                Some(number) if (0..=i64::from(i32::MAX)).contains(&number) => Ok(number),
+                Some(_) => Err(RuleError::DatabaseOutOfRange),
+                None => Err(RuleError::Syntax),
+            });
+            let numbers: Result<Vec<i64>, RuleError> = numbers.collect();
+            self.only.get_or_insert_default().extend(numbers?);
         } else {
             return Ok(false);
         }

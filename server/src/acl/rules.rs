@@ -7,6 +7,8 @@ pub enum RuleError {
     Unknown,
     /// It is not a valid rule.
     Syntax,
+    /// A number after `db=` cannot be that of a database.
+    DatabaseOutOfRange,
     /// A key pattern after `~*`.
     KeysAreAll,
     /// A channel pattern after `&*`.
@@ -26,6 +28,7 @@ impl RuleError {
         match self {
             Self::Unknown => "Unknown command or category name in ACL",
             Self::Syntax => "Syntax error",
+            Self::DatabaseOutOfRange => "The provided database ID is out of range",
             Self::KeysAreAll => {
                 "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and \
                  does not have any effect. Try 'resetkeys' to start with an empty list of patterns"

@@ -46,7 +46,9 @@ fn rules(selector: &Selector) -> Vec<(Reply, Reply)> {
     ];
     let databases = selector.databases();
     if !databases.is_empty() {
-        rules.push((bulk("databases"), bulk(databases)));
+        // Valkey shows no rule here if no database is allowed.
+        let allowed = if databases == "resetdbs" { String::new() } else { databases };
+        rules.push((bulk("databases"), bulk(allowed)));
     }
     rules
 }

@@ -61,8 +61,11 @@ fn setinfo(call: &mut Call<'_>) -> Answer {
 }
 
 /// `CLIENT CAPA capability [capability ...]`: the only known capability is `redirect`, to be sent
-/// to another node, and that never happens.
-fn capa(_call: &mut Call<'_>) -> Answer {
+/// to another node, and that never happens. Only the filter CAPA looks at it.
+fn capa(call: &mut Call<'_>) -> Answer {
+    if call.args[2..].iter().any(|name| name.eq_ignore_ascii_case(b"redirect")) {
+        call.session.client.shown.capa_redirect.store(true, Relaxed);
+    }
     Reply::Ok.into()
 }
 
@@ -90,6 +93,11 @@ fn present(call: &Call<'_>) -> Vec<Arc<Client>> {
     clients
 }
 
+/// Whether the arguments after ID are Redis's form of CLIENT LIST: no option with a value follows.
+fn are_only_ids(args: &[&[u8]]) -> bool {
+    args.split_last().is_some_and(|(_, before)| before.iter().all(|id| integer_text(id).is_some()))
+}
+
 /// `CLIENT LIST [TYPE normal|master|replica|pubsub] [ID client-id [client-id ...]]`, or the options
 /// of CLIENT KILL.
 fn list(call: &mut Call<'_>) -> Answer {
@@ -105,7 +113,7 @@ fn list(call: &mut Call<'_>) -> Answer {
             clients.retain(|client| Kind::of(client) == kind);
             clients
         }
-        [option, ref ids @ ..] if option.eq_ignore_ascii_case(b"id") && !ids.is_empty() => {
+        [option, ref ids @ ..] if option.eq_ignore_ascii_case(b"id") && are_only_ids(ids) => {
             let mut clients = Vec::new();
             for id in ids {
                 let Some(id) = integer_text(id).and_then(|id| u64::try_from(id).ok()) else {
@@ -116,7 +124,7 @@ fn list(call: &mut Call<'_>) -> Answer {
             clients
         }
         ref options => {
-            let filter = match Filter::parse(options, &call.node.acl, false) {
+            let filter = match Filter::parse(options, call.node, false) {
                 Ok(filter) => filter,
                 Err(error) => return error.into(),
             };
@@ -146,7 +154,7 @@ fn kill(call: &mut Call<'_>) -> Answer {
         end(call, client);
         return Reply::Ok.into();
     }
-    let filter = match Filter::parse(&call.args[2..], &call.node.acl, true) {
+    let filter = match Filter::parse(&call.args[2..], call.node, true) {
         Ok(filter) => filter,
         Err(error) => return error.into(),
     };
@@ -283,7 +291,7 @@ const CLIENT: &[ServerCommand] = &[
         tracking::caching,
     ),
     ServerCommand::new(
-        sub("capa", -3, BASE)
+        sub("capa", -3, BASE.with(Flags::ALLOW_BUSY))
             .doc("8.0.0", "O(1)", "capability [capability ...]", "Tells the server what the client can do.")
             .differs("Not in Redis; as Valkey 8. Nobody is redirected: every node serves every client."),
         At::Here,
@@ -319,10 +327,10 @@ const CLIENT: &[ServerCommand] = &[
         sub("kill", -3, ADMIN).flags(Flags::ALLOW_BUSY).doc(
             "2.4.0",
             "O(N) where N is the number of client connections",
-            "<ip:port | <[ID client-id] | [TYPE <NORMAL | MASTER | SLAVE | REPLICA | PUBSUB>] | [USER username] | [ADDR ip:port] | [LADDR ip:port] | [SKIPME <YES | NO>] | [MAXAGE maxage] | [NAME name] | [LIB-NAME lib-name] | [LIB-VER lib-ver] | [IP ip]> [...]>",
+            "<ip:port | <[ID client-id] | [TYPE <NORMAL | MASTER | SLAVE | REPLICA | PUBSUB>] | [USER username] | [ADDR ip:port] | [LADDR ip:port] | [SKIPME <YES | NO>] | [MAXAGE maxage] | [NAME name] | [LIB-NAME lib-name] | [LIB-VER lib-ver] | [IP ip] | [IDLE idle] | [FLAGS flags] | [DB db] | [CAPA capa]> [...]>",
             "Terminates open connections.",
         )
-        .differs("Has filters of Valkey 9: NAME, LIB-NAME, LIB-VER, IP."),
+        .differs("Has the filters of Valkey 9, also several ids and those that begin with NOT-."),
         At::Here,
         kill,
     ),
@@ -330,10 +338,10 @@ const CLIENT: &[ServerCommand] = &[
         sub("list", -2, ADMIN).doc(
             "2.4.0",
             "O(N) where N is the number of client connections",
-            "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]] [USER username] [ADDR ip:port] [LADDR ip:port] [SKIPME <YES | NO>] [MAXAGE maxage] [NAME name] [LIB-NAME lib-name] [LIB-VER lib-ver] [IP ip]",
+            "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]] [USER username] [ADDR ip:port] [LADDR ip:port] [SKIPME <YES | NO>] [MAXAGE maxage] [NAME name] [LIB-NAME lib-name] [LIB-VER lib-ver] [IP ip] [IDLE idle] [FLAGS flags] [DB db] [CAPA capa]",
             "Lists open connections.",
         )
-        .differs("Has filters of Valkey 9: USER, ADDR, LADDR, SKIPME, MAXAGE, NAME, LIB-NAME, LIB-VER, IP."),
+        .differs("Has the filters of Valkey 9, also those that begin with NOT-."),
         At::Here,
         list,
     ),

@@ -1,31 +1,22 @@
 //! Selects clients for CLIENT LIST and CLIENT KILL.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use holdfast_engine::CommandError;
+use holdfast_engine::command::Args;
 use holdfast_engine::value::integer_text;
 
-use crate::acl::Users;
-use crate::route::client_line::Kind;
+use crate::node::Node;
+use crate::route::client_line::{self, Kind};
 use crate::session::Client;
 
-/// The address without its port.
-fn ip_of(addr: &str) -> &[u8] {
-    let ip = addr.rsplit_once(':').map_or(addr, |(ip, _)| ip);
-    ip.trim_start_matches('[').trim_end_matches(']').as_bytes()
-}
+/// The flags that Valkey knows. No client has some of them here.
+const FLAGS: &[u8] = b"ABEIMNOPRSTUbcdeirtux";
 
 /// Which clients a command concerns.
-#[derive(Default)]
 pub(super) struct Filter<'a> {
-    id: Option<u64>,
-    addr: Option<&'a [u8]>,
-    laddr: Option<&'a [u8]>,
-    kind: Option<Kind>,
-    max_age_s: Option<u64>,
-    user: Option<&'a [u8]>,
-    name: Option<&'a [u8]>,
-    lib_name: Option<&'a [u8]>,
-    lib_ver: Option<&'a [u8]>,
-    ip: Option<&'a [u8]>,
+    /// Each test with the result that it must have: false after `NOT-`.
+    tests: Vec<(Test<'a>, bool)>,
     skips_self: bool,
 }
 
@@ -33,66 +24,159 @@ impl<'a> Filter<'a> {
     /// Parses options with their values. `skips_self` is what SKIPME is by default.
     ///
     /// # Errors
-    /// Redis's errors.
+    /// The errors of Redis, and Valkey's for its options.
     pub(super) fn parse(
-        options: &[&'a [u8]],
-        users: &Users,
+        mut options: Args<'a>,
+        node: &Node,
         skips_self: bool,
     ) -> Result<Self, CommandError> {
-        let (pairs, []) = options.as_chunks::<2>() else { return Err(CommandError::SYNTAX) };
-        let mut filter = Self { skips_self, ..Self::default() };
-        for [option, value] in pairs {
-            match option.to_ascii_lowercase().as_slice() {
-                b"id" => {
-                    let id = integer_text(value).and_then(|id| u64::try_from(id).ok());
-                    let id = id.filter(|id| *id > 0);
-                    filter.id = Some(
-                        id.ok_or(CommandError::known("ERR client-id should be greater than 0"))?,
-                    );
+        let mut filter = Self { tests: Vec::new(), skips_self };
+        while let [option, values @ ..] = options {
+            let value = values.first().ok_or(CommandError::SYNTAX)?;
+            let option = String::from_utf8_lossy(option).to_ascii_uppercase();
+            options = &values[1..];
+            let test = match option.as_str() {
+                "SKIPME" => {
+                    filter.skips_self = value.eq_ignore_ascii_case(b"yes");
+                    if !filter.skips_self && !value.eq_ignore_ascii_case(b"no") {
+                        return Err(CommandError::SYNTAX);
+                    }
+                    continue;
                 }
-                b"addr" => filter.addr = Some(value),
-                b"laddr" => filter.laddr = Some(value),
-                b"name" => filter.name = Some(value),
-                b"lib-name" => filter.lib_name = Some(value),
-                b"lib-ver" => filter.lib_ver = Some(value),
-                b"ip" => filter.ip = Some(value),
-                b"type" => filter.kind = Some(Kind::parse(value)?),
-                b"maxage" => {
-                    let age = integer_text(value).and_then(|age| u64::try_from(age).ok());
-                    filter.max_age_s = Some(age.filter(|age| *age > 0).ok_or(
-                        CommandError::known("ERR maxage is not an integer or out of range"),
-                    )?);
+                "ID" | "NOT-ID" => {
+                    let ids: Vec<i64> = values.iter().map_while(|id| integer_text(id)).collect();
+                    if ids.is_empty() || ids.iter().any(|id| *id < 1) {
+                        return Err(CommandError::known("ERR client-id should be greater than 0"));
+                    }
+                    options = &values[ids.len()..];
+                    Test::Ids(ids)
                 }
-                b"user" if users.get(value).is_some() => filter.user = Some(value),
-                b"user" => {
-                    let user = String::from_utf8_lossy(value);
-                    return Err(CommandError::new(format!("ERR No such user '{user}'")));
-                }
-                b"skipme" if value.eq_ignore_ascii_case(b"yes") => filter.skips_self = true,
-                b"skipme" if value.eq_ignore_ascii_case(b"no") => filter.skips_self = false,
-                _ => return Err(CommandError::SYNTAX),
-            }
+                "MAXAGE" => Test::Age(seconds("maxage", value)?),
+                "IDLE" => Test::Idle(seconds("idle", value)?),
+                _ => Test::parse(&option, value, node)?,
+            };
+            filter.add((test, !option.starts_with("NOT-")));
         }
         Ok(filter)
     }
 
     /// Whether the command concerns this client. `own` is the id of the one that sent it.
     pub(super) fn selects(&self, client: &Client, own: u64, now_us: u64) -> bool {
-        (client.id != own || !self.skips_self) && self.fits(client, now_us)
+        (client.id != own || !self.skips_self)
+            && self.tests.iter().all(|(test, wanted)| test.passes(client, now_us) == *wanted)
     }
 
-    fn fits(&self, client: &Client, now_us: u64) -> bool {
-        let names = client.names();
-        let age_s = now_us.saturating_sub(client.connected_us) / 1_000_000;
-        self.id.is_none_or(|id| client.id == id)
-            && self.addr.is_none_or(|addr| client.addr.as_bytes() == addr)
-            && self.laddr.is_none_or(|addr| client.local_addr.as_bytes() == addr)
-            && self.kind.is_none_or(|kind| Kind::of(client) == kind)
-            && self.max_age_s.is_none_or(|max| age_s >= max)
-            && self.user.is_none_or(|user| *client.user() == *user)
-            && self.name.is_none_or(|name| names.name == name)
-            && self.lib_name.is_none_or(|name| names.lib_name == name)
-            && self.lib_ver.is_none_or(|version| names.lib_ver == version)
-            && self.ip.is_none_or(|ip| ip_of(&client.addr) == ip)
+    /// A repeated option replaces the earlier one, except that ids add up.
+    fn add(&mut self, (test, wanted): (Test<'a>, bool)) {
+        let kind = std::mem::discriminant(&test);
+        let mut earlier = self.tests.iter_mut().filter(|(_, other)| *other == wanted);
+        match (earlier.find(|(other, _)| std::mem::discriminant(other) == kind), test) {
+            (Some((Test::Ids(ids), _)), Test::Ids(more)) => ids.extend(more),
+            (Some((earlier, _)), test) => *earlier = test,
+            (None, test) => self.tests.push((test, wanted)),
+        }
     }
+}
+
+/// One property of a client.
+enum Test<'a> {
+    Ids(Vec<i64>),
+    Addr(&'a [u8]),
+    LocalAddr(&'a [u8]),
+    Ip(&'a [u8]),
+    Kind(Kind),
+    User(&'a [u8]),
+    Name(&'a [u8]),
+    LibName(&'a [u8]),
+    LibVersion(&'a [u8]),
+    Db(i64),
+    /// It has all of these flags.
+    Flags(&'a [u8]),
+    /// It has all of these capabilities.
+    Capabilities(&'a [u8]),
+    /// It has been connected for at least this many seconds.
+    Age(u64),
+    /// It has sent nothing for at least this many seconds.
+    Idle(u64),
+}
+
+impl<'a> Test<'a> {
+    /// Parses an option in upper case that may begin with `NOT-`.
+    fn parse(option: &str, value: &'a [u8], node: &Node) -> Result<Self, CommandError> {
+        let name = option.strip_prefix("NOT-").unwrap_or(option);
+        let text = String::from_utf8_lossy(value);
+        let letters = |known: &[u8], what: &str| {
+            if value.iter().all(|letter| known.contains(letter)) {
+                return Ok(value);
+            }
+            let which = if name == option { "provided" } else { option };
+            Err(CommandError::new(format!(
+                "ERR Unknown {what} found in the {which} filter: {text}"
+            )))
+        };
+        Ok(match name {
+            "ADDR" => Self::Addr(value),
+            "LADDR" => Self::LocalAddr(value),
+            "IP" => Self::Ip(value),
+            "TYPE" => Self::Kind(Kind::parse(value)?),
+            "USER" if node.acl.get(value).is_some() => Self::User(value),
+            "USER" => return Err(CommandError::new(format!("ERR No such user '{text}'"))),
+            "NAME" => Self::Name(value),
+            "LIB-NAME" => Self::LibName(value),
+            "LIB-VER" => Self::LibVersion(value),
+            "FLAGS" => Self::Flags(letters(FLAGS, "flags")?),
+            "CAPA" => Self::Capabilities(letters(b"r", "capa")?),
+            "DB" => {
+                let (db, last) = (number(option, value)?, i64::from(node.settings.databases()) - 1);
+                if !(0..=last).contains(&db) {
+                    let error = format!("ERR {option} number should be between 0 and {last}");
+                    return Err(CommandError::new(error));
+                }
+                Self::Db(db)
+            }
+            _ => return Err(CommandError::SYNTAX),
+        })
+    }
+
+    fn passes(&self, client: &Client, now_us: u64) -> bool {
+        let shown = &client.shown;
+        let seconds_since = |us: u64| now_us.saturating_sub(us) / 1_000_000;
+        match *self {
+            Self::Ids(ref ids) => ids.contains(&client.id.cast_signed()),
+            Self::Addr(addr) => client.addr.as_bytes() == addr,
+            Self::LocalAddr(addr) => client.local_addr.as_bytes() == addr,
+            Self::Ip(ip) => ip_of(&client.addr) == ip,
+            Self::Kind(kind) => Kind::of(client) == kind,
+            Self::User(user) => *client.user() == *user,
+            Self::Name(name) => client.names().name == name,
+            Self::LibName(name) => client.names().lib_name == name,
+            Self::LibVersion(version) => client.names().lib_ver == version,
+            Self::Db(db) => i64::from(shown.db.load(Relaxed)) == db,
+            Self::Flags(wanted) => {
+                let flags = client_line::flags(client);
+                wanted.iter().all(|flag| flags.as_bytes().contains(flag))
+            }
+            Self::Capabilities(wanted) => wanted.is_empty() || shown.capa_redirect.load(Relaxed),
+            Self::Age(min_s) => seconds_since(client.connected_us) >= min_s,
+            Self::Idle(min_s) => seconds_since(shown.last_used_us.load(Relaxed)) >= min_s,
+        }
+    }
+}
+
+fn number(option: &str, value: &[u8]) -> Result<i64, CommandError> {
+    integer_text(value)
+        .ok_or_else(|| CommandError::new(format!("ERR {option} is not an integer or out of range")))
+}
+
+fn seconds(option: &str, value: &[u8]) -> Result<u64, CommandError> {
+    match number(option, value)? {
+        seconds @ 1.. => Ok(seconds.cast_unsigned()),
+        _ => Err(CommandError::new(format!("ERR {option} should be greater than 0"))),
+    }
+}
+
+/// The address without its port.
+fn ip_of(addr: &str) -> &[u8] {
+    let ip = addr.rsplit_once(':').map_or(addr, |(ip, _)| ip);
+    ip.trim_start_matches('[').trim_end_matches(']').as_bytes()
 }

@@ -566,10 +566,10 @@ const CLUSTER: &[ServerCommand] = &[
             .doc(
                 "8.2.0",
                 "O(N) with N being all keys",
-                "<SLOTSRANGE start-slot end-slot | ORDERBY KEY-COUNT [LIMIT limit] [ASC | DESC]>",
+                "<SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC]>",
                 "Returns usage statistics of hash slots.",
             )
-            .differs("Not in Redis 7.2; as Redis 8.2. Only counts keys; looks at every key of database 0."),
+            .differs("Not in Redis 7.2; as Valkey 8, so without memory-bytes. Looks at every key of database 0. Each node counts the time and bytes of its own clients, for the slot of a command's first key."),
         At::Here,
         slot_stats,
     ),

@@ -5,7 +5,7 @@ use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
-use holdfast_engine::handler::options::{Options, integer, is};
+use holdfast_engine::handler::options::{Options, is};
 use holdfast_engine::host::Alone;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::value::integer_text;
@@ -37,7 +37,7 @@ pub(super) fn key_slot(call: &mut Call<'_>) -> Answer {
     }
 }
 
-fn slot_argument(text: &[u8]) -> Result<u16, CommandError> {
+pub(super) fn slot_argument(text: &[u8]) -> Result<u16, CommandError> {
     let slot = integer_text(text).and_then(|slot| u16::try_from(slot).ok());
     slot.filter(|slot| *slot < SLOTS).ok_or(CommandError::known("ERR Invalid or out of range slot"))
 }
@@ -76,22 +76,30 @@ pub(super) fn get_keys_in_slot(call: &mut Call<'_>) -> Answer {
     Reply::Array(found).into()
 }
 
+/// The metrics of `CLUSTER SLOT-STATS`. All but the first need `cluster-slot-stats-enabled`.
+const METRICS: [&str; 4] = ["key-count", "cpu-usec", "network-bytes-in", "network-bytes-out"];
+
 /// Which slots `CLUSTER SLOT-STATS` returns, and in which order.
 enum Wanted {
     Range(u16, u16),
-    /// By number of keys: the most first, or the fewest; and how many slots.
+    /// By the metric with this index: the greatest first, or the least; and how many slots.
     Ordered {
+        metric: usize,
         ascending: bool,
         limit: usize,
     },
 }
 
 impl Wanted {
-    /// Parses `SLOTSRANGE start end`, or `ORDERBY KEY-COUNT [LIMIT limit] [ASC | DESC]`.
-    fn parse(args: Args<'_>) -> Result<Self, CommandError> {
+    /// Parses `SLOTSRANGE start end`, or `ORDERBY metric [LIMIT limit] [ASC | DESC]`.
+    fn parse(args: Args<'_>, metrics: &[&str]) -> Result<Self, CommandError> {
+        const NO_FORM: CommandError = CommandError::known(
+            "ERR unknown subcommand or wrong number of arguments for 'slot-stats'. Try CLUSTER \
+             HELP.",
+        );
         let [word, first, rest @ ..] = args else { return Err(CommandError::SYNTAX) };
         if is(word, "SLOTSRANGE") {
-            let [last] = rest else { return Err(CommandError::SYNTAX) };
+            let [last] = rest else { return Err(NO_FORM) };
             let (first, last) = (slot_argument(first)?, slot_argument(last)?);
             if first > last {
                 return Err(CommandError::new(format!(
@@ -101,16 +109,18 @@ impl Wanted {
             return Ok(Self::Range(first, last));
         }
         if !is(word, "ORDERBY") {
-            return Err(CommandError::SYNTAX);
+            return Err(NO_FORM);
         }
-        if !is(first, "KEY-COUNT") {
-            return Err(CommandError::known("ERR Unrecognized sort metric for ORDERBY."));
-        }
+        let metric = metrics
+            .iter()
+            .position(|name| first.eq_ignore_ascii_case(name.as_bytes()))
+            .ok_or(CommandError::known("ERR Unrecognized sort metric for ORDERBY."))?;
         let (mut order, mut limit) = (None, None);
         let mut options = Options::after(args, 2);
         while let Some(option) = options.next() {
             let is_repeated = if is(option, "LIMIT") {
-                let count = usize::try_from(integer(options.value()?)?).ok();
+                let count =
+                    integer_text(options.value()?).and_then(|count| usize::try_from(count).ok());
                 let count = count.filter(|count| (1..=usize::from(SLOTS)).contains(count));
                 limit
                     .replace(count.ok_or(CommandError::known(
@@ -129,35 +139,43 @@ impl Wanted {
             }
         }
         let limit = limit.unwrap_or(usize::from(SLOTS));
-        Ok(Self::Ordered { ascending: order.unwrap_or(false), limit })
+        Ok(Self::Ordered { metric, ascending: order.unwrap_or(false), limit })
     }
 }
 
-/// `CLUSTER SLOT-STATS SLOTSRANGE start end | ORDERBY KEY-COUNT [LIMIT limit] [ASC | DESC]`: the
-/// number of keys in each slot. Looks at every key of database 0.
+/// `CLUSTER SLOT-STATS SLOTSRANGE start end | ORDERBY metric [LIMIT limit] [ASC | DESC]`: the
+/// metrics of each slot. Looks at every key of database 0.
 pub(super) fn slot_stats(call: &mut Call<'_>) -> Answer {
-    let wanted = match raft_of(call).and_then(|_| Wanted::parse(&call.args[2..])) {
+    let is_enabled = call.node.settings.cluster_slot_stats_enabled();
+    let metrics = if is_enabled { &METRICS[..] } else { &METRICS[..1] };
+    let wanted = match raft_of(call).and_then(|_| Wanted::parse(&call.args[2..], metrics)) {
         Ok(wanted) => wanted,
         Err(error) => return error.into(),
     };
-    let mut counts = vec![0i64; usize::from(SLOTS)];
+    let mut counts = vec![0u64; usize::from(SLOTS)];
     each_key(call.node, |key| {
         counts[usize::from(slot_of(key))] += 1;
         true
     });
-    let slots: Vec<u16> = match wanted {
-        Wanted::Range(first, last) => (first..=last).collect(),
-        Wanted::Ordered { ascending, limit } => {
-            let mut slots: Vec<u16> = (0..SLOTS).collect();
-            let count = |slot: &u16| counts[usize::from(*slot)];
-            slots.sort_by_key(|slot| if ascending { count(slot) } else { -count(slot) });
+    let with_values = |slot: u16| {
+        let (keys, used) = (counts[usize::from(slot)], call.node.observe.slots.of(slot));
+        let values = [keys, used.cpu_ns / 1000, used.request_bytes, used.reply_bytes];
+        (slot, values.map(|value| i64::try_from(value).unwrap_or(i64::MAX)))
+    };
+    let slots: Vec<_> = match wanted {
+        Wanted::Range(first, last) => (first..=last).map(with_values).collect(),
+        Wanted::Ordered { metric, ascending, limit } => {
+            let mut slots: Vec<_> = (0..SLOTS).map(with_values).collect();
+            slots.sort_by_key(
+                |(_, values)| if ascending { values[metric] } else { -values[metric] },
+            );
             slots.truncate(limit);
             slots
         }
     };
-    let stats = slots.into_iter().map(|slot| {
-        let keys = Reply::Integer(counts[usize::from(slot)]);
-        let stats = Reply::Map(vec![(Reply::bulk(b"key-count"), keys)]);
+    let stats = slots.into_iter().map(|(slot, values)| {
+        let names = metrics.iter().map(|name| Reply::bulk(name.as_bytes()));
+        let stats = Reply::Map(names.zip(values.map(Reply::Integer)).collect());
         Reply::Array(vec![Reply::Integer(i64::from(slot)), stats])
     });
     Reply::Array(stats.collect()).into()
@@ -175,6 +193,7 @@ fn parse_cursor(text: &[u8]) -> Option<(Option<&[u8]>, &[u8])> {
     let open = text.iter().position(|byte| *byte == b'{')?;
     let close = open + text[open..].iter().position(|byte| *byte == b'}')?;
     let cursor = text[close..].strip_prefix(b"}-")?;
+    std::str::from_utf8(cursor).ok()?.parse::<u64>().ok()?;
     let is_ours = text[..open] == *format!("{CURSOR_MARK}-").as_bytes();
     Some((Some(&text[open + 1..close]), if is_ours { cursor } else { b"0" }))
 }
@@ -192,7 +211,7 @@ pub(super) fn cluster_scan(call: &mut Call<'_>) -> Answer {
 fn scan_slots(call: &Call<'_>) -> Result<Reply, CommandError> {
     raft_of(call)?;
     let (tag, cursor) =
-        parse_cursor(call.args[1]).ok_or(CommandError::known("ERR invalid cursor"))?;
+        parse_cursor(call.args[1]).ok_or(CommandError::known("ERR Invalid cursor"))?;
     let (mut slot, mut args) = (None, vec![SCAN.name.as_bytes(), cursor]);
     let mut options = Options::after(call.args, 2);
     while let Some(option) = options.next() {
@@ -200,11 +219,11 @@ fn scan_slots(call: &Call<'_>) -> Result<Reply, CommandError> {
         if !is(option, "SLOT") {
             args.extend([option, value]);
         } else if slot.replace(slot_argument(value)?).is_some() {
-            return Err(CommandError::SYNTAX);
+            return Err(CommandError::known("ERR SLOT option can only be specified once"));
         }
     }
     if slot.is_some_and(|slot| tag.is_some_and(|tag| slot_of(tag) != slot)) {
-        return Err(CommandError::known("ERR The cursor belongs to another slot"));
+        return Err(CommandError::known("ERR Cursor slot mismatch with SLOT argument"));
     }
     let context = context::new(call.session.db, call.node.now(), Touch::No);
     let mut effects = Effects::new(EventClass::NONE);

@@ -16,7 +16,8 @@ Written from the command table; do not edit. To write it anew:
 
 Holdfast speaks RESP2 and RESP3 and answers as Redis 7.2.4 does, errors included, where nothing else is said
 below. Many later commands are there too; the tables say since when Redis has them. With `compat-version 8` the server
-reports version 8.0.0, and GETRANGE answers as Redis 8 does.
+reports version 8.0.0, and answers as Redis 8 does in XINFO (more fields; trimmed entries are not in a group's lag) and
+with coordinates (no more digits than needed). Error texts of scripts and `redis.REDIS_VERSION` stay those of 7.2.
 
 ## What Redis does not have
 

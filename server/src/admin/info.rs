@@ -45,11 +45,14 @@ const SECTIONS: &[Section] = &[
     Section { name: "raft", title: "Raft", default: true, write: raft },
     Section { name: "tls", title: "TLS", default: true, write: tls },
     Section { name: "keyspace", title: "Keyspace", default: true, write: keyspace },
+    Section { name: HOT_KEYS, title: "Hotkeys", default: false, write: super::hot_keys::info },
     Section { name: KEY_SIZES, title: "Keysizes", default: false, write: super::key_sizes::write },
 ];
 
 /// The section that takes long, because it looks at every key.
 const KEY_SIZES: &str = "keysizes";
+/// Like [`KEY_SIZES`], a section of Redis 8 that is shown only if it is named.
+const HOT_KEYS: &str = "hotkeys";
 
 /// `INFO [section [section ...]]`
 fn info(call: &mut Call<'_>) -> Answer {
@@ -76,7 +79,7 @@ pub fn text(node: &Node, names: &[&[u8]]) -> String {
         if !(all || default && section.default || named(section.name)) {
             continue;
         }
-        if section.name == KEY_SIZES && !named(KEY_SIZES) {
+        if [KEY_SIZES, HOT_KEYS].contains(&section.name) && !named(section.name) {
             continue;
         }
         if section.name == "raft" && node.replica.raft().is_none() {
@@ -299,7 +302,7 @@ fn replication(node: &Node, out: &mut String) {
 }
 
 fn cpu(_: &Node, out: &mut String) {
-    let cpu = super::system::cpu_times();
+    let cpu = crate::observe::system::cpu_times();
     lines!(out,
         "used_cpu_sys": format_args!("{:.6}", cpu.own.kernel_s),
         "used_cpu_user": format_args!("{:.6}", cpu.own.user_s),

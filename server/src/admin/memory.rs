@@ -12,8 +12,8 @@ use holdfast_engine::keyspace::DbSize;
 use holdfast_engine::script::interpreters_bytes;
 use holdfast_engine::time::DbIndex;
 
-use super::system;
 use crate::node::Node;
+use crate::observe::system;
 use crate::route::client_line;
 use crate::route::{Answer, At, Call, ServerCommand, lazyfree};
 

@@ -18,6 +18,7 @@ pub mod config;
 pub mod connection;
 pub mod debug;
 mod help_texts;
+pub mod hot_keys;
 pub mod info;
 mod key_sizes;
 pub mod memory;
@@ -31,7 +32,6 @@ pub mod sentinel;
 pub mod server;
 pub mod subscribe;
 pub mod sync;
-mod system;
 mod tracking;
 
 use holdfast_engine::Reply;

@@ -1,10 +1,11 @@
-//! SLOWLOG and LATENCY: what the server observed of commands.
+//! SLOWLOG, COMMANDLOG and LATENCY: what the server observed of commands.
 
+use holdfast_engine::CommandError;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
-use holdfast_engine::{CommandError, Reply};
 
-use crate::observe::{CommandId, latency, slowlog};
+use crate::observe::slowlog::SlowLog;
+use crate::observe::{CommandId, latency};
 use crate::route::{Answer, At, Call, ServerCommand, table};
 
 /// `SLOWLOG GET [count]`
@@ -26,7 +27,7 @@ fn slowlog_reset(call: &mut Call<'_>) -> Answer {
 }
 
 fn slowlog_help(_call: &mut Call<'_>) -> Answer {
-    slowlog::SlowLog::help().into()
+    SlowLog::help().into()
 }
 
 fn now_s(call: &Call<'_>) -> u64 {
@@ -91,51 +92,48 @@ fn latency_help(_call: &mut Call<'_>) -> Answer {
     latency::LatencyMonitor::help().into()
 }
 
-/// Checks the type of log that COMMANDLOG names. Only slow commands are logged.
-fn check_log(name: &[u8]) -> Result<(), CommandError> {
-    match name.to_ascii_lowercase().as_slice() {
-        b"slow" => Ok(()),
-        b"large-request" | b"large-reply" => Err(CommandError::known(
-            "ERR not supported: only slow commands are logged, see slowlog-log-slower-than",
-        )),
+/// The log that COMMANDLOG names in its last argument.
+fn named_log<'a>(call: &'a Call<'_>) -> Result<&'a SlowLog, CommandError> {
+    let observed = &call.node.observe;
+    match call.args[call.args.len() - 1].to_ascii_lowercase().as_slice() {
+        b"slow" => Ok(&observed.slowlog),
+        b"large-request" => Ok(&observed.large_requests),
+        b"large-reply" => Ok(&observed.large_replies),
         _ => Err(CommandError::known(
             "ERR type should be one of the following: slow, large-request, large-reply",
         )),
     }
 }
 
-/// `COMMANDLOG GET count slow`
+/// `COMMANDLOG GET count type`
 fn commandlog_get(call: &mut Call<'_>) -> Answer {
-    match check_log(call.args[3]) {
-        Ok(()) => call.node.observe.slowlog.get(Some(call.args[2])).into(),
-        Err(error) => error.into(),
-    }
+    named_log(call).and_then(|log| log.get(Some(call.args[2]))).into()
 }
 
-/// `COMMANDLOG LEN slow`
+/// `COMMANDLOG LEN type`
 fn commandlog_len(call: &mut Call<'_>) -> Answer {
-    check_log(call.args[2]).map_or_else(Answer::from, |()| slowlog_len(call))
+    named_log(call).map(SlowLog::len).into()
 }
 
-/// `COMMANDLOG RESET slow`
+/// `COMMANDLOG RESET type`
 fn commandlog_reset(call: &mut Call<'_>) -> Answer {
-    check_log(call.args[2]).map_or_else(Answer::from, |()| slowlog_reset(call))
+    named_log(call).map(SlowLog::reset).into()
 }
 
 /// `COMMANDLOG HELP`
 fn commandlog_help(_call: &mut Call<'_>) -> Answer {
-    const TEXT: [&str; 9] = [
+    super::help_reply(&[
         "COMMANDLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-        "GET <count> slow",
-        "    Return the latest <count> slow commands (-1: all), as SLOWLOG GET does.",
-        "LEN slow",
+        "GET <count> <type>",
+        "    Return the latest <count> entries (-1: all), in the form of SLOWLOG GET. The type",
+        "    slow has microseconds; large-request and large-reply have bytes.",
+        "LEN <type>",
         "    Return the length of the log.",
-        "RESET slow",
+        "RESET <type>",
         "    Reset the log.",
         "HELP",
         "    Prints this help.",
-    ];
-    Reply::Array(TEXT.map(Reply::simple).into()).into()
+    ])
 }
 
 const SLOWLOG_FLAGS: Flags = Flags::ADMIN.with(Flags::LOADING).with(Flags::STALE);
@@ -193,7 +191,7 @@ const fn logged(name: &'static str, arity: i32, flags: Flags) -> Command {
     Command::server(name, arity, Group::Server).of("commandlog").flags(flags)
 }
 
-const ONLY_SLOW: &str = "Not in Redis; as Valkey 8.1. Only slow commands are logged.";
+const OF_VALKEY: &str = "Not in Redis; as Valkey 8.1.";
 
 const COMMANDLOG: &[ServerCommand] = &[
     ServerCommand::new(
@@ -204,12 +202,12 @@ const COMMANDLOG: &[ServerCommand] = &[
                 "count <SLOW | LARGE-REQUEST | LARGE-REPLY>",
                 "Returns the specified command log's entries.",
             )
-            .differs(ONLY_SLOW),
+            .differs("Not in Redis; as Valkey 8.1. A transaction's reply is logged as EXEC's."),
         At::Here,
         commandlog_get,
     ),
     ServerCommand::new(
-        logged("help", 2, HELP_FLAGS).doc("8.1.0", "O(1)", "", HELP).differs(ONLY_SLOW),
+        logged("help", 2, HELP_FLAGS).doc("8.1.0", "O(1)", "", HELP).differs(OF_VALKEY),
         At::Here,
         commandlog_help,
     ),
@@ -221,7 +219,7 @@ const COMMANDLOG: &[ServerCommand] = &[
                 "<SLOW | LARGE-REQUEST | LARGE-REPLY>",
                 "Returns the number of entries in the specified type of command log.",
             )
-            .differs(ONLY_SLOW),
+            .differs(OF_VALKEY),
         At::Here,
         commandlog_len,
     ),
@@ -233,7 +231,7 @@ const COMMANDLOG: &[ServerCommand] = &[
                 "<SLOW | LARGE-REQUEST | LARGE-REPLY>",
                 "Clears all entries from the specified type of command log.",
             )
-            .differs(ONLY_SLOW),
+            .differs(OF_VALKEY),
         At::Here,
         commandlog_reset,
     ),
@@ -321,7 +319,7 @@ pub const ROWS: &[ServerCommand] = &[
     ServerCommand::container(
         Command::container("commandlog", Group::Server, &[])
             .doc("8.1.0", "Depends on subcommand.", "", "A container for command log commands.")
-            .differs(ONLY_SLOW),
+            .differs(OF_VALKEY),
         COMMANDLOG,
     ),
     ServerCommand::container(

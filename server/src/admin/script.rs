@@ -25,7 +25,7 @@ fn show(call: &mut Call<'_>) -> Answer {
     let scripts = call.node.replica.engine.scripts();
     match Sha::parse(call.args[2]).and_then(|sha| scripts.find(&sha)) {
         Some(script) => Reply::bulk(&script.body).into(),
-        None => CommandError::NO_SCRIPT.into(),
+        None => CommandError::known("NOSCRIPT No matching script.").into(),
     }
 }
 

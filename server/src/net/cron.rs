@@ -70,6 +70,7 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
         crate::lifecycle::raft::end_if_stopped(&node);
         crate::lifecycle::saves::tick(&node);
         note_pauses(&node);
+        node.observe.hot_keys.stop_if_due(node.clock.now_ms());
         announcer.look(&node);
         // Evicts what commands had no time for, and what a lower `maxmemory` requires.
         let _ = memory::has_room(&node);

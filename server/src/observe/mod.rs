@@ -4,18 +4,21 @@
 //! - [`stats`]: the server's counters and rates; [`command_stats`]: those of each command.
 //! - [`histogram`]: latencies in buckets.
 //! - [`slowlog`], [`latency`]: the data behind SLOWLOG and LATENCY, returned as replies.
+//! - [`usage`], `hot_keys`, [`heaviest`]: time and bytes by slot and by key; `system`: in all.
 //! - [`errors`]: error replies by code. [`lock_events`], [`elections`]: what the console shows.
 //! - [`logging`]: the log, and `syslog`; [`supervise`]: notifying the service manager that the server
 //!   is ready; [`daemon`]: going to the background.
 //!
 //! Invariant: nothing here influences commands. A reset, a full ring or a lost sample changes only
-//! the replies of INFO, SLOWLOG and LATENCY.
+//! reports such as INFO, SLOWLOG and LATENCY.
 
 pub mod command_stats;
 pub mod daemon;
 pub mod elections;
 pub mod errors;
+pub mod heaviest;
 pub mod histogram;
+pub(crate) mod hot_keys;
 pub mod latency;
 pub mod lock_events;
 pub mod logging;
@@ -25,6 +28,8 @@ pub mod stats;
 pub mod stripes;
 pub mod supervise;
 mod syslog;
+pub(crate) mod system;
+pub mod usage;
 
 pub use command_stats::{CallResult, CommandId, CommandStats};
 pub use stats::{Counter, Stats};
@@ -40,6 +45,14 @@ pub struct Observed {
     pub errors: errors::ErrorStats,
     /// SLOWLOG.
     pub slowlog: slowlog::SlowLog,
+    /// COMMANDLOG's large requests.
+    pub large_requests: slowlog::SlowLog,
+    /// COMMANDLOG's large replies.
+    pub large_replies: slowlog::SlowLog,
+    /// HOTKEYS.
+    pub(crate) hot_keys: hot_keys::HotKeys,
+    /// CLUSTER SLOT-STATS.
+    pub slots: usage::SlotUsage,
     /// LATENCY.
     pub latency: latency::LatencyMonitor,
     /// Changes of the cluster's leader.
@@ -57,6 +70,10 @@ impl Observed {
             commands: CommandStats::new(commands),
             errors: errors::ErrorStats::default(),
             slowlog: slowlog::SlowLog::default(),
+            large_requests: slowlog::SlowLog::default(),
+            large_replies: slowlog::SlowLog::default(),
+            hot_keys: hot_keys::HotKeys::default(),
+            slots: usage::SlotUsage::default(),
             latency: latency::LatencyMonitor::default(),
             elections: elections::Elections::default(),
             lock_events: lock_events::LockEvents::default(),
@@ -68,6 +85,7 @@ impl Observed {
         self.stats.reset();
         self.commands.reset();
         self.errors.reset();
+        self.slots.reset();
     }
 }
 

@@ -1,4 +1,4 @@
-//! SLOWLOG: the latest slow commands.
+//! SLOWLOG: the latest slow commands. COMMANDLOG keeps large requests and replies the same way.
 
 use std::collections::VecDeque;
 
@@ -18,7 +18,8 @@ const GET_DEFAULT: usize = 10;
 struct Entry {
     id: u64,
     unix_s: u64,
-    duration_us: u64,
+    /// Microseconds in the slow log, bytes in the other logs.
+    amount: u64,
     args: Vec<Blob>,
     address: Box<str>,
     name: Box<str>,
@@ -52,7 +53,7 @@ impl SlowLog {
         &self,
         len_max: usize,
         unix_s: u64,
-        duration_us: u64,
+        amount: u64,
         args: &[&[u8]],
         sender: Sender<'_>,
     ) {
@@ -63,7 +64,7 @@ impl SlowLog {
         inner.entries.push_front(Entry {
             id,
             unix_s,
-            duration_us,
+            amount,
             args,
             address: sender.address.into(),
             name: sender.name.into(),
@@ -100,7 +101,7 @@ impl SlowLog {
     /// no entries.
     #[must_use]
     pub fn newest(&self) -> Option<(u64, u64)> {
-        self.inner.lock().entries.front().map(|entry| (entry.id, entry.duration_us))
+        self.inner.lock().entries.front().map(|entry| (entry.id, entry.amount))
     }
 
     /// `SLOWLOG LEN`
@@ -171,7 +172,7 @@ fn reply_of(entry: &Entry) -> Reply {
     Reply::Array(vec![
         number(entry.id),
         number(entry.unix_s),
-        number(entry.duration_us),
+        number(entry.amount),
         Reply::Array(entry.args.iter().cloned().map(Reply::Bulk).collect()),
         Reply::bulk(entry.address.as_bytes()),
         Reply::bulk(entry.name.as_bytes()),

@@ -28,7 +28,7 @@ impl Kind {
     pub(crate) fn parse(name: &[u8]) -> Result<Self, CommandError> {
         match name.to_ascii_lowercase().as_slice() {
             b"normal" => Ok(Self::Normal),
-            b"master" => Ok(Self::Master),
+            b"master" | b"primary" => Ok(Self::Master),
             b"replica" | b"slave" => Ok(Self::Replica),
             b"pubsub" => Ok(Self::PubSub),
             _ => Err(CommandError::new(format!(
@@ -52,7 +52,8 @@ impl Kind {
     }
 }
 
-fn flags(client: &Client) -> String {
+/// The letters of the field `flags`.
+pub(crate) fn flags(client: &Client) -> String {
     let shown = &client.shown;
     let mut flags = String::new();
     let mut when = |yes: bool, flag: char| {

@@ -15,6 +15,7 @@ use holdfast_raft::batch::Items;
 
 use super::admit::{IS_LOADING, discarded};
 use super::live::Live;
+use super::measure;
 use super::run::{Scratch, subscriber_pong};
 use super::table::{Answer, At, Call, CommandEntry, RunBy, table};
 use super::track::track_reads;
@@ -233,6 +234,7 @@ pub fn finish(
             RunBy::Container => continue,
         };
         scratch.tally.note(node, &session.client, (entry, &args), took_ns, failed);
+        measure::executed(node, session, (entry.row, &args), &scratch.tally, replies.last());
         if node.monitors.any() {
             node.monitors.show_client(node.now(), session, entry.row, &args);
         }

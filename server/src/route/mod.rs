@@ -15,6 +15,7 @@ pub mod forwarded;
 pub mod from_script;
 pub mod lazyfree;
 pub mod live;
+pub mod measure;
 pub mod member;
 pub mod memory;
 pub mod rename;

@@ -16,6 +16,7 @@ use holdfast_resp::{Output, encode_attributes};
 use super::admit::{admit, after_command, enqueue, is_paused, refuse, send};
 use super::deliver;
 use super::live::Live;
+use super::measure;
 use super::table::{Answer, At, Call, CommandEntry, RunBy};
 use super::tally::{self, Tally};
 use super::track::track_reads;
@@ -77,6 +78,7 @@ pub fn run(
     out: &mut Output,
 ) -> Flow {
     let answer = answer(node, session, entry, args, scratch);
+    let len_before = out.len();
     // By reference, because moving the reply of a fast command costs more than encoding it.
     match &answer {
         Answer::Reply(reply) => {
@@ -99,6 +101,10 @@ pub fn run(
     }
     if let Answer::Wait(waiting) = answer {
         return Flow::Wait(waiting);
+    }
+    let reply_len = out.len() - len_before;
+    if measure::is_wanted(node, &scratch.tally, reply_len) {
+        measure::answered(node, session, (entry.row, args), &scratch.tally, reply_len);
     }
     after_command(session);
     Flow::Done

@@ -25,6 +25,10 @@ pub struct Tally {
     now_read_ns: u64,
     /// When the last command ended: the next one begins then.
     last_ns: u64,
+    /// How long the last command ran.
+    pub(super) last_took_ns: u64,
+    /// No request since the last flush is longer. Saves adding up the length of each.
+    pub(super) request_len_max: usize,
     commands: u64,
     hits: u64,
     misses: u64,
@@ -43,6 +47,12 @@ impl Tally {
         self.last_ns = node.clock.monotonic_ns();
         self.now = node.now();
         self.now_read_ns = self.last_ns;
+    }
+
+    /// Notes that requests of up to `len` bytes are about to run.
+    #[inline]
+    pub fn expect_requests(&mut self, len: usize) {
+        self.request_len_max = self.request_len_max.max(len);
     }
 
     /// Sets the time at which the next command runs.
@@ -83,6 +93,7 @@ impl Tally {
     #[inline]
     pub fn record(&mut self, node: &Node, id: u16, elapsed_ns: u64, failed: bool) {
         self.commands += 1;
+        self.last_took_ns = elapsed_ns;
         let outcome = if failed { CallResult::Failed } else { CallResult::Done };
         node.observe.commands.record(CommandId(id), elapsed_ns, outcome, tracking_of(node));
     }
@@ -165,6 +176,7 @@ impl Tally {
                 .fetch_add(std::mem::take(&mut self.changes), std::sync::atomic::Ordering::Relaxed);
         }
         self.last_ns = 0;
+        self.request_len_max = 0;
     }
 }
 

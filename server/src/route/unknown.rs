@@ -26,7 +26,6 @@ const FAMILIES: &[Family] = &[
     module("t-digests", "TDIGEST."),
     module("search indexes", "FT."),
     module("time series", "TS."),
-    Family { what: "tracking of hot keys", prefix: "HOTKEYS", names: &[""] },
     Family {
         what: "vector sets",
         prefix: "V",

@@ -43,6 +43,8 @@ pub struct Shown {
     /// It is a replica that is being fed.
     pub replica: AtomicBool,
     pub closing: AtomicBool,
+    /// It has sent CLIENT CAPA redirect.
+    pub capa_redirect: AtomicBool,
     pub no_touch: AtomicBool,
     pub no_evict: AtomicBool,
     pub tracking: AtomicBool,

@@ -33,6 +33,31 @@ fn catch_up(ours: &mut Client, theirs: &mut Client) {
 }
 
 #[test]
+fn redis_gets_claims_and_trims_that_regard_groups() {
+    let Some((source, replica)) = pair(&[]) else { return };
+    let (mut ours, mut theirs) = (source.client(), replica.client());
+    for id in 1..=6 {
+        ours.line(&format!("XADD s {id} f v"));
+    }
+    catch_up(&mut ours, &mut theirs);
+    for change in [
+        "XGROUP CREATE s g 0",
+        "XREADGROUP GROUP g a COUNT 4 STREAMS s >",
+        "XACK s g 2",
+        "XTRIM s MAXLEN 0 ACKED",
+        "XREADGROUP GROUP g b COUNT 4 CLAIM 0 STREAMS s >",
+        "XADD s DELREF MINID 4 7 f v",
+        "XTRIM s MAXLEN 1",
+    ] {
+        assert!(!ours.line(change).is_any_error(), "{change}");
+        catch_up(&mut ours, &mut theirs);
+        for line in ["XRANGE s - +", "XPENDING s g"] {
+            assert_eq!(theirs.line(line), ours.line(line), "{line} after {change}");
+        }
+    }
+}
+
+#[test]
 fn redis_gets_the_data_and_every_change() {
     let Some((source, replica)) = pair(&[]) else { return };
     let (mut ours, mut theirs) = (source.client(), replica.client());

@@ -18,6 +18,7 @@ mod tests;
 
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::is;
+use holdfast_engine::limits::Limits;
 use holdfast_engine::reply::Reply;
 use holdfast_engine::value::number::parse_f64;
 use place::GeoPlace;
@@ -67,7 +68,8 @@ fn coordinate_reply(degrees: f64) -> Reply {
     Reply::Decimal(text.as_bytes().into())
 }
 
-/// A place as a reply: longitude and latitude.
-fn place_reply(place: GeoPlace) -> Reply {
-    Reply::Array(vec![coordinate_reply(place.longitude), coordinate_reply(place.latitude)])
+/// A place as a reply: longitude and latitude. Redis 8 writes them as it writes scores.
+fn place_reply(place: GeoPlace, limits: &Limits) -> Reply {
+    let reply = if limits.compat_version() >= 8 { Reply::Double } else { coordinate_reply };
+    Reply::Array(vec![reply(place.longitude), reply(place.latitude)])
 }

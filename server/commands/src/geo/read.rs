@@ -26,7 +26,9 @@ fn each(
 
 /// `GEOPOS key [member [member ...]]`: longitude and latitude of each member. O(1) per member.
 fn geopos(view: &View<'_>, args: Args<'_>) -> CommandResult {
-    each(view, args, |place| place.map_or(Reply::NilArray, place_reply))
+    each(view, args, |place| {
+        place.map_or(Reply::NilArray, |place| place_reply(place, view.limits()))
+    })
 }
 
 /// `GEOHASH key [member [member ...]]`: geohashes of 11 characters. O(1) per member.

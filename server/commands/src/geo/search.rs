@@ -84,7 +84,7 @@ fn run<'a>(
     Ok((found, query))
 }
 
-fn reply(found: Vec<Found>, query: &Query<'_>) -> Reply {
+fn reply(view: &View<'_>, found: Vec<Found>, query: &Query<'_>) -> Reply {
     let plain = !(query.with_distance || query.with_hash || query.with_place);
     let each = |one: Found| {
         let member = Reply::bulk(&one.member);
@@ -99,7 +99,7 @@ fn reply(found: Vec<Found>, query: &Query<'_>) -> Reply {
             parts.push(Reply::Integer(one.score as i64));
         }
         if query.with_place {
-            parts.push(place_reply(one.place));
+            parts.push(place_reply(one.place, view.limits()));
         }
         Reply::Array(parts)
     };
@@ -108,7 +108,7 @@ fn reply(found: Vec<Found>, query: &Query<'_>) -> Reply {
 
 fn look(view: &View<'_>, args: Args<'_>, form: Form) -> CommandResult {
     let (found, query) = run(view, args, form)?;
-    Ok(reply(found, &query))
+    Ok(reply(view, found, &query))
 }
 
 fn look_or_store(
@@ -118,7 +118,7 @@ fn look_or_store(
     (form, event): (Form, &'static str),
 ) -> CommandResult {
     let (found, query) = run(view, args, form)?;
-    let Some(destination) = query.destination else { return Ok(reply(found, &query)) };
+    let Some(destination) = query.destination else { return Ok(reply(view, found, &query)) };
     let mut result = Accumulator::with_capacity(found.len());
     for one in &found {
         let score = if destination.distances { one.distance_m / query.unit } else { one.score };

@@ -33,10 +33,7 @@ const DONE: i64 = 1;
 const DELETED: i64 = 2;
 
 /// Parses `FIELDS numfields field [field …]`, which must be all of `args`.
-pub(super) fn parse_fields<'a>(
-    args: Args<'a>,
-    bad_count: &'static str,
-) -> Result<Args<'a>, CommandError> {
+pub(super) fn parse_fields(args: Args<'_>) -> Result<Args<'_>, CommandError> {
     let [word, count, fields @ ..] = args else {
         return Err(CommandError::known(
             "ERR Mandatory argument FIELDS is missing or not at the right position",
@@ -48,7 +45,8 @@ pub(super) fn parse_fields<'a>(
         ));
     }
     let count = integer(count).ok().filter(|count| *count > 0);
-    let count = count.ok_or(CommandError::known(bad_count))?;
+    let count =
+        count.ok_or(CommandError::known("ERR Number of fields must be a positive integer"))?;
     if count.unsigned_abs() != fields.len() as u64 {
         return Err(CommandError::known(
             "ERR The `numfields` parameter must match the number of arguments",
@@ -57,8 +55,63 @@ pub(super) fn parse_fields<'a>(
     Ok(fields)
 }
 
-/// The error for an invalid number of fields if only fields follow it.
-pub(super) const BAD_COUNT: &str = "ERR Number of fields must be a positive integer";
+/// Parses `numfields` and as many groups of `each` arguments. Also returns the arguments after them.
+pub(super) fn split_fields<'a>(
+    args: Args<'a>,
+    each: usize,
+    bad_count: &'static str,
+) -> Result<(Args<'a>, Args<'a>), CommandError> {
+    let count = args.first().and_then(|count| i32::try_from(integer(count).ok()?).ok());
+    let count = count.filter(|count| *count > 0).ok_or(CommandError::known(bad_count))?;
+    let split = args[1..].split_at_checked(count as usize * each);
+    split.ok_or(CommandError::known("ERR wrong number of arguments"))
+}
+
+/// The error for a second FIELDS.
+pub(super) const REPEATED_FIELDS: CommandError =
+    CommandError::known("ERR FIELDS keyword specified multiple times");
+/// The error for options without FIELDS.
+pub(super) const NO_FIELDS: CommandError = CommandError::known("ERR missing FIELDS argument");
+
+/// The error for a word that is no option.
+pub(super) fn unknown_argument(word: &[u8]) -> CommandError {
+    CommandError::new(format!("ERR unknown argument: {}", String::from_utf8_lossy(word)))
+}
+
+/// Passes `parsed` on. As in Redis, a key of another type is reported before invalid arguments.
+pub(super) fn type_first<T>(
+    view: &View<'_>,
+    key: &[u8],
+    parsed: Result<T, CommandError>,
+) -> Result<T, CommandError> {
+    parsed.map_err(|error| find(view, key).err().unwrap_or(error))
+}
+
+/// Parses `[NX|XX|GT|LT] FIELDS numfields field [field …]`, in any order.
+fn parse_condition_and_fields(mut args: Args<'_>) -> Result<(Condition, Args<'_>), CommandError> {
+    let (mut condition, mut fields, mut are_several) = (None, None, false);
+    while let [word, after @ ..] = args {
+        if !is(word, "FIELDS") {
+            let named = Condition::of(word).ok_or_else(|| unknown_argument(word))?;
+            are_several |= condition.replace(named).is_some_and(|before| before != named);
+            args = after;
+        } else if fields.is_some() {
+            return Err(REPEATED_FIELDS);
+        } else if after.len() < 2 {
+            let error = "ERR FIELDS requires at least numfields and one field argument";
+            return Err(CommandError::known(error));
+        } else {
+            let bad_count = "ERR Parameter `numFields` should be greater than 0";
+            let (found, after) = split_fields(after, 1, bad_count)?;
+            (fields, args) = (Some(found), after);
+        }
+    }
+    let fields = fields.ok_or(NO_FIELDS)?;
+    if are_several {
+        return Err(CommandError::known("ERR Multiple condition flags specified"));
+    }
+    Ok((condition.unwrap_or(Condition::Always), fields))
+}
 
 /// When HEXPIRE may set an expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -111,12 +164,9 @@ fn set_expiry(
     (form, command): (ExpiryForm, &'static str),
     effects: &mut Effects,
 ) -> CommandResult {
-    let at = parse_instant(args[2], form, view, command)?;
-    let (condition, fields) = match Condition::of(args[3]) {
-        Some(condition) => (condition, &args[4..]),
-        None => (Condition::Always, &args[3..]),
-    };
-    let fields = parse_fields(fields, "ERR Parameter `numFields` should be greater than 0")?;
+    let parsed = parse_instant(args[2], form, view, command)
+        .and_then(|at| Ok((at, parse_condition_and_fields(&args[3..])?)));
+    let (at, (condition, fields)) = type_first(view, args[1], parsed)?;
     let passed = at <= view.now();
     let event = if passed { "hdel" } else { "hexpire" };
     let codes = change(view, args[1], Some(event), effects, |draft| {
@@ -178,7 +228,7 @@ fn hpexpireat(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Com
 /// `HPERSIST key FIELDS numfields field [field …]`: for each field -2 if it does not exist, -1 if
 /// it has no expiry, 1 if the expiry was removed. O(N).
 fn hpersist(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
-    let fields = parse_fields(&args[2..], BAD_COUNT)?;
+    let fields = type_first(view, args[1], parse_fields(&args[2..]))?;
     let codes = change(view, args[1], Some("hpersist"), effects, |draft| {
         let now = draft.now;
         let code_of = |hash: &Hash, field: &[u8]| match hash.get(field, now) {
@@ -235,7 +285,7 @@ fn hsweep(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
 
 /// The reply with `tell` applied to the expiry of each field.
 fn of_expiries(view: &View<'_>, args: Args<'_>, tell: impl Fn(UnixMillis) -> i64) -> CommandResult {
-    let fields = parse_fields(&args[2..], BAD_COUNT)?;
+    let fields = type_first(view, args[1], parse_fields(&args[2..]))?;
     let hash = find(view, args[1])?;
     let code_of = |field: &&[u8]| {
         let Some(hash) = hash.filter(|hash| hash.get(field, view.now()).is_some()) else {

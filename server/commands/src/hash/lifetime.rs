@@ -1,16 +1,21 @@
 //! Commands on the values and expiries of fields together, as in Redis 8: HGETDEL, HGETEX, HSETEX.
 
+use std::collections::BTreeSet;
+
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::Command;
-use holdfast_engine::handler::options::{ExpiryArg, ExpiryForm, is};
+use holdfast_engine::handler::options::{ExpiryForm, is};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::hash::{FieldExpiry, Hash};
 
-use super::expire::{BAD_COUNT, EXPIRY_MAX, parse_fields};
+use super::expire::{
+    NO_FIELDS, REPEATED_FIELDS, parse_fields, parse_instant, split_fields, type_first,
+    unknown_argument,
+};
 use super::{change, change_or_create, find};
 
 fn values_of(hash: Option<&Hash>, fields: Args<'_>, now: UnixMillis) -> BulkList {
@@ -24,11 +29,23 @@ fn values_of(hash: Option<&Hash>, fields: Args<'_>, now: UnixMillis) -> BulkList
     values
 }
 
+/// Like [`values_of`], but a repeated field is nil, because it is deleted by then.
+fn values_to_delete(hash: Option<&Hash>, fields: Args<'_>, now: UnixMillis) -> BulkList {
+    let (mut values, mut seen) = (BulkList::with_capacity(fields.len(), 16), BTreeSet::new());
+    for field in fields {
+        match hash.and_then(|hash| hash.get(field, now)) {
+            Some(value) if fields.len() == 1 || seen.insert(field) => value.push_to(&mut values),
+            _ => values.push_nil(),
+        }
+    }
+    values
+}
+
 /// `HGETDEL key FIELDS numfields field [field …]`: the values, nil for missing fields. Deletes the
 /// fields. O(N).
 fn hgetdel(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
-    let fields = parse_fields(&args[2..], BAD_COUNT)?;
-    let values = values_of(find(view, args[1])?, fields, view.now());
+    let fields = type_first(view, args[1], parse_fields(&args[2..]))?;
+    let values = values_to_delete(find(view, args[1])?, fields, view.now());
     if values.iter().all(|value| value.is_none()) {
         return Ok(Reply::Bulks(values));
     }
@@ -53,37 +70,14 @@ enum Lifetime {
     Until(UnixMillis),
 }
 
-/// Parses `EX`, `PX`, `EXAT` or `PXAT` with its number at the beginning of `args`.
-fn parse_until<'a>(
-    args: Args<'a>,
-    view: &View<'_>,
-    command: &str,
-) -> Result<Option<(UnixMillis, Args<'a>)>, CommandError> {
-    let [word, text, rest @ ..] = args else {
-        return Ok(None);
-    };
-    let Some(form) = ExpiryForm::of_option(word) else {
-        return Ok(None);
-    };
-    let at = ExpiryArg { form, text }.resolve(view.now(), command)?;
-    if at > EXPIRY_MAX {
-        return Err(CommandError::invalid_expire(command));
-    }
-    Ok(Some((at, rest)))
-}
-
 /// `HGETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST] FIELDS numfields field [field …]`: the
 /// values, nil for missing fields. Changes the fields' expiries. O(N).
 fn hgetex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
-    let (lifetime, rest) = match parse_until(&args[2..], view, "hgetex")? {
-        Some((at, rest)) => (Lifetime::Until(at), rest),
-        None if is(args[2], "PERSIST") => (Lifetime::Forever, &args[3..]),
-        None => (Lifetime::Unsaid, &args[2..]),
-    };
-    let fields = parse_fields(rest, BAD_COUNT)?;
+    let (_, lifetime, fields) = type_first(view, args[1], parse_options(view, args, Form::Hgetex))?;
     let (hash, now) = (find(view, args[1])?, view.now());
-    let values = values_of(hash, fields, now);
     let passed = matches!(lifetime, Lifetime::Until(at) if at <= now);
+    let values =
+        if passed { values_to_delete(hash, fields, now) } else { values_of(hash, fields, now) };
     let is_changed = |field: &&&[u8]| {
         hash.is_some_and(|hash| {
             hash.get(field, now).is_some()
@@ -129,8 +123,7 @@ enum Condition {
 /// `HSETEX key [FNX | FXX] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL] FIELDS numfields field value
 /// [field value …]`: 1, or 0 if the condition is false. O(N).
 fn hsetex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
-    let (condition, lifetime, rest) = parse_hsetex(view, args)?;
-    let pairs = parse_pairs(rest)?;
+    let (condition, lifetime, pairs) = parse_options(view, args, Form::Hsetex)?;
     let now = view.now();
     let passed = matches!(lifetime, Lifetime::Until(at) if at <= now);
     if passed && view.peek(args[1]).is_none() {
@@ -173,58 +166,60 @@ fn hsetex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
     Ok(Reply::flag(set))
 }
 
-/// Parses the options of HSETEX, in any order. Also returns the arguments after them.
-fn parse_hsetex<'a>(
-    view: &View<'_>,
-    args: Args<'a>,
-) -> Result<(Condition, Lifetime, Args<'a>), CommandError> {
-    let (mut condition, mut lifetime) = (Condition::Always, Lifetime::Unsaid);
-    let mut rest = &args[2..];
-    while let [word, after @ ..] = rest
-        && !is(word, "FIELDS")
-    {
-        let named = match () {
-            () if is(word, "FNX") => Some(Condition::NoneThere),
-            () if is(word, "FXX") => Some(Condition::AllThere),
-            () => None,
-        };
-        if let Some(named) = named {
-            if condition != Condition::Always {
-                return Err(CommandError::SYNTAX);
-            }
-            (condition, rest) = (named, after);
-            continue;
-        }
-        if lifetime != Lifetime::Unsaid {
-            return Err(CommandError::SYNTAX);
-        }
-        (lifetime, rest) = match parse_until(rest, view, "hsetex")? {
-            Some((at, after)) => (Lifetime::Until(at), after),
-            None if is(word, "KEEPTTL") => (Lifetime::Kept, after),
-            None => {
-                return Err(CommandError::new(format!(
-                    "ERR unknown argument: {}",
-                    String::from_utf8_lossy(word)
-                )));
-            }
-        };
-    }
-    Ok((condition, lifetime, rest))
+/// The command whose options are parsed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Hgetex,
+    Hsetex,
 }
 
-/// The pairs of `FIELDS numfields field value [field value …]`.
-fn parse_pairs(args: Args<'_>) -> Result<Args<'_>, CommandError> {
-    let [_, count, pairs @ ..] = args else {
-        return Err(CommandError::SYNTAX);
+/// Parses the options and FIELDS, in any order. For HSETEX, the fields alternate with their values.
+fn parse_options<'a>(
+    view: &View<'_>,
+    args: Args<'a>,
+    form: Form,
+) -> Result<(Condition, Lifetime, Args<'a>), CommandError> {
+    let (command, per_field, own_word, own_lifetime) = match form {
+        Form::Hgetex => ("hgetex", 1, "PERSIST", Lifetime::Forever),
+        Form::Hsetex => ("hsetex", 2, "KEEPTTL", Lifetime::Kept),
     };
-    let count = holdfast_engine::value::integer_text(count)
-        .and_then(|count| usize::try_from(count).ok())
-        .filter(|count| *count > 0)
-        .ok_or(CommandError::known("ERR invalid number of fields"))?;
-    if count.checked_mul(2) != Some(pairs.len()) {
-        return Err(CommandError::wrong_arity("hsetex"));
+    let only_one =
+        |of: &str| CommandError::new(format!("ERR Only one of {of} arguments can be specified"));
+    let (mut condition, mut lifetime, mut fields) = (Condition::Always, Lifetime::Unsaid, None);
+    let mut rest = &args[2..];
+    while let [word, after @ ..] = rest {
+        let expiry = ExpiryForm::of_option(word);
+        if is(word, "FIELDS") {
+            if fields.is_some() {
+                return Err(REPEATED_FIELDS);
+            }
+            if after.is_empty() {
+                return Err(CommandError::wrong_arity(command));
+            }
+            let (found, after) = split_fields(after, per_field, "ERR invalid number of fields")?;
+            (fields, rest) = (Some(found), after);
+        } else if expiry.is_some() || is(word, own_word) {
+            if lifetime != Lifetime::Unsaid {
+                return Err(only_one(&format!("EX, PX, EXAT, PXAT or {own_word}")));
+            }
+            (lifetime, rest) = match (expiry, after) {
+                (None, _) => (own_lifetime, after),
+                (Some(expiry), [time, after @ ..]) => {
+                    (Lifetime::Until(parse_instant(time, expiry, view, command)?), after)
+                }
+                (Some(_), []) => return Err(CommandError::known("ERR missing expire time")),
+            };
+        } else if form == Form::Hsetex && (is(word, "FNX") || is(word, "FXX")) {
+            if condition != Condition::Always {
+                return Err(only_one("FXX or FNX"));
+            }
+            condition = if is(word, "FNX") { Condition::NoneThere } else { Condition::AllThere };
+            rest = after;
+        } else {
+            return Err(unknown_argument(word));
+        }
     }
-    Ok(pairs)
+    Ok((condition, lifetime, fields.ok_or(NO_FIELDS)?))
 }
 
 const COMPLEXITY: &str = "O(N) where N is the number of specified fields";

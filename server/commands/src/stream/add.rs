@@ -14,12 +14,15 @@ use holdfast_engine::value::stream::entries::BLOCK_LEN_MAX;
 use holdfast_engine::value::stream::{BlockLimits, Keep, Stream, StreamId, Trim};
 
 use super::producers::Mark;
-use super::{bookkeeping_event, edit_stream, event, id_reply, peek_stream, strict_id, tell_length};
+use super::references::References;
+use super::trim::Trimmed;
+use super::{bookkeeping_event, edit_stream, event, id_reply, peek_stream, strict_id};
 
 /// The options of XADD before the id, or those of XTRIM.
 #[derive(Debug, Default)]
 pub(super) struct AddOptions<'a> {
-    pub(super) trim: Option<Trim>,
+    trim: Option<Trim>,
+    references: Option<References>,
     /// NOMKSTREAM: do not create the stream.
     only_existing: bool,
     due: Option<Due>,
@@ -134,6 +137,12 @@ impl NewId {
 }
 
 impl<'a> AddOptions<'a> {
+    /// Trims the stream, if the options ask for it.
+    pub(super) fn trim(&self, stream: &mut Stream) -> Trimmed {
+        let references = self.references.unwrap_or(References::Kept);
+        self.trim.map_or(Trimmed::Oldest(0), |trim| Trimmed::from(stream, trim, references))
+    }
+
     /// Parses options from index 2 on. Also returns the index of the first argument that is not an
     /// option.
     ///
@@ -172,6 +181,11 @@ impl<'a> AddOptions<'a> {
                         CommandError::known("ERR The LIMIT argument must be >= 0.")
                     })?);
                 at += 2;
+            } else if options.references.is_none()
+                && let Some(references) = References::of(option)
+            {
+                options.references = Some(references);
+                at += 1;
             } else if reader == Reader::Xadd && more > 0 && Due::is_named(option) {
                 if options.due.is_some() {
                     return Err(CommandError::known(
@@ -256,6 +270,8 @@ fn threshold(text: &[u8], by_len: bool) -> Result<Keep, CommandError> {
 /// new entry; nil with NOMKSTREAM if the key does not exist. O(1), plus the number of removed
 /// entries; O(log N) with N delayed messages.
 ///
+/// KEEPREF, DELREF and ACKED are those of XTRIM.
+///
 /// With IDMP, a message that the producer has sent before is not added again: the reply is the id
 /// that it got. With IDMPAUTO, that is a message of the same fields and values.
 ///
@@ -283,8 +299,8 @@ fn xadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
     let now = view.now();
     let now_ms = u64::try_from(now.0).unwrap_or(0);
     let sent = options.mark.map(|mark| (mark.producer, mark.message_id(fields)));
-    // Returns the id, and how many entries were trimmed; `None` if the message is not new.
-    let add = |stream: &mut Stream| -> Result<(StreamId, Option<u64>), CommandError> {
+    // Returns the id, and what was trimmed; `None` if the message is not new.
+    let add = |stream: &mut Stream| -> Result<(StreamId, Option<Trimmed>), CommandError> {
         if let Some((producer, message)) = &sent
             && let Some(known) = &mut stream.producers
             && let Some(id) = known.find(producer, message, now)
@@ -302,7 +318,7 @@ fn xadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
         if let Some((producer, message)) = &sent {
             stream.producers.get_or_insert_default().remember(producer, message, id, now);
         }
-        Ok((id, Some(options.trim.map_or(0, |trim| stream.entries.trim(trim)))))
+        Ok((id, Some(options.trim(stream))))
     };
     let added = edit_stream(view, key, effects, |stream| {
         add(stream).map(|added| match added {
@@ -328,24 +344,20 @@ fn xadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
     effects.changed(1);
     let Some(trimmed) = trimmed else { return Ok(id_reply(id)) };
     let added = due_ms.is_none().then_some(id);
-    tell_added(view, key, (added, fields), options.trim.is_some());
+    tell_added(view, key, (added, fields));
+    trimmed.tell(view, key);
     match due_ms {
         Some(_) => bookkeeping_event(view, "xdelay", key, effects),
         None => event(view, "xadd", key, effects),
     }
-    if trimmed > 0 {
+    if trimmed.count() > 0 {
         event(view, "xtrim", key, effects);
     }
     Ok(id_reply(id))
 }
 
 /// Tells replicas the entry that XADD has made, with the id that it got here.
-fn tell_added(
-    view: &mut View<'_>,
-    key: &[u8],
-    (id, fields): (Option<StreamId>, &[&[u8]]),
-    is_trimmed: bool,
-) {
+fn tell_added(view: &mut View<'_>, key: &[u8], (id, fields): (Option<StreamId>, &[&[u8]])) {
     if !view.tells() {
         return;
     }
@@ -358,9 +370,6 @@ fn tell_added(
     } else if peek_stream(view, key).is_ok_and(|of| of.is_some_and(|of| of.entries.is_empty())) {
         // The stream exists, for commands on its groups.
         told.value(view.db(), key, view.peek(key));
-    }
-    if is_trimmed {
-        tell_length(view, key, &mut told);
     }
     view.tell(&told);
 }
@@ -397,7 +406,7 @@ pub(super) fn append(
             id
         }
     };
-    tell_added(view, key, (Some(id), fields), false);
+    tell_added(view, key, (Some(id), fields));
     event(view, "xadd", key, effects);
     effects.changed(1);
     Ok(())
@@ -410,7 +419,7 @@ pub const ROWS: &[Command] = &[Command::write("xadd", -5, Group::Stream, xadd).r
     .doc(
         "5.0.0",
         "O(1) when adding a new entry, O(N) when trimming where N being the number of entries evicted.",
-        "key [NOMKSTREAM] [DELAY milliseconds | AT unix-time-milliseconds] [IDMPAUTO producer-id | IDMP producer-id idempotent-id] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]",
+        "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [DELAY milliseconds | AT unix-time-milliseconds] [IDMPAUTO producer-id | IDMP producer-id idempotent-id] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value ...]",
         "Appends a new message to a stream. Creates the key if it doesn't exist.",
     )
-    .differs("Has DELAY and AT: no reader sees the message before it is due; XDEL cancels it. Has IDMP and IDMPAUTO, as Redis 8.6. DUMP leaves out what is delayed, and what producers may send again.")];
+    .differs("Has DELAY and AT: no reader sees the message before it is due; XDEL cancels it. Has KEEPREF, DELREF, ACKED, IDMP and IDMPAUTO, as Redis 8.6. DUMP leaves out what is delayed, and what producers may send again.")];

@@ -10,6 +10,7 @@ use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
+use holdfast_engine::value::stream::group::one_more;
 use holdfast_engine::value::stream::{Entries, Group as StreamGroup, StreamId};
 
 use super::budget::Budget;
@@ -171,8 +172,7 @@ impl<'a> Claims<'a> {
             None if force => 1,
             None => return Claim::Left,
         };
-        let deliveries =
-            deliveries.unwrap_or(if self.just_id { before } else { before.saturating_add(1) });
+        let deliveries = deliveries.unwrap_or(if self.just_id { before } else { one_more(before) });
         self.group.assign(id, self.consumer, delivered_at, deliveries);
         if let Some(consumer) = self.group.consumer_mut(self.consumer) {
             consumer.active_at = Some(self.now);
@@ -198,7 +198,9 @@ impl<'a> Claims<'a> {
             if self.replies.len() >= count || budget.is_spent() {
                 break;
             }
-            if self.claim(id, false, self.now, None) == Claim::Taken
+            // As in Redis, a deleted entry stays pending here; XCLAIM and XAUTOCLAIM remove it.
+            if self.entries.get(id).is_some()
+                && self.claim(id, false, self.now, None) == Claim::Taken
                 && let Some(reply) = self.replies.last_mut()
             {
                 if let Reply::Array(entry) = reply {

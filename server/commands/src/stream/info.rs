@@ -7,6 +7,7 @@ use holdfast_engine::handler::options::{integer, is};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
+use holdfast_engine::value::stream::entries::Counting;
 use holdfast_engine::value::stream::group::Consumer;
 use holdfast_engine::value::stream::{Group as StreamGroup, Producers, Stream, StreamId};
 
@@ -56,7 +57,7 @@ fn groups(view: &View<'_>, args: Args<'_>) -> CommandResult {
             ("pending", Reply::count(group.pending().len())),
             ("last-delivered-id", id_reply(group.last_id)),
             ("entries-read", number_or_nil(group.entries_read)),
-            ("lag", number_or_nil(stream.entries.lag_of(group))),
+            ("lag", number_or_nil(stream.entries.lag_of(group, Counting::from(view.limits())))),
         ];
         if let Some(letters) = &group.dead_letters {
             told.push(("dead-letter-stream", Reply::bulk(&letters.stream)));
@@ -126,7 +127,7 @@ fn stream(view: &View<'_>, args: Args<'_>) -> CommandResult {
         Some(count) => {
             let all = entries.range(StreamId::MIN, StreamId::MAX).take(count);
             let groups = stream.groups.iter();
-            let groups = groups.map(|(name, group)| full_group(stream, name, group, count));
+            let groups = groups.map(|(name, group)| full_group(view, stream, name, group, count));
             told.extend([
                 ("entries", Reply::Array(all.map(entry_reply).collect())),
                 ("groups", Reply::Array(groups.collect())),
@@ -136,7 +137,13 @@ fn stream(view: &View<'_>, args: Args<'_>) -> CommandResult {
     Ok(map(told))
 }
 
-fn full_group(stream: &Stream, name: &[u8], group: &StreamGroup, count: usize) -> Reply {
+fn full_group(
+    view: &View<'_>,
+    stream: &Stream,
+    name: &[u8],
+    group: &StreamGroup,
+    count: usize,
+) -> Reply {
     let pending = group.pending().iter().take(count).map(|(id, pending)| {
         Reply::Array(vec![
             id_reply(*id),
@@ -147,15 +154,19 @@ fn full_group(stream: &Stream, name: &[u8], group: &StreamGroup, count: usize) -
     });
     let consumers = group.named_consumers();
     let consumers = consumers.map(|(name, consumer)| full_consumer(group, name, consumer, count));
-    map(vec![
+    let mut told = vec![
         ("name", Reply::bulk(name)),
         ("last-delivered-id", id_reply(group.last_id)),
         ("entries-read", number_or_nil(group.entries_read)),
-        ("lag", number_or_nil(stream.entries.lag_of(group))),
+        ("lag", number_or_nil(stream.entries.lag_of(group, Counting::from(view.limits())))),
         ("pel-count", Reply::count(group.pending().len())),
-        ("pending", Reply::Array(pending.collect())),
-        ("consumers", Reply::Array(consumers.collect())),
-    ])
+    ];
+    if group.given_back_len() > 0 || view.limits().compat_version() >= 8 {
+        told.push(("nacked-count", Reply::count(group.given_back_len())));
+    }
+    told.push(("pending", Reply::Array(pending.collect())));
+    told.push(("consumers", Reply::Array(consumers.collect())));
+    map(told)
 }
 
 fn full_consumer(group: &StreamGroup, name: &[u8], consumer: &Consumer, count: usize) -> Reply {

@@ -20,6 +20,7 @@ pub mod references;
 pub mod remove;
 #[cfg(test)]
 mod tests;
+mod trim;
 
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
@@ -73,6 +74,12 @@ fn due_entries(view: &View<'_>, stream: &Stream) -> Option<Entries> {
 /// The last id of a stream, including what is due.
 fn last_id(view: &View<'_>, stream: &Stream) -> StreamId {
     due_entries(view, stream).map_or(stream.entries.last_id, |due| due.last_id)
+}
+
+/// The id of the last entry that readers see.
+fn last_entry_id(view: &View<'_>, stream: &Stream) -> Option<StreamId> {
+    let due = due_entries(view, stream).and_then(|due| due.last_entry_id());
+    due.or_else(|| stream.entries.last_entry_id())
 }
 
 /// Changes the stream at `key` with `work` and returns its result; `None` if the key does not

@@ -12,14 +12,15 @@ use holdfast_engine::handler::{Command, Retold};
 use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
+use holdfast_engine::value::stream::entries::Counting;
 use holdfast_engine::value::stream::{Entries, StreamId};
 
 use super::budget::{self, Budget};
 use super::claim::{Claims, Done};
 use super::dead::{Dead, bury, can_bury};
 use super::{
-    bookkeeping_event, due_entries, edit_group, entry_reply, ids_in, last_id, no_key_or_group,
-    peek_stream, stream_at, strict_id, tell_group,
+    bookkeeping_event, due_entries, edit_group, entry_reply, ids_in, last_entry_id, last_id,
+    no_key_or_group, peek_stream, stream_at, strict_id, tell_group,
 };
 
 /// The command whose arguments are parsed.
@@ -36,6 +37,7 @@ struct Member<'a> {
     consumer: &'a [u8],
     /// Whether entries must be acknowledged: false with NOACK.
     acknowledges: bool,
+    counting: Counting,
 }
 
 /// The arguments of a reader.
@@ -82,7 +84,7 @@ impl<'a> Request<'a> {
     ///
     /// # Errors
     /// Redis's errors.
-    fn parse(args: Args<'a>, form: Form, now: UnixMillis) -> Result<Self, CommandError> {
+    fn parse(args: Args<'a>, form: Form, view: &View<'_>) -> Result<Self, CommandError> {
         let mut request = Self {
             count: usize::MAX,
             budget: Budget::ALL,
@@ -99,7 +101,7 @@ impl<'a> Request<'a> {
             let Some(option) = args.get(at) else { return Err(CommandError::SYNTAX) };
             let more = args.len() - 1 - at;
             if more > 0 && is(option, "BLOCK") {
-                request.wait = Some(timeout(args[at + 1], now)?);
+                request.wait = Some(timeout(args[at + 1], view.now())?);
                 at += 2;
             } else if more > 0 && is(option, "COUNT") {
                 request.count = super::count_or_all(args[at + 1])?;
@@ -125,6 +127,10 @@ impl<'a> Request<'a> {
                 let streams = &args[at + 1..];
                 if !streams.len().is_multiple_of(2) {
                     return Err(CommandError::known(match form {
+                        Form::Xread if view.limits().compat_version() >= 8 => {
+                            "ERR Unbalanced 'xread' list of streams: for each stream key an ID, \
+                             '+', or '$' must be specified."
+                        }
                         Form::Xread => {
                             "ERR Unbalanced 'xread' list of streams: for each stream key an ID \
                              or '$' must be specified."
@@ -159,7 +165,9 @@ impl<'a> Request<'a> {
                 return Err(CommandError::SYNTAX);
             }
         }
-        request.member = named.map(|(group, consumer)| Member { group, consumer, acknowledges });
+        let counting = Counting::from(view.limits());
+        request.member =
+            named.map(|(group, consumer)| Member { group, consumer, acknowledges, counting });
         if form == Form::Xreadgroup && named.is_none() {
             return Err(CommandError::known("ERR Missing GROUP option for XREADGROUP"));
         }
@@ -226,14 +234,17 @@ fn with_last_ids(view: &View<'_>, args: Args<'_>) -> Option<Vec<Vec<u8>>> {
 
 /// `XREAD [COUNT count] [MAXCOUNT count] [MAXSIZE bytes] [BLOCK milliseconds] STREAMS key [key ...]
 /// id [id ...]`: for each stream that has any, the entries after the id; nil if none has. O(log N)
-/// per stream, O(1) per entry.
+/// per stream, O(1) per entry. The id `+` asks for the last entry.
 fn xread(view: &View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
-    let request = Request::parse(args, Form::Xread, view.now())?;
+    let request = Request::parse(args, Form::Xread, view)?;
     let mut after = Vec::with_capacity(request.keys.len());
     for (key, id) in request.keys.iter().zip(request.ids) {
         let stream = stream_at(view, key)?;
         after.push(match *id {
             b"$" => stream.map_or(StreamId::MIN, |stream| last_id(view, stream)),
+            b"+" => stream
+                .and_then(|stream| last_entry_id(view, stream)?.previous())
+                .unwrap_or_default(),
             b">" => {
                 return Err(CommandError::known(
                     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP \
@@ -296,7 +307,7 @@ struct Given {
 /// for P pending entries.
 fn xreadgroup(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let now = view.now();
-    let request = Request::parse(args, Form::Xreadgroup, now)?;
+    let request = Request::parse(args, Form::Xreadgroup, view)?;
     let Some(member) = request.member else { return Err(CommandError::SYNTAX) };
     let mut after = Vec::with_capacity(request.keys.len());
     for (key, id) in request.keys.iter().zip(request.ids) {
@@ -310,12 +321,13 @@ fn xreadgroup(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Com
             can_bury(view, key, member.group)?;
         }
         after.push(match *id {
-            b"$" => {
-                return Err(CommandError::known(
-                    "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read \
-                     the history of this consumer by specifying a proper ID, or use the > ID to \
-                     get new messages. The $ ID would just return an empty result set.",
-                ));
+            [sign @ (b'$' | b'+')] => {
+                let sign = char::from(*sign);
+                return Err(CommandError::new(format!(
+                    "ERR The {sign} ID is meaningless in the context of XREADGROUP: you want to \
+                     read the history of this consumer by specifying a proper ID, or use the > ID \
+                     to get new messages. The {sign} ID would just return an empty result set."
+                )));
             }
             b">" => None,
             // As in Redis, the highest id means the same as `>`.
@@ -419,7 +431,7 @@ fn read_new(
             break;
         }
         let id = item.id;
-        group.entries_read = entries.read_count_after(group, id);
+        group.entries_read = entries.read_count_after(group, id, member.counting);
         group.last_id = id;
         if member.acknowledges {
             group.assign(id, member.consumer, now, 1);
@@ -466,18 +478,11 @@ fn read_again(
 
 /// Tells replicas which entries the consumer got, and when.
 fn tell_read(view: &View<'_>, args: Args<'_>, reply: &Reply, told: &mut Told) {
-    let Ok(Request { keys, member: Some(member), claim_idle_ms, .. }) =
-        Request::parse(args, Form::Xreadgroup, view.now())
+    let Ok(Request { keys, member: Some(member), .. }) =
+        Request::parse(args, Form::Xreadgroup, view)
     else {
         return;
     };
-    if claim_idle_ms.is_some() {
-        // The reply does not name the deleted entries that were no longer pending.
-        for key in keys {
-            told.value(view.db(), key, view.peek(key));
-        }
-        return;
-    }
     let found: &[(Reply, Reply)] = if let Reply::PairMap(found) = reply { found } else { &[] };
     for key in keys {
         let entries = found.iter().find(|(name, _)| *name == Reply::bulk(key));
@@ -509,7 +514,7 @@ pub const ROWS: &[Command] = &[
             "[COUNT count] [MAXCOUNT maxcount] [MAXSIZE maxsize] [BLOCK milliseconds] STREAMS key [key ...] id [id ...]",
             "Returns messages from multiple streams with IDs greater than the ones requested. Blocks until a message is available otherwise.",
         )
-        .differs("Has MAXCOUNT and MAXSIZE, as Redis 8.10; the size is an estimate."),
+        .differs("Has the id +, as Redis 7.4. Has MAXCOUNT and MAXSIZE, as Redis 8.10; the size is an estimate."),
     Command::write("xreadgroup", -7, Group::Stream, xreadgroup).retold(Retold::With(tell_read))
         .keys(&[keys(4)])
         .scope(Scope::KeysUnlessClaims)

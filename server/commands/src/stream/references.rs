@@ -9,11 +9,11 @@ use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::value::stream::{Stream, StreamId};
 
-use super::{edit_group, edit_stream, event, no_key_or_group, stream_at, strict_id};
+use super::{edit_group, edit_stream, event, no_key_or_group, peek_stream, stream_at, strict_id};
 
 /// What happens to the groups' references to an entry that is to be deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum References {
+pub(super) enum References {
     /// `KEEPREF`: they stay.
     Kept,
     /// `DELREF`: they are removed.
@@ -23,7 +23,7 @@ enum References {
 }
 
 impl References {
-    fn of(word: &[u8]) -> Option<Self> {
+    pub(super) fn of(word: &[u8]) -> Option<Self> {
         [("KEEPREF", Self::Kept), ("DELREF", Self::Deleted), ("ACKED", Self::Respected)]
             .into_iter()
             .find_map(|(name, references)| is(word, name).then_some(references))
@@ -31,24 +31,26 @@ impl References {
 }
 
 /// Parses `count id [id ...]`. Returns the ids and the arguments after them.
-fn parse_ids<'a>(
+fn split_ids<'a>(
     args: Args<'a>,
     bad_count: &'static str,
     too_few: &'static str,
-) -> Result<(Vec<StreamId>, Args<'a>), CommandError> {
+) -> Result<(Args<'a>, Args<'a>), CommandError> {
     let [count, ids @ ..] = args else { return Err(CommandError::SYNTAX) };
     let count = integer(count)
         .ok()
         .and_then(|count| usize::try_from(count).ok())
         .filter(|count| *count > 0)
         .ok_or(CommandError::known(bad_count))?;
-    let (ids, rest) = ids.split_at_checked(count).ok_or(CommandError::known(too_few))?;
-    let ids: Result<Vec<_>, _> = ids.iter().map(|id| strict_id(id, 0)).collect();
-    Ok((ids?, rest))
+    ids.split_at_checked(count).ok_or(CommandError::known(too_few))
+}
+
+fn parse_ids(ids: Args<'_>) -> Result<Vec<StreamId>, CommandError> {
+    ids.iter().map(|id| strict_id(id, 0)).collect()
 }
 
 /// Parses `[KEEPREF | DELREF | ACKED] IDS numids id [id ...]`, in any order.
-fn parse_deletion(args: Args<'_>) -> Result<(References, Vec<StreamId>), CommandError> {
+fn parse_deletion(args: Args<'_>) -> Result<(References, Args<'_>), CommandError> {
     let (mut chosen, mut ids) = (None, None);
     let mut rest = args;
     while let [word, after @ ..] = rest {
@@ -56,8 +58,8 @@ fn parse_deletion(args: Args<'_>) -> Result<(References, Vec<StreamId>), Command
             && let Some(references) = References::of(word)
         {
             (chosen, rest) = (Some(references), after);
-        } else if ids.is_none() && is(word, "IDS") {
-            let (found, after) = parse_ids(
+        } else if is(word, "IDS") {
+            let (found, after) = split_ids(
                 after,
                 "ERR Number of IDs must be a positive integer",
                 "ERR The `numids` parameter must match the number of arguments",
@@ -77,6 +79,10 @@ const DELETED: i64 = 1;
 /// The entry stays, because a group still needs it.
 const NEEDED: i64 = 2;
 
+fn all_missing(ids: Args<'_>) -> Reply {
+    Reply::Array(vec![Reply::Integer(MISSING); ids.len()])
+}
+
 /// Whether a group has yet to read or acknowledge the entry.
 fn is_needed(stream: &Stream, id: StreamId) -> bool {
     stream.groups.values().any(|group| group.last_id < id || group.pending().contains_key(&id))
@@ -91,7 +97,7 @@ fn delete(stream: &mut Stream, id: StreamId, references: References) -> i64 {
                 group.acknowledge(id);
             }
         }
-        References::Respected if stream.entries.get(id).is_some() && is_needed(stream, id) => {
+        References::Respected if is_needed(stream, id) => {
             return NEEDED;
         }
         References::Respected => {}
@@ -99,7 +105,18 @@ fn delete(stream: &mut Stream, id: StreamId, references: References) -> i64 {
     if stream.delete(&[id]) > 0 { DELETED } else { MISSING }
 }
 
-/// Deletes entries by `work`, which returns the code of an id. Replies with the codes.
+/// Number of entries and delayed messages.
+fn messages_len(stream: &Stream) -> u64 {
+    stream.entries.len() + stream.delayed.as_ref().map_or(0, |delayed| delayed.len() as u64)
+}
+
+/// Number of pending entries of all groups.
+fn pending_len(stream: &Stream) -> u64 {
+    stream.groups.values().map(|group| group.pending().len() as u64).sum()
+}
+
+/// Deletes entries of an existing stream by `work`, which returns the code of an id. Replies with
+/// the codes.
 fn delete_each(
     view: &mut View<'_>,
     key: &[u8],
@@ -108,17 +125,21 @@ fn delete_each(
     mut work: impl FnMut(&mut Stream, StreamId) -> i64,
 ) -> CommandResult {
     let done = edit_stream(view, key, effects, |stream| {
-        let len = stream.entries.len();
+        let (messages, pending) = (messages_len(stream), pending_len(stream));
         let codes: Vec<i64> = ids.iter().map(|id| work(stream, *id)).collect();
-        let gone = len - stream.entries.len();
         // References may have been removed although no entry was.
-        Ok(if gone > 0 { Edit::Made((codes, gone)) } else { Edit::Bookkeeping((codes, 0)) })
+        let done = (codes, messages - messages_len(stream), pending - pending_len(stream));
+        Ok(match done {
+            (_, 0, 0) => Edit::Declined(done),
+            (_, 0, _) => Edit::Bookkeeping(done),
+            _ => Edit::Made(done),
+        })
     })?;
-    let (codes, gone) = done.unwrap_or_else(|| (vec![MISSING; ids.len()], 0));
+    let (codes, gone, released) = done.unwrap_or_default();
     if gone > 0 {
         event(view, "xdel", key, effects);
     }
-    effects.changed(codes.iter().filter(|code| **code != MISSING).count() as u64);
+    effects.changed(gone.max(released));
     Ok(Reply::Array(codes.into_iter().map(Reply::Integer).collect()))
 }
 
@@ -126,7 +147,12 @@ fn delete_each(
 /// deleted, 2 if a group still needs it, -1 if there is no such entry. O(1) per id
 /// and group.
 fn xdelex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
+    let exists = peek_stream(view, args[1])?.is_some();
     let (references, ids) = parse_deletion(&args[2..])?;
+    if !exists {
+        return Ok(all_missing(ids));
+    }
+    let ids = parse_ids(ids)?;
     delete_each(view, args[1], &ids, effects, |stream, id| delete(stream, id, references))
 }
 
@@ -134,7 +160,12 @@ fn xdelex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
 /// acknowledged and the entry deleted, 2 if another group still needs the entry, -1 if it was not
 /// pending. O(1) per id and group.
 fn xackdel(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
+    let exists = peek_stream(view, args[1])?.is_some_and(|of| of.groups.contains_key(args[2]));
     let (references, ids) = parse_deletion(&args[3..])?;
+    if !exists {
+        return Ok(all_missing(ids));
+    }
+    let ids = parse_ids(ids)?;
     delete_each(view, args[1], &ids, effects, |stream, id| {
         let group = stream.groups.get_mut(args[2]);
         if !group.is_some_and(|group| group.acknowledge(id)) {
@@ -200,13 +231,13 @@ impl Nack {
                     parsed.deliveries = Some(count);
                     after
                 }
-                _ if parsed.ids.is_empty() && is(word, "IDS") => {
-                    let (ids, after) = parse_ids(
+                _ if is(word, "IDS") => {
+                    let (ids, after) = split_ids(
                         after,
                         "ERR numids must be a positive integer",
                         "ERR number of IDs doesn't match numids",
                     )?;
-                    parsed.ids = ids;
+                    parsed.ids = parse_ids(ids)?;
                     after
                 }
                 _ => {

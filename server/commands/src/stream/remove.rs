@@ -5,12 +5,12 @@ use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{integer, is};
 use holdfast_engine::handler::{Command, Retold};
-use holdfast_engine::keyspace::{Edit, Told, View};
+use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::value::stream::StreamId;
 
 use super::add::{AddOptions, Reader};
-use super::{bookkeeping_event, edit_stream, event, strict_id, tell_length};
+use super::{bookkeeping_event, edit_stream, event, strict_id};
 
 /// `XDEL key id [id ...]`: the number of removed entries. O(1) per entry.
 fn xdel(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
@@ -37,15 +37,18 @@ fn made_if_any(count: u64) -> Edit<u64> {
     if count > 0 { Edit::Made(count) } else { Edit::Declined(count) }
 }
 
-/// `XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count]`: the number of removed entries. O(N) in
-/// their number.
+/// `XTRIM key MAXLEN|MINID [=|~] threshold [LIMIT count] [KEEPREF|DELREF|ACKED]`: the number of
+/// removed entries. O(N) in their number; with ACKED, also in that of the pending entries it keeps.
 fn xtrim(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let key = args[1];
     let (options, _) = AddOptions::parse(args, Reader::Xtrim, view.limits())?;
-    let Some(trim) = options.trim else { return Err(CommandError::SYNTAX) };
-    let gone =
-        edit_stream(view, key, effects, |stream| Ok(made_if_any(stream.entries.trim(trim))))?;
-    let gone = gone.unwrap_or(0);
+    let trimmed = edit_stream(view, key, effects, |stream| {
+        let trimmed = options.trim(stream);
+        Ok(if trimmed.count() > 0 { Edit::Made(trimmed) } else { Edit::Declined(trimmed) })
+    })?;
+    let Some(trimmed) = trimmed else { return Ok(Reply::Integer(0)) };
+    trimmed.tell(view, key);
+    let gone = trimmed.count();
     if gone > 0 {
         event(view, "xtrim", key, effects);
         effects.changed(gone);
@@ -114,10 +117,6 @@ fn xsetid(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
     Ok(Reply::Ok)
 }
 
-fn tell_trimmed(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
-    tell_length(view, args[1], told);
-}
-
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
     Command::write("xdel", -3, Group::Stream, xdel).retold(Retold::Same)
@@ -129,14 +128,15 @@ pub const ROWS: &[Command] = &[
             "key id [id ...]",
             "Returns the number of messages after removing them from a stream.",
         ),
-    Command::write("xtrim", -4, Group::Stream, xtrim).retold(Retold::With(tell_trimmed))
+    Command::write("xtrim", -4, Group::Stream, xtrim).retold(Retold::Never)
         .keys(&[KeySpec::one(1, Access::Remove)])
         .doc(
             "5.0.0",
             "O(N), with N being the number of evicted entries. Constant times are very small however, since entries are organized in macro nodes containing multiple entries that can be released with a single deallocation.",
-            "key <MAXLEN | MINID> [= | ~] threshold [LIMIT count]",
+            "key <MAXLEN | MINID> [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]",
             "Deletes messages from the beginning of a stream.",
-        ),
+        )
+        .differs("Has KEEPREF, DELREF and ACKED, as Redis 8.2."),
     Command::write("xsetid", -3, Group::Stream, xsetid).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Modify)])
         .flags(Flags::DENYOOM.with(Flags::FAST))

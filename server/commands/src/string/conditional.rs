@@ -40,18 +40,14 @@ fn delex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
         [_, _, condition, value] => (*condition, *value),
         _ => return Err(CommandError::wrong_arity("delex")),
     };
+    let Some(record) = view.get(key) else { return Ok(Reply::Integer(0)) };
+    let mut digits = itoa::Buffer::new();
+    let bytes = string_bytes(record, &mut digits).map_err(|_| {
+        CommandError::known("ERR Key should be of string type if conditions are specified")
+    })?;
     let comparison = Comparison::read(condition, || Ok(value))?
         .ok_or(CommandError::known("ERR Invalid condition. Use IFEQ, IFNE, IFDEQ, or IFDNE"))?;
-    let holds = match view.get(key) {
-        Some(record) => {
-            let mut digits = itoa::Buffer::new();
-            let bytes = string_bytes(record, &mut digits).map_err(|_| {
-                CommandError::known("ERR Key should be of string type if conditions are specified")
-            })?;
-            comparison.holds(bytes)
-        }
-        None => false,
-    };
+    let holds = comparison.holds(bytes)?;
     Ok(remove_if(holds, view, key, effects))
 }
 

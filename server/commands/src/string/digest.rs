@@ -46,28 +46,29 @@ impl<'a> Comparison<'a> {
     /// Reads `option` and its value; `None` if it is another option.
     ///
     /// # Errors
-    /// That of `value`, or `ERR must be exactly 16 hexadecimal characters` for a digest.
+    /// That of `value`.
     pub(super) fn read(
         option: &[u8],
         value: impl FnOnce() -> Result<&'a [u8], CommandError>,
     ) -> Result<Option<Self>, CommandError> {
         let found = OPTIONS.into_iter().find(|(name, _, _)| is(option, name));
         let Some((_, subject, wants_equal)) = found else { return Ok(None) };
-        let with = value()?;
-        let is_digest = with.len() == DIGEST_LEN && with.iter().all(u8::is_ascii_hexdigit);
-        if subject == Subject::Digest && !is_digest {
-            return Err(CommandError::known("ERR must be exactly 16 hexadecimal characters"));
-        }
-        Ok(Some(Self { subject, wants_equal, with }))
+        Ok(Some(Self { subject, wants_equal, with: value()? }))
     }
 
     /// Whether the condition holds for a string.
-    pub(super) fn holds(self, bytes: &[u8]) -> bool {
+    ///
+    /// # Errors
+    /// If a digest has the wrong length. As in Redis, that is not noticed for a missing key.
+    pub(super) fn holds(self, bytes: &[u8]) -> Result<bool, CommandError> {
         let equal = match self.subject {
             Subject::Value => bytes == self.with,
+            Subject::Digest if self.with.len() != DIGEST_LEN => {
+                return Err(CommandError::known("ERR must be exactly 16 hexadecimal characters"));
+            }
             Subject::Digest => digest_of(bytes).as_bytes().eq_ignore_ascii_case(self.with),
         };
-        equal == self.wants_equal
+        Ok(equal == self.wants_equal)
     }
 
     /// Whether the value must differ, which a missing one does.

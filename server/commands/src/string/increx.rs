@@ -8,7 +8,7 @@ use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{Options, is};
 use holdfast_engine::keyspace::View;
-use holdfast_engine::record::StringValue;
+use holdfast_engine::record::{Record, StringValue};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::value::integer_text;
 use holdfast_engine::value::long_double::LongDouble;
@@ -16,21 +16,36 @@ use holdfast_engine::value::long_double::LongDouble;
 use super::basic::string_bytes;
 use super::set::Lifetime;
 
-/// The increment as given, and whether it is an integer or a float.
+/// The increment.
 #[derive(Debug, Clone, Copy)]
-enum Increment<'a> {
-    /// Neither option: 1.
-    One,
-    /// `BYINT`
-    Integer(&'a [u8]),
+enum Increment {
+    /// `BYINT`, or 1 without an option.
+    Integer(i64),
     /// `BYFLOAT`
-    Float(&'a [u8]),
+    Float(LongDouble),
+}
+
+impl Increment {
+    fn integer(text: &[u8]) -> Result<Self, CommandError> {
+        let error = "ERR Increment is not an integer or out of range";
+        integer_text(text).map(Self::Integer).ok_or(CommandError::known(error))
+    }
+
+    fn float(text: &[u8]) -> Result<Self, CommandError> {
+        match LongDouble::parse(text) {
+            None => Err(CommandError::known("ERR Increment is not a valid float")),
+            Some(by) if by.is_infinite() => {
+                Err(CommandError::known("ERR BYFLOAT increment cannot be Infinity"))
+            }
+            Some(by) => Ok(Self::Float(by)),
+        }
+    }
 }
 
 /// The options as given. What the bounds mean depends on the kind of increment, which may follow
 /// them.
 struct Request<'a> {
-    increment: Increment<'a>,
+    increment: Option<Increment>,
     lower: Option<&'a [u8]>,
     upper: Option<&'a [u8]>,
     saturates: bool,
@@ -42,7 +57,7 @@ struct Request<'a> {
 impl<'a> Request<'a> {
     fn parse(args: Args<'a>) -> Result<Self, CommandError> {
         let mut request = Self {
-            increment: Increment::One,
+            increment: None,
             lower: None,
             upper: None,
             saturates: false,
@@ -51,24 +66,23 @@ impl<'a> Request<'a> {
         };
         let mut options = Options::after(args, 2);
         while let Some(option) = options.next() {
-            let is_first = matches!(request.increment, Increment::One);
+            let is_first = request.increment.is_none();
+            let has_lifetime = !matches!(request.lifetime, Lifetime::Default);
             if is(option, "BYINT") && is_first {
-                request.increment = Increment::Integer(options.value()?);
+                request.increment = Some(Increment::integer(options.value()?)?);
             } else if is(option, "BYFLOAT") && is_first {
-                request.increment = Increment::Float(options.value()?);
-            } else if is(option, "LBOUND") {
+                request.increment = Some(Increment::float(options.value()?)?);
+            } else if is(option, "LBOUND") && request.lower.is_none() {
                 request.lower = Some(options.value()?);
-            } else if is(option, "UBOUND") {
+            } else if is(option, "UBOUND") && request.upper.is_none() {
                 request.upper = Some(options.value()?);
-            } else if is(option, "SATURATE") {
+            } else if is(option, "SATURATE") && !request.saturates {
                 request.saturates = true;
-            } else if is(option, "ENX") {
+            } else if is(option, "ENX") && !request.only_without_expiry {
                 request.only_without_expiry = true;
-            } else if is(option, "PERSIST")
-                && matches!(request.lifetime, Lifetime::Default | Lifetime::Cleared)
-            {
+            } else if is(option, "PERSIST") && !has_lifetime {
                 request.lifetime = Lifetime::Cleared;
-            } else if !request.lifetime.read_expiry(option, &mut options)? {
+            } else if has_lifetime || !request.lifetime.read_expiry(option, &mut options)? {
                 return Err(CommandError::SYNTAX);
             }
         }
@@ -192,39 +206,31 @@ impl<T: Count> Step<T> {
 
 fn count_integer(
     request: &Request<'_>,
-    text: Option<&[u8]>,
-    before: Option<&[u8]>,
+    by: i64,
+    before: Option<&Record>,
 ) -> Result<Counted<i64>, CommandError> {
-    let by = match text {
-        Some(text) => integer_text(text)
-            .ok_or(CommandError::known("ERR Increment is not an integer or out of range"))?,
-        None => 1,
-    };
     let errors = [
         "ERR LBOUND is not an integer or out of range",
         "ERR UBOUND is not an integer or out of range",
     ];
     let step = Step::new(by, request, integer_text, errors)?;
     step.take(match before {
-        Some(text) => integer_text(text).ok_or(CommandError::NOT_AN_INTEGER)?,
+        Some(record) => integer_text(string_bytes(record, &mut itoa::Buffer::new())?)
+            .ok_or(CommandError::NOT_AN_INTEGER)?,
         None => 0,
     })
 }
 
 fn count_float(
     request: &Request<'_>,
-    text: &[u8],
-    before: Option<&[u8]>,
+    by: LongDouble,
+    before: Option<&Record>,
 ) -> Result<Counted<LongDouble>, CommandError> {
-    let by =
-        LongDouble::parse(text).ok_or(CommandError::known("ERR Increment is not a valid float"))?;
-    if by.is_infinite() {
-        return Err(CommandError::known("ERR BYFLOAT increment cannot be Infinity"));
-    }
     let errors = ["ERR LBOUND is not a valid float", "ERR UBOUND is not a valid float"];
     let step = Step::new(by, request, LongDouble::parse, errors)?;
     let before = match before {
-        Some(text) => LongDouble::parse(text).ok_or(CommandError::NOT_A_FLOAT)?,
+        Some(record) => LongDouble::parse(string_bytes(record, &mut itoa::Buffer::new())?)
+            .ok_or(CommandError::NOT_A_FLOAT)?,
         None => LongDouble::ZERO,
     };
     if before.is_infinite() {
@@ -246,11 +252,8 @@ fn increx(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         Lifetime::Until(expiry) => Some(expiry.resolve(view.now(), "increx")?),
         _ => None,
     };
-    let mut digits = itoa::Buffer::new();
-    let (before, expired_at) = match view.uncounted(|view| view.get(key)) {
-        Some(record) => (Some(string_bytes(record, &mut digits)?), record.expires_at()),
-        None => (None, None),
-    };
+    let before = view.uncounted(|view| view.get(key));
+    let expired_at = before.and_then(Record::expires_at);
     let expires_at = match request.lifetime {
         Lifetime::Cleared => None,
         Lifetime::Until(_) if request.only_without_expiry && expired_at.is_some() => expired_at,
@@ -258,9 +261,9 @@ fn increx(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         _ => expired_at,
     };
     let is_past = expires_at.is_some_and(|at| at <= view.now());
-    let (stores, event, reply) = match request.increment {
-        Increment::Float(text) => {
-            let counted = count_float(&request, text, before)?;
+    let (stores, event, reply) = match request.increment.unwrap_or(Increment::Integer(1)) {
+        Increment::Float(by) => {
+            let counted = count_float(&request, by, before)?;
             let value = counted.value.to_text();
             if counted.stores && !is_past {
                 view.set_string(key, StringValue::Text(value.as_bytes()), expires_at, effects);
@@ -269,12 +272,8 @@ fn increx(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
             let reply = vec![Reply::Decimal(value.into()), Reply::Decimal(applied.into())];
             (counted.stores, "incrbyfloat", reply)
         }
-        Increment::One | Increment::Integer(_) => {
-            let text = match request.increment {
-                Increment::Integer(text) => Some(text),
-                _ => None,
-            };
-            let counted = count_integer(&request, text, before)?;
+        Increment::Integer(by) => {
+            let counted = count_integer(&request, by, before)?;
             if counted.stores && !is_past {
                 view.set_string(key, StringValue::Integer(counted.value), expires_at, effects);
             }
@@ -282,15 +281,16 @@ fn increx(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
             (counted.stores, "incrby", reply)
         }
     };
-    if stores {
-        let db = view.db();
+    let db = view.db();
+    if stores && is_past {
+        if view.remove(key, effects) {
+            effects.changed(1);
+            effects.event(EventClass::GENERIC, "del", db, key);
+        }
+    } else if stores {
         effects.changed(1);
         effects.event(EventClass::STRING, event, db, key);
-        if is_past {
-            if view.remove(key, effects) {
-                effects.event(EventClass::GENERIC, "del", db, key);
-            }
-        } else if until.is_some() && expires_at == until {
+        if until.is_some() && expires_at == until {
             effects.event(EventClass::GENERIC, "expire", db, key);
         } else if expires_at.is_none() && expired_at.is_some() {
             effects.event(EventClass::GENERIC, "persist", db, key);

@@ -10,7 +10,7 @@ use holdfast_engine::keyspace::View;
 use holdfast_engine::record::StringValue;
 use holdfast_engine::reply::{CommandResult, Reply};
 
-use super::set::{Lifetime, assign_until};
+use super::set::Lifetime;
 use crate::lock::spare_lock;
 
 /// What must be true of all keys.
@@ -75,16 +75,16 @@ fn msetex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         view.host().may_grant(Grant { kind: GrantKind::Plain, lifetime_ms, token })?;
     }
     for &[key, value] in pairs {
-        if let Some(expires_at) = until {
-            assign_until(view, (key, value), expires_at, effects)?;
-            continue;
-        }
-        let kept = match lifetime {
+        let expires_at = match lifetime {
             Lifetime::Kept => view.peek(key).and_then(|record| record.expires_at()),
-            _ => None,
+            _ => until,
         };
-        view.set_string(key, StringValue::Bytes(value), kept, effects);
+        view.set_string(key, StringValue::Bytes(value), expires_at, effects);
         effects.changed(1);
+        // Redis reports the two events in this order, unlike for SET.
+        if until.is_some() {
+            effects.event(EventClass::GENERIC, "expire", view.db(), key);
+        }
         effects.event(EventClass::STRING, "set", view.db(), key);
     }
     Ok(Reply::Integer(1))

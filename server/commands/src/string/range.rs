@@ -130,10 +130,6 @@ fn getrange(view: &View<'_>, args: Args<'_>) -> CommandResult {
         return Ok(Reply::bulk(b""));
     };
     let len = string_len(record)?;
-    if end.saturating_add_unsigned(len as u64) < 0 && view.limits().compat_version() >= 8 {
-        // Up to Redis 7, an end before the first byte means the first byte.
-        return Ok(Reply::bulk(b""));
-    }
     part_reply(record, part(len, start, end))
 }
 

@@ -123,13 +123,13 @@ fn holds(condition: Condition<'_>, view: &View<'_>, key: &[u8]) -> Result<bool, 
         Condition::Present => Ok(view.uncounted(|view| view.get(key)).is_some()),
         Condition::Compares(comparison) => match view.uncounted(|view| view.get(key)) {
             None => Ok(comparison.wants_difference()),
-            Some(record) => Ok(comparison.holds(string_bytes(record, &mut itoa::Buffer::new())?)),
+            Some(record) => comparison.holds(string_bytes(record, &mut itoa::Buffer::new())?),
         },
     }
 }
 
 /// Sets a string with an expiry and reports both changes.
-pub(super) fn assign_until(
+fn assign_until(
     view: &mut View<'_>,
     (key, value): (&[u8], &[u8]),
     expires_at: UnixMillis,
@@ -294,7 +294,7 @@ pub const ROWS: &[Command] = &[
             "key value [NX | XX | IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL | LEASE id]",
             "Sets the string value of a key, ignoring its type. The key is created if it doesn't exist.",
         )
-        .differs("Has IFEQ, IFNE, IFDEQ and IFDNE, as Redis 8.4. Has LEASE. A lock is left as it is: WRONGTYPE."),
+        .differs("Has IFEQ, IFNE, IFDEQ and IFDNE, as Redis 8.4; a second condition is always an error. Has LEASE. A lock is left as it is: WRONGTYPE."),
     Command::write("setex", 4, Group::String, setex)
         .keys(&[KeySpec::one(1, Access::Overwrite)])
         .flags(Flags::DENYOOM)

@@ -9,7 +9,7 @@ use crate::time::UnixMillis;
 /// Most entries of a block.
 const BLOCK_LEN_MAX: usize = 128;
 /// Number of entries by which a block grows, so that little of its memory is unused.
-const GROWTH: usize = 16;
+const GROWTH: usize = 4;
 /// The latest possible time. Later ones are stored as this one.
 const LATEST_MS: u64 = (1 << 48) - 1;
 
@@ -104,7 +104,8 @@ impl Deadlines {
     pub(super) fn set(&mut self, number: u32, at: UnixMillis) {
         let at_ms = ms(at);
         if self.blocks.is_empty() {
-            self.blocks.push(Block { first: 0, earliest_ms: at_ms, entries: Vec::new() });
+            // Not `push`, which reserves room for four blocks. Most sets need one.
+            self.blocks = vec![Block { first: 0, earliest_ms: at_ms, entries: Vec::new() }];
         }
         let index = self.block_of(number);
         let block = &mut self.blocks[index];

@@ -148,6 +148,7 @@ impl Connection {
         let commands = self.batch.commands(&self.input, &mut self.room);
         self.session.refresh_user(&self.node.acl);
         self.scratch.tally.start(&self.node);
+        self.scratch.tally.expect_requests(self.input.len());
         // CLIENT LIST counts the batch that it is part of.
         self.session.client.shown.query_buffer_len.store(self.input.len(), Relaxed);
         let mut stop = None;
@@ -223,6 +224,7 @@ impl Connection {
                 return None;
             }
             let mut submit = |args: &[&[u8]]| {
+                self.scratch.tally.expect_requests(holdfast_resp::request_len(args));
                 let parts = Parts {
                     node: &self.node,
                     session: &mut self.session,

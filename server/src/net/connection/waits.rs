@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::io::bound_output;
 use super::state::{Connection, End, Event, OwnedCommand};
-use crate::route::{self, Waiting, deliver, table};
+use crate::route::{self, CommandEntry, Waiting, deliver, measure, table};
 use crate::session::Kill;
 use crate::session::client::Unblock;
 
@@ -108,15 +108,17 @@ impl Connection {
                 self.must_be_durable = self.node.persist.journal.appended();
                 let failed = ended.as_ref().is_some_and(Unblock::is_error);
                 self.scratch.tally.record(&self.node, entry.id, 0, failed);
-                match ended {
+                self.scratch.tally.expect_requests(holdfast_resp::request_len(&args));
+                let reply = match ended {
                     Some(Unblock::Served(served, db)) => {
                         let (node, client) = (&self.node, &self.session.client);
                         deliver::note_grant(node, client, (entry.row, &args), db, &served);
-                        self.reply(&served);
+                        served
                     }
-                    Some(Unblock::Error) => self.reply(&unblocked_error()),
-                    Some(Unblock::Timeout | Unblock::Moved) | None => self.reply(&reply),
-                }
+                    Some(Unblock::Error) => unblocked_error(),
+                    Some(Unblock::Timeout | Unblock::Moved) | None => reply,
+                };
+                self.reply_to(entry, &args, &reply);
             }
         }
         route::after_command(&mut self.session);
@@ -143,13 +145,30 @@ impl Connection {
 
     /// Writes a reply, unless the output has exceeded its limit.
     pub(super) fn reply(&mut self, reply: &Reply) {
-        if self.overflowed {
-            return;
+        self.write_reply(reply);
+    }
+
+    /// Like [`Self::reply`], and measures the command, which must have been counted last.
+    pub(super) fn reply_to(&mut self, entry: &CommandEntry, args: &[&[u8]], reply: &Reply) {
+        let reply_len = self.write_reply(reply);
+        let tally = &self.scratch.tally;
+        if measure::is_wanted(&self.node, tally, reply_len) {
+            measure::answered(&self.node, &self.session, (entry.row, args), tally, reply_len);
         }
-        self.held_from.get_or_insert(self.output.len());
+    }
+
+    /// Returns the number of bytes written.
+    fn write_reply(&mut self, reply: &Reply) -> usize {
+        if self.overflowed {
+            return 0;
+        }
+        let len_before = self.output.len();
+        self.held_from.get_or_insert(len_before);
         route::send(&self.node, &self.session, reply, &mut self.output);
+        let reply_len = self.output.len() - len_before;
         self.overflowed =
             bound_output(&self.node, &mut self.stream, &mut self.session, &mut self.output);
+        reply_len
     }
 
     /// Waits until the deadline, or until another task ends the block. Reads and writes meanwhile.

@@ -32,6 +32,21 @@ impl From<&Limits> for BlockLimits {
     }
 }
 
+/// Whose rules give the `entries-read` and the lag of a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Counting {
+    /// Entries that were trimmed before the group read them stay in its lag.
+    Redis7,
+    /// They do not.
+    Redis8,
+}
+
+impl From<&Limits> for Counting {
+    fn from(limits: &Limits) -> Self {
+        if limits.compat_version() >= 8 { Self::Redis8 } else { Self::Redis7 }
+    }
+}
+
 /// What a trim keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Keep {
@@ -283,6 +298,54 @@ impl Entries {
         gone
     }
 
+    /// Like [`Self::trim`], but entry by entry: removes only entries up to `until` for which
+    /// `may_go` returns true. Returns their ids.
+    ///
+    /// As in Redis, the trim ends with the first block that cannot go as a whole, and it takes
+    /// entries from that block also if only whole blocks were asked for.
+    pub fn trim_each(
+        &mut self,
+        trim: Trim,
+        until: StreamId,
+        mut may_go: impl FnMut(StreamId) -> bool,
+    ) -> Vec<StreamId> {
+        let is_surplus = |id: StreamId, len: u64| match trim.keep {
+            Keep::Newest(count) => len > count,
+            Keep::From(first_kept) => id < first_kept,
+        };
+        let (mut gone, mut emptied) = (Vec::new(), Vec::new());
+        for (first, block) in self.blocks.range_mut(..=until) {
+            if trim.limit > 0 && gone.len() as u64 + block.live() > trim.limit {
+                break;
+            }
+            let last = block.items(*first).next_back().map_or(*first, |item| item.id);
+            let is_all_surplus = is_surplus(last, self.len - block.live() + 1);
+            let mut places = Vec::new();
+            for item in block.items(*first).filter(|item| !item.deleted) {
+                if item.id > until || !is_surplus(item.id, self.len) {
+                    break;
+                }
+                if may_go(item.id) {
+                    places.push(item.place());
+                    gone.push(item.id);
+                    self.len -= 1;
+                }
+            }
+            places.iter().for_each(|place| block.delete(*place));
+            if block.live() == 0 {
+                emptied.push(*first);
+            }
+            if !is_all_surplus {
+                break;
+            }
+        }
+        for first in emptied {
+            self.blocks.remove(&first);
+        }
+        self.find_first();
+        gone
+    }
+
     fn find_first(&mut self) {
         let first = self.range(StreamId::MIN, StreamId::MAX).next().map(|item| item.id);
         self.first_id = first.unwrap_or_default();
@@ -324,9 +387,15 @@ impl Entries {
 
     /// The `entries-read` of a group after it has read this entry; `None` if it is unknown.
     #[must_use]
-    pub fn read_count_after(&self, group: &Group, id: StreamId) -> Option<i64> {
+    pub fn read_count_after(&self, group: &Group, id: StreamId, counting: Counting) -> Option<i64> {
+        let is_next = match counting {
+            Counting::Redis7 => !self.has_gap_after(id),
+            Counting::Redis8 => {
+                group.last_id >= self.first_id && !self.has_gap_after(group.last_id)
+            }
+        };
         match group.entries_read {
-            Some(count) if !self.has_gap_after(id) => Some(count.wrapping_add(1)),
+            Some(count) if is_next => Some(count.wrapping_add(1)),
             before if self.added == 0 => before,
             _ => self.added_up_to(id),
         }
@@ -334,9 +403,13 @@ impl Entries {
 
     /// Number of entries that a group has not read yet; `None` if it is unknown.
     #[must_use]
-    pub fn lag_of(&self, group: &Group) -> Option<i64> {
+    pub fn lag_of(&self, group: &Group, counting: Counting) -> Option<i64> {
         if self.added == 0 {
             return Some(0);
+        }
+        let is_all_unread = group.last_id.max(self.max_deleted_id) < self.first_id;
+        if counting == Counting::Redis8 && (self.len == 0 || is_all_unread) {
+            return Some(self.len as i64);
         }
         let read = match group.entries_read {
             Some(read) if !self.has_gap_after(group.last_id) => Some(read),

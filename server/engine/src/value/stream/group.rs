@@ -67,6 +67,13 @@ pub struct Pending {
     pub deliveries: u64,
 }
 
+/// The number of deliveries after another one. It stays at the greatest integer of a reply, which
+/// XNACK FATAL sets.
+#[must_use]
+pub fn one_more(deliveries: u64) -> u64 {
+    deliveries.saturating_add(1).min(i64::MAX.cast_unsigned())
+}
+
 /// A consumer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Consumer {
@@ -129,6 +136,13 @@ impl Group {
         self.consumers
             .get_key_value(&pending.consumer)
             .is_some_and(|(name, consumer)| is_nobody(name, consumer))
+    }
+
+    /// Number of pending entries that were given back.
+    #[must_use]
+    pub fn given_back_len(&self) -> usize {
+        let nobody = self.consumers.get(NOBODY).filter(|consumer| is_nobody(NOBODY, consumer));
+        nobody.map_or(0, |nobody| nobody.pending.len())
     }
 
     /// Takes an entry from its consumer, if it has one, and lets anyone claim it at once.
@@ -209,7 +223,7 @@ impl Group {
     pub fn deliver_again(&mut self, id: StreamId, now: UnixMillis) {
         if let Some(pending) = self.pending.get_mut(&id) {
             pending.delivered_at = now;
-            pending.deliveries = pending.deliveries.saturating_add(1);
+            pending.deliveries = one_more(pending.deliveries);
         }
     }
 }

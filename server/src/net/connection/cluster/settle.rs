@@ -13,7 +13,7 @@ use holdfast_raft::{Outcome, RaftNode, Refusal};
 use super::super::state::{Connection, End};
 use super::{Gathered, Slot, Way};
 use crate::route::run::waiting_for_keys;
-use crate::route::{self, Waiting, admit, cluster, deliver, exec, forwarded};
+use crate::route::{self, CommandEntry, Waiting, admit, cluster, deliver, exec, forwarded};
 
 /// Delay before retrying commands that reached a node which has just lost leadership.
 const RETRY: Duration = Duration::from_millis(2);
@@ -103,17 +103,18 @@ impl Connection {
     /// Runs reads on this node's data.
     fn read_here(&mut self, raft: &RaftNode, now: UnixMillis, slots: Vec<Slot>) {
         for slot in slots {
-            let reply = match slot {
-                Slot::Known(reply) => reply,
+            match slot {
+                Slot::Known(reply) => self.reply_in_order(&reply),
                 Slot::One(entry, command) => {
                     let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
                     let now = now.max(raft.applied().now());
                     let scratch = &mut self.scratch;
-                    cluster::read(&self.node, &self.session, entry, &args, now, scratch)
+                    let reply =
+                        cluster::read(&self.node, &self.session, entry, &args, now, scratch);
+                    self.answer_in_order(entry, &args, &reply);
                 }
                 Slot::Transaction(..) => unreachable!("Invariant: a transaction is proposed"),
-            };
-            self.reply_in_order(&reply);
+            }
         }
     }
 
@@ -160,12 +161,15 @@ impl Connection {
         let took_ns = self.scratch.tally.elapsed_ns(&self.node, began_ns);
         let share_ns = took_ns / counts.len().max(1) as u64;
         for (slot, count) in slots.into_iter().zip(counts) {
+            let reply = Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX));
             if let Slot::One(entry, command) = slot {
                 let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
                 let (node, client) = (&self.node, &self.session.client);
                 self.scratch.tally.note(node, client, (entry, &args), share_ns, false);
+                self.answer_in_order(entry, &args, &reply);
+            } else {
+                self.reply_in_order(&reply);
             }
-            self.reply_in_order(&Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)));
         }
         Ok(())
     }
@@ -188,6 +192,12 @@ impl Connection {
 
     pub(super) fn reply_in_order(&mut self, reply: &Reply) {
         self.reply(reply);
+        route::after_command(&mut self.session);
+    }
+
+    /// Like [`Self::reply_in_order`], for a command that has run and was counted last.
+    pub(super) fn answer_in_order(&mut self, entry: &CommandEntry, args: &[&[u8]], reply: &Reply) {
+        self.reply_to(entry, args, reply);
         route::after_command(&mut self.session);
     }
 
@@ -227,7 +237,7 @@ impl Connection {
                     if node.monitors.any() {
                         node.monitors.show_client(node.now(), session, entry.row, &args);
                     }
-                    self.reply_in_order(&reply);
+                    self.answer_in_order(entry, &args, &reply);
                     continue;
                 }
                 Slot::One(entry, command) => (entry, command),
@@ -241,7 +251,7 @@ impl Connection {
                     self.scratch.tally.note(node, client, (entry, &args), took_ns, failed);
                     let db = self.session.db;
                     deliver::note_grant(node, client, (entry.row, &args), db, &reply);
-                    self.reply_in_order(&reply);
+                    self.answer_in_order(entry, &args, &reply);
                 }
                 Some(Outcome::Wait(wait)) => {
                     if let route::Answer::Wait(Waiting::Keys { timeout, reply }) =

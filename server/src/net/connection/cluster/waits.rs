@@ -97,7 +97,7 @@ impl Connection {
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         let (node, client, db) = (&self.node, &self.session.client, self.session.db);
         deliver::note_grant(node, client, (entry.row, &args), db, &reply);
-        self.reply_in_order(&reply);
+        self.answer_in_order(entry, &args, &reply);
         self.session.client.hold_pushes(false);
         Ok(())
     }

@@ -2,21 +2,21 @@
 
 /// Processor time.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Cpu {
-    pub(super) user_s: f64,
-    pub(super) kernel_s: f64,
+pub(crate) struct Cpu {
+    pub(crate) user_s: f64,
+    pub(crate) kernel_s: f64,
 }
 
 /// Processor time of the process, of the children it has waited for, and of its first thread.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct CpuTimes {
-    pub(super) own: Cpu,
-    pub(super) children: Cpu,
-    pub(super) main_thread: Cpu,
+pub(crate) struct CpuTimes {
+    pub(crate) own: Cpu,
+    pub(crate) children: Cpu,
+    pub(crate) main_thread: Cpu,
 }
 
 #[must_use]
-pub(super) fn cpu_times() -> CpuTimes {
+pub(crate) fn cpu_times() -> CpuTimes {
     let [own, children] = read_stat("/proc/self/stat");
     let main = format!("/proc/self/task/{}/stat", std::process::id());
     CpuTimes { own, children, main_thread: read_stat(&main)[0] }
@@ -36,7 +36,7 @@ fn read_stat(path: &str) -> [Cpu; 2] {
 
 /// The machine's memory in bytes.
 #[must_use]
-pub(super) fn total_memory() -> u64 {
+pub(crate) fn total_memory() -> u64 {
     let info = rustix::system::sysinfo();
     u64::from(info.mem_unit) * info.totalram
 }

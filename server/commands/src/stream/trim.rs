@@ -1,0 +1,65 @@
+//! Trims a stream for XADD and XTRIM, with regard to what its groups still need.
+
+use holdfast_engine::keyspace::{Told, View};
+use holdfast_engine::value::stream::{Stream, StreamId, Trim};
+
+use super::references::References;
+use super::{peek_stream, tell_length};
+
+/// What a trim has removed.
+pub(super) enum Trimmed {
+    /// This many of the oldest entries. The groups are unchanged.
+    Oldest(u64),
+    /// These entries. No group has them pending any more.
+    These(Vec<StreamId>),
+}
+
+impl Trimmed {
+    /// Trims a stream.
+    pub(super) fn from(stream: &mut Stream, trim: Trim, references: References) -> Self {
+        let Stream { entries, groups, .. } = stream;
+        match references {
+            References::Kept => Self::Oldest(entries.trim(trim)),
+            References::Deleted => Self::These(entries.trim_each(trim, StreamId::MAX, |id| {
+                for group in groups.values_mut() {
+                    group.acknowledge(id);
+                }
+                true
+            })),
+            References::Respected => {
+                let read_by_all = groups.values().map(|group| group.last_id).min();
+                Self::These(entries.trim_each(trim, read_by_all.unwrap_or(StreamId::MAX), |id| {
+                    groups.values().all(|group| !group.pending().contains_key(&id))
+                }))
+            }
+        }
+    }
+
+    /// Number of removed entries.
+    pub(super) fn count(&self) -> u64 {
+        match self {
+            Self::Oldest(count) => *count,
+            Self::These(ids) => ids.len() as u64,
+        }
+    }
+
+    /// Tells replicas the trim, in commands that Redis 7.0 has.
+    pub(super) fn tell(&self, view: &mut View<'_>, key: &[u8]) {
+        if !view.tells() || self.count() == 0 {
+            return;
+        }
+        let mut told = Told::default();
+        match (self, peek_stream(view, key)) {
+            (Self::These(ids), Ok(Some(stream))) => {
+                for id in ids.iter().map(|id| id.text()) {
+                    for group in stream.groups.keys() {
+                        told.push(view.db(), &[b"XACK", key, group, &id]);
+                    }
+                    told.push(view.db(), &[b"XDEL", key, &id]);
+                }
+            }
+            _ => tell_length(view, key, &mut told),
+        }
+        view.tell(&told);
+    }
+}
