@@ -102,7 +102,8 @@ fn read_answer(input: &mut impl BufRead, depth: u32) -> io::Result<Answer> {
             }
             let mut text = Vec::new();
             input.by_ref().take(len + 2).read_to_end(&mut text)?;
-            let text = text.strip_suffix(b"\r\n").ok_or_else(malformed)?;
+            let text = text.strip_suffix(b"\r\n").filter(|text| text.len() as u64 == len);
+            let text = text.ok_or_else(malformed)?;
             Ok(Answer::Text(String::from_utf8_lossy(text).into_owned()))
         }
         "*" if depth < DEPTH_MAX => {
