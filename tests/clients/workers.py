@@ -3,7 +3,7 @@
 Usage: workers.py SERVER_BINARY. Starts three nodes, then the workers of RQ, Celery and, with node
 and BullMQ in NODE_PATH, BullMQ. No worker may exit, and every job must run.
 """
-import importlib
+import importlib.util
 import os
 import shutil
 import signal
@@ -36,21 +36,22 @@ def wait_until(what, check, limit=60):
         except redis.RedisError:
             pass
         time.sleep(0.05)
-    sys.exit(f"workers: not within {limit} s: {what}")
+    sys.exit(f"not within {limit} s: {what}")
 
 
 class Node:
-    def __init__(self, binary):
+    def __init__(self, binary, options):
+        self.options = options
         self.binary, self.port, self.raft_port = binary, free_port(), free_port()
         self.dir = tempfile.mkdtemp(prefix="holdfast-workers-")
-        self.client = redis.Redis(port=self.port, socket_timeout=5)
+        self.client = redis.Redis(port=self.port, socket_timeout=30)
         self.start()
 
     def start(self):
         with open(os.path.join(self.dir, "log"), "ab") as log:
             self.process = subprocess.Popen(
                 [self.binary, "--port", str(self.port), "--raft", "yes", "--raft-port",
-                 str(self.raft_port), "--raft-secret", "workers", "--dir", self.dir],
+                 str(self.raft_port), "--raft-secret", "workers", "--dir", self.dir, *self.options],
                 stdout=log, stderr=log)
         wait_until("a node starts", self.client.ping)
 
@@ -59,8 +60,8 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, binary):
-        self.nodes = [Node(binary) for _ in range(3)]
+    def __init__(self, binary, *options):
+        self.nodes = [Node(binary, options) for _ in range(3)]
         self.nodes[0].client.execute_command("RAFT.CLUSTER", "INIT")
         for node in self.nodes[1:]:
             node.client.execute_command("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{self.nodes[0].port}")
@@ -78,6 +79,13 @@ class Cluster:
 
         wait_until("a node leads", look)
         return found[-1]
+
+    def leader_other_than(self, node):
+        """Returns the leader. If that is `node`, it hands over first."""
+        while (leader := self.leader()) is node:
+            wait_until("the leader hands over",
+                       lambda: node.client.execute_command("RAFT.TRANSFER_LEADER"))
+        return leader
 
     def stop(self):
         for node in self.nodes:
@@ -167,16 +175,12 @@ def main():
         time.sleep(1)
         leader.process.kill()
         leader.process.wait()
-        second = cluster.leader()
-        if second is follower:
-            # The workers' own node leads now: let it follow again.
-            leader.start()
-            second.client.execute_command("RAFT.TRANSFER_LEADER")
-            second = cluster.leader(but=follower)
-        else:
-            leader.start()
+        cluster.leader()
+        leader.start()
+        wait_until("the killed node catches up", lambda: leader.info()["raft_caught_up"] == "yes")
         work("after the leader was killed")
         time.sleep(1)
+        second = cluster.leader_other_than(follower)
         second.process.send_signal(signal.SIGSTOP)
         cluster.leader(but=second)
         work("while the last leader hangs")

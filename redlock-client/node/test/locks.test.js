@@ -141,7 +141,8 @@ test('a signal ends the wait', options, async () => {
   const waiting = redlock.acquire(['s'], 60000, { retryCount: -1, signal });
   await assert.rejects(waiting, { name: 'TimeoutError' });
   await lock.release();
-  await (await redlock.acquire(['s'], 60000, { retryCount: 0 })).release();
+  // The servers may still grant the lock to the wait that has just ended, which then releases it.
+  await (await redlock.acquire(['s'], 60000)).release();
 });
 
 test('errors say what is wrong', options, async () => {

@@ -50,6 +50,10 @@ func encryption(dir string) *tls.Config {
 }
 
 func main() {
+	if os.Args[1] == "sentinel" {
+		followLeader(os.Args[2:])
+		return
+	}
 	dir := ""
 	if len(os.Args) > 2 {
 		dir = os.Args[2]
