@@ -54,7 +54,8 @@ async function main() {
   // What hangs on a lease, and the last write that was refused.
   const lease = await r.call("LEASE.GRANT", 600000);
   for (const key of ["leased:1", "leased:2"]) await r.call("LOCK.ACQUIRE", key, "tenant", "LEASE", lease);
-  await page.locator("#leases li", { hasText: /leased:1, leased:2|leased:2, leased:1/ }).waitFor();
+  await r.set("leased:3", "no lock", "LEASE", lease);
+  await page.locator("#leases li", { hasText: /leased:\d, leased:\d, leased:\d/ }).waitFor();
   await r.del("leased:1", "leased:2");
   await r.config("SET", "maxmemory", "1");
   await assert.rejects(r.set("refused", "1"), /OOM/);
@@ -62,11 +63,12 @@ async function main() {
   await page.locator("#facts div", { hasText: "Last refused write" }).filter({ hasText: "OOM" }).waitFor();
 
   await page.fill("#search", "lock:9999");
-  await page.locator("#locks-summary", { hasText: /^1 locks/ }).waitFor();
+  await page.locator("#locks-summary", { hasText: /^1 lock,/ }).waitFor();
   await page.fill("#search", "");
   await summary.waitFor();
 
   // By keyboard alone: the queue, then the lock is broken and the first who waits gets it.
+  await first.filter({ hasText: "hot" }).waitFor();
   await page.locator("#search").focus();
   await tabTo(page, "Queue of hot");
   await page.keyboard.press("Enter");

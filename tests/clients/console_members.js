@@ -30,6 +30,8 @@ async function startNode() {
   const log = fs.openSync(path.join(dir, "log"), "a");
   const options = {
     port, "raft-port": raftPort, "admin-port": adminPort, "admin-token": TOKEN, dir, raft: "yes", "raft-secret": "console",
+    // The start of the browser must not cause an election.
+    "raft-election-timeout": 2000,
   };
   const args = Object.entries(options).flatMap(([name, value]) => [`--${name}`, String(value)]);
   const child = spawn(binary, args, { stdio: ["ignore", log, log] });

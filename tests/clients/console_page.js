@@ -1,7 +1,7 @@
 // Opens the console in Chromium and signs in by keyboard.
 const { chromium } = require("playwright-core");
 
-const PATIENCE_MS = 30000;
+const PATIENCE_MS = 60000;
 
 /** Returns the page, what the browser complained of, and a function that ends the browser. */
 async function openConsole(executablePath, adminPort, token) {

@@ -3,6 +3,8 @@
 
 const ROWS_STEP = 100; // Rows of locks to show at a time.
 const LIST_COUNT = 1000; // Keys that one LOCK.LIST visits.
+const LEASES_MAX = 64; // Leases to show: as many commands as one request may have.
+const LEASE_KEYS_MAX = 20; // Keys to show of one lease.
 const PASS_PAUSE_MS = 2000; // At least this long between two readings of all locks.
 
 const $ = (id) => document.getElementById(id);
@@ -77,7 +79,7 @@ function size(bytes) {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
   let unit = 0;
   for (; bytes >= 1024 && unit < units.length - 1; unit++) bytes /= 1024;
-  return `${unit ? bytes.toFixed(1) : bytes} ${units[unit]}`;
+  return `${unit ? bytes.toFixed(1) : bytes}\u00a0${units[unit]}`;
 }
 
 // ---- Elements ----
@@ -280,6 +282,7 @@ async function readLocks() {
       } while (cursor !== "0");
       locks = seen;
       showLocks();
+      await readLeases(db);
     } catch (error) {
       setText($("locks-summary"), `The locks cannot be read: ${error.message}`);
     }
@@ -299,9 +302,8 @@ function showLocks() {
   arrange(body, rows);
   const kept = new Set(rows);
   for (const [id, row] of body.rowsById || []) if (!kept.has(row)) body.rowsById.delete(id);
-  setText($("locks-summary"), `${number(found.length)} locks${found.length > shown ? `, the first ${shown} are shown` : ""}, those with the longest queue first`);
+  setText($("locks-summary"), `${number(found.length)} ${found.length === 1 ? "lock" : "locks"}${found.length > shown ? `, the first ${shown} are shown` : ""}, those with the longest queue first`);
   $("more").hidden = found.length <= shown;
-  showLeases(found);
 }
 
 function lockRows(body, key, lock) {
@@ -354,21 +356,33 @@ async function breakLock(key, lock) {
   const check = holder ? [["LOCK.CHECK", lock.key, String(holder.token)]] : [];
   const done = (reply) => (reply === null ? `${key} has another holder by now, and was not broken` : `${key} was broken`);
   await act(done, ["SELECT", $("db").value || "0"], ["MULTI"], ...check, ["DEL", lock.key], ["EXEC"]);
+  await readLock(key, lock).catch((error) => notice(error.message));
 }
 
-/** Leases of the locks that were read, and the locks that end with them. */
-function showLeases(found) {
-  const leases = new Map();
-  for (const [key, lock] of found) {
-    for (const { lease, pttl } of lock.holders) {
-      if (!lease) continue;
-      if (!leases.has(lease)) leases.set(lease, { pttl, keys: [] });
-      leases.get(lease).keys.push(key);
-    }
-  }
-  const line = ([id, { pttl, keys }]) =>
-    `${id}, ${duration(pttl)} left: ${keys.slice(0, 20).join(", ")}${keys.length > 20 ? ` and ${keys.length - 20} more` : ""}`;
-  showList($("leases"), leases.size ? [...leases].slice(0, ROWS_STEP).map(line) : ["No lock depends on a lease."]);
+/** Reads one lock again. With many locks, the next reading of all of them can be seconds away. */
+async function readLock(key, lock) {
+  const replies = await run(["SELECT", $("db").value || "0"], ["LOCK.INFO", lock.key]);
+  if (errorIn(replies)) return;
+  if (replies[1]) locks.set(key, { ...replies[1], key: lock.key });
+  else locks.delete(key);
+  showLocks();
+}
+
+/** Shows the leases of the locks that were read, with all locks and keys that end with them. */
+async function readLeases(db) {
+  const holders = [...locks.values()].flatMap((lock) => lock.holders);
+  const all = [...new Set(holders.map((holder) => holder.lease).filter(Boolean))];
+  const ids = all.slice(0, LEASES_MAX);
+  const leases = ids.length ? await run(...ids.map((id) => ["LEASE.INFO", String(id)])) : [];
+  const name = ([inDb, key]) => plain(key) + (String(inDb) === db ? "" : ` (database ${inDb})`);
+  const lines = leases.map((lease, at) => {
+    if (!lease || lease.error) return `${ids[at]}: ${lease?.error ?? "ended"}`;
+    const more = lease.keys.length - LEASE_KEYS_MAX;
+    const keys = lease.keys.slice(0, LEASE_KEYS_MAX).map(name).join(", ");
+    return `${ids[at]}, ${duration(lease.pttl)} left: ${keys}${more > 0 ? ` and ${number(more)} more` : ""}`;
+  });
+  if (all.length > ids.length) lines.push(`and ${number(all.length - ids.length)} more`);
+  showList($("leases"), lines.length ? lines : ["No lock depends on a lease."]);
 }
 
 // ---- Lists ----
