@@ -39,5 +39,8 @@ pub(super) fn unready(node: &Node) -> Option<&'static str> {
     if raft.leadership().leader.is_none() {
         return Some("it knows of no leader");
     }
+    if !raft.sees_quorum() {
+        return Some("no majority of the members answers");
+    }
     (!raft.has_caught_up()).then_some("it has not caught up with the leader yet")
 }

@@ -13,10 +13,11 @@ const SAMPLES_MAX: usize = 160;
 const GRAPH_COLUMNS: usize = 80;
 const GRAPH_ROWS: usize = 4;
 
+/// An event that was slow.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Sample {
-    unix_s: u64,
-    latency_ms: u64,
+pub(crate) struct Sample {
+    pub(crate) unix_s: u64,
+    pub(crate) latency_ms: u64,
 }
 
 #[derive(Debug, Default)]
@@ -53,6 +54,12 @@ impl LatencyMonitor {
                 series.samples.push_back(Sample { unix_s, latency_ms });
             }
         }
+    }
+
+    /// The name and the newest sample of each event.
+    pub(crate) fn newest(&self) -> Vec<(&'static str, Sample)> {
+        let events = self.events.lock();
+        events.iter().filter_map(|(name, series)| Some((*name, *series.samples.back()?))).collect()
     }
 
     /// `LATENCY LATEST`: name, time, latest latency and longest latency of each event.

@@ -135,6 +135,8 @@ fn metrics_have_the_names_that_dashboards_know() {
     assert!(client.line("GET k").text() == "v" && client.line("GET none").is_nil());
     assert!(!client.line("LOCK.ACQUIRE l me 60000").is_nil());
     assert!(client.line("NOSUCH").is_error("ERR"));
+    assert!(client.line("CONFIG SET latency-monitor-threshold 1").is_ok());
+    assert!(client.line("EVAL string.upper(string.rep(1,2e7)) 0").is_nil());
     let (status, page) = admin.get("/metrics", &[]);
     assert_eq!(status, 200);
     let value =
@@ -149,6 +151,8 @@ fn metrics_have_the_names_that_dashboards_know() {
     assert_eq!(value("redis_commands_total{cmd=\"get\"}"), 2.0);
     assert_eq!(value("redis_commands_latencies_usec_count{cmd=\"get\"}"), 2.0);
     assert_eq!(value("redis_errors_total{err=\"ERR\"}"), 1.0);
+    assert!(value("redis_latency_spike_duration_seconds{event_name=\"command\"}") >= 0.001);
+    assert!(value("redis_latest_fork_seconds") >= 0.0);
     assert_eq!(value("holdfast_locks_held"), 1.0);
     assert!(value("holdfast_journal_fsync_duration_seconds_count") >= 1.0);
     assert!(page.ends_with("# EOF\n"), "{page}");
@@ -232,6 +236,27 @@ fn a_node_is_ready_once_it_has_a_leader() {
     assert_eq!(metric(&page, "holdfast_raft_proposals_failed_total"), Some(0.0));
     let (_, status) = admin.get("/status", &[]);
     assert!(status.contains("\"role\":\"leader\""), "{status}");
+}
+
+#[test]
+fn a_leader_without_a_majority_is_not_ready() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let ports = [free_port(), free_port()];
+    let nodes = ports.map(|port| Node::new(&["--admin-port", &port.to_string()]));
+    let mut cluster = Cluster::form(nodes.into_iter());
+    let leader = cluster.leader();
+    let admin = Admin::at(ports[leader]);
+    let state = || {
+        let (_, page) = admin.get("/metrics", &[]);
+        (admin.get("/health/ready", &[]).0, metric(&page, "holdfast_raft_has_leader"))
+    };
+    wait_until("the leader is ready", || state() == (200, Some(1.0)));
+    cluster.nodes[1 - leader].kill();
+    wait_until("it is not ready alone", || state() == (503, Some(0.0)));
+    cluster.nodes[1 - leader].start();
+    wait_until("it is ready again", || state() == (200, Some(1.0)));
 }
 
 #[test]

@@ -225,6 +225,9 @@ pub(super) fn collect(info: &str, now_s: u64, out: &mut Families) {
         let started_s = now_s as f64 - uptime_s;
         out.gauge("redis_start_time_seconds", "When the server started, Unix time", started_s);
     }
+    if let Some(fork_us) = field("latest_fork_usec").and_then(number) {
+        out.gauge("redis_latest_fork_seconds", "A field of INFO", fork_us / 1e6);
+    }
     master(&field, out);
     databases(&fields, out);
     commands(&fields, out);

@@ -20,6 +20,7 @@ const LIMITS: u32 = 26;
 pub(super) fn collect(node: &Node, out: &mut Families) {
     latencies(node, out);
     settings_and_slow_log(node, out);
+    spikes(node, out);
     locks(node, out);
     let journal = &node.persist.journal;
     out.add(
@@ -56,6 +57,18 @@ fn settings_and_slow_log(node: &Node, out: &mut Families) {
     if let Reply::Integer(len) = slowlog.len() {
         out.gauge("redis_slowlog_length", "Entries in the slow log", len as f64);
     }
+}
+
+/// What redis_exporter asks for by LATENCY LATEST.
+fn spikes(node: &Node, out: &mut Families) {
+    let (mut times, mut durations) = (Vec::new(), Vec::new());
+    for (event, spike) in node.observe.latency.newest() {
+        let labels = vec![("event_name", event.to_owned())];
+        times.push((labels.clone(), Sample::Gauge(spike.unix_s as f64)));
+        durations.push((labels, Sample::Gauge(spike.latency_ms as f64 / 1000.0)));
+    }
+    out.add_all("redis_latency_spike_last", "When an event was last slow, Unix time", times);
+    out.add_all("redis_latency_spike_duration_seconds", "How long it took", durations);
 }
 
 /// The number of latencies between two limits, in µs.

@@ -16,8 +16,9 @@ const FAILED: [&str; 3] = ["CLUSTERDOWN", "MISCONF", "UNKNOWN"];
 pub(super) fn collect(node: &Node, raft: &RaftNode, out: &mut Families) {
     let status = raft.status();
     let yes = |yes: bool| f64::from(u8::from(yes));
-    let has_leader = yes(status.leader.is_some());
-    out.gauge("holdfast_raft_has_leader", "Whether this node knows of a leader", has_leader);
+    // A leader that is cut off keeps its role here. In etcd it steps down, and alerts rely on that.
+    let has_leader = yes(status.leader.is_some() && status.quorum);
+    out.gauge("holdfast_raft_has_leader", "Whether a leader with a majority is known", has_leader);
     let is_leader = yes(status.role == "leader");
     out.gauge("holdfast_raft_is_leader", "Whether this node leads", is_leader);
     out.gauge("holdfast_raft_has_quorum", "Whether a majority answers", yes(status.quorum));
