@@ -6,7 +6,7 @@ OVERALL = re.compile(rb"overall: ([0-9.]+)\)")
 
 def benchmark(server, command, pipeline, keys, clients=50, threads=2, seconds=None, requests=None):
     """Returns requests per second. Runs for `seconds`, or until `requests` are done."""
-    args = ["redis-benchmark", "-p", str(server.port), "-c", str(clients), "--threads", str(threads),
+    args = ["redis-benchmark", *server.target, "-c", str(clients), "--threads", str(threads),
             "-P", str(pipeline), "-r", str(keys), "-d", "16", "-n", str(requests or 2_000_000_000),
             "-q", *shlex.split(command)]
     process = subprocess.Popen(args, stdout=subprocess.PIPE, stderr=subprocess.STDOUT)
@@ -33,7 +33,7 @@ def costs(server, command, pipeline, requests, keys=None, threads=1, clients=50)
     """Returns requests per second, the 99th percentile of reply times in ms, and the server's
     processor time per request in ns. With several threads the rate can be up to 250 ms too low,
     on every server alike."""
-    args = ["redis-benchmark", "-p", str(server.port), "-c", str(clients), "-P", str(pipeline),
+    args = ["redis-benchmark", *server.target, "-c", str(clients), "-P", str(pipeline),
             "-n", str(requests), "--csv"]
     args += ["--threads", str(threads)] if threads > 1 else []
     args += ["-r", str(keys)] if keys else []

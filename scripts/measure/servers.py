@@ -67,14 +67,19 @@ class Server:
     data = None
     is_ours = False
 
-    def __init__(self, name, binary, args):
-        self.name, self.loaded = name, None
+    @staticmethod
+    def free_port():
         while True:
             Server.next_port += 1
             with socket.socket() as s:
                 if s.connect_ex(("127.0.0.1", Server.next_port)) != 0:
-                    break
-        self.port = Server.next_port
+                    return Server.next_port
+
+    def __init__(self, name, binary, args):
+        self.name, self.loaded = name, None
+        self.port = Server.free_port()
+        # The arguments with which redis-benchmark reaches this server.
+        self.target = ["-p", str(self.port)]
         self.dir = tempfile.mkdtemp(prefix="holdfast-bench-", dir=Server.data)
         self.process = subprocess.Popen(
             [binary, "--port", str(self.port), "--bind", "127.0.0.1", "--save", "",

@@ -1,5 +1,5 @@
 'use strict';
-// Compares uncontended locks with those of npm's redlock: `node compare.js URL…`.
+// Compares uncontended locks with those of npm's redlock: `node compare.js ROUNDS SECONDS URL…`.
 //
 // Prints how many locks each acquires and releases per second, as the median of some short rounds. Run
 // `npm run build` first, and install ioredis and redlock.
@@ -9,8 +9,8 @@ const { default: Theirs } = require('redlock');
 
 const { Redlock } = require('..');
 
-const ROUNDS = 5;
-const MILLISECONDS = 1500;
+const ROUNDS = Number(process.argv[2]);
+const MILLISECONDS = 1000 * process.argv[3];
 
 async function rate(redlock, tasks) {
   const end = Date.now() + MILLISECONDS;
@@ -36,9 +36,10 @@ async function main(urls) {
       rates.theirs.push(await rate(theirs, tasks));
       rates.ours.push(await rate(ours, tasks));
     }
+    const ratio = median(rates.ours) / median(rates.theirs);
     console.log(`${tasks} task(s): redlock ${median(rates.theirs)}, `
-      + `redlock-client ${median(rates.ours)} per second`);
+      + `redlock-client ${median(rates.ours)} per second: ${ratio.toFixed(2)} times as many`);
   }
 }
 
-main(process.argv.slice(2)).then(() => process.exit());
+main(process.argv.slice(4)).then(() => process.exit());

@@ -1,4 +1,4 @@
-"""Compares uncontended locks with those of redis-py and pottery: `compare.py URL…`.
+"""Compares uncontended locks with those of redis-py and pottery: `compare.py ROUNDS SECONDS URL…`.
 
 Prints for each how many locks it acquires and releases per second, as the median of some short rounds.
 Build with `maturin develop --release` first, and install redis and pottery.
@@ -14,8 +14,8 @@ import redis
 
 from redlock_client import Client
 
-ROUNDS = 5
-SECONDS = 1.5
+ROUNDS = int(sys.argv[1])
+SECONDS = float(sys.argv[2])
 
 
 def rate(make: Callable[[], Any]) -> float:
@@ -42,8 +42,9 @@ def main(urls: List[str]) -> None:
         # One after the other in each round, so that a busy moment does not hit only one.
         for name, make in ways.items():
             rates[name].append(rate(make))
-    for name, found in rates.items():
-        print(f"{name}: {statistics.median(found):.0f} per second")
+    medians = [(name, statistics.median(found)) for name, found in rates.items()]
+    for (peer, theirs), (name, ours) in zip(medians[::2], medians[1::2]):
+        print(f"{peer}: {theirs:.0f}; {name}: {ours:.0f} per second: {ours / theirs:.2f} times as many")
 
 
-main(sys.argv[1:])
+main(sys.argv[3:])
