@@ -11,10 +11,11 @@
 
 use std::collections::VecDeque;
 use std::mem;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
+use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -172,6 +173,10 @@ impl Actor {
         let mut flushed = true;
         let mut queue_open = true;
         let mut heard = Instant::now();
+        // One timer, which is not moved on with each reply, because setting a timer can cost a
+        // system call. So it may fire early, and is then set again.
+        let mut timer = pin!(sleep_until(heard));
+        let mut is_timer_set = false;
         for request in mem::take(&mut self.waiting) {
             self.submit(request, Form::Digest, &mut output);
         }
@@ -183,6 +188,10 @@ impl Actor {
             let silent_at = (!idle).then(|| heard + self.config.silence_timeout);
             let repeat_at = self.delayed.front().map(|(at, _)| *at);
             let wake_at = silent_at.into_iter().chain(repeat_at).min();
+            if let Some(at) = wake_at.filter(|at| !is_timer_set || *at < timer.deadline()) {
+                timer.as_mut().reset(at);
+                is_timer_set = true;
+            }
             let to_write = !output.is_empty() || !flushed;
             tokio::select! {
                 read = reader.read_buf(&mut input) => {
@@ -218,7 +227,8 @@ impl Actor {
                     Ok(()) => flushed = output.is_empty(),
                     Err(e) => return End::Broken(e.to_string()),
                 },
-                () = sleep_until(wake_at.unwrap_or(heard)), if wake_at.is_some() => {
+                () = &mut timer, if is_timer_set => {
+                    is_timer_set = false;
                     let now = Instant::now();
                     if silent_at.is_some_and(|at| at <= now) {
                         return End::Broken(format!("silent for {:?}", self.config.silence_timeout));
@@ -367,8 +377,12 @@ async fn write_some(
     writer: &mut (impl AsyncWrite + Unpin),
     output: &mut BytesMut,
 ) -> std::io::Result<()> {
-    if !output.is_empty() && writer.write_buf(output).await? == 0 {
-        return Err(std::io::ErrorKind::WriteZero.into());
+    if !output.is_empty() {
+        // Not `write_buf`: that calls writev, which takes a longer way through the kernel.
+        match writer.write(output).await? {
+            0 => return Err(std::io::ErrorKind::WriteZero.into()),
+            written => output.advance(written),
+        }
     }
     if output.is_empty() {
         writer.flush().await?;
