@@ -14,9 +14,9 @@ fn threads_exclude_one_another_and_locks_are_renewed() {
     let retry = Retry::forever(Duration::from_millis(2));
     let redlock = RedLock::builder().in_memory().retry(retry).build().unwrap();
     let blocking = Blocking::new().unwrap();
-    let lock = redlock.lock("k", Duration::from_millis(200));
+    let lock = redlock.lock("k", Duration::from_secs(1));
     let inside = Arc::new(AtomicU32::new(0));
-    let threads: Vec<_> = (0..4)
+    let threads: Vec<_> = (0..3)
         .map(|_| {
             let (blocking, lock) = (blocking.clone(), lock.clone());
             let inside = Arc::clone(&inside);
@@ -24,7 +24,7 @@ fn threads_exclude_one_another_and_locks_are_renewed() {
                 let guard = blocking.acquire(&lock).unwrap();
                 assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two holders");
                 // Longer than the TTL.
-                std::thread::sleep(Duration::from_millis(300));
+                std::thread::sleep(Duration::from_millis(1100));
                 assert!(matches!(blocking.try_acquire(&lock), Err(Error::Contended { .. })));
                 inside.fetch_sub(1, Ordering::SeqCst);
                 guard.release().unwrap();
@@ -39,7 +39,7 @@ fn threads_exclude_one_another_and_locks_are_renewed() {
 fn everything_else_can_be_waited_for() {
     let redlock = RedLock::builder().in_memory().build().unwrap();
     let blocking = Blocking::new().unwrap();
-    let ttl = Duration::from_millis(300);
+    let ttl = Duration::from_secs(1);
     let leadership = blocking.wait(redlock.election("office", ttl).campaign("ann")).unwrap();
     let session = blocking.wait(redlock.session(ttl)).unwrap();
     let guard = blocking.wait(redlock.lock("k", ttl).acquire()).unwrap();

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use common::fake::{Act, FakeNode};
-use common::server::{Server, binaries, nowhere, ours};
+use common::server::{Server, binaries, everywhere, nowhere, ours};
 use common::{BOUND, LONG, all_clear, eventually, eventually_async, patient};
 use redlock_client::{Error, RedLock, Retry};
 use tokio::task::JoinSet;
@@ -149,6 +149,7 @@ async fn a_waiter_asks_when_the_queues_cannot_give_a_majority() {
         builder.retry(Retry::forever(Duration::from_millis(50))).build().unwrap()
     };
     let guard = client().lock("k", LONG).acquire().await.unwrap();
+    everywhere(&servers, "k").await;
     let mut waiting = JoinSet::new();
     for _ in 0..3 {
         let lock = client().lock("k", LONG);
@@ -228,8 +229,8 @@ async fn clients_take_turns_however_many_tasks_they_have() {
     }
 }
 
-/// Eight tasks try to get the lock 100 times each, and give up after 4 ms. Returns their successes.
-async fn try_for_4_ms(redlock: &RedLock) -> u32 {
+/// Eight tasks try to get the lock `tries` times each, for 4 ms. Returns their successes.
+async fn try_for_4_ms(redlock: &RedLock, tries: u32) -> u32 {
     // Connect first.
     redlock.lock("k", LONG).acquire().await.unwrap().release().await.unwrap();
     let mut tasks = JoinSet::new();
@@ -237,7 +238,7 @@ async fn try_for_4_ms(redlock: &RedLock) -> u32 {
         let lock = redlock.lock("k", LONG);
         tasks.spawn(async move {
             let mut successes = 0;
-            for _ in 0..100 {
+            for _ in 0..tries {
                 if let Ok(guard) = lock.acquire_for(Duration::from_millis(4)).await {
                     successes += 1;
                     guard.release().await.unwrap();
@@ -251,12 +252,17 @@ async fn try_for_4_ms(redlock: &RedLock) -> u32 {
 
 #[tokio::test]
 async fn short_patience_gets_about_as_much_as_without_queues() {
-    let mut successes = Vec::new();
-    for nodes in [FakeNode::many(3).await, FakeNode::native(3).await] {
-        successes.push(try_for_4_ms(&patient(&nodes).build().unwrap()).await);
-        all_clear(&nodes).await;
+    let kinds = [FakeNode::many(3).await, FakeNode::native(3).await];
+    let clients = kinds.each_ref().map(|nodes| patient(nodes).build().unwrap());
+    let mut successes = [0, 0];
+    // Short rounds alternate, so that a busy machine slows both kinds alike.
+    for _ in 0..10 {
+        for (kind, nodes) in kinds.iter().enumerate() {
+            successes[kind] += try_for_4_ms(&clients[kind], 20).await;
+            all_clear(nodes).await;
+        }
     }
-    let [plain, native] = successes[..] else { unreachable!() };
+    let [plain, native] = successes;
     assert!(native >= plain / 2, "{native} with queues, {plain} without");
 }
 
@@ -332,6 +338,7 @@ async fn serve_once(servers: &[Server], clients: usize, tasks: usize) -> Duratio
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "measures; needs an optimised server and a quiet machine; run it alone, with --nocapture"]
 async fn a_herd_is_served_as_fast_as_without_queues() {
+    let mut slower = Vec::new();
     for (clients, tasks) in [(1, 64), (1, 200), (1, 500), (1, 1000), (16, 64)] {
         let mut servers = Vec::new();
         for (name, binary) in binaries() {
@@ -349,8 +356,11 @@ async fn a_herd_is_served_as_fast_as_without_queues() {
         };
         let medians: Vec<(bool, Duration)> = servers.iter_mut().map(median).collect();
         let (ours, others): (Vec<_>, Vec<_>) = medians.into_iter().partition(|(ours, _)| *ours);
-        assert!(ours.iter().all(|ours| others.iter().all(|other| ours.1 <= other.1)));
+        if ours.iter().any(|ours| others.iter().any(|other| ours.1 > other.1)) {
+            slower.push((clients, tasks));
+        }
     }
+    assert!(slower.is_empty(), "slower with these clients and tasks: {slower:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -361,7 +371,7 @@ async fn short_patience_gets_at_least_as_much_as_on_redis() {
         let servers = Server::many(&binary, 3).await;
         let builder = RedLock::builder().nodes(servers.iter().map(Server::url));
         let redlock = builder.node_timeout(Duration::from_secs(2)).build().unwrap();
-        let successes = try_for_4_ms(&redlock).await;
+        let successes = try_for_4_ms(&redlock, 100).await;
         println!("{name}: {successes} of 800");
         let best = if name == "holdfast-server" { &mut ours } else { &mut others };
         *best = successes.max(*best);

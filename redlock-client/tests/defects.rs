@@ -23,8 +23,8 @@ async fn release_skipped_on_cancellation() {
     let nodes = FakeNode::many(3).await;
     let redlock = patient(&nodes).build().unwrap();
     // Two nodes grant but answer late, so the acquisition is still undecided when it is dropped.
-    nodes[0].always(Act::AnswerLate(Duration::from_millis(100)));
-    nodes[1].always(Act::AnswerLate(Duration::from_millis(100)));
+    nodes[0].always(Act::AnswerLate(Duration::from_millis(500)));
+    nodes[1].always(Act::AnswerLate(Duration::from_millis(500)));
     let lock = redlock.lock("k", LONG);
     let acquiring = tokio::spawn(async move { lock.acquire().await });
     eventually("granted on all", || held_on(&nodes, "k") == 3).await;

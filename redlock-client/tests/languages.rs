@@ -20,10 +20,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use common::server::{Server, nowhere, our_binary, ours, signal, skipped};
-use common::{BOUND, LONG};
+use common::{BOUND, LONG, eventually_async};
 use redlock_client::{Error, Kept, RedLock};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -183,6 +184,17 @@ async fn every_language_keeps_the_same_promises() {
     }
 }
 
+/// Whether all servers name the same owner of `k`.
+async fn have_one_holder(servers: &[Server]) -> bool {
+    let mut owners = Vec::new();
+    for server in servers {
+        let info = server.call("LOCK.INFO k").await;
+        // The line between the name and the value has the value's length.
+        owners.push(info.lines().skip_while(|line| *line != "owner").nth(2).map(str::to_owned));
+    }
+    owners.iter().all(|owner| owner.is_some() && *owner == owners[0])
+}
+
 #[tokio::test]
 async fn languages_exclude_one_another_while_servers_fail() {
     let Some(binary) = our_binary() else { return };
@@ -197,10 +209,12 @@ async fn languages_exclude_one_another_while_servers_fail() {
     commands.push(commands[0].clone());
     let (inside, over) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
     let latest = Arc::new(AtomicU64::new(0));
+    let releasing = Arc::new(Mutex::new(()));
     let mut running = JoinSet::new();
     for command in commands {
         let mut program = Program::start(&command, &servers).await;
         let (inside, over, latest) = (Arc::clone(&inside), Arc::clone(&over), Arc::clone(&latest));
+        let releasing = Arc::clone(&releasing);
         running.spawn(async move {
             let mut rounds = 0;
             while rounds < 5 || !over.load(Ordering::SeqCst) {
@@ -210,6 +224,7 @@ async fn languages_exclude_one_another_while_servers_fail() {
                 let before = latest.swap(token, Ordering::SeqCst);
                 assert!(before < token, "{command}: token {token} after {before}");
                 sleep(Duration::from_millis(5)).await;
+                let _releasing = releasing.lock().await;
                 inside.store(false, Ordering::SeqCst);
                 assert_eq!(program.ask("release").await, "released", "{command}");
                 rounds += 1;
@@ -218,14 +233,31 @@ async fn languages_exclude_one_another_while_servers_fail() {
     }
     // One server fails at a time. The clients need up to a second to connect again.
     let (fault, recovery) = (Duration::from_millis(700), Duration::from_millis(1500));
-    for server in &mut servers {
-        server.signal("-STOP");
+    // A lock that only two servers have cannot be released while one of them fails. So a fault
+    // begins while all three have the same holder.
+    let held_everywhere = async |servers: &[Server]| {
+        let mut held_back = None;
+        eventually_async("all servers have the same holder", async || {
+            let releases = releasing.lock().await;
+            let is_inside = inside.load(Ordering::SeqCst);
+            held_back = (is_inside && have_one_holder(servers).await).then_some(releases);
+            held_back.is_some()
+        })
+        .await;
+        held_back
+    };
+    for number in 0..servers.len() {
+        let held_back = held_everywhere(&servers).await;
+        servers[number].signal("-STOP");
+        drop(held_back);
         sleep(fault).await;
-        server.signal("-CONT");
+        servers[number].signal("-CONT");
         sleep(recovery).await;
-        server.kill();
+        let held_back = held_everywhere(&servers).await;
+        servers[number].kill();
+        drop(held_back);
         sleep(fault).await;
-        server.start_again().await;
+        servers[number].start_again().await;
         sleep(recovery).await;
     }
     over.store(true, Ordering::SeqCst);

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use common::server::{Server, nowhere, our_binary, ours};
+use common::server::{Server, everywhere, nowhere, our_binary, ours};
 use common::{BOUND, LONG, eventually_async};
 use redlock_client::{Builder, Error, Guarantee, RedLock, Retry};
 use tokio::sync::Mutex;
@@ -19,6 +19,11 @@ fn client(servers: &[Server]) -> Builder {
         .nodes(servers.iter().map(Server::url))
         .node_timeout(Duration::from_secs(2))
         .retry(Retry::none())
+}
+
+/// A client that waits for its turn, for tests in which every node answers.
+fn insistent(servers: &[Server]) -> RedLock {
+    client(servers).retry(Retry::forever(Duration::from_millis(20))).build().unwrap()
 }
 
 /// A client for tests in which a node is silent.
@@ -89,7 +94,7 @@ async fn ten_thousand_held_locks_take_little_memory() {
 async fn a_queue_is_served_in_order_by_one_server_and_by_three() {
     for count in [1, 3] {
         let Some(servers) = ours(count).await else { return };
-        let redlock = quick(&servers);
+        let redlock = insistent(&servers);
         let order = Arc::new(Mutex::new(Vec::new()));
         let guard = redlock.lock("k", LONG).acquire().await.unwrap();
         let mut last = guard.token();
@@ -124,7 +129,7 @@ async fn many_clients_at_once_are_all_served() {
     let (inside, last) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicU64::new(0)));
     let mut waiters = JoinSet::new();
     for _ in 0..24 {
-        let redlock = quick(&servers);
+        let redlock = insistent(&servers);
         let (inside, last) = (Arc::clone(&inside), Arc::clone(&last));
         waiters.spawn(async move {
             let lock = redlock.lock("k", Duration::from_secs(10));
@@ -147,6 +152,7 @@ async fn a_wait_ends_in_time_and_a_waiter_that_is_dropped_leaves_the_queue() {
     let Some(servers) = ours(3).await else { return };
     let redlock = client(&servers).build().unwrap();
     let guard = redlock.lock("k", LONG).acquire().await.unwrap();
+    everywhere(&servers, "k").await;
     let start = Instant::now();
     let lock = redlock.lock("k", LONG).retry(Retry::jittered(4, Duration::from_millis(50)));
     let error = lock.acquire().await.unwrap_err();
@@ -203,7 +209,7 @@ async fn readers_share_writers_do_not_and_permits_are_counted() {
 #[tokio::test]
 async fn candidates_lead_one_after_the_other_and_observers_see_it() {
     let Some(servers) = ours(3).await else { return };
-    let redlock = quick(&servers);
+    let redlock = insistent(&servers);
     let election = redlock.election("office", Duration::from_secs(2));
     let mut observer = election.observe();
     assert_eq!(observer.changed().await, None);
@@ -240,7 +246,7 @@ async fn candidates_lead_one_after_the_other_and_observers_see_it() {
 async fn a_delay_keeps_others_out_after_a_loss_and_not_after_a_release() {
     let Some(servers) = ours(3).await else { return };
     let redlock = client(&servers).build().unwrap();
-    let lock = redlock.lock("k", Duration::from_millis(200)).delay(Duration::from_secs(2));
+    let lock = redlock.lock("k", Duration::from_secs(1)).delay(Duration::from_secs(2));
     lock.acquire().await.unwrap().release().await.unwrap();
     let lost = lock.acquire().await.unwrap();
     lost.lost().await;

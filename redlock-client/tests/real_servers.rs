@@ -115,6 +115,7 @@ async fn without_the_right_to_subscribe_tasks_ask_again() {
     assert!(servers[0].call(user).await.starts_with("+OK"));
     let redlock = RedLock::builder()
         .node(format!("redis://u:p@127.0.0.1:{}", servers[0].port))
+        .node_timeout(Duration::from_secs(5))
         .retry(Retry::forever(Duration::from_millis(100)))
         .build()
         .unwrap();

@@ -42,9 +42,14 @@ fn sentinel(binary: &Path, master: &Server) -> (Child, u16) {
 #[tokio::test]
 async fn the_master_that_sentinels_name_is_one_node() {
     for binary in redis() {
-        let master = Server::start(&binary, &[]).await;
+        let master = Server::start(&binary, &["--repl-diskless-sync-delay", "0"]).await;
         let copied = master.port.to_string();
         let replica = Server::start(&binary, &["--replicaof", "127.0.0.1", &copied]).await;
+        // A Sentinel looks for replicas at its start, and then only every 10 s.
+        eventually_async("the replica has the data", async || {
+            replica.call("ROLE").await.contains("connected")
+        })
+        .await;
         let (_sentinel, port) = sentinel(&binary, &master);
         let url = format!("redis+sentinel://127.0.0.1:{port}/main");
         let redlock = client(&url).build().unwrap();
@@ -132,6 +137,8 @@ async fn a_redis_cluster_is_one_node() {
         let slot = reply.trim_start_matches(':').trim_end().to_owned();
         let owner = usize::from(slot.parse::<u32>().unwrap() > 8191);
         servers[owner].call("FLUSHALL").await;
+        // Otherwise a heartbeat of the old owner that is under way could take the slot back.
+        servers[1 - owner].call("CLUSTER BUMPEPOCH").await;
         let name = servers[1 - owner].call("CLUSTER MYID").await;
         let name = name.lines().nth(1).unwrap();
         for server in [&servers[1 - owner], &servers[owner]] {

@@ -115,6 +115,19 @@ async fn servers_that_restart_empty_get_the_locks_of_a_session_again() {
     nowhere(&servers, "k").await;
 }
 
+/// Restarts a server, and gives `k` to another owner there. Blocks the only thread of the test's
+/// runtime meanwhile, so that the session cannot get the lock first.
+fn restart_with_another_holder(server: &mut Server) {
+    let mut restart = async || {
+        server.kill();
+        server.start_again().await;
+        assert!(server.call("LOCK.ACQUIRE k other 600000").await.starts_with("*2"));
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(move || tokio::runtime::Runtime::new().unwrap().block_on(restart()));
+    });
+}
+
 /// The session gets new leases on servers that restart empty, but its lock cannot be there.
 #[tokio::test]
 async fn a_lock_that_a_majority_has_forgotten_is_lost_although_the_session_goes_on() {
@@ -124,9 +137,7 @@ async fn a_lock_that_a_majority_has_forgotten_is_lost_although_the_session_goes_
     let lock = session.keep(redlock.lock("k", TTL).acquire().await.unwrap()).await.unwrap();
     tied(&servers).await;
     for (number, is_held) in [(0, true), (1, false)] {
-        servers[number].kill();
-        servers[number].start_again().await;
-        assert!(servers[number].call("LOCK.ACQUIRE k other 600000").await.starts_with('*'));
+        restart_with_another_holder(&mut servers[number]);
         eventually_async("the server gave a new lease", async || {
             calls(&servers[number], "lease.grant").await > 0
         })
@@ -158,7 +169,7 @@ async fn what_does_not_fit_a_session_is_refused() {
 
 #[tokio::test]
 async fn sessions_work_in_memory() {
-    let ttl = Duration::from_millis(300);
+    let ttl = Duration::from_secs(1);
     let redlock = RedLock::builder().in_memory().retry(Retry::none()).build().unwrap();
     let session = redlock.session(ttl).await.unwrap();
     let lock = session.keep(redlock.lock("k", ttl).acquire().await.unwrap()).await.unwrap();

@@ -6,6 +6,8 @@ import time
 
 import redis
 
+from workers import wait_until
+
 ports = [int(port) for port in sys.argv[1:]]
 urls = [f"redis://127.0.0.1:{port}/0" for port in ports]
 library = ""
@@ -84,6 +86,9 @@ def pottery():
     masters = {client(port) for port in ports}
     lock = Redlock(key="pottery", masters=masters, auto_release_time=10)
     check("acquire", lock.acquire(blocking=False))
+    # Pottery returns once a majority has answered. Its requests to the last server can overtake
+    # one another.
+    wait_until("every server has the lock", lambda: all(m.exists(lock.key) for m in masters))
     other = Redlock(key="pottery", masters=masters, auto_release_time=10)
     check("contended", other.acquire(blocking=False), False)
     check("locked", lock.locked() > 0)

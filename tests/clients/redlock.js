@@ -17,6 +17,8 @@ async function main() {
   lock = await lock.extend(20_000);
   assert(lock.expiration > Date.now() + 15_000);
   await lock.release();
+  // The release returns once a majority has answered. The lock would last for 20 s.
+  for (let i = 0; i < 500 && (await clients[0].exists("a", "b")); i++) await sleep(10);
   assert.strictEqual(await clients[0].exists("a", "b"), 0);
 
   const patient = new Redlock(clients, { retryCount: -1, retryDelay: 10, retryJitter: 10 });
@@ -34,8 +36,8 @@ async function main() {
     }),
   );
   assert.strictEqual(total, 60);
-  await patient.using(["long"], 1_000, { automaticExtensionThreshold: 500 }, async (signal) => {
-    await sleep(1_500);
+  await patient.using(["long"], 2_000, { automaticExtensionThreshold: 1_500 }, async (signal) => {
+    await sleep(2_500);
     assert(!signal.aborted);
   });
   console.log("npm redlock: ok");

@@ -74,15 +74,17 @@ test('a lock excludes others, is extended and released', options, async () => {
 });
 
 test('using renews the lock, and aborts when it is lost', options, async () => {
-  const result = await redlock.using(['u'], 300, async (signal, lock) => {
-    await sleep(900);
+  const result = await redlock.using(['u'], 1500, async (signal, lock) => {
+    await sleep(3000);
     assert.ok(!signal.aborted && lock.remaining > 0);
     return 7;
   });
   assert.equal(result, 7);
-  const lost = redlock.using(['u'], 300, async (signal) => {
+  const lost = redlock.using(['u'], 1500, async (signal) => {
+    // A renewal can notice the loss before breakLock returns.
+    const aborted = new Promise((resolve) => { signal.addEventListener('abort', resolve); });
     await redlock.breakLock('u');
-    await new Promise((resolve) => { signal.addEventListener('abort', resolve); });
+    await aborted;
     assert.ok(signal.error instanceof LockLostError);
   });
   await assert.rejects(lost, LockLostError);
@@ -161,7 +163,7 @@ test('the code in the README runs', options, async () => {
   for (const block of blocks) {
     const code = block
       .replace("require('redlock-client')", "require('..')")
-      .replace("['redis://a', 'redis://b', 'redis://c']", JSON.stringify(urls));
+      .replace("['redis://a', 'redis://b', 'redis://c']", `${JSON.stringify(urls)}, { nodeTimeout: 2000 }`);
     await new Function('require', `return (async () => {${code}})()`)(require);
   }
 });

@@ -9,7 +9,7 @@ import subprocess
 import tempfile
 import threading
 import time
-from typing import Iterator, List
+from typing import Callable, Iterator, List
 
 import pytest
 
@@ -37,6 +37,14 @@ from redlock_client.pottery import (
 )
 
 BINARY = os.environ.get("HOLDFAST_SERVER_BIN")
+
+
+def eventually(condition: Callable[[], object]) -> None:
+    """Waits for less than the default TTL, so a lock that has gone was released."""
+    end = time.monotonic() + 5
+    while not condition():
+        assert time.monotonic() < end
+        time.sleep(0.01)
 
 
 @pytest.fixture(scope="module")
@@ -81,12 +89,14 @@ def test_a_lock_excludes_others_and_has_growing_tokens(client: Client) -> None:
         holder = client.holder("a")
         assert holder and holder.token == first and holder.value == b"me"
         assert holder.since and abs(time.time() - holder.since) < 60 and holder.waiters == 0
-        other = client.lock("a", blocking_timeout=0.1)
+        other = client.lock("a", blocking_timeout=0.5)
         assert not other.acquire(blocking=False)
         with pytest.raises(LockContendedError):
             with other:
                 pass
-    assert not lock.owned() and not lock.locked()
+    assert not lock.owned()
+    # The servers may still grant the lock to the wait that has just ended, which then releases it.
+    eventually(lambda: not lock.locked())
     with client.lock("a") as lock:
         assert lock.token and lock.token > first
     with pytest.raises(LockNotOwnedError):
@@ -121,12 +131,11 @@ def test_readers_and_semaphores(client: Client) -> None:
 
 
 def test_a_lost_lock_is_noticed(client: Client) -> None:
-    lock = client.lock("broken", 0.3)
+    lock = client.lock("broken", 1.5)
     with pytest.raises(LockNotOwnedError):
         with lock:
             assert client.break_lock("broken")
-            time.sleep(0.5)
-            assert not lock.owned()
+            eventually(lambda: not lock.owned())
 
 
 def test_errors_say_what_is_wrong(client: Client) -> None:
@@ -141,9 +150,9 @@ def test_errors_say_what_is_wrong(client: Client) -> None:
 def test_an_interrupt_ends_the_wait(client: Client) -> None:
     with client.lock("interrupted"):
         timer = threading.Timer(0.2, os.kill, (os.getpid(), signal.SIGINT))
-        timer.start()
         other = client.lock("interrupted")
         with pytest.raises(KeyboardInterrupt):
+            timer.start()
             other.acquire()
 
 
@@ -186,8 +195,10 @@ def test_asyncio(urls: List[str]) -> None:
             waiting.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await waiting
-        assert not await lock.locked()
+        # The servers may still grant the lock to the cancelled wait, which then releases it.
+        await asyncio.to_thread(eventually, lambda: observer.holder("aio") is None)
 
+    observer = Client(urls, node_timeout=2)
     asyncio.run(main())
 
 
@@ -244,12 +255,12 @@ def test_the_arguments_of_redis_py_are_understood(client: Client) -> None:
 def test_a_lock_that_is_not_renewed_ends_unless_it_is_extended(
     client: Client, urls: List[str]
 ) -> None:
-    lock = client.lock("once", 0.5, renew=False)
-    assert lock.acquire() and lock.extend(60) and 50 < lock.remaining <= 60.5
+    lock = client.lock("once", 2, renew=False)
+    assert lock.acquire() and lock.extend(60) and 50 < lock.remaining <= 62
     assert lock.extend(100, replace_ttl=True) and 90 < lock.remaining <= 100
     lock.release()
     assert lock.acquire() and lock.reacquire()
-    time.sleep(0.6)
+    time.sleep(2.1)
     assert not lock.owned()
     with pytest.raises(LockNotOwnedError):
         lock.extend(60)
@@ -268,7 +279,13 @@ def test_programs_written_for_pottery_work(urls: List[str]) -> None:
     redis = pytest.importorskip("redis")
     masters = {redis.Redis.from_url(url) for url in urls}
     printer = Redlock(key="printer", masters=masters, auto_release_time=20)
+
+    def held_on() -> int:
+        return sum(master.exists("redlock:printer") for master in masters)
+
     with printer:
+        # Calls return once a majority has answered.
+        eventually(lambda: held_on() == len(masters))
         assert 15 < printer.locked() < 20
         printer.extend()
         # Pottery itself would take the lock in this way.
@@ -294,7 +311,9 @@ def test_programs_written_for_pottery_work(urls: List[str]) -> None:
     def work() -> bool:
         return printer.acquire(blocking=False)
 
-    assert not work() and printer.acquire(blocking=False)
+    assert not work()
+    eventually(lambda: held_on() == 0)
+    assert printer.acquire(blocking=False)
     printer.release()
 
     nobody = Redlock(key="printer", masters={redis.Redis(port=1)})
