@@ -5,6 +5,7 @@
 //! gives a function `done(result, error)` to be called later, for asyncio.
 
 use std::mem;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
@@ -118,14 +119,20 @@ where
         });
         return Task(task.abort_handle()).into_py_any(py);
     }
-    let mut task = runtime.spawn(work);
+    // A channel needs half as many futex calls as `block_on` with a timeout.
+    let (report, mut reported) = mpsc::sync_channel(1);
+    // Sending fails after a signal. Dropping the result then releases its lock.
+    let task = runtime.spawn(async move { drop(report.send(work.await)) });
     loop {
-        let wait = async { tokio::time::timeout(SIGNAL_INTERVAL, &mut task).await };
-        match py.detach(|| runtime.block_on(wait)) {
-            Ok(Ok(Ok(value))) => return value.into_py_any(py),
-            Ok(Ok(Err(error))) => return Err(exception(py, &error)),
-            Ok(Err(failed)) => return Err(PyRuntimeError::new_err(failed.to_string())),
-            Err(_) => py.check_signals().inspect_err(|_| task.abort())?,
+        // `detach` needs `Send`, which a shared reference to a receiver is not.
+        let reported = &mut reported;
+        match py.detach(move || reported.recv_timeout(SIGNAL_INTERVAL)) {
+            Ok(Ok(value)) => return value.into_py_any(py),
+            Ok(Err(error)) => return Err(exception(py, &error)),
+            Err(RecvTimeoutError::Timeout) => py.check_signals().inspect_err(|_| task.abort())?,
+            Err(RecvTimeoutError::Disconnected) => {
+                return Err(PyRuntimeError::new_err("a task of redlock-client has panicked"));
+            }
         }
     }
 }
