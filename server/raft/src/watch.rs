@@ -61,8 +61,12 @@ impl RaftNode {
                         Some(at) => {
                             openraft::Instant::elapsed(&**at).min(led_for.max(LOST_AFTER) * 1000)
                         }
-                        // No answer since this node became the leader.
-                        None => led_for,
+                        // No answer since this node became the leader. A member that the last leader
+                        // had lost stays lost.
+                        None => {
+                            let before = self.contacts().silent_for(*id);
+                            before.filter(|silent| *silent >= self.lost_after()).unwrap_or(led_for)
+                        }
                     };
                     Report {
                         id: *id,

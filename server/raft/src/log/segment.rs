@@ -1,5 +1,6 @@
 //! The segment files of the log: names, preparation, listing.
 
+use std::cell::Cell;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -75,6 +76,9 @@ fn try_fill(path: &Path) -> io::Result<File> {
     let zeros = vec![0; FILL_STEP];
     for at in (0..SEGMENT_LEN).step_by(FILL_STEP) {
         file.write_all_at(&zeros, at)?;
+        // A sync of the log waits for what the disk is writing. Behind a whole segment it could
+        // take long enough for the leader to lose its majority.
+        file.sync_data()?;
     }
     file.sync_all()?;
     Ok(file)
@@ -86,10 +90,11 @@ pub(super) struct Spares {
     dir: PathBuf,
     orders: mpsc::SyncSender<()>,
     ready: mpsc::Receiver<io::Result<File>>,
+    is_ordered: Cell<bool>,
 }
 
 impl Spares {
-    /// Starts the thread, which prepares the first segment at once.
+    /// Starts the thread.
     pub(super) fn start(dir: &Path) -> io::Result<Self> {
         let (orders, ordered) = mpsc::sync_channel(1);
         let (made, ready) = mpsc::sync_channel(1);
@@ -101,24 +106,27 @@ impl Spares {
                 }
             }
         })?;
-        let _ = orders.try_send(());
-        Ok(Self { dir: dir.to_owned(), orders, ready })
+        Ok(Self { dir: dir.to_owned(), orders, ready, is_ordered: Cell::new(false) })
+    }
+
+    /// Has the next segment prepared once the current one, which has `len` bytes, is a quarter full.
+    /// Not earlier, because a node that has just started needs its disk to catch up.
+    pub(super) fn prepare_in_time(&self, len: u64) {
+        if len >= SEGMENT_LEN / 4 && !self.is_ordered.replace(true) {
+            let _ = self.orders.try_send(());
+        }
     }
 
     /// Creates a segment with its header, synced. Uses the spare file if it is ready.
     pub(super) fn open(&self, first_frame: u64) -> io::Result<File> {
         let path = path(&self.dir, first_frame);
-        let file = match self.ready.try_recv() {
+        let file = match self.ready.try_recv().inspect(|_| self.is_ordered.set(false)) {
             Ok(Ok(file)) => {
                 fs::rename(self.dir.join("spare"), &path)?;
-                let _ = self.orders.try_send(());
                 file
             }
             // Ignores an error of the spare: on a full disk the next lines fail too, and report it.
-            found => {
-                if found.is_ok() {
-                    let _ = self.orders.try_send(());
-                }
+            _ => {
                 let file = create(&path)?;
                 reserve(&file, SEGMENT_LEN)?;
                 file

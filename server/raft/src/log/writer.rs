@@ -231,6 +231,7 @@ impl Writer {
         }
         self.offset += buffer.len() as u64;
         self.next_frame += 1;
+        self.spares.prepare_in_time(self.offset);
         Ok(())
     }
 
