@@ -4,6 +4,10 @@
 //! more done than before, or if a command costs no more than before, because clients then wait
 //! less. Otherwise the next try is later, and later each time. If the load would fit on fewer
 //! threads, one less is used.
+//!
+//! The last free processor is different, because clients on the same machine and the kernel need it.
+//! Only more commands justify a thread there, and from time to time one thread less is tried,
+//! because a short trial can err and the load changes.
 
 use std::mem;
 
@@ -22,6 +26,10 @@ const TRIAL_ROUNDS: u32 = 5;
 const GAIN_MIN: f64 = 1.2;
 /// … or the threads' time per command at most by this one.
 const COST_MAX: f64 = 1.03;
+/// A thread on the last free processor stays while it increases the commands by this factor.
+const GAIN_KEPT_MIN: f64 = 1.15;
+/// Rounds between two trials without that thread: at first, and at most.
+const DOUBT_ROUNDS: (u32, u32) = (4, 100);
 /// Rounds between a trial that did not pay and the next: at first, and at most.
 const PAUSE_ROUNDS: (u32, u32) = (50, 1200);
 
@@ -35,7 +43,7 @@ pub(super) struct Load {
     pub(super) busy_us: Vec<u64>,
 }
 
-/// More threads, on trial.
+/// Another number of threads, on trial.
 #[derive(Debug)]
 struct Trial {
     /// How many there were before.
@@ -62,10 +70,9 @@ impl Work {
         self.busy += other.busy;
     }
 
-    /// Whether `self`, the work of more threads, is better than `before`. Both are averages.
-    fn pays_beside(self, before: Self) -> bool {
-        self.rate >= before.rate * GAIN_MIN
-            || self.busy * before.rate <= before.busy * self.rate * COST_MAX
+    /// Whether a command costs no more in `self`, the work of more threads, than in `before`.
+    fn is_as_cheap_as(self, before: Self) -> bool {
+        self.busy * before.rate <= before.busy * self.rate * COST_MAX
     }
 
     fn share(self, rounds: u32) -> Self {
@@ -86,6 +93,9 @@ pub(super) struct Balance {
     trial: Option<Trial>,
     /// Rounds until the next trial, and the length of the next pause.
     pause: (u32, u32),
+    /// The same for trials of one thread less.
+    doubt: (u32, u32),
+    processors: usize,
     has_strays: bool,
 }
 
@@ -99,6 +109,8 @@ impl Default for Balance {
             idle_rounds: 0,
             trial: None,
             pause: (0, PAUSE_ROUNDS.0),
+            doubt: (0, 0),
+            processors: std::thread::available_parallelism().map_or(1, usize::from),
             has_strays: false,
         }
     }
@@ -140,16 +152,10 @@ impl Balance {
                 trial.sum.add(work);
             }
             if trial.rounds == TRIAL_ROUNDS {
-                let pays = trial.sum.share(TRIAL_ROUNDS - 1).pays_beside(trial.work);
-                let before = trial.before;
+                let (tried, before) =
+                    (trial.sum.share(TRIAL_ROUNDS - 1), (trial.before, trial.work));
                 self.trial = None;
-                if pays {
-                    self.pause = (0, PAUSE_ROUNDS.0);
-                } else {
-                    self.used = before;
-                    let pause = self.pause.1;
-                    self.pause = (pause, (pause * 2).min(PAUSE_ROUNDS.1));
-                }
+                self.judge(tried, before);
                 self.recent = Default::default();
                 (self.busy_rounds, self.idle_rounds) = (0, 0);
             }
@@ -163,16 +169,44 @@ impl Balance {
         self.busy_rounds = if is_busy { self.busy_rounds + 1 } else { 0 };
         let fits = used.iter().sum::<f64>() < (self.used - 1) as f64 * IDLE;
         self.idle_rounds = if fits { self.idle_rounds + 1 } else { 0 };
+        self.doubt.0 = self.doubt.0.saturating_sub(1);
         if self.busy_rounds >= BUSY_ROUNDS && self.pause.0 == 0 && self.used < shares.len() {
-            let more = (self.used * 2).min(shares.len());
-            let mut work = Work::default();
-            self.recent.iter().for_each(|round| work.add(*round));
-            let before = mem::replace(&mut self.used, more);
-            let work = work.share(BUSY_ROUNDS);
-            self.trial = Some(Trial { before, work, rounds: 0, sum: Work::default() });
+            self.try_with((self.used * 2).min(shares.len()));
         } else if self.idle_rounds >= IDLE_ROUNDS {
             self.used -= 1;
             self.idle_rounds = 0;
+        } else if self.used == self.processors.max(2) && self.doubt.0 == 0 {
+            self.try_with(self.used - 1);
+        }
+    }
+
+    fn try_with(&mut self, threads: usize) {
+        let mut work = Work::default();
+        self.recent.iter().for_each(|round| work.add(*round));
+        let (before, work) = (mem::replace(&mut self.used, threads), work.share(BUSY_ROUNDS));
+        self.trial = Some(Trial { before, work, rounds: 0, sum: Work::default() });
+    }
+
+    /// Ends a trial. `before` threads did `work`, and those in use now did `tried`.
+    fn judge(&mut self, tried: Work, (before, work): (usize, Work)) {
+        let doubled = |rounds: u32, most: u32| (rounds, (rounds * 2).min(most));
+        if self.used < before {
+            // With many threads, the last one can add no more than its share.
+            let gain_min = 1.0 + (GAIN_KEPT_MIN - 1.0) / self.used as f64;
+            if work.rate > tried.rate * gain_min {
+                self.used = before;
+                self.doubt = doubled(self.doubt.1, DOUBT_ROUNDS.1);
+            } else {
+                self.pause = doubled(self.pause.1, PAUSE_ROUNDS.1);
+            }
+        } else if tried.rate >= work.rate * GAIN_MIN
+            || self.used < self.processors && tried.is_as_cheap_as(work)
+        {
+            self.pause = (0, PAUSE_ROUNDS.0);
+            self.doubt = doubled(DOUBT_ROUNDS.0, DOUBT_ROUNDS.1);
+        } else {
+            self.used = before;
+            self.pause = doubled(self.pause.1, PAUSE_ROUNDS.1);
         }
     }
 }
@@ -193,7 +227,12 @@ mod tests {
     impl Machine {
         fn new(threads: usize, each: u64, together: u64) -> Self {
             let load = Load { busy_us: vec![0; threads], ..Load::default() };
-            Self { balance: Balance::default(), load, each, together }
+            Self {
+                balance: Balance { processors: threads + 1, ..Balance::default() },
+                load,
+                each,
+                together,
+            }
         }
 
         /// Plays `rounds` rounds of 100 ms. Returns how many threads were used in each.
@@ -235,6 +274,18 @@ mod tests {
         let mut machine = Machine::new(2, 100_000, u64::MAX);
         assert_eq!(machine.play(95_000, 100).last(), Some(&2));
         assert_eq!(machine.play(30_000, 100).last(), Some(&1));
+    }
+
+    #[test]
+    fn the_last_processor_is_used_only_while_more_gets_done() {
+        let mut machine = Machine::new(2, 100_000, u64::MAX);
+        machine.balance.processors = 2;
+        let on_both = |seen: Vec<usize>| seen.iter().filter(|used| **used == 2).count();
+        assert!(on_both(machine.play(95_000, 40)) <= 5);
+        assert!(on_both(machine.play(u64::MAX, 1000)) > 850);
+        // Now the clients meet on one key.
+        machine.together = 105_000;
+        assert!(on_both(machine.play(u64::MAX, 1000)) < 150);
     }
 
     #[test]

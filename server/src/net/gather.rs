@@ -5,8 +5,13 @@
 //! sleeps about 50 µs longer each time, while a few more requests arrive, and then serves them
 //! together. It does so only while the clients get as much done as before, and never with few
 //! clients, because these would wait for one another.
+//!
+//! Replies gather, too: with many clients a worker first runs all requests that have arrived, and
+//! then sends the replies. The program that reads them is then woken once instead of for each.
 
 use std::cell::RefCell;
+use std::future::poll_fn;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 /// The system adds its timer slack to this, usually 50 µs.
@@ -25,6 +30,8 @@ const ROUNDS_PER_SLEEP_MAX: u32 = 16;
 const RATE_MIN: f64 = 0.75;
 /// How long a worker does without pauses after they did not pay.
 const BACK_OFF_US: u64 = 500_000;
+/// Replies gather from this number of active clients on.
+const CROWD: u32 = 16;
 
 thread_local! {
     static WORKER: RefCell<Worker> = RefCell::new(Worker::default());
@@ -105,6 +112,20 @@ fn now_us() -> u64 {
 #[inline]
 pub(super) fn served(last_window: &mut u32) {
     WORKER.with_borrow_mut(|worker| worker.served(last_window));
+}
+
+/// Lets the other clients that are ready run first, if this worker has many. Unlike tokio's
+/// `yield_now`, it does not wait until the sockets have been looked at again.
+pub(super) async fn let_others_run() {
+    let mut yields = WORKER.with_borrow(|worker| worker.clients >= CROWD);
+    poll_fn(|context| {
+        if !std::mem::take(&mut yields) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 /// To be called before this worker sleeps.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use holdfast_resp::Output;
 
 use super::state::{Connection, End, OwnedCommand};
+use crate::net::gather;
 use crate::node::Node;
 use crate::route::{self, Flow, Scratch, Waiting};
 use crate::session::Session;
@@ -69,6 +70,8 @@ pub(super) struct AtOnce {
     appended: u64,
     /// Where the replies of the round begin in the output.
     held_from: usize,
+    /// Commands answered in the round; 0 if one waits.
+    answered: usize,
 }
 
 impl Lane for AtOnce {
@@ -77,6 +80,7 @@ impl Lane for AtOnce {
     #[inline]
     fn begin(&mut self, connection: &mut Connection) {
         self.appended = connection.node.persist.journal.appended();
+        self.answered = 0;
         self.held_from = connection.held_from.take().unwrap_or(connection.output.len());
     }
 
@@ -84,8 +88,14 @@ impl Lane for AtOnce {
     fn submit(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Waiting> {
         let Parts { node, session, scratch, output } = parts;
         match route::dispatch(node, session, args, scratch, output) {
-            Flow::Done => Submitted::Done,
-            Flow::Wait(waiting) => Submitted::Wait(waiting),
+            Flow::Done => {
+                self.answered += 1;
+                Submitted::Done
+            }
+            Flow::Wait(waiting) => {
+                self.answered = 0;
+                Submitted::Wait(waiting)
+            }
         }
     }
 
@@ -94,10 +104,13 @@ impl Lane for AtOnce {
         if journal.appended() != self.appended {
             connection.must_be_durable = journal.appended();
         }
-        if let Some(target) = journal.target(connection.must_be_durable)
-            && let Some(reason) = connection.wait_for_disk(target).await?
-        {
-            connection.replace_with_unknown_outcome(self.held_from, &reason);
+        if let Some(target) = journal.target(connection.must_be_durable) {
+            if let Some(reason) = connection.wait_for_disk(target).await? {
+                connection.replace_with_unknown_outcome(self.held_from, &reason);
+            }
+        } else if self.answered == 1 {
+            // The replies of a pipeline are worth a wake-up, and their reader has work with them.
+            gather::let_others_run().await;
         }
         Ok(false)
     }
