@@ -28,6 +28,8 @@ pub struct Process {
     dir: PathBuf,
     /// Additional environment variables for every start.
     pub(crate) environment: Environment,
+    /// Whether a server gets `enable-debug-command`, which Redis 6 does not know.
+    pub(crate) enables_debug: bool,
     child: Option<Child>,
 }
 
@@ -44,7 +46,13 @@ impl Process {
         let dir = format!("holdfast-tests-{}-{serial}", std::process::id());
         let dir = std::env::temp_dir().join(dir);
         fs::create_dir_all(&dir).expect("a directory for the server");
-        Self { name: name.to_owned(), dir, environment: Environment::new(), child: None }
+        Self {
+            name: name.to_owned(),
+            dir,
+            environment: Environment::new(),
+            child: None,
+            enables_debug: true,
+        }
     }
 
     /// Starts a server that listens at `addr`. `command` names the program. It gets the directives
@@ -59,9 +67,11 @@ impl Process {
             .args(["--port", &addr.port().to_string(), "--bind", &addr.ip().to_string()])
             .arg("--dir")
             .arg(&self.dir)
-            .args(["--save", "", "--enable-debug-command", "yes"])
-            .args(args);
-        self.spawn(command);
+            .args(["--save", ""]);
+        if self.enables_debug {
+            command.args(["--enable-debug-command", "yes"]);
+        }
+        self.spawn(command.args(args));
     }
 
     /// Starts `command` with a new log, and does not wait for it. A process that still runs is

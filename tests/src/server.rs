@@ -154,10 +154,12 @@ impl Server {
         files: &[(&str, &[u8])],
         environment: &Environment,
     ) -> Self {
+        let is_usual = program.is_none();
         let program = program.or_else(|| kind.binary()).expect("the server's binary");
         let started = with_free_ports(|| {
             let port = free_port();
             let mut process = Process::new(&format!("{} {port}", kind.name()));
+            process.enables_debug = is_usual;
             process.environment.clone_from(environment);
             for (name, bytes) in files {
                 fs::write(process.dir().join(name), bytes).expect("writing a file for the server");

@@ -50,16 +50,18 @@ pub(super) fn log_in(node: &Node, wire: &mut Wire) -> Result<(), Failure> {
         }
     }
     let port = node.settings.port().to_string();
-    let about: [&[&[u8]]; 2] = [
+    let about: [&[&[u8]]; 3] = [
         &[REPLCONF, b"listening-port", port.as_bytes()],
         &[REPLCONF, b"capa", b"eof", b"capa", b"psync2"],
+        // Without this, Valkey 9 refuses to send hashes whose fields expire.
+        &[REPLCONF, b"version", b"9.0.0"],
     ];
     for command in about {
         wire.send(command)?;
         let answer = wire.line()?;
         if !answer.starts_with('+') {
             // As in Redis, this is no reason to give up: old sources know fewer options.
-            tracing::info!("the source does not understand an option of REPLCONF: {answer}");
+            tracing::debug!("the source does not understand an option of REPLCONF: {answer}");
         }
     }
     Ok(())

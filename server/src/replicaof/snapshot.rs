@@ -1,19 +1,20 @@
 //! Receives the source's snapshot and replaces this server's data with it.
 //!
-//! The snapshot goes to a file, then into a second keyspace, and only then takes the place of the
-//! old data. So a broken or damaged transfer changes nothing. Both copies are in memory for a time.
+//! The snapshot is loaded into a second keyspace while it arrives, and only then takes the place of
+//! the old data. So a broken or damaged transfer changes nothing. Both copies are in memory for a
+//! time.
 
-use std::fs::File;
-use std::io::{self, Seek, SeekFrom, Write};
+use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
+use bytes::{Buf, BytesMut};
+use holdfast_engine::engine::Engine;
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::UnixMillis;
-use holdfast_store::files;
-use holdfast_store::rdb::{self, Expired, ReadOptions};
+use holdfast_store::rdb::{self, Expired, Loaded, ReadOptions};
 use tokio::runtime::Handle;
 
 use super::bounds::Bounds;
@@ -47,63 +48,81 @@ pub(super) fn sync(
     let line = wire.line()?;
     let bounds = Bounds::announced(&line)
         .ok_or_else(|| Failure::Lost(format!("it sent '{line}' in place of a snapshot")))?;
-    let mut file = temporary_file(node)?;
-    let received = receive(node, turn, wire, bounds, &mut file)?;
-    tracing::info!("MASTER <-> REPLICA sync: {received} bytes received, loading them");
+    let staged = node.replica.engine.stage();
+    let arriving = Arriving { node, turn, wire, bounds, part: BytesMut::new(), failure: None };
+    let loaded = load(&staged, arriving)?;
+    tracing::info!("MASTER <-> REPLICA sync: {} keys received", loaded.keys);
     node.source.update(turn, |link| link.stage = Stage::Loading);
-    file.seek(SeekFrom::Start(0))?;
-    let load = || load(node, turn, file, (address, position), asked);
-    let time = with_signs_of_life(wire, load)?;
+    let time = time_of(&loaded.aux, asked);
+    with_signs_of_life(wire, move || {
+        if node.replica.log_time().is_some() {
+            return push(node, turn, address, &staged, (position, time), asked);
+        }
+        let replaced = node.source.apply(turn, || replace_data(node, staged.keyspace()));
+        Ok(replaced.ok_or(Failure::Replaced)??)
+    })?;
+    node.persist.note_load(loaded.keys, loaded.expired);
+    node.changes.fetch_add(loaded.keys, Relaxed);
     wire.excuse_silence();
     tracing::info!("MASTER <-> REPLICA sync: Finished with success");
     Ok(time)
 }
 
-/// A file without a name, so that nothing is left of it after a crash.
-fn temporary_file(node: &Node) -> io::Result<File> {
-    node.persist.claim_dir()?;
-    let path = files::temporary(&node.settings.dir().join("replica.rdb"));
-    let file = files::private().read(true).write(true).create(true).truncate(true).open(&path)?;
-    std::fs::remove_file(&path)?;
-    Ok(file)
+/// The bytes of a snapshot, as they arrive.
+struct Arriving<'a> {
+    node: &'a Node,
+    turn: Turn,
+    wire: &'a mut Wire,
+    bounds: Bounds,
+    /// What has arrived and is not read yet.
+    part: BytesMut,
+    /// Why the connection has ended.
+    failure: Option<Failure>,
 }
 
-/// Copies the snapshot to `file`. Returns its length in bytes.
-fn receive(
-    node: &Node,
-    turn: Turn,
-    wire: &mut Wire,
-    mut bounds: Bounds,
-    file: &mut File,
-) -> Result<u64, Failure> {
-    loop {
-        file.write_all(&bounds.take(&mut wire.input))?;
-        let (total, received) = (bounds.total(), bounds.received());
-        node.source.update(turn, |link| link.stage = Stage::Receiving { total, received });
-        if bounds.is_complete() {
-            return Ok(received);
+impl Read for Arriving<'_> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while self.part.is_empty() && !self.bounds.is_complete() {
+            self.part = self.bounds.take(&mut self.wire.input);
+            let (total, received) = (self.bounds.total(), self.bounds.received());
+            let stage = Stage::Receiving { total, received };
+            self.node.source.update(self.turn, |link| link.stage = stage);
+            if self.part.is_empty()
+                && !self.bounds.is_complete()
+                && let Err(failure) = self.wire.fill()
+            {
+                self.failure = Some(failure);
+                return Err(io::ErrorKind::ConnectionAborted.into());
+            }
         }
-        wire.fill()?;
+        let len = out.len().min(self.part.len());
+        self.part.copy_to_slice(&mut out[..len]);
+        Ok(len)
     }
 }
 
-/// Loads a snapshot and replaces this server's data with it.
-fn load(
-    node: &Arc<Node>,
-    turn: Turn,
-    file: File,
-    (address, position): (&Address, &Position),
-    asked: UnixMillis,
-) -> Result<SourceTime, Failure> {
-    let staged = node.replica.engine.stage();
+/// Loads a snapshot into `staged`.
+fn load(staged: &Engine, mut arriving: Arriving<'_>) -> Result<Loaded, Failure> {
+    let node = arriving.node;
     // The source still has keys that have expired, and will send a DEL for each.
     let options = ReadOptions {
         skips_modules: node.settings.rdb_skip_modules(),
         is_of_source: true,
         ..ReadOptions::new(node.now(), Expired::Kept)
     };
-    let loaded = rdb::read(staged.keyspace(), file, options, |_, _| {})
-        .map_err(|error| Failure::Lost(format!("its snapshot cannot be loaded {error}")))?;
+    let mut len = 0;
+    let loaded = rdb::read(staged.keyspace(), &mut arriving, options, |offset, _| len = offset);
+    // Waits for the mark at the end, if there is one.
+    let has_ended = loaded.is_ok() && matches!(arriving.read(&mut [0]), Ok(0));
+    if let Some(failure) = arriving.failure {
+        return Err(failure);
+    }
+    let loaded =
+        loaded.map_err(|error| Failure::Lost(format!("its snapshot cannot be loaded {error}")))?;
+    if !has_ended || len != arriving.bounds.received() {
+        // What follows may be changes, which would be lost.
+        return Err(Failure::Lost("its snapshot is shorter than it has announced".to_owned()));
+    }
     for what in &loaded.lost {
         tracing::warn!("the source's snapshot is loaded without {what}");
     }
@@ -116,16 +135,7 @@ fn load(
             loaded.left_at_source
         );
     }
-    let time = time_of(&loaded.aux, asked);
-    if node.replica.log_time().is_some() {
-        push(node, turn, address, &staged, (position, time), asked)?;
-    } else {
-        let replaced = node.source.apply(turn, || replace_data(node, staged.keyspace()));
-        replaced.ok_or(Failure::Replaced)??;
-    }
-    node.persist.note_load(loaded.keys, loaded.expired);
-    node.changes.fetch_add(loaded.keys, Relaxed);
-    Ok(time)
+    Ok(loaded)
 }
 
 /// Runs `work` on another thread, and meanwhile shows the source that this server is alive.

@@ -175,10 +175,11 @@ impl Play<'_> {
         if let Some(name) = &step.save {
             let text = match &reply {
                 // Of an array only the first element is useful: the cursor of SCAN.
-                Reply::Array(items) => items.first().map(Reply::text).unwrap_or_default(),
-                other => other.text(),
+                Reply::Array(items) => items.first().map(Reply::text).unwrap_or_default().into(),
+                Reply::Bulk(bytes) => bytes.clone(),
+                other => other.text().into(),
             };
-            self.saved.insert(name.clone(), text.into_bytes());
+            self.saved.insert(name.clone(), text);
         }
         match &step.expect {
             Expect::Unfilled => {

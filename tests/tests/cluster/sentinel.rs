@@ -13,7 +13,8 @@ fn every_node_names_the_leader_and_announces_the_next_one() {
     if !is_available(Kind::Ours) {
         return;
     }
-    let mut cluster = Cluster::new(3, &["--sentinel", "yes"]);
+    // Nodes look for the leader four times a second, and must have seen the first one.
+    let mut cluster = Cluster::new(3, &["--sentinel", "yes", "--raft-election-timeout", "600"]);
     let leader = cluster.leader();
     let follower = (leader + 1) % 3;
     let old = cluster.nodes[leader].addr().port().to_string();
@@ -33,6 +34,7 @@ fn every_node_names_the_leader_and_announces_the_next_one() {
         let told = client.line(&format!("SENTINEL {line} mymaster"));
         assert_eq!(told.elements().len(), count, "{line}: {told:?}");
     }
-    let told = client.line("SENTINEL CKQUORUM mymaster").text();
-    assert!(told.starts_with("OK 2 usable Sentinels"), "{told}");
+    wait_until("the dead node is not counted", || {
+        client.line("SENTINEL CKQUORUM mymaster").text().starts_with("OK 2 usable Sentinels")
+    });
 }

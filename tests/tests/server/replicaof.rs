@@ -276,7 +276,7 @@ const SNAPSHOT: &[u8] = b"REDIS0011\x00\x01k\x03new\xff\0\0\0\0\0\0\0\0";
 fn greet(listener: &TcpListener, answer: &str) -> (TcpStream, String) {
     let (mut stream, _) = listener.accept().unwrap();
     let mut asked = vec![0; 1024];
-    for answer in ["+PONG\r\n", "+OK\r\n", "+OK\r\n"] {
+    for answer in ["+PONG\r\n", "+OK\r\n", "+OK\r\n", "-ERR Unrecognized\r\n"] {
         assert!(stream.read(&mut asked).unwrap() > 0);
         stream.write_all(answer.as_bytes()).unwrap();
     }
@@ -313,6 +313,7 @@ fn a_broken_snapshot_changes_nothing() {
         b"$EOF:short\r\n".to_vec(),
         vec![b'x'; 100_000],
         wrong_type,
+        [format!("${}\r\n", SNAPSHOT.len() + 9).as_bytes(), SNAPSHOT, b"SET k v\r\n"].concat(),
     ];
     let replica = Server::start(Kind::Ours, &["--save", ""]);
     let mut ours = replica.client();
