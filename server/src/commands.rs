@@ -12,6 +12,7 @@ const FAMILIES: &[&[ServerCommand]] = &[
     crate::admin::config::ROWS,
     crate::admin::connection::ROWS,
     crate::admin::debug::ROWS,
+    crate::admin::groups::ROWS,
     crate::admin::info::ROWS,
     crate::admin::memory::ROWS,
     crate::admin::migrate::ROWS,

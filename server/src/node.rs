@@ -14,15 +14,16 @@ pub mod scripts;
 pub mod source;
 pub mod waiters;
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
+use std::sync::{Arc, OnceLock};
 
 use holdfast_config::settings::EvictionPolicy;
 use holdfast_config::{Config, Settings};
 use holdfast_engine::CommandError;
 use holdfast_engine::effects::EventClass;
 use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_raft::groups::Groups;
 use holdfast_store::Persist;
 use holdfast_store::claim::Claims;
 use holdfast_store::clock::{Clock, kept};
@@ -53,15 +54,35 @@ pub enum Shutdown {
     Requested,
 }
 
-/// Everything that connections share.
+/// Everything that connections share, with the data of one Raft group.
+///
+/// A process has one of these for each of its groups, so that the code which runs a command need not
+/// know of groups. Connections have that of group 0, which is the only one of most servers.
 #[derive(Debug)]
 pub struct Node {
+    /// The data, and what replicates it.
+    pub replica: Replica,
+    process: Arc<Process>,
+}
+
+impl std::ops::Deref for Node {
+    type Target = Process;
+
+    #[inline]
+    fn deref(&self) -> &Process {
+        &self.process
+    }
+}
+
+/// What all groups of a node share.
+#[derive(Debug)]
+pub struct Process {
     /// The configuration directives.
     pub config: Config,
     /// Their values, for the hot path.
     pub settings: Arc<Settings>,
-    /// The data, and what replicates it.
-    pub replica: Replica,
+    /// The Raft groups, once Raft has started.
+    pub groups: OnceLock<Arc<Groups>>,
     /// The server that this node replicates, if any (REPLICAOF).
     pub source: Source,
     /// The servers that replicate this one by Redis's protocol, and what they are fed.
@@ -132,9 +153,10 @@ impl Node {
         let holders = Holders::new(settings.admin_port() != 0);
         let started_unix_s = clock.now_ms() / 1000;
         holdfast_engine::value::seed_members(hash_seed);
-        Self {
+        let replica = Replica::new(databases, hash_seed, log_time, holders);
+        let process = Process {
             started_unix_s,
-            replica: Replica::new(databases, hash_seed, log_time, holders),
+            groups: OnceLock::new(),
             source: Source::default(),
             backlog: Arc::new(Backlog::new(Arc::clone(&settings))),
             clock,
@@ -161,7 +183,29 @@ impl Node {
             shutdown: watch::channel(Shutdown::No).0,
             config,
             settings,
-        }
+        };
+        Self { replica, process: Arc::new(process) }
+    }
+
+    /// The same node with the data of another group.
+    #[must_use]
+    pub fn with_replica(&self, replica: Replica) -> Self {
+        Self { replica, process: Arc::clone(&self.process) }
+    }
+
+    /// The Raft groups, if there is more than one.
+    #[inline]
+    #[must_use]
+    pub fn several_groups(&self) -> Option<&Arc<Groups>> {
+        self.groups.get().filter(|groups| groups.are_several())
+    }
+
+    /// The error for something that works only with one group, if there are several.
+    #[must_use]
+    pub fn needs_one_group(&self, what: &str) -> Option<CommandError> {
+        self.several_groups().map(|_| {
+            CommandError::new(format!("ERR {what} is not supported with several Raft groups"))
+        })
     }
 
     /// The classes of keyspace events to record.

@@ -264,7 +264,7 @@ impl Cluster {
         self.join_new(Node::new(args))
     }
 
-    fn join_new(&mut self, node: Node) -> usize {
+    pub(crate) fn join_new(&mut self, node: Node) -> usize {
         let mut reply = Reply::Nil;
         // On a busy machine the leader may miss answers for a moment, and then admits nobody.
         wait_until("the leader reaches a majority", || {

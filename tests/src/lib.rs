@@ -7,10 +7,12 @@
 //!
 //! Read next: `TESTING.md`.
 
+pub mod appends;
 pub mod certificates;
 pub mod client;
 pub mod cluster;
 pub mod followers;
+pub mod groups;
 pub mod history;
 pub mod load;
 pub mod lossy_disk;

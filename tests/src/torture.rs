@@ -13,6 +13,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use crate::appends::{Appends, Counts};
 use crate::client::{Client, Received};
 use faults::Faults;
 
@@ -71,6 +72,8 @@ pub struct Report {
     pub tokens_out_of_order: usize,
     /// Longest time in which no client got a reply.
     pub longest_silence: Duration,
+    /// Transactions across groups.
+    pub transactions: Counts,
 }
 
 /// A generator of random numbers.
@@ -154,9 +157,23 @@ fn surroundings(count: usize) -> (Vec<Place>, Faults) {
 /// When the cluster cannot be formed, or does not recover in the end.
 #[must_use]
 pub fn run(plan: Plan) -> Report {
+    run_in_groups(plan, 1)
+}
+
+/// As [`run`], with this many Raft groups at first. If they are several, further clients run
+/// transactions across them, and groups are split and moved during the faults.
+///
+/// # Panics
+/// As [`run`], and if the history of those transactions is wrong.
+#[must_use]
+pub fn run_in_groups(plan: Plan, groups: usize) -> Report {
     let (places, faults) = surroundings(plan.nodes);
-    let mut cluster = Cluster::at(&places, &[]);
+    let mut cluster = Cluster::with_groups(&places, groups, &[]);
+    if groups > 1 {
+        let _ = cluster.nodes[0].operate("RAFT.CLUSTER REBALANCE");
+    }
     let addrs: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.addr()).collect();
+    let appends = (groups > 1).then(|| Appends::begin(&addrs, plan.seed));
     let (stop, seen) = (AtomicBool::new(false), Mutex::new(Seen::default()));
     let began = Instant::now();
     let mut report = Report::default();
@@ -175,6 +192,12 @@ pub fn run(plan: Plan) -> Report {
         let mut random = Random::new(plan.seed);
         while began.elapsed() < plan.time {
             std::thread::sleep(Duration::from_millis(200 + random.below(900)));
+            if groups > 1 {
+                *report
+                    .faults
+                    .entry(faults::regroup(&mut cluster, &mut random, 2 * groups))
+                    .or_default() += 1;
+            }
             let fault = faults.disturb(&mut cluster, &mut random);
             *report.faults.entry(fault).or_default() += 1;
             if plan.tell {
@@ -190,7 +213,13 @@ pub fn run(plan: Plan) -> Report {
         }
         stop.store(true, Relaxed);
     });
-    cluster.assert_alike();
+    match appends {
+        Some(appends) => {
+            report.transactions = appends.end(addrs[0]);
+            cluster.assert_groups_alike();
+        }
+        None => cluster.assert_alike(),
+    }
     let seen = seen.into_inner().expect("what was seen");
     report.unknown = seen.events.iter().filter(|event| event.returned.is_none()).count();
     report.answered = seen.events.len() - report.unknown;
@@ -226,7 +255,9 @@ impl Worker<'_> {
         }
         match client.receive(PATIENCE) {
             Received::Reply(reply)
-                if ["CLUSTERDOWN", "LOADING", "UNBLOCKED"].iter().any(|no| reply.is_error(no)) =>
+                if ["CLUSTERDOWN", "LOADING", "UNBLOCKED", "TRYAGAIN"]
+                    .iter()
+                    .any(|no| reply.is_error(no)) =>
             {
                 self.client = None;
                 Told::Refused

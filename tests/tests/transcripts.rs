@@ -57,6 +57,18 @@ fn a_follower_follows_the_transcripts() {
     play_to_ours(Way::Follower);
 }
 
+/// Transcripts with commands on several keys, and with nothing that several groups refuse.
+const ACROSS_GROUPS: &[&str] = &[];
+
+#[test]
+fn several_groups_follow_the_transcripts() {
+    if is_available(Kind::Ours) {
+        let mut corpus = corpus();
+        corpus.retain(|t| t.name != "rename-command" || ACROSS_GROUPS.contains(&t.name.as_str()));
+        play_all(Kind::Ours, Way::Groups, corpus);
+    }
+}
+
 fn play_to_ours(way: Way) {
     if !is_available(Kind::Ours) {
         return;
@@ -79,13 +91,15 @@ enum Way {
     Leader,
     /// The follower in a cluster of two nodes.
     Follower,
+    /// A cluster of one node with four Raft groups.
+    Groups,
 }
 
 impl Way {
     fn player(self, kind: Kind) -> Player {
         match self {
             Self::Alone | Self::Journal => kind.into(),
-            Self::Leader | Self::Follower => Player::Member,
+            Self::Leader | Self::Follower | Self::Groups => Player::Member,
         }
     }
 
@@ -95,7 +109,9 @@ impl Way {
             Self::Alone => &[],
             Self::Journal => &["--appendonly", "yes", "--appendfsync", "always"],
             // A long timeout, so that no leader loses its leadership on a busy machine.
-            Self::Leader | Self::Follower => &["--raft", "yes", "--raft-election-timeout", "2000"],
+            Self::Leader | Self::Follower | Self::Groups => {
+                &["--raft", "yes", "--raft-election-timeout", "2000"]
+            }
         }
     }
 }
@@ -115,6 +131,10 @@ fn start(kind: Kind, way: Way, args: &[&str]) -> (Server, Option<Server>) {
         assert!(reply.text().starts_with("OK"), "{reply:?}");
     };
     let leader = Server::start(kind, args);
+    if way == Way::Groups {
+        tell(&leader, &["RAFT.CLUSTER", "INIT", "GROUPS", "4"]);
+        return (leader, None);
+    }
     tell(&leader, &["RAFT.CLUSTER", "INIT"]);
     if way == Way::Leader {
         return (leader, None);

@@ -9,7 +9,7 @@ use holdfast_engine::dump::payload;
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::is;
-use holdfast_engine::handler::{Command, Retold, Runner, ScriptError, ScriptName};
+use holdfast_engine::handler::{Command, Merge, Retold, Runner, ScriptError, ScriptName, Spread};
 use holdfast_engine::host::ScriptKind;
 use holdfast_engine::keyspace::{Libraries, Library, View};
 use holdfast_engine::reply::{CommandResult, Reply};
@@ -277,7 +277,7 @@ fn call(
 }
 
 const FUNCTION: &[Command] = &[
-    Command::write("delete", 3, Group::Scripting, delete).retold(Retold::Same)
+    Command::write("delete", 3, Group::Scripting, delete).spread(Spread::Everywhere(Merge::Join)).retold(Retold::Same)
         .of("function")
         .flags(Flags::NOSCRIPT)
         .scope(Scope::All)
@@ -293,7 +293,7 @@ const FUNCTION: &[Command] = &[
             "",
             "Dumps all libraries into a serialized binary payload.",
         ),
-    Command::write("flush", -2, Group::Scripting, flush).retold(Retold::Same)
+    Command::write("flush", -2, Group::Scripting, flush).spread(Spread::Everywhere(Merge::Join)).retold(Retold::Same)
         .of("function")
         .flags(Flags::NOSCRIPT)
         .scope(Scope::All)
@@ -327,7 +327,7 @@ const FUNCTION: &[Command] = &[
             "[LIBRARYNAME library-name-pattern] [WITHCODE]",
             "Returns information about all libraries.",
         ),
-    Command::write("load", -3, Group::Scripting, load).retold(Retold::Same)
+    Command::write("load", -3, Group::Scripting, load).spread(Spread::Everywhere(Merge::Join)).retold(Retold::Same)
         .of("function")
         .flags(Flags::NOSCRIPT.with(Flags::DENYOOM))
         .scope(Scope::All)
@@ -338,7 +338,7 @@ const FUNCTION: &[Command] = &[
             "Creates a library.",
         )
         .differs("loading is limited by instructions, not by time, so that all nodes get the same result"),
-    Command::write("restore", -3, Group::Scripting, restore).retold(Retold::Same)
+    Command::write("restore", -3, Group::Scripting, restore).spread(Spread::Everywhere(Merge::Join)).retold(Retold::Same)
         .of("function")
         .flags(Flags::NOSCRIPT.with(Flags::DENYOOM))
         .scope(Scope::All)

@@ -17,11 +17,16 @@ use holdfast_engine::keyspace::{Plan, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::script::{Caller, Interrupt, RespVersion, Sha, Shebang, Vm, compile, with_vm};
 use holdfast_engine::scripts::Script;
+use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::integer_text;
 
 /// As the host answers for a command that no table has.
 const UNKNOWN: CommandError = CommandError::known("ERR Unknown Redis command called from script");
+const OTHER_SLOT: CommandError = CommandError::known(
+    "CROSSSLOT With several Raft groups a script can access only the slots of its declared keys: \
+     declare the key, or give it the hash tag of a declared one",
+);
 const WRONG_ARITY: CommandError =
     CommandError::known("ERR Wrong number of args calling Redis command from script");
 
@@ -191,6 +196,7 @@ impl Run<'_> {
             published: false,
             unordered: false,
             starts_again: false,
+            slots: Vec::new(),
         };
         let result = with_vm(limits, |vm| start(vm, &mut caller));
         let starts_again = caller.starts_again;
@@ -227,6 +233,8 @@ struct ScriptCaller<'a, 'k> {
     unordered: bool,
     /// Whether the script must start again with every shard locked. Its further calls are ignored.
     starts_again: bool,
+    /// The slots of the declared keys, sorted. Filled on first use.
+    slots: Vec<u16>,
 }
 
 /// What runs a command that a script called.
@@ -318,8 +326,27 @@ impl ScriptCaller<'_, '_> {
         {
             return Err(CommandError::OUT_OF_MEMORY);
         }
+        if self.view.is_partial() {
+            self.check_slots(row, args)?;
+        }
         self.hold_what_it_needs(row, args)?;
         Ok(Callee::Engine(row))
+    }
+
+    /// Refuses a command on other slots than those of the script's declared keys. Only these are
+    /// known to belong to this Raft group, and to be locked by no transaction across groups.
+    #[cold]
+    fn check_slots(&mut self, row: &Command, args: Args<'_>) -> Result<(), CommandError> {
+        let (declared, _) = split(self.args, CommandError::NOT_AN_INTEGER)?;
+        if self.slots.is_empty() {
+            self.slots = declared.iter().map(|key| slot_of(key)).collect();
+            self.slots.sort_unstable();
+        }
+        let mut is_allowed = !row.needs_all_slots(args);
+        row.each_named_key(args, |key| {
+            is_allowed &= self.slots.binary_search(&slot_of(key)).is_ok()
+        });
+        if is_allowed { Ok(()) } else { Err(OTHER_SLOT) }
     }
 
     fn run(&mut self, row: &'static Command, args: Args<'_>) -> Reply {

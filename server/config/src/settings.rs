@@ -354,6 +354,10 @@ settings! {
         raft_snapshot_log_size: u64 = "raft-snapshot-log-size",
         /// Whether READONLY clients of a follower read its own, perhaps stale, data.
         raft_stale_reads: bool = "raft-stale-reads",
+        /// How many nodes hold each Raft group but group 0.
+        raft_replicas: u32 = "raft-replicas",
+        /// Whether a command or transaction in a cluster may name keys of several slots.
+        cross_slot: bool = "cross-slot",
         /// Whether this node answers SENTINEL.
         sentinel: bool = "sentinel",
         /// Seconds between keep-alive probes, 0 for none.

@@ -328,6 +328,8 @@ const RAFT: &[Directive] = &[
     Directive::int("raft-election-timeout", "150", 100, 60_000).immutable(),
     Directive::size("raft-snapshot-log-size", "67108864", 65_536, ULONG).immutable(),
     Directive::yes_no("raft-stale-reads", "no").shared(),
+    Directive::int("raft-replicas", "3", 1, 9).shared(),
+    Directive::yes_no("cross-slot", "yes").shared(),
     // Which server the cluster replicates, and how far: the members write it themselves.
     Directive::text("replicaof-state", "").hidden().shared(),
     Directive::text("replicaof-link", "").hidden().shared(),

@@ -6,6 +6,7 @@
 //! command, and a `Host` answers everything else. Start at [`reply`] and `command`.
 
 pub mod access;
+pub mod across;
 pub mod collections;
 pub mod command;
 pub mod context;
@@ -24,6 +25,7 @@ pub mod reply;
 mod retell;
 pub mod script;
 pub mod scripts;
+pub mod slots;
 pub mod source_time;
 pub mod time;
 pub mod transaction;

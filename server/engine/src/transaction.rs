@@ -83,6 +83,15 @@ fn conditions_hold(steps: &[Step<'_>], view: &mut View<'_>) -> bool {
     })
 }
 
+/// Whether no watched key has changed, and every condition holds.
+pub(crate) fn may_run(steps: &[Step<'_>], watches: &[Watch], view: &mut View<'_>) -> bool {
+    let is_unchanged = |watch: &Watch| {
+        view.select(watch.db);
+        view.version(&watch.key) == watch.version
+    };
+    watches.iter().all(is_unchanged) && conditions_hold(steps, view)
+}
+
 impl Engine {
     /// Runs the steps of a transaction. Returns `None`, and runs none of them, if a watched key has
     /// changed or a condition does not hold. A step that fails does not stop the others.
@@ -121,24 +130,25 @@ impl Engine {
             .all(|step| matches!(step.row.handler, Handler::Read(_) | Handler::Wait(_)));
         let mode = if reads_only { LockMode::Read } else { LockMode::Write };
         let mut view = View::lock(self.keyspace(), &plan, mode, context, host)?;
-        for watch in watches {
-            view.select(watch.db);
-            if view.version(&watch.key) != watch.version {
-                return Ok(None);
-            }
-        }
-        if !conditions_hold(steps, &mut view) {
-            return Ok(None);
-        }
+        Ok(may_run(steps, watches, &mut view).then(|| self.run_in_view(steps, &mut view, effects)))
+    }
+
+    /// Runs steps whose conditions hold, on a view that holds their shards.
+    pub(crate) fn run_in_view(
+        &self,
+        steps: &[Step<'_>],
+        view: &mut View<'_>,
+        effects: &mut Effects,
+    ) -> Vec<CommandOutcome> {
         let mut outcomes = Vec::with_capacity(steps.len());
         for step in steps {
             view.select(step.db);
             if step.row.flags.has(Flags::CONDITION) {
-                outcomes.push(outcome_of_condition(step, &view));
+                outcomes.push(outcome_of_condition(step, view));
                 continue;
             }
             let before = view.lookups();
-            let reply = Reply::from(self.call_in_view(step.row, step.args, &mut view, effects));
+            let reply = Reply::from(self.call_in_view(step.row, step.args, view, effects));
             let after = view.lookups();
             outcomes.push(CommandOutcome {
                 reply,
@@ -149,10 +159,10 @@ impl Engine {
         }
         view.journal_calls();
         view.feed();
-        Ok(Some(outcomes))
+        outcomes
     }
 
-    fn plan_of_transaction(&self, steps: &[Step<'_>], watches: &[Watch]) -> Plan {
+    pub(crate) fn plan_of_transaction(&self, steps: &[Step<'_>], watches: &[Watch]) -> Plan {
         let mut places: SmallVec<[ShardId; 16]> =
             watches.iter().map(|watch| self.place(watch.db, &watch.key)).collect();
         for step in steps {

@@ -13,6 +13,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use holdfast_engine::time::UnixMillis;
 use tokio::sync::{oneshot, watch};
 
+use super::across::ledger::Ledger;
 use super::types::{LogId, StoredMembership};
 use super::versions::OURS;
 
@@ -61,6 +62,9 @@ pub struct Applied {
     least_awaited: AtomicU64,
     /// The version of new entries.
     protocol: AtomicU8,
+    ledger: Mutex<Ledger>,
+    /// Whether this node has proposed the entry that is being applied.
+    pub(crate) is_proposer: AtomicBool,
 }
 
 impl Default for Applied {
@@ -76,6 +80,8 @@ impl Default for Applied {
             answered: AtomicU64::default(),
             least_awaited: AtomicU64::new(u64::MAX),
             protocol: AtomicU8::new(OURS.oldest),
+            ledger: Mutex::default(),
+            is_proposer: AtomicBool::default(),
         }
     }
 }
@@ -109,6 +115,11 @@ impl Applied {
         if version > self.protocol() {
             self.protocol.fetch_max(version, Relaxed);
         }
+    }
+
+    /// The transactions across groups in which this group takes part.
+    pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        locked(&self.ledger)
     }
 
     /// A copy of the position.
@@ -192,6 +203,12 @@ impl Applied {
     /// Notes that a client of this node knows of the entries below `next`.
     pub fn note_answered(&self, next: u64) {
         self.answered.fetch_max(next, Relaxed);
+    }
+
+    /// The index after the last entry that a client of this node knows of.
+    #[must_use]
+    pub fn answered(&self) -> u64 {
+        self.answered.load(Relaxed)
     }
 
     /// Whether this node has delivered all entries that its clients know of.

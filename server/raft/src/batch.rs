@@ -30,6 +30,7 @@ const USER: u8 = 7;
 const SKIP: u8 = 8;
 const TICKET: u8 = 9;
 const RAISE_TOKENS: u8 = 10;
+const ACROSS: u8 = 32;
 
 /// Values that all proposals of an entry share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -222,6 +223,24 @@ impl Items {
         watches: &[Watch],
     ) {
         self.begin(TRANSACTION, db, touch);
+        self.put_steps(steps, watches);
+    }
+
+    /// Appends an encoded action of one of several groups, with the steps and watches that it is about.
+    pub(crate) fn across(
+        &mut self,
+        touch: Touch,
+        action: &[u8],
+        steps: &[StepArgs<'_>],
+        watches: &[Watch],
+    ) {
+        self.begin(ACROSS, DbIndex(0), touch);
+        put_len(&mut self.bytes, action.len());
+        self.bytes.extend_from_slice(action);
+        self.put_steps(steps, watches);
+    }
+
+    fn put_steps(&mut self, steps: &[StepArgs<'_>], watches: &[Watch]) {
         put_len(&mut self.bytes, watches.len());
         for watch in watches {
             self.bytes.extend_from_slice(&watch.db.0.to_le_bytes());
@@ -386,6 +405,15 @@ pub enum Proposal<'a> {
         /// The versions of the watched keys.
         watches: Vec<Watch>,
     },
+    /// An action of one of several groups: a split, or a phase of a transaction across groups.
+    Across {
+        /// The encoded action.
+        action: &'a [u8],
+        /// The commands of the transaction that run in this group.
+        steps: Vec<(DbIndex, Vec<&'a [u8]>)>,
+        /// The watched keys of this group.
+        watches: Vec<Watch>,
+    },
     /// SCRIPT LOAD of this body.
     ScriptLoad(&'a [u8]),
     /// SCRIPT FLUSH.
@@ -447,9 +475,14 @@ impl<'a> Decoder<'a> {
     }
 
     /// Starts to read proposals that have no header.
-    fn over(rest: &'a [u8]) -> Self {
+    pub(crate) fn over(rest: &'a [u8]) -> Self {
         let (db, touch, seen) = (DbIndex(0), Touch::Counts, Seen::default());
         Self { rest, args: Vec::new(), db, touch, seen, rules: None, sender: None, source: None }
+    }
+
+    /// The bytes of the proposals that have not been read.
+    pub(crate) fn rest(&self) -> &'a [u8] {
+        self.rest
     }
 
     fn take(&mut self, len: usize) -> Result<&'a [u8], Malformed> {
@@ -553,7 +586,12 @@ impl<'a> Decoder<'a> {
                 self.command()?;
                 Proposal::Once((client, number))
             }
-            TRANSACTION => self.transaction()?,
+            TRANSACTION => self.transaction(None)?,
+            ACROSS => {
+                let len = self.len()?;
+                let action = self.take(len)?;
+                self.transaction(Some(action))?
+            }
             SCRIPT_LOAD => {
                 let len = self.len()?;
                 Proposal::ScriptLoad(self.take(len)?)
@@ -587,7 +625,7 @@ impl<'a> Decoder<'a> {
         read
     }
 
-    fn transaction(&mut self) -> Result<Proposal<'a>, Malformed> {
+    fn transaction(&mut self, action: Option<&'a [u8]>) -> Result<Proposal<'a>, Malformed> {
         let mut watches = Vec::new();
         for _ in 0..self.count()? {
             let db = self.db()?;
@@ -603,7 +641,10 @@ impl<'a> Decoder<'a> {
             self.read_args(&mut args)?;
             steps.push((db, args));
         }
-        Ok(Proposal::Transaction { steps, watches })
+        Ok(match action {
+            None => Proposal::Transaction { steps, watches },
+            Some(action) => Proposal::Across { action, steps, watches },
+        })
     }
 }
 

@@ -15,6 +15,7 @@ use holdfast_engine::time::UnixMillis;
 use openraft::EntryPayload;
 
 use super::batch::{self, Header, Items};
+use super::groups::directory::has_groups;
 use super::identity::Identity;
 use super::log::LogStore;
 use super::node::StartError;
@@ -61,6 +62,13 @@ pub fn force_new_cluster(dir: &Path) -> Result<Forced, StartError> {
         return refused(format!(
             "the node in {} never finished joining its cluster, so its data may be incomplete: use \
              another survivor, or a backup",
+            dir.display()
+        ));
+    }
+    if has_groups(dir) {
+        return refused(format!(
+            "the node in {} belongs to a cluster of several Raft groups. Its replicas may hold parts \
+             of transactions, or only some of the slots: restore a backup instead",
             dir.display()
         ));
     }

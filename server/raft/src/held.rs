@@ -249,7 +249,7 @@ fn describe(entry: &Entry, item: u64) -> String {
             Proposal::Command | Proposal::Once(_) | Proposal::Settings | Proposal::User => {
                 decoder.args.clone()
             }
-            Proposal::Transaction { steps, .. } => {
+            Proposal::Transaction { steps, .. } | Proposal::Across { steps, .. } => {
                 steps.first().map_or(Vec::new(), |(_, args)| args.clone())
             }
             Proposal::ScriptLoad(body) => vec![*body],

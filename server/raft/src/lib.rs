@@ -3,6 +3,7 @@
 //! The only crate that uses openraft. A connection encodes its proposals ([`batch`]). Proposals of
 //! many connections go into one log entry, which Raft replicates and every node applies.
 
+mod across;
 mod addresses;
 pub mod applied;
 pub mod batch;
@@ -11,6 +12,7 @@ pub mod contacts;
 mod data;
 pub mod disaster;
 pub mod forward;
+pub mod groups;
 pub mod held;
 pub mod identity;
 pub mod log;
@@ -43,7 +45,7 @@ mod watch;
 pub mod wire;
 
 pub use node::RaftNode;
-pub use outcome::{Outcome, Refusal};
+pub use outcome::{Bounce, Outcome, Refusal};
 pub use surroundings::{Surroundings, TrackedClient};
 
 /// The release of this node, which members tell one another.

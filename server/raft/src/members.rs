@@ -45,7 +45,7 @@ const NOT_LEADER: &str = "this node does not lead the cluster any longer";
 
 /// A change of the members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Change {
+pub(super) enum Change {
     /// Makes a learner a voter.
     Promote(NodeId),
     /// Removes a member.
@@ -228,7 +228,7 @@ impl RaftNode {
         Ok(())
     }
 
-    async fn change(&self, change: Change) -> Result<(), String> {
+    pub(super) async fn change(&self, change: Change) -> Result<(), String> {
         let plan =
             |voters: &BTreeSet<NodeId>| (change.voters_after(voters), change.request(voters));
         self.propose_change(&BTreeSet::new(), plan).await

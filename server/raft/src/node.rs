@@ -21,6 +21,7 @@ use super::contacts::Contacts;
 use super::extra_time;
 use super::forward::read_point::Reading as MemberReading;
 use super::forward::{Forwarded, Links};
+use super::groups::directory::Directory;
 use super::held::Hold;
 use super::log::{LogError, LogStore};
 use super::outcome::{Outcome, Refusal};
@@ -34,7 +35,7 @@ use super::surroundings::Surroundings;
 use super::tickets::Tickets;
 use super::transport::handshake::Secret;
 use super::transport::socket::Encryption;
-use super::types::{Member, NodeId, TypeConfig};
+use super::types::{GroupId, LogId, Member, NodeId, TypeConfig};
 use super::versions::Spoken;
 
 /// A leader that hears nothing from a majority for this many election timeouts accepts no more
@@ -160,8 +161,17 @@ impl Running {
     }
 }
 
-/// A node's Raft.
+/// A node's Raft in one group. If the node holds no replica of the group, Raft does not run, and
+/// everything is forwarded to the leader.
 pub struct RaftNode {
+    pub(super) group: GroupId,
+    /// The node's Raft in group 0, unless this is it.
+    pub(super) home: Option<Arc<RaftNode>>,
+    pub(super) directory: Arc<Directory>,
+    /// Candidates whose log ends before this entry get no vote, see [`super::groups::directory`].
+    pub(super) floor: RwLock<Option<LogId>>,
+    /// Becomes `true` when the replica leaves this node.
+    pub(super) retired: watch::Sender<bool>,
     pub(super) options: Options,
     pub(super) surroundings: Arc<dyn Surroundings>,
     pub(super) applied: Arc<Applied>,
@@ -226,7 +236,10 @@ impl RaftNode {
             *self.led_since.write().unwrap_or_else(PoisonError::into_inner) =
                 now.here.then(std::time::Instant::now);
             let word = if now.here { "leads" } else { "follows" };
-            tracing::info!("this node {word} now");
+            match self.group {
+                0 => tracing::info!("this node {word} now"),
+                group => tracing::info!("this node {word} in group {group} now"),
+            }
         }
         let leader = now.leader.as_ref().map(|(id, _)| *id);
         if now.leader.is_some() {
@@ -239,6 +252,7 @@ impl RaftNode {
             self.surroundings.lost_leadership();
         }
         self.changed.send_replace(leader);
+        self.directory.announce();
     }
 
     /// Its Raft, once it belongs to a cluster.

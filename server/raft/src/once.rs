@@ -45,6 +45,9 @@ pub(crate) struct Once {
     /// The same clients by last use, so that the longest silent one comes first.
     by_use: BTreeMap<u64, Vec<u8>>,
     len: usize,
+    /// Whether this is one of several groups. A client's first commands may then have gone to other
+    /// groups, so it may begin with any number, and a retry is safe only within the hour.
+    pub(crate) is_partial: bool,
 }
 
 /// What happens to a tagged command.
@@ -65,7 +68,7 @@ impl Once {
     pub(crate) fn look(&mut self, client: &[u8], number: u64, used: u64, now: UnixMillis) -> Seen {
         self.forget_silent(now);
         let Some(found) = self.by_client.get_mut(client) else {
-            if number != 1 {
+            if number != 1 && !self.is_partial {
                 return refused(format!(
                     "ERR not run: this client is not known, or was silent for over an hour, so \
                      whether number {number} ran before cannot be told; begin with number 1 under \

@@ -22,6 +22,29 @@ pub enum Outcome {
     Wait(Wait),
     /// A transaction's replies and how long it ran, µs; `None` when a watched key had changed.
     Transaction(Option<(Replies, u64)>),
+    /// One of several Raft groups did not run it. It can be sent again.
+    Bounced(Bounce),
+}
+
+/// Why a Raft group did not run a proposal or a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Bounce {
+    /// It needs slots that the group does not own.
+    Moved,
+    /// A transaction across groups has locked one of its slots.
+    Locked,
+}
+
+impl From<Reply> for Outcome {
+    fn from(reply: Reply) -> Self {
+        Self::Reply { reply, hits: 0, misses: 0, took_us: 0 }
+    }
+}
+
+impl From<CommandError> for Outcome {
+    fn from(error: CommandError) -> Self {
+        Reply::error(error).into()
+    }
 }
 
 /// Why a proposal has no outcome.

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_engine::CommandError;
 
+use super::across::codec::Wire;
+use super::across::ledger::Saved;
 use super::surroundings::Surroundings;
 use super::wire::{self, Malformed, Reader};
 
@@ -31,6 +33,8 @@ pub(crate) struct Shared {
     users: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
     /// Entries that the cluster has skipped, so that this state does not contain them.
     left_out: BTreeSet<u64>,
+    /// The state of one of several groups. Set only on its way to or from a snapshot.
+    pub(crate) group: Option<Saved>,
 }
 
 impl Shared {
@@ -89,6 +93,9 @@ impl Shared {
         }
         wire::put_u32(out, self.left_out.len() as u32);
         self.left_out.iter().for_each(|index| wire::put_u64(out, *index));
+        if let Some(group) = &self.group {
+            group.put(out);
+        }
     }
 
     pub(crate) fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
@@ -109,6 +116,9 @@ impl Shared {
             for _ in 0..from.count(8, "entries")? {
                 shared.left_out.insert(from.u64("entry")?);
             }
+        }
+        if !from.is_empty() {
+            shared.group = Some(Saved::read(from)?);
         }
         Ok(shared)
     }

@@ -367,6 +367,20 @@ impl Store {
         out.inner.flush()
     }
 
+    /// Writes the first snapshot of a new group, whose engine nothing else uses.
+    pub(crate) fn write_first(
+        &self,
+        engine: &Engine,
+        position: &Position,
+        (once, shared): (&Once, &Shared),
+    ) -> io::Result<()> {
+        let (mut tables, path) = (Vec::new(), self.part(BUILT));
+        once.put(&mut tables);
+        shared.put(&mut tables);
+        self.write(engine, (position, &tables), &path, || {})?;
+        self.keep(&path, position).map(drop)
+    }
+
     /// Makes a complete file the current snapshot, and removes the others.
     fn keep(&self, path: &Path, position: &Position) -> io::Result<SnapshotFile> {
         File::open(path)?.sync_all()?;

@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, watch as tokio_watch};
 use super::applied::Applied;
 use super::contacts::Contacts;
 use super::forward::{Forwarded, Links, reads};
+use super::groups::directory::Directory;
 use super::held::Guard;
 use super::identity::Identity;
 use super::log::LogStore;
@@ -24,6 +25,7 @@ use super::snapshot::Store;
 use super::state_machine::StateMachine;
 use super::surroundings::Surroundings;
 use super::transport::client::Network;
+use super::types::GroupId;
 use super::versions::Spoken;
 use super::{upkeep, watch};
 
@@ -40,33 +42,7 @@ impl RaftNode {
         Box::pin(async move {
             let identity = Identity::load(&options.dir)?;
             let log_dir = options.dir.join("log");
-            let node = Arc::new(Self {
-                options,
-                surroundings,
-                applied,
-                running: OnceLock::new(),
-                founding: tokio::sync::Mutex::new(()),
-                changing: Arc::default(),
-                addresses: Addresses::default(),
-                spoken: Spoken::default(),
-                round_trips: RoundTrips::default(),
-                forwarded: Forwarded::default(),
-                leads: AtomicBool::new(false),
-                recovered: AtomicBool::new(false),
-                caught_up: AtomicBool::new(false),
-                quorum: AtomicBool::new(true),
-                leadership: RwLock::default(),
-                last_leader: RwLock::default(),
-                changed: tokio_watch::channel(None).0,
-                links: Links::default(),
-                tickets: Arc::default(),
-                term: AtomicU64::new(0),
-                contacts: Contacts::default(),
-                pace: Pace::default(),
-                started: std::time::Instant::now(),
-                led_since: RwLock::new(None),
-                told_ms: AtomicI64::new(0),
-            });
+            let node = Self::new(options, applied, surroundings, None);
             match identity {
                 Some(identity) if identity.id == 1 && !identity.member => {
                     return Err(StartError::Refused(format!(
@@ -96,6 +72,53 @@ impl RaftNode {
         })
     }
 
+    /// Creates a Raft that does not run. `beside` names any group but 0, and the Raft of group 0.
+    pub(super) fn new(
+        options: Options,
+        applied: Arc<Applied>,
+        surroundings: Arc<dyn Surroundings>,
+        beside: Option<(GroupId, &Arc<Self>)>,
+    ) -> Arc<Self> {
+        let (group, home) =
+            beside.map_or((0, None), |(group, home)| (group, Some(Arc::clone(home))));
+        let (directory, addresses) = match &home {
+            Some(home) => (Arc::clone(&home.directory), home.addresses.clone()),
+            None => (Arc::new(Directory::new(&options.dir)), Addresses::default()),
+        };
+        Arc::new(Self {
+            group,
+            home,
+            directory,
+            floor: RwLock::default(),
+            retired: tokio_watch::Sender::new(false),
+            options,
+            surroundings,
+            applied,
+            running: OnceLock::new(),
+            founding: tokio::sync::Mutex::new(()),
+            changing: Arc::default(),
+            addresses,
+            spoken: Spoken::default(),
+            round_trips: RoundTrips::default(),
+            forwarded: Forwarded::default(),
+            leads: AtomicBool::new(false),
+            recovered: AtomicBool::new(false),
+            caught_up: AtomicBool::new(false),
+            quorum: AtomicBool::new(true),
+            leadership: RwLock::default(),
+            last_leader: RwLock::default(),
+            changed: tokio_watch::channel(None).0,
+            links: Links::default(),
+            tickets: Arc::default(),
+            term: AtomicU64::new(0),
+            contacts: Contacts::default(),
+            pace: Pace::default(),
+            started: std::time::Instant::now(),
+            led_since: RwLock::new(None),
+            told_ms: AtomicI64::new(0),
+        })
+    }
+
     /// Opens log and snapshots and runs Raft as `identity`.
     pub(super) async fn run(self: &Arc<Self>, identity: &Identity) -> Result<(), StartError> {
         if identity.databases != self.options.databases {
@@ -117,17 +140,32 @@ impl RaftNode {
                 self.options.dir.display()
             )));
         }
+        self.run_on(identity, log).await?;
+        if identity.member && self.member_now(identity) != identity.member_then() {
+            tokio::spawn(Arc::clone(self).announce(identity.clone()));
+        }
+        Ok(())
+    }
+
+    /// Opens the snapshots and runs Raft on this log.
+    pub(super) async fn run_on(
+        self: &Arc<Self>,
+        identity: &Identity,
+        log: LogStore,
+    ) -> Result<(), StartError> {
         let snapshots = Store::open(&self.options.dir.join("snapshot"))?;
         let guard = Guard::open(&self.options.dir, log.clone())?;
         let hold = Arc::clone(guard.hold());
-        let machine = StateMachine::new(
+        let mut machine = StateMachine::new(
             Arc::clone(&self.surroundings),
             Arc::clone(&self.applied),
             Arc::clone(&snapshots),
         )
         .guarded(guard)
         .telling(Arc::clone(&self.tickets));
+        machine.directory = Some((Arc::clone(&self.directory), identity.id));
         let network = Network {
+            group: self.group,
             secret: self.options.secret.clone(),
             encryption: self.options.encryption.clone(),
             cluster: identity.cluster,
@@ -137,7 +175,11 @@ impl RaftNode {
             round_trips: self.round_trips.clone(),
             applied: Arc::clone(&self.applied),
         };
-        let config = config(&self.options).map_err(StartError::Refused)?;
+        let mut config = config(&self.options).map_err(StartError::Refused)?;
+        if self.group != 0 {
+            // A learner may discard a replica that an earlier membership has left on its node.
+            config.allow_log_reversion = Some(true);
+        }
         let raft =
             openraft::Raft::new(identity.id, Arc::new(config), network, log.clone(), machine).await;
         let raft = raft.map_err(|fatal| {
@@ -157,13 +199,13 @@ impl RaftNode {
             applied: Arc::clone(&self.applied),
             proposals: proposals.clone(),
         };
-        tokio::spawn(proposer::run(
+        self.spawn(proposer::run(
             raft.clone(),
             Arc::clone(&self.surroundings),
             Arc::clone(&self.applied),
             submissions,
         ));
-        tokio::spawn(rounds.run(waiting));
+        self.spawn(rounds.run(waiting));
         let running = Running {
             id: identity.id,
             cluster: identity.cluster,
@@ -181,20 +223,17 @@ impl RaftNode {
             return Err(StartError::Refused("this node belongs to a cluster already".into()));
         }
         tokio::spawn(Arc::clone(self).follow());
-        tokio::spawn(reads::run(Arc::clone(self), member_waiting));
+        self.spawn(reads::run(Arc::clone(self), member_waiting));
         let node = Arc::clone(self);
-        tokio::spawn(async move {
+        self.spawn(async move {
             // Needs a leader. Until there is one, no client may read this node's data.
             if raft.wait_for_recovery(None).await.is_ok() {
                 node.recovered.store(true, Release);
                 tracing::info!("this node has caught up with what it had before it started");
             }
         });
-        tokio::spawn(watch::run(Arc::clone(self)));
-        tokio::spawn(upkeep::run(Arc::clone(self)));
-        if identity.member && self.member_now(identity) != identity.member_then() {
-            tokio::spawn(Arc::clone(self).announce(identity.clone()));
-        }
+        self.spawn(watch::run(Arc::clone(self)));
+        self.spawn(upkeep::run(Arc::clone(self)));
         Ok(())
     }
 
@@ -206,7 +245,8 @@ impl RaftNode {
         loop {
             let now = {
                 let seen = metrics.borrow_watched();
-                if known != Some(*seen.membership_config.log_id()) {
+                // The addresses in group 0 count for all groups.
+                if self.group == 0 && known != Some(*seen.membership_config.log_id()) {
                     known = Some(*seen.membership_config.log_id());
                     self.addresses.learn(seen.membership_config.membership());
                 }

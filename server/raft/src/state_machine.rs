@@ -4,10 +4,14 @@
 //! scripts come with the entry, proposals are counted, and the host reveals nothing about its node.
 //! A read-only command is skipped on nodes where nobody waits for its reply.
 
+mod across;
+mod split;
+
 use std::io;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use futures_util::{Stream, TryStreamExt};
@@ -23,8 +27,10 @@ use holdfast_engine::{CommandError, Reply};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 
+use super::across::ledger::Saved;
 use super::applied::Applied;
-use super::batch::{self, Decoder, Header, Proposal, Seen, Tag};
+use super::batch::{self, Decoder, Header, Proposal, Seen, Sender, Tag};
+use super::groups::directory::Directory;
 use super::held::Guard;
 use super::once::{self, Once};
 use super::outcome::Outcome;
@@ -33,7 +39,7 @@ use super::snapshot::{Builder, Loaded, SnapshotFile, Store};
 use super::surroundings::{Replica, Surroundings, TrackedClient};
 use super::threads::run_copy;
 use super::tickets::{Ticket, Tickets};
-use super::types::{Entry, LogId, SnapshotMeta, StoredMembership, Types};
+use super::types::{Entry, LogId, NodeId, SnapshotMeta, StoredMembership, Types};
 use super::versions::OURS;
 
 /// Maximum number of keys removed after an entry that advanced the time. This keeps expired keys
@@ -55,6 +61,8 @@ pub struct StateMachine {
     pub(super) applied_but_skipped: Option<u64>,
     /// The newest version of entries that it can apply.
     newest: u8,
+    /// Where a split puts the new replica, and the id of this node.
+    pub(super) directory: Option<(Arc<Directory>, NodeId)>,
 }
 
 impl std::fmt::Debug for StateMachine {
@@ -84,6 +92,17 @@ struct Run<'a> {
     client: Option<Arc<dyn TrackedClient + 'a>>,
     effects: &'a mut Effects,
 }
+
+/// What the actions of one of several groups need besides the engine.
+struct GroupState<'a> {
+    applied: &'a Applied,
+    once: &'a mut Once,
+    directory: Option<&'a (Arc<Directory>, NodeId)>,
+    sender: Option<Sender>,
+}
+
+const FIXED_SETTING: CommandError =
+    CommandError::known("ERR this setting cannot be changed in a cluster of several Raft groups");
 
 /// Proposals with one ticket.
 #[derive(Default)]
@@ -125,6 +144,7 @@ impl StateMachine {
             guard,
             applied_but_skipped,
             newest,
+            directory: None,
         }
     }
 
@@ -145,6 +165,13 @@ impl StateMachine {
     #[must_use]
     pub(super) fn telling(self, tickets: Arc<Tickets>) -> Self {
         Self { tickets, ..self }
+    }
+
+    /// Tells the node that the members or the slots of this group may have changed.
+    fn announce(&self) {
+        if let Some((directory, _)) = &self.directory {
+            directory.announce();
+        }
     }
 
     /// Adds a guard, which is asked before each entry.
@@ -190,10 +217,16 @@ impl StateMachine {
             effects,
         };
         let mut group = Group::default();
+        self.applied.is_proposer.store(answers, Relaxed);
+        let keyspace = node.engine().keyspace();
+        // Invariant: after a bounced proposal no later one of the same client runs, so that a pipeline
+        // keeps its order. Proposals without a ticket may all be of one client.
+        let mut bounced = None;
         while let Some(item) = decoder.next()? {
             number += 1;
             if let Proposal::Ticket(ticket, count) = item {
                 group = Group::begin(ticket, count, id);
+                bounced = None;
                 group.is_awaited = group.runs && self.tickets.begin(ticket.number, answers);
                 continue;
             }
@@ -214,66 +247,86 @@ impl StateMachine {
                 node.deliver(run.effects);
             }
             let context = run.context(decoder.db, decoder.touch, sequence);
-            let outcome =
-                match item {
-                    Proposal::Command => run.command(&decoder.args, context),
-                    Proposal::Once((client, number)) => {
-                        Some(run.once(&mut self.once, (client, number), &decoder.args, context))
-                    }
-                    Proposal::Transaction { steps, watches } => {
-                        Some(run.transaction(&steps, &watches, context))
-                    }
-                    Proposal::ScriptLoad(body) => {
-                        let loaded = run.node.engine().load_script(body);
-                        Some(reply(loaded.map_or_else(Reply::error, |sha| {
+            if keyspace.is_partial() {
+                self.once.is_partial = true;
+                bounced = bounced.or_else(|| run.bounce(&self.applied, &item, &decoder.args));
+            }
+            let outcome = match item {
+                Proposal::Command | Proposal::Once(_) | Proposal::Transaction { .. }
+                    if bounced.is_some() =>
+                {
+                    bounced.map(Outcome::Bounced)
+                }
+                Proposal::Across { action, steps, watches } => {
+                    let (applied, once, directory) =
+                        (&*self.applied, &mut self.once, self.directory.as_ref());
+                    let state = GroupState { applied, once, directory, sender: decoder.sender };
+                    Some(run.across(state, action, (&steps, &watches), context)?)
+                }
+                Proposal::Settings if run.fixes_any(&decoder.args) => Some(FIXED_SETTING.into()),
+                Proposal::Command => run.command(&decoder.args, context),
+                Proposal::Once((client, number)) => {
+                    Some(run.once(&mut self.once, (client, number), &decoder.args, context))
+                }
+                Proposal::Transaction { steps, watches } => {
+                    Some(run.transaction(&steps, &watches, context))
+                }
+                Proposal::ScriptLoad(body) => {
+                    let loaded = run.node.engine().load_script(body);
+                    Some(reply(
+                        loaded.map_or_else(Reply::error, |sha| {
                             Reply::bulk(sha.to_string().as_bytes())
-                        })))
+                        }),
+                    ))
+                }
+                Proposal::ScriptFlush => {
+                    run.node.engine().scripts().flush();
+                    Some(reply(Reply::Ok))
+                }
+                Proposal::Settings => {
+                    let changed = run.node.change_settings(&decoder.args);
+                    match &changed {
+                        Ok(()) => self.shared.note_settings(&decoder.args),
+                        Err(error) => shared::warn_of_setting(decoder.args[0], error),
                     }
-                    Proposal::ScriptFlush => {
-                        run.node.engine().scripts().flush();
-                        Some(reply(Reply::Ok))
+                    Some(reply(changed.map_or_else(Reply::error, |()| Reply::Ok)))
+                }
+                Proposal::User => {
+                    let changed = run.node.change_user(&decoder.args);
+                    match &changed {
+                        Ok(()) => self.shared.note_user(&decoder.args),
+                        Err(error) => shared::warn_of_user(decoder.args[0], error),
                     }
-                    Proposal::Settings => {
-                        let changed = run.node.change_settings(&decoder.args);
-                        match &changed {
-                            Ok(()) => self.shared.note_settings(&decoder.args),
-                            Err(error) => shared::warn_of_setting(decoder.args[0], error),
-                        }
-                        Some(reply(changed.map_or_else(Reply::error, |()| Reply::Ok)))
+                    Some(reply(changed.map_or_else(Reply::error, |()| Reply::Ok)))
+                }
+                Proposal::NewMember => {
+                    // New ids begin with 2, because the founding node has id 1.
+                    next_member = next_member.max(2) + 1;
+                    Some(reply(Reply::Integer(next_member as i64 - 1)))
+                }
+                Proposal::Skip(index) => {
+                    if !self.shared.was_left_out(index) {
+                        self.applied_but_skipped = Some(index);
                     }
-                    Proposal::User => {
-                        let changed = run.node.change_user(&decoder.args);
-                        match &changed {
-                            Ok(()) => self.shared.note_user(&decoder.args),
-                            Err(error) => shared::warn_of_user(decoder.args[0], error),
-                        }
-                        Some(reply(changed.map_or_else(Reply::error, |()| Reply::Ok)))
-                    }
-                    Proposal::NewMember => {
-                        // New ids begin with 2, because the founding node has id 1.
-                        next_member = next_member.max(2) + 1;
-                        Some(reply(Reply::Integer(next_member as i64 - 1)))
-                    }
-                    Proposal::Skip(index) => {
-                        if !self.shared.was_left_out(index) {
-                            self.applied_but_skipped = Some(index);
-                        }
-                        Some(reply(Reply::Ok))
-                    }
-                    // Handled above.
-                    Proposal::Ticket(..) => None,
-                    Proposal::RaiseTokens(by) => {
-                        let locks = run.node.engine().keyspace().locks();
-                        locks.raise_token(locks.token().saturating_add(by).min(TOKEN_MAX));
-                        Some(reply(Reply::Ok))
-                    }
-                };
+                    Some(reply(Reply::Ok))
+                }
+                // Handled above.
+                Proposal::Ticket(..) => None,
+                Proposal::RaiseTokens(by) => {
+                    let locks = run.node.engine().keyspace().locks();
+                    locks.raise_token(locks.token().saturating_add(by).min(TOKEN_MAX));
+                    Some(reply(Reply::Ok))
+                }
+            };
             if let Some(client) = run.client.take() {
                 client.deliver(run.effects);
             }
             if run.answers {
                 let outcome = outcome.unwrap_or_else(|| reply(Reply::Nil));
                 if answers { &mut outcomes } else { &mut group.outcomes }.push(outcome);
+            }
+            if group.left == 1 {
+                bounced = None;
             }
             group.left = group.left.saturating_sub(1);
             if group.left == 0 && group.is_awaited {
@@ -292,7 +345,8 @@ impl StateMachine {
             place.last = Some(id);
         });
         if now > before && !self.node.has_source() {
-            let keyspace = self.node.engine().keyspace();
+            // A prepared transaction runs at the time of its prepare, and needs the keys of then.
+            let now = if keyspace.is_partial() { self.applied.ledger().earliest(now) } else { now };
             if keyspace.has_due(now) {
                 keyspace.expire_due(now, EXPIRE_PER_ENTRY, &mut self.effects);
             }
@@ -319,6 +373,7 @@ impl StateMachine {
                     place.last = Some(id);
                     place.membership = StoredMembership::new(Some(id), membership);
                 });
+                self.announce();
             }
         }
         Ok(Vec::new())
@@ -489,7 +544,9 @@ impl<C: Types> RaftStateMachine<C> for StateMachine {
     async fn get_snapshot_builder(&mut self) -> Builder {
         // Called between two entries, so that engine and position match.
         let position = self.applied.position();
-        self.snapshots.capture(Arc::clone(&self.node), position, (&self.once, &self.shared))
+        let mut shared = self.shared.clone();
+        shared.group = Saved::of(self.node.engine().keyspace(), &self.applied.ledger());
+        self.snapshots.capture(Arc::clone(&self.node), position, (&self.once, &shared))
     }
 
     async fn install_snapshot(
@@ -499,7 +556,8 @@ impl<C: Types> RaftStateMachine<C> for StateMachine {
     ) -> io::Result<()> {
         // Until the new data is complete, commands on this node see all of the old data.
         let loaded = self.snapshots.load(meta, snapshot, Arc::clone(&self.node)).await?;
-        let Loaded { position, once, shared, data } = loaded;
+        let Loaded { position, once, mut shared, data } = loaded;
+        let ledger = shared.group.take().map(|saved| saved.restore(self.node.engine().keyspace()));
         self.tickets.lose();
         let context = Context::at(UnixMillis(position.now_ms), position.sequence);
         let began = Instant::now();
@@ -507,12 +565,14 @@ impl<C: Types> RaftStateMachine<C> for StateMachine {
         self.snapshots.pauses.note(began.elapsed());
         let mut effects = replaced.map_err(|error| io::Error::other(error.to_string()))?;
         (self.once, self.shared) = (once, shared);
+        *self.applied.ledger() = ledger.unwrap_or_default();
         self.shared.apply_to(&*self.node);
         self.applied.move_on(self.node.monotonic_us(), |place| *place = position);
         // Any key may have changed: caches are invalidated, and blocked clients look again.
         self.node.deliver(&mut effects);
         self.applied.note_delivered();
         self.note_snapshot_installed();
+        self.announce();
         Ok(())
     }
 

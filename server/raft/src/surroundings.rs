@@ -1,5 +1,6 @@
 //! What the state machine needs from its node: the engine, clocks, and delivery to clients.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -29,7 +30,7 @@ pub trait TrackedClient: Send + Sync {
 }
 
 /// The node, as the state machine sees it.
-pub trait Surroundings: Send + Sync + 'static {
+pub trait Surroundings: Any + Send + Sync {
     /// The data.
     fn engine(&self) -> &Engine;
 
@@ -113,6 +114,12 @@ pub trait Surroundings: Send + Sync + 'static {
     /// # Errors
     /// When a value cannot be applied.
     fn change_settings(&self, pairs: &[&[u8]]) -> Result<(), CommandError>;
+
+    /// Whether a shared setting decides what entries do. It cannot change once there are several
+    /// groups, because their logs have no common order.
+    fn decides_entries(&self, _setting: &[u8]) -> bool {
+        false
+    }
 
     /// Replaces a user by one with these rules. Without rules the user is removed.
     ///

@@ -14,6 +14,9 @@ use super::outcome::Outcome;
 
 /// A member's id, assigned by the cluster and never reused.
 pub type NodeId = u64;
+
+/// The id of a Raft group, never reused. Every node is a member of group 0.
+pub type GroupId = u32;
 pub(crate) type Leader = LeaderId<u64, NodeId>;
 pub(crate) type LogId = openraft::LogId<Leader>;
 pub(crate) type Vote = openraft::impls::Vote<Leader>;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::node::RaftNode;
+use super::node::{RaftNode, Running};
 
 /// How often the leader checks for expired keys.
 const TICK_EVERY: Duration = Duration::from_millis(50);
@@ -15,6 +15,9 @@ const LEADER_LOOK_TICKS: u32 = 20;
 const SNAPSHOTS_PER_LEN: u64 = 2;
 /// Additional log segments for members that lag a little. If there are more, the log is purged.
 const SPARE_SEGMENTS: u64 = 4;
+
+/// Interval, in ticks, at which one of several groups looks at the length of the log.
+const SHARED_LOOK_TICKS: u32 = 5;
 
 /// Runs until the process ends.
 pub(super) async fn run(node: Arc<RaftNode>) {
@@ -53,6 +56,13 @@ pub(super) async fn run(node: Arc<RaftNode>) {
         } else if wanted > 0 && tick.is_multiple_of(LEADER_LOOK_TICKS) {
             let _ = running.raft.trigger().snapshot().await;
         }
+        if node.is_partial() {
+            // Nothing below is urgent, and a node may have many groups.
+            if !tick.is_multiple_of(SHARED_LOOK_TICKS) {
+                continue;
+            }
+            free_segments(&node, running).await;
+        }
         let written = running.log.written_len();
         let last_len = running.snapshots.current_len();
         let due = node.options().snapshot_log_len.max(last_len * SNAPSHOTS_PER_LEN);
@@ -66,11 +76,34 @@ pub(super) async fn run(node: Arc<RaftNode>) {
         }
         let (segments, segment_len) = running.log.segments();
         let snapshot = running.snapshot_index();
-        if segments > due / segment_len + SPARE_SEGMENTS
+        if !node.is_partial()
+            && segments > due / segment_len + SPARE_SEGMENTS
             && snapshot > purged_to
             && running.raft.trigger().purge_log(snapshot).await.is_ok()
         {
             purged_to = snapshot;
         }
+    }
+}
+
+/// If the segments that all groups share are too many, and this group needs the oldest one: makes a
+/// snapshot, and purges the log up to it. The groups take turns, so that one snapshot is written at
+/// a time. With each further segment one more may begin.
+async fn free_segments(node: &RaftNode, running: &Running) {
+    let snapshots_len = running.log.note_snapshot_len(running.snapshots.current_len());
+    let due = node.options().snapshot_log_len.max(snapshots_len * SNAPSHOTS_PER_LEN);
+    let (segments, segment_len) = running.log.segments();
+    let excess = segments.saturating_sub(due / segment_len + SPARE_SEGMENTS);
+    if running.log.place_among_holding().is_none_or(|place| place as u64 >= excess) {
+        return;
+    }
+    let (snapshot, trigger) = (running.snapshot_index(), running.raft.trigger());
+    // These fail only if Raft has stopped.
+    if snapshot > 0 && running.log.holds(snapshot) {
+        let _ = trigger.purge_log(snapshot).await;
+    } else if node.applied().next_index() > snapshot + 1
+        && !node.surroundings.engine().keyspace().is_being_saved()
+    {
+        let _ = trigger.snapshot().await;
     }
 }

@@ -127,7 +127,9 @@ impl RaftNode {
         if own.is_some_and(|report| report.lag.entries <= CAUGHT_UP_ENTRIES) {
             self.caught_up.store(true, Release);
         }
-        self.log_lost_members();
+        if self.group == 0 {
+            self.log_lost_members();
+        }
     }
 
     /// Logs members that are lost and those that are back.

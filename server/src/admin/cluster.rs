@@ -1,6 +1,6 @@
 //! CLUSTER, READONLY, READWRITE, ASKING: a Raft cluster as Redis Cluster's clients see one.
 //!
-//! There is one shard with all slots. The leader is its master and the other members are its
+//! Each Raft group is a shard. Its leader is the master and its other members are the
 //! replicas, so that cluster clients go straight to the leader and may read from the others.
 
 use std::fmt::Write;
@@ -13,6 +13,7 @@ use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::cluster::{MemberStatus, Status};
 use holdfast_raft::transport::links::{Direction, open_links};
 
+use super::cluster_groups::Shard;
 use super::cluster_keys::raft_of;
 use super::cluster_keys::{
     cluster_scan, count_keys_in_slot, get_keys_in_slot, key_slot, slot_stats,
@@ -31,22 +32,6 @@ fn host_port(addr: &str) -> (&str, i64) {
     (host, port.parse().unwrap_or(0))
 }
 
-/// The leader and the other voters, leader first. During an election the last leader comes first,
-/// because clients that find no slots give up.
-fn in_order(status: &Status) -> Vec<&MemberStatus> {
-    let Some(leader) = status.last_leader else { return Vec::new() };
-    let (mut first, rest): (Vec<_>, Vec<_>) =
-        status.members.iter().partition(|member| member.id == leader);
-    first.extend(rest.into_iter().filter(|member| member.voter));
-    first
-}
-
-/// As [`in_order`], without followers that the leader has lost, so that no client connects to them.
-fn reachable(status: &Status) -> Vec<&MemberStatus> {
-    let leads = |member: &MemberStatus| status.last_leader == Some(member.id);
-    in_order(status).into_iter().filter(|member| leads(member) || !member.is_lost).collect()
-}
-
 /// `CLUSTER SLOTS`
 fn slots(call: &mut Call<'_>) -> Answer {
     let status = match raft_of(call) {
@@ -54,25 +39,28 @@ fn slots(call: &mut Call<'_>) -> Answer {
         Err(error) => return error.into(),
     };
     call.session.moves = true;
-    let members: Vec<Reply> = reachable(&status)
-        .into_iter()
-        .map(|member| {
-            let (host, port) = host_port(&member.member.client_addr);
-            let id = long_id(&status, member.id);
-            Reply::Array(vec![
-                Reply::bulk(host.as_bytes()),
-                Reply::Integer(port),
-                Reply::bulk(id.as_bytes()),
-                Reply::Array(Vec::new()),
-            ])
-        })
-        .collect();
-    if members.is_empty() {
-        return Reply::Array(Vec::new()).into();
-    }
-    let mut range = vec![Reply::Integer(0), Reply::Integer(i64::from(SLOTS) - 1)];
-    range.extend(members);
-    Reply::Array(vec![Reply::Array(range)]).into()
+    Reply::Array(
+        Shard::all(call.node, &status).iter().map(|shard| slots_of(&status, shard)).collect(),
+    )
+    .into()
+}
+
+fn range_of(shard: &Shard<'_>) -> Vec<Reply> {
+    [shard.slots.first, shard.slots.last()].map(|slot| Reply::Integer(slot.into())).into()
+}
+
+fn slots_of(status: &Status, shard: &Shard<'_>) -> Reply {
+    let members = shard.reachable().map(|member| {
+        let (host, port) = host_port(&member.member.client_addr);
+        let id = long_id(status, member.id);
+        Reply::Array(vec![
+            Reply::bulk(host.as_bytes()),
+            Reply::Integer(port),
+            Reply::bulk(id.as_bytes()),
+            Reply::Array(Vec::new()),
+        ])
+    });
+    Reply::Array(range_of(shard).into_iter().chain(members).collect())
 }
 
 /// `CLUSTER SHARDS`
@@ -82,15 +70,22 @@ fn shards(call: &mut Call<'_>) -> Answer {
         Err(error) => return error.into(),
     };
     call.session.moves = true;
+    Reply::Array(
+        Shard::all(call.node, &status).iter().map(|shard| describe(&status, shard)).collect(),
+    )
+    .into()
+}
+
+fn describe(status: &Status, shard: &Shard<'_>) -> Reply {
     let pair = |name: &str, value| (Reply::bulk(name.as_bytes()), value);
-    let nodes: Vec<Reply> = in_order(&status)
-        .into_iter()
+    let nodes: Vec<Reply> = shard
+        .members()
         .enumerate()
         .map(|(place, member)| {
             let (host, port) = host_port(&member.member.client_addr);
             let role: &[u8] = if place == 0 { b"master" } else { b"replica" };
             Reply::Map(vec![
-                pair("id", Reply::bulk(long_id(&status, member.id).as_bytes())),
+                pair("id", Reply::bulk(long_id(status, member.id).as_bytes())),
                 pair("port", Reply::Integer(port)),
                 pair("ip", Reply::bulk(host.as_bytes())),
                 pair("endpoint", Reply::bulk(host.as_bytes())),
@@ -100,15 +95,10 @@ fn shards(call: &mut Call<'_>) -> Answer {
             ])
         })
         .collect();
-    if nodes.is_empty() {
-        return Reply::Array(Vec::new()).into();
-    }
-    let range = vec![Reply::Integer(0), Reply::Integer(i64::from(SLOTS) - 1)];
-    Reply::Array(vec![Reply::Map(vec![
-        pair("slots", Reply::Array(range)),
+    Reply::Map(vec![
+        pair("slots", Reply::Array(range_of(shard))),
         pair("nodes", Reply::Array(nodes)),
-    ])])
-    .into()
+    ])
 }
 
 /// `CLUSTER NODES`
@@ -118,14 +108,15 @@ fn nodes(call: &mut Call<'_>) -> Answer {
         Err(error) => return error.into(),
     };
     call.session.moves = true;
-    let lines = status.members.iter().map(|member| line(&status, member) + "\n");
+    let shards = Shard::all(call.node, &status);
+    let lines = status.members.iter().map(|member| line(&status, &shards, member) + "\n");
     Reply::Verbatim(lines.collect::<String>().into()).into()
 }
 
 /// A member as CLUSTER NODES and REPLICAS show it.
-fn line(status: &Status, member: &MemberStatus) -> String {
+fn line(status: &Status, shards: &[Shard<'_>], member: &MemberStatus) -> String {
     let leader = status.last_leader;
-    let leads = leader == Some(member.id);
+    let leads = shards.iter().any(|shard| shard.leader.id == member.id);
     let (_, raft_port) = host_port(&member.member.raft_addr);
     let myself = if member.id == status.id { "myself," } else { "" };
     let master = match leader {
@@ -141,8 +132,8 @@ fn line(status: &Status, member: &MemberStatus) -> String {
         status.term,
         if member.is_lost { "disconnected" } else { "connected" },
     );
-    if leads {
-        let _ = write!(text, " 0-{}", SLOTS - 1);
+    for shard in shards.iter().filter(|shard| shard.leader.id == member.id) {
+        let _ = write!(text, " {}", shard.slots);
     }
     text
 }
@@ -161,14 +152,19 @@ fn replicas(call: &mut Call<'_>) -> Answer {
         Ok(raft) => raft.status(),
         Err(error) => return error.into(),
     };
+    let shards = Shard::all(call.node, &status);
+    let leads = |id| shards.iter().any(|shard| shard.leader.id == id);
     match member(&status, call.args[2]) {
         Err(error) => error.into(),
-        Ok(master) if status.last_leader != Some(master.id) => {
+        Ok(master) if !leads(master.id) => {
             CommandError::known("ERR The specified node is not a master").into()
         }
         Ok(master) => {
-            let others = status.members.iter().filter(|other| other.id != master.id);
-            let lines = others.map(|other| Reply::bulk(line(&status, other).as_bytes()));
+            let others = status
+                .members
+                .iter()
+                .filter(|other| !leads(other.id) && status.last_leader == Some(master.id));
+            let lines = others.map(|other| Reply::bulk(line(&status, &shards, other).as_bytes()));
             Reply::Array(lines.collect()).into()
         }
     }
@@ -213,7 +209,7 @@ fn links(call: &mut Call<'_>) -> Answer {
     Reply::Array(links.collect()).into()
 }
 
-/// `CLUSTER MYSHARDID`: there is one shard, the cluster.
+/// `CLUSTER MYSHARDID`: that of group 0, which every node holds.
 fn my_shard_id(call: &mut Call<'_>) -> Answer {
     match raft_of(call) {
         Ok(raft) => Reply::bulk(long_id(&raft.status(), 0).as_bytes()).into(),
@@ -235,12 +231,16 @@ fn info(call: &mut Call<'_>) -> Answer {
         Ok(raft) => raft.status(),
         Err(error) => return error.into(),
     };
-    let up = status.leader.is_some() && status.quorum && status.held.is_none();
-    let (state, slots) = if up { ("ok", SLOTS) } else { ("fail", 0) };
+    let shards = Shard::all(call.node, &status);
+    let up = shards.iter().filter(|shard| shard.is_up);
+    let slots: u16 = up.map(|shard| shard.slots.end - shard.slots.first).sum();
+    let state = if slots == SLOTS { "ok" } else { "fail" };
+    let leads = |member: &&MemberStatus| shards.iter().any(|shard| shard.leader.id == member.id);
+    let size = status.members.iter().filter(leads).count().max(1);
     let text = format!(
         "cluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{slots}\r\n\
          cluster_slots_pfail:0\r\ncluster_slots_fail:{}\r\ncluster_known_nodes:{}\r\n\
-         cluster_size:1\r\ncluster_current_epoch:{}\r\ncluster_my_epoch:{}\r\n",
+         cluster_size:{size}\r\ncluster_current_epoch:{}\r\ncluster_my_epoch:{}\r\n",
         SLOTS - slots,
         status.members.len(),
         status.term,
@@ -314,9 +314,9 @@ const fn absent(
     ServerCommand::new(row.doc(since, complexity, syntax, summary).differs(why), At::Here, refused)
 }
 
-const SHARD: &str = "there is one shard, the leader its master";
+const SHARD: &str = "each Raft group is a shard, and its leader the master";
 const REFUSED: &str = "refused: members come and go by RAFT.CLUSTER and RAFT.NODE";
-const ONE_SHARD: &str = "refused: one shard has all slots";
+const ONE_SHARD: &str = "refused: slots move by RAFT.GROUP SPLIT and MOVE";
 const OF_RAFT: &str = "refused: Raft keeps the cluster's terms and members";
 const PER_SLOT: &str = "O(N) where N is the total number of hash slot arguments";
 const PER_RANGE: &str =

@@ -1,4 +1,4 @@
-//! CLUSTER's subcommands about the hash slots of keys. One shard has all slots.
+//! CLUSTER's subcommands about the hash slots of keys.
 
 use holdfast_commands::keys::browse::SCAN;
 use holdfast_engine::command::Args;
@@ -15,7 +15,7 @@ use holdfast_raft::RaftNode;
 use crate::context;
 use crate::node::Node;
 use crate::route::slots::{SLOTS, slot_of};
-use crate::route::{Answer, Call};
+use crate::route::{Answer, Call, groups};
 
 /// Keys per step when all keys are scanned.
 const SCAN_STEP: &[u8] = b"1000";
@@ -37,14 +37,20 @@ pub(super) fn key_slot(call: &mut Call<'_>) -> Answer {
     }
 }
 
-fn slot_argument(text: &[u8]) -> Result<u16, CommandError> {
+pub(super) fn slot_argument(text: &[u8]) -> Result<u16, CommandError> {
     let slot = integer_text(text).and_then(|slot| u16::try_from(slot).ok());
     slot.filter(|slot| *slot < SLOTS).ok_or(CommandError::known("ERR Invalid or out of range slot"))
 }
 
+/// The slot that a subcommand names, if this node holds its keys.
+fn held_slot(call: &Call<'_>) -> Result<u16, CommandError> {
+    let slot = raft_of(call).and_then(|_| slot_argument(call.args[2]))?;
+    groups::holding(call.node, slot).map(|_| slot)
+}
+
 /// `CLUSTER COUNTKEYSINSLOT slot`: looks at every key of database 0.
 pub(super) fn count_keys_in_slot(call: &mut Call<'_>) -> Answer {
-    let slot = match raft_of(call).and_then(|_| slot_argument(call.args[2])) {
+    let slot = match held_slot(call) {
         Ok(slot) => slot,
         Err(error) => return error.into(),
     };
@@ -58,7 +64,7 @@ pub(super) fn count_keys_in_slot(call: &mut Call<'_>) -> Answer {
 
 /// `CLUSTER GETKEYSINSLOT slot count`: looks at every key of database 0.
 pub(super) fn get_keys_in_slot(call: &mut Call<'_>) -> Answer {
-    let slot = match raft_of(call).and_then(|_| slot_argument(call.args[2])) {
+    let slot = match held_slot(call) {
         Ok(slot) => slot,
         Err(error) => return error.into(),
     };
@@ -191,6 +197,7 @@ pub(super) fn cluster_scan(call: &mut Call<'_>) -> Answer {
 
 fn scan_slots(call: &Call<'_>) -> Result<Reply, CommandError> {
     raft_of(call)?;
+    call.node.needs_one_group("CLUSTERSCAN").map_or(Ok(()), Err)?;
     let (tag, cursor) =
         parse_cursor(call.args[1]).ok_or(CommandError::known("ERR invalid cursor"))?;
     let (mut slot, mut args) = (None, vec![SCAN.name.as_bytes(), cursor]);
@@ -232,8 +239,12 @@ fn tag_of(slot: u16) -> Vec<u8> {
     texts.into_iter().find(|text| slot_of(text) == slot).unwrap_or_default()
 }
 
-/// Calls `each` with the keys of database 0 until it returns `false`.
+/// Calls `each` with the keys of database 0 in this node's groups, until it returns `false`.
 fn each_key(node: &Node, mut each: impl FnMut(&[u8]) -> bool) {
+    groups::each(node, |node| each_key_of_group(node, &mut each));
+}
+
+fn each_key_of_group(node: &Node, mut each: impl FnMut(&[u8]) -> bool) {
     let mut cursor = b"0".to_vec();
     let mut effects = Effects::new(EventClass::NONE);
     loop {

@@ -15,7 +15,9 @@ use holdfast_engine::{Blob, CommandError, Reply};
 
 use crate::context;
 use crate::node::Node;
+use crate::route::groups;
 use crate::route::live::Live;
+use crate::route::slots::slot_of;
 use crate::route::{Answer, At, Call, Runner, ServerCommand, Waiting, deliver, table};
 
 /// Longest DEBUG SLEEP: a day.
@@ -43,10 +45,15 @@ fn debug(call: &mut Call<'_>) -> Answer {
         }
         (b"object", [key]) => object(call, key),
         (b"populate", [count, rest @ ..]) if rest.len() <= 2 => populate(call, count, rest),
-        (b"digest", []) => Reply::Simple(
-            digest_text(call.node.replica.engine.keyspace().content_digest(call.node.now())).into(),
-        )
-        .into(),
+        (b"digest", []) => {
+            let mut digest = 0u64;
+            groups::each(call.node, |node| {
+                digest =
+                    digest.wrapping_add(node.replica.engine.keyspace().content_digest(node.now()));
+            });
+            Reply::Simple(digest_text(digest).into()).into()
+        }
+        (b"digest-group", [id]) => digest_group(call, id),
         (b"digest-value", keys) if !keys.is_empty() => digest_values(call, keys),
         (b"log", [text]) => {
             tracing::warn!("DEBUG LOG: {}", String::from_utf8_lossy(text));
@@ -183,8 +190,11 @@ fn digest_text(digest: u64) -> String {
 }
 
 fn object(call: &Call<'_>, key: &[u8]) -> Answer {
-    let now = call.node.now();
-    let Some(seen) = call.node.replica.engine.describe(call.session.db, key, now) else {
+    let node = match groups::holding(call.node, slot_of(key)) {
+        Ok(node) => node,
+        Err(error) => return error.into(),
+    };
+    let Some(seen) = node.replica.engine.describe(call.session.db, key, node.now()) else {
         return CommandError::NO_SUCH_KEY.into();
     };
     Reply::Simple(
@@ -197,9 +207,23 @@ fn object(call: &Call<'_>, key: &[u8]) -> Answer {
     .into()
 }
 
+/// `DEBUG DIGEST-GROUP id`: a digest of this node's replica of a Raft group, with the versions of keys.
+fn digest_group(call: &Call<'_>, id: &[u8]) -> Answer {
+    let id = integer_text(id).and_then(|id| u32::try_from(id).ok());
+    let Some(raft) = id.and_then(|id| call.node.groups.get()?.replica(id)) else {
+        return CommandError::known("ERR this node holds no such group").into();
+    };
+    let node = groups::node_of(&raft);
+    Reply::Simple(digest_text(node.replica.engine.keyspace().digest(node.now())).into()).into()
+}
+
 fn digest_values(call: &Call<'_>, keys: Args<'_>) -> Answer {
-    let (engine, db, now) = (&call.node.replica.engine, call.session.db, call.node.now());
     let digests = keys.iter().map(|key| {
+        let node = match groups::holding(call.node, slot_of(key)) {
+            Ok(node) => node,
+            Err(error) => return Reply::error(error),
+        };
+        let (engine, db, now) = (&node.replica.engine, call.session.db, node.now());
         let live = engine.group_of(db, key, now);
         let digest = live.and_then(|_| engine.describe(db, key, now));
         Reply::Simple(digest_text(digest.map_or(0, |seen| seen.digest)).into())

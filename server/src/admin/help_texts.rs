@@ -218,10 +218,27 @@ pub(super) const CLUSTER: &[&str] = &[
 /// `RAFT.CLUSTER HELP`
 pub(super) const RAFT_CLUSTER: &[&str] = &[
     "RAFT.CLUSTER <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    "INIT",
-    "    Found a cluster of this node alone.",
+    "INIT [GROUPS <count>]",
+    "    Found a cluster of this node alone, with one Raft group or with <count>.",
     "JOIN <host:port>",
     "    Join the cluster of which a member serves clients at this address.",
+    "REBALANCE [DRYRUN]",
+    "    Spread the replicas and leaders of the Raft groups evenly, or only list the steps.",
+    "HELP",
+    "    Print this help.",
+];
+
+/// `RAFT.GROUP HELP`
+pub(super) const RAFT_GROUP: &[&str] = &[
+    "RAFT.GROUP <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "LIST",
+    "    Return the Raft groups with their slots, nodes and leaders.",
+    "SPLIT <id> [AT <slot>]",
+    "    Give the upper half of a group's slots, or those from <slot> on, to a new group.",
+    "MOVE <id> FROM <node> TO <node>",
+    "    Move a replica of a group to another node.",
+    "TRANSFER <id> <node>",
+    "    Make a node the leader of a group.",
     "HELP",
     "    Print this help.",
 ];

@@ -13,7 +13,7 @@ use crate::acl::User;
 use crate::node::Node;
 use crate::observe::{CommandId, Counter, supervise};
 use crate::route::client_line::Kind;
-use crate::route::{Answer, At, Call, ServerCommand, table};
+use crate::route::{Answer, At, Call, ServerCommand, groups, table};
 
 /// A section: its name, whether INFO without arguments shows it, and what writes it.
 struct Section {
@@ -190,7 +190,8 @@ fn clients(node: &Node, out: &mut String) {
     let watched: usize = all.iter().map(|client| client.shown.watches.load(Relaxed)).sum();
     let waiting: Vec<_> = all.iter().filter(|client| client.waits()).collect();
     let timed = waiting.iter().filter(|client| client.shown.timed.load(Relaxed)).count();
-    let (blocking_keys, blocking_on_nokey) = node.replica.blocked.key_counts();
+    let blocking_keys = groups::sum(node, |replica| replica.blocked.key_counts().0);
+    let blocking_on_nokey = groups::sum(node, |replica| replica.blocked.key_counts().1);
     lines!(out,
         "connected_clients": all.len(),
         "cluster_connections": 0,
@@ -215,7 +216,7 @@ fn stats(node: &Node, out: &mut String) {
     let syncs = node.backlog.syncs();
     let totals = stats.totals();
     let [_, tracked_keys, tracked_items, tracked_prefixes] = node.tracking.sizes();
-    let sizes = node.replica.engine.keyspace().sizes(node.now());
+    let sizes = groups::sizes(node);
     let expired: usize = sizes.iter().map(|(_, size)| size.expired).sum();
     let expires: usize = sizes.iter().map(|(_, size)| size.expires).sum();
     let (above_max_us, above_max_now_us) = node.eviction.above_us(node.clock.monotonic_us());
@@ -340,32 +341,37 @@ fn cluster(node: &Node, out: &mut String) {
 
 fn raft(node: &Node, out: &mut String) {
     if let Some(raft) = node.replica.raft() {
-        super::raft::info(raft, out);
-        lines!(out, "raft_waiting_clients_of_members": node.replica.blocked.of_members());
+        super::raft::info(node, raft, out);
+        if let Some(groups) = node.several_groups() {
+            super::groups::info(groups, out);
+        }
+        let of_members = groups::sum(node, |replica| replica.blocked.of_members());
+        lines!(out, "raft_waiting_clients_of_members": of_members);
     }
 }
 
 fn locks(node: &Node, out: &mut String) {
-    let locks = node.replica.engine.keyspace().locks();
-    let queues = node.replica.blocked.locks();
-    let (served, waited_us) = queues.totals();
+    let (locks, counts) = (node.replica.engine.keyspace().locks(), groups::lock_counts(node));
+    let served = groups::sum(node, |replica| replica.blocked.locks().totals().0);
+    let waited_us = groups::sum(node, |replica| replica.blocked.locks().totals().1);
     lines!(out,
         "locks_held": holdfast_engine::value::lock::count(),
-        "locks_waiting": node.replica.blocked.waiting_for_locks(),
-        "locks_granted": locks.counts.granted.load(Relaxed),
-        "locks_released": locks.counts.released.load(Relaxed),
-        "locks_expired": locks.counts.expired.load(Relaxed),
-        "locks_broken": locks.counts.broken.load(Relaxed),
+        "locks_waiting": groups::sum(node, |replica| replica.blocked.waiting_for_locks()),
+        "locks_granted": counts.granted.load(Relaxed),
+        "locks_released": counts.released.load(Relaxed),
+        "locks_expired": counts.expired.load(Relaxed),
+        "locks_broken": counts.broken.load(Relaxed),
         "locks_granted_after_wait": served,
         "locks_average_wait_ms": format_args!("{:.3}", waited_us as f64 / 1000.0 / served.max(1) as f64),
-        "locks_last_token": locks.token(),
+        "locks_last_token": groups::last_token(node),
         "leases": locks.lease_count(),
         "locks_quarantine_left_ms": node.quarantine.left_ms(node.clock.monotonic_us()),
     );
 }
 
 fn keyspace(node: &Node, out: &mut String) {
-    for (db, size) in node.replica.engine.keyspace().sizes(node.now()) {
+    let own = || node.replica.engine.keyspace().sizes(node.now());
+    for (db, size) in node.several_groups().map_or_else(own, |groups| groups.sizes()) {
         let _ = write!(
             out,
             "db{}:keys={},expires={},avg_ttl={}\r\n",

@@ -11,6 +11,7 @@ use holdfast_engine::value::Object;
 
 use crate::context;
 use crate::node::Node;
+use crate::route::groups;
 
 /// The types with a histogram, and what it counts.
 const TYPES: [&str; 5] =
@@ -51,10 +52,9 @@ fn label(place: usize) -> String {
 /// Writes the histograms of every database that has keys. Looks at every key, one shard after the
 /// other.
 pub(super) fn write(node: &Node, out: &mut String) {
-    let (keyspace, now) = (node.replica.engine.keyspace(), node.now());
-    for (db, _) in keyspace.sizes(now) {
+    for (db, _) in groups::sizes(node) {
         let mut histograms = [[0; 66]; TYPES.len()];
-        count(node, db, now, &mut histograms);
+        groups::each(node, |node| count(node, db, node.now(), &mut histograms));
         for (name, histogram) in TYPES.iter().zip(&histograms) {
             let filled = histogram.iter().enumerate().filter(|(_, count)| **count > 0);
             let counts: Vec<String> =

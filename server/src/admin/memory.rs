@@ -15,6 +15,7 @@ use holdfast_engine::time::DbIndex;
 use super::system;
 use crate::node::Node;
 use crate::route::client_line;
+use crate::route::groups;
 use crate::route::{Answer, At, Call, ServerCommand, lazyfree};
 
 /// Bytes, by what they are used for.
@@ -53,7 +54,7 @@ impl Usage {
             scripts: bytes(node.replica.engine.scripts().sizes().1),
             functions: keyspace.libraries().iter().map(|library| bytes(library.code.len())).sum(),
             interpreters: bytes(interpreters_bytes()),
-            databases: keyspace.sizes(node.now()),
+            databases: groups::sizes(node),
         }
     }
 
@@ -261,7 +262,7 @@ fn memory_malloc_stats(_call: &mut Call<'_>) -> Answer {
 
 /// `MEMORY PURGE`
 fn memory_purge(call: &mut Call<'_>) -> Answer {
-    call.node.replica.engine.keyspace().shrink();
+    groups::each(call.node, |node| node.replica.engine.keyspace().shrink());
     holdfast_alloc::purge();
     Reply::Ok.into()
 }

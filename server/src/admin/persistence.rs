@@ -71,8 +71,13 @@ fn bgsave(call: &mut Call<'_>) -> Answer {
 /// member of a cluster it writes a snapshot, which shortens the Raft log.
 fn bgrewriteaof(call: &mut Call<'_>) -> Answer {
     let started = "Background append only file rewriting started";
-    if let Some(raft) = member(call.node) {
-        return later(async move { raft.begin_snapshot().await.map(|()| Reply::simple(started)) });
+    if let Some(rafts) = member(call.node) {
+        return later(async move {
+            for raft in rafts {
+                raft.begin_snapshot().await?;
+            }
+            Ok(Reply::simple(started))
+        });
     }
     let persist = &call.node.persist;
     match persist.begin(Job::Rewrite, call.node.clock.monotonic_us()) {
@@ -170,15 +175,20 @@ fn shutdown(call: &mut Call<'_>) -> Answer {
     Answer::Many(Vec::new())
 }
 
-/// The Raft of this node, if it is a member of a cluster.
-fn member(node: &Node) -> Option<Arc<RaftNode>> {
-    kept_by_raft(node).and_then(|_| node.replica.raft().map(Arc::clone))
+/// The replicas of this node, if it is a member of a cluster.
+fn member(node: &Node) -> Option<Vec<Arc<RaftNode>>> {
+    kept_by_raft(node).and_then(|_| node.groups.get().map(|groups| groups.replicas()))
 }
 
 /// `DEBUG RELOAD` and `DEBUG LOADAOF` on a member of a cluster: writes its data as a snapshot and
 /// loads it again.
-fn reload_member(raft: Arc<RaftNode>) -> Answer {
-    later(async move { raft.reload().await.map(|()| Reply::Ok) })
+fn reload_member(rafts: Vec<Arc<RaftNode>>) -> Answer {
+    later(async move {
+        for raft in rafts {
+            raft.reload().await?;
+        }
+        Ok(Reply::Ok)
+    })
 }
 
 /// `DEBUG RELOAD [MERGE] [NOFLUSH] [NOSAVE]`: saves, empties the data set and loads it again.

@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
+use holdfast_engine::handler::options::is;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::RaftNode;
 use holdfast_raft::cluster::{MemberStatus, Status};
+use holdfast_raft::groups::{GROUPS_MAX, Groups};
 use holdfast_raft::transport::socket::{Encryption, Mode};
 use holdfast_raft::types::Member;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -46,10 +48,48 @@ pub(super) fn later(work: impl Future<Output = Result<Reply, String>> + Send + '
     }))))
 }
 
-/// `RAFT.CLUSTER INIT`
+/// The groups of a node that belongs to a cluster.
+pub(super) fn groups_of(call: &Call<'_>) -> Result<Arc<Groups>, CommandError> {
+    let groups = call.node.groups.get().ok_or(OFF)?;
+    groups.home().running().ok_or(CommandError::known("ERR this node belongs to no cluster"))?;
+    Ok(Arc::clone(groups))
+}
+
+/// Parses `[GROUPS count]`.
+fn group_count(options: &[&[u8]]) -> Result<usize, CommandError> {
+    let count = match options {
+        [] => return Ok(1),
+        [word, count] if is(word, "GROUPS") => integer_text(count),
+        _ => return Err(CommandError::SYNTAX),
+    };
+    let count = count.and_then(|count| usize::try_from(count).ok());
+    count
+        .filter(|count| (1..=GROUPS_MAX).contains(count))
+        .ok_or_else(|| CommandError::new(format!("ERR a cluster has 1 to {GROUPS_MAX} groups")))
+}
+
+/// `RAFT.CLUSTER REBALANCE [DRYRUN]`: the steps, which go on after the reply.
+fn rebalance(call: &mut Call<'_>) -> Answer {
+    let (groups, is_dry) = match (groups_of(call), &call.args[2..]) {
+        (Err(error), _) => return error.into(),
+        (Ok(groups), []) => (groups, false),
+        (Ok(groups), [word]) if is(word, "DRYRUN") => (groups, true),
+        _ => return CommandError::SYNTAX.into(),
+    };
+    later(async move {
+        let steps = if is_dry { groups.plan_rebalance() } else { groups.rebalance() };
+        Ok(Reply::Bulks(steps.await?.iter().map(String::as_bytes).collect()))
+    })
+}
+
+/// `RAFT.CLUSTER INIT [GROUPS count]`
 fn init(call: &mut Call<'_>) -> Answer {
     let raft = match raft_of(call) {
         Ok(raft) => raft,
+        Err(error) => return error.into(),
+    };
+    let count = match group_count(&call.args[2..]) {
+        Ok(count) => count,
         Err(error) => return error.into(),
     };
     let left_ms = call.node.quarantine.left_ms(call.node.clock.monotonic_us());
@@ -67,6 +107,11 @@ fn init(call: &mut Call<'_>) -> Answer {
         if node.persist.journal.is_on() {
             // From here on the Raft log keeps the data set.
             node.persist.stop_journal(&node.replica.engine);
+        }
+        if let Some(groups) = node.groups.get().filter(|_| count > 1) {
+            let divided = groups.divide(count).await;
+            divided
+                .map_err(|text| format!("UNKNOWN the cluster exists, but lacks groups: {text}"))?;
         }
         Ok(Reply::Simple(format!("OK {cluster:016x}").into()))
     })
@@ -102,7 +147,7 @@ fn join(call: &mut Call<'_>) -> Answer {
                 Err(text) => Err(text),
             };
             match joined {
-                Ok(id) => return Ok(Reply::Simple(format!("OK {id}").into())),
+                Ok(id) => return fill(&node, id).await,
                 Err(text) if tries < JOIN_TRIES && is_electing(&text) => {
                     tokio::time::sleep(JOIN_RETRY).await;
                 }
@@ -110,6 +155,19 @@ fn join(call: &mut Call<'_>) -> Answer {
             }
         }
     })
+}
+
+/// Gives a node that has joined its replicas. Returns the reply of JOIN.
+async fn fill(node: &Node, id: u64) -> Result<Reply, String> {
+    if let Some(groups) = node.groups.get()
+        && let Err(text) = groups.fill().await
+    {
+        return Err(format!(
+            "UNKNOWN this node has joined as node {id}, but may lack replicas until RAFT.CLUSTER \
+             REBALANCE: {text}"
+        ));
+    }
+    Ok(Reply::Simple(format!("OK {id}").into()))
 }
 
 /// Whether joining failed because of an election.
@@ -185,7 +243,7 @@ fn put_command(out: &mut Vec<u8>, args: &[&[u8]]) {
     }
 }
 
-fn node_id(text: &[u8]) -> Result<u64, CommandError> {
+pub(super) fn node_id(text: &[u8]) -> Result<u64, CommandError> {
     let id = integer_text(text).and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0);
     id.ok_or(CommandError::known("ERR not the number of a node"))
 }
@@ -201,6 +259,9 @@ fn remove(call: &mut Call<'_>) -> Answer {
         (Ok(raft), Ok(id)) => (raft, id),
         (Err(error), _) | (_, Err(error)) => return error.into(),
     };
+    if let Some(groups) = call.node.several_groups().map(Arc::clone) {
+        return later(async move { groups.drain(id).await.map(|()| Reply::Ok) });
+    }
     later(async move { raft.remove(id).await.map(|()| Reply::Ok) })
 }
 
@@ -231,12 +292,26 @@ fn update(call: &mut Call<'_>) -> Answer {
     later(async move { raft.update(id, member).await.map(|()| Reply::Ok) })
 }
 
+/// The replica of this node that is held at an entry.
+fn held_at(node: &Node, index: u64) -> Option<Arc<RaftNode>> {
+    let mut replicas = node.groups.get()?.replicas().into_iter();
+    replicas.find(|raft| raft.status().held.is_some_and(|held| held.index == index))
+}
+
 /// `RAFT.ENTRY SKIP index`
 fn skip_entry(call: &mut Call<'_>) -> Answer {
     let (raft, index) = match (raft_of(call), entry_index(call.args[2])) {
         (Ok(raft), Ok(index)) => (raft, index),
         (Err(error), _) | (_, Err(error)) => return error.into(),
     };
+    if let Some(groups) = call.node.several_groups().map(Arc::clone) {
+        let Some(held) = held_at(call.node, index) else {
+            return CommandError::known("ERR no group of this node is held at this entry").into();
+        };
+        return later(
+            async move { groups.skip_entry(held.group(), index).await.map(|()| Reply::Ok) },
+        );
+    }
     later(async move { raft.skip_entry(index).await.map(|()| Reply::Ok) })
 }
 
@@ -246,6 +321,7 @@ fn retry_entry(call: &mut Call<'_>) -> Answer {
         (Ok(raft), Ok(index)) => (raft, index),
         (Err(error), _) | (_, Err(error)) => return error.into(),
     };
+    let raft = held_at(call.node, index).unwrap_or(raft);
     later(async move { raft.retry_entry(index).await.map(|()| Reply::Ok) })
 }
 
@@ -336,6 +412,10 @@ fn status(call: &mut Call<'_>) -> Answer {
         pair("sync_p50_ms", sync_ms(own.sync_us.0)),
         pair("sync_p99_ms", sync_ms(own.sync_us.1)),
         pair("leader_changes", number(call.node.observe.elections.count())),
+        pair(
+            "groups",
+            Reply::count(call.node.groups.get().map_or(0, |all| all.look().routes().len())),
+        ),
     ])
     .into()
 }
@@ -349,7 +429,7 @@ fn role_of(status: &Status, member: &MemberStatus) -> &'static str {
     }
 }
 
-fn yes_no(yes: bool) -> &'static str {
+pub(super) fn yes_no(yes: bool) -> &'static str {
     if yes { "yes" } else { "no" }
 }
 
@@ -358,7 +438,7 @@ fn leader_addr(status: &Status) -> &str {
 }
 
 /// INFO's section `raft`.
-pub(super) fn info(raft: &RaftNode, out: &mut String) {
+pub(super) fn info(node: &Node, raft: &RaftNode, out: &mut String) {
     let status = raft.status();
     let leader_raft = status.leader.as_ref().map_or("", |leader| leader.1.raft_addr.as_str());
     let leader_id = status.leader.as_ref().map_or(0, |leader| leader.0);
@@ -377,7 +457,7 @@ pub(super) fn info(raft: &RaftNode, out: &mut String) {
         leader_addr(&status),
         status.term,
         yes_no(status.quorum),
-        yes_no(raft.has_caught_up()),
+        yes_no(node.groups.get().is_some_and(|groups| groups.has_caught_up())),
         status.last_index,
         status.commit_index,
         status.applied_index,
@@ -450,7 +530,7 @@ pub(super) fn replication(node: &Node, status: &Status, out: &mut String) {
     );
 }
 
-const OPERATOR: Flags = Flags::ADMIN.with(Flags::NOSCRIPT).with(Flags::NO_MULTI);
+pub(super) const OPERATOR: Flags = Flags::ADMIN.with(Flags::NOSCRIPT).with(Flags::NO_MULTI);
 
 /// The rows of this file.
 pub const ROWS: &[ServerCommand] = &[
@@ -477,10 +557,10 @@ pub const ROWS: &[ServerCommand] = &[
                 help,
             ),
             ServerCommand::new(
-                Command::server("init", 2, Group::Cluster)
+                Command::server("init", -2, Group::Cluster)
                     .of("raft.cluster")
                     .flags(OPERATOR)
-                    .doc("7.2.4", "O(1)", "", "Founds a cluster of this node alone.")
+                    .doc("7.2.4", "O(1)", "[GROUPS count]", "Founds a cluster of this node alone.")
                     .differs("ours; the name is RedisRaft's"),
                 At::Here,
                 init,
@@ -499,6 +579,20 @@ pub const ROWS: &[ServerCommand] = &[
                 At::Here,
                 join,
             ),
+            ServerCommand::new(
+                Command::server("rebalance", -2, Group::Cluster)
+                    .of("raft.cluster")
+                    .flags(OPERATOR)
+                    .doc(
+                        "7.2.4",
+                        "O(N) with N being the size of the groups that move",
+                        "[DRYRUN]",
+                        "Spreads the replicas and leaders of the Raft groups evenly.",
+                    )
+                    .differs("ours"),
+                At::Leader,
+                rebalance,
+            ),
         ],
     ),
     ServerCommand::container(
@@ -515,7 +609,7 @@ pub const ROWS: &[ServerCommand] = &[
                     .flags(OPERATOR)
                     .doc("7.2.4", "O(1)", "id", "Removes a member from the cluster.")
                     .differs("ours; the name is RedisRaft's"),
-                At::Leader,
+                At::OnlyLeader,
                 remove,
             ),
             ServerCommand::new(
@@ -553,7 +647,7 @@ pub const ROWS: &[ServerCommand] = &[
                         "Makes all members skip the log entry at which they have stopped.",
                     )
                     .differs("ours"),
-                At::Leader,
+                At::OnlyLeader,
                 skip_entry,
             ),
             ServerCommand::new(

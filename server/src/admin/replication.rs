@@ -110,6 +110,9 @@ fn choose(call: &Call<'_>, address: Option<Address>) -> Answer {
         replicaof::follow(call.node, address);
         return Reply::Ok.into();
     }
+    if let Some(error) = call.node.needs_one_group("REPLICAOF") {
+        return error.into();
+    }
     if call.in_transaction {
         return super::config::shared_in_transaction("REPLICAOF in a cluster");
     }

@@ -53,6 +53,9 @@ fn named(call: &Call<'_>) -> Named {
 /// The error for replicas while this server does not have the data of its own source. It also ends
 /// the attempt of a server to replicate itself.
 fn refusal(node: &Node) -> Option<CommandError> {
+    if let Some(error) = node.needs_one_group("feeding a replica") {
+        return Some(error);
+    }
     let is_incomplete = match node.replica.raft() {
         Some(_) => node.source.is_loading(),
         None => node.source.link().is_some_and(|link| link.stage != Stage::Up),

@@ -39,5 +39,8 @@ pub(super) fn unready(node: &Node) -> Option<&'static str> {
     if raft.leadership().leader.is_none() {
         return Some("it knows of no leader");
     }
-    (!raft.has_caught_up()).then_some("it has not caught up with the leader yet")
+    node.groups
+        .get()
+        .is_none_or(|groups| !groups.has_caught_up())
+        .then_some("it has not caught up with the leader yet")
 }

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::health;
 use crate::node::Node;
+use crate::route::groups;
 
 /// Seconds of a day: the console shows the elections of the last one.
 const DAY_S: u64 = 86_400;
@@ -64,16 +65,16 @@ fn refused(node: &Node) -> Value {
 }
 
 fn locks(node: &Node) -> Value {
-    let locks = node.replica.engine.keyspace().locks();
+    let (locks, counts) = (node.replica.engine.keyspace().locks(), groups::lock_counts(node));
     json!({
         "held": holdfast_engine::value::lock::count(),
-        "waiting": node.replica.blocked.waiting_for_locks(),
-        "granted": locks.counts.granted.load(Relaxed),
-        "released": locks.counts.released.load(Relaxed),
-        "expired": locks.counts.expired.load(Relaxed),
-        "broken": locks.counts.broken.load(Relaxed),
+        "waiting": groups::sum(node, |replica| replica.blocked.waiting_for_locks()),
+        "granted": counts.granted.load(Relaxed),
+        "released": counts.released.load(Relaxed),
+        "expired": counts.expired.load(Relaxed),
+        "broken": counts.broken.load(Relaxed),
         "leases": locks.lease_count(),
-        "last_token": locks.token(),
+        "last_token": groups::last_token(node),
         "quarantine_left_ms": node.quarantine.left_ms(node.clock.monotonic_us()),
     })
 }

@@ -7,6 +7,7 @@ use holdfast_engine::access;
 
 use crate::node::{Node, eviction};
 use crate::route::live::Live;
+use crate::route::shared::FORMS;
 
 /// Directives whose values the engine keeps a copy of.
 const ENGINE_LIMITS: &[&str] = &[
@@ -26,26 +27,6 @@ const ENGINE_LIMITS: &[&str] = &[
     "maxmemory-policy",
     "lfu-log-factor",
     "lfu-decay-time",
-    "compat-version",
-];
-
-/// Directives that must be equal on all members of a cluster, because the encoding of a value
-/// determines the order of its elements, and so what SPOP removes, or because scripts may write
-/// what they have read. A member starts with the defaults, whatever its own configuration says; the
-/// Raft log changes them.
-const FORMS: &[&str] = &[
-    "hash-max-listpack-entries",
-    "hash-max-listpack-value",
-    "list-max-listpack-size",
-    "set-max-intset-entries",
-    "set-max-listpack-entries",
-    "set-max-listpack-value",
-    "zset-max-listpack-entries",
-    "zset-max-listpack-value",
-    "stream-node-max-bytes",
-    "stream-node-max-entries",
-    "hll-sparse-max-bytes",
-    "lua-memory-limit",
     "compat-version",
 ];
 

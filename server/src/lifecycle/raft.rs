@@ -7,10 +7,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use holdfast_config::settings::TlsMode;
 use holdfast_config::{Config, Settings};
 use holdfast_raft::RaftNode;
 use holdfast_raft::forward::{Request, Response};
+use holdfast_raft::groups::Groups;
 use holdfast_raft::identity::Identity;
 use holdfast_raft::node::{Options, StartError};
 use holdfast_raft::transport::handshake::Secret;
@@ -22,7 +24,9 @@ use tokio::sync::watch;
 use super::bind_error::advice;
 use crate::node::{Node, eviction};
 use crate::observe::elections::Election;
+use crate::route::groups::{Server, node_of};
 use crate::route::member::Member;
+use crate::route::wake::timer;
 
 /// How often the leader asks the other members for the holders of locks.
 const HOLDERS_EVERY: Duration = Duration::from_millis(500);
@@ -124,10 +128,13 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
     let here = Arc::new(Member::new(Arc::clone(node)));
     let raft = RaftNode::start(options, Arc::clone(applied), here).await?;
     node.replica.set_raft(Arc::clone(&raft));
+    let server = Server { home: Arc::clone(node), hash_seed: raft.options().seed, start_tasks };
+    let groups = Groups::start(Arc::clone(&raft), Box::new(server)).await?;
+    let _ = node.groups.set(Arc::clone(&groups));
     tokio::spawn(follow_elections(Arc::clone(node), raft.follow_leader()));
     tokio::spawn(follow_holders(Arc::clone(node)));
     for listener in listeners {
-        tokio::spawn(server::run(Arc::clone(&raft), listener));
+        tokio::spawn(server::run(Arc::clone(&groups), listener));
     }
     if raft.running().is_none() {
         tracing::info!("this node belongs to no cluster yet: RAFT.CLUSTER INIT or JOIN");
@@ -135,10 +142,16 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
     Ok(())
 }
 
+/// Starts the tasks of a replica of any group but 0.
+fn start_tasks(raft: &Arc<RaftNode>) {
+    raft.spawn(timer::run(Arc::clone(node_of(raft))));
+    raft.spawn(follow_holders(Arc::clone(node_of(raft))));
+}
+
 /// Ends the process if Raft has stopped, because its log could not be written, say. Only a new start
 /// helps, which a service manager then makes; the other members go on.
 pub fn end_if_stopped(node: &Node) {
-    if let Some(why) = node.replica.raft().and_then(|raft| raft.failure()) {
+    if let Some(why) = node.groups.get().and_then(|groups| groups.failure()) {
         tracing::error!(
             "Raft has stopped: {why}. The process exits. Check the disk, and start it again"
         );
@@ -248,7 +261,11 @@ fn bind_one(host: &str, port: u16) -> Result<TcpListener, StartError> {
 
 /// Hands leadership over, so that the process can end without an election.
 pub async fn hand_over_before_end(node: &Node) {
-    let Some(raft) = node.replica.raft() else { return };
+    let Some(groups) = node.groups.get() else { return };
+    join_all(groups.replicas().iter().map(|raft| hand_over(node, raft))).await;
+}
+
+async fn hand_over(node: &Node, raft: &RaftNode) {
     if let Some(running) = raft.running() {
         running.end();
     }

@@ -82,6 +82,9 @@ fn between_entries(node: &Node) -> io::Result<Option<(About, Paused)>> {
             break paused;
         }
     };
+    if node.replica.engine.keyspace().is_partial() {
+        return Err(io::Error::other("the Raft group has just been split: try again"));
+    }
     let about = vec![
         ("raft-cluster-id", format!("{:016x}", paused.cluster)),
         ("raft-node-id", paused.node.to_string()),
@@ -96,6 +99,11 @@ fn between_entries(node: &Node) -> io::Result<Option<(About, Paused)>> {
 /// `at_cut` is called at the moment whose state is saved.
 fn write(node: &Arc<Node>, path: &Path, at_cut: impl FnOnce()) -> io::Result<Written> {
     node.persist.claim_dir()?;
+    if let Some(groups) = node.several_groups() {
+        let runtime = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
+        at_cut();
+        return files::replace(path, |file| runtime.block_on(groups.back_up(file)));
+    }
     let (about, mut paused) = match between_entries(node)? {
         Some((about, paused)) => (about, Some(paused)),
         None => (Vec::new(), None),

@@ -23,6 +23,7 @@ use crate::node::{Node, Shutdown};
 use crate::observe::stats::Totals;
 use crate::observe::{Counter, logging};
 use crate::route::deliver;
+use crate::route::groups;
 use crate::route::live::Live;
 use crate::route::memory;
 use crate::session::Kill;
@@ -89,8 +90,10 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
         }
         if is_shrinking {
             next_shrink = began + SHRINK_EVERY;
-            node.replica.engine.keyspace().shrink();
-            node.replica.engine.keyspace().drop_idle_scans(node.now());
+            groups::each(&node, |node| {
+                node.replica.engine.keyspace().shrink();
+                node.replica.engine.keyspace().drop_idle_scans(node.now());
+            });
         }
         if (is_shrinking || is_tidying && is_idle)
             && excess.is_new(holdfast_alloc::rss(), holdfast_alloc::used_memory(), is_idle)
@@ -152,7 +155,7 @@ fn lower_mark(node: &Arc<Node>) {
     tokio::task::spawn_blocking(move || {
         node.quarantine.lower(node.clock.monotonic_us());
         locks::keep_clock(&node);
-        forget_holders(&node);
+        groups::each(&node, forget_holders);
     });
 }
 

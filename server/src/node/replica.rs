@@ -1,8 +1,8 @@
 //! This node's copy of the data of one Raft group, and what belongs to it: the log's time, Raft
 //! itself, and the clients that wait for its keys.
 //!
-//! A server without Raft has one of these, too. A node has one today; with several groups it would
-//! have one for each, so state of a group must be here and not in [`Node`](super::Node).
+//! A server without Raft has one of these, too. A node has one for each of its groups, so state of
+//! a group must be here and not in [`Process`](super::Process).
 
 use std::sync::{Arc, OnceLock};
 

@@ -117,7 +117,7 @@ pub fn classify(session: &Session, entry: &CommandEntry, args: Args<'_>) -> Kind
             At::Once if tagged(args).is_ok() => Kind::Once,
             At::ScriptLoad => Kind::Script,
             At::ScriptFlush if is_flush(args) => Kind::Script,
-            At::Leader => Kind::OnLeader,
+            At::Leader | At::OnlyLeader => Kind::OnLeader,
             // Calls with wrong arguments get their error from this node.
             At::Here | At::Select | At::Exec | At::Watch | At::Once | At::ScriptFlush => {
                 Kind::Local
@@ -131,6 +131,7 @@ pub fn classify(session: &Session, entry: &CommandEntry, args: Args<'_>) -> Kind
 /// and another node is known to lead.
 #[must_use]
 pub fn moved(
+    node: &Node,
     session: &Session,
     raft: &RaftNode,
     (kind, entry): (Kind, &CommandEntry),
@@ -144,15 +145,48 @@ pub fn moved(
     {
         return None;
     }
-    let (_, leader) = raft.leadership().leader?;
     let mut first = None;
-    let _ = entry.row.each_key(args, |index, access| {
-        if access != Access::NotKey && first.is_none() {
-            first = Some(args[index]);
-        }
-    });
+    entry.row.each_named_key(args, |key| _ = first.get_or_insert(key));
     let slot = slot_of(first?);
+    let leader = match node.several_groups() {
+        Some(groups) => {
+            let map = groups.map();
+            let route = map.owner(slot).filter(|route| !route.raft.leads())?;
+            let (id, _) = route.raft.leadership().leader?;
+            groups.nodes().remove(&id).filter(|_| raft.running().is_some_and(|own| own.id != id))?
+        }
+        None if raft.leads() => return None,
+        None => raft.leadership().leader?.1,
+    };
     Some(Reply::error(CommandError::new(format!("MOVED {slot} {}", leader.client_addr))))
+}
+
+/// Whether a command, or the transaction that it runs, names keys of more than one slot.
+#[must_use]
+pub fn crosses_slots(
+    session: &Session,
+    (kind, entry): (Kind, &CommandEntry),
+    args: Args<'_>,
+) -> bool {
+    let (mut first, mut crosses) = (None, false);
+    let mut look = |entry: &CommandEntry, args: Args<'_>| {
+        entry.row.each_named_key(args, |key| {
+            let slot = slot_of(key);
+            crosses |= *first.get_or_insert(slot) != slot;
+        });
+    };
+    match kind {
+        Kind::Exec => each_queued(session, look),
+        Kind::Once => {
+            if let Ok((_, args)) = tagged(args)
+                && let Ok(entry) = table().resolve(args)
+            {
+                look(entry, args);
+            }
+        }
+        _ => look(entry, args),
+    }
+    crosses
 }
 
 /// Prepares a command of a tracking client. The keys of a read are entered now. A proposal gets a

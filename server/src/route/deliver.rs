@@ -12,6 +12,7 @@ use holdfast_engine::effects::{Audience, Change, Effects, EventClass, KeyEvent, 
 use holdfast_engine::handler::Command;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::lock::Mode;
+use holdfast_raft::forward::Publication;
 
 use super::lazyfree;
 use crate::node::Node;
@@ -45,6 +46,7 @@ pub fn deliver(node: &Arc<Node>, effects: &mut Effects, by: Option<&Tracked>) {
         match notice {
             Notice::Event(event) => publish_event(node, &event),
             Notice::Message(message) => {
+                relay(node, message.audience, (&message.channel, &message.payload));
                 match message.audience {
                     Audience::Channel => node.pubsub.publish(&message.channel, &message.payload),
                     Audience::Shard => {
@@ -65,6 +67,17 @@ pub fn deliver(node: &Arc<Node>, effects: &mut Effects, by: Option<&Tracked>) {
     }
     if !ready.is_empty() {
         node.replica.blocked.serve(node, ready);
+    }
+}
+
+/// Sends a message to the nodes that do not hold this group, and so do not apply its entries.
+fn relay(node: &Node, audience: Audience, (channel, payload): (&[u8], &[u8])) {
+    if let (Some(raft), Some(groups)) = (node.replica.raft(), node.groups.get()) {
+        groups.relay(raft, || Publication {
+            audience,
+            channel: Bytes::copy_from_slice(channel),
+            payload: Bytes::copy_from_slice(payload),
+        });
     }
 }
 
@@ -109,10 +122,12 @@ fn publish_event(node: &Node, event: &KeyEvent) {
         let mut channel = format!("__keyspace@{}__:", event.db.0).into_bytes();
         channel.extend_from_slice(&event.key);
         node.pubsub.publish(&channel, event.name.as_bytes());
+        relay(node, Audience::Channel, (&channel, event.name.as_bytes()));
     }
     if wanted.intersects(EventClass::KEYEVENT) {
         let channel = format!("__keyevent@{}__:{}", event.db.0, event.name);
         node.pubsub.publish(channel.as_bytes(), &event.key);
+        relay(node, Audience::Channel, (channel.as_bytes(), &event.key));
     }
 }
 

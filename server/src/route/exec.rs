@@ -172,7 +172,9 @@ pub fn propose(node: &Node, session: &Session, transaction: &Transaction, items:
         .map(|(queued, body)| {
             let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
             // An unknown script stays in its place and fails there, as it does outside MULTI.
-            cluster::with_body(node, queued.entry, &args, body).unwrap_or(args)
+            // It loses its name, because some members may know the script.
+            cluster::with_body(node, queued.entry, &args, body)
+                .unwrap_or_else(|_| [&[args[0], b""], &args[2..]].concat())
         })
         .collect();
     let proposed: Vec<_> =

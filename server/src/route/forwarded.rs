@@ -20,7 +20,7 @@ use holdfast_raft::forward::turns::Turns;
 use holdfast_raft::forward::{Listeners, Park, Publication, Request, Response};
 use holdfast_raft::threads::run_copy;
 use holdfast_raft::tickets::Ticket;
-use holdfast_raft::{Outcome, RaftNode, Refusal};
+use holdfast_raft::{Bounce, Outcome, RaftNode, Refusal};
 use tokio::sync::{mpsc, oneshot};
 
 use super::live::Live;
@@ -55,6 +55,10 @@ pub async fn serve(
         Request::Read(items) => match raft.read_barrier().await {
             Ok(_) => read(node, &raft, &items, user_of),
             Err(refusal) => Response::Refused(refusal),
+        },
+        Request::Groups(bytes) => match node.groups.get() {
+            Some(groups) => groups.serve(&raft, &bytes).await,
+            None => Response::Refused(Refusal::NotLeader),
         },
         Request::Run(args) => run(node, &raft, &args).await,
         Request::Publish(behind, messages) => {
@@ -94,7 +98,7 @@ fn commands<'a>(
         Proposal::Command | Proposal::Once(_) => {
             resolve(decoder.db, &decoder.args).into_iter().collect()
         }
-        Proposal::Transaction { steps, .. } => {
+        Proposal::Transaction { steps, .. } | Proposal::Across { steps, .. } => {
             steps.iter().filter_map(|(db, args)| resolve(*db, args)).collect()
         }
         Proposal::ScriptLoad(_)
@@ -206,6 +210,10 @@ fn read(
         });
         Ok(Seen::default())
     });
+    if node.replica.engine.keyspace().is_partial() {
+        // The sender takes this group for the only one.
+        outcomes.fill(Outcome::Bounced(Bounce::Moved));
+    }
     match judged {
         Ok(_) => Response::Done(raft.applied().next_index(), outcomes),
         Err(error) => malformed(&error),
@@ -234,7 +242,7 @@ fn read_one(
 }
 
 /// Creates a stand-in for a client of another member.
-fn stand_in(node: &Node, addr: String) -> Arc<Client> {
+pub(super) fn stand_in(node: &Node, addr: String) -> Arc<Client> {
     let (id, now_us) = (node.clients.next_id(), node.clock.monotonic_us());
     Arc::new(Client::new(id, (addr, String::new()), -1, false, now_us))
 }
@@ -254,7 +262,7 @@ async fn run(node: &Arc<Node>, raft: &RaftNode, args: &[Vec<u8>]) -> Response {
             "ERR not a command of the server",
         )));
     };
-    if entry.at != At::Leader {
+    if !matches!(entry.at, At::Leader | At::OnlyLeader) {
         return Response::Reply(Reply::error(CommandError::known(
             "ERR this command cannot be forwarded to the leader",
         )));

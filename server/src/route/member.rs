@@ -38,7 +38,7 @@ const OFFER: Duration = Duration::from_micros(500);
 
 /// This node, as the state machine sees it.
 pub struct Member {
-    node: Arc<Node>,
+    pub(super) node: Arc<Node>,
     users: BoundUsers,
 }
 
@@ -70,6 +70,11 @@ impl Member {
     #[must_use]
     pub fn new(node: Arc<Node>) -> Self {
         Self { node, users: BoundUsers::default() }
+    }
+
+    /// The user with the rules that came with a request.
+    pub(super) fn user_of(&self, rules: &[u8]) -> Arc<User> {
+        self.users.get(rules, &self.node.acl)
     }
 
     fn live(&self) -> Live<'_> {
@@ -168,7 +173,8 @@ impl Surroundings for Member {
     }
 
     fn has_source(&self) -> bool {
-        !self.node.settings.replicaof_state().is_empty()
+        // The setting is that of group 0, which may be replaying entries from before a split.
+        !self.engine().keyspace().is_partial() && !self.node.settings.replicaof_state().is_empty()
     }
 
     fn wanted_events(&self) -> EventClass {
@@ -222,6 +228,14 @@ impl Surroundings for Member {
 
     fn change_settings(&self, pairs: &[&[u8]]) -> Result<(), CommandError> {
         shared::change_settings(&self.node, pairs)
+    }
+
+    fn decides_entries(&self, setting: &[u8]) -> bool {
+        let mut names = shared::FORMS.iter().chain(&["lock-token-floor", "replicaof-state"]);
+        // Some of them have an older name, too.
+        let setting =
+            String::from_utf8_lossy(setting).to_lowercase().replace("ziplist", "listpack");
+        names.any(|name| setting == *name)
     }
 
     fn change_user(&self, name_and_rules: &[&[u8]]) -> Result<(), CommandError> {

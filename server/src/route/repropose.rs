@@ -175,6 +175,7 @@ pub fn submit(node: &Node, items: Items) -> Result<(), NotCommitted> {
                 })
             }
             Outcome::Reply { .. } | Outcome::Transaction(None) | Outcome::Wait(_) => None,
+            Outcome::Bounced(_) => return Err(NotCommitted::Refused(Refusal::NotLeader)),
         };
         if let Some(error) = failed {
             return Err(NotCommitted::Failed(error));

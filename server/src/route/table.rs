@@ -73,8 +73,10 @@ pub enum At {
     Barrier,
     /// As `Barrier`. If the barrier fails, the next EXEC fails. Only WATCH.
     Watch,
-    /// On the leader.
+    /// On the leader of group 0.
     Leader,
+    /// On the leader if there is one group. Otherwise as `Here`: it then asks the leaders itself.
+    OnlyLeader,
     /// Through the log, which gets the queue of the transaction. Only EXEC.
     Exec,
     /// Through the log, which gets the command that it names. Only RAFT.ONCE.

@@ -196,9 +196,14 @@ impl Blocked {
         if let Some(raft) = node.replica.raft() {
             let mut items = Items::default();
             items.command(db, Touch::No, &args);
-            let raft = Arc::clone(raft);
+            let (raft, groups) = (Arc::clone(raft), node.several_groups().map(Arc::clone));
             // If this fails, the lock expires.
-            tokio::spawn(async move { raft.propose(items).await });
+            tokio::spawn(async move {
+                match groups {
+                    Some(groups) => drop(groups.run(items).await),
+                    None => drop(raft.propose(items).await),
+                }
+            });
             return;
         }
         let mut effects = Effects::new(deliver::wanted_events(node));

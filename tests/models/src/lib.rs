@@ -5,11 +5,12 @@
 //! servers crash, and clients pause between any two steps. Its tokens must be unique and in
 //! real-time order. `timed` has clocks of equal speed. No two clients may rely on the lock at
 //! once, crashes included. Then each part of the protocol is left out in turn, and the search must
-//! find a counterexample.
+//! find a counterexample. `groups` does the same for several Raft groups in one cluster.
 #![cfg(test)]
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 mod fenced;
+mod groups;
 mod timed;
 
 use std::fmt::Debug;

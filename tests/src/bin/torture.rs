@@ -3,13 +3,13 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use holdfast_tests::torture::{Plan, run};
+use holdfast_tests::torture::{Plan, run_in_groups};
 
-const USAGE: &str = "scripts/torture [--minutes M] [--seed S] [--nodes N]";
+const USAGE: &str = "scripts/torture [--minutes M] [--seed S] [--nodes N] [--groups G]";
 
 #[allow(clippy::print_stdout)]
 fn main() -> ExitCode {
-    let (mut minutes, mut seed, mut nodes) = (1.0, 1, 3);
+    let (mut minutes, mut seed, mut nodes, mut groups) = (1.0, 1, 3, 1);
     let mut args = std::env::args().skip(1);
     while let Some(name) = args.next() {
         let value = args.next().unwrap_or_default();
@@ -17,6 +17,7 @@ fn main() -> ExitCode {
             "--minutes" => value.parse().map(|value| minutes = value).is_ok(),
             "--seed" => value.parse().map(|value| seed = value).is_ok(),
             "--nodes" => value.parse().map(|value| nodes = value).is_ok(),
+            "--groups" => value.parse().map(|value| groups = value).is_ok(),
             _ => false,
         };
         if !fits {
@@ -25,7 +26,7 @@ fn main() -> ExitCode {
         }
     }
     let time = Duration::from_secs_f64(minutes * 60.0);
-    let report = run(Plan { nodes, time, seed, tell: true });
+    let report = run_in_groups(Plan { nodes, time, seed, tell: true }, groups);
     println!("\nseed {seed}, {nodes} nodes, {minutes} minutes\n");
     for (fault, count) in &report.faults {
         println!("{fault:<28}{count:>8}");
@@ -34,6 +35,7 @@ fn main() -> ExitCode {
         ("operations answered", report.answered),
         ("refused, nothing done", report.refused),
         ("unknown", report.unknown),
+        ("transactions across groups", report.transactions.done),
         ("locks given", report.locks),
         ("keys judged", report.keys),
         ("keys that are not linearizable", report.violations.len()),

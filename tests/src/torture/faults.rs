@@ -94,6 +94,30 @@ impl Faults {
     }
 }
 
+/// Begins to split or move a group, and does not wait for the end. Returns which it was.
+pub(super) fn regroup(
+    cluster: &mut Cluster,
+    random: &mut Random,
+    groups_max: usize,
+) -> &'static str {
+    let nodes = cluster.alive();
+    let (node, to) = (nodes[below(random, nodes.len())], nodes[below(random, nodes.len())].id());
+    let groups = node.groups();
+    let Some(group) = groups.get(below(random, groups.len().max(1))) else { return "no map yet" };
+    let (id, from) = (group.id, group.voters[below(random, group.voters.len())]);
+    let (name, line) = if groups.len() < groups_max && random.below(3) == 0 {
+        ("split", format!("RAFT.GROUP SPLIT {id}"))
+    } else if group.voters.contains(&to) {
+        ("transfer", format!("RAFT.GROUP TRANSFER {id} {to}"))
+    } else {
+        ("move", format!("RAFT.GROUP MOVE {id} FROM {from} TO {to}"))
+    };
+    let mut client = node.client();
+    let _ = client.send(&line.split(' ').collect::<Vec<_>>());
+    let _ = client.receive(Duration::from_millis(5 + random.below(100)));
+    name
+}
+
 fn below(random: &mut Random, bound: usize) -> usize {
     random.below(bound as u64) as usize
 }

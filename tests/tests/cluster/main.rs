@@ -9,6 +9,7 @@ mod disaster;
 mod disk;
 mod failover;
 mod forwarding;
+mod groups;
 mod held;
 mod limits;
 mod locks;

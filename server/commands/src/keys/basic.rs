@@ -2,7 +2,7 @@
 
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
-use holdfast_engine::handler::{Command, Retold};
+use holdfast_engine::handler::{Command, Merge, Retold, Spread};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::record::{Record, Value};
 use holdfast_engine::reply::{CommandResult, Reply};
@@ -50,7 +50,7 @@ fn type_(view: &View<'_>, args: Args<'_>) -> CommandResult {
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("del", -2, Group::Generic, del).retold(Retold::Same)
+    Command::write("del", -2, Group::Generic, del).spread(Spread::EachKey(Merge::Sum)).retold(Retold::Same)
         .keys(&[KeySpec::range(1, -1, 1, Access::Delete)])
         .doc(
             "1.0.0",
@@ -58,7 +58,7 @@ pub const ROWS: &[Command] = &[
             "key [key ...]",
             "Deletes one or more keys.",
         ),
-    Command::write("unlink", -2, Group::Generic, del).retold(Retold::Same)
+    Command::write("unlink", -2, Group::Generic, del).spread(Spread::EachKey(Merge::Sum)).retold(Retold::Same)
         .keys(&[KeySpec::range(1, -1, 1, Access::Delete)])
         .flags(Flags::FAST)
         .doc(
@@ -68,6 +68,7 @@ pub const ROWS: &[Command] = &[
             "Asynchronously deletes one or more keys.",
         ),
     Command::read("exists", -2, Group::Generic, exists)
+        .spread(Spread::EachKey(Merge::Sum))
         .keys(&[KeySpec::range(1, -1, 1, Access::Look)])
         .flags(Flags::FAST)
         .doc(
@@ -77,6 +78,7 @@ pub const ROWS: &[Command] = &[
             "Determines whether one or more keys exist.",
         ),
     Command::read("touch", -2, Group::Generic, touch)
+        .spread(Spread::EachKey(Merge::Sum))
         .keys(&[KeySpec::range(1, -1, 1, Access::Look)])
         .flags(Flags::FAST)
         .doc(

@@ -2,8 +2,8 @@
 
 use holdfast_engine::command::{Args, Flags, Group, Scope};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{Options, integer, is};
+use holdfast_engine::handler::{Command, Merge, Spread};
 use holdfast_engine::keyspace::{ScanCursor, View};
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::value::glob::Glob;
@@ -121,6 +121,7 @@ fn dbsize(view: &View<'_>, _args: Args<'_>) -> CommandResult {
 
 /// SCAN. The server also uses it to find the keys of a hash slot.
 pub const SCAN: Command = Command::read("scan", -2, Group::Generic, scan)
+        .spread(Spread::Everywhere(Merge::Cursor))
         .scope(Scope::Free)
         .flags(Flags::KEYSPACE.with(Flags::UNORDERED))
         .doc(
@@ -133,6 +134,7 @@ pub const SCAN: Command = Command::read("scan", -2, Group::Generic, scan)
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
     Command::read("keys", 2, Group::Generic, keys)
+        .spread(Spread::Everywhere(Merge::Join))
         .scope(Scope::Free)
         .flags(Flags::KEYSPACE.with(Flags::DANGEROUS).with(Flags::UNORDERED))
         .doc(
@@ -144,6 +146,7 @@ pub const ROWS: &[Command] = &[
         .differs("Others write while it runs: a key that is renamed meanwhile may be missing or returned under both names."),
     SCAN,
     Command::read("randomkey", 1, Group::Generic, randomkey)
+        .spread(Spread::Everywhere(Merge::Any))
         .scope(Scope::Db)
         .flags(Flags::KEYSPACE.with(Flags::UNORDERED))
         .doc(
@@ -153,6 +156,7 @@ pub const ROWS: &[Command] = &[
             "Returns a random key name from the database.",
         ),
     Command::read("dbsize", 1, Group::Server, dbsize)
+        .spread(Spread::Everywhere(Merge::Sum))
         .scope(Scope::Db)
         .flags(Flags::KEYSPACE.with(Flags::FAST))
         .doc(

@@ -2,8 +2,8 @@
 
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec, Scope};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{Options, integer, is};
+use holdfast_engine::handler::{Command, Merge, Spread};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
@@ -139,6 +139,7 @@ pub const ROWS: &[Command] = &[
         )
         .differs("Holdfast's own."),
     Command::read("lock.list", -2, Group::Lock, list)
+        .spread(Spread::Everywhere(Merge::Cursor))
         .scope(Scope::Free)
         .flags(Flags::UNORDERED.with(Flags::LEADER))
         .doc(

@@ -13,7 +13,7 @@ use holdfast_engine::command::{Args, Flags, Group, Scope};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::integer;
-use holdfast_engine::handler::{Command, Retold};
+use holdfast_engine::handler::{Command, Merge, Retold, Spread};
 use holdfast_engine::host::{Grant, GrantKind};
 use holdfast_engine::keyspace::{View, locks};
 use holdfast_engine::record::is_lock;
@@ -169,6 +169,7 @@ fn info(view: &View<'_>, args: Args<'_>) -> CommandResult {
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
     Command::write("lease.grant", 2, Group::Lock, grant)
+        .spread(Spread::Everywhere(Merge::Join))
         .retold(Retold::Never)
         .scope(Scope::All)
         .flags(Flags::DENYOOM)
@@ -180,6 +181,7 @@ pub const ROWS: &[Command] = &[
         )
         .differs("Holdfast's own."),
     Command::write("lease.renew", 2, Group::Lock, renew)
+        .spread(Spread::Everywhere(Merge::Join))
         .retold(Retold::Never)
         .scope(Scope::All)
         .doc(
@@ -190,6 +192,7 @@ pub const ROWS: &[Command] = &[
         )
         .differs("Holdfast's own."),
     Command::write("lease.revoke", 2, Group::Lock, revoke)
+        .spread(Spread::Everywhere(Merge::Join))
         .retold(Retold::Never)
         .scope(Scope::All)
         .doc(
@@ -200,6 +203,7 @@ pub const ROWS: &[Command] = &[
         )
         .differs("Holdfast's own."),
     Command::read("lease.info", 2, Group::Lock, info)
+        .spread(Spread::Everywhere(Merge::Join))
         .scope(Scope::Free)
         .doc(
             "holdfast 0.1",

@@ -4,7 +4,7 @@ use holdfast_engine::command::{Args, Flags, Group, Scope};
 use holdfast_engine::effects::{Effects, Notice};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{database, is};
-use holdfast_engine::handler::{Command, NamedDatabases, Retold};
+use holdfast_engine::handler::{Command, Merge, NamedDatabases, Retold, Spread};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::DbIndex;
@@ -60,7 +60,7 @@ const FLAGS: Flags = Flags::KEYSPACE.with(Flags::DANGEROUS);
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("flushdb", -1, Group::Server, flushdb).retold(Retold::Same)
+    Command::write("flushdb", -1, Group::Server, flushdb).spread(Spread::Everywhere(Merge::Join)).retold(Retold::Same)
         .scope(Scope::Db)
         .flags(FLAGS)
         .doc(
@@ -69,7 +69,7 @@ pub const ROWS: &[Command] = &[
             "[ASYNC | SYNC]",
             "Remove all keys from the current database.",
         ),
-    Command::write("flushall", -1, Group::Server, flushall).retold(Retold::Same)
+    Command::write("flushall", -1, Group::Server, flushall).spread(Spread::Everywhere(Merge::Join)).retold(Retold::Same)
         .scope(Scope::All)
         .databases(|_| NamedDatabases::All)
         .flags(FLAGS)
@@ -79,7 +79,7 @@ pub const ROWS: &[Command] = &[
             "[ASYNC | SYNC]",
             "Removes all keys from all databases.",
         ),
-    Command::write("swapdb", 3, Group::Server, swapdb).retold(Retold::Same)
+    Command::write("swapdb", 3, Group::Server, swapdb).spread(Spread::Everywhere(Merge::Join)).retold(Retold::Same)
         .scope(Scope::All)
         .databases(|args| {
             NamedDatabases::These([integer_text(args[1]), integer_text(args[2])])

@@ -6,6 +6,7 @@
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
 use holdfast_engine::keyspace::{Told, View};
+use holdfast_engine::slots::slot_of;
 use holdfast_engine::value::stream::StreamId;
 use holdfast_engine::value::stream::block::Item;
 use holdfast_engine::value::stream::entries::BLOCK_LEN_MAX;
@@ -47,6 +48,19 @@ fn letters_of(
     Ok(group.and_then(|group| group.dead_letters.as_ref()).map(|letters| letters.stream.clone()))
 }
 
+/// Checks that a stream and the one for its dead letters are in the same Raft group for good.
+///
+/// # Errors
+/// `CROSSSLOT …`
+pub(super) fn check_slot(view: &View<'_>, (key, to): (&[u8], &[u8])) -> Result<(), CommandError> {
+    if view.is_partial() && slot_of(key) != slot_of(to) {
+        return Err(CommandError::known(
+            "CROSSSLOT With several Raft groups a stream and its dead letters need the same hash tag",
+        ));
+    }
+    Ok(())
+}
+
 /// Checks that the group can send dead letters, before anything is claimed.
 ///
 /// # Errors
@@ -57,6 +71,7 @@ pub(super) fn can_bury(view: &View<'_>, key: &[u8], group: &[u8]) -> Result<(), 
         // It was renamed or copied to this key.
         return Err(OWN_LETTERS);
     }
+    check_slot(view, (key, &to))?;
     if !view.covers(&to) {
         // The group was created after this command had chosen which shards to lock.
         return Err(CommandError::known("BUSY The group has just been created, try again"));

@@ -11,7 +11,7 @@ use holdfast_engine::value::Object;
 use holdfast_engine::value::stream::group::DeadLetters;
 use holdfast_engine::value::stream::{Group as StreamGroup, Stream, StreamId};
 
-use super::dead::OWN_LETTERS;
+use super::dead::{OWN_LETTERS, check_slot};
 use super::{
     any_id, bad_subcommand, bookkeeping_event, edit_group, edit_stream, event, no_group, strict_id,
 };
@@ -107,6 +107,7 @@ fn create(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         return Err(bad_subcommand(args));
     }
     if let Some((to, _)) = options.dead_letters {
+        check_slot(view, (key, to))?;
         check_dead_letters(view, key, to)?;
     }
     let given = match args[4] {

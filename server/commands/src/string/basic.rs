@@ -6,7 +6,7 @@ use bytes::Bytes;
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
+use holdfast_engine::handler::{Command, Merge, Spread};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::record::{Record, StringValue, Value};
 use holdfast_engine::reply::{Blob, BulkList, CommandResult, Reply};
@@ -245,6 +245,7 @@ pub const ROWS: &[Command] = &[
         ),
     SETNX,
     Command::read("mget", -2, Group::String, mget)
+        .spread(Spread::EachKey(Merge::ByKey))
         .keys(&[KeySpec::range(1, -1, 1, Access::Read)])
         .flags(Flags::FAST)
         .doc(

@@ -15,6 +15,7 @@ mod hash;
 pub mod journal;
 pub mod kind;
 pub mod lzf;
+pub(crate) mod packed;
 pub mod payload;
 pub mod record;
 mod sink;

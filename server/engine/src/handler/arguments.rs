@@ -85,3 +85,29 @@ pub enum Retold {
 
 /// Adds the commands that repeat a change.
 pub type Retell = fn(&View<'_>, Args<'_>, &Reply, &mut Told);
+
+/// How a command runs in a cluster of several Raft groups.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Spread {
+    /// In one group, which borrows the keys that other groups own.
+    Together,
+    /// Each group runs it for its own keys. All its arguments are keys, and it cannot fail.
+    EachKey(Merge),
+    /// Every group runs it.
+    Everywhere(Merge),
+}
+
+/// How the replies of several Raft groups become one reply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Merge {
+    /// Arrays are concatenated, and the least integer counts. It is nil if any reply is.
+    Join,
+    /// Integers are added.
+    Sum,
+    /// There is one element for each key, in the order of the arguments.
+    ByKey,
+    /// A random reply that is not nil.
+    Any,
+    /// A cursor in the order of SCAN, and the elements before it. Each begins with its key.
+    Cursor,
+}

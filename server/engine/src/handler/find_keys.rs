@@ -1,5 +1,6 @@
 //! Finding the keys among a command's arguments.
 
+use super::arguments::Spread;
 use super::row::Command;
 use crate::command::Args;
 use crate::command::Flags;
@@ -88,6 +89,22 @@ impl Command {
             }
         })?;
         Ok(keys)
+    }
+
+    /// Calls `found` with each key. Shard channels are left out. If a count of keys is invalid, some
+    /// keys may be missing; the handler then accesses none.
+    pub fn each_named_key<'a>(&self, args: &[&'a [u8]], mut found: impl FnMut(&'a [u8])) {
+        let _ = self.each_key(args, |index, access| {
+            if access != Access::NotKey {
+                found(args[index]);
+            }
+        });
+    }
+
+    /// Whether it accesses data that its keys do not name, and that any Raft group may own.
+    #[must_use]
+    pub fn needs_all_slots(&self, args: Args<'_>) -> bool {
+        matches!(self.spread, Spread::Everywhere(_)) || (self.reads_unnamed)(args).is_some()
     }
 
     /// Whether the legacy triple does not describe all keys.

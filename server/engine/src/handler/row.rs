@@ -1,7 +1,7 @@
 //! A row of the command table: a command and the function that runs it.
 
 use super::arguments::{
-    Channels, KeyUse, Passwords, ReadsUnnamed, Retold, ScriptName, UseOfKey, Waits,
+    Channels, KeyUse, Passwords, ReadsUnnamed, Retold, ScriptName, Spread, UseOfKey, Waits,
 };
 use crate::command::Flags;
 use crate::command::{Args, Group};
@@ -130,6 +130,8 @@ pub struct Command {
     pub waits_with: Option<Waits>,
     /// How replicas that speak Redis's protocol learn what it has changed.
     pub retold: Retold,
+    /// How it runs in a cluster of several Raft groups.
+    pub spread: Spread,
     /// The version of Redis (or `holdfast 0.1`) that introduced it.
     pub since: &'static str,
     /// The version of the protocol between members in which it exists, see
@@ -166,6 +168,7 @@ impl Command {
             databases: |_| NamedDatabases::None,
             waits_with: None,
             retold: Retold::Values,
+            spread: Spread::Together,
             since: "1.0.0",
             protocol: 1,
             complexity: "O(1)",
@@ -311,6 +314,13 @@ impl Command {
     #[must_use]
     pub const fn retold(mut self, retold: Retold) -> Self {
         self.retold = retold;
+        self
+    }
+
+    /// Sets how it runs in a cluster of several Raft groups.
+    #[must_use]
+    pub const fn spread(mut self, spread: Spread) -> Self {
+        self.spread = spread;
         self
     }
 

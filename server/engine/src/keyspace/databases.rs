@@ -1,7 +1,7 @@
 //! The databases of a node, each a table of many shards.
 
 use std::hash::{BuildHasher, Hasher};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, TryLockError};
 
 use dashmap::DashMap;
@@ -17,6 +17,7 @@ use super::side::Side;
 use super::turns::Turns;
 use crate::limits::Limits;
 use crate::record::{Record, Table, iterate, prefetch_record, prefetch_slots};
+use crate::slots::SLOTS;
 use crate::time::{DbIndex, UnixMillis};
 
 /// All databases of a node.
@@ -41,6 +42,8 @@ pub struct Keyspace {
     pub(super) libraries: RwLock<Arc<Libraries>>,
     /// Where changes are told while replicas are fed.
     pub(super) feed: OnceLock<Arc<dyn Feed>>,
+    /// The slots that it owns: the first one in the upper half, their end in the lower half.
+    pub(super) slots: AtomicU32,
 }
 
 /// One database.
@@ -96,6 +99,7 @@ impl Keyspace {
             orphans: Mutex::default(),
             libraries: RwLock::default(),
             feed: OnceLock::new(),
+            slots: AtomicU32::new(SLOTS.into()),
         }
     }
 

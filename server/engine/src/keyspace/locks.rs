@@ -173,6 +173,13 @@ impl Locks {
         }
     }
 
+    /// Removes from all leases the keys for which `keeps` returns `false`.
+    pub(super) fn keep_keys(&self, keeps: impl Fn(&[u8]) -> bool) {
+        for lease in self.leases().by_id.values_mut() {
+            lease.keys.retain(|(_, key)| keeps(key));
+        }
+    }
+
     /// Number of leases, including expired ones.
     #[must_use]
     pub fn lease_count(&self) -> usize {

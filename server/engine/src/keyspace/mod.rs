@@ -23,6 +23,7 @@ mod scan;
 mod scan_index;
 mod side;
 mod snapshot;
+mod split;
 mod turns;
 mod view;
 

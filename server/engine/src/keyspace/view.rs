@@ -210,6 +210,13 @@ impl<'k> View<'k> {
         self.context.db = db;
     }
 
+    /// Whether other Raft groups own some of the slots.
+    #[inline]
+    #[must_use]
+    pub fn is_partial(&self) -> bool {
+        self.keyspace.is_partial()
+    }
+
     /// Number of databases.
     #[must_use]
     pub fn databases(&self) -> u16 {

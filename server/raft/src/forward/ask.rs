@@ -86,7 +86,7 @@ impl RaftNode {
     /// Counts commands that were sent to the leader.
     fn note_forwarded<T>(&self, from: Option<Instant>, count: usize, end: &Result<T, Refusal>) {
         if let Some(from) = from {
-            self.forwarded.note(count, from.elapsed(), end.is_ok());
+            self.home().forwarded.note(count, from.elapsed(), end.is_ok());
         }
     }
 
@@ -126,7 +126,7 @@ impl RaftNode {
                     sleep(PAUSED_RETRY).await;
                 }
                 // In a box, as all that is rare here: each proposal would move its bytes.
-                Refusal::Unknown => {
+                Refusal::Unknown if self.running().is_some() => {
                     match Box::pin(self.find_out(&open, ticket.term, answer_by)).await? {
                         Some(done) if done.1.len() == count => return Ok(done),
                         // The leader had refused some of them, and only its answer said which.
@@ -155,7 +155,7 @@ impl RaftNode {
         (bytes, count): (&Bytes, usize),
         is_turn: bool,
     ) -> Result<(u64, Vec<Outcome>), Refusal> {
-        if self.leads() {
+        if self.leads() && !self.is_partial() {
             let items = run_copy(bytes.len(), || Items::from_parts(bytes.to_vec(), count));
             let items = items.with_ticket(ticket);
             let outcomes = self.submit(items).await.unwrap_or(Err(Refusal::Unknown))?;
@@ -169,7 +169,14 @@ impl RaftNode {
             true => Request::SubmitTurn(ticket, bytes.clone()),
             false => Request::Submit(ticket, bytes.clone()),
         };
-        match self.ask_while_it_leads(id, &member, &request, IfLost::FindOut).await {
+        // Only a replica can find out what became of a proposal.
+        let if_lost = if self.running().is_some() { IfLost::FindOut } else { IfLost::Unknown };
+        let answer = match known.here && self.is_partial() {
+            // The proposals were encoded before their group was known, so nobody has checked them.
+            true => Ok(Arc::clone(&self.surroundings).serve(request).await),
+            false => self.ask_while_it_leads(id, &member, &request, if_lost).await,
+        };
+        match answer {
             Ok(Response::Done(next, outcomes)) if outcomes.len() == count => Ok((next, outcomes)),
             Ok(Response::Refused(refusal)) => Err(refusal),
             Err(Lost::NotSent) => Err(Refusal::NotLeader),
@@ -378,10 +385,12 @@ impl RaftNode {
         member: &Member,
         request: &Request,
     ) -> Result<Arc<Link>, Lost> {
-        let running = self.running().ok_or(Lost::NotSent)?;
+        let running = self.home().running().ok_or(Lost::NotSent)?;
+        let known = self.home.as_ref().and_then(|home| home.addresses.of(id));
         let target = Target {
             id,
-            addr: &member.raft_addr,
+            group: self.group,
+            addr: known.as_ref().unwrap_or(&member.raft_addr),
             from: running.id,
             cluster: running.cluster,
             secret: self.secret(),
@@ -391,7 +400,7 @@ impl RaftNode {
         self.links().get(&target, request).await
     }
 
-    async fn ask_member(
+    pub(crate) async fn ask_member(
         &self,
         id: NodeId,
         member: &Member,
@@ -414,7 +423,11 @@ impl RaftNode {
 
     /// Asks the leader. `again` is for requests that change nothing: if an answer is lost, they are
     /// sent again, if need be to the next leader.
-    async fn ask_leader(&self, request: &Request, again: bool) -> Result<Response, Refusal> {
+    pub(crate) async fn ask_leader(
+        &self,
+        request: &Request,
+        again: bool,
+    ) -> Result<Response, Refusal> {
         let mut until = Instant::now() + LEADER_PATIENCE;
         let mut reached = false;
         loop {

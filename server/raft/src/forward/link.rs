@@ -21,7 +21,7 @@ const WRITE_LEN_AIM: usize = 256 << 10;
 
 /// Why a request got no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Lost {
+pub(crate) enum Lost {
     /// It was not sent.
     NotSent,
     /// It was sent and may have arrived.

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::super::transport::frame::Connection;
 use super::super::transport::handshake::{Hello, Purpose, Secret};
 use super::super::transport::socket::Encryption;
-use super::super::types::NodeId;
+use super::super::types::{GroupId, NodeId};
 use super::super::versions::Versions;
 use super::link::{Link, Lost};
 use super::message::Request;
@@ -52,6 +52,7 @@ pub(super) struct Target<'a> {
     pub addr: &'a str,
     pub from: NodeId,
     pub cluster: u64,
+    pub group: GroupId,
     pub secret: &'a Secret,
     pub encryption: &'a Encryption,
     pub versions: Versions,
@@ -94,7 +95,7 @@ impl Links {
         let hello = Hello {
             purpose: Purpose::Forward,
             cluster: to.cluster,
-            group: 0,
+            group: to.group,
             from: to.from,
             to: to.id,
             versions: to.versions,

@@ -12,7 +12,7 @@ use holdfast_engine::transaction::Replies;
 
 use super::super::contacts::{Lag, Own, Report};
 use super::super::once::{put_reply, reply};
-use super::super::outcome::{Outcome, Refusal};
+use super::super::outcome::{Bounce, Outcome, Refusal};
 use super::super::tickets::Ticket;
 use super::super::types::NodeId;
 use super::super::wire::{self, Malformed, Reader};
@@ -90,6 +90,8 @@ pub enum Request {
     /// Which of this member's clients hold locks. Has the ids of members, and the number up to
     /// which each has answered this before. Answered by [`Response::Holders`].
     Holders(Vec<(NodeId, u64)>),
+    /// A request that only a cluster of several groups has, see [`crate::groups`].
+    Groups(Bytes),
 }
 
 /// An answer.
@@ -135,6 +137,7 @@ const SUBMIT_TURN: u8 = 12;
 const MEMBERS: u8 = 13;
 const STANDING: u8 = 14;
 const HOLDERS: u8 = 15;
+const GROUPS: u8 = 32;
 
 const REFUSED: u8 = 1;
 const DONE: u8 = 2;
@@ -220,6 +223,7 @@ impl Request {
     pub fn len_bytes(&self) -> usize {
         match self {
             Self::Submit(_, items) | Self::SubmitTurn(_, items) | Self::Read(items) => items.len(),
+            Self::Groups(bytes) => bytes.len(),
             _ => 0,
         }
     }
@@ -238,6 +242,10 @@ impl Request {
                 out.extend_from_slice(items);
             }
             Self::ReadAt => out.push(READ_AT),
+            Self::Groups(bytes) => {
+                out.push(GROUPS);
+                out.extend_from_slice(bytes);
+            }
             Self::Read(items) => {
                 out.push(READ);
                 out.extend_from_slice(items);
@@ -316,6 +324,7 @@ impl Request {
                 return ticketed().map(|(ticket, items)| Self::SubmitTurn(ticket, items));
             }
             READ => return Ok(Self::Read(rest())),
+            GROUPS => return Ok(Self::Groups(rest())),
             READ_AT => Self::ReadAt,
             PARK => Self::Park(Park {
                 db: DbIndex(from.u16("db")?),
@@ -400,6 +409,8 @@ const OUTCOME_REPLY: u8 = 1;
 const OUTCOME_WAIT: u8 = 2;
 const OUTCOME_TRANSACTION: u8 = 3;
 const OUTCOME_CHANGED: u8 = 4;
+const OUTCOME_MOVED: u8 = 5;
+const OUTCOME_LOCKED: u8 = 6;
 
 fn put_outcome(out: &mut Vec<u8>, outcome: &Outcome) {
     match outcome {
@@ -423,6 +434,8 @@ fn put_outcome(out: &mut Vec<u8>, outcome: &Outcome) {
             replies.replies.iter().for_each(|reply| put_reply(out, reply));
         }
         Outcome::Transaction(None) => out.push(OUTCOME_CHANGED),
+        Outcome::Bounced(Bounce::Moved) => out.push(OUTCOME_MOVED),
+        Outcome::Bounced(Bounce::Locked) => out.push(OUTCOME_LOCKED),
     }
 }
 
@@ -442,6 +455,8 @@ fn outcome(from: &mut Reader<'_>) -> Result<Outcome, Malformed> {
             Outcome::Transaction(Some((Replies { replies, hits, misses }, took_us)))
         }
         OUTCOME_CHANGED => Outcome::Transaction(None),
+        OUTCOME_MOVED => Outcome::Bounced(Bounce::Moved),
+        OUTCOME_LOCKED => Outcome::Bounced(Bounce::Locked),
         _ => return Err(Malformed("outcome")),
     })
 }

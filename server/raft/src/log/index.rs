@@ -4,11 +4,30 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::record::LogNumber;
 use crate::types::{Entry, LogId, Vote};
 use crate::wire;
 
 /// Approximate number of bytes of entries kept in memory.
 pub(super) const CACHE_LEN_MAX: usize = 64 << 20;
+
+/// The same for each log of a node that has several.
+const SHARED_CACHE_LEN_MAX: usize = 2 << 20;
+
+/// The greatest entry index of each log in a segment.
+pub(super) type Greatest = BTreeMap<LogNumber, u64>;
+
+/// What the logs of a node share. A thread that holds this lock takes no other.
+#[derive(Debug, Default)]
+pub(super) struct Segments {
+    /// The files, by their first frame.
+    pub(super) files: BTreeMap<u64, Arc<File>>,
+    pub(super) logs: BTreeMap<LogNumber, Arc<Mutex<Index>>>,
+    /// The logs that still need the oldest segment.
+    pub(super) holding: Vec<LogNumber>,
+    /// The length of each log's snapshot.
+    pub(super) snapshot_lens: BTreeMap<LogNumber, u64>,
+}
 
 /// Where an entry's bytes are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +50,8 @@ pub(super) struct Slot {
 #[derive(Debug, Default)]
 pub(super) struct Index {
     pub(super) slots: VecDeque<Slot>,
-    pub(super) files: BTreeMap<u64, Arc<File>>,
+    /// Whether the segments hold other logs, too.
+    pub(super) is_shared: bool,
     pub(super) purged: Option<LogId>,
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
@@ -42,7 +62,7 @@ pub(super) struct Index {
 }
 
 /// Locks the index, even if a thread panicked while it held the lock.
-pub(super) fn locked(index: &Mutex<Index>) -> MutexGuard<'_, Index> {
+pub(super) fn locked<T>(index: &Mutex<T>) -> MutexGuard<'_, T> {
     index.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -80,7 +100,8 @@ impl Index {
             slot.place = Some(place);
         }
         self.cached_from = self.cached_from.max(self.first());
-        while self.cached_len > CACHE_LEN_MAX {
+        let len_max = if self.is_shared { SHARED_CACHE_LEN_MAX } else { CACHE_LEN_MAX };
+        while self.cached_len > len_max {
             let from = self.cached_from;
             let Some(slot) = self.slot(from).filter(|slot| slot.place.is_some()) else { return };
             let entry = slot.entry.take();

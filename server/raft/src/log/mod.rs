@@ -13,6 +13,7 @@ mod index;
 mod record;
 mod recover;
 mod segment;
+mod shared;
 #[cfg(test)]
 pub(super) mod tests;
 mod writer;
@@ -32,9 +33,10 @@ use std::time::Duration;
 pub use error::LogError;
 use holdfast_store::durations::Durations;
 use holdfast_store::files;
-use index::{EntryPlace, Index, locked};
+use index::{EntryPlace, Greatest, Index, Segments, locked};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
+pub(crate) use record::LogNumber;
 use record::Record;
 use writer::{Order, Writer};
 
@@ -69,6 +71,8 @@ impl Found {
 /// The log; clones share it.
 #[derive(Clone)]
 pub struct LogStore {
+    number: LogNumber,
+    segments: Arc<Mutex<Segments>>,
     index: Arc<Mutex<Index>>,
     orders: mpsc::Sender<Order>,
     /// Bytes of the entries appended since the start.
@@ -108,7 +112,7 @@ impl LogStore {
             None => {
                 let file = Arc::new(spares.open(found.next_frame).map_err(io)?);
                 files.insert(found.next_frame, Arc::clone(&file));
-                greatest.insert(found.next_frame, 0);
+                greatest.insert(found.next_frame, Greatest::new());
                 (found.next_frame, file, record::SEGMENT_HEADER_LEN as u64)
             }
         };
@@ -118,31 +122,36 @@ impl LogStore {
             .truncate(false)
             .open(dir.join("tail"))
             .map_err(io)?;
-        let mut state = found.state;
-        state.last = found.slots.back().map(|slot| slot.log_id).or(state.last);
-        let index = Arc::new(Mutex::new(Index {
-            cached_from: state.last.map_or(0, |last| last.index + 1),
-            slots: found.slots,
-            files,
-            purged: state.purged,
-            vote: state.vote,
-            committed: state.committed,
-            cached_len: 0,
-        }));
+        let (mut states, mut logs) = (BTreeMap::new(), BTreeMap::new());
+        for (number, recover::Log { mut state, slots }) in found.logs {
+            state.last = slots.back().map(|slot| slot.log_id).or(state.last);
+            let index = Index {
+                cached_from: state.last.map_or(0, |last| last.index + 1),
+                slots,
+                purged: state.purged,
+                vote: state.vote,
+                committed: state.committed,
+                ..Index::default()
+            };
+            states.insert(number, state);
+            logs.insert(number, Arc::new(Mutex::new(index)));
+        }
+        let index = Arc::clone(logs.entry(0).or_default());
+        let segments = Arc::new(Mutex::new(Segments { files, logs, ..Segments::default() }));
         let (orders, received) = mpsc::channel();
         let no_room = Arc::default();
         let syncs = Arc::<Durations>::default();
         let writer = Writer {
             dir: dir.to_owned(),
             orders: received,
-            index: Arc::clone(&index),
+            segments: Arc::clone(&segments),
             spares,
             file,
             segment,
             offset,
             next_frame: found.next_frame,
             tail,
-            state,
+            states,
             greatest,
             failed: None,
             no_room: Arc::clone(&no_room),
@@ -152,7 +161,7 @@ impl LogStore {
             .name("raft-log".into())
             .spawn(move || writer.run())
             .map_err(io)?;
-        Ok(Self { index, orders, written: Arc::default(), no_room, syncs })
+        Ok(Self { number: 0, segments, index, orders, written: Arc::default(), no_room, syncs })
     }
 
     /// The number of entries in the log, and the bytes of those in memory.
@@ -176,7 +185,7 @@ impl LogStore {
                 as u64;
         let end = log.slots.iter().rev().find_map(|slot| slot.place);
         let (Some(begin), Some(end)) = (begin, end) else { return unwritten };
-        let files = log.files.range(begin.segment..end.segment).count() as u64;
+        let files = locked(&self.segments).files.range(begin.segment..end.segment).count() as u64;
         unwritten
             + (files * segment::SEGMENT_LEN + end.offset + u64::from(end.len))
                 .saturating_sub(begin.offset)
@@ -203,7 +212,7 @@ impl LogStore {
     /// The number of segment files, and the length of each in bytes.
     #[must_use]
     pub fn segments(&self) -> (u64, u64) {
-        (locked(&self.index).files.len() as u64, segment::SEGMENT_LEN)
+        (locked(&self.segments).files.len() as u64, segment::SEGMENT_LEN)
     }
 
     /// Whether it has never held a vote or an entry.
@@ -215,7 +224,7 @@ impl LogStore {
 
     fn send(&self, records: Vec<Record>, done: Option<writer::Done>) -> io::Result<()> {
         self.orders
-            .send(Order { records, done })
+            .send(Order { log: self.number, records, done })
             .map_err(|_| io::Error::other("the Raft log's writer has ended"))
     }
 
@@ -276,9 +285,9 @@ impl LogStore {
                     found.push(Found::Here(entry.clone()));
                 } else if let Some(place) = slot.place {
                     len += place.len as usize;
-                    let file = index.files.get(&place.segment);
+                    let file = locked(&self.segments).files.get(&place.segment).map(Arc::clone);
                     let file = file.ok_or_else(|| io::Error::other("a segment is gone"))?;
-                    found.push(Found::There(Arc::clone(file), place));
+                    found.push(Found::There(file, place));
                 }
                 if len >= len_max {
                     break;

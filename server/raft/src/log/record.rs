@@ -5,6 +5,9 @@
 //! without gaps through all segments. Invariant: a frame is written only after the previous one is
 //! synced. So a crash can tear only the very last frame, and a damaged frame before a good one
 //! means corruption. Frozen: logs on disk have this layout.
+//!
+//! All replicas of a node share the segments. The records of a frame belong to the log of group 0,
+//! until a [`Record::Of`] names another log.
 
 use std::ops::Range;
 
@@ -22,6 +25,11 @@ const COMMITTED: u8 = 3;
 const TRUNCATE: u8 = 4;
 const PURGE: u8 = 5;
 const STATE: u8 = 6;
+const OF: u8 = 7;
+const DISCARD: u8 = 8;
+
+/// Identifies the log of one replica among those in the segments; 0 for group 0.
+pub(crate) type LogNumber = u64;
 
 /// The state at the start of a segment, so that earlier segments can be deleted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -44,6 +52,10 @@ pub(super) enum Record {
     /// Removes all entries up to this one.
     Purge(LogId),
     State(State),
+    /// The following records of the frame belong to this log.
+    Of(LogNumber),
+    /// Removes the whole log, because its replica has left the node.
+    Discard,
 }
 
 /// Starts a frame: reserves space for its header.
@@ -81,6 +93,11 @@ pub(super) fn put(out: &mut Vec<u8>, record: &Record) -> Option<Range<usize>> {
             out.push(PURGE);
             wire::put_log_id(out, *id);
         }
+        Record::Of(log) => {
+            out.push(OF);
+            wire::put_u64(out, *log);
+        }
+        Record::Discard => out.push(DISCARD),
         Record::State(state) => {
             out.push(STATE);
             wire::put_option(out, state.vote, wire::put_vote);
@@ -146,6 +163,8 @@ pub(super) fn read(from: &mut Reader<'_>) -> Result<Record, Malformed> {
         COMMITTED => Record::Committed(wire::option(from, wire::log_id)?),
         TRUNCATE => Record::Truncate(wire::option(from, wire::log_id)?),
         PURGE => Record::Purge(wire::log_id(from)?),
+        OF => Record::Of(from.u64("log")?),
+        DISCARD => Record::Discard,
         STATE => Record::State(State {
             vote: wire::option(from, wire::vote)?,
             committed: wire::option(from, wire::log_id)?,

@@ -15,18 +15,17 @@ use std::sync::Arc;
 use super::super::types::LogId;
 use super::super::wire::Reader;
 use super::error::LogError;
-use super::index::{EntryPlace, Slot};
-use super::record::{self, FRAME_HEADER_LEN, Record, SEGMENT_HEADER_LEN, State};
+use super::index::{EntryPlace, Greatest, Slot};
+use super::record::{self, FRAME_HEADER_LEN, LogNumber, Record, SEGMENT_HEADER_LEN, State};
 use super::segment;
 
 /// The content of the log.
 #[derive(Debug, Default)]
 pub(super) struct Recovered {
-    pub(super) state: State,
-    pub(super) slots: VecDeque<Slot>,
+    pub(super) logs: BTreeMap<LogNumber, Log>,
     /// The segments by the number of their first frame: the file, and the greatest index of its
     /// entries.
-    pub(super) segments: BTreeMap<u64, (Arc<File>, u64)>,
+    pub(super) segments: BTreeMap<u64, (Arc<File>, Greatest)>,
     /// The number of the next frame, and its offset in the last segment.
     pub(super) next_frame: u64,
     pub(super) end: u64,
@@ -34,7 +33,38 @@ pub(super) struct Recovered {
     pub(super) torn: Option<String>,
 }
 
+/// The log of one replica.
+#[derive(Debug, Default)]
+pub(super) struct Log {
+    pub(super) state: State,
+    pub(super) slots: VecDeque<Slot>,
+}
+
 impl Recovered {
+    /// Applies a record of the log `of`. The error text says what is wrong with it.
+    fn take(&mut self, of: LogNumber, record: Record, place: EntryPlace) -> Result<(), String> {
+        let log = self.logs.entry(of).or_default();
+        match &record {
+            Record::Entry(entry) => {
+                if let Some((_, greatest)) = self.segments.get_mut(&place.segment) {
+                    let greatest = greatest.entry(of).or_default();
+                    *greatest = entry.log_id.index.max(*greatest);
+                }
+            }
+            Record::State(state) if self.segments.len() > 1 && state.last != log.last() => {
+                return Err("the segment does not continue the one before it".into());
+            }
+            Record::Discard => {
+                self.logs.remove(&of);
+                return Ok(());
+            }
+            _ => {}
+        }
+        log.take(record, place)
+    }
+}
+
+impl Log {
     fn last(&self) -> Option<LogId> {
         self.slots.back().map(|slot| slot.log_id).or(self.state.last)
     }
@@ -50,15 +80,13 @@ impl Recovered {
                 if self.last().is_some() && index != expected {
                     return Err(format!("found entry {index} instead of entry {expected}"));
                 }
-                if let Some(segment) = self.segments.get_mut(&place.segment) {
-                    segment.1 = segment.1.max(index);
-                }
                 self.slots.push_back(Slot {
                     log_id: entry.log_id,
                     place: Some(place),
                     entry: None,
                 });
             }
+            Record::Of(_) | Record::Discard => {}
             Record::Vote(vote) => self.state.vote = Some(vote),
             Record::Committed(id) => self.state.committed = id,
             Record::Truncate(id) => {
@@ -79,9 +107,6 @@ impl Recovered {
                 }
             }
             Record::State(state) => {
-                if self.segments.len() > 1 && state.last != self.last() {
-                    return Err("the segment does not continue the one before it".into());
-                }
                 let last = if self.slots.is_empty() { state.last } else { self.state.last };
                 self.state = State { last, ..state };
             }
@@ -124,7 +149,7 @@ pub(super) fn recover(dir: &Path) -> Result<Recovered, LogError> {
                 what: "the header is not a segment's".into(),
             });
         }
-        found.segments.insert(*first_frame, (Arc::new(file), 0));
+        found.segments.insert(*first_frame, (Arc::new(file), Greatest::new()));
         let end = read_segment(&mut found, &path, *first_frame, &bytes, is_last)?;
         found.end = end as u64;
         if is_last {
@@ -155,6 +180,7 @@ fn read_segment(
             break;
         };
         let mut reader = Reader::new(records);
+        let mut of = 0;
         while !reader.is_empty() {
             let before = reader.rest().len();
             let record =
@@ -164,7 +190,10 @@ fn read_segment(
             let len = (before - after).saturating_sub(5);
             let offset = at + FRAME_HEADER_LEN + records.len() - after - len;
             let place = EntryPlace { segment: first_frame, offset: offset as u64, len: len as u32 };
-            found.take(record, place).map_err(|what| corrupt(at, what))?;
+            if let Record::Of(log) = record {
+                of = log;
+            }
+            found.take(of, record, place).map_err(|what| corrupt(at, what))?;
         }
         at += FRAME_HEADER_LEN + records.len();
         found.next_frame += 1;
@@ -207,6 +236,11 @@ fn check(dir: &Path, found: &Recovered) -> Result<(), LogError> {
             found.next_frame - 1
         ));
     }
+    found.logs.values().try_for_each(|log| check_log(dir, log))
+}
+
+fn check_log(dir: &Path, found: &Log) -> Result<(), LogError> {
+    let short = |what: String| Err(LogError::TooShort { dir: dir.to_owned(), what });
     if found.state.committed > found.last().max(found.state.purged) {
         return short("entries that were committed are missing".to_owned());
     }

@@ -219,3 +219,30 @@ async fn writing_goes_on_behind_a_torn_end() {
     let mut log = LogStore::open(dir.path()).expect("opens again");
     assert_eq!(indexes(&mut log).await, [0, 1, 2, 3, 4]);
 }
+
+#[tokio::test]
+async fn logs_share_segments_until_all_have_purged_or_left() {
+    let dir = TempDir::new();
+    let mut home = LogStore::open(dir.path()).expect("opens");
+    let (mut busy, mut idle) = (home.beside(1), home.beside(2));
+    append(&mut idle, vec![entry(0, 1), entry(1, 1)]).await;
+    for at in 0..9 {
+        append(&mut busy, vec![entry(at, 9 << 20)]).await;
+    }
+    RaftLogStorage::<TypeConfig>::purge(&mut busy, id(1, 7)).await.expect("purged");
+    append(&mut home, vec![entry(0, 1)]).await;
+    assert_eq!((busy.place_among_holding(), idle.place_among_holding()), (None, Some(0)));
+    [home, busy, idle].into_iter().for_each(settle);
+
+    let mut home = LogStore::open(dir.path()).expect("opens again");
+    assert_eq!(indexes(&mut home.beside(2)).await, [0, 1]);
+    home.beside(2).discard().expect("discarded");
+    append(&mut home, vec![entry(1, 1)]).await;
+    assert_eq!(home.segments().0, 1);
+    settle(home);
+
+    let mut home = LogStore::open(dir.path()).expect("opens without its first segment");
+    assert_eq!(home.others(), [1]);
+    assert_eq!(indexes(&mut home).await, [0, 1]);
+    assert_eq!(indexes(&mut home.beside(1)).await, [8]);
+}

@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 
 use holdfast_store::durations::Durations;
 
-use super::index::{EntryPlace, Index, locked};
-use super::record::{self, Record, SEGMENT_HEADER_LEN, State};
+use super::index::{EntryPlace, Greatest, Segments, locked};
+use super::record::{self, LogNumber, Record, SEGMENT_HEADER_LEN, State};
 use super::recover;
 use super::segment::{self, SEGMENT_LEN, Spares};
 use crate::types::LogId;
@@ -34,6 +34,7 @@ pub(super) type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
 /// Records to write together.
 pub(super) struct Order {
+    pub(super) log: LogNumber,
     pub(super) records: Vec<Record>,
     pub(super) done: Option<Done>,
 }
@@ -49,7 +50,7 @@ impl Order {
 pub(super) struct Writer {
     pub(super) dir: PathBuf,
     pub(super) orders: Receiver<Order>,
-    pub(super) index: Arc<Mutex<Index>>,
+    pub(super) segments: Arc<Mutex<Segments>>,
     pub(super) spares: Spares,
     pub(super) file: Arc<File>,
     /// The number of the segment's first frame.
@@ -57,10 +58,10 @@ pub(super) struct Writer {
     pub(super) offset: u64,
     pub(super) next_frame: u64,
     pub(super) tail: File,
-    /// The record that the next segment will begin with.
-    pub(super) state: State,
+    /// The records that the next segment will begin with.
+    pub(super) states: BTreeMap<LogNumber, State>,
     /// The greatest entry index in each segment, by the segment's first frame.
-    pub(super) greatest: BTreeMap<u64, u64>,
+    pub(super) greatest: BTreeMap<u64, Greatest>,
     pub(super) failed: Option<io::Error>,
     /// The error text while the disk has no room, shared with the log's other users.
     pub(super) no_room: Arc<Mutex<Option<String>>>,
@@ -187,34 +188,27 @@ impl Writer {
         }
         let mut buffer = Vec::new();
         record::begin_frame(&mut buffer);
-        let mut entries: Vec<(LogId, Range<usize>)> = Vec::new();
+        let mut entries: Vec<(LogNumber, LogId, Range<usize>)> = Vec::new();
+        let mut of = 0;
         let mut sync = false;
         for order in group {
             sync |= !order.is_lazy();
+            if std::mem::replace(&mut of, order.log) != of {
+                record::put(&mut buffer, &Record::Of(of));
+            }
             for item in &order.records {
                 let bytes = record::put(&mut buffer, item);
-                self.note(item);
+                self.note(of, item);
                 if let (Record::Entry(entry), Some(bytes)) = (item, bytes) {
-                    entries.push((entry.log_id, bytes));
+                    entries.push((of, entry.log_id, bytes));
                 }
             }
         }
         self.put_frame(&mut buffer, sync)?;
         let start = self.offset - buffer.len() as u64;
-        if let Some((last, _)) = entries.iter().max_by_key(|(id, _)| id.index) {
-            let greatest = self.greatest.entry(self.segment).or_default();
-            *greatest = (*greatest).max(last.index);
-        }
-        {
-            let mut index = locked(&self.index);
-            for (id, bytes) in entries {
-                let place = EntryPlace {
-                    segment: self.segment,
-                    offset: start + bytes.start as u64,
-                    len: bytes.len() as u32,
-                };
-                index.written(id, place);
-            }
+        for (of, id, bytes) in entries {
+            let (offset, len) = (start + bytes.start as u64, bytes.len() as u32);
+            self.note_place(of, id, EntryPlace { segment: self.segment, offset, len });
         }
         Ok(self.delete_purged()?)
     }
@@ -234,9 +228,19 @@ impl Writer {
         Ok(())
     }
 
+    /// Records where an entry was written.
+    fn note_place(&mut self, of: LogNumber, id: LogId, place: EntryPlace) {
+        let greatest = self.greatest.entry(place.segment).or_default().entry(of).or_default();
+        *greatest = id.index.max(*greatest);
+        let Some(index) = locked(&self.segments).logs.get(&of).map(Arc::clone) else { return };
+        let mut index = locked(&index);
+        index.is_shared = self.states.len() > 1;
+        index.written(id, place);
+    }
+
     /// Updates the state that the next segment will begin with.
-    fn note(&mut self, record: &Record) {
-        let state = &mut self.state;
+    fn note(&mut self, of: LogNumber, record: &Record) {
+        let state = self.states.entry(of).or_default();
         match record {
             Record::Entry(entry) => state.last = Some(entry.log_id),
             Record::Vote(vote) => state.vote = Some(*vote),
@@ -246,7 +250,8 @@ impl Writer {
                 state.purged = Some(*id);
                 state.last = state.last.max(Some(*id));
             }
-            Record::State(_) => {}
+            Record::Discard => _ = self.states.remove(&of),
+            Record::State(_) | Record::Of(_) => {}
         }
     }
 
@@ -257,7 +262,12 @@ impl Writer {
         let file = Arc::new(self.spares.open(self.next_frame).map_err(unless_full)?);
         let mut buffer = Vec::new();
         record::begin_frame(&mut buffer);
-        record::put(&mut buffer, &Record::State(self.state));
+        for (of, state) in &self.states {
+            if *of != 0 {
+                record::put(&mut buffer, &Record::Of(*of));
+            }
+            record::put(&mut buffer, &Record::State(*state));
+        }
         let before = (std::mem::replace(&mut self.file, Arc::clone(&file)), self.offset);
         self.offset = SEGMENT_HEADER_LEN as u64;
         let segment = self.next_frame;
@@ -266,22 +276,32 @@ impl Writer {
             return Err(trouble);
         }
         self.segment = segment;
-        self.greatest.insert(segment, 0);
-        locked(&self.index).files.insert(segment, file);
+        self.greatest.insert(segment, Greatest::new());
+        locked(&self.segments).files.insert(segment, file);
         Ok(())
     }
 
     /// Deletes the oldest segments whose entries are all purged.
     fn delete_purged(&mut self) -> io::Result<()> {
-        let Some(purged) = self.state.purged else { return Ok(()) };
         while let Some((oldest, greatest)) = self.greatest.first_key_value()
             && *oldest != self.segment
-            && *greatest <= purged.index
         {
+            let needs = |(of, greatest): (&LogNumber, &u64)| {
+                let purged = self.states.get(of)?.purged;
+                purged.is_none_or(|purged| purged.index < *greatest).then_some(*of)
+            };
+            let mut segments = locked(&self.segments);
+            segments.holding.clear();
+            segments.holding.extend(greatest.iter().filter_map(needs));
+            if !segments.holding.is_empty() {
+                break;
+            }
+            drop(segments);
+
             let oldest = *oldest;
             std::fs::remove_file(segment::path(&self.dir, oldest))?;
             self.greatest.remove(&oldest);
-            locked(&self.index).files.remove(&oldest);
+            locked(&self.segments).files.remove(&oldest);
         }
         Ok(())
     }

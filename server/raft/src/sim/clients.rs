@@ -127,7 +127,7 @@ impl Client {
         match self.write(items).await {
             Written::Done(outcomes) => match outcomes.into_iter().next()? {
                 Outcome::Reply { reply, .. } => Some(reply),
-                Outcome::Wait(_) | Outcome::Transaction(_) => None,
+                Outcome::Wait(_) | Outcome::Transaction(_) | Outcome::Bounced(_) => None,
             },
             Written::NotDone | Written::Unknown => None,
         }

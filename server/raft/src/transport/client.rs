@@ -27,7 +27,7 @@ use super::super::applied::Applied;
 use super::super::peers::{Addresses, RoundTrips};
 use super::super::snapshot::SnapshotFile;
 use super::super::threads::run_copy;
-use super::super::types::{Leader, Member, NodeId, TypeConfig, Vote};
+use super::super::types::{GroupId, Leader, Member, NodeId, TypeConfig, Vote};
 use super::super::versions::{OURS, Spoken};
 use super::super::{extra_time, wire};
 use super::frame::Connection;
@@ -59,6 +59,8 @@ pub struct Network {
     pub encryption: Encryption,
     /// The cluster's id.
     pub cluster: u64,
+    /// The Raft group.
+    pub group: GroupId,
     /// This node's id.
     pub id: NodeId,
     /// Where the members are now.
@@ -112,7 +114,7 @@ impl Peer {
         let hello = Hello {
             purpose,
             cluster: self.network.cluster,
-            group: 0,
+            group: self.network.group,
             from: self.network.id,
             to: self.target,
             versions: OURS.since(self.network.applied.protocol()),

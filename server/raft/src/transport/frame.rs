@@ -132,7 +132,10 @@ pub async fn open_socket(
     let shaken = handshake::connect(&mut socket, hello, secret).await;
     let version = shaken.inspect_err(|error| {
         // A joining node reports this to its operator instead.
-        if error.kind() == io::ErrorKind::PermissionDenied && hello.purpose != Purpose::Join {
+        if error.kind() == io::ErrorKind::PermissionDenied
+            && hello.purpose != Purpose::Join
+            && error.to_string() != handshake::NO_GROUP
+        {
             notices::warn(format!("the member at {addr} refuses this node: {error}"));
         }
     })?;

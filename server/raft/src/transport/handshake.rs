@@ -24,6 +24,9 @@ use super::super::wire::{Malformed, Reader};
 /// Maximum duration of a handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The refusal of a node without a replica of the group. It is normal during a split or a move.
+pub(super) const NO_GROUP: &str = "there is no such Raft group here";
+
 const MAGIC: &[u8; 4] = b"HFR\x02";
 const HELLO_LEN: usize = 4 + 1 + 8 + 4 + 8 + 8 + 2 + NONCE_LEN;
 const NONCE_LEN: usize = 32;
@@ -62,7 +65,7 @@ pub struct Hello {
     pub purpose: Purpose,
     /// The id of the cluster; 0 if the node belongs to none yet.
     pub cluster: u64,
-    /// The Raft group. So far only group 0 exists.
+    /// The Raft group.
     pub group: u32,
     /// The id of the connecting node; 0 if it has none yet.
     pub from: NodeId,

@@ -12,6 +12,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::super::forward;
+use super::super::groups::Groups;
 use super::super::members;
 use super::super::node::{RaftNode, Running};
 use super::super::notices;
@@ -29,7 +30,7 @@ const HANDSHAKES_MAX: usize = 64;
 static HANDSHAKES: AtomicUsize = AtomicUsize::new(0);
 
 /// Accepts members until the task is dropped.
-pub fn run(node: Arc<RaftNode>, listener: TcpListener) -> BoxFuture<'static, ()> {
+pub fn run(groups: Arc<Groups>, listener: TcpListener) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         loop {
             let stream = match listener.accept().await {
@@ -47,10 +48,10 @@ pub fn run(node: Arc<RaftNode>, listener: TcpListener) -> BoxFuture<'static, ()>
                 ));
                 continue;
             }
-            let node = Arc::clone(&node);
+            let groups = Arc::clone(&groups);
             tokio::spawn(async move {
                 let peer = stream.peer_addr().map(|peer| peer.to_string()).unwrap_or_default();
-                if let Err(error) = serve(&node, stream).await {
+                if let Err(error) = serve(&groups, stream).await {
                     tracing::debug!("the connection of {peer} to the Raft port ended: {error}");
                 }
             });
@@ -59,21 +60,23 @@ pub fn run(node: Arc<RaftNode>, listener: TcpListener) -> BoxFuture<'static, ()>
 }
 
 /// Performs the handshakes: that of TLS, if it is used, and that of the members.
-async fn shake(node: &RaftNode, stream: TcpStream) -> io::Result<(Socket, (Hello, u8))> {
+async fn shake(groups: &Groups, stream: TcpStream) -> io::Result<(Socket, (Hello, u8))> {
+    let node = groups.home();
     let mut socket = node.options().encryption.accept(stream).await?;
-    let judged = |hello: &Hello| judge(node, hello);
+    let judged = |hello: &Hello| judge(groups, hello);
     let shaken = handshake::accept(&mut socket, node.secret(), node.versions(), judged).await?;
     Ok((socket, shaken))
 }
 
-async fn serve(node: &Arc<RaftNode>, stream: TcpStream) -> io::Result<()> {
+async fn serve(groups: &Groups, stream: TcpStream) -> io::Result<()> {
+    let node = groups.home();
     let _ = stream.set_nodelay(true);
     let peer = stream.peer_addr();
-    let shaken = shake(node, stream).await;
+    let shaken = shake(groups, stream).await;
     HANDSHAKES.fetch_sub(1, Relaxed);
     let ip = peer?.ip();
     let (socket, (hello, version)) = shaken.inspect_err(|error| match error.kind() {
-        io::ErrorKind::PermissionDenied => {
+        io::ErrorKind::PermissionDenied if error.to_string() != handshake::NO_GROUP => {
             notices::warn(format!("refused a connection to the Raft port: {error} (from {ip})"));
         }
         io::ErrorKind::InvalidData | io::ErrorKind::TimedOut => notices::warn(format!(
@@ -88,11 +91,20 @@ async fn serve(node: &Arc<RaftNode>, stream: TcpStream) -> io::Result<()> {
     if hello.purpose == Purpose::Join {
         return members::admit(node, Connection::new(socket, version)).await;
     }
-    let Some(running) = node.running() else { return Ok(()) };
+    let Some(node) = groups.replica(hello.group) else { return Ok(()) };
     let connection = Connection::accepted(socket, (&hello, version));
+    node.until_retired(serve_replica(&node, &hello, connection)).await.unwrap_or(Ok(()))
+}
+
+async fn serve_replica(
+    node: &Arc<RaftNode>,
+    hello: &Hello,
+    connection: Connection,
+) -> io::Result<()> {
+    let Some(running) = node.running() else { return Ok(()) };
     match hello.purpose {
         Purpose::Append => appends(node, running, connection).await,
-        Purpose::Control => control(running, connection).await,
+        Purpose::Control => control(node, running, connection).await,
         Purpose::Snapshot => snapshot(running, connection, hello.from).await,
         Purpose::Forward => forward::serve::serve(node, connection).await,
         Purpose::Join => Ok(()),
@@ -100,7 +112,8 @@ async fn serve(node: &Arc<RaftNode>, stream: TcpStream) -> io::Result<()> {
 }
 
 /// Refuses a peer that knows the secret but must not connect to this node. The error says why.
-fn judge(node: &RaftNode, hello: &Hello) -> Result<(), String> {
+fn judge(groups: &Groups, hello: &Hello) -> Result<(), String> {
+    let node = groups.home();
     if hello.purpose == Purpose::Join {
         let known = node.running().map_or(0, |running| running.cluster);
         return if !node.leads() {
@@ -127,8 +140,9 @@ fn judge(node: &RaftNode, hello: &Hello) -> Result<(), String> {
             hello.from
         ));
     }
-    if hello.group != 0 {
-        return Err("there is no such Raft group here".to_owned());
+
+    if groups.replica(hello.group).is_none() {
+        return Err(handshake::NO_GROUP.to_owned());
     }
     Ok(())
 }
@@ -171,12 +185,15 @@ async fn appends(node: &RaftNode, running: &Running, connection: Connection) -> 
     Ok(())
 }
 
-async fn control(running: &Running, mut connection: Connection) -> io::Result<()> {
+async fn control(node: &RaftNode, running: &Running, mut connection: Connection) -> io::Result<()> {
     while let Some((kind, bytes)) = connection.reader.next().await? {
         let raft = &running.raft;
         match kind {
             msg::VOTE | msg::PRE_VOTE => {
                 let request = msg::vote_request(&bytes)?;
+                if request.last_log_id < node.floor() {
+                    return Err(io::Error::other("the candidate has an outdated membership"));
+                }
                 let answer = match kind {
                     msg::VOTE => raft.vote(request).await,
                     _ => raft.pre_vote(request).await,

@@ -8,6 +8,7 @@ use super::family::{Families, Sample};
 use crate::node::Node;
 use crate::observe::CommandId;
 use crate::observe::histogram::Histogram;
+use crate::route::groups;
 use crate::route::table;
 
 /// The first limit of the latency buckets, in ns; each further one is twice the one before it. The
@@ -90,26 +91,18 @@ fn latencies(node: &Node, out: &mut Families) {
 }
 
 fn locks(node: &Node, out: &mut Families) {
-    let locks = node.replica.engine.keyspace().locks();
+    let (locks, counts) = (node.replica.engine.keyspace().locks(), groups::lock_counts(node));
     let blocked = &node.replica.blocked;
     let held = holdfast_engine::value::lock::count() as f64;
     out.gauge("holdfast_locks_held", "Locks that are held", held);
-    let waiting = blocked.waiting_for_locks() as f64;
+    let waiting = groups::sum(node, |replica| replica.blocked.waiting_for_locks()) as f64;
     out.gauge("holdfast_locks_waiting", "Clients that wait for a lock", waiting);
     out.gauge("holdfast_leases", "Leases on which locks depend", locks.lease_count() as f64);
     for (name, help, count) in [
-        ("holdfast_locks_granted_total", "Locks that were granted", &locks.counts.granted),
-        (
-            "holdfast_locks_released_total",
-            "Locks that their holders released",
-            &locks.counts.released,
-        ),
-        (
-            "holdfast_locks_expired_total",
-            "Locks that ended without a release",
-            &locks.counts.expired,
-        ),
-        ("holdfast_locks_broken_total", "Locks that somebody deleted", &locks.counts.broken),
+        ("holdfast_locks_granted_total", "Locks that were granted", &counts.granted),
+        ("holdfast_locks_released_total", "Locks that their holders released", &counts.released),
+        ("holdfast_locks_expired_total", "Locks that ended without a release", &counts.expired),
+        ("holdfast_locks_broken_total", "Locks that somebody deleted", &counts.broken),
         (
             "holdfast_locks_expired_under_client_total",
             "Exclusive locks that expired while their client was still connected",

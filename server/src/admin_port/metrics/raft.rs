@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use holdfast_raft::RaftNode;
 use holdfast_raft::cluster::{MemberStatus, Status};
 use holdfast_raft::contacts::Lag;
+use holdfast_raft::groups::{Groups, Route};
 
 use super::family::{Families, Labels, Sample};
 use crate::node::Node;
@@ -67,6 +68,9 @@ pub(super) fn collect(node: &Node, raft: &RaftNode, out: &mut Families) {
         status.snapshot_index as f64,
     );
     members(&status, out);
+    if let Some(all) = node.several_groups() {
+        groups(all, out);
+    }
     round_trips(raft, &status, out);
     let forwarded = raft.forwarded();
     for (name, help, count) in [
@@ -130,4 +134,29 @@ fn members(status: &Status, out: &mut Families) {
         .iter()
         .map(|other| (labels(other), Sample::Gauge(f64::from(u8::from(other.is_lost)))));
     out.add_all("holdfast_raft_peer_lost", "Whether a member has been silent", lost.collect());
+}
+
+/// The other metrics of Raft are those of group 0.
+fn groups(groups: &Groups, out: &mut Families) {
+    let map = groups.map();
+    let mut gauge = |name, help, value: &dyn Fn(&Route) -> u64| {
+        let sample = |route: &Route| {
+            (vec![("group", route.view.id.to_string())], Sample::Gauge(value(route) as f64))
+        };
+        out.add_all(name, help, map.routes().iter().map(sample).collect());
+    };
+    gauge("holdfast_raft_group_has_quorum", "Whether the group serves", &|route| {
+        groups.is_up(route).into()
+    });
+    gauge("holdfast_raft_group_is_leader", "Whether this node leads it", &|route| {
+        route.raft.leads().into()
+    });
+    gauge("holdfast_raft_group_term", "Its term", &|route| route.view.term);
+    gauge("holdfast_raft_group_voters", "Its replicas", &|route| route.view.voters.len() as u64);
+    gauge("holdfast_raft_group_applied_index", "Its last entry applied here", &|route| {
+        route.raft.applied().next_index().saturating_sub(1)
+    });
+    gauge("holdfast_raft_group_prepared", "Transactions that lock its slots here", &|route| {
+        route.raft.open_transactions().0 as u64
+    });
 }

@@ -5,6 +5,7 @@
 //! run between groups. The session stays on this node, whichever node leads: proposals go to the
 //! leader, and reads run on this node's data once it has applied the index that the leader names.
 
+mod groups;
 mod settle;
 mod waits;
 
@@ -22,7 +23,7 @@ use super::state::{Connection, End, OwnedCommand, owned};
 use crate::node::Node;
 use crate::route::cluster::{self, Kind};
 use crate::route::exec::{self, Transaction};
-use crate::route::{self, CommandEntry, Flow, Waiting, admit};
+use crate::route::{self, At, CommandEntry, Flow, Waiting, admit};
 use crate::session::Session;
 
 /// A group is complete once it has this many commands, or the bytes below.
@@ -32,6 +33,10 @@ const GROUP_LEN_AIM: usize = 1 << 20;
 const NO_CLUSTER: CommandError = CommandError::known(
     "CLUSTERDOWN This node belongs to no cluster yet: RAFT.CLUSTER INIT or JOIN",
 );
+
+/// The error for keys of several slots under `cross-slot no`.
+const CROSS_SLOT: CommandError =
+    CommandError::known("CROSSSLOT Keys in request don't hash to the same slot");
 
 /// One command of a group.
 enum Slot {
@@ -206,8 +211,11 @@ impl Lane for ThroughLog {
         };
         let kind = cluster::classify(parts.session, entry, args);
         let way = way_of(raft, node, parts.session, kind);
-        let leads = raft.leads();
-        let is_alone = way.is_none() || !leads && parts.session.moves || node.pause.any();
+        // With several groups, leading group 0 says nothing about a command.
+        let has_groups = node.several_groups().is_some();
+        let leads = raft.leads() && !has_groups;
+        let is_alone =
+            way.is_none() || !leads && !has_groups && parts.session.moves || node.pause.any();
         if !self.group.slots.is_empty() && is_alone
             || way.is_some_and(|way| !self.group.admits(way))
         {
@@ -223,7 +231,7 @@ impl Lane for ThroughLog {
             return Submitted::Done;
         }
         if kind == Kind::Local {
-            if !leads && !self.caught_up && must_catch_up(raft, parts.session, entry) {
+            if !leads && !self.caught_up && must_catch_up(node, raft, parts.session, entry) {
                 return Submitted::Wait(Wait::OwnWrites);
             }
             self.caught_up = false;
@@ -236,7 +244,20 @@ impl Lane for ThroughLog {
             refuse_and_keep_transaction_state(parts, kind, NO_CLUSTER);
             return Submitted::Done;
         }
-        if !leads && let Some(reply) = cluster::moved(parts.session, raft, (kind, entry), args) {
+        if !node.settings.cross_slot() && cluster::crosses_slots(parts.session, (kind, entry), args)
+        {
+            if !self.group.slots.is_empty() {
+                return Submitted::Later;
+            }
+            refuse_and_keep_transaction_state(parts, kind, CROSS_SLOT);
+            return Submitted::Done;
+        }
+        if !leads
+            && let Some(reply) = cluster::moved(node, parts.session, raft, (kind, entry), args)
+        {
+            if !self.group.slots.is_empty() {
+                return Submitted::Later;
+            }
             route::send(node, parts.session, &reply, parts.output);
             route::after_command(parts.session);
             return Submitted::Done;
@@ -247,7 +268,9 @@ impl Lane for ThroughLog {
         }
         match kind {
             Kind::Watch | Kind::AfterBarrier => return Submitted::Wait(Wait::Barrier(kind)),
-            Kind::OnLeader if leads => return run_here(parts, entry, args),
+            Kind::OnLeader if raft.leads() || has_groups && entry.at == At::OnlyLeader => {
+                return run_here(parts, entry, args);
+            }
             Kind::OnLeader => return Submitted::Wait(Wait::Leader),
             _ => {}
         }
@@ -293,6 +316,9 @@ impl Lane for ThroughLog {
                 connection.wait_for_followers(raft, wanted, timeout).await
             }
             Wait::For(waiting) => connection.wait(waiting, command).await,
+            Wait::Barrier(Kind::Watch) if connection.node.several_groups().is_some() => {
+                connection.watch_in_groups(command).await
+            }
             Wait::Barrier(kind) => connection.after_barrier(raft, kind, command).await,
             Wait::Leader => connection.run_at_leader(raft, command).await,
             Wait::Scripts => {
@@ -312,11 +338,15 @@ impl Lane for ThroughLog {
 /// Whether a server command must wait until this node has delivered all writes that the leader has
 /// acknowledged to this node's clients. Otherwise SUBSCRIBE could receive messages that were
 /// published before it.
-fn must_catch_up(raft: &RaftNode, session: &Session, entry: &CommandEntry) -> bool {
-    !raft.applied().has_delivered_answered()
-        && session.queue.is_none()
+fn must_catch_up(node: &Node, raft: &RaftNode, session: &Session, entry: &CommandEntry) -> bool {
+    let is_behind = |raft: &RaftNode| !raft.applied().has_delivered_answered();
+    session.queue.is_none()
         && !entry.is_of_engine()
         && !entry.row.flags.has(Flags::NOT_QUEUED)
+        && match node.several_groups() {
+            Some(groups) => groups.voting().iter().any(|raft| is_behind(raft)),
+            None => is_behind(raft),
+        }
 }
 
 /// Whether the client reads this node's data although it may be stale.
@@ -364,7 +394,7 @@ fn refuse_and_keep_transaction_state(parts: Parts<'_>, kind: Kind, error: Comman
         }
         Kind::Exec => {
             session.discard();
-            admit::discarded(&error)
+            if error == CROSS_SLOT { error } else { admit::discarded(&error) }
         }
         _ => error,
     };

@@ -18,6 +18,7 @@ use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::effects::{Effects, EventClass, Wait};
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::record::Record;
+use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::DbIndex;
 use holdfast_raft::batch::Items;
 use holdfast_raft::{Outcome, Refusal};
@@ -62,6 +63,9 @@ enum Turn {
 impl Blocked {
     /// [`Blocked::serve`] in a cluster. Returns at once; the work runs in tasks.
     pub(super) fn serve_through_log(&self, node: &Arc<Node>, ready: Vec<Key>) {
+        if node.replica.engine.keyspace().is_partial() {
+            self.send_on_strays(node, &ready);
+        }
         if node.replica.raft().is_some_and(|raft| !raft.leads()) {
             // Some clients may have blocked just after this node stepped down.
             self.move_away();
@@ -88,6 +92,20 @@ impl Blocked {
             node.replica.blocked.through_log.ended.fetch_add(1, SeqCst);
             node.replica.blocked.through_log.turned.notify_waiters();
         });
+    }
+
+    /// Makes the clients that wait for keys of another Raft group continue there.
+    fn send_on_strays(&self, node: &Node, keys: &[Key]) {
+        let slots = node.replica.engine.keyspace().slots();
+        let strays: Vec<u64> = {
+            let inner = self.inner();
+            let foreign = keys.iter().filter(|(_, key)| !slots.contains(slot_of(key)));
+            let arrivals = foreign.filter_map(|key| inner.by_key.get(key)).flatten().copied();
+            arrivals
+                .filter(|arrival| inner.waiters.get(arrival).is_some_and(|one| !one.claimed))
+                .collect()
+        };
+        strays.into_iter().for_each(|arrival| self.send_on(arrival));
     }
 
     fn is_awaited_by_others(&self, key: &Key) -> bool {
@@ -332,8 +350,17 @@ impl Blocked {
         let (reply, took_us) = match outcome {
             Ok(outcomes) => match outcomes.into_iter().next() {
                 Some(Outcome::Reply { reply, took_us, .. }) => (reply, took_us),
+                Some(Outcome::Bounced(_)) => {
+                    self.send_on(arrival);
+                    return Served::Yes;
+                }
                 Some(Outcome::Wait(wait)) => {
                     self.unclaim(arrival);
+                    if node.replica.engine.keyspace().is_partial() {
+                        // A split leaves claimed clients where they are.
+                        let keys = self.inner().waiters.get(&arrival).map(|one| one.keys.clone());
+                        self.send_on_strays(node, &keys.unwrap_or_default());
+                    }
                     return Served::No(Some(wait));
                 }
                 Some(Outcome::Transaction(_)) | None => {

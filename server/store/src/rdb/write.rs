@@ -35,6 +35,14 @@ impl<W: Write> Output<W> {
         self.inner.write_all(bytes)
     }
 
+    fn end(mut self) -> io::Result<u64> {
+        self.put(&[opcode::END])?;
+        let crc = self.crc.take().unwrap_or(0);
+        self.put(&crc.to_le_bytes())?;
+        self.inner.flush()?;
+        Ok(self.len)
+    }
+
     fn flush_sink(&mut self, sink: &mut Sink) -> io::Result<()> {
         self.put(&sink.bytes)?;
         sink.bytes.clear();
@@ -46,6 +54,17 @@ fn push_aux(sink: &mut Sink, name: &[u8], value: &[u8]) {
     sink.byte(opcode::AUX);
     sink.string(name);
     sink.string(value);
+}
+
+fn head(aux: &[(&[u8], &[u8])], locks: &[u8]) -> Sink {
+    let mut sink = Sink::plain();
+    sink.raw(MAGIC);
+    sink.raw(format!("{RDB_VERSION_WRITTEN:04}").as_bytes());
+    for (name, value) in aux {
+        push_aux(&mut sink, name, value);
+    }
+    push_aux(&mut sink, AUX_LOCKS, locks);
+    sink
 }
 
 /// Writes a whole snapshot, with `aux` among the fields at its beginning. `progress` is called with
@@ -62,13 +81,7 @@ pub fn write<W: Write>(
     mut progress: impl FnMut(u64) -> io::Result<()>,
 ) -> io::Result<Written> {
     let mut out = Output { inner: out, len: 0, crc: checksum.then_some(0) };
-    let mut sink = Sink::plain();
-    sink.raw(MAGIC);
-    sink.raw(format!("{RDB_VERSION_WRITTEN:04}").as_bytes());
-    for (name, value) in aux {
-        push_aux(&mut sink, name, value);
-    }
-    push_aux(&mut sink, AUX_LOCKS, snapshot.locks());
+    let mut sink = head(aux, snapshot.locks());
     if snapshot.detail() == Detail::Replica {
         push_aux(&mut sink, AUX_PLACEMENT, &keyspace.placement().to_le_bytes());
         for marks in snapshot.marks() {
@@ -102,10 +115,36 @@ pub fn write<W: Write>(
         out.flush_sink(&mut sink)?;
         progress(keys)?;
     }
-    sink.byte(opcode::END);
-    out.flush_sink(&mut sink)?;
-    let crc = out.crc.take().unwrap_or(0);
-    out.put(&crc.to_le_bytes())?;
-    out.inner.flush()?;
-    Ok(Written { len: out.len, keys })
+    Ok(Written { len: out.end()?, keys })
+}
+
+/// Writes one file from the snapshots of several keyspaces that have no key in common.
+pub struct Joined<W>(Output<W>);
+
+impl<W: Write> Joined<W> {
+    /// Writes the beginning of the file. `locks` is the result of `Locks::save`.
+    ///
+    /// # Errors
+    /// Errors of `out`.
+    pub fn begin(out: W, aux: &[(&[u8], &[u8])], locks: &[u8]) -> io::Result<Self> {
+        let mut out = Output { inner: out, len: 0, crc: Some(0) };
+        out.flush_sink(&mut head(aux, locks))?;
+        Ok(Self(out))
+    }
+
+    /// Appends libraries or keys in the format of the file.
+    ///
+    /// # Errors
+    /// Errors of the output.
+    pub fn put(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.0.put(bytes)
+    }
+
+    /// Writes the end of the file. Returns its length.
+    ///
+    /// # Errors
+    /// Errors of the output.
+    pub fn end(self) -> io::Result<u64> {
+        self.0.end()
+    }
 }

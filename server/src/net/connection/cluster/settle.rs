@@ -8,12 +8,12 @@ use holdfast_engine::time::UnixMillis;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::batch::Items;
 use holdfast_raft::forward::{Publication, ReadPoint, Request, Response};
-use holdfast_raft::{Outcome, RaftNode, Refusal};
+use holdfast_raft::{Bounce, Outcome, RaftNode, Refusal};
 
 use super::super::state::{Connection, End};
 use super::{Gathered, Slot, Way};
 use crate::route::run::waiting_for_keys;
-use crate::route::{self, Waiting, admit, cluster, deliver, exec, forwarded};
+use crate::route::{self, Waiting, admit, cluster, exec, forwarded};
 
 /// Delay before retrying commands that reached a node which has just lost leadership.
 const RETRY: Duration = Duration::from_millis(2);
@@ -28,6 +28,10 @@ impl Connection {
         group: Gathered,
     ) -> Result<(), End> {
         let Gathered { items, slots, publications, way } = group;
+        if way != Way::Publish && self.node.several_groups().is_some() {
+            let outcomes = self.run_in_groups(items, &slots).await?;
+            return self.answer(slots, outcomes).await;
+        }
         match way {
             Way::Log => self.settle_writes(raft, items, slots).await,
             Way::Publish => self.publish(raft, publications, slots).await,
@@ -38,8 +42,8 @@ impl Connection {
                 if self.waiting_for(reached).await?.is_err() {
                     return self.read_at_leader(raft, items, slots).await;
                 }
-                self.read_here(raft, raft.applied().now(), slots);
-                Ok(())
+                let left = self.read_here(raft, raft.applied().now(), slots);
+                self.read_after_split(left).await
             }
             Way::Read => {
                 let point = raft.read();
@@ -49,8 +53,8 @@ impl Connection {
                 };
                 match point {
                     Ok(ReadPoint::Here(now)) => {
-                        self.read_here(raft, now, slots);
-                        Ok(())
+                        let left = self.read_here(raft, now, slots);
+                        self.read_after_split(left).await
                     }
                     Ok(ReadPoint::AtLeader) => self.read_at_leader(raft, items, slots).await,
                     Err(refusal) => self.refuse(slots, refusal).await,
@@ -94,17 +98,27 @@ impl Connection {
                 if self.session.tracking.is_some() && !raft.leads() {
                     self.wait_for_tracked_keys(raft, next).await;
                 }
-                self.answer(raft, slots, outcomes).await
+                self.answer(slots, outcomes).await
             }
             Err(refusal) => self.refuse(slots, refusal).await,
         }
     }
 
-    /// Runs reads on this node's data.
-    fn read_here(&mut self, raft: &RaftNode, now: UnixMillis, slots: Vec<Slot>) {
-        for slot in slots {
-            let reply = match slot {
-                Slot::Known(reply) => reply,
+    /// Answers the reads that the first split of the cluster has overtaken.
+    async fn read_after_split(&mut self, slots: Vec<Slot>) -> Result<(), End> {
+        if slots.is_empty() {
+            return Ok(());
+        }
+        let outcomes = vec![Outcome::Bounced(Bounce::Moved); slots.len()];
+        Box::pin(self.answer(slots, outcomes)).await
+    }
+
+    /// Runs reads on this node's data. Returns those that are left, because the group was split.
+    fn read_here(&mut self, raft: &RaftNode, now: UnixMillis, slots: Vec<Slot>) -> Vec<Slot> {
+        let mut slots = slots.into_iter();
+        while let Some(slot) = slots.next() {
+            let reply = match &slot {
+                Slot::Known(reply) => reply.clone(),
                 Slot::One(entry, command) => {
                     let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
                     let now = now.max(raft.applied().now());
@@ -113,8 +127,12 @@ impl Connection {
                 }
                 Slot::Transaction(..) => unreachable!("Invariant: a transaction is proposed"),
             };
+            if self.node.replica.engine.keyspace().is_partial() {
+                return std::iter::once(slot).chain(slots).collect();
+            }
             self.reply_in_order(&reply);
         }
+        Vec::new()
     }
 
     /// Runs reads on the leader, because only it has the state or this node is too far behind.
@@ -125,14 +143,14 @@ impl Connection {
         slots: Vec<Slot>,
     ) -> Result<(), End> {
         if raft.leads() {
-            match self.waiting_for(raft.read()).await? {
+            let left = match self.waiting_for(raft.read()).await? {
                 Ok(_) => self.read_here(raft, raft.applied().now(), slots),
                 Err(refusal) => return self.refuse(slots, refusal).await,
-            }
-            return Ok(());
+            };
+            return self.read_after_split(left).await;
         }
         match self.waiting_for(raft.read_at_leader(items)).await? {
-            Ok(outcomes) => self.answer(raft, slots, outcomes).await,
+            Ok(outcomes) => self.answer(slots, outcomes).await,
             Err(refusal) => self.refuse(slots, refusal).await,
         }
     }
@@ -173,7 +191,7 @@ impl Connection {
     /// Waits until this node has applied what a tracking client has just written, and with it has
     /// entered the keys that the client read in a transaction or script. If that takes too long,
     /// the client must drop all that it has cached.
-    async fn wait_for_tracked_keys(&self, raft: &RaftNode, next: u64) {
+    pub(super) async fn wait_for_tracked_keys(&self, raft: &RaftNode, next: u64) {
         let applied = raft.applied().delivers(next);
         if tokio::time::timeout(OWN_WRITES_PATIENCE, applied).await.is_err() {
             self.node.tracking.invalidate_all(&self.node.clients, self.session.client.id);
@@ -182,7 +200,7 @@ impl Connection {
 
     /// Whether the client's own commands may send messages to it. These must not come before the
     /// replies.
-    fn may_message_itself(&self) -> bool {
+    pub(super) fn may_message_itself(&self) -> bool {
         self.session.tracking.is_some() || self.session.is_subscriber()
     }
 
@@ -192,14 +210,13 @@ impl Connection {
     }
 
     /// Answers the commands of a group that was applied.
-    async fn answer(
-        &mut self,
-        raft: &Arc<RaftNode>,
-        slots: Vec<Slot>,
-        outcomes: Vec<Outcome>,
-    ) -> Result<(), End> {
+    async fn answer(&mut self, slots: Vec<Slot>, outcomes: Vec<Outcome>) -> Result<(), End> {
         let mut outcomes = outcomes.into_iter();
         for slot in slots {
+            let mut outcome = if matches!(slot, Slot::Known(_)) { None } else { outcomes.next() };
+            if matches!(outcome, Some(Outcome::Bounced(_))) {
+                outcome = Box::pin(self.run_after_split(&slot)).await?;
+            }
             let (entry, command) = match slot {
                 Slot::Known(reply) => {
                     self.reply_in_order(&reply);
@@ -207,7 +224,7 @@ impl Connection {
                 }
                 Slot::Transaction(entry, command, transaction) => {
                     let (node, session) = (&self.node, &mut self.session);
-                    let (reply, took_ns) = match outcomes.next() {
+                    let (reply, took_ns) = match outcome {
                         Some(Outcome::Transaction(Some((done, took_us)))) => {
                             let done = (done, took_us * 1000);
                             let scratch = &mut self.scratch;
@@ -217,7 +234,7 @@ impl Connection {
                         }
                         Some(Outcome::Transaction(None)) => (Reply::NilArray, 0),
                         Some(Outcome::Reply { reply, took_us, .. }) => (reply, took_us * 1000),
-                        Some(Outcome::Wait(_)) | None => {
+                        Some(Outcome::Wait(_) | Outcome::Bounced(_)) | None => {
                             (Reply::error(CommandError::from(Refusal::Unknown)), 0)
                         }
                     };
@@ -232,25 +249,24 @@ impl Connection {
                 }
                 Slot::One(entry, command) => (entry, command),
             };
-            match outcomes.next() {
+            match outcome {
                 Some(Outcome::Reply { reply, hits, misses, took_us }) => {
                     self.scratch.tally.lookups(hits, misses);
                     let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
                     let (node, client) = (&self.node, &self.session.client);
                     let (took_ns, failed) = (took_us * 1000, reply.is_error());
                     self.scratch.tally.note(node, client, (entry, &args), took_ns, failed);
-                    let db = self.session.db;
-                    deliver::note_grant(node, client, (entry.row, &args), db, &reply);
+                    self.note_reply(entry, &args, &reply);
                     self.reply_in_order(&reply);
                 }
                 Some(Outcome::Wait(wait)) => {
                     if let route::Answer::Wait(Waiting::Keys { timeout, reply }) =
                         waiting_for_keys(wait)
                     {
-                        self.park(raft, entry, &command, timeout, &reply).await?;
+                        self.park(entry, &command, timeout, &reply).await?;
                     }
                 }
-                Some(Outcome::Transaction(_)) | None => {
+                Some(Outcome::Transaction(_) | Outcome::Bounced(_)) | None => {
                     self.reply_in_order(&Reply::error(CommandError::from(Refusal::Unknown)));
                 }
             }

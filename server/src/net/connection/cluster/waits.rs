@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use holdfast_commands::lock::acquire::aged;
 use holdfast_engine::effects::Wait;
 use holdfast_engine::handler::Handler;
@@ -19,7 +20,7 @@ use super::super::waits::{deadline, unblocked_error};
 use super::refuse_and_keep_transaction_state;
 use crate::node::Node;
 use crate::route::cluster::{self, Kind};
-use crate::route::{self, CommandEntry, Flow, deliver};
+use crate::route::{self, CommandEntry, Flow, groups};
 use crate::session::client::Unblock;
 
 /// How often WAIT checks how far the followers are.
@@ -52,7 +53,6 @@ impl Connection {
     /// replies.
     pub(super) async fn park(
         &mut self,
-        raft: &Arc<RaftNode>,
         entry: &'static CommandEntry,
         command: &OwnedCommand,
         timeout: Option<Duration>,
@@ -61,6 +61,19 @@ impl Connection {
         let (began, until) = (Instant::now(), deadline(timeout));
         self.session.client.shown.timed.store(until.is_some(), Relaxed);
         let reads = matches!(entry.row.handler, Handler::Wait(_));
+        let mut fixed = None;
+        if reads && let Some(groups) = self.node.several_groups().map(Arc::clone) {
+            // The wait may begin anew in another group, and `$` must keep its meaning.
+            let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+            match self.waiting_for(groups.arguments_of_wait(self.session.db, &args)).await? {
+                Ok(args) => fixed = Some(args),
+                Err(error) => {
+                    self.reply_in_order(&Reply::error(error));
+                    return Ok(());
+                }
+            }
+        }
+        let command = fixed.as_ref().unwrap_or(command);
         let reply = loop {
             let waited_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
             let borrowed: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
@@ -68,10 +81,13 @@ impl Connection {
                 0 => command.clone(),
                 ms => aged(&borrowed, ms).unwrap_or_else(|| command.clone()),
             };
-            let waited = if reads || raft.leads() {
-                self.wait_here(raft, entry, &command, (until, reads)).await?
-            } else {
-                self.wait_at_leader(raft, entry, &command, until).await?
+            let waited = match groups::raft_of_keys(&self.node, entry.row, &borrowed) {
+                Some(raft) if raft.leads() || reads && raft.running().is_some() => {
+                    self.wait_here(&raft, entry, &command, (until, reads)).await?
+                }
+                Some(raft) if !reads => self.wait_at_leader(&raft, entry, &command, until).await?,
+                // A read of a group that this node does not hold is repeated until it finds something.
+                _ => Waited::Again,
             };
             match waited {
                 Waited::Served(reply) => break reply,
@@ -88,15 +104,14 @@ impl Connection {
                 }
             }
             // A key may have appeared while the client was in no queue.
-            match self.run_waiting(raft, entry, &command, false).await? {
+            match self.run_waiting(None, entry, &command).await? {
                 Ran::Reply(reply) => break reply,
                 Ran::Waits(_) | Ran::NotNow => {}
             }
         };
         self.scratch.tally.record(&self.node, entry.id, 0, reply.is_error());
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-        let (node, client, db) = (&self.node, &self.session.client, self.session.db);
-        deliver::note_grant(node, client, (entry.row, &args), db, &reply);
+        self.note_reply(entry, &args, &reply);
         self.reply_in_order(&reply);
         self.session.client.hold_pushes(false);
         Ok(())
@@ -124,7 +139,8 @@ impl Connection {
         command: &OwnedCommand,
         (until, reads): (Option<Instant>, bool),
     ) -> Result<Waited, End> {
-        if reads {
+        let node = groups::node_of(raft);
+        if reads && raft.group() == 0 {
             // If this node were behind the leader, `$` would stand for an older id, and XREAD BLOCK
             // would return entries that were there before it.
             let caught_up = raft.applied().reaches(self.session.seen_index);
@@ -134,21 +150,21 @@ impl Connection {
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         let (client, db) = (Arc::clone(&self.session.client), self.session.db);
         let touch = self.session.touch;
-        self.node.replica.blocked.park(&self.node, client, (entry.row, &args), db, touch);
+        node.replica.blocked.park(node, client, (entry.row, &args), db, touch);
         let outcome = self.wait_until(until).await;
         if outcome.is_ok() && !self.session.client.is_unblocked() {
             // The command may have been proposed already. Then this waits for its outcome.
             let step = Duration::from_millis(1);
-            while !self.node.replica.blocked.leave_unless_claimed(self.session.client.id)
+            while !node.replica.blocked.leave_unless_claimed(self.session.client.id)
                 && !self.session.client.is_unblocked()
             {
                 self.wait_until(Some(Instant::now() + step)).await?;
             }
         }
-        self.node.replica.blocked.leave(self.session.client.id);
+        node.replica.blocked.leave(self.session.client.id);
         let ended = self.session.client.end_block();
         if let (Err(_), Some(Unblock::Served(reply, db))) = (&outcome, &ended) {
-            self.node.replica.blocked.give_back(&self.node, entry.row, &args, *db, reply);
+            node.replica.blocked.give_back(node, entry.row, &args, *db, reply);
         }
         outcome?;
         Ok(match ended {
@@ -205,7 +221,7 @@ impl Connection {
                 self.session.client.end_block();
                 return Ok(Waited::Again);
             }
-            match self.run_waiting(raft, entry, command, true).await? {
+            match self.run_waiting(Some(raft), entry, command).await? {
                 Ran::Reply(reply) => {
                     self.session.client.end_block();
                     return Ok(Waited::Served(reply));
@@ -220,13 +236,12 @@ impl Connection {
     }
 
     /// Proposes a waiting command. If the client disconnects meanwhile, a lock granted to it is
-    /// released.
+    /// released. `turn` is the Raft whose leader has given the command its turn, if any.
     async fn run_waiting(
         &mut self,
-        raft: &Arc<RaftNode>,
+        turn: Option<&Arc<RaftNode>>,
         entry: &'static CommandEntry,
         command: &OwnedCommand,
-        is_turn: bool,
     ) -> Result<Ran, End> {
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         self.session.refresh_user(&self.node.acl);
@@ -238,11 +253,18 @@ impl Connection {
         items.sent_by(cluster::sender_of_waiting(&self.node, self.session.client.id));
         items.command(self.session.db, self.session.touch, &args);
         self.session.client.hold_pushes(true);
-        let proposing = Arc::clone(raft);
+        let Some(raft) = turn.or(self.node.replica.raft()).map(Arc::clone) else {
+            return Ok(Ran::NotNow);
+        };
+        let (proposing, is_turn) = (Arc::clone(&raft), turn.is_some());
+        let groups = self.node.several_groups().map(Arc::clone);
         let mut proposed = tokio::spawn(async move {
-            match is_turn {
-                true => proposing.propose_turn(items).await,
-                false => proposing.propose(items).await,
+            match groups {
+                _ if is_turn => proposing.propose_turn(items).await,
+                Some(groups) => {
+                    Ok((0, groups.run(items).await.into_iter().collect::<Result<_, _>>()?))
+                }
+                None => proposing.propose(items).await,
             }
         });
         let told = match self.waiting_for(&mut proposed).await {
@@ -260,7 +282,9 @@ impl Connection {
         };
         let ran = match told.unwrap_or(Err(Refusal::Unknown)) {
             Ok((next, outcomes)) => {
-                self.session.seen_index = self.session.seen_index.max(next);
+                if raft.group() == 0 {
+                    self.session.seen_index = self.session.seen_index.max(next);
+                }
                 raft.applied().note_answered(next);
                 match outcomes.into_iter().next() {
                     Some(Outcome::Reply { reply, took_us, .. }) => {
@@ -269,7 +293,7 @@ impl Connection {
                         Ran::Reply(reply)
                     }
                     Some(Outcome::Wait(wait)) => Ran::Waits(wait),
-                    Some(Outcome::Transaction(_)) | None => Ran::NotNow,
+                    Some(Outcome::Transaction(_) | Outcome::Bounced(_)) | None => Ran::NotNow,
                 }
             }
             Err(Refusal::NotLeader | Refusal::NoQuorum | Refusal::Paused) => Ran::NotNow,
@@ -291,11 +315,10 @@ impl Connection {
         let until = deadline(timeout);
         self.session.client.shown.timed.store(until.is_some(), Relaxed);
         self.session.client.begin_block();
-        let mut index = 0;
+        let mut rafts = self.all_rafts(raft);
         let mut found;
         let ended = loop {
-            // Without a leader the number is unknown, and 0 is assumed.
-            (index, found) = self.waiting_for(raft.acked_at(index)).await?.unwrap_or((index, 0));
+            found = self.least_acked(&mut rafts).await?;
             let now = Instant::now();
             if found >= wanted || until.is_some_and(|until| now >= until) {
                 break self.session.client.end_block();
@@ -366,7 +389,9 @@ impl Connection {
 
     /// Waits, 5 s at most, until this node has delivered the messages of its clients' writes.
     pub(super) async fn catch_up(&mut self, raft: &Arc<RaftNode>) -> Result<(), End> {
-        let caught_up = raft.applied().delivers_answered();
+        let rafts =
+            self.node.several_groups().map_or_else(|| vec![Arc::clone(raft)], |all| all.voting());
+        let caught_up = join_all(rafts.iter().map(|raft| raft.applied().delivers_answered()));
         let _ = self.waiting_for(tokio::time::timeout(CATCH_UP_PATIENCE, caught_up)).await?;
         Ok(())
     }

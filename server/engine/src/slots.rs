@@ -3,6 +3,40 @@
 /// Number of hash slots.
 pub const SLOTS: u16 = 16_384;
 
+/// Consecutive slots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SlotRange {
+    /// The first slot.
+    pub first: u16,
+    /// The slot after the last one.
+    pub end: u16,
+}
+
+impl SlotRange {
+    /// Every slot.
+    pub const ALL: Self = Self { first: 0, end: SLOTS };
+    /// No slot.
+    pub const NONE: Self = Self { first: 0, end: 0 };
+
+    /// Whether the slot is one of them.
+    #[must_use]
+    pub fn contains(self, slot: u16) -> bool {
+        (self.first..self.end).contains(&slot)
+    }
+
+    /// The last slot.
+    #[must_use]
+    pub fn last(self) -> u16 {
+        self.end.saturating_sub(1)
+    }
+}
+
+impl std::fmt::Display for SlotRange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}-{}", self.first, self.last())
+    }
+}
+
 /// The slot of a key.
 #[must_use]
 pub fn slot_of(key: &[u8]) -> u16 {
@@ -22,12 +56,23 @@ fn tag(key: &[u8]) -> &[u8] {
 
 /// CRC-16/XMODEM: polynomial 0x1021, from 0.
 fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, byte| {
-        (0..8).fold(crc ^ u16::from(*byte) << 8, |crc: u16, _| {
-            if crc & 0x8000 == 0 { crc << 1 } else { crc << 1 ^ 0x1021 }
-        })
-    })
+    bytes.iter().fold(0, |crc, byte| crc << 8 ^ CRC_OF_BYTE[usize::from((crc >> 8) as u8 ^ byte)])
 }
+
+static CRC_OF_BYTE: [u16; 256] = {
+    let mut table = [0; 256];
+    let mut byte = 0;
+    while byte < table.len() {
+        let (mut crc, mut bit) = ((byte as u16) << 8, 0);
+        while bit < 8 {
+            crc = if crc & 0x8000 == 0 { crc << 1 } else { crc << 1 ^ 0x1021 };
+            bit += 1;
+        }
+        table[byte] = crc;
+        byte += 1;
+    }
+    table
+};
 
 #[cfg(test)]
 mod tests {

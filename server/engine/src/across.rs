@@ -1,0 +1,145 @@
+//! One Raft group's part of a transaction across groups.
+//!
+//! A step whose keys belong to one group runs there. A step on keys of several groups runs in the
+//! coordinator, which borrows the other groups' keys and returns those that have changed. Each
+//! function here locks its shards once, so no read sees a borrowed key or half of a part.
+
+use bytes::Bytes;
+
+use crate::context::Context;
+use crate::dump::packed::{pack, unpack};
+use crate::effects::{Effects, EventClass};
+use crate::engine::Engine;
+use crate::error::CommandError;
+use crate::host::Host;
+use crate::keyspace::{LockMode, Plan, View};
+use crate::record::Record;
+use crate::time::{DbIndex, UnixMillis};
+use crate::transaction::{Replies, Step, Watch, may_run};
+
+/// A key that its group lends to the coordinator, or gets back from it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Loan {
+    /// Its database.
+    pub db: DbIndex,
+    /// The key.
+    pub key: Bytes,
+    /// Its encoded record; empty if the key is absent, or has not been read yet.
+    pub record: Bytes,
+}
+
+/// What one group does in a transaction.
+#[derive(Clone, Copy)]
+pub struct Part<'a> {
+    /// The steps that run in this group.
+    pub steps: &'a [Step<'a>],
+    /// The watched keys of this group.
+    pub watches: &'a [Watch],
+    /// The keys that it lends, borrows or gets back.
+    pub loans: &'a [Loan],
+    /// The context of the steps.
+    pub context: Context,
+    /// Their host.
+    pub host: &'a dyn Host,
+}
+
+impl Engine {
+    /// Checks the watches and conditions of a part, and reads the keys that it lends. Changes
+    /// nothing. Returns `None` if the transaction must not run.
+    ///
+    /// # Errors
+    /// `BUSY …` if the shards could not be locked.
+    pub fn prepare_part(&self, part: Part<'_>) -> Result<Option<Vec<Loan>>, CommandError> {
+        let mut view = self.view_of(part, LockMode::Read)?;
+        let runs = may_run(part.steps, part.watches, &mut view);
+        Ok(runs.then(|| part.loans.iter().map(|loan| read(loan, &mut view)).collect()))
+    }
+
+    /// Runs the coordinator's part with the keys that it has borrowed. Returns the replies, and the
+    /// borrowed keys that have changed; `None` if a watch or a condition fails.
+    ///
+    /// # Errors
+    /// If the shards could not be locked or a record is damaged. Nothing has changed then.
+    pub fn decide_part(
+        &self,
+        part: Part<'_>,
+        effects: &mut Effects,
+    ) -> Result<Option<(Replies, Vec<Loan>)>, CommandError> {
+        let records = records_of(part.loans, part.context.now)?;
+        let mut view = self.view_of(part, LockMode::Write)?;
+        if !may_run(part.steps, part.watches, &mut view) {
+            return Ok(None);
+        }
+        let mut quiet = Effects::new(EventClass::NONE);
+        let mut before = Vec::with_capacity(records.len());
+        for (loan, record) in part.loans.iter().zip(records) {
+            store(loan, record, &mut view, &mut quiet);
+            if let Some(record) = view.get_mut(&loan.key, &mut quiet) {
+                // A write of the same value then shows as a change, which WATCH must see.
+                record.set_version(0);
+            }
+            before.push(read(loan, &mut view));
+        }
+        let replies = self.run_in_view(part.steps, &mut view, effects).into_iter().collect();
+        let mut changed = Vec::new();
+        for loan in before {
+            let after = read(&loan, &mut view);
+            view.remove(&loan.key, &mut quiet);
+            if after != loan {
+                changed.push(after);
+            }
+        }
+        effects.garbage.append(&mut quiet.garbage);
+        Ok(Some((replies, changed)))
+    }
+
+    /// Stores the keys that a prepared part gets back, and runs its steps. The events of those
+    /// keys are the coordinator's.
+    ///
+    /// # Errors
+    /// As [`Engine::decide_part`].
+    pub fn finish_part(
+        &self,
+        part: Part<'_>,
+        effects: &mut Effects,
+    ) -> Result<Replies, CommandError> {
+        let records = records_of(part.loans, part.context.now)?;
+        let mut view = self.view_of(part, LockMode::Write)?;
+        let mut wake_ups = Effects::new(EventClass::NONE);
+        for (loan, record) in part.loans.iter().zip(records) {
+            store(loan, record, &mut view, &mut wake_ups);
+        }
+        effects.notices.append(&mut wake_ups.notices);
+        effects.garbage.append(&mut wake_ups.garbage);
+        Ok(self.run_in_view(part.steps, &mut view, effects).into_iter().collect())
+    }
+
+    fn view_of<'a>(&'a self, part: Part<'a>, mode: LockMode) -> Result<View<'a>, CommandError> {
+        let lent = part.loans.iter().map(|loan| self.place(loan.db, &loan.key));
+        let plan = match self.plan_of_transaction(part.steps, part.watches) {
+            plan if part.loans.is_empty() => plan,
+            Plan::Nothing => Plan::Some(lent.collect()),
+            Plan::Some(places) => Plan::Some(lent.chain(places).collect()),
+            Plan::One(_) | Plan::Db(_) | Plan::All => Plan::All,
+        };
+        View::lock(self.keyspace(), &plan, mode, part.context, part.host)
+    }
+}
+
+fn records_of(loans: &[Loan], now: UnixMillis) -> Result<Vec<Option<Record>>, CommandError> {
+    let records: Result<_, _> = loans.iter().map(|loan| unpack(&loan.record, now)).collect();
+    records.map_err(|error| CommandError::new(format!("ERR a key of another group: {error}")))
+}
+
+fn read(loan: &Loan, view: &mut View<'_>) -> Loan {
+    view.select(loan.db);
+    Loan { record: pack(view.peek(&loan.key), view.now()).into(), ..loan.clone() }
+}
+
+fn store(loan: &Loan, record: Option<Record>, view: &mut View<'_>, effects: &mut Effects) {
+    view.select(loan.db);
+    match record {
+        Some(record) => view.put(record, effects),
+        None => _ = view.remove(&loan.key, effects),
+    }
+}

@@ -1,0 +1,193 @@
+//! What nodes tell one another outside of Raft: their maps, and messages for subscribers.
+//!
+//! Each node sends its map to each other node after a change, and periodically. A node without a
+//! replica of a group learns from this who leads it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use holdfast_engine::keyspace::DbSize;
+use holdfast_engine::time::DbIndex;
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+
+use super::map::Route;
+use super::message::{Message, News, Size};
+use super::table::{Groups, locked};
+use crate::forward::{Publication, Request, Response};
+use crate::node::RaftNode;
+use crate::types::{Member, NodeId};
+
+/// How often a node sends its map while nothing changes.
+const TELL_EVERY: Duration = Duration::from_millis(300);
+
+/// How often a leader counts the keys of its groups.
+const MEASURE_EVERY: Duration = Duration::from_secs(1);
+
+/// Maximum time for the answer of a node.
+const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Maximum number of messages that wait for one node. Further ones are dropped.
+const RELAYED_MAX: usize = 1 << 16;
+
+/// Maximum number of messages in one request.
+const RELAYED_AT_ONCE: usize = 1024;
+
+impl Groups {
+    /// Keeps the map up to date, and starts the tasks of several groups once there are several.
+    pub(super) async fn follow(self: Arc<Self>) {
+        let mut changes = self.home.directory.changes();
+        while !self.are_several() || self.home.running().is_none() {
+            let _ = changes.changed().await;
+        }
+        tokio::spawn(Arc::clone(&self).keep_replicas());
+        tokio::spawn(Arc::clone(&self).measure());
+        tokio::spawn(Arc::clone(&self).tend(Arc::clone(&self.home)));
+        loop {
+            self.look();
+            self.meet_nodes();
+            self.drop_idle_captures();
+            let _ = timeout(TELL_EVERY, changes.changed()).await;
+        }
+    }
+
+    /// Starts a task for each new node, and ends those of removed nodes.
+    fn meet_nodes(self: &Arc<Self>) {
+        let (nodes, mut relays) = (self.nodes(), locked(&self.relays));
+        relays.retain(|id, _| nodes.contains_key(id));
+        for id in nodes.into_keys().filter(|id| *id != self.id()) {
+            relays.entry(id).or_insert_with(|| {
+                let (relay, messages) = mpsc::channel(RELAYED_MAX);
+                let groups = Arc::clone(self);
+                tokio::spawn(async move {
+                    tokio::select! {
+                        () = groups.tell(id) => {}
+                        () = groups.pass_on(id, messages) => {}
+                    }
+                });
+                relay
+            });
+        }
+    }
+
+    /// Sends a request to a node; `None` if it does not answer.
+    pub(super) async fn ask_node(&self, id: NodeId, request: &Request) -> Option<Response> {
+        self.forwarder(0).ask_member(id, &Member::default(), request, ANSWER_PATIENCE).await.ok()
+    }
+
+    async fn tell(&self, id: NodeId) {
+        let mut changes = self.map.subscribe();
+        loop {
+            self.ask_node(id, &Message::News { news: self.news() }.request()).await;
+            let _ = timeout(TELL_EVERY, changes.changed()).await;
+        }
+    }
+
+    fn news(&self) -> News {
+        let views = self.map().routes().iter().map(|route| route.view.clone()).collect();
+        let served = self.replicas().into_iter().filter(|raft| serves(raft));
+        let sizes = locked(&self.sizes);
+        let serves =
+            served.map(|raft| (raft.group, sizes.get(&raft.group).cloned().unwrap_or_default()));
+        News { from: self.id(), views, serves: serves.collect() }
+    }
+
+    async fn pass_on(&self, id: NodeId, mut messages: mpsc::Receiver<Publication>) {
+        let mut some = Vec::new();
+        while messages.recv_many(&mut some, RELAYED_AT_ONCE).await > 0 {
+            self.ask_node(id, &Request::Publish(0, std::mem::take(&mut some))).await;
+        }
+    }
+
+    /// Sends a message of the entry that `raft` is applying to the nodes without a replica. Only
+    /// the node that proposed the entry does so, so that no subscriber gets it twice.
+    pub fn relay(&self, raft: &RaftNode, message: impl Fn() -> Publication) {
+        if raft.group == 0 || !raft.applied().is_proposer.load(Relaxed) {
+            return;
+        }
+        let map = self.map();
+        let Some(route) = map.group(raft.group) else { return };
+        for (_, relay) in locked(&self.relays).iter().filter(|(id, _)| !route.view.has(**id)) {
+            let _ = relay.try_send(message());
+        }
+    }
+
+    /// The time since a node has sent news, or since this node was started.
+    pub(super) fn silent_for(&self, id: NodeId) -> Duration {
+        locked(&self.heard).get(&id).map_or(self.home.started, |heard| heard.at).elapsed()
+    }
+
+    /// Whether a node has sent news lately.
+    pub(super) fn answers(&self, id: NodeId) -> bool {
+        let at = locked(&self.heard).get(&id).map(|heard| heard.at);
+        id == self.id() || at.is_some_and(|at| at.elapsed() < self.home.lost_after())
+    }
+
+    /// Whether a group has a leader that reaches a majority, as far as this node knows.
+    #[must_use]
+    pub fn is_up(&self, route: &Route) -> bool {
+        let (group, leader) = (route.view.id, route.view.leader);
+        if !self.are_several() {
+            return self.home.sees_quorum();
+        }
+        serves(&route.raft)
+            || self.answers(leader)
+                && locked(&self.heard).get(&leader).is_some_and(|of| of.serves.contains_key(&group))
+    }
+
+    /// Counts the keys of the groups that this node leads and some other node lacks.
+    async fn measure(self: Arc<Self>) {
+        loop {
+            let (map, nodes) = (self.map(), self.nodes().len());
+            // On another thread, because it waits for shards that a long command holds.
+            let sizes = tokio::task::spawn_blocking(move || {
+                let wanted = |route: &&Route| route.raft.leads() && route.view.voters.len() < nodes;
+                map.routes()
+                    .iter()
+                    .filter(wanted)
+                    .map(|route| (route.view.id, sizes_of(&route.raft)))
+                    .collect()
+            });
+            let sizes = sizes.await.unwrap_or_default();
+            *locked(&self.sizes) = sizes;
+            sleep(MEASURE_EVERY).await;
+        }
+    }
+
+    /// The numbers of keys and expiries in all groups. Those of a group without a replica on this
+    /// node are about a second old.
+    #[must_use]
+    pub fn sizes(&self) -> Vec<(DbIndex, DbSize)> {
+        let mut all: BTreeMap<DbIndex, DbSize> = BTreeMap::new();
+        for Route { view, raft } in self.map().routes() {
+            let told = || locked(&self.heard).get(&view.leader)?.serves.get(&view.id).cloned();
+            let sizes = raft.running().map(|_| sizes_of(raft)).or_else(told);
+            for size in sizes.into_iter().flatten() {
+                let sum = all.entry(size.db).or_default();
+                let ttls_ms = i128::from(sum.avg_ttl_ms) * sum.expires as i128
+                    + i128::from(size.avg_ttl_ms) * i128::from(size.expires);
+                sum.keys += size.keys as usize;
+                sum.expires += size.expires as usize;
+                sum.avg_ttl_ms = (ttls_ms / sum.expires.max(1) as i128) as i64;
+            }
+        }
+        all.into_iter().collect()
+    }
+}
+
+fn serves(raft: &RaftNode) -> bool {
+    raft.leads() && raft.has_quorum() && raft.held().is_none()
+}
+
+fn sizes_of(raft: &RaftNode) -> Vec<Size> {
+    let sizes = raft.surroundings.engine().keyspace().sizes(raft.applied().now());
+    let size = |(db, of): (DbIndex, DbSize)| Size {
+        db,
+        keys: of.keys as u64,
+        expires: of.expires as u64,
+        avg_ttl_ms: of.avg_ttl_ms,
+    };
+    sizes.into_iter().map(size).collect()
+}

@@ -1,0 +1,86 @@
+//! The content of [`Request::Groups`].
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use holdfast_engine::slots::SlotRange;
+use holdfast_engine::time::DbIndex;
+
+use super::map::GroupView;
+use crate::across::codec::{Wire, wire_enum, wire_struct};
+use crate::forward::Request;
+use crate::types::{GroupId, LogId, NodeId};
+
+/// A request of another node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Message {
+    /// For a leader: run these reads, if the group owns exactly `slots`.
+    Query { slots: SlotRange, items: Bytes },
+    /// For a leader: take the next step of an order. OK if it is carried out, nil if not yet.
+    Order { order: Order },
+    /// For any node: what the sender knows.
+    News { news: News },
+    /// For any node: hold a replica of a group, whose committed entry `since` names it as a learner.
+    Hold { group: GroupId, since: LogId },
+    /// For a member: begin a snapshot of a group that the backup `id` has frozen below index `next`.
+    Capture { id: u64, group: GroupId, next: u64 },
+    /// For the same member: the next bytes of that snapshot. Nil if none are ready, none at the end.
+    Fetch { id: u64, group: GroupId },
+    /// For any node: drop the snapshots of a backup.
+    Cancel { id: u64 },
+}
+
+/// What an operator wants of a group. An order can be repeated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Order {
+    /// Make the node a voter.
+    Add { node: NodeId },
+    /// Remove the node, unless fewer than `voters_min` voters would be left.
+    Remove { node: NodeId, voters_min: u32 },
+    /// Make the node the leader.
+    Lead { node: NodeId },
+    /// Skip the entry at which members are held.
+    Skip { index: u64 },
+}
+
+/// What a node tells the others, periodically and after each change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct News {
+    pub(super) from: NodeId,
+    pub(super) views: Vec<GroupView>,
+    /// The groups that it leads with a majority, and the sizes of their databases.
+    pub(super) serves: BTreeMap<GroupId, Vec<Size>>,
+}
+
+/// The size of a database in one group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Size {
+    pub(super) db: DbIndex,
+    pub(super) keys: u64,
+    pub(super) expires: u64,
+    pub(super) avg_ttl_ms: i64,
+}
+
+wire_struct!(Size: db, keys, expires, avg_ttl_ms);
+wire_struct!(News: from, views, serves);
+wire_enum!(Order:
+    1 => Add { node },
+    2 => Remove { node, voters_min },
+    3 => Lead { node },
+    4 => Skip { index },
+);
+wire_enum!(Message:
+    1 => Query { slots, items },
+    2 => Order { order },
+    3 => News { news },
+    4 => Hold { group, since },
+    5 => Capture { id, group, next },
+    6 => Fetch { id, group },
+    7 => Cancel { id },
+);
+
+impl Message {
+    pub(super) fn request(&self) -> Request {
+        Request::Groups(self.encoded())
+    }
+}

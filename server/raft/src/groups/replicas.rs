@@ -1,0 +1,295 @@
+//! Starts and discards this node's replicas of all groups but 0.
+//!
+//! A replica comes from a split, from a leader that has made this node a learner, or from the map,
+//! if this node has missed the split. It is discarded once a committed membership lacks this node.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::Ordering::Release;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+
+use holdfast_engine::context::Context;
+use holdfast_engine::slots::SlotRange;
+use openraft::async_runtime::watch::WatchReceiver;
+
+use super::directory::{Place, Places, Stage};
+use super::map::GroupView;
+use super::table::{Groups, locked};
+use crate::across::ledger::Ledger;
+use crate::cluster::refused;
+use crate::identity::Identity;
+use crate::node::{Options, RaftNode, StartError};
+use crate::surroundings::Surroundings;
+use crate::threads::run_long;
+use crate::types::{GroupId, LogId, Vote};
+
+/// A removed replica stays this long, so that the commands on their way through it can end.
+const LINGER: Duration = Duration::from_secs(2);
+
+impl RaftNode {
+    /// Its group.
+    #[must_use]
+    pub fn group(&self) -> GroupId {
+        self.group
+    }
+
+    /// The server's side of it.
+    #[must_use]
+    pub fn surroundings(&self) -> &dyn Surroundings {
+        &*self.surroundings
+    }
+
+    /// The number of transactions across groups that are prepared in this replica, and the number
+    /// of decisions that it keeps for other groups.
+    #[must_use]
+    pub fn open_transactions(&self) -> (usize, usize) {
+        let ledger = self.applied.ledger();
+        (ledger.prepared.len(), ledger.decided.len())
+    }
+
+    /// Runs a task until it ends or the replica leaves this node.
+    pub fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
+        let raft = Arc::clone(self);
+        tokio::spawn(async move { raft.until_retired(task).await });
+    }
+
+    /// `None` if the replica leaves this node before the work is done.
+    pub(crate) async fn until_retired<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        if self.group == 0 {
+            return Some(work.await);
+        }
+        let mut retired = self.retired.subscribe();
+        tokio::select! {
+            done = work => Some(done),
+            _ = retired.wait_for(|retired| *retired) => None,
+        }
+    }
+
+    pub(crate) fn home(&self) -> &Self {
+        self.home.as_deref().unwrap_or(self)
+    }
+
+    pub(crate) fn slots(&self) -> SlotRange {
+        self.surroundings.engine().keyspace().slots()
+    }
+
+    /// Whether it is one of several groups.
+    pub(crate) fn is_partial(&self) -> bool {
+        self.slots() != SlotRange::ALL
+    }
+
+    pub(crate) fn floor(&self) -> Option<LogId> {
+        *self.floor.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn set_floor(&self, floor: LogId) {
+        *self.floor.write().unwrap_or_else(PoisonError::into_inner) = Some(floor);
+    }
+
+    /// Whether a view proves that this replica is no member. Invariant: a learner has raised its
+    /// floor before it becomes a voter, so no older view makes a voter forget its log.
+    fn is_removed_in(&self, view: &GroupView) -> bool {
+        let Some(running) = self.running() else { return false };
+        let own = *running.raft.metrics().borrow_watched().membership_config.log_id();
+        let at = Some(view.members_at);
+        self.group != 0 && !view.has(running.id) && at > self.floor() && at >= own
+    }
+}
+
+impl Groups {
+    fn with_places<T>(&self, work: impl FnOnce(&Places) -> T) -> T {
+        run_long(|| work(&self.home.directory.lock()))
+    }
+
+    /// Starts the replicas that are on disk, and removes what is left of discarded ones.
+    pub(super) async fn open_replicas(self: &Arc<Self>) -> Result<(), StartError> {
+        let Some(running) = self.home.running() else { return Ok(()) };
+        let places = self.home.directory.lock().all()?;
+        for log in running.log.others() {
+            let Some(place) = places.iter().find(|place| place.has_had(log)) else {
+                return Err(self.incomplete("the Raft log has a group that is not in 'groups'"));
+            };
+            if place.stage == Stage::Gone || place.log() != log {
+                running.log.beside(log).discard()?;
+            }
+        }
+        for place in places {
+            self.are_several.store(true, Release);
+            match place.stage {
+                Stage::Gone => self.remove_files(&place),
+                Stage::New | Stage::Started => self.start_replica(place).await?,
+            }
+        }
+        Ok(())
+    }
+
+    fn incomplete(&self, what: &str) -> StartError {
+        StartError::Refused(format!(
+            "{what}: remove this node on another member (RAFT.NODE REMOVE {}), delete {} and let it \
+             join anew",
+            self.id(),
+            self.home.options.dir.display()
+        ))
+    }
+
+    fn remove_files(&self, place: &Place) {
+        // If this fails, the next start tries again.
+        let _ = self.with_places(|places| std::fs::remove_dir_all(places.dir(place)));
+    }
+
+    async fn start_replica(self: &Arc<Self>, place: Place) -> Result<(), StartError> {
+        let identity = Identity::load(&self.home.options.dir)?;
+        let (Some(home), Some(identity)) = (self.home.running(), identity) else { return Ok(()) };
+        let log = home.log.beside(place.log());
+        if place.stage == Stage::New {
+            log.begin_with(Vote { leader_id: place.floor.leader_id, committed: false }).await?;
+            self.with_places(|places| places.write(&Place { stage: Stage::Started, ..place }))?;
+        } else if log.is_empty() {
+            return Err(self.incomplete(&format!("the Raft log lacks group {}", place.group)));
+        }
+        let dir = self.with_places(|places| places.dir(&place));
+        let raft = self.new_raft(place.group, Options { dir, ..self.home.options.clone() });
+        raft.set_floor(place.floor);
+        raft.run_on(&identity, log).await?;
+        locked(&self.replicas).insert(place.group, Arc::clone(&raft));
+        raft.spawn(Arc::clone(self).tend(Arc::clone(&raft)));
+        self.machine.started(&raft);
+        let first = raft.slots().first;
+        let leads_old = |old: &Arc<RaftNode>| old.leads() && old.slots().end == first;
+        let is_alone = GroupView::of(&raft).is_some_and(|view| view.voters.len() == 1);
+        if place.stage == Stage::New && (is_alone || self.replicas().iter().any(leads_old)) {
+            raft.spawn(campaign(Arc::clone(&raft)));
+        }
+        self.look();
+        Ok(())
+    }
+
+    /// Makes the replicas match the map, until one cannot be started.
+    pub(super) async fn keep_replicas(self: Arc<Self>) {
+        let mut changes = self.home.directory.changes();
+        let mut removed_at = BTreeMap::new();
+        loop {
+            if let Err(error) = self.place_replicas(&mut removed_at).await {
+                let _ = self.failed.set(error.to_string());
+                return;
+            }
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = tokio::time::sleep(LINGER), if !removed_at.is_empty() => {}
+            }
+        }
+    }
+
+    async fn place_replicas(
+        self: &Arc<Self>,
+        removed_at: &mut BTreeMap<GroupId, Instant>,
+    ) -> Result<(), StartError> {
+        let _placing = self.placing.lock().await;
+        for place in self.with_places(|places| self.places_to_start(places))? {
+            self.start_replica(place).await?;
+        }
+        for view in self.map().routes().iter().map(|route| &route.view) {
+            let Some(replica) = self.replica(view.id).filter(|own| own.is_removed_in(view)) else {
+                removed_at.remove(&view.id);
+                continue;
+            };
+            if removed_at.entry(view.id).or_insert_with(Instant::now).elapsed() >= LINGER {
+                self.discard(&replica, view.members_at).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The replicas that splits have made. If there are none: empty ones for the splits that this
+    /// node has missed, because it got a later snapshot of the old group.
+    fn places_to_start(&self, places: &Places) -> io::Result<Vec<Place>> {
+        places.create()?;
+        let (all, replicas) = (places.all()?, self.replicas());
+        let mut new: Vec<Place> =
+            all.iter().copied().filter(|place| place.stage == Stage::New).collect();
+        if !new.is_empty() {
+            return Ok(new);
+        }
+        for view in self.map().routes().iter().map(|route| &route.view) {
+            let is_known = view.id == 0 || all.iter().any(|place| place.group == view.id);
+            let will_split = replicas.iter().any(|old| old.slots().contains(view.slots.first));
+            if view.voters.contains(&self.id()) && !is_known && !will_split {
+                let place = Place::first(view.id);
+                places.make_room(&place)?;
+                places.write(&place)?;
+                new.push(place);
+            }
+        }
+        Ok(new)
+    }
+
+    /// Holds a replica of a group, whose committed entry `since` names this node as a learner.
+    pub(super) async fn hold(self: &Arc<Self>, group: GroupId, since: LogId) -> Result<(), String> {
+        if self.machine.is_full() {
+            return Err(refused(format!("node {} has reached its maxmemory", self.id())));
+        }
+        let _placing = self.placing.lock().await;
+        let place = self.with_places(|places| {
+            let mut place = places.read(group)?.unwrap_or(Place::first(group));
+            if group == 0 || since < place.floor {
+                return Err(io::Error::other("the members of the group have changed meanwhile"));
+            }
+            if since > place.floor {
+                if place.stage == Stage::Gone {
+                    (place.generation, place.stage) = (place.generation + 1, Stage::New);
+                }
+                place.floor = since;
+                places.make_room(&place)?;
+                places.write(&place)?;
+            }
+            Ok(place)
+        });
+        let failed = |error: StartError| refused(format!("node {}: {error}", self.id()));
+        let place = place.map_err(|error| failed(error.into()))?;
+        match self.replica(group) {
+            Some(replica) => replica.set_floor(place.floor),
+            None => self.start_replica(place).await.map_err(failed)?,
+        }
+        Ok(())
+    }
+
+    /// Discards a replica that the committed entry `floor` does not name.
+    async fn discard(&self, replica: &RaftNode, floor: LogId) -> io::Result<()> {
+        let place = self.with_places(|places| places.read(replica.group))?;
+        let (Some(place), Some(running)) = (place, replica.running()) else { return Ok(()) };
+        locked(&self.replicas).remove(&replica.group);
+        replica.retired.send_replace(true);
+        // Waits for the entry that is being applied. Both fail only if Raft has stopped already.
+        drop(replica.pause().await);
+        let _ = running.raft.shutdown().await;
+        running.end();
+        self.with_places(|places| places.write(&Place { stage: Stage::Gone, floor, ..place }))?;
+        running.log.discard()?;
+        self.remove_files(&place);
+        let engine = replica.surroundings.engine();
+        engine.keyspace().set_slots(SlotRange::NONE);
+        *replica.applied.ledger() = Ledger::default();
+        if let Ok(mut effects) =
+            engine.take_over(engine.stage(), Context::at(replica.applied.now(), 0))
+        {
+            replica.surroundings.deliver(&mut effects);
+        }
+        tracing::info!("group {} has left this node", replica.group);
+        self.home.directory.announce();
+        Ok(())
+    }
+}
+
+/// Begins the first election of a new group at once, because its clients wait. The other members
+/// may not have applied the split yet, so it tries a few times.
+async fn campaign(raft: Arc<RaftNode>) {
+    const WAITS_MS: [u64; 3] = [20, 60, 120];
+    let Some(running) = raft.running() else { return };
+    for wait_ms in WAITS_MS {
+        if raft.wait_for_leader(Duration::from_millis(wait_ms)).await.leader.is_some() {
+            return;
+        }
+        let _ = running.raft.trigger().elect(false).await;
+    }
+}

@@ -1,0 +1,103 @@
+//! Applies a split: each member cuts its engine in two, and no data moves between nodes.
+//!
+//! The new group begins with a snapshot that is equal on all members. It has the members, the time,
+//! the token counter and the tagged replies of the old group.
+//!
+//! Invariant: that snapshot is on disk before the old group goes on. So no snapshot of the old group
+//! lacks keys that exist nowhere else.
+
+use std::io;
+
+use holdfast_engine::CommandError;
+use holdfast_engine::context::Context;
+use holdfast_engine::effects::Notice;
+use holdfast_engine::slots::SlotRange;
+use holdfast_engine::time::DbIndex;
+
+use super::{GroupState, Run};
+use crate::across::ledger::{Ledger, Needs, Saved};
+use crate::applied::{Applied, Position};
+use crate::groups::directory::{FIRST_ENTRY, Place};
+use crate::outcome::Outcome;
+use crate::shared::Shared;
+use crate::snapshot::Store;
+use crate::threads::run_long;
+use crate::types::{GroupId, StoredMembership};
+
+impl Run<'_> {
+    /// Checks that the group can be split now.
+    pub(super) fn may_split(
+        &self,
+        applied: &Applied,
+        slots: SlotRange,
+        at: u16,
+    ) -> Result<(), Outcome> {
+        self.check_slots(slots)?;
+        if !slots.contains(at) || at == slots.first {
+            return Err(CommandError::known("ERR both groups must get a slot").into());
+        }
+        if self.node.has_source() {
+            let text = "ERR a cluster that replicates a server has one group: REPLICAOF NO ONE";
+            return Err(CommandError::known(text).into());
+        }
+        let members = applied.position().membership;
+        let members = members.membership();
+        if members.get_joint_config().len() > 1 || members.learner_ids().next().is_some() {
+            let text = "ERR the members of the group are changing: split it afterwards";
+            return Err(CommandError::known(text).into());
+        }
+        let all = Needs { all: true, ..Needs::default() };
+        applied.ledger().claim(&all, self.now).map_err(Outcome::Bounced)
+    }
+
+    /// Gives the slots from `at` on to `group`.
+    pub(super) fn split(
+        &mut self,
+        state: &GroupState<'_>,
+        new: (u16, GroupId),
+        context: Context,
+    ) -> io::Result<()> {
+        run_long(|| self.cut(state, new, context))?;
+        // Clients that wait for keys of the new group must wait there.
+        let databases = 0..self.node.engine().keyspace().databases();
+        self.effects.notices.extend(databases.map(|db| Notice::ReadyDb(DbIndex(db))));
+        Ok(())
+    }
+
+    fn cut(
+        &self,
+        state: &GroupState<'_>,
+        (at, group): (u16, GroupId),
+        context: Context,
+    ) -> io::Result<()> {
+        let (directory, node) = state.directory.ok_or(io::ErrorKind::Unsupported)?;
+        // Locked before the slots are given up. Otherwise this node would take itself for one that
+        // has missed the split.
+        let places = directory.lock();
+        let (engine, old) = (self.node.engine(), state.applied.position());
+        let upper = engine.stage();
+        let cut = engine.keyspace().split_off(at, upper.keyspace(), &self.host(false));
+        cut.map_err(|error| io::Error::other(error.to_string()))?;
+        let members = old.membership.membership();
+        // There is a place already if the entry is applied again after a restart.
+        if members.get_node(node).is_some() && places.read(group)?.is_none() {
+            let position = Position {
+                last: Some(FIRST_ENTRY),
+                membership: StoredMembership::new(Some(FIRST_ENTRY), members.clone()),
+                sequence: context.sequence,
+                next_member: 0,
+                now_ms: self.now.0,
+                protocol: old.protocol.max(self.header.protocol),
+            };
+            let mut shared = Shared::default();
+            shared.group = Saved::of(upper.keyspace(), &Ledger::default());
+            let place = Place::first(group);
+            let store = Store::open(&places.make_room(&place)?)?;
+            store.write_first(&upper, &position, (state.once, &shared))?;
+            places.write(&place)?;
+        }
+        drop(places);
+        directory.announce();
+        Ok(())
+    }
+}

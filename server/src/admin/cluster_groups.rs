@@ -1,0 +1,60 @@
+//! Raft groups as the shards of Redis Cluster.
+//!
+//! A group's leader is the master of its slots, and its other voters are replicas. In Redis a node
+//! belongs to one shard. So CLUSTER NODES shows a node that leads any group as a master, and any
+//! other node as a replica of the leader of group 0.
+
+use holdfast_engine::slots::SlotRange;
+use holdfast_raft::cluster::{MemberStatus, Status};
+use holdfast_raft::groups::Route;
+
+use crate::node::Node;
+
+/// A Raft group that has had a leader.
+pub(super) struct Shard<'a> {
+    pub(super) slots: SlotRange,
+    /// During an election this is the last leader, because clients that find no slots give up.
+    pub(super) leader: &'a MemberStatus,
+    pub(super) followers: Vec<&'a MemberStatus>,
+    /// Whether it has a leader that reaches a majority.
+    pub(super) is_up: bool,
+}
+
+impl<'a> Shard<'a> {
+    /// All shards in the order of their slots. `status` is that of group 0.
+    pub(super) fn all(node: &Node, status: &'a Status) -> Vec<Self> {
+        let shard = |slots, leader, is_up, votes: &dyn Fn(&MemberStatus) -> bool| {
+            let members = status.members.iter();
+            let followers = members.clone().filter(|one| one.id != leader && votes(one)).collect();
+            Some(Self {
+                slots,
+                leader: members.clone().find(|one| one.id == leader)?,
+                followers,
+                is_up,
+            })
+        };
+        let Some(groups) = node.several_groups() else {
+            let is_up = status.leader.is_some() && status.quorum && status.held.is_none();
+            let only = status
+                .last_leader
+                .and_then(|leader| shard(SlotRange::ALL, leader, is_up, &|one| one.voter));
+            return only.into_iter().collect();
+        };
+        let of_route = |route @ Route { view, .. }: &Route| {
+            shard(view.slots, view.leader, groups.is_up(route), &|one| {
+                view.voters.contains(&one.id)
+            })
+        };
+        groups.map().routes().iter().filter_map(of_route).collect()
+    }
+
+    /// The leader, then the followers.
+    pub(super) fn members(&self) -> impl Iterator<Item = &'a MemberStatus> {
+        std::iter::once(self.leader).chain(self.followers.iter().copied())
+    }
+
+    /// As [`Shard::members`], without lost followers, so that no client connects to them.
+    pub(super) fn reachable(&self) -> impl Iterator<Item = &'a MemberStatus> {
+        self.members().filter(|member| member.id == self.leader.id || !member.is_lost)
+    }
+}

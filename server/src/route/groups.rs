@@ -1,0 +1,206 @@
+//! The server's side of several Raft groups: one [`Node`] for each, and how to find it.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use holdfast_commands::would_wait;
+use holdfast_engine::CommandError;
+use holdfast_engine::command::{Args, Flags, Group};
+use holdfast_engine::effects::Effects;
+use holdfast_engine::handler::{Command, Handler, ScriptName};
+use holdfast_engine::keyspace::DbSize;
+use holdfast_engine::keyspace::locks::LockCounts;
+use holdfast_engine::slots::slot_of;
+use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_raft::applied::Applied;
+use holdfast_raft::batch::Decoder;
+use holdfast_raft::groups::Machine;
+use holdfast_raft::{Outcome, RaftNode, Refusal, Surroundings};
+
+use super::live::Live;
+use super::member::Member;
+use super::table::{CommandEntry, table};
+use super::{deliver, forwarded};
+use crate::context;
+use crate::node::Node;
+use crate::node::holders::Holders;
+use crate::node::replica::Replica;
+use crate::session::Kill;
+
+fn member_of(raft: &RaftNode) -> &Member {
+    let surroundings: &dyn Any = raft.surroundings();
+    surroundings
+        .downcast_ref()
+        .expect("Invariant: a server's Raft has a member as its surroundings")
+}
+
+/// The node with the data of a Raft's group.
+#[must_use]
+pub fn node_of(raft: &RaftNode) -> &Arc<Node> {
+    &member_of(raft).node
+}
+
+/// Calls `visit` with the node of each group that this process holds. `home` is that of group 0.
+pub fn each(home: &Node, mut visit: impl FnMut(&Node)) {
+    match home.several_groups() {
+        Some(groups) => groups.replicas().iter().for_each(|raft| visit(node_of(raft))),
+        None => visit(home),
+    }
+}
+
+/// The sum of a number over the groups that this process holds.
+pub fn sum<T: Default + std::ops::AddAssign>(home: &Node, number: impl Fn(&Replica) -> T) -> T {
+    let mut sum = T::default();
+    each(home, |node| sum += number(&node.replica));
+    sum
+}
+
+/// The statistics of locks in the groups that this process holds.
+#[must_use]
+pub fn lock_counts(home: &Node) -> LockCounts {
+    let total = |count: fn(&LockCounts) -> &AtomicU64| {
+        sum(home, |replica| count(&replica.engine.keyspace().locks().counts).load(Relaxed)).into()
+    };
+    LockCounts {
+        granted: total(|counts| &counts.granted),
+        released: total(|counts| &counts.released),
+        expired: total(|counts| &counts.expired),
+        broken: total(|counts| &counts.broken),
+    }
+}
+
+/// The sizes of the databases in the groups that this process holds, without the mean TTL.
+#[must_use]
+pub fn sizes(home: &Node) -> Vec<(DbIndex, DbSize)> {
+    let mut all: BTreeMap<DbIndex, DbSize> = BTreeMap::new();
+    each(home, |node| {
+        for (db, size) in node.replica.engine.keyspace().sizes(node.now()) {
+            let sum = all.entry(db).or_default();
+            sum.keys += size.keys;
+            sum.expires += size.expires;
+            sum.expired += size.expired;
+            sum.table_bytes += size.table_bytes;
+            sum.expiry_bytes += size.expiry_bytes;
+        }
+    });
+    all.into_iter().collect()
+}
+
+/// The greatest token that a group of this process has given out.
+#[must_use]
+pub fn last_token(home: &Node) -> u64 {
+    let mut last = 0;
+    each(home, |node| last = last.max(node.replica.engine.keyspace().locks().token()));
+    last
+}
+
+/// The node with this process's copy of a slot.
+///
+/// # Errors
+/// If this process does not hold the slot's group.
+pub fn holding(home: &Arc<Node>, slot: u16) -> Result<Arc<Node>, CommandError> {
+    let Some(map) = home.several_groups().map(|groups| groups.map()) else {
+        return Ok(Arc::clone(home));
+    };
+    let route = map.owner(slot).filter(|route| route.raft.running().is_some());
+    route.map(|route| Arc::clone(node_of(&route.raft))).ok_or_else(|| {
+        CommandError::new(format!("ERR this node does not hold slot {slot}: see RAFT.GROUP LIST"))
+    })
+}
+
+/// The Raft in which a blocking command waits. `None` if no single group is known to own its keys.
+#[must_use]
+pub fn raft_of_keys(node: &Node, row: &Command, args: Args<'_>) -> Option<Arc<RaftNode>> {
+    let Some(groups) = node.several_groups() else { return node.replica.raft().map(Arc::clone) };
+    let (map, mut slots) = (groups.map(), Vec::new());
+    row.each_named_key(args, |key| slots.push(slot_of(key)));
+    let route = map.owner(*slots.first()?)?;
+    slots.iter().all(|slot| route.view.slots.contains(*slot)).then(|| Arc::clone(&route.raft))
+}
+
+/// Lets EVALSHA on this node find a script that EVAL has run in any group.
+pub fn remember_script(home: &Node, entry: &CommandEntry, args: Args<'_>) {
+    if matches!((entry.row.handler, entry.row.script), (Handler::Script(_), ScriptName::Text))
+        && home.several_groups().is_some()
+    {
+        // Cannot fail: the script has run.
+        let _ = home.replica.engine.restore_script(args[1], false);
+    }
+}
+
+/// This process, as its groups see it.
+#[derive(Debug)]
+pub struct Server {
+    /// The node of group 0.
+    pub home: Arc<Node>,
+    /// The seed that determines the order of keys.
+    pub hash_seed: u64,
+    /// Starts the tasks of a further replica.
+    pub start_tasks: fn(&Arc<RaftNode>),
+}
+
+impl Machine for Server {
+    fn surroundings(&self, applied: Arc<Applied>) -> Arc<dyn Surroundings> {
+        let databases = self.home.replica.engine.keyspace().databases();
+        let holders = Holders::new(self.home.settings.admin_port() != 0);
+        let replica = Replica::new(databases, self.hash_seed, Some(applied), holders);
+        Arc::new(Member::new(Arc::new(self.home.with_replica(replica))))
+    }
+
+    fn attach(&self, raft: &Arc<RaftNode>) {
+        node_of(raft).replica.set_raft(Arc::clone(raft));
+    }
+
+    fn started(&self, raft: &Arc<RaftNode>) {
+        (self.start_tasks)(raft);
+    }
+
+    fn lacks_replicas(&self) {
+        // They would miss invalidations. A client drops its cache when it is disconnected.
+        if self.home.tracking.any() {
+            let clients = self.home.clients.all();
+            let tracking = clients.iter().filter(|client| self.home.tracking.is_on(client.id));
+            tracking.for_each(|client| client.kill(Kill::Now));
+        }
+    }
+
+    fn read(&self, raft: &RaftNode, decoder: &Decoder<'_>, now: UnixMillis) -> Outcome {
+        let (member, args) = (member_of(raft), &decoder.args[..]);
+        let (node, Ok(entry)) = (&member.node, table().resolve(args)) else {
+            return CommandError::from(Refusal::NoQuorum).into();
+        };
+        let caller = decoder
+            .rules
+            .map(|rules| (member.user_of(rules), forwarded::stand_in(node, String::new())));
+        let context = context::new(decoder.db, now, decoder.touch);
+        let mut effects = Effects::new(deliver::wanted_events(node));
+        let began_us = node.clock.monotonic_us();
+        let live = Live::new(node).by(caller);
+        let read = node.replica.engine.run(entry.row, args, context, &live, &mut effects);
+        let took_us = node.clock.monotonic_us().saturating_sub(began_us);
+        if let Some(wait) = effects.wait.take() {
+            return Outcome::Wait(wait);
+        }
+        if read.misses > 0 && matches!(entry.row.handler, Handler::Read(_)) {
+            deliver::note_misses(node, decoder.db, entry.row, args, &mut effects);
+        }
+        if !effects.is_quiet() {
+            deliver::deliver(node, &mut effects, None);
+        }
+        Outcome::Reply { reply: read.reply, hits: read.hits, misses: read.misses, took_us }
+    }
+
+    fn blocks(&self, row: &Command, args: Args<'_>) -> bool {
+        row.flags.has(Flags::BLOCKING) && (row.group != Group::Stream || would_wait(args))
+    }
+
+    fn is_full(&self) -> bool {
+        self.home.is_full()
+    }
+
+    fn replicas(&self) -> usize {
+        self.home.settings.raft_replicas() as usize
+    }
+}

@@ -1,0 +1,105 @@
+//! Checks the design of many Raft groups in one cluster by visiting every state of small models.
+//! `--nocapture` prints the number of states and the counterexamples.
+//!
+//! [`split`] cuts a group in two, and the new half moves to another node. [`commit`] is two-phase
+//! commit of transactions over several groups. Both take Raft itself for granted: a committed entry
+//! stays, and all members apply the same entries in the same order. Then each part of the design is
+//! left out in turn, and the search must find a counterexample.
+
+mod commit;
+mod split;
+
+use std::fmt::Debug;
+use std::hash::Hash;
+use std::time::Instant;
+
+use stateright::{Checker, HasDiscoveries, Model};
+
+use commit::Commit;
+use split::Split;
+
+use crate::DEADLINE;
+
+/// Visits every state and asserts that all properties hold.
+fn assert_holds<M>(name: &str, model: M)
+where
+    M: Model + Send + Sync + 'static,
+    M::State: Clone + Debug + Hash + PartialEq + Send + Sync,
+    M::Action: Clone + Debug + PartialEq,
+{
+    let began = Instant::now();
+    let checker = model.checker().threads(2).timeout(DEADLINE).spawn_dfs().join();
+    let states = checker.unique_state_count();
+    println!("{name}: holds in {states} states, {:.1} s", began.elapsed().as_secs_f64());
+    assert!(checker.is_done() && began.elapsed() < DEADLINE, "{name}: the walk did not end");
+    checker.assert_properties();
+}
+
+/// Finds a short path to a state that violates this property, and prints it.
+fn assert_refuted<M>(name: &str, model: M, property: &'static str)
+where
+    M: Model + Send + Sync + 'static,
+    M::State: Clone + Debug + Hash + PartialEq + Send + Sync,
+    M::Action: Clone + Debug + PartialEq,
+{
+    let found = HasDiscoveries::AnyOf([property].into());
+    let checker = model.checker().threads(2).timeout(DEADLINE).finish_when(found);
+    let checker = checker.spawn_bfs().join();
+    println!("{name}: refuted after {} states", checker.unique_state_count());
+    let path = checker.discovery(property);
+    let path = path.unwrap_or_else(|| panic!("{name}: {property}, although a part is left out"));
+    println!("  not so: {property}");
+    for action in path.into_actions() {
+        println!("    {action:?}");
+    }
+}
+
+#[test]
+fn a_group_splits_and_moves_without_loss() {
+    assert_holds("split and move", Split { omission: None });
+}
+
+#[test]
+fn every_part_of_split_and_move_is_needed() {
+    use split::Omission::{Floor, KeptReplica, MapVersion, Snapshot, SnapshotOrder, Tombstone};
+    for (omission, property) in [
+        (MapVersion, split::ACKNOWLEDGED_IS_KEPT),
+        (Snapshot, split::REPLICAS_ARE_EQUAL),
+        (SnapshotOrder, split::REPLICAS_ARE_EQUAL),
+        (KeptReplica, split::LEADERS_ARE_COMPLETE),
+        (Floor, split::LEADERS_ARE_COMPLETE),
+        (Tombstone, split::LEADERS_ARE_COMPLETE),
+    ] {
+        let model = Split { omission: Some(omission) };
+        assert_refuted(&format!("split and move without {omission:?}"), model, property);
+    }
+}
+
+#[test]
+fn transactions_over_groups_are_atomic_and_isolated() {
+    assert_holds("two-phase commit, 2 groups", Commit::<1> { omission: None });
+    assert_holds("two-phase commit, 3 groups", Commit::<2> { omission: None });
+}
+
+#[test]
+fn every_part_of_two_phase_commit_is_needed() {
+    use commit::Omission::{
+        AllVotes, Epoch, KeptDecision, LockUntilDecision, LoggedDecision, OrderedPrepares,
+        Question, ReplyAfterDecision, Tickets, UnknownOutcome,
+    };
+    for (omission, property) in [
+        (OrderedPrepares, commit::NO_CIRCLE),
+        (AllVotes, commit::ATOMIC),
+        (LoggedDecision, commit::ATOMIC),
+        (LockUntilDecision, commit::ONE_ORDER),
+        (ReplyAfterDecision, commit::TRUTHFUL),
+        (Question, commit::LOCKS_END),
+        (Tickets, commit::ONCE),
+        (Epoch, commit::ATOMIC),
+        (KeptDecision, commit::ATOMIC),
+        (UnknownOutcome, commit::TRUTHFUL),
+    ] {
+        let model = Commit::<2> { omission: Some(omission) };
+        assert_refuted(&format!("two-phase commit without {omission:?}"), model, property);
+    }
+}

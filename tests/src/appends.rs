@@ -1,0 +1,311 @@
+//! Clients that run transactions over several keys, and a check that their history is strictly
+//! serializable.
+//!
+//! A transaction appends its own number to some lists and reads the lengths of others. The final
+//! lists then show which transaction depends on which. These dependencies and the order in real time
+//! must form no cycle (Adya's G0, G1c and G2). A refused transaction must be in no list, and any
+//! other in all of its lists or in none.
+//!
+//! Between transactions the clients use commands that borrow keys of other groups: MSET, which MGET
+//! must see whole, and LMOVE, which must neither lose nor double an element.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use crate::client::{Client, Received, encode};
+use crate::torture::Random;
+use crate::wait::wait_until;
+use crate::wire::Reply;
+
+const CLIENTS: u64 = 4;
+const LISTS: u64 = 12;
+
+/// The lists between which elements move, and the number of those elements.
+const PILES: u64 = 4;
+const ELEMENTS: usize = 8;
+
+/// How long a client waits for a reply.
+const PATIENCE: Duration = Duration::from_secs(15);
+
+/// Why a command has no reply.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Failure {
+    Refused,
+    Unknown,
+}
+
+#[derive(Debug)]
+struct Transaction {
+    /// Ticks of one counter. The first one is also the number that it appends.
+    called: usize,
+    returned: usize,
+    appends: Vec<usize>,
+    reads: Vec<usize>,
+    /// The lengths of the lists: first of `appends`, then of `reads`.
+    lens: Result<Vec<usize>, Failure>,
+}
+
+#[derive(Default)]
+struct Shared {
+    ends: AtomicBool,
+    ticks: AtomicUsize,
+    done: AtomicUsize,
+}
+
+/// The clients, while they run.
+pub struct Appends {
+    shared: Arc<Shared>,
+    threads: Vec<JoinHandle<Vec<Transaction>>>,
+}
+
+/// How many transactions have ended in which way.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Counts {
+    /// With a reply.
+    pub done: usize,
+    /// With an error that says that nothing was done.
+    pub refused: usize,
+    /// With an unknown outcome.
+    pub unknown: usize,
+}
+
+impl Appends {
+    /// Starts clients of these nodes.
+    ///
+    /// # Panics
+    /// If the cluster does not serve.
+    #[must_use]
+    pub fn begin(nodes: &[SocketAddr], seed: u64) -> Self {
+        let fill = format!("MULTI;DEL pile0;RPUSH pile0{};EXEC", " x".repeat(ELEMENTS));
+        insist(nodes[0], &fill);
+        let shared = Arc::<Shared>::default();
+        let threads = (0..CLIENTS).map(|number| {
+            let (nodes, shared) = (nodes.to_vec(), Arc::clone(&shared));
+            std::thread::spawn(move || work(&nodes, Random::new(seed * CLIENTS + number), &shared))
+        });
+        Self { threads: threads.collect(), shared }
+    }
+
+    /// Waits until some more transactions have been answered.
+    ///
+    /// # Panics
+    /// If they are not.
+    #[track_caller]
+    pub fn goes_on(&self) {
+        let wanted = self.shared.done.load(SeqCst) + 50;
+        wait_until("transactions go on", || self.shared.done.load(SeqCst) >= wanted);
+    }
+
+    /// Ends the clients, and checks their history by the data that `node` serves.
+    ///
+    /// # Panics
+    /// If the history is wrong.
+    #[must_use]
+    pub fn end(mut self, node: SocketAddr) -> Counts {
+        self.shared.ends.store(true, SeqCst);
+        let all: Vec<Transaction> =
+            self.threads.drain(..).flat_map(|thread| thread.join().expect("a client")).collect();
+        let lists: String = (0..LISTS).map(|list| format!("LRANGE list{list} 0 -1;")).collect();
+        let lists = insist(node, &format!("MULTI;{lists}EXEC"));
+        check(
+            &all,
+            &lists.elements().iter().map(numbers).collect::<Vec<_>>(),
+            self.shared.ticks.load(SeqCst),
+        );
+        assert_whole(node);
+        let count = |end| all.iter().filter(|one| one.lens.as_ref().err().copied() == end).count();
+        Counts {
+            done: count(None),
+            refused: count(Some(Failure::Refused)),
+            unknown: count(Some(Failure::Unknown)),
+        }
+    }
+}
+
+impl Drop for Appends {
+    fn drop(&mut self) {
+        self.shared.ends.store(true, SeqCst);
+    }
+}
+
+/// Asserts that a server holds no half of an MSET or LMOVE of these clients.
+///
+/// # Panics
+/// If it does.
+pub fn assert_whole(node: SocketAddr) {
+    let piles: String = (0..PILES).map(|pile| format!("LLEN pile{pile};")).collect();
+    let piles = numbers(&insist(node, &format!("MULTI;{piles}EXEC")));
+    assert_eq!(piles.iter().sum::<usize>(), ELEMENTS, "half of an LMOVE");
+    assert_equal(&insist(node, "MGET a b c"));
+}
+
+fn assert_equal(values: &Reply) {
+    assert!(
+        values.elements().windows(2).all(|two| two[0] == two[1]),
+        "half of an MSET: {values:?}"
+    );
+}
+
+fn numbers(reply: &Reply) -> Vec<usize> {
+    match reply {
+        Reply::Int(number) => vec![*number as usize],
+        _ => reply.elements().iter().map(|number| number.int() as usize).collect(),
+    }
+}
+
+/// Sends commands that are separated by `;`. Returns the last reply.
+fn send(client: &mut Client, lines: &str) -> Result<Reply, Failure> {
+    let commands = lines.split(';').map(|line| encode(&line.split(' ').collect::<Vec<_>>()));
+    client.send_raw(&commands.collect::<Vec<_>>().concat()).map_err(|_| Failure::Unknown)?;
+    let mut last = Reply::Nil;
+    for _ in lines.split(';') {
+        let Received::Reply(reply) = client.receive(PATIENCE) else { return Err(Failure::Unknown) };
+        last = reply;
+    }
+    match last {
+        _ if last.is_error("UNKNOWN") => Err(Failure::Unknown),
+        Reply::Error(_) => {
+            let codes = ["CLUSTERDOWN", "TRYAGAIN", "EXECABORT", "LOADING"];
+            assert!(codes.iter().any(|code| last.is_error(code)), "{lines}: {last:?}");
+            Err(Failure::Refused)
+        }
+        reply => Ok(reply),
+    }
+}
+
+/// Repeats commands until they are answered.
+fn insist(node: SocketAddr, lines: &str) -> Reply {
+    let mut reply = None;
+    wait_until(lines, || {
+        reply = Client::connect(node).ok().and_then(|mut client| send(&mut client, lines).ok());
+        reply.is_some()
+    });
+    reply.expect("a reply")
+}
+
+fn work(nodes: &[SocketAddr], mut random: Random, shared: &Shared) -> Vec<Transaction> {
+    let mut all = Vec::new();
+    while !shared.ends.load(SeqCst) {
+        std::thread::sleep(Duration::from_millis(10));
+        let Ok(mut client) = Client::connect(nodes[random.below(nodes.len() as u64) as usize])
+        else {
+            continue;
+        };
+        for _ in 0..10 {
+            let one = transact(&mut client, &mut random, shared);
+            let goes_on = one.lens.is_ok() && borrow(&mut client, &mut random, one.called).is_ok();
+            all.push(one);
+            if !goes_on {
+                break;
+            }
+            shared.done.fetch_add(1, SeqCst);
+        }
+    }
+    all
+}
+
+fn transact(client: &mut Client, random: &mut Random, shared: &Shared) -> Transaction {
+    let (mut appends, mut reads) = (Vec::new(), Vec::new());
+    for _ in 0..=random.below(3) {
+        let list = random.below(LISTS) as usize;
+        if !appends.contains(&list) && !reads.contains(&list) {
+            if random.below(3) == 0 { &mut reads } else { &mut appends }.push(list);
+        }
+    }
+    let called = shared.ticks.fetch_add(1, SeqCst);
+    let lines = appends.iter().map(|list| format!("RPUSH list{list} {called}"));
+    let lines: Vec<String> =
+        lines.chain(reads.iter().map(|list| format!("LLEN list{list}"))).collect();
+    let reply = match &lines[..] {
+        [only] => send(client, only),
+        _ => send(client, &format!("MULTI;{};EXEC", lines.join(";"))),
+    };
+    let returned = shared.ticks.fetch_add(1, SeqCst);
+    Transaction { called, returned, appends, reads, lens: reply.map(|reply| numbers(&reply)) }
+}
+
+fn borrow(client: &mut Client, random: &mut Random, value: usize) -> Result<(), Failure> {
+    let (from, to) = (random.below(PILES), random.below(PILES));
+    match random.below(4) {
+        0 => send(client, &format!("MSET a {value} b {value} c {value}")).map(drop),
+        1 => send(client, &format!("LMOVE pile{from} pile{to} LEFT RIGHT")).map(drop),
+        _ => send(client, "MGET a b c").map(|values| assert_equal(&values)),
+    }
+}
+
+/// The graph has a node for each tick, and behind those one for each transaction.
+fn check(all: &[Transaction], lists: &[Vec<usize>], ticks: usize) {
+    let mut edges: Vec<(usize, usize)> = (1..ticks).map(|tick| (tick - 1, tick)).collect();
+    let mut places = HashMap::new();
+    for (list, numbers) in lists.iter().enumerate() {
+        edges.extend(numbers.windows(2).map(|two| (ticks + two[0], ticks + two[1])));
+        for (place, number) in numbers.iter().enumerate() {
+            assert!(places.insert((list, *number), place + 1).is_none(), "{number} ran twice");
+        }
+    }
+    for one in all {
+        let found: Vec<usize> = one
+            .appends
+            .iter()
+            .filter_map(|list| places.get(&(*list, one.called)).copied())
+            .collect();
+        let (node, count) = (ticks + one.called, one.appends.len());
+        edges.push((one.called, node));
+        match &one.lens {
+            Err(Failure::Refused) => assert!(found.is_empty(), "refused, but it ran: {one:?}"),
+            Err(Failure::Unknown) => assert!([0, count].contains(&found.len()), "half of {one:?}"),
+            Ok(lens) => {
+                assert_eq!(found, lens[..count], "lost or moved: {one:?}");
+                edges.push((node, one.returned));
+                for (list, len) in one.reads.iter().zip(&lens[count..]) {
+                    let (seen, later) = lists[*list].split_at(*len);
+                    edges.extend(seen.last().map(|writer| (ticks + writer, node)));
+                    edges.extend(later.first().map(|writer| (node, ticks + writer)));
+                }
+            }
+        }
+    }
+    assert!(!has_cycle(2 * ticks, &edges), "no serial order explains the transactions");
+}
+
+/// Removes nodes without incoming edges, until none is left or the rest has a cycle.
+fn has_cycle(nodes: usize, edges: &[(usize, usize)]) -> bool {
+    let (mut next, mut incoming) = (vec![Vec::new(); nodes], vec![0; nodes]);
+    for (from, to) in edges {
+        next[*from].push(*to);
+        incoming[*to] += 1;
+    }
+    let mut free: Vec<usize> = (0..nodes).filter(|node| incoming[*node] == 0).collect();
+    while let Some(node) = free.pop() {
+        for to in &next[node] {
+            incoming[*to] -= 1;
+            if incoming[*to] == 0 {
+                free.push(*to);
+            }
+        }
+    }
+    incoming.iter().any(|count| *count > 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[should_panic(expected = "no serial order")]
+    fn write_skew_is_a_cycle() {
+        let one = |nth| Transaction {
+            called: nth,
+            returned: nth + 2,
+            appends: vec![nth],
+            reads: vec![1 - nth],
+            lens: Ok(vec![1, 0]),
+        };
+        check(&[one(0), one(1)], &[vec![0], vec![1]], 4);
+    }
+}

@@ -1,0 +1,68 @@
+//! Clusters of several Raft groups.
+#![allow(clippy::unwrap_used, clippy::print_stdout)]
+
+mod clients;
+mod faults;
+mod operations;
+
+use std::net::SocketAddr;
+use std::sync::{Mutex, PoisonError};
+
+use holdfast_tests::client::Client;
+use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::server::{Kind, is_available};
+use holdfast_tests::wire::Reply;
+
+/// A long timeout, so that no leader loses its leadership on a busy machine.
+const CALM: &[&str] = &["--raft-election-timeout", "1500"];
+
+/// Runs a check if there is a server to test. One at a time, because each has many Rafts.
+fn alone(check: impl FnOnce()) {
+    static ALONE: Mutex<()> = Mutex::new(());
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    if is_available(Kind::Ours) {
+        check();
+    }
+}
+
+fn form(nodes: usize, groups: usize, args: &[&str]) -> Cluster {
+    let mut cluster = Cluster::with_groups(&vec![Place::default(); nodes], groups, args);
+    assert_eq!(cluster.groups().len(), groups);
+    cluster
+}
+
+fn addrs(cluster: &Cluster) -> Vec<SocketAddr> {
+    cluster.nodes.iter().map(Node::addr).collect()
+}
+
+#[track_caller]
+fn operate(node: &Node, line: &str) {
+    let reply = node.operate(line);
+    assert!(reply.text().starts_with("OK"), "{line}: {reply:?}");
+}
+
+/// Sends a command, and does not wait for its reply.
+fn begin(node: &Node, line: &str) -> Client {
+    let mut client = node.client();
+    client.send(&line.split(' ').collect::<Vec<_>>()).unwrap();
+    client
+}
+
+/// Sends commands that are separated by `;`, and compares the last reply, or the beginning of an
+/// error. The elements of an array are separated by spaces.
+#[track_caller]
+fn expect(client: &mut Client, lines: &str, wanted: &str) {
+    let replies: Vec<Reply> = lines.split(';').map(|line| client.line(line)).collect();
+    let got = flat(replies.last().unwrap());
+    assert!(got == wanted || wanted.starts_with('-') && got.starts_with(wanted), "{lines}: {got}");
+}
+
+fn flat(reply: &Reply) -> String {
+    match reply {
+        Reply::Array(elements) | Reply::Push(elements) => {
+            elements.iter().map(flat).collect::<Vec<_>>().join(" ")
+        }
+        Reply::Nil | Reply::NilArray => "nil".to_owned(),
+        other => other.text(),
+    }
+}

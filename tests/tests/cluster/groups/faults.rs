@@ -1,0 +1,112 @@
+//! Nodes that die, miss a split, or take a group's majority with them.
+
+use std::time::Duration;
+
+use holdfast_tests::client::Received;
+use holdfast_tests::cluster::Node;
+use holdfast_tests::torture::{Plan, run_in_groups};
+use holdfast_tests::wait::{is_true_within, wait_until};
+use holdfast_tests::wire::Reply;
+
+use super::{CALM, alone, begin, expect, flat, form, operate};
+
+#[test]
+fn groups_go_on_while_another_has_no_majority() {
+    alone(|| {
+        let mut cluster = form(3, 4, &[CALM, &["--raft-replicas", "1"]].concat());
+        let last = cluster.nodes[2].id();
+        operate(&cluster.nodes[1], &format!("RAFT.GROUP MOVE 3 FROM 1 TO {last}"));
+        cluster.groups();
+        let client = &mut cluster.nodes[0].client();
+        expect(client, "MSET a 1 c 1 d 1", "OK");
+        cluster.nodes[2].kill();
+        wait_until("its slots fail", || {
+            client.line("CLUSTER INFO").text().contains("slots_fail:4096")
+        });
+        expect(client, "MSET c 2 a 2", "-CLUSTERDOWN");
+        expect(client, &format!("RAFT.GROUP MOVE 1 FROM 1 TO {last}"), "-ERR node");
+        // Group 0 loses its majority, too.
+        cluster.nodes[1].kill();
+        expect(client, "MULTI;INCR c;INCR d;EXEC", "2 2");
+        cluster.nodes[1..].iter_mut().for_each(|node| node.start());
+        cluster.groups();
+        expect(client, "MGET a c d", "1 2 2");
+    });
+}
+
+#[test]
+fn a_prepared_transaction_outlives_its_driver_and_a_snapshot() {
+    alone(|| {
+        let mut cluster = form(3, 4, &[CALM, &["--raft-replicas", "1"]].concat());
+        operate(
+            &cluster.nodes[0],
+            &format!("RAFT.GROUP MOVE 3 FROM 1 TO {}", cluster.nodes[2].id()),
+        );
+        let [prepared, driver, coordinator] = &mut cluster.nodes[..] else { unreachable!() };
+        // The driver prepares only while it takes the coordinator for alive.
+        wait_until("a transaction is prepared", || {
+            coordinator.signal("CONT");
+            wait_until("the groups serve", || {
+                driver.groups().iter().all(|one| one.is_steady)
+                    && driver.operate("MSET c 1 a 1").is_ok()
+            });
+            coordinator.signal("STOP");
+            let _client = begin(driver, "MSET c 2 a 2");
+            is_true_within(Duration::from_secs(3), || {
+                prepared.number("raft_transactions_prepared") == 1
+            })
+        });
+        driver.kill();
+        let group = |node: &Node| node.client().info("raft", "raft_group1");
+        prepared.client().line("BGREWRITEAOF");
+        wait_until("the snapshot is written", || !group(prepared).ends_with("snapshot_index=1"));
+        prepared.kill();
+        prepared.start();
+        wait_until("it is still prepared", || prepared.number("raft_transactions_prepared") == 1);
+        let mut reader = begin(prepared, "GET c");
+        assert!(!matches!(
+            reader.receive(Duration::from_millis(500)),
+            Received::Reply(Reply::Bulk(_))
+        ));
+        coordinator.signal("CONT");
+        cluster.assert_groups_alike();
+        let values = flat(&cluster.nodes[0].client().line("MGET c a"));
+        assert!(["1 1", "2 2"].contains(&values.as_str()), "{values}");
+    });
+}
+
+#[test]
+fn a_member_that_has_missed_a_split_gets_the_new_group() {
+    alone(|| {
+        let mut cluster = form(3, 2, CALM);
+        cluster.nodes[2].kill();
+        let client = &mut cluster.nodes[0].client();
+        expect(client, "MSET b 1 c 1", "OK");
+        operate(&cluster.nodes[0], "RAFT.GROUP SPLIT 0");
+        // More entries than the log keeps behind a snapshot.
+        for _ in 0..1400 {
+            client.line("INCR b");
+        }
+        client.line("BGREWRITEAOF");
+        wait_until("the log is purged", || {
+            (1..1200).contains(&cluster.nodes[0].number("raft_log_entries"))
+        });
+        cluster.nodes[2].start();
+        cluster.assert_groups_alike();
+        assert!(cluster.nodes[2].log().matches("receiving a snapshot").count() >= 2);
+    });
+}
+
+#[test]
+fn transactions_are_serializable_under_faults_splits_and_moves() {
+    alone(|| {
+        let report = run_in_groups(
+            Plan { nodes: 4, time: Duration::from_secs(15), seed: 3, tell: false },
+            3,
+        );
+        println!("{report:?}");
+        assert!(report.violations.is_empty(), "no order explains {:?}", report.violations);
+        assert_eq!((report.shared_locks, report.tokens_out_of_order), (0, 0));
+        assert!(report.transactions.done > 0, "{report:?}");
+    });
+}
