@@ -13,6 +13,7 @@ const FAMILIES: &[&[ServerCommand]] = &[
     crate::admin::connection::ROWS,
     crate::admin::debug::ROWS,
     crate::admin::groups::ROWS,
+    crate::admin::hot_keys::ROWS,
     crate::admin::info::ROWS,
     crate::admin::memory::ROWS,
     crate::admin::migrate::ROWS,

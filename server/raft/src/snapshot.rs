@@ -9,7 +9,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_engine::engine::Engine;
@@ -93,6 +93,8 @@ pub struct Store {
     pub(crate) pauses: Durations,
     /// Whether snapshots are written on a separate thread. A simulation has only one thread.
     beside: bool,
+/// The data of the current snapshot, if it is in memory already.
+ready: Mutex<Option<Engine>>,
 }
 
 impl std::fmt::Debug for Store {
@@ -263,17 +265,20 @@ impl Store {
                 fs::remove_file(path)?;
             }
         }
-        Ok(Arc::new(Self { dir: dir.to_owned(), pauses: Durations::default(), beside: true }))
+        Ok(Arc::new(Self { dir: dir.to_owned(), pauses: Durations::default(), ready: Mutex::default(), beside: true }))
     }
 
     /// As [`Store::open`], but snapshots are written at once on the calling thread.
     #[cfg(test)]
     pub(super) fn open_single_threaded(dir: &Path) -> io::Result<Arc<Self>> {
         files::create_dir(dir)?;
-        Ok(Arc::new(Self { dir: dir.to_owned(), pauses: Durations::default(), beside: false }))
+        Ok(Arc::new(Self { dir: dir.to_owned(), pauses: Durations::default(), ready: Mutex::default(), beside: false }))
     }
 
-    /// The path of a file that is being written.
+    /// Gives it the data of the current snapshot, which Raft loads first when it starts.
+pub(crate) fn offer(&self, data: Option<Engine>) { *self.ready.lock().unwrap_or_else(PoisonError::into_inner) = data; }
+
+/// The path of a file that is being written.
     #[must_use]
     pub fn part(&self, name: &str) -> PathBuf {
         self.dir.join(format!("{name}.part"))
@@ -435,7 +440,8 @@ impl Store {
             return Err(bad(&snapshot.path, "it is not the one that was announced"));
         }
         let (once, shared) = read_tables(&mut from, &snapshot.path, (version, &position))?;
-        let data = data::load(engine, UnixMillis(position.now_ms), &mut from)?;
+        let ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner).take();
+let data = ready.map_or_else(|| data::load(engine, UnixMillis(position.now_ms), &mut from), Ok)?;
         self.keep(&snapshot.path, &position)?;
         Ok(Loaded { position, once, shared, data })
     }

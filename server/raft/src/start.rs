@@ -154,7 +154,8 @@ impl RaftNode {
         log: LogStore,
     ) -> Result<(), StartError> {
         let snapshots = Store::open(&self.options.dir.join("snapshot"))?;
-        let guard = Guard::open(&self.options.dir, log.clone())?;
+        snapshots.offer(self.directory.halves().remove(&self.group));
+let guard = Guard::open(&self.options.dir, log.clone())?;
         let hold = Arc::clone(guard.hold());
         let mut machine = StateMachine::new(
             Arc::clone(&self.surroundings),
@@ -179,6 +180,8 @@ impl RaftNode {
         if self.group != 0 {
             // A learner may discard a replica that an earlier membership has left on its node.
             config.allow_log_reversion = Some(true);
+// Until its log has reached the floor, see `groups::replicas`.
+config.enable_elect = false;
         }
         let raft =
             openraft::Raft::new(identity.id, Arc::new(config), network, log.clone(), machine).await;

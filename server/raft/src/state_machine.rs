@@ -591,3 +591,6 @@ impl<C: Types> RaftStateMachine<C> for StateMachine {
         self.snapshots.current()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -54,7 +54,7 @@ fn list(call: &Call<'_>) -> Answered {
     Ok(Reply::Array(listed.collect()).into())
 }
 
-/// `RAFT.GROUP SPLIT id [AT slot]`: `OK` and the id of the new group, once it serves.
+/// `RAFT.GROUP SPLIT id [AT slot]`: OK once the new group serves.
 fn split(call: &Call<'_>) -> Answered {
     let (groups, id) = (groups_of(call)?, group_id(call.args[2])?);
     let at = match call.args[3..] {
@@ -63,8 +63,7 @@ fn split(call: &Call<'_>) -> Answered {
         _ => return Err(CommandError::SYNTAX),
     };
     Ok(later(async move {
-        let new = groups.split(id, at).await?;
-        Ok(Reply::Simple(format!("OK {new}").into()))
+        groups.split(id, at).await.map(|()| Reply::Ok)
     }))
 }
 

@@ -20,6 +20,7 @@ pub mod connection;
 pub mod debug;
 pub mod groups;
 mod help_texts;
+pub mod hot_keys;
 pub mod info;
 mod key_sizes;
 pub mod memory;
@@ -33,7 +34,6 @@ pub mod sentinel;
 pub mod server;
 pub mod subscribe;
 pub mod sync;
-mod system;
 mod tracking;
 
 use holdfast_engine::Reply;

@@ -90,9 +90,15 @@ fn has_steps(queue: &Queue) -> bool {
     !queue.failed && queue.commands.iter().any(of_engine)
 }
 
+/// Whether EXEC needs the data. With several groups, the watched keys may be on other nodes.
+fn needs_log(node: &Node, session: &Session) -> bool {
+let watches_groups = || !session.watches.is_empty() && node.several_groups().is_some();
+session.queue.as_ref().is_some_and(|queue| has_steps(queue) || !queue.failed && watches_groups())
+}
+
 /// Returns how an admitted command runs.
 #[must_use]
-pub fn classify(session: &Session, entry: &CommandEntry, args: Args<'_>) -> Kind {
+pub fn classify(node: &Node, session: &Session, entry: &CommandEntry, args: Args<'_>) -> Kind {
     if session.queue.is_some() && !entry.row.flags.has(Flags::NOT_QUEUED) {
         return Kind::Local;
     }
@@ -109,7 +115,7 @@ pub fn classify(session: &Session, entry: &CommandEntry, args: Args<'_>) -> Kind
             _ => Kind::Write,
         },
         RunBy::Server(_) => match entry.at {
-            At::Exec if !session.watch_lost && session.queue.as_ref().is_some_and(has_steps) => {
+            At::Exec if !session.watch_lost && needs_log(node, session) => {
                 Kind::Exec
             }
             At::Watch if session.queue.is_none() => Kind::Watch,

@@ -16,6 +16,7 @@ pub mod from_script;
 pub mod groups;
 pub mod lazyfree;
 pub mod live;
+pub mod measure;
 pub mod member;
 pub mod memory;
 pub mod rename;

@@ -42,7 +42,7 @@ const FAILURES_MAX: u32 = 8;
 /// Maximum time for an order. A new replica may need a large snapshot.
 const ORDER_PATIENCE: Duration = Duration::from_secs(3600);
 
-/// Maximum time until a new group serves. Its members first write and load its snapshot.
+/// Maximum time until a new group serves. Its members first write its snapshot.
 const SPLIT_PATIENCE: Duration = Duration::from_secs(120);
 
 /// How many groups a joining node receives at a time.
@@ -74,12 +74,12 @@ impl Groups {
         })
     }
 
-    /// RAFT.GROUP SPLIT: gives the slots from `at` on, or the upper half, to a new group. Returns its
-    /// id once it serves.
+    /// RAFT.GROUP SPLIT: gives the slots from `at` on, or the upper half, to a new group. Returns
+/// once that serves.
     ///
     /// # Errors
     /// A text for the operator.
-    pub fn split(&self, group: GroupId, at: Option<u16>) -> Done<'_, GroupId> {
+    pub fn split(&self, group: GroupId, at: Option<u16>) -> Done<'_, ()> {
         Box::pin(async move {
             let view = self.view(group).await?;
             let slots = view.slots;
@@ -95,8 +95,7 @@ impl Groups {
             let id = self.new_id().await?;
             self.cut(&view, at, id).await?;
             self.wait_until_served(&[id]).await?;
-            tracing::info!("group {id} has the slots from {at} on that group {group} had");
-            Ok(id)
+            tracing::info!("group {id} has the slots from {at} on that group {group} had"); Ok(())
         })
     }
 

@@ -27,6 +27,9 @@ use crate::types::{GroupId, LogId, Vote};
 /// A removed replica stays this long, so that the commands on their way through it can end.
 const LINGER: Duration = Duration::from_secs(2);
 
+/// How often a new replica checks whether its log has reached the floor.
+const FLOOR_LOOK: Duration = Duration::from_millis(20);
+
 impl RaftNode {
     /// Its group.
     #[must_use]
@@ -154,11 +157,12 @@ impl Groups {
         raft.run_on(&identity, log).await?;
         locked(&self.replicas).insert(place.group, Arc::clone(&raft));
         raft.spawn(Arc::clone(self).tend(Arc::clone(&raft)));
-        self.machine.started(&raft);
+        raft.spawn(allow_elections(Arc::clone(&raft)));
+self.machine.started(&raft);
         let first = raft.slots().first;
         let leads_old = |old: &Arc<RaftNode>| old.leads() && old.slots().end == first;
         let is_alone = GroupView::of(&raft).is_some_and(|view| view.voters.len() == 1);
-        if place.stage == Stage::New && (is_alone || self.replicas().iter().any(leads_old)) {
+        if place == Place::first(place.group) && (is_alone || self.replicas().iter().any(leads_old)) {
             raft.spawn(campaign(Arc::clone(&raft)));
         }
         self.look();
@@ -279,6 +283,14 @@ impl Groups {
         self.home.directory.announce();
         Ok(())
     }
+}
+
+/// Lets a replica be a candidate once its log has reached the floor. Invariant: it is none before
+/// that, because older entries may name an earlier replica on this node as a voter.
+async fn allow_elections(raft: Arc<RaftNode>) {
+let Some(running) = raft.running() else { return };
+while running.log.end().1 < raft.floor() { tokio::time::sleep(FLOOR_LOOK).await; }
+running.raft.runtime_config().elect(true);
 }
 
 /// Begins the first election of a new group at once, because its clients wait. The other members

@@ -209,7 +209,7 @@ impl Lane for ThroughLog {
                 return Submitted::Done;
             }
         };
-        let kind = cluster::classify(parts.session, entry, args);
+        let kind = cluster::classify(node, parts.session, entry, args);
         let way = way_of(raft, node, parts.session, kind);
         // With several groups, leading group 0 says nothing about a command.
         let has_groups = node.several_groups().is_some();

@@ -31,6 +31,10 @@ fn groups_go_on_while_another_has_no_majority() {
         cluster.nodes[1..].iter_mut().for_each(|node| node.start());
         cluster.groups();
         expect(client, "MGET a c d", "1 2 2");
+// The group's first snapshot names node 1 as its only voter, which must not elect itself by it.
+wait_until("the old replica is gone", || cluster.nodes[0].number("raft_groups_held") == 3);
+operate(&cluster.nodes[1], &format!("RAFT.GROUP MOVE 3 FROM {last} TO 1"));
+expect(client, "GET a", "1");
     });
 }
 
