@@ -2,6 +2,7 @@
 
 Usage: groups.py SERVER_BINARY [NODES GROUPS]. Uses redis-py and, where they are, redis-cli and ioredis.
 """
+import contextlib
 import os
 import shutil
 import subprocess
@@ -9,8 +10,10 @@ import sys
 
 from redis import Redis
 from redis.cluster import RedisCluster
+from redis.exceptions import RedisClusterException
 
-from workers import Cluster, Node, wait_until
+import workers
+from workers import Cluster, Node
 
 KEYS = [f"key{number}" for number in range(50)]
 IOREDIS = """
@@ -18,6 +21,14 @@ const cluster = new (require('ioredis').Cluster)([{ host: '127.0.0.1', port: +pr
 Promise.all(process.argv.slice(2).map((key) => cluster.get(key)))
   .then((values) => { console.log([...new Set(values)].join()); cluster.disconnect(); });
 """
+
+
+def wait_until(what, holds):
+    def look():
+        with contextlib.suppress(RedisClusterException):
+            return holds()
+
+    workers.wait_until(what, look)
 
 
 class Groups(Cluster):
@@ -56,6 +67,7 @@ def main():
     try:
         cluster.form(*sys.argv[1:])
         port = str(cluster.nodes[0].port)
+        wait_until("all groups serve", lambda: RedisCluster(host="127.0.0.1", port=int(port)))
         client = RedisCluster(host="127.0.0.1", port=int(port), decode_responses=True, socket_timeout=15)
         check(client, port, "at first")
         wait_until("a group is split", lambda: cluster.operate("RAFT.GROUP", "SPLIT", 1))

@@ -58,13 +58,22 @@ fn a_follower_follows_the_transcripts() {
 }
 
 /// Transcripts with commands on several keys, and with nothing that several groups refuse.
-const ACROSS_GROUPS: &[&str] = &["bitmaps", "geo", "sets", "streams-watch", "strings", "transactions", "wrong-type", "zset-algebra"];
+const ACROSS_GROUPS: &[&str] = &[
+    "bitmaps",
+    "geo",
+    "sets",
+    "streams-watch",
+    "strings",
+    "transactions",
+    "wrong-type",
+    "zset-algebra",
+];
 
 #[test]
 fn several_groups_follow_the_transcripts() {
     if is_available(Kind::Ours) {
         let mut corpus = corpus();
-        corpus.retain(|t|  ACROSS_GROUPS.contains(&t.name.as_str()));
+        corpus.retain(|t| ACROSS_GROUPS.contains(&t.name.as_str()));
         play_all(Kind::Ours, Way::Groups, corpus);
     }
 }

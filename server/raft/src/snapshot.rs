@@ -93,8 +93,8 @@ pub struct Store {
     pub(crate) pauses: Durations,
     /// Whether snapshots are written on a separate thread. A simulation has only one thread.
     beside: bool,
-/// The data of the current snapshot, if it is in memory already.
-ready: Mutex<Option<Engine>>,
+    /// The data of the current snapshot, if it is in memory already.
+    ready: Mutex<Option<Engine>>,
 }
 
 impl std::fmt::Debug for Store {
@@ -265,20 +265,32 @@ impl Store {
                 fs::remove_file(path)?;
             }
         }
-        Ok(Arc::new(Self { dir: dir.to_owned(), pauses: Durations::default(), ready: Mutex::default(), beside: true }))
+        Ok(Arc::new(Self {
+            dir: dir.to_owned(),
+            pauses: Durations::default(),
+            ready: Mutex::default(),
+            beside: true,
+        }))
     }
 
     /// As [`Store::open`], but snapshots are written at once on the calling thread.
     #[cfg(test)]
     pub(super) fn open_single_threaded(dir: &Path) -> io::Result<Arc<Self>> {
         files::create_dir(dir)?;
-        Ok(Arc::new(Self { dir: dir.to_owned(), pauses: Durations::default(), ready: Mutex::default(), beside: false }))
+        Ok(Arc::new(Self {
+            dir: dir.to_owned(),
+            pauses: Durations::default(),
+            ready: Mutex::default(),
+            beside: false,
+        }))
     }
 
     /// Gives it the data of the current snapshot, which Raft loads first when it starts.
-pub(crate) fn offer(&self, data: Option<Engine>) { *self.ready.lock().unwrap_or_else(PoisonError::into_inner) = data; }
+    pub(crate) fn offer(&self, data: Option<Engine>) {
+        *self.ready.lock().unwrap_or_else(PoisonError::into_inner) = data;
+    }
 
-/// The path of a file that is being written.
+    /// The path of a file that is being written.
     #[must_use]
     pub fn part(&self, name: &str) -> PathBuf {
         self.dir.join(format!("{name}.part"))
@@ -441,7 +453,8 @@ pub(crate) fn offer(&self, data: Option<Engine>) { *self.ready.lock().unwrap_or_
         }
         let (once, shared) = read_tables(&mut from, &snapshot.path, (version, &position))?;
         let ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner).take();
-let data = ready.map_or_else(|| data::load(engine, UnixMillis(position.now_ms), &mut from), Ok)?;
+        let data =
+            ready.map_or_else(|| data::load(engine, UnixMillis(position.now_ms), &mut from), Ok)?;
         self.keep(&snapshot.path, &position)?;
         Ok(Loaded { position, once, shared, data })
     }

@@ -155,7 +155,7 @@ impl RaftNode {
     ) -> Result<(), StartError> {
         let snapshots = Store::open(&self.options.dir.join("snapshot"))?;
         snapshots.offer(self.directory.halves().remove(&self.group));
-let guard = Guard::open(&self.options.dir, log.clone())?;
+        let guard = Guard::open(&self.options.dir, log.clone())?;
         let hold = Arc::clone(guard.hold());
         let mut machine = StateMachine::new(
             Arc::clone(&self.surroundings),
@@ -180,8 +180,8 @@ let guard = Guard::open(&self.options.dir, log.clone())?;
         if self.group != 0 {
             // A learner may discard a replica that an earlier membership has left on its node.
             config.allow_log_reversion = Some(true);
-// Until its log has reached the floor, see `groups::replicas`.
-config.enable_elect = false;
+            // Until its log has reached the floor, see `groups::replicas`.
+            config.enable_elect = false;
         }
         let raft =
             openraft::Raft::new(identity.id, Arc::new(config), network, log.clone(), machine).await;

@@ -62,9 +62,7 @@ fn split(call: &Call<'_>) -> Answered {
         [word, slot] if is(word, "AT") => Some(slot_argument(slot)?),
         _ => return Err(CommandError::SYNTAX),
     };
-    Ok(later(async move {
-        groups.split(id, at).await.map(|()| Reply::Ok)
-    }))
+    Ok(later(async move { groups.split(id, at).await.map(|()| Reply::Ok) }))
 }
 
 /// `RAFT.GROUP MOVE id FROM node TO node`: OK once the first node is no member any more.

@@ -92,8 +92,11 @@ fn has_steps(queue: &Queue) -> bool {
 
 /// Whether EXEC needs the data. With several groups, the watched keys may be on other nodes.
 fn needs_log(node: &Node, session: &Session) -> bool {
-let watches_groups = || !session.watches.is_empty() && node.several_groups().is_some();
-session.queue.as_ref().is_some_and(|queue| has_steps(queue) || !queue.failed && watches_groups())
+    let watches_groups = || !session.watches.is_empty() && node.several_groups().is_some();
+    session
+        .queue
+        .as_ref()
+        .is_some_and(|queue| has_steps(queue) || !queue.failed && watches_groups())
 }
 
 /// Returns how an admitted command runs.
@@ -115,9 +118,7 @@ pub fn classify(node: &Node, session: &Session, entry: &CommandEntry, args: Args
             _ => Kind::Write,
         },
         RunBy::Server(_) => match entry.at {
-            At::Exec if !session.watch_lost && needs_log(node, session) => {
-                Kind::Exec
-            }
+            At::Exec if !session.watch_lost && needs_log(node, session) => Kind::Exec,
             At::Watch if session.queue.is_none() => Kind::Watch,
             At::Barrier => Kind::AfterBarrier,
             At::Once if tagged(args).is_ok() => Kind::Once,

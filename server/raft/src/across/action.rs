@@ -33,6 +33,8 @@ pub(crate) struct Commit {
     pub(crate) token: u64,
     /// The length of the encoded keys.
     pub(crate) len: u64,
+/// Their checksum. Pieces that members of the coordinator have encoded differently do not mix.
+pub(crate) sum: u32,
     /// Where among them `piece` begins.
     pub(crate) offset: u64,
     pub(crate) piece: Bytes,
@@ -119,7 +121,7 @@ pub(crate) enum Answer {
 }
 
 wire_struct!(Attempt: id, coordinator, epoch, patience_ms);
-wire_struct!(Commit: token, len, offset, piece);
+wire_struct!(Commit: token, len, sum, offset, piece);
 wire_struct!(Votes: groups, loans, token, tag);
 wire_enum!(Action:
     1 => Prepare { attempt, slots, lends },

@@ -59,24 +59,24 @@ pub(crate) struct Prepared {
     /// Its steps, as the proposal of a transaction.
     pub(crate) proposal: Bytes,
     /// The pieces of the commit that have arrived.
-    pub(crate) pieces: Vec<Bytes>,
+    pub(crate) pieces: Vec<Commit>,
 }
 
 /// A committed transaction, in its coordinator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Decided {
     pub(crate) token: u64,
-    /// The encoded keys that each prepared group gets back.
-    pub(crate) returns: BTreeMap<GroupId, Bytes>,
+    /// The encoded keys that each prepared group gets back, and their checksum.
+pub(crate) returns: BTreeMap<GroupId, (Bytes, u32)>,
 }
 
 impl Decided {
     /// The commit for a group, with the piece that begins at `offset`.
     pub(crate) fn commit(&self, group: GroupId, offset: u64) -> Commit {
-        let all = self.returns.get(&group).cloned().unwrap_or_default();
+        let (all, sum) = self.returns.get(&group).cloned().unwrap_or_default();
         let from = usize::try_from(offset).unwrap_or(usize::MAX).min(all.len());
         let piece = all.slice(from..all.len().min(from + PIECE_LEN));
-        Commit { token: self.token, len: all.len() as u64, offset, piece }
+        Commit { token: self.token, len: all.len() as u64, sum, offset, piece }
     }
 }
 

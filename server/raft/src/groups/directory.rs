@@ -52,7 +52,7 @@ pub(crate) struct Place {
     pub(crate) stage: Stage,
     /// A committed entry, after which every replica that this node has discarded is no voter. The
     /// replica refuses candidates that lack this entry, and leaders that were elected before it.
-/// It is no candidate itself until it has the entry.
+    /// It is no candidate itself until it has the entry.
     pub(crate) floor: LogId,
 }
 
@@ -80,14 +80,18 @@ impl Place {
 pub(crate) struct Directory {
     places: Mutex<Places>,
     changes: watch::Sender<()>,
-/// The data that splits have cut off, until the new replicas start.
-halves: Mutex<BTreeMap<GroupId, Engine>>,
+    /// The data that splits have cut off, until the new replicas start.
+    halves: Mutex<BTreeMap<GroupId, Engine>>,
 }
 
 impl Directory {
     /// The one in a node's Raft directory. It is created on first use.
     pub(crate) fn new(dir: &Path) -> Self {
-        Self { places: Mutex::new(Places(dir.join(NAME))), changes: watch::Sender::new(()), halves: Mutex::default() }
+        Self {
+            places: Mutex::new(Places(dir.join(NAME))),
+            changes: watch::Sender::new(()),
+            halves: Mutex::default(),
+        }
     }
 
     /// May wait as long as a split takes.
@@ -96,9 +100,11 @@ impl Directory {
     }
 
     /// The content of first snapshots that is still in memory, so that it need not be loaded.
-pub(crate) fn halves(&self) -> MutexGuard<'_, BTreeMap<GroupId, Engine>> { self.halves.lock().unwrap_or_else(PoisonError::into_inner) }
+    pub(crate) fn halves(&self) -> MutexGuard<'_, BTreeMap<GroupId, Engine>> {
+        self.halves.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 
-/// Says that a replica is new, or has other slots, other members or another leader.
+    /// Says that a replica is new, or has other slots, other members or another leader.
     pub(crate) fn announce(&self) {
         self.changes.send_replace(());
     }

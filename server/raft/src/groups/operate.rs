@@ -37,7 +37,7 @@ const STEP: Duration = Duration::from_millis(20);
 const RETRY: Duration = Duration::from_millis(250);
 
 /// An order is given up once it has failed this often. An election fails it once or twice.
-const FAILURES_MAX: u32 = 8;
+const FAILURES_MAX: u32 = 24;
 
 /// Maximum time for an order. A new replica may need a large snapshot.
 const ORDER_PATIENCE: Duration = Duration::from_secs(3600);
@@ -75,7 +75,7 @@ impl Groups {
     }
 
     /// RAFT.GROUP SPLIT: gives the slots from `at` on, or the upper half, to a new group. Returns
-/// once that serves.
+    /// once that serves.
     ///
     /// # Errors
     /// A text for the operator.
@@ -95,7 +95,8 @@ impl Groups {
             let id = self.new_id().await?;
             self.cut(&view, at, id).await?;
             self.wait_until_served(&[id]).await?;
-            tracing::info!("group {id} has the slots from {at} on that group {group} had"); Ok(())
+            tracing::info!("group {id} has the slots from {at} on that group {group} had");
+            Ok(())
         })
     }
 
@@ -114,7 +115,8 @@ impl Groups {
             if view.voters.contains(&to) {
                 return Err(refused(format!("node {to} holds group {group} already")));
             }
-            self.order(group, Order::Add { node: to }).await?;
+            self.check_answers(to).await?;
+self.order(group, Order::Add { node: to }).await?;
             let removed = self
                 .order(group, Order::Remove { node: from, voters_min: view.voters.len() as u32 });
             removed.await.map_err(|text| {
@@ -130,7 +132,8 @@ impl Groups {
     pub fn transfer(&self, group: GroupId, node: NodeId) -> Done<'_, ()> {
         Box::pin(async move {
             check_voter(&self.view(group).await?, node)?;
-            self.order(group, Order::Lead { node }).await
+            self.check_answers(node).await?;
+self.order(group, Order::Lead { node }).await
         })
     }
 
@@ -237,15 +240,17 @@ impl Groups {
 
     async fn balancing_orders(&self) -> Result<Vec<(GroupId, Order)>, String> {
         let nodes = self.voting_nodes();
-        let lost = || nodes.iter().find(|node| self.are_several() && !self.answers(**node));
-        self.wait_for_map(self.home.lost_after(), |_| lost().is_none()).await;
-        match lost() {
-            Some(node) => Err(silent(*node)),
-            None => Ok(balance::orders(&self.views().await?, &nodes, self.machine.replicas())),
-        }
-    }
+        for node in &nodes { self.check_answers(*node).await?; }
+Ok(balance::orders(&self.views().await?, &nodes, self.machine.replicas()))
+}
 
-    /// The nodes that have finished joining.
+async fn check_answers(&self, node: NodeId) -> Result<(), String> {
+// The nodes of a cluster of one group send no news.
+let answers = self.wait_for_map(self.home.lost_after(), |_| !self.are_several() || self.answers(node));
+if answers.await { Ok(()) } else { Err(silent(node)) }
+}
+
+/// The nodes that have finished joining.
     fn voting_nodes(&self) -> BTreeSet<NodeId> {
         self.home.running().map(|running| running.voters().0).unwrap_or_default()
     }
@@ -266,7 +271,7 @@ impl Groups {
         true
     }
 
-    pub(super) async fn views(&self) -> Result<Vec<GroupView>, String> {
+    async fn views(&self) -> Result<Vec<GroupView>, String> {
         if !self.wait_for_map(PATIENCE, Map::is_complete).await {
             return Err(text_of(Refusal::NoQuorum));
         }

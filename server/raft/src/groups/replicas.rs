@@ -158,11 +158,12 @@ impl Groups {
         locked(&self.replicas).insert(place.group, Arc::clone(&raft));
         raft.spawn(Arc::clone(self).tend(Arc::clone(&raft)));
         raft.spawn(allow_elections(Arc::clone(&raft)));
-self.machine.started(&raft);
+        self.machine.started(&raft);
         let first = raft.slots().first;
         let leads_old = |old: &Arc<RaftNode>| old.leads() && old.slots().end == first;
         let is_alone = GroupView::of(&raft).is_some_and(|view| view.voters.len() == 1);
-        if place == Place::first(place.group) && (is_alone || self.replicas().iter().any(leads_old)) {
+        if place == Place::first(place.group) && (is_alone || self.replicas().iter().any(leads_old))
+        {
             raft.spawn(campaign(Arc::clone(&raft)));
         }
         self.look();
@@ -288,9 +289,11 @@ self.machine.started(&raft);
 /// Lets a replica be a candidate once its log has reached the floor. Invariant: it is none before
 /// that, because older entries may name an earlier replica on this node as a voter.
 async fn allow_elections(raft: Arc<RaftNode>) {
-let Some(running) = raft.running() else { return };
-while running.log.end().1 < raft.floor() { tokio::time::sleep(FLOOR_LOOK).await; }
-running.raft.runtime_config().elect(true);
+    let Some(running) = raft.running() else { return };
+    while running.log.end().1 < raft.floor() {
+        tokio::time::sleep(FLOOR_LOOK).await;
+    }
+    running.raft.runtime_config().elect(true);
 }
 
 /// Begins the first election of a new group at once, because its clients wait. The other members

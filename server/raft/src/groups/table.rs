@@ -169,11 +169,11 @@ impl Groups {
         locked(&self.replicas).values().map(Arc::clone).collect()
     }
 
-    /// The replicas through which this node's clients are served.
+    /// The replicas through which this node's clients are served now.
     #[must_use]
     pub fn voting(&self) -> Vec<Arc<RaftNode>> {
         let map = self.map();
-        let rafts = map.routes().iter().map(|route| &route.raft);
+        let rafts = map.routes().iter().filter(|route| self.is_up(route)).map(|route| &route.raft);
         rafts.filter(|raft| raft.running().is_some()).map(Arc::clone).collect()
     }
 
@@ -197,8 +197,7 @@ impl Groups {
     /// Why a replica has stopped or could not start, if one has.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
-        // Under the lock, because a replica that leaves is stopped right after it is taken out.
-        let stopped = locked(&self.replicas).values().find_map(|replica| replica.failure());
+        let stopped = self.replicas().iter().find_map(|replica| replica.failure());
         stopped.or_else(|| self.failed.get().cloned())
     }
 

@@ -42,7 +42,7 @@ impl LogStore {
         let mut segments = locked(&self.segments);
         segments.logs.remove(&self.number);
         segments.snapshot_lens.remove(&self.number);
-drop(segments);
+        drop(segments);
         self.send(vec![Record::Discard], None)
     }
 

@@ -95,7 +95,7 @@ impl Run<'_> {
             let store = Store::open(&places.make_room(&place)?)?;
             store.write_first(&upper, &position, (state.once, &shared))?;
             places.write(&place)?;
-directory.halves().insert(group, upper);
+            directory.halves().insert(group, upper);
         }
         drop(places);
         directory.announce();

@@ -25,21 +25,32 @@ const HIGH: SlotRange = SlotRange { first: 8192, end: 16_384 };
 
 const ATTEMPT: Attempt = Attempt { id: 7, coordinator: 1, epoch: 0, patience_ms: 1 };
 
-struct Group { machine: StateMachine, now_ms: i64, _dir: TempDir }
+struct Group {
+    machine: StateMachine,
+    now_ms: i64,
+    _dir: TempDir,
+}
 
-fn words(line: &str) -> Vec<&[u8]> { line.split(' ').map(str::as_bytes).collect() }
+fn words(line: &str) -> Vec<&[u8]> {
+    line.split(' ').map(str::as_bytes).collect()
+}
 
 impl Group {
     fn new(slots: SlotRange) -> Self {
         let dir = TempDir::new();
-        let machine = StateMachine::new(bare(), Arc::default(), Store::open(dir.path()).expect("snapshots"));
+        let machine =
+            StateMachine::new(bare(), Arc::default(), Store::open(dir.path()).expect("snapshots"));
         machine.node.engine().keyspace().set_slots(slots);
         Self { machine, now_ms: 1, _dir: dir }
     }
 
     fn apply(&mut self, items: &Items) -> Vec<Outcome> {
-        let header = Header { protocol: 1, stamp: UnixMillis(self.now_ms), seed: 1, instruction_limit: 0 };
-        let log_id = LogId { leader_id: Leader { term: 1, node_id: 1 }, index: self.machine.applied.next_index() };
+        let header =
+            Header { protocol: 1, stamp: UnixMillis(self.now_ms), seed: 1, instruction_limit: 0 };
+        let log_id = LogId {
+            leader_id: Leader { term: 1, node_id: 1 },
+            index: self.machine.applied.next_index(),
+        };
         let payload = EntryPayload::Normal(Batch(batch::encode(header, [items].into_iter())));
         self.machine.apply_entry(Entry { log_id, payload }, true).expect("applying")
     }
@@ -65,7 +76,9 @@ impl Group {
     fn prepare(&mut self, line: &str) -> Action {
         let lends = vec![Loan { db: DbIndex(0), key: "b".into(), record: "".into() }];
         let prepare = Action::Prepare { attempt: ATTEMPT, slots: LOW, lends };
-        let Answer::Prepared { loans, token } = self.act(&prepare, line) else { panic!("prepared") };
+        let Answer::Prepared { loans, token } = self.act(&prepare, line) else {
+            panic!("prepared")
+        };
         let votes = Votes { groups: vec![(0, LOW)], loans, token, tag: None };
         Action::Decide { attempt: ATTEMPT, slots: HIGH, votes }
     }

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use holdfast_tests::client::Received;
-use holdfast_tests::cluster::Node;
+use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::appends::Appends;
 use holdfast_tests::torture::{Plan, run_in_groups};
 use holdfast_tests::wait::{is_true_within, wait_until};
 use holdfast_tests::wire::Reply;
 
-use super::{CALM, alone, begin, expect, flat, form, operate};
+use super::{CALM, addrs, alone, begin, expect, flat, form, operate};
 
 #[test]
 fn groups_go_on_while_another_has_no_majority() {
@@ -31,10 +32,10 @@ fn groups_go_on_while_another_has_no_majority() {
         cluster.nodes[1..].iter_mut().for_each(|node| node.start());
         cluster.groups();
         expect(client, "MGET a c d", "1 2 2");
-// The group's first snapshot names node 1 as its only voter, which must not elect itself by it.
-wait_until("the old replica is gone", || cluster.nodes[0].number("raft_groups_held") == 3);
-operate(&cluster.nodes[1], &format!("RAFT.GROUP MOVE 3 FROM {last} TO 1"));
-expect(client, "GET a", "1");
+        // The group's first snapshot names node 1 as its only voter, which must not elect itself by it.
+        wait_until("the old replica is gone", || cluster.nodes[0].number("raft_groups_held") == 3);
+        operate(&cluster.nodes[1], &format!("RAFT.GROUP MOVE 3 FROM {last} TO 1"));
+        expect(client, "GET a", "1");
     });
 }
 
@@ -55,6 +56,8 @@ fn a_prepared_transaction_outlives_its_driver_and_a_snapshot() {
                     && driver.operate("MSET c 1 a 1").is_ok()
             });
             coordinator.signal("STOP");
+let state = format!("/proc/{}/stat", coordinator.pid());
+wait_until("it has stopped", || std::fs::read_to_string(&state).unwrap().contains(") T "));
             let _client = begin(driver, "MSET c 2 a 2");
             is_true_within(Duration::from_secs(3), || {
                 prepared.number("raft_transactions_prepared") == 1
@@ -91,8 +94,8 @@ fn a_member_that_has_missed_a_split_gets_the_new_group() {
         for _ in 0..1400 {
             client.line("INCR b");
         }
-        client.line("BGREWRITEAOF");
         wait_until("the log is purged", || {
+client.line("BGREWRITEAOF");
             (1..1200).contains(&cluster.nodes[0].number("raft_log_entries"))
         });
         cluster.nodes[2].start();
@@ -102,10 +105,28 @@ fn a_member_that_has_missed_a_split_gets_the_new_group() {
 }
 
 #[test]
+fn the_power_fails_on_all_nodes_after_a_split() {
+alone(|| {
+if !can_fail_power() { return; }
+let place = Place { loses_unsynced_writes: true, ..Place::default() };
+let mut cluster = Cluster::with_groups(&vec![place; 3], 2, CALM);
+let appends = Appends::begin(&addrs(&cluster), 4);
+operate(&cluster.nodes[0], "RAFT.GROUP SPLIT 1");
+appends.goes_on();
+cluster.nodes.iter().for_each(|node| node.signal("STOP"));
+cluster.nodes.iter_mut().for_each(|node| _ = node.fail_power());
+cluster.nodes.iter_mut().for_each(Node::start);
+appends.goes_on();
+println!("{:?}", appends.end(cluster.nodes[1].addr()));
+cluster.assert_groups_alike();
+});
+}
+
+#[test]
 fn transactions_are_serializable_under_faults_splits_and_moves() {
     alone(|| {
         let report = run_in_groups(
-            Plan { nodes: 4, time: Duration::from_secs(15), seed: 3, tell: false },
+            Plan { nodes: 4, time: Duration::from_secs(15), seed: 5, tell: false },
             3,
         );
         println!("{report:?}");

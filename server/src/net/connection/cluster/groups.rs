@@ -26,7 +26,7 @@ impl Connection {
         let ends =
             if self.may_message_itself() { ends.await } else { self.waiting_for(ends).await? };
         if self.session.tracking.is_some() {
-            for raft in groups.voting() {
+            for raft in groups.replicas() {
                 self.wait_for_tracked_keys(&raft, raft.applied().answered()).await;
             }
         }

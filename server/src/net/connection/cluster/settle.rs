@@ -117,14 +117,17 @@ impl Connection {
     fn read_here(&mut self, raft: &RaftNode, now: UnixMillis, slots: Vec<Slot>) -> Vec<Slot> {
         let mut slots = slots.into_iter();
         while let Some(slot) = slots.next() {
-            match &slot { Slot::Known(reply) => self.reply_in_order(reply),
+            match &slot {
+                Slot::Known(reply) => self.reply_in_order(reply),
                 Slot::One(entry, command) => {
                     let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
                     let now = now.max(raft.applied().now());
                     let scratch = &mut self.scratch;
                     let reply =
                         cluster::read(&self.node, &self.session, entry, &args, now, scratch);
-if self.node.replica.engine.keyspace().is_partial() { return std::iter::once(slot).chain(slots).collect(); }
+                    if self.node.replica.engine.keyspace().is_partial() {
+                        return std::iter::once(slot).chain(slots).collect();
+                    }
                     self.answer_in_order(entry, &args, &reply);
                 }
                 Slot::Transaction(..) => unreachable!("Invariant: a transaction is proposed"),
@@ -263,8 +266,8 @@ if self.node.replica.engine.keyspace().is_partial() { return std::iter::once(slo
                     let (node, client) = (&self.node, &self.session.client);
                     let (took_ns, failed) = (took_us * 1000, reply.is_error());
                     self.scratch.tally.note(node, client, (entry, &args), took_ns, failed);
-self.note_reply(entry, &args, &reply);
-self.answer_in_order(entry, &args, &reply);
+                    self.note_reply(entry, &args, &reply);
+                    self.answer_in_order(entry, &args, &reply);
                 }
                 Some(Outcome::Wait(wait)) => {
                     if let route::Answer::Wait(Waiting::Keys { timeout, reply }) =

@@ -111,8 +111,8 @@ impl Connection {
         };
         self.scratch.tally.record(&self.node, entry.id, 0, reply.is_error());
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-self.note_reply(entry, &args, &reply);
-self.answer_in_order(entry, &args, &reply);
+        self.note_reply(entry, &args, &reply);
+        self.answer_in_order(entry, &args, &reply);
         self.session.client.hold_pushes(false);
         Ok(())
     }
