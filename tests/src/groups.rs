@@ -122,13 +122,16 @@ impl Cluster {
     /// When they do not.
     #[track_caller]
     pub fn assert_groups_alike(&mut self) {
-        wait_until("the replicas of each group are equal", || self.groups().iter().all(|group| {
-let voters = self.alive().into_iter().filter(|node| group.voters.contains(&node.id()));
-let line = format!("DEBUG DIGEST-GROUP {}", group.id);
-let digests: Vec<Reply> = voters.map(|node| node.client().line(&line)).collect();
-digests.iter().all(|digest| *digest == digests[0] && !digest.is_any_error())
-}));
-for field in ["raft_transactions_prepared", "raft_transactions_decided"] {
+        wait_until("the replicas of each group are equal", || {
+            self.groups().iter().all(|group| {
+                let voters =
+                    self.alive().into_iter().filter(|node| group.voters.contains(&node.id()));
+                let line = format!("DEBUG DIGEST-GROUP {}", group.id);
+                let digests: Vec<Reply> = voters.map(|node| node.client().line(&line)).collect();
+                digests.iter().all(|digest| *digest == digests[0] && !digest.is_any_error())
+            })
+        });
+        for field in ["raft_transactions_prepared", "raft_transactions_decided"] {
             wait_until(&format!("{field} is 0"), || {
                 self.alive().iter().all(|node| node.number(field) == 0)
             });

@@ -379,8 +379,9 @@ impl RaftNode {
     #[must_use]
     pub fn failure(&self) -> Option<String> {
         let metrics = self.running()?.raft.metrics();
-let failure = metrics.borrow_watched().running_state.as_ref().err().map(ToString::to_string);
-failure.filter(|_| !*self.retired.borrow())
+        let failure =
+            metrics.borrow_watched().running_state.as_ref().err().map(ToString::to_string);
+        failure.filter(|_| !*self.retired.borrow())
     }
 
     /// How long syncs of the log took, once this node belongs to a cluster.

@@ -109,8 +109,8 @@ pub(super) async fn run(
             group.take(next);
         }
         // Several groups keep disk and network busy together, and share the proposals of a node.
-let is_only_group = !node.engine().keyspace().is_partial();
-let is_due = in_flight.is_empty()
+        let is_only_group = !node.engine().keyspace().is_partial();
+        let is_due = in_flight.is_empty()
             || in_flight.len() < IN_FLIGHT_MAX
                 && (group.is_full() || is_only_group && group.count >= under_way.count);
         if !group.items.is_empty() && is_due {

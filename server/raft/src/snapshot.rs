@@ -398,7 +398,7 @@ impl Store {
         self.keep(&path, position).map(drop)
     }
 
-    /// Makes a complete file the current snapshot, and removes the others.
+    /// Makes a complete file the current snapshot, and removes the older ones.
     fn keep(&self, path: &Path, position: &Position) -> io::Result<SnapshotFile> {
         File::open(path)?.sync_all()?;
         let index = position.last.map_or(0, |last| last.index + 1);
@@ -409,7 +409,8 @@ impl Store {
         File::open(&self.dir)?.sync_all()?;
         for entry in fs::read_dir(&self.dir)? {
             let other = entry?.path();
-            if other != name && other.extension().is_some_and(|extension| extension == "snap") {
+            // A newer one may have been installed while this one was written.
+            if other < name && other.extension().is_some_and(|extension| extension == "snap") {
                 fs::remove_file(other)?;
             }
         }

@@ -27,7 +27,7 @@ pub(super) async fn run(node: Arc<RaftNode>) {
     let mut written_at_snapshot = 0;
     let mut purged_to = 0;
     let mut tick = 0_u32;
-let mut slots_end = node.slots().end;
+    let mut slots_end = node.slots().end;
     loop {
         ticks.tick().await;
         tick = tick.wrapping_add(1);
@@ -71,8 +71,8 @@ let mut slots_end = node.slots().end;
         // During a backup no snapshot could begin.
         let is_free = !node.surroundings.engine().keyspace().is_being_saved();
         // After a split, the last snapshot has keys that a restart or a new member need not load.
-let was_split = is_free && std::mem::replace(&mut slots_end, node.slots().end) > slots_end;
-if was_split || is_free && written.saturating_sub(written_at_snapshot) > due {
+        let was_split = is_free && std::mem::replace(&mut slots_end, node.slots().end) > slots_end;
+        if was_split || is_free && written.saturating_sub(written_at_snapshot) > due {
             written_at_snapshot = written;
             if running.raft.trigger().snapshot().await.is_err() {
                 return;

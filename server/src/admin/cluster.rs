@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
+use holdfast_engine::slots::SLOTS;
 use holdfast_engine::{CommandError, Reply};
 
 use holdfast_raft::cluster::{MemberStatus, Status};
@@ -19,7 +20,6 @@ use super::cluster_keys::{
     cluster_scan, count_keys_in_slot, get_keys_in_slot, key_slot, slot_stats,
 };
 use super::{help_reply, help_texts};
-use crate::route::slots::SLOTS;
 use crate::route::{Answer, At, Call, ServerCommand};
 
 /// A node's id for clients of Redis Cluster: 40 hex digits.

@@ -7,6 +7,7 @@ use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::options::{Options, is};
 use holdfast_engine::host::Alone;
+use holdfast_engine::slots::{SLOTS, slot_of};
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
@@ -14,7 +15,6 @@ use holdfast_raft::RaftNode;
 
 use crate::context;
 use crate::node::Node;
-use crate::route::slots::{SLOTS, slot_of};
 use crate::route::{Answer, Call, groups};
 
 /// Keys per step when all keys are scanned.

@@ -1,6 +1,7 @@
 //! DEBUG: commands for test suites and for finding faults.
 
 use holdfast_commands::string::basic::SETNX;
+use holdfast_engine::slots::slot_of;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -17,7 +18,6 @@ use crate::context;
 use crate::node::Node;
 use crate::route::groups;
 use crate::route::live::Live;
-use crate::route::slots::slot_of;
 use crate::route::{Answer, At, Call, Runner, ServerCommand, Waiting, deliver, table};
 
 /// Longest DEBUG SLEEP: a day.

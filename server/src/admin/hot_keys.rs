@@ -6,6 +6,7 @@ use std::fmt::Write;
 use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{Options, is};
+use holdfast_engine::slots::SLOTS;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 
@@ -13,7 +14,6 @@ use super::cluster_keys::slot_argument;
 use crate::node::Node;
 use crate::observe::heaviest::Heaviest;
 use crate::observe::hot_keys::{ALREADY_ACTIVE, Collected, HotKeys, Plan, Reading};
-use crate::route::slots::SLOTS;
 use crate::route::{Answer, At, Call, ServerCommand};
 
 /// Keys that are reported without COUNT.

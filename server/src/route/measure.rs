@@ -7,10 +7,10 @@
 use holdfast_engine::Reply;
 use holdfast_engine::command::{Access, Args};
 use holdfast_engine::handler::Command;
+use holdfast_engine::slots::slot_of;
 use holdfast_resp::{Output, encode, request_len};
 use smallvec::SmallVec;
 
-use super::slots::slot_of;
 use super::tally::Tally;
 use crate::node::Node;
 use crate::observe::redact::without_passwords;

@@ -34,7 +34,6 @@ pub mod waiting;
 pub mod wake;
 
 pub use admit::{admit, after_command, refuse, send};
-pub use holdfast_engine::slots;
 pub use run::{Flow, Scratch, dispatch, run};
 pub use table::{Answer, At, Call, CommandEntry, RunBy, Runner, ServerCommand, install, table};
 pub use tally::Tally;

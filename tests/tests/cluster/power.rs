@@ -24,7 +24,7 @@ const WRITERS: usize = 4;
 const TIME: Duration = Duration::from_millis(900);
 
 /// A place where power failures can be simulated; `None` if this machine does not allow it.
-fn place() -> Option<Place> {
+pub(crate) fn place() -> Option<Place> {
     static WORKS: OnceLock<Result<(), String>> = OnceLock::new();
     if !is_available(Kind::Ours) {
         return None;

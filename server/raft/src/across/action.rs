@@ -33,8 +33,8 @@ pub(crate) struct Commit {
     pub(crate) token: u64,
     /// The length of the encoded keys.
     pub(crate) len: u64,
-/// Their checksum. Pieces that members of the coordinator have encoded differently do not mix.
-pub(crate) sum: u32,
+    /// Their checksum. Pieces that members of the coordinator have encoded differently do not mix.
+    pub(crate) sum: u32,
     /// Where among them `piece` begins.
     pub(crate) offset: u64,
     pub(crate) piece: Bytes,

@@ -67,7 +67,7 @@ pub(crate) struct Prepared {
 pub(crate) struct Decided {
     pub(crate) token: u64,
     /// The encoded keys that each prepared group gets back, and their checksum.
-pub(crate) returns: BTreeMap<GroupId, (Bytes, u32)>,
+    pub(crate) returns: BTreeMap<GroupId, (Bytes, u32)>,
 }
 
 impl Decided {

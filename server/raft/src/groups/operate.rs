@@ -116,7 +116,7 @@ impl Groups {
                 return Err(refused(format!("node {to} holds group {group} already")));
             }
             self.check_answers(to).await?;
-self.order(group, Order::Add { node: to }).await?;
+            self.order(group, Order::Add { node: to }).await?;
             let removed = self
                 .order(group, Order::Remove { node: from, voters_min: view.voters.len() as u32 });
             removed.await.map_err(|text| {
@@ -133,7 +133,7 @@ self.order(group, Order::Add { node: to }).await?;
         Box::pin(async move {
             check_voter(&self.view(group).await?, node)?;
             self.check_answers(node).await?;
-self.order(group, Order::Lead { node }).await
+            self.order(group, Order::Lead { node }).await
         })
     }
 
@@ -240,17 +240,20 @@ self.order(group, Order::Lead { node }).await
 
     async fn balancing_orders(&self) -> Result<Vec<(GroupId, Order)>, String> {
         let nodes = self.voting_nodes();
-        for node in &nodes { self.check_answers(*node).await?; }
-Ok(balance::orders(&self.views().await?, &nodes, self.machine.replicas()))
-}
+        for node in &nodes {
+            self.check_answers(*node).await?;
+        }
+        Ok(balance::orders(&self.views().await?, &nodes, self.machine.replicas()))
+    }
 
-async fn check_answers(&self, node: NodeId) -> Result<(), String> {
-// The nodes of a cluster of one group send no news.
-let answers = self.wait_for_map(self.home.lost_after(), |_| !self.are_several() || self.answers(node));
-if answers.await { Ok(()) } else { Err(silent(node)) }
-}
+    async fn check_answers(&self, node: NodeId) -> Result<(), String> {
+        // The nodes of a cluster of one group send no news.
+        let answers = self
+            .wait_for_map(self.home.lost_after(), |_| !self.are_several() || self.answers(node));
+        if answers.await { Ok(()) } else { Err(silent(node)) }
+    }
 
-/// The nodes that have finished joining.
+    /// The nodes that have finished joining.
     fn voting_nodes(&self) -> BTreeSet<NodeId> {
         self.home.running().map(|running| running.voters().0).unwrap_or_default()
     }

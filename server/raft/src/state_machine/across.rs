@@ -224,8 +224,9 @@ impl Run<'_> {
             }
         }
         let groups = votes.groups.iter().map(|(group, _)| *group);
-        let summed = returns.iter().map(Wire::encoded).map(|all| (all.clone(), crc32fast::hash(&all)));
-let returns = groups.clone().zip(summed).collect();
+        let summed =
+            returns.iter().map(Wire::encoded).map(|all| (all.clone(), crc32fast::hash(&all)));
+        let returns = groups.clone().zip(summed).collect();
         let decided = Decided { token, returns };
         let commits = groups.map(|group| decided.commit(group, 0)).collect();
         state.applied.ledger().decided.insert(attempt.id, decided);
@@ -237,7 +238,7 @@ let returns = groups.clone().zip(summed).collect();
             let mut ledger = applied.ledger();
             let Some(prepared) = ledger.prepared.get_mut(&id) else { return Ok(Answer::Done) };
             prepared.pieces.retain(|one| one.sum == commit.sum);
-let mut offset: u64 = prepared.pieces.iter().map(|one| one.piece.len() as u64).sum();
+            let mut offset: u64 = prepared.pieces.iter().map(|one| one.piece.len() as u64).sum();
             if offset == commit.offset {
                 offset += commit.piece.len() as u64;
                 prepared.pieces.push(commit.clone());
@@ -248,7 +249,7 @@ let mut offset: u64 = prepared.pieces.iter().map(|one| one.piece.len() as u64).s
             prepared.clone()
         };
         let pieces: Vec<&[u8]> = prepared.pieces.iter().map(|one| &one.piece[..]).collect();
-let loans = Vec::<Loan>::decoded(&pieces.concat()).map_err(|_| UNKNOWN)?;
+        let loans = Vec::<Loan>::decoded(&pieces.concat()).map_err(|_| UNKNOWN)?;
         let mut decoder = Decoder::over(&prepared.proposal);
         let Ok(Some(Proposal::Transaction { steps, .. })) = decoder.next() else {
             return Err(UNKNOWN.into());

@@ -79,6 +79,7 @@ fn every_part_of_split_and_move_is_needed() {
 fn transactions_over_groups_are_atomic_and_isolated() {
     assert_holds("two-phase commit, 2 groups", Commit::<1> { omission: None });
     assert_holds("two-phase commit, 3 groups", Commit::<2> { omission: None });
+    assert_holds("two-phase commit, 4 groups", Commit::<3> { omission: None });
 }
 
 #[test]

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use holdfast_tests::client::Received;
-use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::appends::Appends;
+use holdfast_tests::client::Received;
+use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::torture::{Plan, run_in_groups};
 use holdfast_tests::wait::{is_true_within, wait_until};
 use holdfast_tests::wire::Reply;
@@ -56,8 +56,10 @@ fn a_prepared_transaction_outlives_its_driver_and_a_snapshot() {
                     && driver.operate("MSET c 1 a 1").is_ok()
             });
             coordinator.signal("STOP");
-let state = format!("/proc/{}/stat", coordinator.pid());
-wait_until("it has stopped", || std::fs::read_to_string(&state).unwrap().contains(") T "));
+            let state = format!("/proc/{}/stat", coordinator.pid());
+            wait_until("it has stopped", || {
+                std::fs::read_to_string(&state).unwrap().contains(") T ")
+            });
             let _client = begin(driver, "MSET c 2 a 2");
             is_true_within(Duration::from_secs(3), || {
                 prepared.number("raft_transactions_prepared") == 1
@@ -95,7 +97,7 @@ fn a_member_that_has_missed_a_split_gets_the_new_group() {
             client.line("INCR b");
         }
         wait_until("the log is purged", || {
-client.line("BGREWRITEAOF");
+            client.line("BGREWRITEAOF");
             (1..1200).contains(&cluster.nodes[0].number("raft_log_entries"))
         });
         cluster.nodes[2].start();
@@ -106,20 +108,19 @@ client.line("BGREWRITEAOF");
 
 #[test]
 fn the_power_fails_on_all_nodes_after_a_split() {
-alone(|| {
-if !can_fail_power() { return; }
-let place = Place { loses_unsynced_writes: true, ..Place::default() };
-let mut cluster = Cluster::with_groups(&vec![place; 3], 2, CALM);
-let appends = Appends::begin(&addrs(&cluster), 4);
-operate(&cluster.nodes[0], "RAFT.GROUP SPLIT 1");
-appends.goes_on();
-cluster.nodes.iter().for_each(|node| node.signal("STOP"));
-cluster.nodes.iter_mut().for_each(|node| _ = node.fail_power());
-cluster.nodes.iter_mut().for_each(Node::start);
-appends.goes_on();
-println!("{:?}", appends.end(cluster.nodes[1].addr()));
-cluster.assert_groups_alike();
-});
+    alone(|| {
+        let Some(place) = crate::power::place() else { return };
+        let mut cluster = Cluster::with_groups(&vec![place; 3], 2, CALM);
+        let appends = Appends::begin(&addrs(&cluster), 4);
+        operate(&cluster.nodes[0], "RAFT.GROUP SPLIT 1");
+        appends.goes_on();
+        cluster.nodes.iter().for_each(|node| node.signal("STOP"));
+        cluster.nodes.iter_mut().for_each(|node| _ = node.fail_power());
+        cluster.nodes.iter_mut().for_each(Node::start);
+        appends.goes_on();
+        println!("{:?}", appends.end(cluster.nodes[1].addr()));
+        cluster.assert_groups_alike();
+    });
 }
 
 #[test]
