@@ -39,8 +39,9 @@ pub(super) fn unready(node: &Node) -> Option<&'static str> {
     if raft.leadership().leader.is_none() {
         return Some("it knows of no leader");
     }
-    node.groups
-        .get()
-        .is_none_or(|groups| !groups.has_caught_up())
-        .then_some("it has not caught up with the leader yet")
+    if !raft.sees_quorum() {
+        return Some("no majority of the members answers");
+    }
+    let is_behind = node.groups.get().is_none_or(|groups| !groups.has_caught_up());
+    is_behind.then_some("it has not caught up with the leader yet")
 }

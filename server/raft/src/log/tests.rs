@@ -74,6 +74,7 @@ async fn what_was_written_is_there_after_a_restart() {
     append(&mut log, vec![entry(8, 5)]).await;
     RaftLogStorage::<TypeConfig>::purge(&mut log, id(1, 2)).await.expect("purged");
     RaftLogStorage::<TypeConfig>::save_committed(&mut log, Some(id(1, 6))).await.expect("saved");
+    log.flush_commit();
     settle(log);
 
     let mut log = LogStore::open(dir.path()).expect("opens again");
