@@ -9,7 +9,7 @@
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_engine::engine::Engine;
@@ -93,6 +93,8 @@ pub struct Store {
     pub(crate) pauses: Durations,
     /// Whether snapshots are written on a separate thread. A simulation has only one thread.
     beside: bool,
+    /// The data of the current snapshot, if it is in memory already.
+    ready: Mutex<Option<Engine>>,
 }
 
 impl std::fmt::Debug for Store {
@@ -263,14 +265,29 @@ impl Store {
                 fs::remove_file(path)?;
             }
         }
-        Ok(Arc::new(Self { dir: dir.to_owned(), pauses: Durations::default(), beside: true }))
+        Ok(Arc::new(Self {
+            dir: dir.to_owned(),
+            pauses: Durations::default(),
+            ready: Mutex::default(),
+            beside: true,
+        }))
     }
 
     /// As [`Store::open`], but snapshots are written at once on the calling thread.
     #[cfg(test)]
     pub(super) fn open_single_threaded(dir: &Path) -> io::Result<Arc<Self>> {
         files::create_dir(dir)?;
-        Ok(Arc::new(Self { dir: dir.to_owned(), pauses: Durations::default(), beside: false }))
+        Ok(Arc::new(Self {
+            dir: dir.to_owned(),
+            pauses: Durations::default(),
+            ready: Mutex::default(),
+            beside: false,
+        }))
+    }
+
+    /// Gives it the data of the current snapshot, which Raft loads first when it starts.
+    pub(crate) fn offer(&self, data: Option<Engine>) {
+        *self.ready.lock().unwrap_or_else(PoisonError::into_inner) = data;
     }
 
     /// The path of a file that is being written.
@@ -367,7 +384,21 @@ impl Store {
         out.inner.flush()
     }
 
-    /// Makes a complete file the current snapshot, and removes the others.
+    /// Writes the first snapshot of a new group, whose engine nothing else uses.
+    pub(crate) fn write_first(
+        &self,
+        engine: &Engine,
+        position: &Position,
+        (once, shared): (&Once, &Shared),
+    ) -> io::Result<()> {
+        let (mut tables, path) = (Vec::new(), self.part(BUILT));
+        once.put(&mut tables);
+        shared.put(&mut tables);
+        self.write(engine, (position, &tables), &path, || {})?;
+        self.keep(&path, position).map(drop)
+    }
+
+    /// Makes a complete file the current snapshot, and removes the older ones.
     fn keep(&self, path: &Path, position: &Position) -> io::Result<SnapshotFile> {
         File::open(path)?.sync_all()?;
         let index = position.last.map_or(0, |last| last.index + 1);
@@ -378,7 +409,8 @@ impl Store {
         File::open(&self.dir)?.sync_all()?;
         for entry in fs::read_dir(&self.dir)? {
             let other = entry?.path();
-            if other != name && other.extension().is_some_and(|extension| extension == "snap") {
+            // A newer one may have been installed while this one was written.
+            if other < name && other.extension().is_some_and(|extension| extension == "snap") {
                 fs::remove_file(other)?;
             }
         }
@@ -421,7 +453,9 @@ impl Store {
             return Err(bad(&snapshot.path, "it is not the one that was announced"));
         }
         let (once, shared) = read_tables(&mut from, &snapshot.path, (version, &position))?;
-        let data = data::load(engine, UnixMillis(position.now_ms), &mut from)?;
+        let ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let data =
+            ready.map_or_else(|| data::load(engine, UnixMillis(position.now_ms), &mut from), Ok)?;
         self.keep(&snapshot.path, &position)?;
         Ok(Loaded { position, once, shared, data })
     }

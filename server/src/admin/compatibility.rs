@@ -85,6 +85,8 @@ Files and DUMP keep all of this in fields that Redis ignores.
   includes what the client itself wrote.
 - Without a leader that reaches a majority: `-CLUSTERDOWN`, and nothing was done. `-UNKNOWN` when a write was on its
   way and its node could not find out in time what became of it.
+- With several Raft groups more differs, see [README.md](README.md#several-raft-groups). Commands on keys of several slots
+  are atomic unless `cross-slot no` refuses them. OBJECT FREQ follows the `maxmemory-policy` that a group was made under.
 - Keys expire by the time of the log; relative to it a TTL can only become longer when a new leader is elected.
 - PUBLISH reaches the subscribers of all nodes and counts them, and PUBSUB tells of all nodes, of those that answer
   within half a second. Inside a script or a transaction PUBLISH answers 0 and PUBSUB tells of this node.

@@ -12,6 +12,7 @@ use holdfast_engine::context::Context;
 use holdfast_engine::effects::Audience;
 use holdfast_engine::handler::{Command, Handler, ScriptName};
 use holdfast_engine::script::Sha;
+use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::RaftNode;
@@ -21,7 +22,6 @@ use holdfast_raft::forward::Publication;
 use super::admit::IS_LOADING;
 use super::live::Live;
 use super::rights::Heard;
-use super::slots::slot_of;
 use super::table::{At, CommandEntry, RunBy, table};
 use super::{Scratch, deliver, rights};
 use crate::context;
@@ -90,9 +90,18 @@ fn has_steps(queue: &Queue) -> bool {
     !queue.failed && queue.commands.iter().any(of_engine)
 }
 
+/// Whether EXEC needs the data. With several groups, the watched keys may be on other nodes.
+fn needs_log(node: &Node, session: &Session) -> bool {
+    let watches_groups = || !session.watches.is_empty() && node.several_groups().is_some();
+    session
+        .queue
+        .as_ref()
+        .is_some_and(|queue| has_steps(queue) || !queue.failed && watches_groups())
+}
+
 /// Returns how an admitted command runs.
 #[must_use]
-pub fn classify(session: &Session, entry: &CommandEntry, args: Args<'_>) -> Kind {
+pub fn classify(node: &Node, session: &Session, entry: &CommandEntry, args: Args<'_>) -> Kind {
     if session.queue.is_some() && !entry.row.flags.has(Flags::NOT_QUEUED) {
         return Kind::Local;
     }
@@ -109,15 +118,13 @@ pub fn classify(session: &Session, entry: &CommandEntry, args: Args<'_>) -> Kind
             _ => Kind::Write,
         },
         RunBy::Server(_) => match entry.at {
-            At::Exec if !session.watch_lost && session.queue.as_ref().is_some_and(has_steps) => {
-                Kind::Exec
-            }
+            At::Exec if !session.watch_lost && needs_log(node, session) => Kind::Exec,
             At::Watch if session.queue.is_none() => Kind::Watch,
             At::Barrier => Kind::AfterBarrier,
             At::Once if tagged(args).is_ok() => Kind::Once,
             At::ScriptLoad => Kind::Script,
             At::ScriptFlush if is_flush(args) => Kind::Script,
-            At::Leader => Kind::OnLeader,
+            At::Leader | At::OnlyLeader => Kind::OnLeader,
             // Calls with wrong arguments get their error from this node.
             At::Here | At::Select | At::Exec | At::Watch | At::Once | At::ScriptFlush => {
                 Kind::Local
@@ -131,6 +138,7 @@ pub fn classify(session: &Session, entry: &CommandEntry, args: Args<'_>) -> Kind
 /// and another node is known to lead.
 #[must_use]
 pub fn moved(
+    node: &Node,
     session: &Session,
     raft: &RaftNode,
     (kind, entry): (Kind, &CommandEntry),
@@ -144,15 +152,48 @@ pub fn moved(
     {
         return None;
     }
-    let (_, leader) = raft.leadership().leader?;
     let mut first = None;
-    let _ = entry.row.each_key(args, |index, access| {
-        if access != Access::NotKey && first.is_none() {
-            first = Some(args[index]);
-        }
-    });
+    entry.row.each_named_key(args, |key| _ = first.get_or_insert(key));
     let slot = slot_of(first?);
+    let leader = match node.several_groups() {
+        Some(groups) => {
+            let map = groups.map();
+            let route = map.owner(slot).filter(|route| !route.raft.leads())?;
+            let (id, _) = route.raft.leadership().leader?;
+            groups.nodes().remove(&id).filter(|_| raft.running().is_some_and(|own| own.id != id))?
+        }
+        None if raft.leads() => return None,
+        None => raft.leadership().leader?.1,
+    };
     Some(Reply::error(CommandError::new(format!("MOVED {slot} {}", leader.client_addr))))
+}
+
+/// Whether a command, or the transaction that it runs, names keys of more than one slot.
+#[must_use]
+pub fn crosses_slots(
+    session: &Session,
+    (kind, entry): (Kind, &CommandEntry),
+    args: Args<'_>,
+) -> bool {
+    let (mut first, mut crosses) = (None, false);
+    let mut look = |entry: &CommandEntry, args: Args<'_>| {
+        entry.row.each_named_key(args, |key| {
+            let slot = slot_of(key);
+            crosses |= *first.get_or_insert(slot) != slot;
+        });
+    };
+    match kind {
+        Kind::Exec => each_queued(session, look),
+        Kind::Once => {
+            if let Ok((_, args)) = tagged(args)
+                && let Ok(entry) = table().resolve(args)
+            {
+                look(entry, args);
+            }
+        }
+        _ => look(entry, args),
+    }
+    crosses
 }
 
 /// Prepares a command of a tracking client. The keys of a read are entered now. A proposal gets a
