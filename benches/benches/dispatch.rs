@@ -93,6 +93,13 @@ fn batch(c: &mut Criterion) {
         group.bench_function("incr", |b| {
             b.iter(|| local.read(reads.next().map_or(b"", Vec::as_slice)));
         });
+        // Small collections, which are one step further from the table than strings.
+        local.dispatch(&[b"FLUSHALL"]);
+        let reads = batches(b"SADD", Some(VALUE), count);
+        let mut reads = reads.iter().cycle();
+        group.bench_function("sadd", |b| {
+            b.iter(|| local.read(reads.next().map_or(b"", Vec::as_slice)));
+        });
         group.finish();
     }
 }

@@ -10,3 +10,6 @@ pub type FixedMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::FixedS
 /// A hasher with a random seed per process, so that clients cannot choose members that collide.
 /// Only for an index whose order is visible in no reply, cursor or digest.
 pub(crate) type HiddenState = foldhash::fast::RandomState;
+
+/// A hash map whose keys clients may choose. Its order must stay hidden, see [`HiddenState`].
+pub(crate) type HiddenMap<K, V> = std::collections::HashMap<K, V, HiddenState>;

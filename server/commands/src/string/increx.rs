@@ -8,7 +8,7 @@ use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{Options, is};
 use holdfast_engine::keyspace::View;
-use holdfast_engine::record::{Record, StringValue};
+use holdfast_engine::record::{Record, StringValue, Value};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::value::integer_text;
 use holdfast_engine::value::long_double::LongDouble;
@@ -215,8 +215,11 @@ fn count_integer(
     ];
     let step = Step::new(by, request, integer_text, errors)?;
     step.take(match before {
-        Some(record) => integer_text(string_bytes(record, &mut itoa::Buffer::new())?)
-            .ok_or(CommandError::NOT_AN_INTEGER)?,
+        Some(record) => match record.value() {
+            Value::Integer(number) => number,
+            _ => integer_text(string_bytes(record, &mut itoa::Buffer::new())?)
+                .ok_or(CommandError::NOT_AN_INTEGER)?,
+        },
         None => 0,
     })
 }

@@ -16,7 +16,7 @@ use super::place::{SHARD_BITS, SHARDS};
 use super::side::Side;
 use super::turns::Turns;
 use crate::limits::Limits;
-use crate::record::{Record, Table, iterate, prefetch_record, prefetch_slots};
+use crate::record::{Record, Table, iterate, prefetch_record, prefetch_slots, prefetch_value};
 use crate::slots::SLOTS;
 use crate::time::{DbIndex, UnixMillis};
 
@@ -59,6 +59,21 @@ impl Db {
             // from `Keyspace::hash`.
             map: DashMap::with_hasher_and_shard_amount(FixedState::default(), SHARDS),
             sides: (0..SHARDS).map(|_| Side::default()).collect(),
+        }
+    }
+
+    /// Calls `found` with the records that may have one of these hashes. Skips locked shards.
+    #[inline]
+    fn each_candidate(&self, hashes: &[u64], found: impl Fn(&Record)) {
+        for &hash in hashes {
+            if let Some(table) = self.map.shards()[usize::from(Keyspace::shard_of(hash))].try_read()
+            {
+                // The comparison always fails, so the search visits all candidates.
+                let _ = table.find(hash, |(record, _)| {
+                    found(record);
+                    false
+                });
+            }
         }
     }
 }
@@ -183,14 +198,13 @@ impl Keyspace {
                 prefetch_slots(&table, hash);
             }
         }
-        for &hash in hashes {
-            if let Some(table) = table(hash) {
-                // The comparison always fails, so the search visits all candidates.
-                let _ = table.find(hash, |(record, _)| {
-                    prefetch_record(record);
-                    false
-                });
-            }
+        db.each_candidate(hashes, prefetch_record);
+    }
+
+    /// After [`Keyspace::prefetch`]: also prefetches the small collections at these hashes.
+    pub fn prefetch_values(&self, db: DbIndex, hashes: &[u64]) {
+        if let Some(db) = self.existing(db) {
+            db.each_candidate(hashes, prefetch_value);
         }
     }
 

@@ -1,13 +1,28 @@
 //! Prefetching: the processor loads memory before it is needed.
 #![allow(unsafe_code)]
 
-use super::{Record, Table};
+use super::{Record, Table, Value};
+use crate::value::Object;
+use crate::value::set::Set;
+use crate::value::sorted_set::SortedSet;
 
 /// Starts loading the first two cache lines of `record`: its header, key and short value.
 #[inline]
 pub fn prefetch_record(record: &Record) {
     load(record.address());
     load(record.address().wrapping_add(64));
+}
+
+/// Starts loading the beginning of a small collection, where a search in it begins. Reads the record.
+#[inline]
+pub fn prefetch_value(record: &Record) {
+    load(match record.value() {
+        Value::Object(Object::Hash(hash)) => hash.address(),
+        Value::Object(Object::Set(Set::Pack(pack)) | Object::SortedSet(SortedSet::Pack(pack))) => {
+            pack.address()
+        }
+        _ => return,
+    });
 }
 
 /// Starts loading the cache lines of `table` where the search for `hash` begins: the tags, and the

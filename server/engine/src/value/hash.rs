@@ -100,6 +100,16 @@ enum FieldsRef<'a> {
 }
 
 impl Hash {
+    /// Where its content is in memory, for prefetching.
+    #[inline]
+    pub(crate) fn address(&self) -> *const u8 {
+        match &self.0 {
+            Form::Compact(pack) => pack.address(),
+            Form::Boxed(Boxed::Shaped(shaped)) => shaped.address(),
+            Form::Boxed(Boxed::Rich(rich)) => std::ptr::from_ref(&**rich).cast(),
+        }
+    }
+
     #[inline]
     fn fields(&self) -> FieldsRef<'_> {
         match &self.0 {

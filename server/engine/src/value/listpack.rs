@@ -72,6 +72,12 @@ fn gap_of(len: usize) -> u16 {
 }
 
 impl Listpack {
+    /// Where its content is in memory, for prefetching.
+    #[inline]
+    pub(crate) fn address(&self) -> *const u8 {
+        self.buf.as_ptr()
+    }
+
     /// An empty sequence without an allocation.
     #[must_use]
     pub fn new() -> Self {

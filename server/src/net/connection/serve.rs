@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Buf, BytesMut};
+use holdfast_engine::command::Group;
 use holdfast_engine::value::offered::offering;
 use holdfast_raft::threads::run_copy;
 use holdfast_resp::{Parsed, Status, encode_protocol_error};
@@ -302,23 +303,33 @@ pub fn prefetch(node: &Node, session: &Session, commands: &holdfast_resp::Comman
     let keyspace = node.replica.engine.keyspace();
     let mut hashes = [0; GROUP];
     let mut len = 0;
+    let mut has_collections = false;
+    let fetch = |hashes: &[u64], has_collections| {
+        keyspace.prefetch(session.db, hashes);
+        if has_collections {
+            keyspace.prefetch_values(session.db, hashes);
+        }
+    };
     // A pipeline mostly repeats one command.
     let mut last: (&[u8], bool) = (b"", false);
     for args in commands.iter() {
         let [name, key, ..] = *args else { continue };
         if name != last.0 {
-            let has_key = table().find(name).is_some_and(|e| e.row.single_key() == Some(1));
-            last = (name, has_key);
+            let row = table().find(name).map(|entry| entry.row);
+            let group = row.filter(|row| row.single_key() == Some(1)).map(|row| row.group);
+            has_collections |= matches!(group, Some(Group::Hash | Group::Set | Group::SortedSet));
+            last = (name, group.is_some());
         }
         if !last.1 {
             continue;
         }
         hashes[len] = keyspace.hash(key);
-        len += 1;
+        // One key in a row is fetched once.
+        len += usize::from(len == 0 || hashes[len] != hashes[len - 1]);
         if len == GROUP {
-            keyspace.prefetch(session.db, &hashes);
+            fetch(&hashes, has_collections);
             len = 0;
         }
     }
-    keyspace.prefetch(session.db, &hashes[..len]);
+    fetch(&hashes[..len], has_collections);
 }

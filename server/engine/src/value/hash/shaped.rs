@@ -128,6 +128,12 @@ impl Shape {
 }
 
 impl Shaped {
+    /// Where its content is in memory, for prefetching.
+    #[inline]
+    pub(super) fn address(&self) -> *const u8 {
+        std::ptr::from_ref(&*self.0).cast()
+    }
+
     /// A hash of these fields and values in turn, all of which fit a small hash. `None` if no other
     /// hash had the same fields lately, if a name occurs twice, or if it would be too large.
     pub(super) fn new<'a>(pairs: impl ExactSizeIterator<Item = Packed<'a>>) -> Option<Self> {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use super::id::StreamId;
+use crate::collections::HiddenMap;
 use crate::time::UnixMillis;
 
 /// Most producers that one message forgets, because all of their messages are too old.
@@ -29,7 +30,7 @@ pub struct Producers {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Producer {
     last_at: UnixMillis,
-    entries: BTreeMap<Arc<[u8]>, StreamId>,
+    entries: HiddenMap<Arc<[u8]>, StreamId>,
     /// The ids in the order in which they came, each with the time.
     order: VecDeque<(UnixMillis, Arc<[u8]>)>,
 }
@@ -84,16 +85,14 @@ impl Producers {
 
     /// Remembers which entry a message has become. [`Producers::find`] must not know the message.
     pub fn remember(&mut self, producer: &[u8], message: &[u8], entry: StreamId, now: UnixMillis) {
-        let name = match self.by_name.get_key_value(producer) {
-            Some((name, known)) => {
-                self.by_time.remove(&(known.last_at, Arc::clone(name)));
-                Arc::clone(name)
-            }
-            None => Arc::from(producer),
-        };
-        self.by_time.insert((now, Arc::clone(&name)));
-        let known = self.by_name.entry(name).or_default();
-        known.last_at = now;
+        let found = self.by_name.get_key_value(producer);
+        if found.is_none_or(|(_, known)| known.last_at != now) {
+            let name = found.map_or_else(|| Arc::from(producer), |(name, _)| Arc::clone(name));
+            let known = self.by_name.entry(Arc::clone(&name)).or_default();
+            self.by_time.remove(&(std::mem::replace(&mut known.last_at, now), Arc::clone(&name)));
+            self.by_time.insert((now, name));
+        }
+        let Some(known) = self.by_name.get_mut(producer) else { return };
         while known.order.len() >= self.messages_max.max(1) as usize {
             known.forget_first();
         }
@@ -148,7 +147,7 @@ impl Producers {
     pub fn memory_len(&self) -> usize {
         /// A producer in both trees, and the overhead of its name.
         const PRODUCER: usize = size_of::<Producer>() + 2 * size_of::<Arc<[u8]>>() + 8 + 32;
-        /// A message in the tree and in the queue, and the overhead of its id.
+        /// A message in the map and in the queue, and the overhead of its id.
         const MESSAGE: usize = 2 * size_of::<Arc<[u8]>>() + size_of::<StreamId>() + 8 + 32;
         let names: usize = self.by_name.keys().map(|name| name.len() + PRODUCER).sum();
         let messages = self.by_name.values().flat_map(|producer| &producer.order);
