@@ -1,11 +1,12 @@
 //! What Python needs of `redlock-client`: acquire, look, release. The package `redlock_client` makes
 //! locks as Python's users know them of it.
 //!
-//! The work runs on threads of its own. A Python thread waits for it without the interpreter lock, or
+//! A Python thread waits for the work, and runs it (`driver`), without the interpreter lock, or
 //! gives a function `done(result, error)` to be called later, for asyncio.
 
+mod driver;
+
 use std::mem;
-use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
@@ -13,9 +14,10 @@ use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::{PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use redlock_client::{Builder, Error, Guarantee, Guard, Kept, Lease, RedLock, Retry, Tls};
-use tokio::runtime::Runtime;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::task::AbortHandle;
+
+use crate::driver::Driver;
 
 /// How often a waiting thread looks for signals such as Ctrl-C.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
@@ -60,18 +62,16 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The threads that do the work in this process. They run until it ends.
-fn runtime() -> PyResult<&'static Runtime> {
-    static RUNTIME: Mutex<Option<Local<&'static Runtime>>> = Mutex::new(None);
-    let mut current = lock(&RUNTIME);
-    if let Some(runtime) = current.as_ref().and_then(Local::get).copied() {
-        return Ok(runtime);
+/// The driver of this process.
+fn driver() -> PyResult<&'static Driver> {
+    static DRIVER: Mutex<Option<Local<&'static Driver>>> = Mutex::new(None);
+    let mut current = lock(&DRIVER);
+    if let Some(driver) = current.as_ref().and_then(Local::get).copied() {
+        return Ok(driver);
     }
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    let runtime = builder.worker_threads(1).thread_name("redlock").enable_all().build()?;
-    let runtime: &'static Runtime = Box::leak(Box::new(runtime));
-    *current = Some(Local::new(runtime));
-    Ok(runtime)
+    let driver = Driver::start()?;
+    *current = Some(Local::new(driver));
+    Ok(driver)
 }
 
 /// The exception for `error`, of a class in `redlock_client.errors`.
@@ -98,9 +98,9 @@ fn submit<T>(
 where
     T: for<'py> IntoPyObject<'py> + Send + 'static,
 {
-    let runtime = runtime()?;
+    let driver = driver()?;
     if let Some(done) = done {
-        let task = runtime.spawn(async move {
+        let task = driver.spawn(async move {
             let result = work.await;
             // On another thread, because the interpreter may be busy, and locks must be renewed.
             tokio::task::spawn_blocking(move || {
@@ -119,18 +119,14 @@ where
         });
         return Task(task.abort_handle()).into_py_any(py);
     }
-    // A channel needs half as many futex calls as `block_on` with a timeout.
-    let (report, mut reported) = mpsc::sync_channel(1);
-    // Sending fails after a signal. Dropping the result then releases its lock.
-    let task = runtime.spawn(async move { drop(report.send(work.await)) });
+    // After a signal nobody takes the result. Dropping it releases its lock.
+    let mut task = driver.spawn(work);
     loop {
-        // `detach` needs `Send`, which a shared reference to a receiver is not.
-        let reported = &mut reported;
-        match py.detach(move || reported.recv_timeout(SIGNAL_INTERVAL)) {
-            Ok(Ok(value)) => return value.into_py_any(py),
-            Ok(Err(error)) => return Err(exception(py, &error)),
-            Err(RecvTimeoutError::Timeout) => py.check_signals().inspect_err(|_| task.abort())?,
-            Err(RecvTimeoutError::Disconnected) => {
+        match py.detach(|| driver.wait(SIGNAL_INTERVAL, &mut task)) {
+            Some(Ok(Ok(value))) => return value.into_py_any(py),
+            Some(Ok(Err(error))) => return Err(exception(py, &error)),
+            None => py.check_signals().inspect_err(|_| task.abort())?,
+            Some(Err(_)) => {
                 return Err(PyRuntimeError::new_err("a task of redlock-client has panicked"));
             }
         }
