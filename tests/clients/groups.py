@@ -36,7 +36,7 @@ class Groups(Cluster):
         self.nodes = []
 
     def form(self, binary, nodes=4, groups=3):
-        self.nodes.extend(Node(binary) for _ in range(int(nodes)))
+        self.nodes.extend(Node(binary, ()) for _ in range(int(nodes)))
         self.operate("RAFT.CLUSTER", "INIT", "GROUPS", groups)
         for node in self.nodes[1:]:
             self.operate("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{self.nodes[0].port}", on=node)
