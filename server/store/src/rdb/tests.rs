@@ -131,7 +131,7 @@ fn what_is_not_here_is_told() {
     let file = |body: &[u8]| [b"REDIS0010", body, b"\xff\0\0\0\0\0\0\0\0"].concat();
     let library = read(&file(b"\xf5\x03lib")).expect_err("no library");
     assert!(library.contains("a library of functions: ERR Missing"), "{library}");
-    let module = read(&file(b"\x07\x06module")).expect_err("a module");
+    let module = read(&file(b"\x07\x06module\x01")).expect_err("a module");
     assert!(module.contains("at key 'module'") && module.contains("of a module"), "{module}");
     for (file, version) in [(b"REDIS0080\xff", "0080"), (b"VALKEY079\xff", "079")] {
         let told = read(file).expect_err("nobody wrote that");
@@ -140,8 +140,9 @@ fn what_is_not_here_is_told() {
     assert!(read(b"NOTREDIS!").expect_err("another file").contains("no RDB file"));
     // The error names an unknown type by its number, even at the end of the file.
     for (body, what) in [
-        (&b"\x1b\x01k"[..], "a value of type 27, which is unknown here"),
-        (b"\x1b", "a value of type 27"),
+        (&b"\x1d\x01k"[..], "a value of type 29, which is unknown here"),
+        (b"\x1d", "a value of type 29"),
+        (b"\x1c\x01k", "an array of Redis 8.8"),
         (b"\x08", "a value of type 8"),
         (b"\xf2", "the mark 242, which is unknown here"),
     ] {
