@@ -16,6 +16,8 @@ const NO_MPTCP: &str = "connections use plain TCP";
 const NO_RDMA: &str = "clients are served over TCP and Unix sockets only";
 const NO_AOF: &str = "the journal is not Redis's append-only file";
 const NO_IDMP: &str = "XCFGSET sets this for each stream";
+const NO_ARRAYS: &str = "the arrays of Redis 8.8 are not supported";
+const SHORT_ENTRIES: &str = "an entry has at most 32 arguments of 128 bytes";
 const NO_MODULES: &str = "modules cannot be loaded";
 const OLD_LUA: &str = "scripts never have newproxy, getfenv and setfenv";
 const NO_DEBUG: &str = "it only helps to debug Valkey itself";
@@ -94,6 +96,11 @@ pub(super) const NEWER: &[Directive] = &[
         "changed certificates are read within seconds anyway",
     ),
     size("aof-load-corrupt-tail-max-size", "0", NO_AOF),
+    int("array-slice-size", "4096", LONG, NO_ARRAYS),
+    int("array-sparse-kmax", "10", LONG, NO_ARRAYS),
+    int("array-sparse-kmin", "5", LONG, NO_ARRAYS),
+    int("slowlog-entry-max-argc", "32", LONG, SHORT_ENTRIES),
+    int("slowlog-entry-max-string-len", "128", LONG, SHORT_ENTRIES),
     int("stream-idmp-duration", "100", LONG, NO_IDMP),
     int("stream-idmp-maxsize", "100", LONG, NO_IDMP),
     size("replica-full-sync-buffer-limit", "0", NO_REPLICAS),
