@@ -195,3 +195,8 @@ fn lines_at_the_limit() {
         }
     }
 }
+
+#[test]
+fn an_empty_line_before_a_damaged_command_does_not_move_its_offset() {
+    aof::run(b"\0SELECT 3\r\n\r\nSHUTDOWN\r\n");
+}

@@ -264,6 +264,8 @@ pub fn run_commands(
 ) -> Result<End, Damage> {
     let mut reader = CommandReader::new(usize::MAX);
     let (mut rest, mut chunk, mut offset) = (BytesMut::new(), vec![0; READ_LEN], 0);
+    // Also counts the empty lines after the last command, as far as they have been read.
+    let mut taken = 0;
     loop {
         let read = input.read(&mut chunk);
         let len = read.map_err(|error| Damage { offset, reason: Reason::Io(error) })?;
@@ -282,11 +284,12 @@ pub fn run_commands(
             let (ran, len) = reader
                 .next(&mut rest, run)
                 .map_err(|error| damage(String::from_utf8_lossy(&error.text()).into_owned()))?;
-            ran.transpose().map_err(damage)?;
-            if len == 0 {
-                break;
+            taken += len as u64;
+            match ran.transpose().map_err(damage)? {
+                Some(()) => offset = taken,
+                None if len == 0 => break,
+                None => {}
             }
-            offset += len as u64;
         }
         replay.end(node);
         told(offset);
