@@ -1,21 +1,17 @@
 //! Clients that run transactions over several keys, and a check that their history is strictly
 //! serializable.
 //!
-//! A transaction appends its own number to some lists and reads the lengths of others. The final
-//! lists then show which transaction depends on which. These dependencies and the order in real time
-//! must form no cycle (Adya's G0, G1c and G2). A refused transaction must be in no list, and any
-//! other in all of its lists or in none.
-//!
 //! Between transactions the clients use commands that borrow keys of other groups: MSET, which MGET
 //! must see whole, and LMOVE, which must neither lose nor double an element.
 
-use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::thread::JoinHandle;
 use std::time::Duration;
+
+use holdfast_models::serializable::{Failure, Transaction, check};
 
 use crate::client::{Client, Received, encode};
 use crate::torture::Random;
@@ -31,24 +27,6 @@ const ELEMENTS: usize = 8;
 
 /// How long a client waits for a reply.
 const PATIENCE: Duration = Duration::from_secs(15);
-
-/// Why a command has no reply.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Failure {
-    Refused,
-    Unknown,
-}
-
-#[derive(Debug)]
-struct Transaction {
-    /// Ticks of one counter. The first one is also the number that it appends.
-    called: usize,
-    returned: usize,
-    appends: Vec<usize>,
-    reads: Vec<usize>,
-    /// The lengths of the lists: first of `appends`, then of `reads`.
-    lens: Result<Vec<usize>, Failure>,
-}
 
 #[derive(Default)]
 struct Shared {
@@ -210,23 +188,15 @@ fn work(nodes: &[SocketAddr], mut random: Random, shared: &Shared) -> Vec<Transa
 }
 
 fn transact(client: &mut Client, random: &mut Random, shared: &Shared) -> Transaction {
-    let (mut appends, mut reads) = (Vec::new(), Vec::new());
-    for _ in 0..=random.below(3) {
-        let list = random.below(LISTS) as usize;
-        if !appends.contains(&list) && !reads.contains(&list) {
-            if random.below(3) == 0 { &mut reads } else { &mut appends }.push(list);
-        }
-    }
     let called = shared.ticks.fetch_add(1, SeqCst);
-    let lines = appends.iter().map(|list| format!("RPUSH list{list} {called}"));
-    let lines: Vec<String> =
-        lines.chain(reads.iter().map(|list| format!("LLEN list{list}"))).collect();
+    let one = Transaction::random(called, LISTS, |bound| random.below(bound));
+    let lines = one.commands();
     let reply = match &lines[..] {
         [only] => send(client, only),
         _ => send(client, &format!("MULTI;{};EXEC", lines.join(";"))),
     };
     let returned = shared.ticks.fetch_add(1, SeqCst);
-    Transaction { called, returned, appends, reads, lens: reply.map(|reply| numbers(&reply)) }
+    Transaction { returned, lens: reply.map(|reply| numbers(&reply)), ..one }
 }
 
 fn borrow(client: &mut Client, random: &mut Random, value: usize) -> Result<(), Failure> {
@@ -235,77 +205,5 @@ fn borrow(client: &mut Client, random: &mut Random, value: usize) -> Result<(), 
         0 => send(client, &format!("MSET a {value} b {value} c {value}")).map(drop),
         1 => send(client, &format!("LMOVE pile{from} pile{to} LEFT RIGHT")).map(drop),
         _ => send(client, "MGET a b c").map(|values| assert_equal(&values)),
-    }
-}
-
-/// The graph has a node for each tick, and behind those one for each transaction.
-fn check(all: &[Transaction], lists: &[Vec<usize>], ticks: usize) {
-    let mut edges: Vec<(usize, usize)> = (1..ticks).map(|tick| (tick - 1, tick)).collect();
-    let mut places = HashMap::new();
-    for (list, numbers) in lists.iter().enumerate() {
-        edges.extend(numbers.windows(2).map(|two| (ticks + two[0], ticks + two[1])));
-        for (place, number) in numbers.iter().enumerate() {
-            assert!(places.insert((list, *number), place + 1).is_none(), "{number} ran twice");
-        }
-    }
-    for one in all {
-        let found: Vec<usize> = one
-            .appends
-            .iter()
-            .filter_map(|list| places.get(&(*list, one.called)).copied())
-            .collect();
-        let (node, count) = (ticks + one.called, one.appends.len());
-        edges.push((one.called, node));
-        match &one.lens {
-            Err(Failure::Refused) => assert!(found.is_empty(), "refused, but it ran: {one:?}"),
-            Err(Failure::Unknown) => assert!([0, count].contains(&found.len()), "half of {one:?}"),
-            Ok(lens) => {
-                assert_eq!(found, lens[..count], "lost or moved: {one:?}");
-                edges.push((node, one.returned));
-                for (list, len) in one.reads.iter().zip(&lens[count..]) {
-                    let (seen, later) = lists[*list].split_at(*len);
-                    edges.extend(seen.last().map(|writer| (ticks + writer, node)));
-                    edges.extend(later.first().map(|writer| (node, ticks + writer)));
-                }
-            }
-        }
-    }
-    assert!(!has_cycle(2 * ticks, &edges), "no serial order explains the transactions");
-}
-
-/// Removes nodes without incoming edges, until none is left or the rest has a cycle.
-fn has_cycle(nodes: usize, edges: &[(usize, usize)]) -> bool {
-    let (mut next, mut incoming) = (vec![Vec::new(); nodes], vec![0; nodes]);
-    for (from, to) in edges {
-        next[*from].push(*to);
-        incoming[*to] += 1;
-    }
-    let mut free: Vec<usize> = (0..nodes).filter(|node| incoming[*node] == 0).collect();
-    while let Some(node) = free.pop() {
-        for to in &next[node] {
-            incoming[*to] -= 1;
-            if incoming[*to] == 0 {
-                free.push(*to);
-            }
-        }
-    }
-    incoming.iter().any(|count| *count > 0)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    #[should_panic(expected = "no serial order")]
-    fn write_skew_is_a_cycle() {
-        let one = |nth| Transaction {
-            called: nth,
-            returned: nth + 2,
-            appends: vec![nth],
-            reads: vec![1 - nth],
-            lens: Ok(vec![1, 0]),
-        };
-        check(&[one(0), one(1)], &[vec![0], vec![1]], 4);
     }
 }

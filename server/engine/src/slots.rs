@@ -46,7 +46,7 @@ pub fn slot_of(key: &[u8]) -> u16 {
 /// The part of a key that is hashed: the text between the first `{` and the next `}`, unless it is
 /// empty.
 fn tag(key: &[u8]) -> &[u8] {
-    let Some(open) = key.iter().position(|byte| *byte == b'{') else { return key };
+    let Some(open) = memchr::memchr(b'{', key) else { return key };
     let inside = &key[open + 1..];
     match inside.iter().position(|byte| *byte == b'}') {
         Some(len) if len > 0 => &inside[..len],
@@ -54,24 +54,30 @@ fn tag(key: &[u8]) -> &[u8] {
     }
 }
 
-/// CRC-16/XMODEM: polynomial 0x1021, from 0.
+/// CRC-16/XMODEM: polynomial 0x1021, from 0. Eight bytes at a time, because a split needs it for every key.
 fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, byte| crc << 8 ^ CRC_OF_BYTE[usize::from((crc >> 8) as u8 ^ byte)])
+    let (words, rest) = bytes.as_chunks::<8>();
+    let crc = words.iter().fold(0, |crc: u16, word| {
+        let word = (u64::from_be_bytes(*word) ^ u64::from(crc) << 48).to_le_bytes();
+        word.iter().zip(&CRCS).fold(0, |sum, (byte, crcs)| sum ^ crcs[usize::from(*byte)])
+    });
+    rest.iter().fold(crc, |crc, byte| crc << 8 ^ CRCS[0][usize::from((crc >> 8) as u8 ^ byte)])
 }
 
-static CRC_OF_BYTE: [u16; 256] = {
-    let mut table = [0; 256];
+/// `CRCS[n][byte]` is the CRC of the byte with `n` zero bytes after it.
+static CRCS: [[u16; 256]; 8] = {
+    let mut tables = [[0; 256]; 8];
     let mut byte = 0;
-    while byte < table.len() {
+    while byte < 256 {
         let (mut crc, mut bit) = ((byte as u16) << 8, 0);
-        while bit < 8 {
+        while bit < 64 {
             crc = if crc & 0x8000 == 0 { crc << 1 } else { crc << 1 ^ 0x1021 };
+            tables[bit / 8][byte] = crc;
             bit += 1;
         }
-        table[byte] = crc;
         byte += 1;
     }
-    table
+    tables
 };
 
 #[cfg(test)]
@@ -81,6 +87,7 @@ mod tests {
     #[test]
     fn slots_are_those_of_redis() {
         assert_eq!(crc16(b"123456789"), 0x31c3);
+        assert_eq!(crc16(b"a key of more than two words"), 0x6e47);
         assert_eq!(slot_of(b"foo"), 12_182);
         assert_eq!(slot_of(b"somekey"), 11_058);
         assert_eq!(slot_of(b"foo{hash_tag}"), 2_515);

@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_engine::time::UnixMillis;
 use holdfast_store::files;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{RaftMetrics, ServerState};
+use tokio::time::Instant;
 
 use super::contacts::{Lag, Own};
 use super::disaster::new_cluster_id;
@@ -418,6 +419,7 @@ impl RaftNode {
                     None => best.ok_or_else(|| refused("there is no other voter"))?,
                 }
             };
+            self.rest.note_hand_over(self.term());
             let triggered = running.raft.trigger().transfer_leader(target).await;
             triggered.map_err(|error| refused(error.to_string()))?;
             let mut metrics = running.raft.metrics();

@@ -23,10 +23,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use marks::Marks;
 use openraft::EntryPayload;
+use tokio::time::Instant;
 
 use super::VERSION;
 use super::batch::{Decoder, Proposal};

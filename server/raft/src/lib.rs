@@ -13,6 +13,7 @@ mod data;
 pub mod disaster;
 pub mod forward;
 pub mod groups;
+mod heartbeats;
 pub mod held;
 pub mod identity;
 pub mod log;
@@ -26,6 +27,7 @@ mod pace;
 pub mod peers;
 mod proposer;
 mod reader;
+mod rest;
 mod shared;
 #[cfg(test)]
 mod sim;
@@ -33,6 +35,7 @@ pub mod snapshot;
 mod start;
 pub mod state_machine;
 pub mod surroundings;
+mod tasks;
 #[cfg(test)]
 mod tests;
 pub mod threads;

@@ -7,18 +7,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_engine::Reply;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use tokio::time::Instant;
 
 use super::batch::Items;
 use super::cluster::{expect, refused};
 use super::node::{RaftNode, Running};
 use super::outcome::{Outcome, Refusal};
+use super::tasks;
 use super::transport::frame::Connection;
 use super::transport::message as msg;
 use super::types::{Member, NodeId, TypeConfig};
@@ -243,7 +245,7 @@ impl RaftNode {
         plan: impl FnOnce(&BTreeSet<NodeId>) -> (BTreeSet<NodeId>, ChangeMembers<NodeId, Member>),
     ) -> Result<(), String> {
         let running = self.leading()?;
-        let until = tokio::time::Instant::now() + CHANGE_TIMEOUT;
+        let until = Instant::now() + CHANGE_TIMEOUT;
         let turn = Arc::clone(&self.changing).lock_owned();
         let turn = tokio::time::timeout_at(until, turn).await.map_err(|_| refused(UNDER_WAY))?;
         let (voters, members) = running.voters();
@@ -251,6 +253,7 @@ impl RaftNode {
         let objects = |answering: &BTreeSet<NodeId>| {
             objection(&voters, &after, &(answering | heard_of), &members)
         };
+        self.rest.note_use();
         let answering = running.answering(|answering| objects(answering).is_none()).await;
         if let Some(text) = objects(&answering) {
             return Err(refused(text));
@@ -258,7 +261,7 @@ impl RaftNode {
         let raft = running.raft.clone();
         // In its own task, because a change of voters has two steps. The second one must follow the
         // first even if the operator has got an answer before.
-        let work = tokio::spawn(async move {
+        let work = tasks::detach(async move {
             let _turn = turn;
             loop {
                 match raft.change_membership(request.clone(), false).await {
@@ -318,6 +321,7 @@ impl RaftNode {
                 added
             };
             let added = tokio::select! {
+                biased;
                 added = joined => added,
                 why = self.is_lost_while_joining(running, id, at) => {
                     // Otherwise it would count as a member that is down.
@@ -338,7 +342,7 @@ impl RaftNode {
 
 type ChangeError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
-fn told(error: &ChangeError) -> String {
+pub(super) fn told(error: &ChangeError) -> String {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => NOT_LEADER.to_owned(),
         other => other.to_string(),

@@ -8,17 +8,16 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use holdfast_engine::context::Touch;
 use holdfast_engine::time::UnixMillis;
 use holdfast_store::durations::Durations;
+use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::{Instant, ServerState};
+use openraft::type_config::alias::WatchReceiverOf;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::applied::Applied;
 use super::batch::Items;
 use super::contacts::Contacts;
-use super::extra_time;
 use super::forward::read_point::Reading as MemberReading;
 use super::forward::{Forwarded, Links};
 use super::groups::directory::Directory;
@@ -29,24 +28,19 @@ use super::pace::Pace;
 use super::peers::{Addresses, RoundTrips};
 use super::proposer::Submission;
 use super::reader::Reading;
+use super::rest::Rest;
 use super::snapshot::Store;
 use super::state_machine::StateMachine;
 use super::surroundings::Surroundings;
 use super::tickets::Tickets;
 use super::transport::handshake::Secret;
 use super::transport::socket::Encryption;
+use super::transport::trunks::Trunks;
 use super::types::{GroupId, LogId, Member, NodeId, TypeConfig};
 use super::versions::Spoken;
 
-/// A leader that hears nothing from a majority for this many election timeouts accepts no more
-/// proposals.
-const QUORUM_LOST_AFTER: u64 = 4;
-/// Upper limit of that time in ms, unless a single election timeout is longer.
-const QUORUM_LOST_MS_MAX: u64 = 1500;
 /// A node that has not heard of a leader for this long after its start may serve stale data.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
-/// Maximum number of hashes from which one entry removes expired fields.
-const HASHES_PER_TICK: usize = 256;
 
 /// The operator's settings.
 #[derive(Debug, Clone)]
@@ -128,6 +122,7 @@ pub struct Running {
     /// The id of the cluster.
     pub cluster: u64,
     pub(super) raft: openraft::Raft<TypeConfig, StateMachine>,
+    pub(super) metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     pub(super) log: LogStore,
     pub(super) snapshots: Arc<Store>,
     /// Whether this node has stopped applying the log.
@@ -201,6 +196,8 @@ pub struct RaftNode {
     /// Publishes the id of the leader at each change.
     pub(super) changed: watch::Sender<Option<NodeId>>,
     pub(super) links: Links,
+    pub(super) trunks: Arc<Trunks>,
+    pub(super) rest: Rest,
     pub(super) contacts: Contacts,
     pub(super) pace: Pace,
     /// The proposals of this node's clients that are not answered yet.
@@ -208,9 +205,9 @@ pub struct RaftNode {
     /// The term of the last known leader.
     pub(super) term: AtomicU64,
     /// When the process started.
-    pub(super) started: std::time::Instant,
+    pub(super) started: tokio::time::Instant,
     /// When this node became the leader, if it leads.
-    pub(super) led_since: RwLock<Option<std::time::Instant>>,
+    pub(super) led_since: RwLock<Option<tokio::time::Instant>>,
     /// The latest time that TIME has returned.
     pub(super) told_ms: AtomicI64,
 }
@@ -231,10 +228,11 @@ impl RaftNode {
         // Stored before `leads`, because a thread that finds `leads` set then reads the term.
         self.term.store(now.term, Release);
         if place.here != now.here {
+            self.rest.note_use();
             self.applied.set_leads(now.here);
             self.leads.store(now.here, Release);
             *self.led_since.write().unwrap_or_else(PoisonError::into_inner) =
-                now.here.then(std::time::Instant::now);
+                now.here.then(tokio::time::Instant::now);
             let word = if now.here { "leads" } else { "follows" };
             match self.group {
                 0 => tracing::info!("this node {word} now"),
@@ -301,38 +299,6 @@ impl RaftNode {
     #[must_use]
     pub fn has_quorum(&self) -> bool {
         self.quorum.load(Acquire)
-    }
-
-    /// Checks whether a majority still answers. Without one, proposals would wait in vain.
-    pub(super) fn look_for_quorum(&self) {
-        let Some(running) = self.running() else { return };
-        let election_ms = self.options.election_timeout_ms;
-        let patience_ms =
-            (election_ms * QUORUM_LOST_AFTER).min(QUORUM_LOST_MS_MAX).max(election_ms);
-        let patience = Duration::from_millis(patience_ms);
-        let lost = {
-            let metrics = running.raft.metrics();
-            let seen = metrics.borrow_watched();
-            let alone = seen.membership_config.membership().voter_ids().count() <= 1;
-            let acked = seen.last_quorum_acked.as_ref().map(|at| at.elapsed());
-            // No answer yet: count from the election, in which a majority voted for this node.
-            let silent = acked.unwrap_or_else(|| self.led_for());
-            // A member that is busy with a large entry answers later.
-            let extra = || {
-                let committed = seen.local_committed.map_or(0, |id| id.index);
-                extra_time(usize::try_from(running.log.len_after(committed)).unwrap_or(usize::MAX))
-            };
-            seen.state == ServerState::Leader
-                && !alone
-                && silent > patience
-                && silent > patience + extra()
-        };
-        if self.quorum.swap(!lost, Release) == lost {
-            match lost {
-                true => tracing::warn!("this node leads, but hears from no majority any more"),
-                false => tracing::info!("a majority answers again"),
-            }
-        }
     }
 
     /// Whether this node has caught up and applies the log, so that its own data may be read.
@@ -522,26 +488,5 @@ impl RaftNode {
             None => self.surroundings.wall_ms(),
         };
         UnixMillis(self.told_ms.fetch_max(now_ms, AcqRel).max(now_ms))
-    }
-
-    /// Advances the log's time if a key has expired, and has expired hash fields removed.
-    pub fn tick<'a>(&'a self) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let Some(running) = self.running().filter(|_| self.leads() && self.held().is_none())
-            else {
-                return;
-            };
-            if self.surroundings.has_source() {
-                return;
-            }
-            let (now, keyspace) = (self.clock(), self.surroundings.engine().keyspace());
-            let (mut items, sweep) = (Items::default(), self.surroundings.field_sweep());
-            for (db, key) in keyspace.hashes_to_sweep(now, HASHES_PER_TICK) {
-                items.command(db, Touch::No, &[sweep.name.as_bytes(), &key]);
-            }
-            if items.count() > 0 || now > self.applied.now() && keyspace.has_due(now) {
-                let _ = super::reader::submit(&running.proposals, items).await;
-            }
-        })
     }
 }

@@ -1,9 +1,10 @@
 //! Notices that the disk of the log has become slow, so that a member with a faster one can lead.
 
 use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_store::durations::Counts;
+use tokio::time::Instant;
 
 /// The average is that of the syncs within this time.
 const WINDOW: Duration = Duration::from_secs(5);

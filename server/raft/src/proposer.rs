@@ -19,6 +19,7 @@ use super::batch::{self, Header, Items};
 use super::outcome::{Outcome, Refusal};
 use super::state_machine::StateMachine;
 use super::surroundings::Surroundings;
+use super::tasks;
 use super::threads::run_copy;
 use super::types::{self, Batch};
 use super::{ENTRY_LEN_MAX, extra_time};
@@ -93,12 +94,14 @@ impl Gathered {
     }
 }
 
-/// Proposes until the node is dropped.
-pub(super) async fn run(
+/// Proposes until the node is dropped. `wake` ends the rest of the group; it is told whether the
+/// entry has proposals.
+pub(super) async fn run<F: Future>(
     raft: Raft,
     node: Arc<dyn Surroundings>,
     applied: Arc<Applied>,
     mut submissions: mpsc::UnboundedReceiver<Submission>,
+    wake: impl Fn(bool) -> F,
 ) {
     let mut in_flight = FuturesOrdered::new();
     let (mut group, mut under_way, mut ended) = (Gathered::default(), Size::default(), false);
@@ -114,11 +117,14 @@ pub(super) async fn run(
             || in_flight.len() < IN_FLIGHT_MAX
                 && (group.is_full() || is_only_group && group.count >= under_way.count);
         if !group.items.is_empty() && is_due {
+            if !is_only_group && in_flight.is_empty() {
+                wake(group.count > 0).await;
+            }
             let Gathered { items, askers, count, len } = std::mem::take(&mut group);
             let header = Header {
                 protocol: applied.protocol(),
                 stamp: applied.clock(node.monotonic_us(), node.wall_ms()),
-                seed: random_seed(),
+                seed: tasks::random(),
                 instruction_limit: node.instruction_limit(),
             };
             let bytes = run_copy(len, || batch::encode(header, items.iter()));
@@ -148,13 +154,6 @@ pub(super) async fn run(
             else => return,
         }
     }
-}
-
-fn random_seed() -> u64 {
-    let mut bytes = [0; 8];
-    // If this fails, the sequence number still gives each proposal its own randomness.
-    let _ = getrandom::fill(&mut bytes);
-    u64::from_le_bytes(bytes)
 }
 
 /// Sends the outcomes of an entry to its submitters.

@@ -20,6 +20,7 @@ use super::outcome::Refusal;
 use super::proposer::Submission;
 use super::state_machine::StateMachine;
 use super::surroundings::Surroundings;
+use super::tasks;
 use super::types::TypeConfig;
 
 /// A round that takes longer counts as one without a quorum.
@@ -53,7 +54,7 @@ impl Rounds {
                 group.push(next);
             }
             let rounds = self.clone();
-            tokio::spawn(async move {
+            tasks::spawn(async move {
                 let read_at = rounds.round().await;
                 drop(permit);
                 for reading in group {

@@ -9,7 +9,9 @@
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use holdfast_engine::engine::Engine;
@@ -17,13 +19,14 @@ use holdfast_engine::time::UnixMillis;
 use holdfast_store::durations::Durations;
 use holdfast_store::files;
 use openraft::storage::{RaftSnapshotBuilder, Snapshot};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::applied::Position;
 use super::data;
 use super::once::Once;
 use super::shared::Shared;
 use super::surroundings::Surroundings;
+use super::tasks;
 use super::types::{Leader, LogId, Member, NodeId, SnapshotMeta, Types};
 use super::versions::OURS;
 use super::wire::{self, Malformed, Reader};
@@ -93,8 +96,10 @@ pub struct Store {
     pub(crate) pauses: Durations,
     /// Whether snapshots are written on a separate thread. A simulation has only one thread.
     beside: bool,
-    /// The data of the current snapshot, if it is in memory already.
-    ready: Mutex<Option<Engine>>,
+    /// The length of the current snapshot.
+    len: AtomicU64,
+    /// How many first snapshots of new groups must be written before there may be another one here.
+    pins: watch::Sender<usize>,
 }
 
 impl std::fmt::Debug for Store {
@@ -235,7 +240,7 @@ fn verify(file: &mut File, path: &Path) -> io::Result<()> {
         return Err(bad(path, "it is cut"));
     };
     let mut hasher = crc32fast::Hasher::new();
-    let mut buffer = vec![0; 1 << 20];
+    let mut buffer = vec![0; 64 << 10];
     file.seek(SeekFrom::Start(0))?;
     while left > 0 {
         let step = buffer.len().min(usize::try_from(left).unwrap_or(usize::MAX));
@@ -258,6 +263,11 @@ impl Store {
     /// # Errors
     /// I/O errors.
     pub fn open(dir: &Path) -> io::Result<Arc<Self>> {
+        Self::open_with(dir, !tasks::is_simulated())
+    }
+
+    /// As [`Store::open`]. Unless `beside` is set, snapshots are written on the calling thread.
+    pub(super) fn open_with(dir: &Path, beside: bool) -> io::Result<Arc<Self>> {
         files::create_dir(dir)?;
         for entry in fs::read_dir(dir)? {
             let path = entry?.path();
@@ -265,29 +275,30 @@ impl Store {
                 fs::remove_file(path)?;
             }
         }
-        Ok(Arc::new(Self {
-            dir: dir.to_owned(),
-            pauses: Durations::default(),
-            ready: Mutex::default(),
-            beside: true,
-        }))
+        let (pauses, len, pins) = Default::default();
+        let store = Self { dir: dir.to_owned(), pauses, beside, len, pins };
+        if let Some(path) = store.newest()? {
+            store.len.store(fs::metadata(path)?.len(), Relaxed);
+        }
+        Ok(Arc::new(store))
     }
 
-    /// As [`Store::open`], but snapshots are written at once on the calling thread.
-    #[cfg(test)]
-    pub(super) fn open_single_threaded(dir: &Path) -> io::Result<Arc<Self>> {
-        files::create_dir(dir)?;
-        Ok(Arc::new(Self {
-            dir: dir.to_owned(),
-            pauses: Durations::default(),
-            ready: Mutex::default(),
-            beside: false,
-        }))
+    /// Keeps the current snapshot the current one until [`Store::unpin`], and so keeps the log after it.
+    pub(crate) fn pin(&self) {
+        self.pins.send_modify(|pins| *pins += 1);
     }
 
-    /// Gives it the data of the current snapshot, which Raft loads first when it starts.
-    pub(crate) fn offer(&self, data: Option<Engine>) {
-        *self.ready.lock().unwrap_or_else(PoisonError::into_inner) = data;
+    pub(crate) fn unpin(&self) {
+        self.pins.send_modify(|pins| *pins -= 1);
+    }
+
+    pub(crate) fn is_pinned(&self) -> bool {
+        *self.pins.borrow() > 0
+    }
+
+    pub(crate) async fn wait_until_unpinned(&self) {
+        // Fails only if `self` is gone.
+        let _ = self.pins.subscribe().wait_for(|pins| *pins == 0).await;
     }
 
     /// The path of a file that is being written.
@@ -299,8 +310,7 @@ impl Store {
     /// The current snapshot's length; 0 if there is none.
     #[must_use]
     pub fn current_len(&self) -> u64 {
-        let newest = self.newest().ok().flatten();
-        newest.and_then(|path| fs::metadata(path).ok()).map_or(0, |file| file.len())
+        self.len.load(Relaxed)
     }
 
     /// The time since the current snapshot was written; `None` if there is none.
@@ -384,25 +394,15 @@ impl Store {
         out.inner.flush()
     }
 
-    /// Writes the first snapshot of a new group, whose engine nothing else uses.
-    pub(crate) fn write_first(
-        &self,
-        engine: &Engine,
-        position: &Position,
-        (once, shared): (&Once, &Shared),
-    ) -> io::Result<()> {
-        let (mut tables, path) = (Vec::new(), self.part(BUILT));
-        once.put(&mut tables);
-        shared.put(&mut tables);
-        self.write(engine, (position, &tables), &path, || {})?;
-        self.keep(&path, position).map(drop)
+    /// The name of the snapshot at a position.
+    fn path_of(&self, position: &Position) -> PathBuf {
+        self.dir.join(format!("{:020}.snap", position.last.map_or(0, |last| last.index + 1)))
     }
 
     /// Makes a complete file the current snapshot, and removes the older ones.
     fn keep(&self, path: &Path, position: &Position) -> io::Result<SnapshotFile> {
         File::open(path)?.sync_all()?;
-        let index = position.last.map_or(0, |last| last.index + 1);
-        let name = self.dir.join(format!("{index:020}.snap"));
+        let name = self.path_of(position);
         if path != name {
             fs::rename(path, &name)?;
         }
@@ -414,7 +414,7 @@ impl Store {
                 fs::remove_file(other)?;
             }
         }
-        SnapshotFile::at(&name)
+        SnapshotFile::at(&name).inspect(|kept| self.len.store(kept.len, Relaxed))
     }
 
     /// Checks a snapshot, loads it beside the engine's data, and keeps it as the current one. The
@@ -428,15 +428,7 @@ impl Store {
         node: Arc<dyn Surroundings>,
     ) -> io::Result<Loaded> {
         let (store, expected) = (Arc::clone(self), meta.last_log_id);
-        let load = move || store.read(expected, &snapshot, node.engine());
-        if !self.beside {
-            return load();
-        }
-        let (tell, loaded) = oneshot::channel();
-        std::thread::Builder::new().name("raft-install".into()).spawn(move || {
-            let _ = tell.send(load());
-        })?;
-        loaded.await.map_err(|_| io::Error::other("loading a snapshot failed"))?
+        tasks::blocking(move || store.read(expected, &snapshot, node.engine())).await
     }
 
     fn read(
@@ -453,9 +445,7 @@ impl Store {
             return Err(bad(&snapshot.path, "it is not the one that was announced"));
         }
         let (once, shared) = read_tables(&mut from, &snapshot.path, (version, &position))?;
-        let ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let data =
-            ready.map_or_else(|| data::load(engine, UnixMillis(position.now_ms), &mut from), Ok)?;
+        let data = data::load(engine, UnixMillis(position.now_ms), &mut from)?;
         self.keep(&snapshot.path, &position)?;
         Ok(Loaded { position, once, shared, data })
     }
@@ -493,10 +483,17 @@ impl<C: Types> RaftSnapshotBuilder<C> for Builder {
 }
 
 impl Builder {
-    async fn build(&mut self) -> io::Result<SnapshotFile> {
+    /// The snapshot as it will be. Its file does not exist yet.
+    pub(crate) fn promise(&self) -> (SnapshotMeta, SnapshotFile) {
+        (meta_of(&self.position), SnapshotFile { path: self.store.path_of(&self.position), len: 0 })
+    }
+
+    /// Waits until the snapshot is written, and makes it the current one.
+    pub(crate) async fn build(&mut self) -> io::Result<SnapshotFile> {
         let written = self.written.take();
         let written = written.ok_or_else(|| io::Error::other("a snapshot is built once"))?;
         let path = written.await.map_err(|_| io::Error::other("writing a snapshot failed"))??;
-        self.store.keep(&path, &self.position)
+        let (store, position) = (Arc::clone(&self.store), self.position.clone());
+        tasks::blocking(move || store.keep(&path, &position)).await
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock, RwLock};
 
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::{Config, ServerState, SnapshotPolicy};
+use openraft::{Config, RaftMetrics, ServerState, SnapshotPolicy};
 use tokio::sync::{mpsc, watch as tokio_watch};
 
 use super::applied::Applied;
@@ -21,11 +21,14 @@ use super::pace::Pace;
 use super::peers::{Addresses, RoundTrips};
 use super::proposer;
 use super::reader::Rounds;
-use super::snapshot::Store;
+use super::rest::Rest;
+use super::snapshot::{Builder, Loaded, Store};
 use super::state_machine::StateMachine;
 use super::surroundings::Surroundings;
+use super::tasks;
 use super::transport::client::Network;
-use super::types::GroupId;
+use super::transport::trunks::Trunks;
+use super::types::{GroupId, TypeConfig};
 use super::versions::Spoken;
 use super::{upkeep, watch};
 
@@ -81,9 +84,14 @@ impl RaftNode {
     ) -> Arc<Self> {
         let (group, home) =
             beside.map_or((0, None), |(group, home)| (group, Some(Arc::clone(home))));
-        let (directory, addresses) = match &home {
-            Some(home) => (Arc::clone(&home.directory), home.addresses.clone()),
-            None => (Arc::new(Directory::new(&options.dir)), Addresses::default()),
+        let (directory, addresses, trunks) = match &home {
+            Some(home) => {
+                (Arc::clone(&home.directory), home.addresses.clone(), Arc::clone(&home.trunks))
+            }
+            None => {
+                let trunks = Trunks::new(options.secret.clone(), options.encryption.clone());
+                (Arc::new(Directory::new(&options.dir)), Addresses::default(), Arc::new(trunks))
+            }
         };
         Arc::new(Self {
             group,
@@ -109,11 +117,13 @@ impl RaftNode {
             last_leader: RwLock::default(),
             changed: tokio_watch::channel(None).0,
             links: Links::default(),
+            trunks,
+            rest: Rest::default(),
             tickets: Arc::default(),
             term: AtomicU64::new(0),
             contacts: Contacts::default(),
             pace: Pace::default(),
-            started: std::time::Instant::now(),
+            started: tokio::time::Instant::now(),
             led_since: RwLock::new(None),
             told_ms: AtomicI64::new(0),
         })
@@ -140,21 +150,22 @@ impl RaftNode {
                 self.options.dir.display()
             )));
         }
-        self.run_on(identity, log).await?;
+        let snapshots = Store::open(&self.options.dir.join("snapshot"))?;
+        self.run_on(identity, (log, snapshots), None).await?;
         if identity.member && self.member_now(identity) != identity.member_then() {
-            tokio::spawn(Arc::clone(self).announce(identity.clone()));
+            tasks::spawn(Arc::clone(self).announce(identity.clone()));
         }
         Ok(())
     }
 
-    /// Opens the snapshots and runs Raft on this log.
+    /// Runs Raft on this log and these snapshots. A new group begins with `half`, which is then being
+    /// written as the returned snapshot.
     pub(super) async fn run_on(
         self: &Arc<Self>,
         identity: &Identity,
-        log: LogStore,
-    ) -> Result<(), StartError> {
-        let snapshots = Store::open(&self.options.dir.join("snapshot"))?;
-        snapshots.offer(self.directory.halves().remove(&self.group));
+        (log, snapshots): (LogStore, Arc<Store>),
+        half: Option<Loaded>,
+    ) -> Result<Option<Builder>, StartError> {
         let guard = Guard::open(&self.options.dir, log.clone())?;
         let hold = Arc::clone(guard.hold());
         let mut machine = StateMachine::new(
@@ -165,10 +176,10 @@ impl RaftNode {
         .guarded(guard)
         .telling(Arc::clone(&self.tickets));
         machine.directory = Some((Arc::clone(&self.directory), identity.id));
+        let first_snapshot = half.map(|half| machine.begin_with(half)).transpose()?;
         let network = Network {
             group: self.group,
-            secret: self.options.secret.clone(),
-            encryption: self.options.encryption.clone(),
+            trunks: Arc::clone(&self.trunks),
             cluster: identity.cluster,
             id: identity.id,
             addresses: self.addresses.clone(),
@@ -176,7 +187,7 @@ impl RaftNode {
             round_trips: self.round_trips.clone(),
             applied: Arc::clone(&self.applied),
         };
-        let mut config = config(&self.options).map_err(StartError::Refused)?;
+        let mut config = config(self).map_err(StartError::Refused)?;
         if self.group != 0 {
             // A learner may discard a replica that an earlier membership has left on its node.
             config.allow_log_reversion = Some(true);
@@ -202,17 +213,26 @@ impl RaftNode {
             applied: Arc::clone(&self.applied),
             proposals: proposals.clone(),
         };
+        let node = Arc::clone(self);
         self.spawn(proposer::run(
             raft.clone(),
             Arc::clone(&self.surroundings),
             Arc::clone(&self.applied),
             submissions,
+            move |has_proposals| {
+                if has_proposals {
+                    node.rest.note_use();
+                }
+                let node = Arc::clone(&node);
+                async move { node.wake_group().await }
+            },
         ));
         self.spawn(rounds.run(waiting));
         let running = Running {
             id: identity.id,
             cluster: identity.cluster,
             raft: raft.clone(),
+            metrics: raft.metrics(),
             log: log.clone(),
             snapshots,
             hold,
@@ -225,7 +245,7 @@ impl RaftNode {
         if self.running.set(running).is_err() {
             return Err(StartError::Refused("this node belongs to a cluster already".into()));
         }
-        tokio::spawn(Arc::clone(self).follow());
+        tasks::spawn(Arc::clone(self).follow());
         self.spawn(reads::run(Arc::clone(self), member_waiting));
         let node = Arc::clone(self);
         self.spawn(async move {
@@ -237,7 +257,7 @@ impl RaftNode {
         });
         self.spawn(watch::run(Arc::clone(self)));
         self.spawn(upkeep::run(Arc::clone(self)));
-        Ok(())
+        Ok(first_snapshot)
     }
 
     /// Follows changes of leadership.
@@ -245,8 +265,11 @@ impl RaftNode {
         let Some(running) = self.running() else { return };
         let mut metrics = running.raft.metrics();
         let mut known = None;
+        let facts = |seen: &RaftMetrics<TypeConfig>| {
+            (seen.state, seen.current_leader, seen.current_term, *seen.membership_config.log_id())
+        };
         loop {
-            let now = {
+            let (now, before) = {
                 let seen = metrics.borrow_watched();
                 // The addresses in group 0 count for all groups.
                 if self.group == 0 && known != Some(*seen.membership_config.log_id()) {
@@ -259,22 +282,24 @@ impl RaftNode {
                     let member = seen.membership_config.membership().get_node(&id)?.clone();
                     Some((id, member))
                 });
-                Leadership { leader, here, term: seen.current_term }
+                (Leadership { leader, here, term: seen.current_term }, facts(&seen))
             };
             self.lead(now);
-            if metrics.changed().await.is_err() {
-                self.lead(Leadership::default());
-                return;
+            // The metrics change with each message.
+            while facts(&metrics.borrow_watched()) == before {
+                if metrics.changed().await.is_err() {
+                    return self.lead(Leadership::default());
+                }
             }
         }
     }
 }
 
-fn config(options: &Options) -> Result<Config, String> {
-    let election = options.election_timeout_ms;
+fn config(node: &RaftNode) -> Result<Config, String> {
+    let election = node.options.election_timeout_ms;
     Config {
         cluster_name: "holdfast".to_owned(),
-        heartbeat_interval: election / 3,
+        heartbeat_interval: node.heartbeat_interval().as_millis() as u64,
         // A follower waits for the duration of the leader's lease, which is the greater of these,
         // then for a random time between them: in total 1.5 to 2 times the operator's setting.
         election_timeout_min: election / 2,

@@ -6,15 +6,14 @@
 
 mod across;
 mod split;
+mod storage;
 
 use std::io;
 use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Instant;
 
-use futures_util::{Stream, TryStreamExt};
 use holdfast_engine::command::Args;
 use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::Effects;
@@ -24,10 +23,8 @@ use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Step;
 use holdfast_engine::{CommandError, Reply};
-use openraft::storage::{EntryResponder, RaftStateMachine};
-use openraft::{EntryPayload, OptionalSend};
+use openraft::EntryPayload;
 
-use super::across::ledger::Saved;
 use super::applied::Applied;
 use super::batch::{self, Decoder, Header, Proposal, Seen, Sender, Tag};
 use super::groups::directory::Directory;
@@ -35,11 +32,11 @@ use super::held::Guard;
 use super::once::{self, Once};
 use super::outcome::Outcome;
 use super::shared::{self, Shared};
-use super::snapshot::{Builder, Loaded, SnapshotFile, Store};
+use super::snapshot::{SnapshotFile, Store};
 use super::surroundings::{Replica, Surroundings, TrackedClient};
 use super::threads::run_copy;
 use super::tickets::{Ticket, Tickets};
-use super::types::{Entry, LogId, NodeId, SnapshotMeta, StoredMembership, Types};
+use super::types::{Entry, LogId, NodeId, SnapshotMeta, StoredMembership};
 use super::versions::OURS;
 
 /// Maximum number of keys removed after an entry that advanced the time. This keeps expired keys
@@ -51,6 +48,8 @@ pub struct StateMachine {
     pub(super) node: Arc<dyn Surroundings>,
     pub(super) applied: Arc<Applied>,
     snapshots: Arc<Store>,
+    /// That of a new group. It stands for the current snapshot until it is written.
+    first_snapshot: Option<(SnapshotMeta, SnapshotFile)>,
     once: Once,
     pub(super) shared: Shared,
     tickets: Arc<Tickets>,
@@ -98,6 +97,7 @@ struct GroupState<'a> {
     applied: &'a Applied,
     once: &'a mut Once,
     directory: Option<&'a (Arc<Directory>, NodeId)>,
+    snapshots: &'a Arc<Store>,
     sender: Option<Sender>,
 }
 
@@ -145,6 +145,7 @@ impl StateMachine {
             applied_but_skipped,
             newest,
             directory: None,
+            first_snapshot: None,
         }
     }
 
@@ -260,7 +261,8 @@ impl StateMachine {
                 Proposal::Across { action, steps, watches } => {
                     let (applied, once, directory) =
                         (&*self.applied, &mut self.once, self.directory.as_ref());
-                    let state = GroupState { applied, once, directory, sender: decoder.sender };
+                    let (snapshots, sender) = (&self.snapshots, decoder.sender);
+                    let state = GroupState { applied, once, directory, snapshots, sender };
                     Some(run.across(state, action, (&steps, &watches), context)?)
                 }
                 Proposal::Settings if run.fixes_any(&decoder.args) => Some(FIXED_SETTING.into()),
@@ -514,81 +516,6 @@ impl<'a> Run<'a> {
             ),
             Err(error) => reply(Reply::error(error)),
         }
-    }
-}
-
-impl<C: Types> RaftStateMachine<C> for StateMachine {
-    type SnapshotData = SnapshotFile;
-    type SnapshotBuilder = Builder;
-
-    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        let position = self.applied.position();
-        Ok((position.last, position.membership))
-    }
-
-    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
-    where
-        S: Stream<Item = Result<EntryResponder<C>, io::Error>> + Unpin + OptionalSend,
-    {
-        while let Some((entry, responder)) = entries.try_next().await? {
-            let outcomes = self.take(entry, responder.is_some())?;
-            self.applied.note_delivered();
-            if let (Some(responder), Some(outcomes)) = (responder, outcomes) {
-                responder.send(outcomes);
-            }
-        }
-        self.rest();
-        Ok(())
-    }
-
-    async fn get_snapshot_builder(&mut self) -> Builder {
-        // Called between two entries, so that engine and position match.
-        let position = self.applied.position();
-        let mut shared = self.shared.clone();
-        shared.group = Saved::of(self.node.engine().keyspace(), &self.applied.ledger());
-        self.snapshots.capture(Arc::clone(&self.node), position, (&self.once, &shared))
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta,
-        snapshot: SnapshotFile,
-    ) -> io::Result<()> {
-        // Until the new data is complete, commands on this node see all of the old data.
-        let loaded = self.snapshots.load(meta, snapshot, Arc::clone(&self.node)).await?;
-        let Loaded { position, once, mut shared, data } = loaded;
-        let ledger = shared.group.take().map(|saved| saved.restore(self.node.engine().keyspace()));
-        self.tickets.lose();
-        let context = Context::at(UnixMillis(position.now_ms), position.sequence);
-        let began = Instant::now();
-        let replaced = self.node.engine().take_over(data, context);
-        self.snapshots.pauses.note(began.elapsed());
-        let mut effects = replaced.map_err(|error| io::Error::other(error.to_string()))?;
-        (self.once, self.shared) = (once, shared);
-        *self.applied.ledger() = ledger.unwrap_or_default();
-        self.shared.apply_to(&*self.node);
-        self.applied.move_on(self.node.monotonic_us(), |place| *place = position);
-        // Any key may have changed: caches are invalidated, and blocked clients look again.
-        self.node.deliver(&mut effects);
-        self.applied.note_delivered();
-        self.note_snapshot_installed();
-        self.announce();
-        Ok(())
-    }
-
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> io::Result<
-        Option<
-            openraft::storage::Snapshot<
-                super::types::Leader,
-                u64,
-                super::types::Member,
-                SnapshotFile,
-            >,
-        >,
-    > {
-        self.snapshots.current()
     }
 }
 

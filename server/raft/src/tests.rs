@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use holdfast_commands::hash::expire::HSWEEP;
 use holdfast_commands::{FAMILIES, table};
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::{Audience, Effects, EventClass};
@@ -32,6 +31,26 @@ use super::versions::OURS;
 /// The methods of [`Surroundings`] that concern clients, for a node without clients.
 macro_rules! no_clients {
     () => {
+        fn has_source(&self) -> bool {
+            false
+        }
+        fn field_sweep(&self) -> &'static Command {
+            &holdfast_commands::hash::expire::HSWEEP
+        }
+        fn wanted_events(&self) -> EventClass {
+            EventClass::NONE
+        }
+        fn hand_over(&self) {}
+        fn lost_leadership(&self) {}
+        fn change_settings(&self, _pairs: &[&[u8]]) -> Result<(), CommandError> {
+            Ok(())
+        }
+        fn change_user(&self, _name_and_rules: &[&[u8]]) -> Result<(), CommandError> {
+            Ok(())
+        }
+        fn park(self: Arc<Self>, _park: Park, _turns: Turns) -> BoxFuture<'static, ()> {
+            Box::pin(async {})
+        }
         fn receivers(&self, _: Audience, _: &[u8]) -> i64 {
             0
         }
@@ -84,26 +103,12 @@ impl Surroundings for Bare {
         &self.engine
     }
 
-    fn has_source(&self) -> bool {
-        false
-    }
-
-    fn field_sweep(&self) -> &'static Command {
-        &HSWEEP
-    }
-
-    fn wanted_events(&self) -> EventClass {
-        EventClass::NONE
-    }
-
     fn deliver(&self, effects: &mut Effects) {
         effects.notices.clear();
         effects.garbage.clear();
         effects.changes = 0;
         effects.expired_keys = 0;
     }
-
-    fn hand_over(&self) {}
 
     fn monotonic_us(&self) -> u64 {
         0
@@ -117,22 +122,8 @@ impl Surroundings for Bare {
         0
     }
 
-    fn lost_leadership(&self) {}
-
-    fn change_settings(&self, _pairs: &[&[u8]]) -> Result<(), CommandError> {
-        Ok(())
-    }
-
-    fn change_user(&self, _name_and_rules: &[&[u8]]) -> Result<(), CommandError> {
-        Ok(())
-    }
-
     fn serve(self: Arc<Self>, _request: Request) -> BoxFuture<'static, Response> {
         Box::pin(async { Response::Refused(Refusal::NotLeader) })
-    }
-
-    fn park(self: Arc<Self>, _park: Park, _turns: Turns) -> BoxFuture<'static, ()> {
-        Box::pin(async {})
     }
 }
 

@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::outcome::Outcome;
+use super::tasks::random;
 
 /// Comes with a group of proposals.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,7 +70,7 @@ impl Tickets {
     /// A new ticket.
     pub(crate) fn open(&self) -> Open<'_> {
         let mut fates = self.fates();
-        let number = fates.next.unwrap_or_else(random_number);
+        let number = fates.next.unwrap_or_else(random);
         fates.next = Some(number.wrapping_add(1));
         fates.open.insert(number, Fate::Open);
         self.count.fetch_add(1, AcqRel);
@@ -121,16 +122,6 @@ impl Drop for Open<'_> {
         self.tickets.fates().open.remove(&self.number);
         self.tickets.count.fetch_sub(1, AcqRel);
     }
-}
-
-fn random_number() -> u64 {
-    let mut bytes = [0; 8];
-    // If this fails, the time still makes the number differ from that of another start.
-    if getrandom::fill(&mut bytes).is_err() {
-        let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
-        return now.map_or(0, |now| now.as_nanos() as u64);
-    }
-    u64::from_le_bytes(bytes)
 }
 
 #[cfg(test)]

@@ -102,7 +102,10 @@ impl RaftTypeConfig for TypeConfig {
     type Vote = Vote;
     type Payload = Payload;
     type Entry = Entry;
+    #[cfg(not(test))]
     type AsyncRuntime = openraft_rt_tokio::TokioRuntime;
+    #[cfg(test)]
+    type AsyncRuntime = super::sim::nodes::executor::Runtime;
     type Responder<T>
         = OneshotResponder<Self, T>
     where

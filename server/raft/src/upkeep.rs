@@ -1,9 +1,14 @@
 //! Periodic work of a member: expire keys, and make a snapshot when the log has grown long.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use holdfast_engine::context::Touch;
+use tokio::time::Instant;
+
+use super::batch::Items;
 use super::node::{RaftNode, Running};
+use super::tasks;
 
 /// How often the leader checks for expired keys.
 const TICK_EVERY: Duration = Duration::from_millis(50);
@@ -16,14 +21,15 @@ const SNAPSHOTS_PER_LEN: u64 = 2;
 /// Additional log segments for members that lag a little. If there are more, the log is purged.
 const SPARE_SEGMENTS: u64 = 4;
 
+/// Maximum number of hashes from which one entry removes expired fields.
+const HASHES_PER_TICK: usize = 256;
 /// Interval, in ticks, at which one of several groups looks at the length of the log.
 const SHARED_LOOK_TICKS: u32 = 5;
 
 /// Runs until the process ends.
 pub(super) async fn run(node: Arc<RaftNode>) {
     let Some(running) = node.running() else { return };
-    let mut ticks = tokio::time::interval(TICK_EVERY);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = node.ticks(TICK_EVERY);
     let mut written_at_snapshot = 0;
     let mut purged_to = 0;
     let mut tick = 0_u32;
@@ -39,12 +45,12 @@ pub(super) async fn run(node: Arc<RaftNode>) {
         }
         if tick.is_multiple_of(LEADER_LOOK_TICKS) && node.leads() {
             let node = Arc::clone(&node);
-            tokio::spawn(async move {
+            tasks::spawn(async move {
                 node.finish_change().await;
                 node.leave_leadership_if_unfit().await;
             });
         }
-        node.tick().await;
+        expire(&node, running).await;
         if running.hold.get().is_some() {
             // No snapshot is needed: the last one and the log contain everything.
             continue;
@@ -68,8 +74,7 @@ pub(super) async fn run(node: Arc<RaftNode>) {
         let written = running.log.written_len();
         let last_len = running.snapshots.current_len();
         let due = node.options().snapshot_log_len.max(last_len * SNAPSHOTS_PER_LEN);
-        // During a backup no snapshot could begin.
-        let is_free = !node.surroundings.engine().keyspace().is_being_saved();
+        let is_free = can_snapshot(&node, running);
         // After a split, the last snapshot has keys that a restart or a new member need not load.
         let was_split = is_free && std::mem::replace(&mut slots_end, node.slots().end) > slots_end;
         if was_split || is_free && written.saturating_sub(written_at_snapshot) > due {
@@ -90,6 +95,11 @@ pub(super) async fn run(node: Arc<RaftNode>) {
     }
 }
 
+/// Whether a snapshot would begin at once. It cannot during a backup, or just after a split.
+fn can_snapshot(node: &RaftNode, running: &Running) -> bool {
+    !node.surroundings.engine().keyspace().is_being_saved() && !running.snapshots.is_pinned()
+}
+
 /// If the segments that all groups share are too many, and this group needs the oldest one: makes a
 /// snapshot, and purges the log up to it. The groups take turns, so that one snapshot is written at
 /// a time. With each further segment one more may begin.
@@ -105,9 +115,22 @@ async fn free_segments(node: &RaftNode, running: &Running) {
     // These fail only if Raft has stopped.
     if snapshot > 0 && running.log.holds(snapshot) {
         let _ = trigger.purge_log(snapshot).await;
-    } else if node.applied().next_index() > snapshot + 1
-        && !node.surroundings.engine().keyspace().is_being_saved()
-    {
+    } else if node.applied().next_index() > snapshot + 1 && can_snapshot(node, running) {
         let _ = trigger.snapshot().await;
+    }
+}
+
+/// Advances the log's time if a key has expired, and has expired hash fields removed.
+async fn expire(node: &RaftNode, running: &Running) {
+    let keyspace = node.surroundings.engine().keyspace();
+    if !node.leads() || running.is_held() || node.surroundings.has_source() {
+        return;
+    }
+    let (now, mut items, sweep) = (node.clock(), Items::default(), node.surroundings.field_sweep());
+    for (db, key) in keyspace.hashes_to_sweep(now, HASHES_PER_TICK) {
+        items.command(db, Touch::No, &[sweep.name.as_bytes(), &key]);
+    }
+    if items.count() > 0 || now > node.applied.now() && keyspace.has_due(now) {
+        let _ = super::reader::submit(&running.proposals, items).await;
     }
 }

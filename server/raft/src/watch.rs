@@ -11,6 +11,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use super::VERSION;
 use super::contacts::{Own, Report};
 use super::node::RaftNode;
+use super::rest::RESTING_HEARTBEAT;
 use super::types::NodeId;
 use super::versions::{OURS, Versions};
 
@@ -28,6 +29,9 @@ impl RaftNode {
     pub fn sees_quorum(&self) -> bool {
         if self.leads() {
             return self.has_quorum();
+        }
+        if self.group != 0 {
+            return self.last_pulse().is_some_and(|at| at.elapsed() < self.lost_after());
         }
         let Some(running) = self.running().filter(|_| self.leadership().leader.is_some()) else {
             return false;
@@ -72,7 +76,7 @@ impl RaftNode {
                         id: *id,
                         silent_ms: u64::try_from(silent.as_millis()).unwrap_or(u64::MAX),
                         lag: running.lag_of(*id, &seen).unwrap_or_default(),
-                        own: match *id == running.id {
+                        own: match *id == running.id && self.group == 0 {
                             true => self.own(),
                             false => self.contacts().own_of(*id),
                         },
@@ -124,6 +128,10 @@ impl RaftNode {
     async fn look_for_members(&self) {
         if let Some(reports) = self.reports() {
             self.contacts().note(reports);
+        } else if self.group != 0 && self.has_caught_up() {
+            // Group 0 tells how the nodes are. Asking in every group would cost more than all else
+            // that an idle node does.
+            self.contacts().note(Vec::new());
         } else if let Some(reports) = self.ask_for_reports().await {
             self.contacts().note(reports);
         }
@@ -160,12 +168,12 @@ impl RaftNode {
 
 /// Checks which members answer, until the process ends.
 pub(super) async fn run(node: Arc<RaftNode>) {
-    let mut ticks = tokio::time::interval(LOOK_EVERY);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut ticks = node.ticks(if node.group == 0 { LOOK_EVERY } else { RESTING_HEARTBEAT });
     let mut leader = node.follow_leader();
     loop {
         // Checks at once after a change of leader, because the new leader has other information.
         tokio::select! {
+            biased;
             _ = ticks.tick() => {}
             changed = leader.changed() => if changed.is_err() { return },
         }

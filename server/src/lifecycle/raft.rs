@@ -163,8 +163,9 @@ pub fn end_if_stopped(node: &Node) {
 /// LOCK.INFO and LOCK.LIST run here. Ends with the process.
 async fn follow_holders(node: Arc<Node>) {
     let mut seen = BTreeMap::new();
+    let Some(mut ticks) = node.replica.raft().map(|raft| raft.ticks(HOLDERS_EVERY)) else { return };
     loop {
-        tokio::time::sleep(HOLDERS_EVERY).await;
+        ticks.tick().await;
         let Some(raft) = node.replica.raft().filter(|raft| raft.leads()) else {
             seen.clear();
             continue;

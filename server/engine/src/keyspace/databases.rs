@@ -13,7 +13,7 @@ use super::feed::Feed;
 use super::libraries::Libraries;
 use super::locks::Locks;
 use super::place::{SHARD_BITS, SHARDS};
-use super::side::Side;
+use super::side::{Earliest, Side};
 use super::turns::Turns;
 use crate::limits::Limits;
 use crate::record::{Record, Table, iterate, prefetch_record, prefetch_slots, prefetch_value};
@@ -50,16 +50,24 @@ pub struct Keyspace {
 pub(crate) struct Db {
     pub(super) map: DashMap<Record, (), FixedState>,
     pub(super) sides: Box<[Side]>,
+    earliest: Arc<Earliest>,
 }
 
 impl Db {
     fn new() -> Self {
+        let earliest = Arc::default();
         Self {
             // The map's hasher is not used, because only the raw shards are accessed, with hashes
             // from `Keyspace::hash`.
             map: DashMap::with_hasher_and_shard_amount(FixedState::default(), SHARDS),
-            sides: (0..SHARDS).map(|_| Side::default()).collect(),
+            sides: (0..SHARDS).map(|_| Side::new(&earliest)).collect(),
+            earliest,
         }
+    }
+
+    /// Whether a key or a field has expired at `now` and is still stored.
+    pub(super) fn has_any_due(&self, now: UnixMillis) -> bool {
+        self.earliest.has_come(&self.sides, now)
     }
 
     /// Calls `found` with the records that may have one of these hashes. Skips locked shards.

@@ -20,7 +20,7 @@ impl Keyspace {
         let mut left = limit;
         let mut more = false;
         for (index, db) in self.dbs.iter().enumerate() {
-            let Some(db) = db.get() else { continue };
+            let Some(db) = db.get().filter(|db| db.has_any_due(now)) else { continue };
             let db_index = DbIndex(index as u16);
             for (shard, side) in db.map.shards().iter().zip(&db.sides) {
                 if !side.is_due(now) {
@@ -122,7 +122,7 @@ impl Keyspace {
         self.dbs
             .iter()
             .filter_map(std::sync::OnceLock::get)
-            .any(|db| db.sides.iter().any(|side| side.is_due(now)))
+            .any(|db| db.has_any_due(now) && db.sides.iter().any(|side| side.is_due(now)))
     }
 }
 
@@ -133,7 +133,7 @@ impl Keyspace {
         self.dbs
             .iter()
             .filter_map(std::sync::OnceLock::get)
-            .any(|db| db.sides.iter().any(|side| side.has_due_fields(now)))
+            .any(|db| db.has_any_due(now) && db.sides.iter().any(|side| side.has_due_fields(now)))
     }
 
     /// At most `limit` hashes with fields that have expired at `now` and are still stored. Busy
@@ -142,7 +142,7 @@ impl Keyspace {
     pub fn hashes_to_sweep(&self, now: UnixMillis, limit: usize) -> Vec<(DbIndex, Vec<u8>)> {
         let mut found = Vec::new();
         for (index, db) in self.dbs.iter().enumerate() {
-            let Some(db) = db.get() else { continue };
+            let Some(db) = db.get().filter(|db| db.has_any_due(now)) else { continue };
             for (shard, side) in db.map.shards().iter().zip(&db.sides) {
                 if !side.has_due_fields(now) {
                     continue;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::fields::FieldExpiries;
 use crate::record::Record;
@@ -32,6 +32,32 @@ pub(super) struct Side {
     /// The sequence of the last SWAPDB that changed this shard.
     swapped: AtomicU64,
     inner: Mutex<Inner>,
+    earliest: Arc<Earliest>,
+}
+
+/// A time before which nothing expires in any shard of a database. With it, finding that nothing is
+/// due takes no look at each shard.
+#[derive(Debug, Default)]
+pub(super) struct Earliest {
+    /// Writers only lower it.
+    ms: NextExpiry,
+    /// Locked while it is read, because it is too high while it is being raised.
+    reading: Mutex<()>,
+}
+
+impl Earliest {
+    /// Whether a key or a field in one of the database's `sides` has expired at `now`.
+    pub(super) fn has_come(&self, sides: &[Side], now: UnixMillis) -> bool {
+        let _reading = self.reading.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.ms.0.load(Ordering::Acquire) > now.0 {
+            return false;
+        }
+        // Either a writer lowers it after this, or the look below sees that writer's expiry.
+        self.ms.0.swap(i64::MAX, Ordering::AcqRel);
+        let nexts = sides.iter().flat_map(|side| [&side.next_expiry_ms, &side.next_field_ms]);
+        let earliest = nexts.map(|next| next.0.load(Ordering::Relaxed)).min().unwrap_or(i64::MAX);
+        self.ms.0.fetch_min(earliest, Ordering::AcqRel).min(earliest) <= now.0
+    }
 }
 
 #[derive(Debug)]
@@ -99,6 +125,10 @@ impl Inner {
 }
 
 impl Side {
+    pub(super) fn new(earliest: &Arc<Earliest>) -> Self {
+        Self { earliest: Arc::clone(earliest), ..Self::default() }
+    }
+
     pub(super) fn inner(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -190,10 +220,15 @@ impl Side {
 
     /// Updates the earliest expiries after the index has changed.
     pub(super) fn note_next(&self, inner: &Inner) {
-        let next = inner.expiries.first().map_or(i64::MAX, |(at, _)| at.0);
-        self.next_expiry_ms.0.store(next, Ordering::Relaxed);
-        let next = inner.fields.first().map_or(i64::MAX, |at| at.0);
-        self.next_field_ms.0.store(next, Ordering::Relaxed);
+        let set = |next: &NextExpiry, at: Option<UnixMillis>| {
+            let (ms, before_ms) = (at.map_or(i64::MAX, |at| at.0), next.0.load(Ordering::Relaxed));
+            next.0.store(ms, Ordering::Relaxed);
+            if ms < before_ms {
+                self.earliest.ms.0.fetch_min(ms, Ordering::AcqRel);
+            }
+        };
+        set(&self.next_expiry_ms, inner.expiries.first().map(|(at, _)| *at));
+        set(&self.next_field_ms, inner.fields.first());
     }
 
     /// The version of an absent key.

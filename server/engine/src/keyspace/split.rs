@@ -2,6 +2,8 @@
 
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 
+use dashmap::SharedValue;
+
 use super::databases::Keyspace;
 use super::hooks;
 use super::libraries::Libraries;
@@ -11,7 +13,7 @@ use super::scan_index::{ScanCursor, position};
 use super::snapshot::save_before_change;
 use crate::error::CommandError;
 use crate::host::Host;
-use crate::record::iterate;
+use crate::record::{Record, extract, iterate};
 use crate::slots::{SlotRange, slot_of};
 
 impl Keyspace {
@@ -75,22 +77,25 @@ impl Keyspace {
         if let Some(marks) = side.marks() {
             to_side.set_marks(&marks);
         }
-        let leaving = iterate(shard.guard.table()).filter(|record| slot_of(record.key()) >= at);
-        let hashes: Vec<u64> = leaving.map(|record| self.hash(record.key())).collect();
-        let mut table = to.map.shards()[number].write();
-        table.reserve(hashes.len(), |(record, _)| self.hash(record.key()));
-        for hash in hashes {
-            if self.hooks.load(Relaxed) & hooks::CAPTURE != 0 {
+        let leaves = |record: &Record| slot_of(record.key()) >= at;
+        if self.hooks.load(Relaxed) & hooks::CAPTURE != 0 {
+            let leaving = iterate(shard.guard.table()).filter(|record| leaves(record));
+            for hash in leaving.map(|record| self.hash(record.key())).collect::<Vec<_>>() {
                 save_before_change(self, shard, hash);
             }
-            let found = shard.guard.table_mut().remove_entry(hash, |(record, _)| {
-                self.hash(record.key()) == hash && slot_of(record.key()) >= at
+        }
+        let mut left = Vec::with_capacity(shard.guard.table().len());
+        extract(shard.guard.table_mut(), leaves, |record| left.push(record));
+        let mut table = to.map.shards()[number].write();
+        table.reserve(left.len(), |(record, _)| self.hash(record.key()));
+        for record in left {
+            let hash = self.hash(record.key());
+            side.note_removed(hash, &record);
+            to_side.move_expiry(hash, None, record.expires_at());
+            to_side.note_fields(hash, None, record.first_field_expiry());
+            table.insert(hash, (record, SharedValue::new(())), |(record, _)| {
+                self.hash(record.key())
             });
-            let Some(found) = found else { continue };
-            side.note_removed(hash, &found.0);
-            to_side.move_expiry(hash, None, found.0.expires_at());
-            to_side.note_fields(hash, None, found.0.first_field_expiry());
-            table.insert(hash, found, |(record, _)| self.hash(record.key()));
         }
     }
 }

@@ -393,8 +393,7 @@ impl RaftNode {
             addr: known.as_ref().unwrap_or(&member.raft_addr),
             from: running.id,
             cluster: running.cluster,
-            secret: self.secret(),
-            encryption: &self.options().encryption,
+            trunks: &self.trunks,
             versions: self.versions(),
         };
         self.links().get(&target, request).await

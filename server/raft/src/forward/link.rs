@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
+use super::super::tasks;
 use super::super::threads::run_copy;
 use super::super::transport::frame::{Connection, FrameReader, FrameWriter};
 use super::super::transport::message as msg;
@@ -84,9 +85,10 @@ impl Link {
         let Connection { reader, writer, .. } = connection;
         let (pending, heard) = (Arc::clone(&link.pending), Arc::clone(&link.heard));
         let alive = Arc::clone(&link.alive);
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             let mut ended = ended;
             let result = tokio::select! {
+                biased;
                 result = read(reader, &pending, &heard) => result,
                 result = write(writer, requests) => result,
                 _ = ended.wait_for(|ended| *ended) => Ok(()),

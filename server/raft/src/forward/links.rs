@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::super::transport::frame::Connection;
-use super::super::transport::handshake::{Hello, Purpose, Secret};
-use super::super::transport::socket::Encryption;
+use super::super::transport::handshake::{Hello, Purpose};
+use super::super::transport::trunks::{Traffic, Trunks};
 use super::super::types::{GroupId, NodeId};
 use super::super::versions::Versions;
 use super::link::{Link, Lost};
@@ -53,8 +52,7 @@ pub(super) struct Target<'a> {
     pub from: NodeId,
     pub cluster: u64,
     pub group: GroupId,
-    pub secret: &'a Secret,
-    pub encryption: &'a Encryption,
+    pub trunks: &'a Trunks,
     pub versions: Versions,
 }
 
@@ -100,7 +98,7 @@ impl Links {
             to: to.id,
             versions: to.versions,
         };
-        let opened = Connection::open(to.addr, &hello, to.secret, to.encryption);
+        let opened = Box::pin(to.trunks.open(to.addr, &hello, Traffic::Requests));
         let opened = tokio::time::timeout(OPEN_TIMEOUT, opened).await;
         match opened.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into())) {
             Ok(connection) => {

@@ -11,6 +11,7 @@ use tokio::time::{Duration, Instant, sleep};
 
 use super::super::node::RaftNode;
 use super::super::outcome::Refusal;
+use super::super::tasks;
 use super::read_point::{ReadPoint, Reading};
 
 /// Maximum number of simultaneous requests. A read that arrives meanwhile waits for the next
@@ -34,7 +35,7 @@ pub(in super::super) async fn run(
             group.push(next);
         }
         let node = Arc::clone(&node);
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             let point = node.read_point().await;
             drop(permit);
             for reading in group {

@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 
 use super::super::node::RaftNode;
 use super::super::outcome::Refusal;
+use super::super::tasks;
 use super::super::transport::frame::{Connection, FrameReader};
 use super::super::transport::message as msg;
 use super::link::{request_of, write_answers};
@@ -22,8 +23,9 @@ pub(in super::super) async fn serve(
 ) -> io::Result<()> {
     let (tell, answers) = mpsc::unbounded_channel();
     tokio::select! {
-        read = read(node, connection.reader, tell) => read,
+        biased;
         written = write_answers(connection.writer, answers) => written,
+        read = read(node, connection.reader, tell) => read,
     }
 }
 
@@ -51,11 +53,11 @@ async fn read(node: &Arc<RaftNode>, mut reader: FrameReader, answers: Answers) -
                 let (tell, standings) = mpsc::unbounded_channel();
                 parked.insert(id, tell);
                 let turns = Turns { answers: answers.clone(), place: id, standings };
-                tokio::spawn(Arc::clone(&node.surroundings).park(park, turns));
+                tasks::spawn(Arc::clone(&node.surroundings).park(park, turns));
             }
             request => {
                 let (node, answers) = (Arc::clone(node), answers.clone());
-                tokio::spawn(async move {
+                tasks::spawn(async move {
                     let answer = answer(&node, request).await;
                     let _ = answers.send((id, answer));
                 });

@@ -8,7 +8,7 @@
 
 use std::io::{self, Write};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
@@ -20,6 +20,7 @@ use holdfast_engine::keyspace::Locks;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_store::rdb::{Joined, Written};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 use tokio::time::{sleep, timeout};
 
 use super::map::Route;

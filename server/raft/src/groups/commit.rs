@@ -12,20 +12,22 @@
 //! will. `tests/models` checks this protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use holdfast_engine::transaction::Replies;
+use tokio::time::Instant;
 
 use super::job::{Form, Job};
 use super::merge;
 use super::plan::Part;
 use super::router::{End, pause};
-use super::table::{Groups, locked, random};
+use super::table::{Groups, locked};
 use crate::across::action::{Action, Answer, Attempt, Commit, Votes};
 use crate::node::RaftNode;
 use crate::outcome::{Bounce, Outcome, Refusal};
+use crate::tasks::random;
 use crate::types::GroupId;
 
 /// A prepared group asks the coordinator after this time, and after some more for each group and key.

@@ -11,14 +11,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use holdfast_engine::engine::Engine;
 use holdfast_store::files;
 use tokio::sync::watch;
 
 use crate::across::codec::{Wire, wire_enum, wire_struct};
 use crate::log::LogNumber;
+use crate::snapshot::{Loaded, Store};
 use crate::types::{GroupId, Leader, LogId};
 
 const NAME: &str = "groups";
@@ -35,7 +35,7 @@ pub(crate) fn has_groups(dir: &Path) -> bool {
 /// How far the life of a replica has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// It has never run.
+    /// It may have no log yet.
     New,
     /// It has a log.
     Started,
@@ -75,13 +75,19 @@ impl Place {
     }
 }
 
+/// What a split has cut off.
+pub(crate) struct Half {
+    pub(crate) content: Loaded,
+    /// Those of the old group. They are pinned until this is on disk, or is not needed.
+    pub(crate) old_snapshots: Arc<Store>,
+}
+
 /// The directory `groups`.
-#[derive(Debug)]
 pub(crate) struct Directory {
     places: Mutex<Places>,
     changes: watch::Sender<()>,
     /// The data that splits have cut off, until the new replicas start.
-    halves: Mutex<BTreeMap<GroupId, Engine>>,
+    halves: Mutex<BTreeMap<GroupId, Half>>,
 }
 
 impl Directory {
@@ -99,8 +105,8 @@ impl Directory {
         self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The content of first snapshots that is still in memory, so that it need not be loaded.
-    pub(crate) fn halves(&self) -> MutexGuard<'_, BTreeMap<GroupId, Engine>> {
+    /// What splits have cut off, by the new group.
+    pub(crate) fn halves(&self) -> MutexGuard<'_, BTreeMap<GroupId, Half>> {
         self.halves.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -134,6 +140,7 @@ impl Places {
         files::create_dir(&self.0)
     }
 
+    /// In the order of their groups, so that each comes after the one that it was split from.
     pub(crate) fn all(&self) -> io::Result<Vec<Place>> {
         let mut all = Vec::new();
         if self.0.is_dir() {
@@ -143,6 +150,7 @@ impl Places {
                 }
             }
         }
+        all.sort_by_key(|place| place.group);
         Ok(all)
     }
 
@@ -164,13 +172,13 @@ impl Places {
         files::replace(&self.path(place.group), |file| file.write_all(&bytes))
     }
 
-    /// Creates the directories of a new replica. Returns the one for its snapshots.
-    pub(crate) fn make_room(&self, place: &Place) -> io::Result<PathBuf> {
+    /// Creates the directories of a new replica, and writes its place.
+    pub(crate) fn begin(&self, place: &Place) -> io::Result<()> {
         /// The replica's directory, the group's, `groups`, and the node's Raft directory.
         const PARENTS: usize = 4;
         let snapshots = self.dir(place).join("snapshot");
         files::create_dir(&snapshots)?;
         snapshots.ancestors().skip(1).take(PARENTS).try_for_each(files::sync_dir)?;
-        Ok(snapshots)
+        self.write(place)
     }
 }

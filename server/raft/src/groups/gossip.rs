@@ -1,27 +1,29 @@
 //! What nodes tell one another outside of Raft: their maps, and messages for subscribers.
 //!
-//! Each node sends its map to each other node after a change, and periodically. A node without a
-//! replica of a group learns from this who leads it.
+//! Each node sends news to each other node periodically, and after a change in the groups that it
+//! leads. News have a checksum of the map, and the map follows only if the other node's differs. A node
+//! without a replica of a group learns from this who leads it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use holdfast_engine::Reply;
 use holdfast_engine::keyspace::DbSize;
 use holdfast_engine::time::DbIndex;
-use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::sync::{mpsc, watch};
 
-use super::map::Route;
+use super::map::{GroupView, Route};
 use super::message::{Message, News, Size};
 use super::table::{Groups, locked};
 use crate::forward::{Publication, Request, Response};
 use crate::node::RaftNode;
+use crate::tasks;
 use crate::types::{Member, NodeId};
 
-/// How often a node sends its map while nothing changes.
-const TELL_EVERY: Duration = Duration::from_millis(300);
+/// How often a node sends news while nothing changes.
+const TELL_EVERY: Duration = Duration::from_millis(500);
 
 /// How often a leader counts the keys of its groups.
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
@@ -42,28 +44,40 @@ impl Groups {
         while !self.are_several() || self.home.running().is_none() {
             let _ = changes.changed().await;
         }
-        tokio::spawn(Arc::clone(&self).keep_replicas());
-        tokio::spawn(Arc::clone(&self).measure());
-        tokio::spawn(Arc::clone(&self).tend(Arc::clone(&self.home)));
+        self.home.trunks.begin_use();
+        tasks::spawn(Arc::clone(&self).pulse());
+        tasks::spawn(Arc::clone(&self).keep_replicas());
+        tasks::spawn(Arc::clone(&self).measure());
+        tasks::spawn(Arc::clone(&self).tend(Arc::clone(&self.home)));
+        let mut ticks = self.home.ticks(TELL_EVERY);
+        let (mut map, led) = (self.look(), watch::Sender::new(Vec::new()));
         loop {
-            self.look();
-            self.meet_nodes();
+            let views = map.routes().iter().filter(|route| route.raft.leads()).map(|of| &of.view);
+            if !views.clone().eq(&*led.borrow()) {
+                led.send_replace(views.cloned().collect());
+            }
+            self.meet_nodes(&led);
             self.drop_idle_captures();
-            let _ = timeout(TELL_EVERY, changes.changed()).await;
+            tokio::select! {
+                biased;
+                _ = changes.changed() => map = self.look(),
+                _ = ticks.tick() => {}
+            }
         }
     }
 
     /// Starts a task for each new node, and ends those of removed nodes.
-    fn meet_nodes(self: &Arc<Self>) {
+    fn meet_nodes(self: &Arc<Self>, led: &watch::Sender<Vec<GroupView>>) {
         let (nodes, mut relays) = (self.nodes(), locked(&self.relays));
         relays.retain(|id, _| nodes.contains_key(id));
         for id in nodes.into_keys().filter(|id| *id != self.id()) {
             relays.entry(id).or_insert_with(|| {
                 let (relay, messages) = mpsc::channel(RELAYED_MAX);
-                let groups = Arc::clone(self);
-                tokio::spawn(async move {
+                let (groups, led) = (Arc::clone(self), led.subscribe());
+                tasks::spawn(async move {
                     tokio::select! {
-                        () = groups.tell(id) => {}
+                        biased;
+                        () = groups.tell(id, led) => {}
                         () = groups.pass_on(id, messages) => {}
                     }
                 });
@@ -77,21 +91,28 @@ impl Groups {
         self.forwarder(0).ask_member(id, &Member::default(), request, ANSWER_PATIENCE).await.ok()
     }
 
-    async fn tell(&self, id: NodeId) {
-        let mut changes = self.map.subscribe();
+    async fn tell(&self, id: NodeId, mut led: watch::Receiver<Vec<GroupView>>) {
+        let mut ticks = self.home.ticks(TELL_EVERY);
         loop {
-            self.ask_node(id, &Message::News { news: self.news() }.request()).await;
-            let _ = timeout(TELL_EVERY, changes.changed()).await;
+            let answer = self.ask_node(id, &Message::News { news: self.news() }.request()).await;
+            if matches!(answer, Some(Response::Reply(Reply::Nil))) {
+                let views = self.map().routes().iter().map(|route| route.view.clone()).collect();
+                self.ask_node(id, &Message::Map { views }.request()).await;
+            }
+            tokio::select! {
+                biased;
+                Ok(()) = led.changed() => {}
+                _ = ticks.tick() => {}
+            }
         }
     }
 
     fn news(&self) -> News {
-        let views = self.map().routes().iter().map(|route| route.view.clone()).collect();
         let served = self.replicas().into_iter().filter(|raft| serves(raft));
         let sizes = locked(&self.sizes);
         let serves =
             served.map(|raft| (raft.group, sizes.get(&raft.group).cloned().unwrap_or_default()));
-        News { from: self.id(), views, serves: serves.collect() }
+        News { from: self.id(), map_sum: self.map().sum, serves: serves.collect() }
     }
 
     async fn pass_on(&self, id: NodeId, mut messages: mpsc::Receiver<Publication>) {
@@ -139,20 +160,20 @@ impl Groups {
 
     /// Counts the keys of the groups that this node leads and some other node lacks.
     async fn measure(self: Arc<Self>) {
+        let mut ticks = self.home.ticks(MEASURE_EVERY);
         loop {
+            ticks.tick().await;
             let (map, nodes) = (self.map(), self.nodes().len());
+            let is_wanted = |route: &&Route| route.raft.leads() && route.view.voters.len() < nodes;
+            let wanted = map.routes().iter().filter(is_wanted);
+            let rafts: Vec<_> = wanted.map(|route| Arc::clone(&route.raft)).collect();
+            if rafts.is_empty() {
+                continue;
+            }
             // On another thread, because it waits for shards that a long command holds.
-            let sizes = tokio::task::spawn_blocking(move || {
-                let wanted = |route: &&Route| route.raft.leads() && route.view.voters.len() < nodes;
-                map.routes()
-                    .iter()
-                    .filter(wanted)
-                    .map(|route| (route.view.id, sizes_of(&route.raft)))
-                    .collect()
-            });
-            let sizes = sizes.await.unwrap_or_default();
+            let sizes = move || Ok(rafts.iter().map(|raft| (raft.group, sizes_of(raft))).collect());
+            let sizes = tasks::blocking(sizes).await.unwrap_or_default();
             *locked(&self.sizes) = sizes;
-            sleep(MEASURE_EVERY).await;
         }
     }
 

@@ -86,7 +86,11 @@ impl PartialEq for Route {
 
 /// The known groups, in the order of their slots. Just after a split some slots may be missing.
 #[derive(Debug, Default, PartialEq)]
-pub struct Map(Vec<Route>);
+pub struct Map {
+    routes: Vec<Route>,
+    /// A checksum of the views.
+    pub(super) sum: u32,
+}
 
 impl Map {
     pub(super) fn new(mut routes: Vec<Route>) -> Self {
@@ -97,37 +101,39 @@ impl Map {
             route.view.slots.end = route.view.slots.end.min(end);
             end = route.view.slots.first;
         }
-        Self(routes)
+        let mut bytes = Vec::new();
+        routes.iter().for_each(|route| route.view.put(&mut bytes));
+        Self { routes, sum: crc32fast::hash(&bytes) }
     }
 
     /// The groups.
     #[must_use]
     pub fn routes(&self) -> &[Route] {
-        &self.0
+        &self.routes
     }
 
     /// The group with this id.
     #[must_use]
     pub fn group(&self, id: GroupId) -> Option<&Route> {
-        self.0.iter().find(|route| route.view.id == id)
+        self.routes.iter().find(|route| route.view.id == id)
     }
 
     /// The group that owns a slot.
     #[must_use]
     pub fn owner(&self, slot: u16) -> Option<&Route> {
-        self.place_of(slot).map(|place| &self.0[place])
+        self.place_of(slot).map(|place| &self.routes[place])
     }
 
     /// The place of a slot's owner among the routes.
     pub(super) fn place_of(&self, slot: u16) -> Option<usize> {
-        let place = self.0.partition_point(|route| route.view.slots.end <= slot);
-        self.0.get(place)?.view.slots.contains(slot).then_some(place)
+        let place = self.routes.partition_point(|route| route.view.slots.end <= slot);
+        self.routes.get(place)?.view.slots.contains(slot).then_some(place)
     }
 
     /// Whether the owner of every slot is known.
     #[must_use]
     pub fn is_complete(&self) -> bool {
-        let lens = self.0.iter().map(|route| route.view.slots.end - route.view.slots.first);
+        let lens = self.routes.iter().map(|route| route.view.slots.end - route.view.slots.first);
         lens.sum::<u16>() == SLOTS
     }
 }

@@ -8,8 +8,8 @@ use holdfast_engine::value::integer_text;
 
 use super::job::{Form, Job};
 use super::plan::Part;
-use super::table::random;
 use crate::outcome::Outcome;
+use crate::tasks::random;
 
 /// The reply to a piece of a call, and the positions of the keys that it is for.
 type Piece<'a> = (Reply, &'a [usize]);

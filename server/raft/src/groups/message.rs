@@ -18,8 +18,10 @@ pub(super) enum Message {
     Query { slots: SlotRange, items: Bytes },
     /// For a leader: take the next step of an order. OK if it is carried out, nil if not yet.
     Order { order: Order },
-    /// For any node: what the sender knows.
+    /// For any node: how the sender is. OK if both have the same map, else nil.
     News { news: News },
+    /// For any node: the sender's map.
+    Map { views: Vec<GroupView> },
     /// For any node: hold a replica of a group, whose committed entry `since` names it as a learner.
     Hold { group: GroupId, since: LogId },
     /// For a member: begin a snapshot of a group that the backup `id` has frozen below index `next`.
@@ -47,7 +49,7 @@ pub(super) enum Order {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct News {
     pub(super) from: NodeId,
-    pub(super) views: Vec<GroupView>,
+    pub(super) map_sum: u32,
     /// The groups that it leads with a majority, and the sizes of their databases.
     pub(super) serves: BTreeMap<GroupId, Vec<Size>>,
 }
@@ -62,7 +64,7 @@ pub(super) struct Size {
 }
 
 wire_struct!(Size: db, keys, expires, avg_ttl_ms);
-wire_struct!(News: from, views, serves);
+wire_struct!(News: from, map_sum, serves);
 wire_enum!(Order:
     1 => Add { node },
     2 => Remove { node, voters_min },
@@ -77,6 +79,7 @@ wire_enum!(Message:
     5 => Capture { id, group, next },
     6 => Fetch { id, group },
     7 => Cancel { id },
+    8 => Map { views },
 );
 
 impl Message {

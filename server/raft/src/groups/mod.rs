@@ -4,6 +4,7 @@
 //! one group uses nothing of this but the table with its one entry.
 //!
 //! - Where things are: `map`, kept up to date by `gossip`; `directory` and `replicas` for this node.
+//!   `pulse` joins the heartbeats of all groups.
 //! - Clients: `router` sends each proposal to its group, `query` each read. `plan` divides a
 //!   transaction across groups, `commit` runs it, and `merge` makes one reply of its parts.
 //! - Operators: `operate` splits and moves by sending `orders` to leaders; `balance` chooses them.
@@ -21,6 +22,7 @@ mod message;
 mod operate;
 mod orders;
 mod plan;
+mod pulse;
 mod query;
 mod replicas;
 mod router;

@@ -5,13 +5,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use holdfast_engine::slots::SLOTS;
 use holdfast_engine::{CommandError, Reply};
 use tokio::sync::OwnedMutexGuard;
+use tokio::time::Instant;
 use tokio::time::sleep;
 
 use super::balance;
@@ -25,6 +26,7 @@ use crate::across::action::{Action, Answer};
 use crate::cluster::refused;
 use crate::forward::Response;
 use crate::outcome::{Bounce, Outcome, Refusal};
+use crate::tasks;
 use crate::types::{GroupId, NodeId};
 
 /// Maximum number of groups in a cluster.
@@ -163,7 +165,7 @@ impl Groups {
             let turn = self.begin_balancing()?;
             let orders = self.balancing_orders().await?;
             let (lines, groups) = (orders.iter().map(describe).collect(), Arc::clone(self));
-            tokio::spawn(async move {
+            tasks::spawn(async move {
                 let _turn = turn;
                 for step in orders {
                     match groups.order(step.0, step.1).await {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use holdfast_engine::Reply;
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::map::GroupView;
 use super::message::{Message, Order};
@@ -16,14 +16,14 @@ use super::table::Groups;
 use crate::batch::Items;
 use crate::cluster::refused;
 use crate::forward::Response;
-use crate::members::Change;
+use crate::members::{Change, told};
 use crate::node::{RaftNode, Running};
 use crate::types::NodeId;
 
 /// How often a leader looks for work that others have left undone.
 const TEND_EVERY: Duration = Duration::from_millis(500);
 
-/// An idle group gets an empty entry after this time. A restart loses the time since the last
+/// An idle group gets an empty entry this often. A restart loses the time since the last
 /// entry, and the times of the groups should stay close.
 const IDLE_MS_MAX: i64 = 5000;
 
@@ -42,12 +42,16 @@ const NOT_YET: Reply = Reply::Nil;
 impl Groups {
     /// Does a replica's periodic work whenever it leads.
     pub(super) async fn tend(self: Arc<Self>, raft: Arc<RaftNode>) {
+        let mut ticks = raft.ticks(TEND_EVERY);
         loop {
-            sleep(TEND_EVERY).await;
+            let tick_ms = (ticks.tick().await - self.home.started).as_millis() as i64;
             if !raft.leads() || !raft.has_quorum() || raft.held().is_some() {
                 continue;
             }
-            if raft.clock().ms_since(raft.applied().now()) > IDLE_MS_MAX {
+            // In all groups at the same tick, so that the entries share a sync.
+            if tick_ms % IDLE_MS_MAX == 0
+                && raft.clock().ms_since(raft.applied().now()) > IDLE_MS_MAX / 2
+            {
                 drop(raft.submit(Items::default()));
             }
             tokio::join!(
@@ -60,8 +64,13 @@ impl Groups {
 
     /// Promotes or removes learners, in case the node that ordered them is gone.
     async fn tend_learners(&self, raft: &RaftNode) {
-        let view = GroupView::of(raft).filter(|view| view.id != 0);
-        for node in view.into_iter().flat_map(|view| view.learners) {
+        let map = self.map();
+        let Some(route) = map.group(raft.group).filter(|_| raft.group != 0) else { return };
+        // The map may be behind, and a learner that was removed must not be added again.
+        for &node in &route.view.learners {
+            if !GroupView::of(raft).is_some_and(|view| view.learners.contains(&node)) {
+                continue;
+            }
             if let Err(text) = self.obey(raft, Order::Add { node }).await {
                 tracing::debug!("node {node} is no voter of group {} yet: {text}", raft.group);
             }
@@ -73,6 +82,8 @@ impl Groups {
         let (Some(running), Some(view)) = (raft.running(), GroupView::of(raft)) else {
             return Ok(NOT_YET);
         };
+        raft.rest.note_use();
+        raft.wake_group().await;
         let is_settled = {
             let members = Arc::clone(&running.raft.metrics().borrow_watched().membership_config);
             *members.log_id() == Some(view.members_at)
@@ -111,7 +122,7 @@ impl Groups {
         let member = self.nodes().remove(&node).filter(|_| self.answers(node));
         let added = running.raft.add_learner(node, member.ok_or_else(|| silent(node))?, false);
         match timeout(ADD_PATIENCE, added).await {
-            Ok(Err(error)) => Err(refused(error.to_string())),
+            Ok(Err(error)) => Err(refused(told(&error))),
             Ok(Ok(_)) | Err(_) => Ok(()),
         }
     }

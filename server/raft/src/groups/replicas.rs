@@ -7,28 +7,31 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::Ordering::Release;
 use std::sync::{Arc, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use holdfast_engine::context::Context;
 use holdfast_engine::slots::SlotRange;
 use openraft::async_runtime::watch::WatchReceiver;
+use tokio::time::Instant;
 
-use super::directory::{Place, Places, Stage};
-use super::map::GroupView;
+use super::directory::{FIRST_ENTRY, Half, Place, Places, Stage};
+use super::map::{GroupView, Route};
 use super::table::{Groups, locked};
 use crate::across::ledger::Ledger;
 use crate::cluster::refused;
 use crate::identity::Identity;
 use crate::node::{Options, RaftNode, StartError};
+use crate::snapshot::{Builder, Store};
 use crate::surroundings::Surroundings;
+use crate::tasks;
 use crate::threads::run_long;
 use crate::types::{GroupId, LogId, Vote};
 
 /// A removed replica stays this long, so that the commands on their way through it can end.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// How often a new replica checks whether its log has reached the floor.
-const FLOOR_LOOK: Duration = Duration::from_millis(20);
+/// How often a new replica checks whether its log has reached the floor, and an old one whether it may go.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 impl RaftNode {
     /// Its group.
@@ -54,7 +57,7 @@ impl RaftNode {
     /// Runs a task until it ends or the replica leaves this node.
     pub fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
         let raft = Arc::clone(self);
-        tokio::spawn(async move { raft.until_retired(task).await });
+        tasks::spawn(async move { _ = raft.until_retired(task).await });
     }
 
     /// `None` if the replica leaves this node before the work is done.
@@ -64,6 +67,7 @@ impl RaftNode {
         }
         let mut retired = self.retired.subscribe();
         tokio::select! {
+            biased;
             done = work => Some(done),
             _ = retired.wait_for(|retired| *retired) => None,
         }
@@ -145,16 +149,35 @@ impl Groups {
         let identity = Identity::load(&self.home.options.dir)?;
         let (Some(home), Some(identity)) = (self.home.running(), identity) else { return Ok(()) };
         let log = home.log.beside(place.log());
-        if place.stage == Stage::New {
-            log.begin_with(Vote { leader_id: place.floor.leader_id, committed: false }).await?;
-            self.with_places(|places| places.write(&Place { stage: Stage::Started, ..place }))?;
-        } else if log.is_empty() {
-            return Err(self.incomplete(&format!("the Raft log lacks group {}", place.group)));
+        match place.stage {
+            _ if !log.is_empty() => {}
+            Stage::New => {
+                log.begin_with(Vote { leader_id: place.floor.leader_id, committed: false }).await?;
+            }
+            _ => return Err(self.incomplete(&format!("the Raft log lacks group {}", place.group))),
         }
         let dir = self.with_places(|places| places.dir(&place));
+        let snapshots = Store::open(&dir.join("snapshot"))?;
+        // A split that is applied again after a restart is needed only if its snapshot was not written.
+        let needs_half = place.generation == 0 && snapshots.current_len() == 0;
+        let half = needs_half.then(|| self.home.directory.halves().remove(&place.group)).flatten();
+        let (half, old_snapshots) = half.map(|half| (half.content, half.old_snapshots)).unzip();
+        if half.is_none() && snapshots.current_len() == 0 && log.end().1.is_some() {
+            return Err(self.incomplete(&format!("the snapshot of group {} is gone", place.group)));
+        }
+        if half.is_none() {
+            self.mark_started(place.group)?;
+        } else if place.floor != FIRST_ENTRY {
+            // A leader has made this place, just before this node got to the split.
+            self.sync_splits().await?;
+        }
         let raft = self.new_raft(place.group, Options { dir, ..self.home.options.clone() });
         raft.set_floor(place.floor);
-        raft.run_on(&identity, log).await?;
+        self.home.trunks.begin_use();
+        let first_snapshot = raft.run_on(&identity, (log, Arc::clone(&snapshots)), half).await?;
+        if let Some((builder, old)) = first_snapshot.zip(old_snapshots) {
+            tasks::spawn(Arc::clone(self).save_half(place.group, builder, [snapshots, old]));
+        }
         locked(&self.replicas).insert(place.group, Arc::clone(&raft));
         raft.spawn(Arc::clone(self).tend(Arc::clone(&raft)));
         raft.spawn(allow_elections(Arc::clone(&raft)));
@@ -167,6 +190,54 @@ impl Groups {
             raft.spawn(campaign(Arc::clone(&raft)));
         }
         self.look();
+        self.home.directory.announce();
+        Ok(())
+    }
+
+    fn mark_started(&self, group: GroupId) -> io::Result<()> {
+        self.with_places(|places| match places.read(group)? {
+            Some(place) if place.stage == Stage::New => {
+                places.write(&Place { stage: Stage::Started, ..place })
+            }
+            _ => Ok(()),
+        })
+    }
+
+    /// Makes sure that a restart applies the splits so far again, before any election. Invariant: this
+    /// comes before a new replica leaves anything on disk. It would start empty otherwise.
+    async fn sync_splits(&self) -> io::Result<()> {
+        for replica in self.replicas() {
+            if let Some(running) = replica.running().filter(|of| of.snapshots.is_pinned()) {
+                running.log.sync_commit().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits for the first snapshot of a new group. Then both groups may have further ones.
+    async fn save_half(self: Arc<Self>, group: GroupId, mut first: Builder, of: [Arc<Store>; 2]) {
+        match first.build().await.and_then(|_| self.mark_started(group)) {
+            Ok(()) => of.iter().for_each(|snapshots| snapshots.unpin()),
+            // The keys have changed since. Only a restart can cut them off again.
+            Err(error) => drop(self.failed.set(format!("group {group} cannot be saved: {error}"))),
+        }
+    }
+
+    /// Starts the replicas that splits have made, unless this node has had them before.
+    async fn start_halves(self: &Arc<Self>) -> Result<(), StartError> {
+        let next = || self.home.directory.halves().keys().next().copied();
+        while let Some(group) = next() {
+            if self.with_places(|places| places.read(group))?.is_none() {
+                self.sync_splits().await?;
+                self.with_places(|places| places.begin(&Place::first(group)))?;
+                self.start_replica(Place::first(group)).await?;
+            }
+            let unused = self.home.directory.halves().remove(&group);
+            if let Some(Half { content, old_snapshots }) = unused {
+                old_snapshots.unpin();
+                run_long(|| drop(content));
+            }
+        }
         Ok(())
     }
 
@@ -174,12 +245,16 @@ impl Groups {
     pub(super) async fn keep_replicas(self: Arc<Self>) {
         let mut changes = self.home.directory.changes();
         let mut removed_at = BTreeMap::new();
+        if let Err(error) = self.with_places(Places::create) {
+            return drop(self.failed.set(error.to_string()));
+        }
         loop {
             if let Err(error) = self.place_replicas(&mut removed_at).await {
                 let _ = self.failed.set(error.to_string());
                 return;
             }
             tokio::select! {
+                biased;
                 _ = changes.changed() => {}
                 () = tokio::time::sleep(LINGER), if !removed_at.is_empty() => {}
             }
@@ -191,8 +266,12 @@ impl Groups {
         removed_at: &mut BTreeMap<GroupId, Instant>,
     ) -> Result<(), StartError> {
         let _placing = self.placing.lock().await;
-        for place in self.with_places(|places| self.places_to_start(places))? {
-            self.start_replica(place).await?;
+        self.start_halves().await?;
+        let is_missing = |route: &Route| self.lacks(&route.view);
+        if self.map().routes().iter().any(is_missing) {
+            for place in self.with_places(|places| self.missed_splits(places))? {
+                self.start_replica(place).await?;
+            }
         }
         for view in self.map().routes().iter().map(|route| &route.view) {
             let Some(replica) = self.replica(view.id).filter(|own| own.is_removed_in(view)) else {
@@ -206,24 +285,23 @@ impl Groups {
         Ok(())
     }
 
-    /// The replicas that splits have made. If there are none: empty ones for the splits that this
-    /// node has missed, because it got a later snapshot of the old group.
-    fn places_to_start(&self, places: &Places) -> io::Result<Vec<Place>> {
-        places.create()?;
-        let (all, replicas) = (places.all()?, self.replicas());
-        let mut new: Vec<Place> =
-            all.iter().copied().filter(|place| place.stage == Stage::New).collect();
-        if !new.is_empty() {
+    /// Whether this node is a voter of a group, and has no replica of it.
+    fn lacks(&self, view: &GroupView) -> bool {
+        view.voters.contains(&self.id()) && self.replica(view.id).is_none()
+    }
+
+    /// Places for empty replicas of the groups whose splits this node has missed, because it got a
+    /// later snapshot of the old group.
+    fn missed_splits(&self, places: &Places) -> io::Result<Vec<Place>> {
+        let (mut new, replicas) = (Vec::new(), self.replicas());
+        if !self.home.directory.halves().is_empty() {
             return Ok(new);
         }
         for view in self.map().routes().iter().map(|route| &route.view) {
-            let is_known = view.id == 0 || all.iter().any(|place| place.group == view.id);
             let will_split = replicas.iter().any(|old| old.slots().contains(view.slots.first));
-            if view.voters.contains(&self.id()) && !is_known && !will_split {
-                let place = Place::first(view.id);
-                places.make_room(&place)?;
-                places.write(&place)?;
-                new.push(place);
+            if self.lacks(view) && !will_split && places.read(view.id)?.is_none() {
+                places.begin(&Place::first(view.id))?;
+                new.push(Place::first(view.id));
             }
         }
         Ok(new)
@@ -245,8 +323,7 @@ impl Groups {
                     (place.generation, place.stage) = (place.generation + 1, Stage::New);
                 }
                 place.floor = since;
-                places.make_room(&place)?;
-                places.write(&place)?;
+                places.begin(&place)?;
             }
             Ok(place)
         });
@@ -260,14 +337,26 @@ impl Groups {
     }
 
     /// Discards a replica that the committed entry `floor` does not name.
-    async fn discard(&self, replica: &RaftNode, floor: LogId) -> io::Result<()> {
+    async fn discard(self: &Arc<Self>, replica: &RaftNode, floor: LogId) -> Result<(), StartError> {
         let place = self.with_places(|places| places.read(replica.group))?;
         let (Some(place), Some(running)) = (place, replica.running()) else { return Ok(()) };
-        locked(&self.replicas).remove(&replica.group);
         replica.retired.send_replace(true);
         // Waits for the entry that is being applied. Both fail only if Raft has stopped already.
-        drop(replica.pause().await);
-        let _ = running.raft.shutdown().await;
+        let stop = async {
+            drop(replica.pause().await);
+            let _ = running.raft.shutdown().await;
+        };
+        // A split among its last entries needs this log, until the new group is on disk.
+        let (mut stop, mut has_stopped) = (std::pin::pin!(stop), false);
+        while !has_stopped || running.snapshots.is_pinned() {
+            self.start_halves().await?;
+            tokio::select! {
+                biased;
+                () = &mut stop, if !has_stopped => has_stopped = true,
+                () = tokio::time::sleep(LOOK_EVERY) => {}
+            }
+        }
+        locked(&self.replicas).remove(&replica.group);
         running.end();
         self.with_places(|places| places.write(&Place { stage: Stage::Gone, floor, ..place }))?;
         running.log.discard()?;
@@ -291,7 +380,7 @@ impl Groups {
 async fn allow_elections(raft: Arc<RaftNode>) {
     let Some(running) = raft.running() else { return };
     while running.log.end().1 < raft.floor() {
-        tokio::time::sleep(FLOOR_LOOK).await;
+        tokio::time::sleep(LOOK_EVERY).await;
     }
     running.raft.runtime_config().elect(true);
 }
@@ -299,7 +388,7 @@ async fn allow_elections(raft: Arc<RaftNode>) {
 /// Begins the first election of a new group at once, because its clients wait. The other members
 /// may not have applied the split yet, so it tries a few times.
 async fn campaign(raft: Arc<RaftNode>) {
-    const WAITS_MS: [u64; 3] = [20, 60, 120];
+    const WAITS_MS: [u64; 3] = [0, 100, 120];
     let Some(running) = raft.running() else { return };
     for wait_ms in WAITS_MS {
         if raft.wait_for_leader(Duration::from_millis(wait_ms)).await.leader.is_some() {

@@ -6,19 +6,21 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use holdfast_engine::CommandError;
 use holdfast_engine::handler::Spread;
+use tokio::time::Instant;
 
 use super::job::{Form, Job};
 use super::map::{Map, Route};
 use super::plan::{self, ONE_GROUP_ONLY};
-use super::table::{Groups, random};
+use super::table::Groups;
 use crate::across::ledger::Needs;
 use crate::batch::Items;
 use crate::outcome::{Bounce, Outcome, Refusal};
+use crate::tasks::{self, random};
 
 /// Maximum time for which a command is routed again.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
@@ -67,7 +69,7 @@ fn target(needs: &Needs, map: &Map) -> Target {
 /// come at once, and it hardly grows, so that none of them starves.
 pub(super) async fn pause(tries: u32) {
     const DELAY_MS_MAX: u32 = 16;
-    let delay_ms = random() % u64::from(tries.clamp(1, DELAY_MS_MAX));
+    let delay_ms = u64::from(tries > 1) + random() % u64::from(tries.clamp(1, DELAY_MS_MAX));
     tokio::time::sleep(Duration::from_millis(delay_ms)).await;
 }
 
@@ -85,7 +87,7 @@ impl Groups {
                 self.run_side_by_side(&jobs, &mut left, &mut ends).await;
                 if let Some(nth) = left.pop_front() {
                     // In a task, so that a transaction ends although its client disconnects.
-                    let alone = tokio::spawn(Arc::clone(self).run_alone(jobs[nth].bytes.to_vec()));
+                    let alone = tasks::detach(Arc::clone(self).run_alone(jobs[nth].bytes.to_vec()));
                     ends[nth] = alone.await.unwrap_or(Err(Refusal::Unknown));
                 }
             }
@@ -197,7 +199,12 @@ impl Groups {
                 Outcome::Bounced(Bounce::Moved) => return Err(Refusal::NoQuorum),
                 outcome => return Ok(outcome),
             }
-            pause(tries).await;
+            let mut maps = self.map.subscribe();
+            tokio::select! {
+                biased;
+                _ = maps.wait_for(|now| !Arc::ptr_eq(now, &map)) => {}
+                () = pause(tries) => {}
+            }
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Instant;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -14,6 +14,7 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::{CommandError, Reply};
 use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, timeout};
 
 use super::map::{GroupView, Map, Route};
 use super::message::{Message, Size};
@@ -24,6 +25,7 @@ use crate::forward::{Publication, Response};
 use crate::node::{Leadership, Options, RaftNode, StartError};
 use crate::outcome::{Outcome, Refusal};
 use crate::surroundings::Surroundings;
+use crate::tasks;
 use crate::types::{GroupId, Member, NodeId};
 
 /// The server, as the groups see it.
@@ -98,13 +100,6 @@ pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A random number, for ids and delays.
-pub(super) fn random() -> u64 {
-    use std::hash::{BuildHasher, RandomState};
-    // Each of these hashers has another secret key.
-    RandomState::new().hash_one(())
-}
-
 impl Groups {
     /// Starts the node's replicas of all groups but 0, whose Raft is `home`.
     ///
@@ -133,7 +128,7 @@ impl Groups {
                 forwarders: Mutex::default(),
             });
             groups.open_replicas().await?;
-            tokio::spawn(Arc::clone(&groups).follow());
+            tasks::spawn(Arc::clone(&groups).follow());
             Ok(groups)
         })
     }
@@ -161,6 +156,16 @@ impl Groups {
     #[must_use]
     pub fn replica(&self, group: GroupId) -> Option<Arc<RaftNode>> {
         locked(&self.replicas).get(&group).map(Arc::clone)
+    }
+
+    /// Whether this node has a replica of a group. Waits a moment for it, because another member may
+    /// have applied a split a little earlier.
+    pub(crate) async fn has_replica_soon(&self, group: GroupId) -> bool {
+        const PATIENCE: Duration = Duration::from_millis(250);
+        let mut changes = self.home.directory.changes();
+        let started =
+            async { while self.replica(group).is_none() && changes.changed().await.is_ok() {} };
+        timeout(PATIENCE, started).await.is_ok()
     }
 
     /// All replicas of this node.
@@ -311,9 +316,10 @@ impl Groups {
                 Ok(Message::News { news }) => {
                     let heard = Heard { at: Instant::now(), serves: news.serves };
                     locked(&self.heard).insert(news.from, heard);
-                    if !self.map().routes().iter().map(|route| &route.view).eq(&news.views) {
-                        self.learn(news.views);
-                    }
+                    Ok(if news.map_sum == self.map().sum { Reply::Ok } else { Reply::Nil })
+                }
+                Ok(Message::Map { views }) => {
+                    self.learn(views);
                     Ok(Reply::Ok)
                 }
                 Err(error) => Err(format!("ERR {error}")),

@@ -1,10 +1,11 @@
 //! What a held node does as a member: it hands leadership to a member that applies the log. If
 //! there is none, it can have the cluster agree to skip the entry.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::super::batch::Items;
 use super::super::cluster::refused;

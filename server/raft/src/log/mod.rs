@@ -10,6 +10,7 @@
 
 mod error;
 mod index;
+mod queue;
 mod record;
 mod recover;
 mod segment;
@@ -36,6 +37,7 @@ use holdfast_store::files;
 use index::{EntryPlace, Greatest, Index, Segments, locked};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
+use queue::Queue;
 pub(crate) use record::LogNumber;
 use record::Record;
 use writer::{Order, Writer};
@@ -74,7 +76,7 @@ pub struct LogStore {
     number: LogNumber,
     segments: Arc<Mutex<Segments>>,
     index: Arc<Mutex<Index>>,
-    orders: mpsc::Sender<Order>,
+    orders: Arc<Queue>,
     /// Bytes of the entries appended since the start.
     written: Arc<AtomicU64>,
     /// The error text while the disk has no room for the log.
@@ -157,10 +159,12 @@ impl LogStore {
             no_room: Arc::clone(&no_room),
             syncs: Arc::clone(&syncs),
         };
-        std::thread::Builder::new()
-            .name("raft-log".into())
-            .spawn(move || writer.run())
-            .map_err(io)?;
+        let orders = Queue::new(orders);
+        match writer {
+            #[cfg(test)]
+            writer if crate::tasks::is_simulated() => tests::simulate(writer, Arc::clone(&orders)),
+            writer => writer.start().map_err(io)?,
+        }
         Ok(Self { number: 0, segments, index, orders, written: Arc::default(), no_room, syncs })
     }
 
@@ -187,7 +191,7 @@ impl LogStore {
         let (Some(begin), Some(end)) = (begin, end) else { return unwritten };
         let files = locked(&self.segments).files.range(begin.segment..end.segment).count() as u64;
         unwritten
-            + (files * segment::SEGMENT_LEN + end.offset + u64::from(end.len))
+            + (files * segment::full_len() + end.offset + u64::from(end.len))
                 .saturating_sub(begin.offset)
     }
 
@@ -212,7 +216,7 @@ impl LogStore {
     /// The number of segment files, and the length of each in bytes.
     #[must_use]
     pub fn segments(&self) -> (u64, u64) {
-        (locked(&self.segments).files.len() as u64, segment::SEGMENT_LEN)
+        (locked(&self.segments).files.len() as u64, segment::full_len())
     }
 
     /// Whether it has never held a vote or an entry.
@@ -237,9 +241,13 @@ impl LogStore {
         if std::mem::take(&mut index.is_commit_unsent) {
             records.insert(0, Record::Committed(index.committed));
         }
-        self.orders
-            .send(Order { log: self.number, records, done })
-            .map_err(|_| io::Error::other("the Raft log's writer has ended"))
+        let has_entries = matches!(records.last(), Some(Record::Entry(_)));
+        let order = Order { log: self.number, records, done };
+        if index.is_shared && has_entries {
+            self.orders.send_with_others(order);
+            return Ok(());
+        }
+        self.orders.send(order)
     }
 
     /// The vote and the id of the last entry.

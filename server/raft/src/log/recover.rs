@@ -222,7 +222,7 @@ fn read_segment(
 fn tidy_end(found: &Recovered, segment: u64) -> std::io::Result<()> {
     let Some((file, _)) = found.segments.get(&segment) else { return Ok(()) };
     file.set_len(found.end)?;
-    segment::reserve(file, super::segment::SEGMENT_LEN.max(found.end))?;
+    segment::reserve(file, segment::full_len().max(found.end))?;
     file.sync_all()
 }
 

@@ -12,9 +12,14 @@ use holdfast_store::files;
 use super::record::{SEGMENT_HEADER_LEN, SEGMENT_MAGIC};
 
 /// A segment is closed once it has this many bytes.
-pub(super) const SEGMENT_LEN: u64 = 64 << 20;
+const SEGMENT_LEN: u64 = 64 << 20;
 /// Zeros are written in steps of this many bytes.
 const FILL_STEP: usize = 1 << 20;
+
+/// [`SEGMENT_LEN`], or so little that a simulation fills many segments.
+pub(super) fn full_len() -> u64 {
+    if crate::tasks::is_simulated() { 4 << 10 } else { SEGMENT_LEN }
+}
 
 pub(super) fn path(dir: &Path, first_frame: u64) -> PathBuf {
     dir.join(format!("{first_frame:016x}.log"))
@@ -128,7 +133,7 @@ impl Spares {
             // Ignores an error of the spare: on a full disk the next lines fail too, and report it.
             _ => {
                 let file = create(&path)?;
-                reserve(&file, SEGMENT_LEN)?;
+                reserve(&file, full_len())?;
                 file
             }
         };

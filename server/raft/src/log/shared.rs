@@ -31,6 +31,14 @@ impl LogStore {
         written.await
     }
 
+    /// Waits until the commit index is on disk. A restart then applies the log at least that far.
+    pub(crate) async fn sync_commit(&self) -> io::Result<()> {
+        let (done, written) = futures_channel();
+        locked(&self.index).is_commit_unsent = true;
+        self.send(Vec::new(), Some(done))?;
+        written.await
+    }
+
     /// Whether the entry at `index` is in this log, and not purged.
     pub(crate) fn holds(&self, index: u64) -> bool {
         locked(&self.index).slot(index).is_some()

@@ -19,7 +19,7 @@ use holdfast_store::durations::Durations;
 use super::index::{EntryPlace, Greatest, Segments, locked};
 use super::record::{self, LogNumber, Record, SEGMENT_HEADER_LEN, State};
 use super::recover;
-use super::segment::{self, SEGMENT_LEN, Spares};
+use super::segment::{self, Spares};
 use crate::types::LogId;
 
 /// A frame takes no more orders once it has this many bytes.
@@ -49,7 +49,7 @@ impl Order {
 /// The thread's state.
 pub(super) struct Writer {
     pub(super) dir: PathBuf,
-    pub(super) orders: Receiver<Order>,
+    pub(super) orders: Receiver<Vec<Order>>,
     pub(super) segments: Arc<Mutex<Segments>>,
     pub(super) spares: Spares,
     pub(super) file: Arc<File>,
@@ -96,16 +96,20 @@ fn copy_of(error: &io::Error) -> io::Error {
 }
 
 impl Writer {
-    /// Runs until the store is dropped.
-    pub(super) fn run(mut self) {
+    /// Starts the thread. It runs until the store is dropped.
+    pub(super) fn start(self) -> io::Result<()> {
+        std::thread::Builder::new().name("raft-log".into()).spawn(move || self.run()).map(drop)
+    }
+
+    fn run(mut self) {
         let mut group = Vec::new();
         loop {
             let wait = if group.is_empty() { Duration::from_secs(3600) } else { LAZY_AFTER };
             let mut ended = false;
             match self.orders.recv_timeout(wait) {
-                Ok(order) => {
-                    let lazy = order.is_lazy();
-                    group.push(order);
+                Ok(orders) => {
+                    let lazy = orders.iter().all(Order::is_lazy);
+                    group.extend(orders);
                     if lazy {
                         continue;
                     }
@@ -127,14 +131,14 @@ impl Writer {
         let len = |order: &Order| -> usize { order.records.iter().map(len_of).sum() };
         let mut total: usize = group.iter().map(len).sum();
         while total < FRAME_LEN_MAX
-            && let Ok(order) = self.orders.try_recv()
+            && let Ok(orders) = self.orders.try_recv()
         {
-            total += len(&order);
-            group.push(order);
+            total += orders.iter().map(len).sum::<usize>();
+            group.extend(orders);
         }
     }
 
-    fn write(&mut self, group: Vec<Order>) {
+    pub(super) fn write(&mut self, group: Vec<Order>) {
         let written = match &self.failed {
             Some(error) => Err(copy_of(error)),
             None => self.write_once_there_is_room(&group),
@@ -173,7 +177,7 @@ impl Writer {
                     "the Raft log in {} has no room on its disk: {error}. Free some space (a segment \
                      takes {} MiB), and this node continues by itself",
                     self.dir.display(),
-                    SEGMENT_LEN >> 20
+                    segment::full_len() >> 20
                 );
                 *no_room = Some(error.to_string());
             }
@@ -183,7 +187,7 @@ impl Writer {
     }
 
     fn write_frame(&mut self, group: &[Order]) -> Result<(), Trouble> {
-        if self.offset >= SEGMENT_LEN {
+        if self.offset >= segment::full_len() {
             self.rotate()?;
         }
         let mut buffer = Vec::new();

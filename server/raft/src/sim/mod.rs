@@ -5,13 +5,14 @@
 //! replicas are equal at equal applied index, that no acknowledged write is lost, that a read sees
 //! all writes acknowledged before it began, that no lock has two holders, and that the cluster
 //! works again once all faults are gone. `HOLDFAST_SIM_SEED=n` replays one seed;
-//! `HOLDFAST_SIM_SEEDS=n` runs n seeds.
+//! `HOLDFAST_SIM_SEEDS=n` runs n seeds. This is one group; [`nodes`] simulates several.
 
 mod clients;
 mod directed;
 mod disk;
 mod faults;
 mod network;
+pub(crate) mod nodes;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -33,6 +34,9 @@ use world::World;
 const SEEDS: u64 = 500;
 /// … unless it takes longer than this, because the machine is slow or busy.
 const TIME_LIMIT: Duration = Duration::from_secs(120);
+
+/// No further seeds are played after this many have failed.
+const FAILURES_MAX: usize = 8;
 
 /// openraft's types on simulated time.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -102,15 +106,14 @@ fn seed_of(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-#[test]
-fn many_seeds() {
-    let tally = Arc::new(Tally::default());
+/// Plays `usual` seeds on all processors, or those that the environment asks for. Returns how many.
+fn play_seeds(usual: u64, run: impl Fn(u64) + Sync) -> u64 {
     if let Some(seed) = seed_of("HOLDFAST_SIM_SEED") {
-        run(seed, &tally);
-        return;
+        run(seed);
+        return 1;
     }
     let is_asked_for = seed_of("HOLDFAST_SIM_SEEDS").is_some();
-    let count = seed_of("HOLDFAST_SIM_SEEDS").unwrap_or(SEEDS);
+    let count = seed_of("HOLDFAST_SIM_SEEDS").unwrap_or(usual);
     // The duration of the test itself is not simulated time.
     #[allow(clippy::disallowed_methods)]
     let began = std::time::Instant::now();
@@ -123,11 +126,14 @@ fn many_seeds() {
                 loop {
                     let seed = next.fetch_add(1, Relaxed);
                     let over = began.elapsed() > TIME_LIMIT && !is_asked_for;
-                    if seed >= count || over || !failed.lock().expect("the list").is_empty() {
+                    if seed >= count
+                        || over
+                        || failed.lock().expect("the list").len() >= FAILURES_MAX
+                    {
                         return;
                     }
                     ran.fetch_add(1, Relaxed);
-                    if catch_unwind(AssertUnwindSafe(|| run(seed, &tally))).is_err() {
+                    if catch_unwind(AssertUnwindSafe(|| run(seed))).is_err() {
                         failed.lock().expect("the list").push(seed);
                     }
                 }
@@ -135,10 +141,20 @@ fn many_seeds() {
         }
     });
     let failed = failed.into_inner().expect("the list");
-    assert!(failed.is_empty(), "replay with HOLDFAST_SIM_SEED={}", failed[0]);
+    assert!(failed.is_empty(), "replay with HOLDFAST_SIM_SEED set to one of {failed:?}");
     let count = ran.load(Relaxed);
-    if count < SEEDS && !is_asked_for {
-        eprintln!("\n!!! only {count} of {SEEDS} seeds: the machine is slow or busy\n");
+    if count < usual && !is_asked_for {
+        eprintln!("\n!!! only {count} of {usual} seeds: the machine is slow or busy\n");
+    }
+    count
+}
+
+#[test]
+fn many_seeds() {
+    let tally = Arc::new(Tally::default());
+    let count = play_seeds(SEEDS, |seed| run(seed, &tally));
+    if count == 1 {
+        return;
     }
     // Each kind of event must have happened many times, or the seeds prove little.
     let total = |of: &AtomicU64| of.load(Relaxed);

@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use holdfast_commands::hash::expire::HSWEEP;
 use holdfast_commands::table;
 use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::{Audience, Effects, EventClass};
@@ -80,18 +79,6 @@ impl Surroundings for Around {
         &self.engine
     }
 
-    fn has_source(&self) -> bool {
-        false
-    }
-
-    fn field_sweep(&self) -> &'static Command {
-        &HSWEEP
-    }
-
-    fn wanted_events(&self) -> EventClass {
-        EventClass::NONE
-    }
-
     /// Called after each entry: compares the replicas.
     fn deliver(&self, effects: &mut Effects) {
         effects.notices.clear();
@@ -105,8 +92,6 @@ impl Surroundings for Around {
         assert_eq!(first, digest, "nodes {other} and {} differ at index {}", self.id, index - 1);
     }
 
-    fn hand_over(&self) {}
-
     fn monotonic_us(&self) -> u64 {
         now_us()
     }
@@ -119,22 +104,8 @@ impl Surroundings for Around {
         100_000
     }
 
-    fn lost_leadership(&self) {}
-
-    fn change_settings(&self, _pairs: &[&[u8]]) -> Result<(), CommandError> {
-        Ok(())
-    }
-
-    fn change_user(&self, _name_and_rules: &[&[u8]]) -> Result<(), CommandError> {
-        Ok(())
-    }
-
     fn serve(self: Arc<Self>, _request: Request) -> BoxFuture<'static, Response> {
         Box::pin(async { Response::Refused(Refusal::NotLeader) })
-    }
-
-    fn park(self: Arc<Self>, _park: Park, _turns: Turns) -> BoxFuture<'static, ()> {
-        Box::pin(async {})
     }
 }
 
@@ -175,7 +146,7 @@ pub(super) fn member(id: NodeId) -> Member {
 impl World {
     pub(super) fn new(seed: u64, tally: Arc<Tally>) -> Arc<Self> {
         let random = Arc::new(Random(Mutex::new(seed.wrapping_mul(0x1234_5678_9abc_def1))));
-        let dir = TempDir::new();
+        let dir = TempDir::in_memory();
         let nodes = (1..=NODES).map(|id| {
             let snapshots = dir.path().join(id.to_string());
             let disk = Disk::new(Arc::clone(&random));
@@ -221,7 +192,7 @@ impl World {
             wall_offset_ms,
             digests: Arc::clone(&self.digests),
         });
-        let store = Store::open_single_threaded(&snapshots).expect("a directory");
+        let store = Store::open_with(&snapshots, false).expect("a directory");
         let surroundings: Arc<dyn Surroundings> = Arc::<Around>::clone(&around);
         let machine = StateMachine::new(surroundings, applied, store);
         let config = Config {

@@ -64,7 +64,7 @@ impl Run<'_> {
     /// Applies an encoded action.
     ///
     /// # Errors
-    /// When a split cannot write the files of the new group.
+    /// When a split cannot lock the shards.
     pub(super) fn across(
         &mut self,
         mut state: GroupState<'_>,

@@ -3,10 +3,11 @@
 //! The new group begins with a snapshot that is equal on all members. It has the members, the time,
 //! the token counter and the tagged replies of the old group.
 //!
-//! Invariant: that snapshot is on disk before the old group goes on. So no snapshot of the old group
-//! lacks keys that exist nowhere else.
+//! Both groups serve while that snapshot is being written. Invariant: until it is on disk, the old
+//! group neither makes nor installs one. So a restart applies the split again, and cuts off the same keys.
 
 use std::io;
+use std::sync::Arc;
 
 use holdfast_engine::CommandError;
 use holdfast_engine::context::Context;
@@ -17,10 +18,10 @@ use holdfast_engine::time::DbIndex;
 use super::{GroupState, Run};
 use crate::across::ledger::{Ledger, Needs, Saved};
 use crate::applied::{Applied, Position};
-use crate::groups::directory::{FIRST_ENTRY, Place};
+use crate::groups::directory::{FIRST_ENTRY, Half};
 use crate::outcome::Outcome;
 use crate::shared::Shared;
-use crate::snapshot::Store;
+use crate::snapshot::Loaded;
 use crate::threads::run_long;
 use crate::types::{GroupId, StoredMembership};
 
@@ -79,8 +80,7 @@ impl Run<'_> {
         let cut = engine.keyspace().split_off(at, upper.keyspace(), &self.host(false));
         cut.map_err(|error| io::Error::other(error.to_string()))?;
         let members = old.membership.membership();
-        // There is a place already if the entry is applied again after a restart.
-        if members.get_node(node).is_some() && places.read(group)?.is_none() {
+        if members.get_node(node).is_some() {
             let position = Position {
                 last: Some(FIRST_ENTRY),
                 membership: StoredMembership::new(Some(FIRST_ENTRY), members.clone()),
@@ -91,11 +91,10 @@ impl Run<'_> {
             };
             let mut shared = Shared::default();
             shared.group = Saved::of(upper.keyspace(), &Ledger::default());
-            let place = Place::first(group);
-            let store = Store::open(&places.make_room(&place)?)?;
-            store.write_first(&upper, &position, (state.once, &shared))?;
-            places.write(&place)?;
-            directory.halves().insert(group, upper);
+            let content = Loaded { position, once: state.once.clone(), shared, data: upper };
+            state.snapshots.pin();
+            let half = Half { content, old_snapshots: Arc::clone(state.snapshots) };
+            directory.halves().insert(group, half);
         }
         drop(places);
         directory.announce();

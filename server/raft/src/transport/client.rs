@@ -31,9 +31,9 @@ use super::super::types::{GroupId, Leader, Member, NodeId, TypeConfig, Vote};
 use super::super::versions::{OURS, Spoken};
 use super::super::{extra_time, wire};
 use super::frame::Connection;
-use super::handshake::{Hello, Purpose, Secret};
+use super::handshake::{Hello, Purpose};
 use super::message as msg;
-use super::socket::Encryption;
+use super::trunks::{Traffic, Trunks};
 
 /// An append without an answer for this long ends the stream. A slow disk answers within this time.
 /// Large entries have [`extra_time`].
@@ -55,11 +55,9 @@ type Snapshot = openraft::storage::Snapshot<Leader, NodeId, Member, SnapshotFile
 
 /// Creates the connections to members.
 #[derive(Debug, Clone)]
-pub struct Network {
-    /// The cluster's secret.
-    pub secret: Secret,
-    /// Whether members use TLS.
-    pub encryption: Encryption,
+pub(crate) struct Network {
+    /// Opens them.
+    pub trunks: Arc<Trunks>,
     /// The cluster's id.
     pub cluster: u64,
     /// The Raft group.
@@ -78,10 +76,12 @@ pub struct Network {
 
 /// A member, as used by one of openraft's tasks.
 #[derive(Debug)]
-pub struct Peer {
+pub(crate) struct Peer {
     network: Arc<Network>,
     target: NodeId,
     addr: String,
+    /// What its appends are: entries, or heartbeats.
+    traffic: Traffic,
     append: Option<Connection>,
     control: Option<Connection>,
 }
@@ -94,9 +94,14 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             network: Arc::new(self.clone()),
             target,
             addr: node.raft_addr.clone(),
+            traffic: Traffic::Entries,
             append: None,
             control: None,
         }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: NodeId, node: &Member) -> Peer {
+        Peer { traffic: Traffic::Urgent, ..self.new_client(target, node).await }
     }
 }
 
@@ -122,13 +127,23 @@ impl Peer {
             to: self.target,
             versions: OURS.since(self.network.applied.protocol()),
         };
-        let Network { secret, encryption, spoken, .. } = &*self.network;
+        let Network { trunks, spoken, .. } = &*self.network;
+        let traffic = if purpose == Purpose::Append { self.traffic } else { Traffic::Urgent };
         // openraft keeps a peer when only its address changes.
         let moved = self.network.addresses.of(self.target);
         let addr = moved.as_deref().unwrap_or(&self.addr);
-        let connection = Connection::open(addr, &hello, secret, encryption).await?;
+        let connection = Box::pin(trunks.open(addr, &hello, traffic)).await?;
         spoken.note(self.target, connection.version);
         Ok(connection)
+    }
+
+    /// Returns an idle connection for appends, or opens one. One from the time when there was only
+    /// one group is replaced by a channel.
+    async fn reuse(&self, idle: Option<Connection>) -> Result<Connection, RpcError> {
+        match idle.filter(|idle| idle.is_channel() == self.network.trunks.are_used()) {
+            Some(connection) => Ok(connection),
+            None => self.open(Purpose::Append).await.map_err(|error| unreachable(&error)),
+        }
     }
 
     /// Sends a request over the persistent control connection and waits for the answer.
@@ -242,6 +257,9 @@ where
         request: &AppendEntriesRequest<TypeConfig>,
     ) -> Result<(), RpcError> {
         let Some(mut connection) = self.connection.take() else { return Ok(()) };
+        if self.pending.is_empty() {
+            connection = self.peer.reuse(Some(connection)).await?;
+        }
         self.send(&mut connection, request).await.map_err(|error| broken(&error))?;
         self.connection = Some(connection);
         Ok(())
@@ -257,12 +275,8 @@ where
     async fn advance(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, RpcError> {
         if self.connection.is_none() {
             let Some(first) = self.input.next().await else { return Ok(None) };
-            let mut connection = match self.peer.append.take() {
-                Some(connection) => connection,
-                None => {
-                    self.peer.open(Purpose::Append).await.map_err(|error| unreachable(&error))?
-                }
-            };
+            let idle = self.peer.append.take();
+            let mut connection = self.peer.reuse(idle).await?;
             self.send(&mut connection, &first).await.map_err(|error| broken(&error))?;
             self.connection = Some(connection);
         }
@@ -397,6 +411,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let mut cancel = pin!(cancel);
         tokio::select! {
+            biased;
             closed = &mut cancel => Err(StreamingError::Closed(closed)),
             sent = self.send_snapshot(vote, snapshot) => sent.map_err(|error| {
                 tracing::warn!("sending a snapshot to node {} failed: {error}", self.target);
@@ -418,12 +433,15 @@ impl Peer {
     ) -> io::Result<SnapshotResponse<TypeConfig>> {
         use std::os::unix::fs::FileExt;
         let file = snapshot.snapshot.open()?;
-        let len = snapshot.snapshot.len();
+        let len = file.metadata()?.len();
         let mut sum = [0; 4];
         file.read_exact_at(&mut sum, len.saturating_sub(4))?;
         let announcement =
             msg::Announcement { vote, meta: snapshot.meta, len, sum: u32::from_le_bytes(sum) };
         let mut connection = self.open(Purpose::Snapshot).await?;
+        // Only now, so that a node which is down takes no turn.
+        let trunks = &self.network.trunks;
+        let turn = if trunks.are_used() { trunks.snapshots.acquire().await.ok() } else { None };
         let asked = connection.ask(msg::SNAPSHOT, |out| msg::put_announcement(out, &announcement));
         let (kind, bytes) = within(SNAPSHOT_STEP_TIMEOUT, asked).await?;
         if kind != msg::SNAPSHOT_FROM {
@@ -432,7 +450,7 @@ impl Peer {
         let mut at = wire::Reader::new(&bytes).u64("offset")?.min(len);
         tracing::info!("sending a snapshot of {len} bytes to node {} from {at} on", self.target);
         let mut told = Instant::now();
-        let mut buffer = vec![0; SNAPSHOT_STEP];
+        let mut buffer = vec![0; len.min(SNAPSHOT_STEP as u64) as usize];
         while at < len {
             let step = SNAPSHOT_STEP.min(usize::try_from(len - at).unwrap_or(SNAPSHOT_STEP));
             file.read_exact_at(&mut buffer[..step], at)?;
@@ -446,6 +464,7 @@ impl Peer {
                 tracing::info!("snapshot to node {}: {} %", self.target, at * 100 / len);
             }
         }
+        drop(turn);
         let answered = within(INSTALL_TIMEOUT, connection.reader.next()).await?;
         match answered {
             Some((msg::INSTALLED, bytes)) => {

@@ -11,6 +11,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::super::notices;
 use super::super::threads::run_copy;
+use super::channel::{Channel, Incoming, Outgoing};
 use super::handshake::{self, Hello, Purpose, Secret};
 use super::links::{self, Direction, Link};
 use super::socket::{Encryption, Socket};
@@ -23,6 +24,7 @@ pub const FRAME_LEN_MAX: usize = super::super::ENTRY_LEN_MAX + (8 << 20);
 enum Reading {
     Plain(OwnedReadHalf),
     Tls(ReadHalf<Socket>),
+    Channel(Incoming),
 }
 
 /// As [`Reading`].
@@ -30,6 +32,7 @@ enum Reading {
 enum Writing {
     Plain(OwnedWriteHalf),
     Tls(WriteHalf<Socket>),
+    Channel(Outgoing),
 }
 
 /// The reading half.
@@ -68,11 +71,24 @@ impl Connection {
                 let (read, write) = stream.into_split();
                 (Reading::Plain(read), Writing::Plain(write))
             }
-            socket @ Socket::Tls(_) => {
+            socket => {
                 let (read, write) = tokio::io::split(socket);
                 (Reading::Tls(read), Writing::Tls(write))
             }
         };
+        Self::of_halves(read, write, version)
+    }
+
+    /// A connection over a channel of a trunk.
+    pub(super) fn over((incoming, outgoing): Channel, version: u8) -> Self {
+        Self::of_halves(Reading::Channel(incoming), Writing::Channel(outgoing), version)
+    }
+
+    pub(super) fn is_channel(&self) -> bool {
+        matches!(self.reader.half, Reading::Channel(_))
+    }
+
+    fn of_halves(read: Reading, write: Writing, version: u8) -> Self {
         Self {
             reader: FrameReader { half: read, buffer: BytesMut::new() },
             writer: FrameWriter { half: write, buffer: Vec::new(), link: None },
@@ -172,12 +188,19 @@ impl FrameReader {
                     // This may copy what has arrived.
                     run_copy(self.buffer.len(), || self.buffer.reserve(step));
                 }
-            } else {
+            } else if !matches!(self.half, Reading::Channel(_)) {
                 self.buffer.reserve(16 << 10);
             }
             let received = match &mut self.half {
                 Reading::Plain(half) => half.read_buf(&mut self.buffer).await?,
                 Reading::Tls(half) => half.read_buf(&mut self.buffer).await?,
+                Reading::Channel(pieces) => match pieces.recv().await {
+                    Some(piece) => {
+                        self.buffer.extend_from_slice(&piece);
+                        continue;
+                    }
+                    None => 0,
+                },
             };
             links::count_received(received);
             if received == 0 {
@@ -237,8 +260,12 @@ impl FrameWriter {
                 Ok(()) => half.flush().await,
                 failed => failed,
             },
+            Writing::Channel(half) => half.write_all(&self.buffer).await,
         };
-        links::count_sent(self.buffer.len());
+        // The bytes of a channel are counted by its trunk.
+        if !matches!(self.half, Writing::Channel(_)) {
+            links::count_sent(self.buffer.len());
+        }
         self.buffer.clear();
         if self.buffer.capacity() > 1 << 20 {
             self.buffer = Vec::new();

@@ -48,12 +48,28 @@ pub enum Purpose {
     Join,
     /// Requests on behalf of the other member's clients.
     Forward,
+    /// Channels of several groups, each with one of the other purposes.
+    Trunk,
+    /// The groups that the other member leads, again and again.
+    Pulse,
 }
 
 impl Purpose {
-    const ALL: [Self; 5] = [Self::Control, Self::Append, Self::Snapshot, Self::Join, Self::Forward];
+    const ALL: [Self; 7] = [
+        Self::Control,
+        Self::Append,
+        Self::Snapshot,
+        Self::Join,
+        Self::Forward,
+        Self::Trunk,
+        Self::Pulse,
+    ];
 
-    fn number(self) -> u8 {
+    pub(super) fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Self::ALL.get(usize::from(from.u8("purpose")?)).copied().ok_or(Malformed("purpose"))
+    }
+
+    pub(super) fn number(self) -> u8 {
         self as u8
     }
 }
@@ -157,9 +173,8 @@ fn versions(from: &mut Reader<'_>) -> Result<Versions, Malformed> {
 fn decode(bytes: &[u8; HELLO_LEN]) -> Result<Hello, Malformed> {
     let Some(rest) = bytes.strip_prefix(MAGIC) else { return Err(Malformed("hello")) };
     let mut from = Reader::new(rest);
-    let purpose = from.u8("purpose")?;
     Ok(Hello {
-        purpose: *Purpose::ALL.get(usize::from(purpose)).ok_or(Malformed("purpose"))?,
+        purpose: Purpose::read(&mut from)?,
         cluster: from.u64("cluster")?,
         group: from.u32("group")?,
         from: from.u64("from")?,
@@ -273,7 +288,7 @@ pub async fn accept(
                 // A peer that finds our proof wrong disconnects.
                 io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => refused(format!(
                     "node {} left when this node proved its raft-secret: it must be the same on \
-                     all members",
+                     all members. If it is, this node has answered too late",
                     hello.from
                 )),
                 _ => error,

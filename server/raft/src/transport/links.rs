@@ -54,7 +54,9 @@ impl Link {
             buffer_used: AtomicUsize::new(0),
         });
         let mut links = links();
-        links.retain(|link| link.strong_count() > 0);
+        if links.len() == links.capacity() {
+            links.retain(|link| link.strong_count() > 0);
+        }
         links.push(Arc::downgrade(&link));
         link
     }

@@ -48,6 +48,10 @@ pub const MOVED: u8 = 17;
 pub const REQUEST: u8 = 18;
 /// Answers [`REQUEST`].
 pub const ANSWER: u8 = 19;
+/// What the channels of a trunk have written.
+pub const PIECES: u8 = 20;
+/// The groups that the sender leads, each with its term. It gets no answer.
+pub const PULSE: u8 = 21;
 
 pub(crate) fn put_append(out: &mut Vec<u8>, request: &AppendEntriesRequest<TypeConfig>) {
     wire::put_vote(out, request.vote);

@@ -3,12 +3,14 @@
 //! A connection begins with a handshake in which both sides prove that they know the cluster's
 //! secret ([`handshake`]). Nothing else is read from a peer before that. Frames of a bounded length
 //! follow ([`frame`]). Heartbeats, votes, replication and snapshots use separate connections, so
-//! that none waits for another ([`client`], [`server`]).
+//! that none waits for another (`client`, [`server`]). Several groups share theirs (`trunks`).
 
-pub mod client;
+mod channel;
+pub(crate) mod client;
 pub mod frame;
 pub mod handshake;
 pub mod links;
 pub mod message;
 pub mod server;
 pub mod socket;
+pub(crate) mod trunks;

@@ -1,6 +1,6 @@
 //! Accepts and serves connections of other members.
 
-use std::io;
+use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
-use tokio::io::AsyncWriteExt;
+use openraft::raft::VoteResponse;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::super::forward;
@@ -17,12 +17,15 @@ use super::super::members;
 use super::super::node::{RaftNode, Running};
 use super::super::notices;
 use super::super::snapshot::SnapshotFile;
+use super::super::tasks;
 use super::super::threads::run_copy;
 use super::super::wire;
+use super::channel::{Channel, Trunk};
 use super::frame::{Connection, FrameReader};
 use super::handshake::{self, Hello, Purpose};
 use super::message as msg;
 use super::socket::Socket;
+use super::trunks;
 
 /// Maximum number of connections with an unfinished handshake. Further ones are closed at once.
 const HANDSHAKES_MAX: usize = 64;
@@ -49,7 +52,7 @@ pub fn run(groups: Arc<Groups>, listener: TcpListener) -> BoxFuture<'static, ()>
                 continue;
             }
             let groups = Arc::clone(&groups);
-            tokio::spawn(async move {
+            tasks::spawn(async move {
                 let peer = stream.peer_addr().map(|peer| peer.to_string()).unwrap_or_default();
                 if let Err(error) = serve(&groups, stream).await {
                     tracing::debug!("the connection of {peer} to the Raft port ended: {error}");
@@ -60,15 +63,21 @@ pub fn run(groups: Arc<Groups>, listener: TcpListener) -> BoxFuture<'static, ()>
 }
 
 /// Performs the handshakes: that of TLS, if it is used, and that of the members.
-async fn shake(groups: &Groups, stream: TcpStream) -> io::Result<(Socket, (Hello, u8))> {
-    let node = groups.home();
-    let mut socket = node.options().encryption.accept(stream).await?;
-    let judged = |hello: &Hello| judge(groups, hello);
+async fn shake(groups: &Groups, stream: TcpStream) -> io::Result<Greeted> {
+    greet(groups, groups.home().options().encryption.accept(stream).await?).await
+}
+
+/// A connection after its handshake, with what the peer said and the version of what follows.
+type Greeted = (Socket, (Hello, u8));
+
+/// Performs the handshake of the members.
+pub(crate) async fn greet(groups: &Groups, mut socket: Socket) -> io::Result<Greeted> {
+    let (node, judged) = (groups.home(), |hello: &Hello| judge(groups, hello));
     let shaken = handshake::accept(&mut socket, node.secret(), node.versions(), judged).await?;
     Ok((socket, shaken))
 }
 
-async fn serve(groups: &Groups, stream: TcpStream) -> io::Result<()> {
+async fn serve(groups: &Arc<Groups>, stream: TcpStream) -> io::Result<()> {
     let node = groups.home();
     let _ = stream.set_nodelay(true);
     let peer = stream.peer_addr();
@@ -88,27 +97,57 @@ async fn serve(groups: &Groups, stream: TcpStream) -> io::Result<()> {
         _ => {}
     })?;
     node.look_at_address(hello.from, ip);
-    if hello.purpose == Purpose::Join {
-        return members::admit(node, Connection::new(socket, version)).await;
-    }
-    let Some(node) = groups.replica(hello.group) else { return Ok(()) };
-    let connection = Connection::accepted(socket, (&hello, version));
-    node.until_retired(serve_replica(&node, &hello, connection)).await.unwrap_or(Ok(()))
+    serve_member(groups, (socket, (hello, version))).await
 }
 
-async fn serve_replica(
-    node: &Arc<RaftNode>,
-    hello: &Hello,
-    connection: Connection,
+/// Serves a connection until it ends.
+pub(crate) async fn serve_member(
+    groups: &Arc<Groups>,
+    (socket, (hello, version)): Greeted,
 ) -> io::Result<()> {
-    let Some(running) = node.running() else { return Ok(()) };
-    match hello.purpose {
-        Purpose::Append => appends(node, running, connection).await,
-        Purpose::Control => control(node, running, connection).await,
-        Purpose::Snapshot => snapshot(running, connection, hello.from).await,
-        Purpose::Forward => forward::serve::serve(node, connection).await,
-        Purpose::Join => Ok(()),
+    if hello.purpose == Purpose::Join {
+        return members::admit(groups.home(), Connection::new(socket, version)).await;
     }
+    let connection = Connection::accepted(socket, (&hello, version));
+    if hello.purpose != Purpose::Trunk {
+        return serve_replica(groups, &hello, connection).await;
+    }
+    let trunk = Trunk::new(version);
+    let opened = |purpose, group, channel| {
+        if judge(groups, &hello).is_err() {
+            // The node was removed. The handshake of its next connection tells it so.
+            return trunk.end();
+        }
+        let hello = Hello { purpose, group, ..hello };
+        tasks::spawn(serve_channel(Arc::clone(groups), (hello, version), channel));
+    };
+    trunks::carry(&trunk, connection, opened).await
+}
+
+async fn serve_channel(groups: Arc<Groups>, (hello, version): (Hello, u8), channel: Channel) {
+    if !groups.has_replica_soon(hello.group).await {
+        return;
+    }
+    channel.1.accept();
+    if let Err(error) = serve_replica(&groups, &hello, Connection::over(channel, version)).await {
+        tracing::debug!("a channel of node {} ended: {error}", hello.from);
+    }
+}
+
+async fn serve_replica(groups: &Groups, hello: &Hello, connection: Connection) -> io::Result<()> {
+    let Some(node) = &groups.replica(hello.group) else { return Ok(()) };
+    let Some(running) = node.running() else { return Ok(()) };
+    let served = async {
+        match hello.purpose {
+            Purpose::Append => appends(node, running, connection).await,
+            Purpose::Control => control(node, running, connection).await,
+            Purpose::Snapshot => Box::pin(snapshot(running, connection, hello.from)).await,
+            Purpose::Forward => forward::serve::serve(node, connection).await,
+            Purpose::Pulse => groups.hear_pulses(hello.from, connection).await,
+            Purpose::Join | Purpose::Trunk => Ok(()),
+        }
+    };
+    node.until_retired(served).await.unwrap_or(Ok(()))
 }
 
 /// Refuses a peer that knows the secret but must not connect to this node. The error says why.
@@ -194,8 +233,12 @@ async fn control(node: &RaftNode, running: &Running, mut connection: Connection)
                 if request.last_log_id < node.floor() {
                     return Err(io::Error::other("the candidate has an outdated membership"));
                 }
-                let answer = match kind {
-                    msg::VOTE => raft.vote(request).await,
+                let answer = match (kind, running.log.end()) {
+                    (msg::VOTE, _) => raft.vote(request).await,
+                    // openraft knows nothing of pulses, and may take the leader for gone.
+                    (_, (Some(vote), last)) if node.has_pulse() => {
+                        Ok(VoteResponse::new(vote, last, false))
+                    }
                     _ => raft.pre_vote(request).await,
                 };
                 let answer = answer.map_err(io::Error::other)?;
@@ -242,7 +285,7 @@ async fn snapshot(running: &Running, mut connection: Connection, from: u64) -> i
     let index = announced.meta.last_log_id.map_or(0, |id| id.index);
     let name = format!("receive-{index}-{}-{:08x}", announced.len, announced.sum);
     let path = running.snapshots.part(&name);
-    let file = holdfast_store::files::private().create(true).append(true).open(&path)?;
+    let mut file = holdfast_store::files::private().create(true).append(true).open(&path)?;
     let mut have = file.metadata()?.len();
     if have > announced.len {
         file.set_len(0)?;
@@ -253,7 +296,6 @@ async fn snapshot(running: &Running, mut connection: Connection, from: u64) -> i
         "receiving a snapshot of {} bytes from node {from}, from {have} on",
         announced.len
     );
-    let mut file = tokio::fs::File::from_std(file);
     let progress = Progress(running);
     while have < announced.len {
         progress.note(have, announced.len);
@@ -264,13 +306,13 @@ async fn snapshot(running: &Running, mut connection: Connection, from: u64) -> i
         if have > announced.len {
             return Err(io::ErrorKind::InvalidData.into());
         }
-        file.write_all(&bytes).await?;
+        file = tasks::blocking(move || file.write_all(&bytes).map(|()| file)).await?;
     }
-    file.flush().await?;
-    file.sync_all().await?;
-    drop((file, progress));
     let snapshot = SnapshotFile::at(&path)?;
-    if let Err(error) = snapshot.verify() {
+    let received = snapshot.clone();
+    let verified = tasks::blocking(move || file.sync_all().map(|()| received.verify())).await?;
+    drop(progress);
+    if let Err(error) = verified {
         // No part of it can be trusted, so the next transfer starts from the beginning.
         let _ = std::fs::remove_file(&path);
         let text = error.to_string();

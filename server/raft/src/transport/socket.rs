@@ -49,6 +49,9 @@ pub enum Socket {
     Plain(TcpStream),
     /// With TLS.
     Tls(Box<TlsStream<TcpStream>>),
+    /// In the simulation.
+    #[cfg(test)]
+    Simulated(tokio::io::DuplexStream),
 }
 
 fn refused(text: String) -> io::Error {
@@ -74,6 +77,11 @@ impl Encryption {
     /// When nobody listens there, the other side does not use TLS, or one side rejects the other's
     /// certificate.
     pub async fn open(&self, addr: &str) -> io::Result<Socket> {
+        #[cfg(test)]
+        if crate::tasks::is_simulated() {
+            let connecting = crate::sim::nodes::network::connect(addr);
+            return tokio::time::timeout(CONNECT_TIMEOUT, connecting).await?;
+        }
         let stream = connect(addr).await?;
         match self.mode {
             Mode::Off => Ok(Socket::Plain(stream)),
@@ -133,6 +141,8 @@ impl Socket {
         match self {
             Self::Plain(stream) => stream.local_addr(),
             Self::Tls(stream) => stream.get_ref().0.local_addr(),
+            #[cfg(test)]
+            Self::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
         }
     }
 }
@@ -146,6 +156,8 @@ impl AsyncRead for Socket {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
             Self::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
+            #[cfg(test)]
+            Self::Simulated(stream) => Pin::new(stream).poll_read(context, buffer),
         }
     }
 }
@@ -159,6 +171,8 @@ impl AsyncWrite for Socket {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
             Self::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
+            #[cfg(test)]
+            Self::Simulated(stream) => Pin::new(stream).poll_write(context, bytes),
         }
     }
 
@@ -166,6 +180,8 @@ impl AsyncWrite for Socket {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_flush(context),
             Self::Tls(stream) => Pin::new(stream).poll_flush(context),
+            #[cfg(test)]
+            Self::Simulated(stream) => Pin::new(stream).poll_flush(context),
         }
     }
 
@@ -173,6 +189,8 @@ impl AsyncWrite for Socket {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_shutdown(context),
             Self::Tls(stream) => Pin::new(stream).poll_shutdown(context),
+            #[cfg(test)]
+            Self::Simulated(stream) => Pin::new(stream).poll_shutdown(context),
         }
     }
 }

@@ -13,8 +13,11 @@ const SWEEP_EVERY: Duration = Duration::from_secs(1);
 pub async fn run(node: Arc<Node>) {
     let mut shutdown = node.shutdown_signal();
     let queues = node.replica.blocked.locks();
-    let mut sweep = tokio::time::interval(SWEEP_EVERY);
-    sweep.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut sweep = match node.replica.raft() {
+        Some(raft) => raft.ticks(SWEEP_EVERY),
+        None => tokio::time::interval(SWEEP_EVERY),
+    };
+    sweep.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
     while *shutdown.borrow_and_update() == Shutdown::No {
         let wait = queues.next_look().map(|at| at.ms_since(node.proposal_time()));
         let wait = wait.map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0)));

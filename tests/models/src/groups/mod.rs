@@ -18,7 +18,7 @@ use stateright::{Checker, HasDiscoveries, Model};
 use commit::Commit;
 use split::Split;
 
-use crate::DEADLINE;
+use crate::tests::DEADLINE;
 
 /// Visits every state and asserts that all properties hold.
 fn assert_holds<M>(name: &str, model: M)

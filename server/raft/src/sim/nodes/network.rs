@@ -1,0 +1,85 @@
+//! Connections in memory that behave like TCP: bytes arrive in order, but late, or wait while their
+//! direction is cut. The host of an address is the id of its node.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
+use tokio::sync::mpsc;
+
+use super::executor::{self, OUTSIDE, below, sleep_below};
+use crate::transport::socket::Socket;
+use crate::types::NodeId;
+
+const BUFFER_LEN: usize = 64 << 10;
+
+/// The network of this thread's simulation.
+#[derive(Default)]
+pub(super) struct Network {
+    pub(super) listeners: BTreeMap<NodeId, mpsc::UnboundedSender<Socket>>,
+    /// Pairs of sender and receiver.
+    pub(super) cut: BTreeSet<(NodeId, NodeId)>,
+    /// Whether a connection breaks now and then.
+    pub(super) is_flaky: bool,
+    /// The packets that each node has sent, and their bytes.
+    pub(super) sent: BTreeMap<NodeId, (u64, u64)>,
+}
+
+pub(super) fn with<T>(work: impl FnOnce(&mut Network) -> T) -> T {
+    thread_local! {
+        static NETWORK: RefCell<Network> = RefCell::default();
+    }
+    NETWORK.with_borrow_mut(work)
+}
+
+/// The time of one packet. While its way is cut, it is sent again at growing intervals.
+async fn travel(way: (NodeId, NodeId)) {
+    let mut retry_ms = 200;
+    while with(|network| network.cut.contains(&way)) {
+        sleep_below(retry_ms).await;
+        retry_ms *= 2;
+    }
+    sleep_below(3).await;
+}
+
+pub(crate) async fn connect(addr: &str) -> io::Result<Socket> {
+    let from = executor::current();
+    let to = addr.split(':').next().and_then(|host| host.parse().ok());
+    let to = to.ok_or(io::ErrorKind::InvalidInput)?;
+    travel((from, to)).await;
+    travel((to, from)).await;
+    let ((near, near_end), (far, far_end)) =
+        (tokio::io::duplex(BUFFER_LEN), tokio::io::duplex(BUFFER_LEN));
+    with(|network| network.listeners.get(&to)?.send(Socket::Simulated(far)).ok())
+        .ok_or(io::ErrorKind::ConnectionRefused)?;
+    let (near_end, far_end) = (tokio::io::split(near_end), tokio::io::split(far_end));
+    let forth = carry(near_end.0, far_end.1, (from, to));
+    let back = carry(far_end.0, near_end.1, (to, from));
+    drop(executor::on(OUTSIDE, futures_util::future::try_join(forth, back)));
+    Ok(Socket::Simulated(near))
+}
+
+async fn carry(
+    mut from: ReadHalf<DuplexStream>,
+    mut to: WriteHalf<DuplexStream>,
+    way: (NodeId, NodeId),
+) -> io::Result<()> {
+    let mut packet = Vec::with_capacity(BUFFER_LEN / 8);
+    loop {
+        packet.clear();
+        let len = from.read_buf(&mut packet).await?;
+        with(|network| {
+            let sent = network.sent.entry(way.0).or_default();
+            *sent = (sent.0 + 1, sent.1 + len as u64);
+        });
+        travel(way).await;
+        if len == 0 {
+            return to.shutdown().await;
+        }
+        if with(|network| network.is_flaky) && below(300) == 0 {
+            return Err(io::ErrorKind::ConnectionReset.into());
+        }
+        to.write_all(&packet).await?;
+    }
+}

@@ -1,0 +1,106 @@
+//! The state machine as openraft sees it: entries come in, and snapshots go out and come in.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures_util::{Stream, TryStreamExt};
+use holdfast_engine::context::Context;
+use holdfast_engine::time::UnixMillis;
+use openraft::OptionalSend;
+use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
+
+use super::StateMachine;
+use crate::across::ledger::Saved;
+use crate::snapshot::{Builder, Loaded, SnapshotFile};
+use crate::types::{Leader, LogId, Member, SnapshotMeta, StoredMembership, Types};
+
+impl StateMachine {
+    /// Gives a new group what a split has cut off, and begins to write that as its first snapshot.
+    /// The caller unpins the snapshots once it is built.
+    pub(crate) fn begin_with(&mut self, half: Loaded) -> io::Result<Builder> {
+        self.install(half)?;
+        self.snapshots.pin();
+        let builder = self.capture();
+        self.first_snapshot = Some(builder.promise());
+        Ok(builder)
+    }
+
+    fn capture(&self) -> Builder {
+        // Called between two entries, so that engine and position match.
+        let position = self.applied.position();
+        let mut shared = self.shared.clone();
+        shared.group = Saved::of(self.node.engine().keyspace(), &self.applied.ledger());
+        self.snapshots.capture(Arc::clone(&self.node), position, (&self.once, &shared))
+    }
+
+    fn install(&mut self, loaded: Loaded) -> io::Result<()> {
+        let Loaded { position, once, mut shared, data } = loaded;
+        let ledger = shared.group.take().map(|saved| saved.restore(self.node.engine().keyspace()));
+        self.tickets.lose();
+        let context = Context::at(UnixMillis(position.now_ms), position.sequence);
+        let began = Instant::now();
+        let replaced = self.node.engine().take_over(data, context);
+        self.snapshots.pauses.note(began.elapsed());
+        let mut effects = replaced.map_err(|error| io::Error::other(error.to_string()))?;
+        (self.once, self.shared) = (once, shared);
+        *self.applied.ledger() = ledger.unwrap_or_default();
+        self.shared.apply_to(&*self.node);
+        self.applied.move_on(self.node.monotonic_us(), |place| *place = position);
+        // Any key may have changed: caches are invalidated, and blocked clients look again.
+        self.node.deliver(&mut effects);
+        self.applied.note_delivered();
+        self.note_snapshot_installed();
+        self.announce();
+        Ok(())
+    }
+}
+
+impl<C: Types> RaftStateMachine<C> for StateMachine {
+    type SnapshotData = SnapshotFile;
+    type SnapshotBuilder = Builder;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        let position = self.applied.position();
+        Ok((position.last, position.membership))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = Result<EntryResponder<C>, io::Error>> + Unpin + OptionalSend,
+    {
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let outcomes = self.take(entry, responder.is_some())?;
+            self.applied.note_delivered();
+            if let (Some(responder), Some(outcomes)) = (responder, outcomes) {
+                responder.send(outcomes);
+            }
+        }
+        self.rest();
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Builder {
+        self.snapshots.wait_until_unpinned().await;
+        self.capture()
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: SnapshotFile,
+    ) -> io::Result<()> {
+        self.snapshots.wait_until_unpinned().await;
+        // Until the new data is complete, commands on this node see all of the old data.
+        let loaded = self.snapshots.load(meta, snapshot, Arc::clone(&self.node)).await?;
+        self.install(loaded)
+    }
+
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> io::Result<Option<Snapshot<Leader, u64, Member, SnapshotFile>>> {
+        let first = self.first_snapshot.clone();
+        let first = first.map(|(meta, snapshot)| Snapshot { meta, snapshot });
+        Ok(self.snapshots.current()?.or(first))
+    }
+}

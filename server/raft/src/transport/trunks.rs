@@ -1,0 +1,146 @@
+//! The connections that all groups of a node share: three to each other node, however many groups
+//! there are. What would be a connection in a cluster of one group is a [`channel`](super::channel)
+//! in one of them.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+
+use super::super::tasks;
+use super::super::types::{GroupId, NodeId};
+use super::channel::{Channel, Trunk};
+use super::frame::{Connection, FrameWriter};
+use super::handshake::{HANDSHAKE_TIMEOUT, Hello, NO_GROUP, Purpose, Secret};
+use super::message as msg;
+use super::socket::Encryption;
+
+/// A node with several groups sends at most this many snapshots at a time.
+const SNAPSHOTS_MAX: usize = 2;
+
+/// Selects one of the trunks to a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Traffic {
+    /// Heartbeats and votes, which must not wait behind data.
+    Urgent,
+    /// Entries of the logs.
+    Entries,
+    /// Requests on behalf of clients.
+    Requests,
+}
+
+impl Traffic {
+    /// A trunk is replaced if a new channel gets no answer for this long.
+    fn patience(self) -> Duration {
+        match self {
+            Self::Urgent | Self::Entries => Duration::from_secs(1),
+            // Longer, because the outcomes of writes would be lost with the trunk.
+            Self::Requests => HANDSHAKE_TIMEOUT,
+        }
+    }
+}
+
+/// A trunk; locked while it is being opened.
+type Place = Arc<tokio::sync::Mutex<Option<Arc<Trunk>>>>;
+
+/// Opens a node's connections to other members.
+#[derive(Debug)]
+pub(crate) struct Trunks {
+    secret: Secret,
+    encryption: Encryption,
+    are_used: AtomicBool,
+    places: Mutex<BTreeMap<(NodeId, Traffic), Place>>,
+    /// One permit for each snapshot that is being sent.
+    pub(super) snapshots: Semaphore,
+}
+
+impl Trunks {
+    pub(crate) fn new(secret: Secret, encryption: Encryption) -> Self {
+        let (are_used, places) = Default::default();
+        Self { secret, encryption, are_used, places, snapshots: Semaphore::new(SNAPSHOTS_MAX) }
+    }
+
+    /// Makes further connections channels, because the cluster has several groups.
+    pub(crate) fn begin_use(&self) {
+        self.are_used.store(true, Relaxed);
+    }
+
+    pub(super) fn are_used(&self) -> bool {
+        self.are_used.load(Relaxed)
+    }
+
+    /// Opens a channel, or a connection if there is only one group. A snapshot always gets a
+    /// connection, because its sender must wait for the receiver's disk.
+    pub(crate) async fn open(
+        &self,
+        addr: &str,
+        hello: &Hello,
+        traffic: Traffic,
+    ) -> io::Result<Connection> {
+        if !self.are_used() || hello.purpose == Purpose::Snapshot {
+            return Connection::open(addr, hello, &self.secret, &self.encryption).await;
+        }
+        // With a limit, because all groups take turns to try a node that does not answer.
+        let trunk = self.trunk(addr, hello, traffic);
+        let trunk = tokio::time::timeout(2 * HANDSHAKE_TIMEOUT, trunk).await??;
+        let opened = trunk.open(hello.purpose, hello.group);
+        let channel = tokio::time::timeout(traffic.patience(), opened).await?;
+        Ok(Connection::over(channel.ok_or_else(|| io::Error::other(NO_GROUP))?, trunk.version))
+    }
+
+    async fn trunk(&self, addr: &str, hello: &Hello, traffic: Traffic) -> io::Result<Arc<Trunk>> {
+        let place = {
+            let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
+            Arc::clone(places.entry((hello.to, traffic)).or_default())
+        };
+        let mut place = place.lock().await;
+        match &*place {
+            Some(trunk) if trunk.is_alive(traffic.patience()) => return Ok(Arc::clone(trunk)),
+            Some(trunk) => trunk.end(),
+            None => {}
+        }
+        let hello = Hello { purpose: Purpose::Trunk, group: 0, ..*hello };
+        let connection = Connection::open(addr, &hello, &self.secret, &self.encryption).await?;
+        let trunk = Trunk::new(connection.version);
+        let carried = Arc::clone(&trunk);
+        tasks::spawn(async move {
+            if let Err(error) = carry(&carried, connection, |_, _, _| {}).await {
+                tracing::debug!("a connection to node {} ended: {error}", hello.to);
+            }
+        });
+        Ok(Arc::clone(place.insert(trunk)))
+    }
+}
+
+/// Carries the channels of a trunk until it ends. Calls `opened` with each that the other side opens.
+pub(super) async fn carry(
+    trunk: &Arc<Trunk>,
+    Connection { mut reader, writer, .. }: Connection,
+    opened: impl Fn(Purpose, GroupId, Channel),
+) -> io::Result<()> {
+    let read = async {
+        while let Some((msg::PIECES, body)) = reader.next().await? {
+            trunk.receive(&body.freeze(), &opened)?;
+        }
+        Ok(())
+    };
+    let end = tokio::select! {
+        biased;
+        () = trunk.ended() => Ok(()),
+        end = write(trunk, writer) => end,
+        end = read => end,
+    };
+    trunk.end();
+    end
+}
+
+async fn write(trunk: &Trunk, mut writer: FrameWriter) -> io::Result<()> {
+    loop {
+        trunk.wait_for_unsent().await;
+        writer.send(msg::PIECES, |body| trunk.take_unsent(body)).await?;
+    }
+}
