@@ -319,6 +319,7 @@ impl Actor {
         for InFlight { mut request, .. } in mem::take(&mut self.in_flight) {
             match request.verb {
                 Verb::Release { .. } => {
+                    request.claim.mark_freed(request.node);
                     self.waiting.push_back(request);
                     continue;
                 }
@@ -343,6 +344,9 @@ impl Drop for Actor {
         self.config.reach.set(Reached::Closed);
         self.queue.close();
         let mut left: Vec<Request> = self.in_flight.drain(..).map(|entry| entry.request).collect();
+        for release in left.iter().filter(|request| request.is_release()) {
+            release.claim.mark_freed(release.node);
+        }
         left.extend(self.waiting.drain(..));
         left.extend(self.delayed.drain(..).map(|(_, request)| request));
         while let Ok(request) = self.queue.try_recv() {

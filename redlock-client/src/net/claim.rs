@@ -69,7 +69,7 @@ pub(crate) struct Claim {
 
 /// The state of the claim on one node.
 struct Part {
-    /// A set of [`SENT`], [`SUSPECT`], [`ASKED`] and [`TIED`].
+    /// A set of [`SENT`], [`SUSPECT`], [`ASKED`], [`TIED`] and [`FREED`].
     marks: AtomicU8,
     /// The session's lease on this node; 0 if there is none.
     lease: AtomicU64,
@@ -85,6 +85,8 @@ const SUSPECT: u8 = 2;
 const ASKED: u8 = 4;
 /// The node has tied the lock to the lease.
 const TIED: u8 = 8;
+/// A release was written whose answer the caller does not get. It may have deleted the keys.
+const FREED: u8 = 16;
 
 impl Claim {
     pub(crate) fn new(keys: Vec<Bytes>, owner: Owner, nodes: usize) -> Self {
@@ -169,6 +171,16 @@ impl Claim {
     /// Records that the node has answered that request.
     pub(crate) fn mark_answered(&self, node: usize) {
         self.nodes[node].marks.fetch_and(!ASKED, Ordering::SeqCst);
+    }
+
+    /// Records that a release may have deleted the keys without the caller getting its answer.
+    pub(crate) fn mark_freed(&self, node: usize) {
+        self.mark(node, FREED);
+    }
+
+    /// Whether missing keys can be the work of this claim's own release, and so prove no loss.
+    pub(crate) fn may_be_freed(&self, node: usize) -> bool {
+        self.nodes[node].marks.load(Ordering::SeqCst) & FREED != 0
     }
 
     /// Whether a request may take effect on the node after a release. Clears the marks.

@@ -292,6 +292,9 @@ impl Request {
                 _ => Err(refusal(text)),
             };
         }
+        if self.is_release() && *reply == Reply::Int(0) && self.claim.may_be_freed(self.node) {
+            return Ok(Answer::Done);
+        }
         if self.claim.mode == Mode::Session {
             return self.read_lease(reply);
         }

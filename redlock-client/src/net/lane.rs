@@ -197,7 +197,9 @@ impl Lane {
             return Err("the leader was lost".to_owned());
         }
         if claim.is_abandoned() && granted(&reply).is_some() {
-            // The release over the main connection may have come before the grant.
+            // The release over the main connection may have come before the grant. It may also come
+            // after this one, and find nothing.
+            claim.mark_freed(node);
             encode(
                 &mut output,
                 &[b"LOCK.RELEASE", &claim.keys[0], claim.owner.as_str().as_bytes()],

@@ -82,6 +82,12 @@ async fn wait_for_grant(
         if !lane.has_queues() {
             return Err(NodeCause::Unsupported("has no queue to wait in".to_owned()));
         }
+        if outcomes.is_closed() {
+            // The lock may be held and extended by now. This request would set its TTL back, or
+            // untie it from its session.
+            node.lanes().give_back(lane);
+            return Ok(Answer::Missing);
+        }
         let now = Instant::now();
         let left = until.map_or(SLICE, |until| until.saturating_duration_since(now));
         let wait = Wait {
@@ -103,7 +109,11 @@ async fn wait_for_grant(
                     None => {}
                 }
             }
-            Err(why) => return Err(NodeCause::Disconnected(why)),
+            Err(why) => {
+                // The request may still arrive, and set the TTL back.
+                claim.mark_stray_extend(place, patience.ttl);
+                return Err(NodeCause::Disconnected(why));
+            }
         }
     }
 }
