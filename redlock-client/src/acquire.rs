@@ -315,6 +315,7 @@ impl<'a> Acquisition<'a> {
         let (nodes, wanted) = (self.nodes, self.wanted);
         let mut claim = Claim::new(wanted.keys.clone(), Owner::random()?, nodes.count());
         claim.mode = wanted.mode;
+        claim.by_key = nodes.is_cluster() && wanted.keys.len() > 1;
         claim.set_data(wanted.data.clone());
         claim.delay = wanted.delay;
         claim.refused = queue.map(LocalQueue::refused);

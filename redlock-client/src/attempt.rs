@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
+use crate::across;
 use crate::ballot::{Ballot, Step};
 use crate::claim::Held;
 use crate::clock::BootInstant;
@@ -103,6 +104,11 @@ pub(crate) async fn attempt(
                 let hedge_at = this.hedge_at.filter(|at| this.ballot.could_raise() && *at < by);
                 let wait_until = hedge_at.unwrap_or(by);
                 match timeout_at(wait_until, this.answers.recv()).await.ok().flatten() {
+                    Some((node, outcome)) if across::is_needed(&this.held, &outcome) => {
+                        // Boxed, so that the futures of all other attempts stay small.
+                        let outcome = Box::pin(across::take(&this.held, ttl, by)).await;
+                        this.ballot.record(node, outcome);
+                    }
                     Some((node, outcome)) => this.ballot.record(node, outcome),
                     None if hedge_at.is_some() => this.ballot.raise(),
                     None => this.ballot.time_is_up(),

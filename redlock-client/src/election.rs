@@ -18,6 +18,9 @@ use crate::run::Kept;
 const LOOKS_PER_TTL: u32 = 4;
 /// Minimum interval between two questions of an observer. Asking more often would only add load.
 const LOOK_INTERVAL_MIN: Duration = Duration::from_millis(20);
+/// A candidate loses its place in a cluster's queue when a member dies. It would not notice a
+/// resignation until it is back.
+const REJOIN_DELAY_MAX: Duration = Duration::from_millis(500);
 
 impl RedLock {
     /// Describes an election. A leader that does not renew its lease loses office after `ttl`.
@@ -51,7 +54,11 @@ pub struct Leader {
 impl Election {
     pub(crate) fn new(client: RedLock, name: Vec<u8>, ttl: Duration) -> Self {
         // Where nodes have no queue, a candidate tries about four times per TTL.
-        let lock = client.lock(name.clone(), ttl).retry(Retry::forever(look_interval(ttl)));
+        let mut delay = look_interval(ttl);
+        if client.nodes.is_cluster() {
+            delay = delay.min(REJOIN_DELAY_MAX);
+        }
+        let lock = client.lock(name.clone(), ttl).retry(Retry::forever(delay));
         Self { client, name, ttl, lock }
     }
 

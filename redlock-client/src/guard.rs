@@ -21,6 +21,7 @@ use crate::error::Error;
 use crate::guarantee::Guarantee;
 use crate::lease::Ttl;
 use crate::local_queue::Holding;
+use crate::net::by_key::Across;
 use crate::net::claim::{Claim, check_description};
 use crate::net::command::Verb;
 use crate::nodes::Nodes;
@@ -252,7 +253,10 @@ impl Guard {
         let ttl = Ttl::new(ttl)?.at_least(self.lease.remaining());
         let nodes = self.held.nodes();
         let timeout = ttl.round_timeout(nodes.node_timeout).min(self.lease.remaining());
-        let mut round = nodes.ask(Verb::Acquire(ttl), self.held.claim(), timeout);
+        let claim = self.held.claim();
+        let verb =
+            if claim.by_key { Verb::Across(Across::Describe(ttl)) } else { Verb::Acquire(ttl) };
+        let mut round = nodes.ask(verb, claim, timeout);
         // Without a token, the lock may depend on nodes that refuse this.
         let is_stored = self.lease.token.is_some();
         if is_stored && round.decide().await != Verdict::Reached {

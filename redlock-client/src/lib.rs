@@ -8,6 +8,7 @@
 compile_error!("redlock-client needs a Unix system, because it measures leases with POSIX clocks");
 
 mod acquire;
+mod across;
 mod attempt;
 mod ballot;
 #[cfg(feature = "blocking")]

@@ -35,6 +35,9 @@ impl RedLock {
     ///
     /// Each node grants all of them atomically or none, so two callers that name the same resources
     /// in different order cannot deadlock. A resource named twice counts once.
+    ///
+    /// In a cluster, up to 1000 resources may belong to different Raft groups. A shared lock or a
+    /// semaphore that fails there may hold some of them until its release arrives.
     pub fn lock_many<K: Into<Vec<u8>>>(
         &self,
         keys: impl IntoIterator<Item = K>,

@@ -7,6 +7,7 @@
 pub(crate) mod actor;
 pub(crate) mod address;
 pub(crate) mod bell;
+pub(crate) mod by_key;
 pub(crate) mod claim;
 pub(crate) mod codec;
 pub(crate) mod command;
@@ -17,6 +18,7 @@ pub(crate) mod locate;
 pub(crate) mod memory;
 pub(crate) mod node;
 pub(crate) mod peers;
+pub(crate) mod replies;
 pub(crate) mod rescue;
 pub(crate) mod script;
 pub(crate) mod settings;

@@ -66,6 +66,8 @@ pub(crate) struct Nodes {
     pub(crate) bells: Bells,
     pub(crate) round_trip: RoundTrip,
     pub(crate) checks: Checks,
+    /// Held from WATCH to EXEC, because all tasks share the connection and so its watched keys.
+    pub(crate) watching: Mutex<()>,
     /// Whether every node has had time to connect.
     met: AtomicBool,
     /// Held by the task that waits for connections. The others wait for it.
@@ -93,6 +95,7 @@ impl Nodes {
             bells: Bells::default(),
             round_trip: RoundTrip::default(),
             checks: Checks::default(),
+            watching: Mutex::new(()),
             met: AtomicBool::new(false),
             meeting: Mutex::new(()),
         }

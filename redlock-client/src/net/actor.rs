@@ -21,6 +21,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::error::NodeCause;
+use crate::net::by_key::{self, Across};
 use crate::net::codec::{Reply, decode};
 use crate::net::command::{Answer, Dialect, Outcome, Request, Verb};
 use crate::net::link::Link;
@@ -47,6 +48,9 @@ struct InFlight {
     request: Request,
     form: Form,
     dialect: Dialect,
+    /// Number of its commands, and the replies so far if it has one for each key.
+    commands: usize,
+    replies: Vec<Reply>,
 }
 
 /// How a connection ended.
@@ -203,7 +207,7 @@ impl Actor {
                     loop {
                         match decode(&mut input) {
                             Ok(None) => break,
-                            Ok(Some(reply)) => if let Err(why) = self.complete(&reply, &mut output) {
+                            Ok(Some(reply)) => if let Err(why) = self.receive(reply, &mut output) {
                                 return End::Broken(why);
                             },
                             Err(why) => return End::Broken(why),
@@ -258,19 +262,40 @@ impl Actor {
         if let Some(why) = request.unsupported(self.dialect, self.server) {
             return request.report(Err(why));
         }
-        if matches!(request.verb, Verb::Acquire(_) | Verb::Tie) {
+        if request.takes_keys() {
             request.claim.mark_sent(request.node);
         }
-        request.write(output, form, self.dialect, self.config.kind.key_tag());
-        self.in_flight.push_back(InFlight { request, form, dialect: self.dialect });
+        let dialect = self.dialect;
+        let commands = request.write(output, form, dialect, self.config.kind.key_tag());
+        self.in_flight.push_back(InFlight {
+            request,
+            form,
+            dialect,
+            commands,
+            replies: Vec::new(),
+        });
     }
 
     /// Matches a reply to the oldest request in flight.
-    fn complete(&mut self, reply: &Reply, output: &mut BytesMut) -> Result<(), String> {
+    fn receive(&mut self, mut reply: Reply, output: &mut BytesMut) -> Result<(), String> {
         if matches!(reply, Reply::Push(_)) {
             return Ok(());
         }
-        let Some(InFlight { mut request, form, dialect }) = self.in_flight.pop_front() else {
+        if let Some(InFlight { request, commands, replies, .. }) = self.in_flight.front_mut()
+            && by_key::applies(request.verb, &request.claim)
+        {
+            replies.push(reply);
+            if replies.len() < *commands {
+                return Ok(());
+            }
+            reply = by_key::merge(request.verb, mem::take(replies));
+        }
+        self.complete(&reply, output)
+    }
+
+    /// Ends the oldest request in flight with its whole reply.
+    fn complete(&mut self, reply: &Reply, output: &mut BytesMut) -> Result<(), String> {
+        let Some(InFlight { mut request, form, dialect, .. }) = self.in_flight.pop_front() else {
             return Err("reply to no request".to_owned());
         };
         if let Reply::Error(text) = reply
@@ -294,7 +319,7 @@ impl Actor {
         }
         let outcome = request.read(reply, dialect);
         let leaderless = self.config.kind != NodeKind::Server && is_leaderless(&outcome);
-        if leaderless && matches!(request.verb, Verb::Acquire(_) | Verb::Tie) {
+        if leaderless && request.takes_keys() {
             // The old leader may or may not have committed the request.
             request.claim.mark_suspect(request.node);
         }
@@ -323,7 +348,7 @@ impl Actor {
                     self.waiting.push_back(request);
                     continue;
                 }
-                Verb::Acquire(ttl) => {
+                Verb::Acquire(ttl) | Verb::Across(Across::Take(ttl) | Across::Describe(ttl)) => {
                     request.claim.mark_suspect(request.node);
                     request.claim.mark_stray_extend(request.node, ttl);
                 }
@@ -331,7 +356,12 @@ impl Actor {
                     request.claim.mark_stray_extend(request.node, ttl);
                 }
                 Verb::Tie => request.claim.mark_suspect(request.node),
-                Verb::Look | Verb::Break | Verb::Meet(_) | Verb::Ping | Verb::Unblock { .. } => {}
+                Verb::Across(Across::Watch)
+                | Verb::Look
+                | Verb::Break
+                | Verb::Meet(_)
+                | Verb::Ping
+                | Verb::Unblock { .. } => {}
             }
             request.report(Err(NodeCause::Disconnected(why.to_owned())));
         }

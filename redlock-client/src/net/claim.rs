@@ -53,6 +53,8 @@ pub(crate) struct Claim {
     pub(crate) keys: Vec<Bytes>,
     pub(crate) owner: Owner,
     pub(crate) mode: Mode,
+    /// Whether the keys may be in several Raft groups, now or after a split.
+    pub(crate) by_key: bool,
     /// The text that LOCK.INFO shows beside the owner.
     data: Mutex<Option<Bytes>>,
     /// For how long the nodes refuse other owners after this one has lost the lock.
@@ -99,6 +101,7 @@ impl Claim {
             keys,
             owner,
             mode: Mode::Exclusive,
+            by_key: false,
             data: Mutex::new(None),
             delay: None,
             parties: Vec::new(),

@@ -13,9 +13,11 @@ use tokio::time::Instant;
 use crate::clock::BootInstant;
 use crate::error::NodeCause;
 use crate::lease::Ttl;
+use crate::net::by_key::{self, Across};
 use crate::net::claim::{Claim, Mode};
 use crate::net::codec::{Reply, encode};
 use crate::net::peers::ServerId;
+use crate::net::replies::{granted, quarantine, refusal, sighting};
 use crate::net::script::{self, Form};
 
 /// Which lock commands a node understands.
@@ -38,6 +40,7 @@ pub(crate) enum Verb {
         token: u64,
     },
     Extend(Ttl),
+    Across(Across),
     /// Tie the lock to the session's lease on this node.
     Tie,
     /// Add the claim's parties to the set at the first key, and report all that are in it.
@@ -110,6 +113,12 @@ impl Request {
         matches!(self.verb, Verb::Release { .. })
     }
 
+    /// Whether the node may hold the keys after this request.
+    pub(crate) fn takes_keys(&self) -> bool {
+        let takes_across = matches!(self.verb, Verb::Across(Across::Take(_) | Across::Describe(_)));
+        takes_across || matches!(self.verb, Verb::Acquire(_) | Verb::Tie)
+    }
+
     /// Whether writing the request now could still have a useful effect.
     pub(crate) fn is_live(&self) -> bool {
         match self.verb {
@@ -167,7 +176,17 @@ impl Request {
     }
 
     /// Appends the request in this dialect. `tag` comes before each key; native nodes use no tag.
-    pub(crate) fn write(&self, out: &mut BytesMut, form: Form, dialect: Dialect, tag: &str) {
+    /// Returns the number of replies that it gets.
+    pub(crate) fn write(
+        &self,
+        out: &mut BytesMut,
+        form: Form,
+        dialect: Dialect,
+        tag: &str,
+    ) -> usize {
+        if by_key::applies(self.verb, &self.claim) {
+            return by_key::write(out, self.verb, &self.claim);
+        }
         let keys = &self.claim.keys;
         match dialect {
             Dialect::Native => self.write_native(out, form),
@@ -177,6 +196,7 @@ impl Request {
                 self.write_plain(out, form, &keys.iter().map(tagged).collect::<Vec<Bytes>>());
             }
         }
+        1
     }
 
     fn write_plain(&self, out: &mut BytesMut, form: Form, keys: &[Bytes]) {
@@ -308,7 +328,10 @@ impl Request {
                 Ok(Answer::Arrived(names.collect()))
             }
             (Verb::Acquire(_), Reply::Text(ok)) if ok.as_ref() == b"OK" => Ok(Answer::Done),
-            (Verb::Acquire(_) | Verb::Tie, reply) if granted(reply).is_some() => {
+            (Verb::Across(_), Reply::Int(1)) => Ok(Answer::Done),
+            (Verb::Across(_), Reply::Int(0)) => Ok(Answer::Foreign),
+            (Verb::Across(_), Reply::Nil) => Ok(Answer::Missing),
+            (_, reply) if self.takes_keys() && granted(reply).is_some() => {
                 Ok(Answer::Granted(granted(reply).unwrap_or_default()))
             }
             (Verb::Acquire(_) | Verb::Release { .. } | Verb::Break, Reply::Int(1)) => {
@@ -373,6 +396,18 @@ pub(crate) fn write_acquire(
     lifetime: Lifetime,
     more: &[&[u8]],
 ) {
+    with_acquire_args(claim, lifetime, |args| match claim.keys.as_slice() {
+        [key] => encode(out, &[&[&b"LOCK.ACQUIRE"[..], key], args, more].concat()),
+        keys => script::LOCK_TAKE.write(out, form, keys, &[args, more].concat()),
+    });
+}
+
+/// Calls `write` with the arguments of LOCK.ACQUIRE that follow the key.
+pub(crate) fn with_acquire_args<T>(
+    claim: &Claim,
+    lifetime: Lifetime,
+    write: impl FnOnce(&[&[u8]]) -> T,
+) -> T {
     let (count, limit, delay, number);
     let data = claim.data();
     let mut args: Vec<&[u8]> = vec![claim.owner.as_str().as_bytes()];
@@ -399,77 +434,7 @@ pub(crate) fn write_acquire(
         delay = time.as_millis().to_string();
         args.extend([&b"DELAY"[..], delay.as_bytes()]);
     }
-    args.extend_from_slice(more);
-    if let [key] = claim.keys.as_slice() {
-        args.splice(0..0, [&b"LOCK.ACQUIRE"[..], key]);
-        encode(out, &args);
-    } else {
-        script::LOCK_TAKE.write(out, form, &claim.keys, &args);
-    }
-}
-
-/// The token in a reply of LOCK.ACQUIRE: `[token, pttl]`, or a map of both in RESP3.
-pub(crate) fn granted(reply: &Reply) -> Option<u64> {
-    let Reply::List(items) = reply else { return None };
-    let token = match items.as_slice() {
-        [token, _] => token,
-        fields => field(fields, "token")?,
-    };
-    match token {
-        Reply::Int(token) => u64::try_from(*token).ok(),
-        _ => None,
-    }
-}
-
-/// The value of a field in a map, which is a flat list here.
-fn field<'a>(fields: &'a [Reply], name: &str) -> Option<&'a Reply> {
-    let is_it = |key: &Reply| matches!(key, Reply::Text(text) if text.as_ref() == name.as_bytes());
-    fields.chunks_exact(2).find(|pair| is_it(&pair[0])).map(|pair| &pair[1])
-}
-
-/// The holder with the greatest token in a reply of LOCK.INFO.
-fn sighting(fields: &[Reply]) -> Option<Sighting> {
-    let Reply::List(holders) = field(fields, "holders")? else { return None };
-    // LOCK.INFO sorts the holders by token.
-    let Reply::List(holder) = holders.last()? else { return None };
-    let text = |name| match field(holder, name) {
-        Some(Reply::Text(text)) => Some(text.clone()),
-        _ => None,
-    };
-    let number = |name| match field(holder, name) {
-        Some(Reply::Int(number)) => u64::try_from(*number).ok(),
-        _ => None,
-    };
-    let since = number("since").map(Duration::from_millis);
-    let since = since.and_then(|since| SystemTime::UNIX_EPOCH.checked_add(since));
-    let waiters = match field(fields, "waiters") {
-        Some(Reply::List(waiters)) => waiters.len(),
-        _ => 0,
-    };
-    let (owner, data) = (text("owner")?, text("data"));
-    Some(Sighting { owner, token: number("token"), data, since, waiters })
-}
-
-/// The cause for which a node answered with this error.
-pub(crate) fn refusal(text: &str) -> NodeCause {
-    // Another client uses the semaphore with another limit: trying again does not help.
-    match text.strip_prefix("ERR the semaphore has LIMIT ") {
-        Some(limit) => NodeCause::Unsupported(format!(
-            "the semaphore is in use with a limit of {limit}: every client must name the same limit"
-        )),
-        None => NodeCause::Refused(text.to_owned()),
-    }
-}
-
-/// The remaining time in an error `QUARANTINE <ms> ...`.
-pub(crate) fn quarantine(text: &str) -> Option<Duration> {
-    let mut words = text.split_ascii_whitespace();
-    if words.next()? != "QUARANTINE" {
-        return None;
-    }
-    // An unreadable time still means a quarantine.
-    let left_ms = words.next().and_then(|ms| ms.parse().ok()).unwrap_or(0);
-    Some(Duration::from_millis(left_ms))
+    write(&args)
 }
 
 #[cfg(test)]

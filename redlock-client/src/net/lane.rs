@@ -18,11 +18,10 @@ use crate::error::NodeCause;
 use crate::lease::Ttl;
 use crate::net::claim::Claim;
 use crate::net::codec::{Reply, encode};
-use crate::net::command::{
-    Answer, Dialect, Lifetime, Outcome, Verb, granted, quarantine, refusal, write_acquire,
-};
+use crate::net::command::{Answer, Dialect, Lifetime, Outcome, Verb, write_acquire};
 use crate::net::link::Link;
 use crate::net::locate;
+use crate::net::replies::{granted, quarantine, refusal};
 use crate::net::script::Form;
 use crate::net::settings::NodeConfig;
 use crate::stats::Event;

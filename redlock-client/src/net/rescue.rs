@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 
 use crate::error::NodeCause;
+use crate::net::by_key;
 use crate::net::command::Request;
 use crate::net::locate;
 use crate::net::script::Form;
@@ -51,13 +52,18 @@ pub(crate) fn spawn(config: Arc<NodeConfig>, mut requests: Vec<Request>) {
 async fn release(config: &NodeConfig, requests: &mut [Request]) -> Result<(), String> {
     let mut link = locate::connect(config).await?;
     let mut out = BytesMut::new();
+    let mut counts = Vec::new();
     for request in requests.iter() {
         // Send the source: finding out whether the server knows the digest could cost a round trip.
-        request.write(&mut out, Form::Source, link.dialect, config.kind.key_tag());
+        counts.push(request.write(&mut out, Form::Source, link.dialect, config.kind.key_tag()));
     }
     link.send(&mut out).await?;
-    for request in requests {
-        let reply = link.reply().await?;
+    for (request, count) in requests.iter_mut().zip(counts) {
+        let mut replies = Vec::new();
+        for _ in 0..count {
+            replies.push(link.reply().await?);
+        }
+        let reply = by_key::merge(request.verb, replies);
         let outcome = request.read(&reply, link.dialect);
         request.report(outcome);
     }

@@ -1,0 +1,71 @@
+//! Reads the replies and errors of Holdfast's lock commands.
+
+use std::time::{Duration, SystemTime};
+
+use crate::error::NodeCause;
+use crate::net::codec::Reply;
+use crate::net::command::Sighting;
+
+/// The token in a reply of LOCK.ACQUIRE: `[token, pttl]`, or a map of both in RESP3.
+pub(crate) fn granted(reply: &Reply) -> Option<u64> {
+    let Reply::List(items) = reply else { return None };
+    let token = match items.as_slice() {
+        [token, _] => token,
+        fields => field(fields, "token")?,
+    };
+    match token {
+        Reply::Int(token) => u64::try_from(*token).ok(),
+        _ => None,
+    }
+}
+
+/// The value of a field in a map, which is a flat list here.
+fn field<'a>(fields: &'a [Reply], name: &str) -> Option<&'a Reply> {
+    let is_it = |key: &Reply| matches!(key, Reply::Text(text) if text.as_ref() == name.as_bytes());
+    fields.chunks_exact(2).find(|pair| is_it(&pair[0])).map(|pair| &pair[1])
+}
+
+/// The holder with the greatest token in a reply of LOCK.INFO.
+pub(crate) fn sighting(fields: &[Reply]) -> Option<Sighting> {
+    let Reply::List(holders) = field(fields, "holders")? else { return None };
+    // LOCK.INFO sorts the holders by token.
+    let Reply::List(holder) = holders.last()? else { return None };
+    let text = |name| match field(holder, name) {
+        Some(Reply::Text(text)) => Some(text.clone()),
+        _ => None,
+    };
+    let number = |name| match field(holder, name) {
+        Some(Reply::Int(number)) => u64::try_from(*number).ok(),
+        _ => None,
+    };
+    let since = number("since").map(Duration::from_millis);
+    let since = since.and_then(|since| SystemTime::UNIX_EPOCH.checked_add(since));
+    let waiters = match field(fields, "waiters") {
+        Some(Reply::List(waiters)) => waiters.len(),
+        _ => 0,
+    };
+    let (owner, data) = (text("owner")?, text("data"));
+    Some(Sighting { owner, token: number("token"), data, since, waiters })
+}
+
+/// The cause for which a node answered with this error.
+pub(crate) fn refusal(text: &str) -> NodeCause {
+    // Another client uses the semaphore with another limit: trying again does not help.
+    match text.strip_prefix("ERR the semaphore has LIMIT ") {
+        Some(limit) => NodeCause::Unsupported(format!(
+            "the semaphore is in use with a limit of {limit}: every client must name the same limit"
+        )),
+        None => NodeCause::Refused(text.to_owned()),
+    }
+}
+
+/// The remaining time in an error `QUARANTINE <ms> ...`.
+pub(crate) fn quarantine(text: &str) -> Option<Duration> {
+    let mut words = text.split_ascii_whitespace();
+    if words.next()? != "QUARANTINE" {
+        return None;
+    }
+    // An unreadable time still means a quarantine.
+    let left_ms = words.next().and_then(|ms| ms.parse().ok()).unwrap_or(0);
+    Some(Duration::from_millis(left_ms))
+}
