@@ -54,6 +54,10 @@ func main() {
 		followLeader(os.Args[2:])
 		return
 	}
+	if os.Args[1] == "groups" {
+		writeToGroups(os.Args[2])
+		return
+	}
 	dir := ""
 	if len(os.Args) > 2 {
 		dir = os.Args[2]
