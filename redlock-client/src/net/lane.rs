@@ -18,11 +18,10 @@ use crate::error::NodeCause;
 use crate::lease::Ttl;
 use crate::net::claim::Claim;
 use crate::net::codec::{Reply, encode};
-use crate::net::command::{
-    Answer, Dialect, Lifetime, Outcome, Verb, granted, quarantine, refusal, write_acquire,
-};
+use crate::net::command::{Answer, Dialect, Lifetime, Outcome, Verb, write_acquire};
 use crate::net::link::Link;
 use crate::net::locate;
+use crate::net::replies::{granted, quarantine, refusal};
 use crate::net::script::Form;
 use crate::net::settings::NodeConfig;
 use crate::stats::Event;
@@ -197,7 +196,9 @@ impl Lane {
             return Err("the leader was lost".to_owned());
         }
         if claim.is_abandoned() && granted(&reply).is_some() {
-            // The release over the main connection may have come before the grant.
+            // The release over the main connection may have come before the grant. It may also come
+            // after this one, and find nothing.
+            claim.mark_freed(node);
             encode(
                 &mut output,
                 &[b"LOCK.RELEASE", &claim.keys[0], claim.owner.as_str().as_bytes()],
