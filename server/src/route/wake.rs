@@ -178,6 +178,7 @@ impl Blocked {
     }
 
     /// Releases a lock that was granted to a client which disconnected before it got the reply.
+    /// Invariant: not if its owner has asked again on another connection, and so relies on it.
     pub fn give_back(
         &self,
         node: &Arc<Node>,
@@ -192,7 +193,7 @@ impl Blocked {
             return;
         }
         let token = token.to_string();
-        let args = [RELEASE.name.as_bytes(), args[1], args[2], token.as_bytes()];
+        let args = [RELEASE.name.as_bytes(), args[1], args[2], token.as_bytes(), b"UNCONFIRMED"];
         if let Some(raft) = node.replica.raft() {
             let mut items = Items::default();
             items.command(db, Touch::No, &args);

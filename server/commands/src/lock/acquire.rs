@@ -11,7 +11,7 @@ use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::lock::{self, Hold, Lock, Mode};
 
-use super::{DATA_LEN_MAX, LOCK_KEY, change, find, owner_of, purge, ttl_of, wake};
+use super::{DATA_LEN_MAX, LOCK_KEY, change, confirm, find, owner_of, purge, ttl_of, wake};
 
 /// Most holders of a lock.
 const HOLDERS_MAX: usize = 65_536;
@@ -213,7 +213,8 @@ enum Standing {
 /// in the holders.
 ///
 /// The same owner may repeat the command, for example if it has lost the reply. It then keeps its
-/// token, and its lifetime begins again. BLOCK 0 waits without a timeout.
+/// token, and its lifetime begins again; with BLOCK it does not get shorter. BLOCK 0 waits without
+/// a timeout.
 fn acquire(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let wish = Wish::parse(args, view.now())?;
     let term = wish.term(view)?;
@@ -280,7 +281,7 @@ fn grant(
     tie(view, wish, term)?;
     let token = view.draw_token();
     let plain = term.lease == 0 && wish.delay_ms.is_none() && wish.data.is_none();
-    if first && plain && wish.mode == Mode::Exclusive {
+    if first && plain && wish.block.is_none() && wish.mode == Mode::Exclusive {
         let object = lock::exclusive(wish.owner, token, term.expires_at);
         view.set_object(wish.key, object, Some(term.expires_at), effects);
     } else {
@@ -292,6 +293,7 @@ fn grant(
             lease: term.lease,
             delay_ms: wish.delay_ms.unwrap_or(0),
             data: wish.data.map(Into::into),
+            is_unconfirmed: wish.block.is_some(),
         };
         if first {
             let ends_at = UnixMillis(hold.expires_at.0.saturating_add(hold.delay_ms));
@@ -320,7 +322,17 @@ fn again(
     let db = view.db();
     let before = find(view, wish.key)?
         .and_then(|(lock, expires_at)| lock.find(wish.owner, expires_at, view.now()))
-        .map(|holder| (holder.expires_at, holder.lease, holder.data.is_some()));
+        .map(|holder| (holder.expires_at, holder.lease, holder.is_unconfirmed));
+    if let Some((_, _, true)) = before {
+        confirm(view, wish.key, wish.owner, effects);
+    }
+    // A wait may be served long after it was sent. It must not undo a renewal that has overtaken it.
+    let term = &match before {
+        Some((until, None, _)) if wish.block.is_some() && term.lease == 0 => {
+            Term { expires_at: term.expires_at.max(until), ..*term }
+        }
+        _ => Term { ..*term },
+    };
     let plain = term.lease == 0 && wish.delay_ms.is_none() && wish.data.is_none();
     let is_short = matches!(find(view, wish.key)?, Some((Lock::Short(_), _)));
     if plain && is_short {

@@ -11,7 +11,7 @@ use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::lock::Lock;
 
-use super::{LOCK_KEY, change, find, owner_of, token_of, ttl_of, wake};
+use super::{LOCK_KEY, change, confirm, find, owner_of, token_of, ttl_of, wake};
 
 /// The error for a token that does not, or no longer, belong to a holder.
 pub const FENCED: CommandError =
@@ -47,6 +47,9 @@ fn renew(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
     let (is_short, same) = (matches!(lock, Lock::Short(_)), token == holder.token);
     view.host().may_grant(Grant { kind: GrantKind::Native, lifetime_ms, token })?;
     let expires_at = UnixMillis(now.0.saturating_add(ttl_ms));
+    if holder.is_unconfirmed {
+        confirm(view, key, owner, effects);
+    }
     if is_short && same {
         view.set_expiry(key, Some(expires_at), effects);
     } else {
@@ -66,18 +69,23 @@ fn renew(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
     Ok(Reply::Integer(token as i64))
 }
 
-/// `LOCK.RELEASE key owner [token]`: 1, or 0 if the owner does not hold the lock with this token.
-/// O(log N) in the holders.
+/// `LOCK.RELEASE key owner [token [UNCONFIRMED]]`: 1, or 0 if the owner does not hold the lock with this
+/// token. O(log N) in the holders.
+///
+/// The server sends UNCONFIRMED when the reply to a wait cannot be delivered. The lock then stays if the
+/// owner may know of it through another connection.
 fn release(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let (key, owner, now) = (args[1], owner_of(args[2])?, view.now());
     let token = match &args[3..] {
         [] => None,
         [token] => Some(token_of(token)?),
+        [token, word] if is(word, "UNCONFIRMED") => Some(token_of(token)?),
         _ => return Err(CommandError::SYNTAX),
     };
     let Some((lock, ends_at)) = find(view, key)? else { return Ok(Reply::Integer(0)) };
     let Some(holder) = lock.find(owner, ends_at, now) else { return Ok(Reply::Integer(0)) };
-    if token.is_some_and(|token| token != holder.token) {
+    if token.is_some_and(|token| token != holder.token) || args.len() > 4 && !holder.is_unconfirmed
+    {
         return Ok(Reply::Integer(0));
     }
     if let Some(lease) = holder.lease {
@@ -119,7 +127,7 @@ pub const RELEASE: Command = Command::write("lock.release", -3, Group::Lock, rel
     .doc(
         "holdfast 0.1",
         "O(log(N)) where N is the number of holders.",
-        "key owner [token]",
+        "key owner [token [UNCONFIRMED]]",
         "Gives a lock back; the next client that waits for it has it.",
     )
     .differs("Holdfast's own.");

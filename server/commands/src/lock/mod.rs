@@ -119,6 +119,13 @@ fn change<T>(
     Some(result)
 }
 
+/// Notes that the owner of an unconfirmed hold learns of it by a second reply.
+fn confirm(view: &mut View<'_>, key: &[u8], owner: &[u8], effects: &mut Effects) {
+    view.edit(key, effects, |record| {
+        Edit::Made(record.object_mut().map(|object| lock::confirm(object, owner)))
+    });
+}
+
 /// Removes the expired holders of a lock and reports them.
 fn purge(view: &mut View<'_>, key: &[u8], effects: &mut Effects) {
     let (now, db) = (view.now(), view.db());

@@ -15,9 +15,9 @@ mod tests;
 use std::sync::atomic::Ordering::Relaxed;
 
 pub use full::{Full, Hold};
-use holder::COUNT;
+use holder::{COUNT, UNCONFIRMED};
 pub use holder::{Holder, Mode};
-pub use object::{exclusive, full_mut, with_hold};
+pub use object::{confirm, exclusive, full_mut, with_hold};
 
 use crate::time::UnixMillis;
 
@@ -36,6 +36,7 @@ pub fn count() -> i64 {
 #[derive(PartialEq, Eq)]
 pub struct Short {
     len: u8,
+    /// With the bit [`UNCONFIRMED`].
     token: [u8; 8],
     owner: [u8; OWNER_INLINE_MAX],
 }
@@ -53,13 +54,21 @@ impl Short {
     }
 
     fn token(&self) -> u64 {
+        self.marked_token() & !UNCONFIRMED
+    }
+
+    fn is_unconfirmed(&self) -> bool {
+        self.marked_token() & UNCONFIRMED != 0
+    }
+
+    fn marked_token(&self) -> u64 {
         u64::from_le_bytes(self.token)
     }
 }
 
 impl Clone for Short {
     fn clone(&self) -> Self {
-        Self::new(self.owner(), self.token())
+        Self::new(self.owner(), self.marked_token())
     }
 }
 
@@ -113,6 +122,7 @@ impl<'a> Lock<'a> {
             lease: None,
             delay_ms: 0,
             data: None,
+            is_unconfirmed: short.is_unconfirmed(),
         });
         let full = full.into_iter().flat_map(|full| full.holds()).map(Hold::holder);
         short.into_iter().chain(full).filter(move |holder| holder.expires_at > now)
@@ -144,7 +154,7 @@ impl<'a> Lock<'a> {
         match self {
             // The full form of the same hold feeds the same bytes. The expiry belongs to the
             // record.
-            Self::Short(short) => full::digest_holder(short.owner(), short.token(), hasher),
+            Self::Short(short) => full::digest_holder(short.owner(), short.marked_token(), hasher),
             Self::Full(full) => full.digest(hasher),
         }
     }

@@ -5,12 +5,16 @@
 //! Hold: `token u64 | expires_at i64 | permits u32 | lease u64 | delay_ms i64 | owner | data`.
 //! Owner and data have their length in front as u32; that of data is one greater, and 0 means no
 //! data. All numbers are little-endian. The format is persisted: a change needs a new version.
+//!
+//! Version 2 is written only if a hold is unconfirmed. The highest bit of its token says so.
 
+use super::holder::{UNCONFIRMED, marked};
 use super::{Full, Hold, Holder, Lock, Mode, with_hold};
 use crate::time::UnixMillis;
 use crate::value::Object;
 
 const VERSION: u8 = 1;
+const WITH_UNCONFIRMED: u8 = 2;
 const EXCLUSIVE: u8 = 0;
 const SHARED: u8 = 1;
 const PERMITS: u8 = 2;
@@ -26,14 +30,15 @@ pub fn encode(lock: Lock<'_>, expires_at: UnixMillis, out: &mut Vec<u8>) {
         Lock::Short(_) => UnixMillis(0),
         Lock::Full(full) => full.delay_end(),
     };
-    out.extend_from_slice(&[VERSION, mode]);
-    out.extend_from_slice(&limit.to_le_bytes());
-    out.extend_from_slice(&delay_until.0.to_le_bytes());
     // Expired holds are included, because their lock-delays have yet to begin.
     let holders: Vec<Holder<'_>> = lock.holders(expires_at, UnixMillis(i64::MIN)).collect();
+    let is_marked = holders.iter().any(|holder| holder.is_unconfirmed);
+    out.extend_from_slice(&[if is_marked { WITH_UNCONFIRMED } else { VERSION }, mode]);
+    out.extend_from_slice(&limit.to_le_bytes());
+    out.extend_from_slice(&delay_until.0.to_le_bytes());
     out.extend_from_slice(&(holders.len() as u32).to_le_bytes());
     for holder in holders {
-        out.extend_from_slice(&holder.token.to_le_bytes());
+        out.extend_from_slice(&marked(holder.token, holder.is_unconfirmed).to_le_bytes());
         out.extend_from_slice(&holder.expires_at.0.to_le_bytes());
         out.extend_from_slice(&holder.permits.to_le_bytes());
         out.extend_from_slice(&holder.lease.unwrap_or(0).to_le_bytes());
@@ -50,7 +55,7 @@ pub fn encode(lock: Lock<'_>, expires_at: UnixMillis, out: &mut Vec<u8>) {
 #[must_use]
 pub fn decode(bytes: &[u8]) -> Option<(Object, UnixMillis)> {
     let mut rest = bytes;
-    if byte(&mut rest)? != VERSION {
+    if !matches!(byte(&mut rest)?, VERSION | WITH_UNCONFIRMED) {
         return None;
     }
     let mode = byte(&mut rest)?;
@@ -82,8 +87,10 @@ pub fn decode(bytes: &[u8]) -> Option<(Object, UnixMillis)> {
 }
 
 fn hold(rest: &mut &[u8]) -> Option<Hold> {
+    let token = u64::from_le_bytes(take(rest)?);
     Some(Hold {
-        token: u64::from_le_bytes(take(rest)?),
+        token: token & !UNCONFIRMED,
+        is_unconfirmed: token & UNCONFIRMED != 0,
         expires_at: UnixMillis(i64::from_le_bytes(take(rest)?)),
         permits: u32::from_le_bytes(take(rest)?),
         lease: u64::from_le_bytes(take(rest)?),

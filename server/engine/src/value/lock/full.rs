@@ -3,7 +3,7 @@
 use std::hash::Hasher;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::holder::{COUNT, Holder, Mode};
+use super::holder::{COUNT, Holder, Mode, marked};
 use crate::time::UnixMillis;
 
 /// One holder.
@@ -23,6 +23,8 @@ pub struct Hold {
     pub delay_ms: i64,
     /// Data that the holder published for others.
     pub data: Option<Box<[u8]>>,
+    /// See [`Holder::is_unconfirmed`].
+    pub is_unconfirmed: bool,
 }
 
 impl Hold {
@@ -37,6 +39,7 @@ impl Hold {
             lease: 0,
             delay_ms: 0,
             data: None,
+            is_unconfirmed: false,
         }
     }
 
@@ -54,6 +57,7 @@ impl Hold {
             lease: Some(self.lease).filter(|lease| *lease != 0),
             delay_ms: self.delay_ms,
             data: self.data.as_deref(),
+            is_unconfirmed: self.is_unconfirmed,
         }
     }
 
@@ -205,7 +209,7 @@ impl Full {
 
     pub(super) fn digest(&self, hasher: &mut impl Hasher) {
         for hold in &self.holds {
-            digest_holder(&hold.owner, hold.token, hasher);
+            digest_holder(&hold.owner, marked(hold.token, hold.is_unconfirmed), hasher);
             if self.mode == Mode::Exclusive && hold.is_plain() {
                 continue;
             }

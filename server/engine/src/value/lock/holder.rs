@@ -8,6 +8,14 @@ use crate::time::UnixMillis;
 /// process skips all work for locks.
 pub(super) static COUNT: AtomicI64 = AtomicI64::new(0);
 
+/// The bit of a stored token that stands for [`Holder::is_unconfirmed`]. No token is as great.
+pub(super) const UNCONFIRMED: u64 = 1 << 63;
+
+/// A token as it is stored.
+pub(super) fn marked(token: u64, is_unconfirmed: bool) -> u64 {
+    if is_unconfirmed { token | UNCONFIRMED } else { token }
+}
+
 /// How the holders of a lock share it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Mode {
@@ -48,4 +56,7 @@ pub struct Holder<'a> {
     pub delay_ms: i64,
     /// Data that the holder published for others.
     pub data: Option<&'a [u8]>,
+    /// Whether it was granted to a command that may wait, and the owner has neither asked again nor
+    /// renewed it. Only the reply to that command can have told the owner of it.
+    pub is_unconfirmed: bool,
 }

@@ -2,7 +2,7 @@
 
 use super::super::object::Object;
 use super::full::{Full, Hold};
-use super::holder::Mode;
+use super::holder::{Mode, marked};
 use super::{Lock, OWNER_INLINE_MAX, Short};
 use crate::time::UnixMillis;
 
@@ -10,7 +10,7 @@ use crate::time::UnixMillis;
 #[must_use]
 pub fn with_hold(mode: Mode, hold: Hold) -> Object {
     if mode == Mode::Exclusive && hold.is_plain() && hold.owner.len() <= OWNER_INLINE_MAX {
-        return Object::ShortLock(Short::new(&hold.owner, hold.token));
+        return Object::ShortLock(Short::new(&hold.owner, marked(hold.token, hold.is_unconfirmed)));
     }
     Object::Lock(Box::new(Full::new(mode, hold)))
 }
@@ -29,11 +29,25 @@ pub fn exclusive(owner: &[u8], token: u64, expires_at: UnixMillis) -> Object {
 pub fn full_mut(object: &mut Object, expires_at: UnixMillis) -> Option<&mut Full> {
     if let Object::ShortLock(short) = object {
         let hold = Hold::plain(short.owner(), short.token(), expires_at);
+        let hold = Hold { is_unconfirmed: short.is_unconfirmed(), ..hold };
         *object = Object::Lock(Box::new(Full::new(Mode::Exclusive, hold)));
     }
     match object {
         Object::Lock(full) => Some(full),
         _ => None,
+    }
+}
+
+/// Marks the hold of `owner` as confirmed. The lock keeps its form.
+pub fn confirm(object: &mut Object, owner: &[u8]) {
+    match object {
+        Object::ShortLock(short) => short.token = short.token().to_le_bytes(),
+        Object::Lock(full) => {
+            if let Some(hold) = full.find_mut(owner) {
+                hold.is_unconfirmed = false;
+            }
+        }
+        _ => {}
     }
 }
 

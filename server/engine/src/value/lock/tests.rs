@@ -97,3 +97,12 @@ fn the_bytes_of_a_lock_are_frozen() {
     .concat();
     assert_eq!(bytes, expected);
 }
+
+#[test]
+fn a_hold_stays_unconfirmed_in_a_snapshot_and_in_the_full_form() {
+    let hold = Hold { is_unconfirmed: true, ..Hold::plain(b"me", 9, until(10)) };
+    let (object, mut bytes) = (with_hold(Mode::Exclusive, hold.clone()), Vec::new());
+    codec::encode(Lock::of(&object).unwrap(), until(10), &mut bytes);
+    let (mut loaded, _) = codec::decode(&bytes).unwrap();
+    assert_eq!(full_mut(&mut loaded, until(10)).unwrap().holds(), [hold]);
+}
