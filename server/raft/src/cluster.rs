@@ -167,7 +167,9 @@ impl RaftNode {
                 true => Some(0),
                 false => silent.map(|silent| u64::try_from(silent.as_millis()).unwrap_or(u64::MAX)),
             };
-            let (voter, is_lost) = (voters.contains(id), silent >= Some(self.lost_after()));
+            let voter = voters.contains(id);
+            let is_lost = silent >= Some(self.lost_after())
+                && !self.contacts().has_news_within(*id, self.lost_after());
             let member = member.clone();
             MemberStatus { id: *id, member, voter, lag, own, silent_ms, is_lost }
         });

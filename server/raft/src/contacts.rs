@@ -75,6 +75,8 @@ pub struct Contacts {
     told: Mutex<BTreeMap<NodeId, Own>>,
     /// Members whose loss has been logged.
     pub(super) lost: Mutex<BTreeSet<NodeId>>,
+    /// When each node last sent news to this one, if there are several groups.
+    news: Mutex<BTreeMap<NodeId, Instant>>,
     /// When the leader last sent something to this node.
     leader: Mutex<Option<Instant>>,
 }
@@ -92,6 +94,16 @@ impl Contacts {
     pub fn report(&self, id: NodeId) -> Option<Report> {
         let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
         heard.get(&id).map(|(_, report)| report.clone())
+    }
+
+    pub(super) fn note_news(&self, id: NodeId) {
+        self.news.lock().unwrap_or_else(PoisonError::into_inner).insert(id, Instant::now());
+    }
+
+    /// Whether a node has sent news within this time. That is known even while group 0 has no leader.
+    pub(super) fn has_news_within(&self, id: NodeId, time: Duration) -> bool {
+        let news = self.news.lock().unwrap_or_else(PoisonError::into_inner);
+        news.get(&id).is_some_and(|at| at.elapsed() < time)
     }
 
     /// Notes that the leader has sent something.

@@ -43,6 +43,12 @@ impl RaftNode {
         Duration::from_millis(self.options.election_timeout_ms)
     }
 
+    /// Maximum time that a client waits for a reachable leader before it gets an error. An election
+    /// fits into it, unless the timeout is very long.
+    pub(super) fn leader_patience(&self) -> Duration {
+        (self.election_timeout() * 5 / 2).clamp(Duration::from_millis(1500), Duration::from_secs(5))
+    }
+
     pub(super) fn heartbeat_interval(&self) -> Duration {
         Duration::from_millis((self.options.election_timeout_ms / 3).max(1))
     }

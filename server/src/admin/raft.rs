@@ -487,8 +487,10 @@ pub(super) fn info(node: &Node, raft: &RaftNode, out: &mut String) {
 /// INFO's section `replication` in a cluster: the leader is the master.
 pub(super) fn replication(node: &Node, status: &Status, out: &mut String) {
     if status.role == "leader" {
+        // Clients pass this number to WAIT, which counts the followers that every group has.
+        let waitable = node.several_groups().map_or(usize::MAX, |groups| groups.followers_min());
         let others = status.members.iter().filter(|other| other.id != status.id);
-        let others: Vec<_> = others.filter(|other| !other.is_lost).collect();
+        let others: Vec<_> = others.filter(|other| !other.is_lost).take(waitable).collect();
         let _ = write!(out, "role:master\r\nconnected_slaves:{}\r\n", others.len());
         for (place, other) in others.iter().enumerate() {
             let (host, port) = other.member.client_addr.rsplit_once(':').unwrap_or_default();

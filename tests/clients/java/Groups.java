@@ -118,8 +118,6 @@ public class Groups {
         plain.useSingleServer().setAddress(url).setTimeout(TIMEOUT_MS).setConnectionMinimumIdleSize(2);
         // Otherwise one script renews all locks. Across groups it gets CROSSSLOT, and they expire.
         plain.setLockWatchdogBatchSize(1);
-        // Its WAIT after each lock can name more replicas than the group has. A majority has the lock anyway.
-        cluster.setCheckLockSyncedSlaves(false).setSlavesSyncTimeout(10);
         cluster.useClusterServers().addNodeAddress(url).setTimeout(TIMEOUT_MS).setScanInterval(1000)
             .setMasterConnectionMinimumIdleSize(2).setSlaveConnectionMinimumIdleSize(2);
         var locks = redisson("Redisson", plain);

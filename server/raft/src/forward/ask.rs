@@ -24,8 +24,6 @@ use super::message::{Park, Request, Response};
 use super::parked::Parked;
 use super::read_point::ReadPoint;
 
-/// Maximum time that a client waits for a reachable leader before it gets an error.
-const LEADER_PATIENCE: Duration = Duration::from_millis(1500);
 /// Maximum time for the answer of a leader that was reached. The leader itself gives up on a
 /// proposal a little earlier.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(6);
@@ -110,7 +108,7 @@ impl RaftNode {
             return Err(refusal);
         }
         let (count, bytes) = (items.count(), Bytes::from(items.into_bytes()));
-        let mut until = Instant::now() + LEADER_PATIENCE;
+        let mut until = Instant::now() + self.leader_patience();
         let answer_by = Instant::now() + ANSWER_PATIENCE + extra_time(bytes.len());
         let open = self.tickets.open();
         loop {
@@ -122,7 +120,7 @@ impl RaftNode {
             match refusal {
                 Refusal::NotLeader => {}
                 Refusal::Paused => {
-                    until = Instant::now() + LEADER_PATIENCE;
+                    until = Instant::now() + self.leader_patience();
                     sleep(PAUSED_RETRY).await;
                 }
                 // In a box, as all that is rare here: each proposal would move its bytes.
@@ -131,7 +129,7 @@ impl RaftNode {
                         Some(done) if done.1.len() == count => return Ok(done),
                         // The leader had refused some of them, and only its answer said which.
                         Some(_) => return Err(Refusal::Unknown),
-                        None => until = Instant::now() + LEADER_PATIENCE,
+                        None => until = Instant::now() + self.leader_patience(),
                     }
                 }
                 refusal => return Err(refusal),
@@ -310,7 +308,7 @@ impl RaftNode {
     /// [`Refusal::NotLeader`] if this node leads. Then the command must wait here.
     pub fn park<'a>(&'a self, park: Park) -> BoxFuture<'a, Result<Parked, Refusal>> {
         Box::pin(async move {
-            let until = Instant::now() + LEADER_PATIENCE;
+            let until = Instant::now() + self.leader_patience();
             let request = Request::Park(park);
             loop {
                 if self.leads() {
@@ -427,7 +425,7 @@ impl RaftNode {
         request: &Request,
         again: bool,
     ) -> Result<Response, Refusal> {
-        let mut until = Instant::now() + LEADER_PATIENCE;
+        let mut until = Instant::now() + self.leader_patience();
         let mut reached = false;
         loop {
             if self.leads() {
@@ -448,7 +446,7 @@ impl RaftNode {
             let if_lost = if again { IfLost::AskAgain } else { IfLost::Unknown };
             match self.ask_while_it_leads(id, &member, request, if_lost).await {
                 Ok(Response::Refused(Refusal::Paused)) => {
-                    until = Instant::now() + LEADER_PATIENCE;
+                    until = Instant::now() + self.leader_patience();
                     sleep(PAUSED_RETRY).await;
                     continue;
                 }

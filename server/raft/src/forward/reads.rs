@@ -17,8 +17,6 @@ use super::read_point::{ReadPoint, Reading};
 /// Maximum number of simultaneous requests. A read that arrives meanwhile waits for the next
 /// request, because the answer to an earlier one may be too old for it.
 const QUESTIONS_MAX: usize = 2;
-/// A read that finds no leader is refused after this time.
-const LEADER_PATIENCE: Duration = Duration::from_millis(1500);
 /// Delay before retrying a read during a change of leader.
 const RETRY: Duration = Duration::from_millis(2);
 
@@ -56,7 +54,7 @@ impl RaftNode {
             if let Some(refusal) = self.held() {
                 return Err(refusal);
             }
-            let until = Instant::now() + LEADER_PATIENCE;
+            let until = Instant::now() + self.leader_patience();
             loop {
                 let found = if self.leads() {
                     self.read_barrier().await.map(ReadPoint::Here)

@@ -142,8 +142,15 @@ impl Groups {
 
     /// Whether a node has sent news lately.
     pub(super) fn answers(&self, id: NodeId) -> bool {
-        let at = locked(&self.heard).get(&id).map(|heard| heard.at);
-        id == self.id() || at.is_some_and(|at| at.elapsed() < self.home.lost_after())
+        id == self.id() || self.home.contacts().has_news_within(id, self.home.lost_after())
+    }
+
+    /// The least number of followers that answer in any group.
+    #[must_use]
+    pub fn followers_min(&self) -> usize {
+        let answering =
+            |route: &Route| route.view.voters.iter().filter(|id| self.answers(**id)).count();
+        self.map().routes().iter().map(answering).min().unwrap_or(0).saturating_sub(1)
     }
 
     /// Whether a group has a leader that reaches a majority, as far as this node knows.

@@ -314,6 +314,7 @@ impl Groups {
                     Ok(Reply::Ok)
                 }
                 Ok(Message::News { news }) => {
+                    self.home.contacts().note_news(news.from);
                     let heard = Heard { at: Instant::now(), serves: news.serves };
                     locked(&self.heard).insert(news.from, heard);
                     Ok(if news.map_sum == self.map().sum { Reply::Ok } else { Reply::Nil })
