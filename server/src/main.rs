@@ -131,6 +131,7 @@ async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode 
         tracing::error!("Raft could not be started: {error}");
         return ExitCode::FAILURE;
     }
+    lifecycle::groups::start(&node);
     let addresses = listeners.addresses();
     node.persist.loading.begin(node.clock.now_ms() / 1000);
     saves::follow_settings(&node);

@@ -5,6 +5,7 @@
 
 pub mod backlog;
 pub mod eviction;
+pub mod feeds;
 pub mod holders;
 pub mod lock_queue;
 pub mod monitors;
@@ -33,6 +34,7 @@ use tokio::sync::watch;
 
 use self::backlog::Backlog;
 use self::eviction::Eviction;
+use self::feeds::Feeds;
 use self::holders::Holders;
 use self::monitors::Monitors;
 use self::pause::Pause;
@@ -44,6 +46,10 @@ use crate::observe::Observed;
 use crate::pubsub::Registry as PubSub;
 use crate::session::tracking::Tracking;
 use crate::session::{Registry, Sender};
+
+/// All classes of changes. Without `m` and `n`: misses change nothing, and a new key also has the
+/// event of the command that created it.
+pub const CHANGES: EventClass = EventClass(!(EventClass::KEY_MISS.0 | EventClass::NEW.0));
 
 /// Whether the process is to end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,6 +113,8 @@ pub struct Process {
     pub monitors: Monitors,
     /// CLIENT TRACKING.
     pub tracking: Tracking,
+    /// The changes of groups on other nodes, for tracking clients.
+    pub feeds: Feeds,
     /// Certificates and keys.
     pub tls: Arc<Tls>,
     /// The classes of keyspace events to record. They follow from `notify-keyspace-events`, from
@@ -169,6 +177,7 @@ impl Node {
             quarantine: Quarantine::default(),
             monitors: Monitors::default(),
             tracking: Tracking::default(),
+            feeds: Feeds::default(),
             tls: Arc::default(),
             events: AtomicU32::new(0),
             refreshing: parking_lot::Mutex::new(()),
@@ -217,15 +226,12 @@ impl Node {
 
     /// Updates [`Node::wanted_events`] from the configuration and the tracking clients.
     pub fn refresh_events(&self) {
-        /// All classes of changes. Without `m` and `n`: misses change nothing, and a new key also
-        /// has the event of the command that created it.
-        const CHANGES: u32 = !(EventClass::KEY_MISS.0 | EventClass::NEW.0);
         // Without this lock, the older of two concurrent calls could store its value last.
         let _one_at_a_time = self.refreshing.lock();
         let flags = self.settings.notify_keyspace_events().bits();
         // Without K or E nothing is published, whatever the classes.
         let published = flags & (EventClass::KEYSPACE.0 | EventClass::KEYEVENT.0) != 0;
-        let tracked = if self.tracking.any() { CHANGES } else { 0 };
+        let tracked = if self.tracking.any() { CHANGES.0 } else { 0 };
         // The console shows the last events of locks.
         let shown = if self.settings.admin_port() != 0 { EventClass::LOCK.0 } else { 0 };
         self.events.store(if published { flags } else { 0 } | tracked | shown, Release);

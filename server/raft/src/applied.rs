@@ -14,6 +14,7 @@ use holdfast_engine::time::UnixMillis;
 use tokio::sync::{oneshot, watch};
 
 use super::across::ledger::Ledger;
+use super::feed::Feed;
 use super::types::{LogId, StoredMembership};
 use super::versions::OURS;
 
@@ -67,6 +68,8 @@ pub struct Applied {
     ledger: Mutex<Ledger>,
     /// Whether this node has proposed the entry that is being applied.
     pub(crate) is_proposer: AtomicBool,
+    /// The changed keys, for nodes without a replica.
+    pub feed: Feed,
 }
 
 impl Default for Applied {
@@ -85,6 +88,7 @@ impl Default for Applied {
             protocol: AtomicU8::new(OURS.oldest),
             ledger: Mutex::default(),
             is_proposer: AtomicBool::default(),
+            feed: Feed::default(),
         }
     }
 }

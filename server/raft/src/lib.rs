@@ -11,6 +11,7 @@ pub mod cluster;
 pub mod contacts;
 mod data;
 pub mod disaster;
+pub mod feed;
 pub mod forward;
 pub mod groups;
 pub mod held;

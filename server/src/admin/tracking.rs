@@ -18,15 +18,12 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Answer {
         Err(error) => return error.into(),
     };
     match switch(call.args[2]) {
-        Ok(true) if call.node.several_groups().is_some_and(|groups| !groups.holds_all()) => {
-            let text = "ERR CLIENT TRACKING needs a node that holds every Raft group";
-            return CommandError::known(text).into();
-        }
         Ok(true) => match merged(call.session.tracking.as_deref(), wanted) {
             Ok(choice) => {
                 let client = &call.session.client;
                 client.shown.broken_redirect.store(false, Relaxed);
                 call.node.tracking.begin(client, &choice);
+                call.node.feeds.ask();
                 call.session.tracking = Some(Box::new(choice));
             }
             Err(error) => return error.into(),

@@ -2,6 +2,7 @@
 
 pub mod bind_error;
 pub mod descriptors;
+pub mod groups;
 pub mod limits;
 pub mod locks;
 pub mod raft;

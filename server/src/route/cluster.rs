@@ -208,18 +208,32 @@ pub fn track(
     let reads_tracked = choice.reads() == Reads::Tracked;
     choice.caching = false;
     let client = session.client.id;
+    let remember = |entry: &CommandEntry, args: Args<'_>| {
+        let keys_max = node.settings.tracking_table_max_keys();
+        let _ = entry.row.each_key(args, |index, access| {
+            if access != Access::NotKey {
+                node.tracking.remember(&node.clients, client, args[index], keys_max);
+            }
+        });
+    };
+    if kind == Kind::Exec && reads_tracked && node.several_groups().is_some() {
+        // A read of several slots may borrow a key. The key's next change is in another log than the
+        // read, and may reach this node first.
+        each_queued(session, |entry, args| {
+            if entry.row.flags.has(Flags::READONLY)
+                && crosses_slots(session, (Kind::Read, entry), args)
+            {
+                remember(entry, args);
+            }
+        });
+    }
     match kind {
         Kind::Write | Kind::Exec | Kind::Once => {
             let node = node.replica.raft()?.running()?.id;
             Some(Sender { node, client, reads_tracked })
         }
         Kind::Read if reads_tracked => {
-            let keys_max = node.settings.tracking_table_max_keys();
-            let _ = entry.row.each_key(args, |index, access| {
-                if access != Access::NotKey {
-                    node.tracking.remember(&node.clients, client, args[index], keys_max);
-                }
-            });
+            remember(entry, args);
             None
         }
         _ => None,

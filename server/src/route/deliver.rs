@@ -12,6 +12,7 @@ use holdfast_engine::effects::{Audience, Change, Effects, EventClass, KeyEvent, 
 use holdfast_engine::handler::Command;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::lock::Mode;
+use holdfast_raft::feed::{Changes, Feed};
 use holdfast_raft::forward::Publication;
 
 use super::lazyfree;
@@ -84,29 +85,37 @@ fn relay(node: &Node, audience: Audience, (channel, payload): (&[u8], &[u8])) {
 /// Sends tracking clients invalidations for the keys that changed.
 #[cold]
 fn invalidate(node: &Node, notices: &[Notice], by: Option<&Tracked>) {
-    let mut changed: Vec<(Bytes, Cause)> = Vec::new();
-    for notice in notices {
-        match notice {
-            Notice::Event(event)
-                if event.change == Change::Content
-                    && !event.class.intersects(EventClass::KEY_MISS.with(EventClass::NEW)) =>
-            {
-                let by_server = EventClass::EXPIRED.with(EventClass::EVICTED);
-                let by_server = event.class.intersects(by_server);
-                let cause = if by_server { Cause::Server } else { Cause::Command };
-                changed.push((Bytes::copy_from_slice(&event.key), cause));
-            }
-            Notice::Flushed => node.tracking.flushed(&node.clients),
-            Notice::Event(_)
-            | Notice::Message(_)
-            | Notice::Ready(..)
-            | Notice::StreamExpired(..)
-            | Notice::ReadyDb(_) => {}
-        }
+    if has_flush(notices) {
+        node.tracking.flushed(&node.clients);
     }
+    let changed: Vec<(Bytes, Cause)> = notices.iter().filter_map(changed_key).collect();
     if !changed.is_empty() {
         node.tracking.invalidate(&node.clients, &changed, by);
     }
+}
+
+/// Adds the keys that changed to `changes`, and keeps them for the tracking clients of other nodes.
+#[cold]
+pub(super) fn record_changes(feed: &Feed, notices: &[Notice], mut changes: Changes) {
+    let changed = notices.iter().filter_map(changed_key);
+    changes.changed.extend(changed.map(|(key, cause)| (key, cause == Cause::Server)));
+    changes.is_flush = has_flush(notices);
+    if changes != Changes::default() {
+        feed.record(&changes);
+    }
+}
+
+fn has_flush(notices: &[Notice]) -> bool {
+    notices.iter().any(|notice| matches!(notice, Notice::Flushed))
+}
+
+fn changed_key(notice: &Notice) -> Option<(Bytes, Cause)> {
+    let Notice::Event(event) = notice else { return None };
+    let is_change = event.change == Change::Content
+        && !event.class.intersects(EventClass::KEY_MISS.with(EventClass::NEW));
+    let by_server = event.class.intersects(EventClass::EXPIRED.with(EventClass::EVICTED));
+    let cause = if by_server { Cause::Server } else { Cause::Command };
+    is_change.then(|| (Bytes::copy_from_slice(&event.key), cause))
 }
 
 /// Publishes a keyspace event as `notify-keyspace-events` says.
@@ -177,7 +186,10 @@ fn note_holder(
     let shares = args.iter().skip(4).any(word);
     let mode = if shares { Mode::Shared } else { Mode::Exclusive };
     let token = u64::try_from(*token).unwrap_or(0);
-    node.replica.holders.note((db, args[1]), (token, mode), client, node.now());
+    // The grant may be that of another group, while the log of this one is idle.
+    let raft = node.several_groups().and(node.replica.raft());
+    let now = raft.map_or_else(|| node.now(), |raft| raft.clock());
+    node.replica.holders.note((db, args[1]), (token, mode), client, now);
 }
 
 /// Removes expired keys that a read has met. This also publishes their `expired` events.

@@ -27,7 +27,6 @@ use crate::context;
 use crate::node::Node;
 use crate::node::holders::Holders;
 use crate::node::replica::Replica;
-use crate::session::Kill;
 
 fn member_of(raft: &RaftNode) -> &Member {
     let surroundings: &dyn Any = raft.surroundings();
@@ -155,15 +154,6 @@ impl Machine for Server {
 
     fn started(&self, raft: &Arc<RaftNode>) {
         (self.start_tasks)(raft);
-    }
-
-    fn lacks_replicas(&self) {
-        // They would miss invalidations. A client drops its cache when it is disconnected.
-        if self.home.tracking.any() {
-            let clients = self.home.clients.all();
-            let tracking = clients.iter().filter(|client| self.home.tracking.is_on(client.id));
-            tracking.for_each(|client| client.kill(Kill::Now));
-        }
     }
 
     fn read(&self, raft: &RaftNode, decoder: &Decoder<'_>, now: UnixMillis) -> Outcome {

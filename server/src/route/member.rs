@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use holdfast_commands::hash::expire::HSWEEP;
 use holdfast_engine::effects::{Audience, Effects, EventClass};
@@ -14,6 +15,7 @@ use holdfast_engine::host::{CallEnd, Host};
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::{CommandError, CommandResult};
 use holdfast_raft::batch::Sender;
+use holdfast_raft::feed::{Changes, Feed};
 use holdfast_raft::forward::turns::Turns;
 use holdfast_raft::forward::{Park, Request, Response};
 use holdfast_raft::threads::hold_thread;
@@ -22,10 +24,10 @@ use parking_lot::Mutex;
 
 use super::live::Live;
 use super::table::{Runner, table};
-use super::track::track_reads;
+use super::track::{each_use, track_reads};
 use super::{deliver, forwarded, from_script, rights, shared};
 use crate::acl::{User, Users};
-use crate::node::Node;
+use crate::node::{CHANGES, Node};
 use crate::observe::Counter;
 use crate::session::tracking::{Reads, Tracked};
 
@@ -81,9 +83,17 @@ impl Member {
         Live::new(&self.node)
     }
 
+    /// The feed of this replica, if a node has subscribed to it.
+    fn feed(&self) -> Option<&Feed> {
+        Some(&self.node.replica.log_time()?.feed).filter(|feed| feed.is_wanted())
+    }
+
     /// Counts and sends the effects of an entry. `by` is the client that proposed them, if it is a
-    /// tracking client of this node.
-    fn deliver_by(&self, effects: &mut Effects, by: Option<&Tracked>) {
+    /// tracking client of this node. `changes` names it if it is one of another node.
+    fn deliver_by(&self, effects: &mut Effects, by: Option<&Tracked>, changes: Changes) {
+        if let Some(feed) = self.feed() {
+            deliver::record_changes(feed, &effects.notices, changes);
+        }
         self.node.changes.fetch_add(std::mem::take(&mut effects.changes), Relaxed);
         let expired = std::mem::take(&mut effects.expired_keys);
         if expired > 0 {
@@ -111,7 +121,32 @@ impl TrackedClient for Proposer<'_> {
     }
 
     fn deliver(&self, effects: &mut Effects) {
-        self.member.deliver_by(effects, Some(&self.tracked));
+        self.member.deliver_by(effects, Some(&self.tracked), Changes::default());
+    }
+}
+
+/// A tracking client of another node, which may depend on the feed, while its proposal is applied.
+struct RemoteProposer<'a> {
+    member: &'a Member,
+    sender: Sender,
+    used: Mutex<Vec<(Bytes, bool)>>,
+}
+
+impl TrackedClient for RemoteProposer<'_> {
+    fn runs(&self, args: &[&[u8]]) {
+        if self.sender.reads_tracked
+            && let Ok(entry) = table().resolve(args)
+        {
+            each_use(entry.row, args, |(key, is_read)| {
+                self.used.lock().push((Bytes::copy_from_slice(key), is_read));
+            });
+        }
+    }
+
+    fn deliver(&self, effects: &mut Effects) {
+        let client = Some((self.sender.node, self.sender.client));
+        let used = std::mem::take(&mut *self.used.lock());
+        self.member.deliver_by(effects, None, Changes { client, used, ..Changes::default() });
     }
 }
 
@@ -178,20 +213,22 @@ impl Surroundings for Member {
     }
 
     fn wanted_events(&self) -> EventClass {
-        deliver::wanted_events(&self.node)
+        let wanted = deliver::wanted_events(&self.node);
+        if self.feed().is_some() { wanted.with(CHANGES) } else { wanted }
     }
 
     fn deliver(&self, effects: &mut Effects) {
-        self.deliver_by(effects, None);
+        self.deliver_by(effects, None, Changes::default());
     }
 
     fn tracked_client(&self, sender: Sender) -> Option<Arc<dyn TrackedClient + '_>> {
         let this = self.node.replica.raft()?.running()?.id;
-        (sender.node == this).then(|| {
-            let reads = if sender.reads_tracked { Reads::Tracked } else { Reads::Untracked };
-            let tracked = Tracked::new(sender.client, reads);
-            Arc::new(Proposer { member: self, tracked }) as Arc<dyn TrackedClient + '_>
-        })
+        if sender.node != this {
+            self.feed()?;
+            return Some(Arc::new(RemoteProposer { member: self, sender, used: Mutex::default() }));
+        }
+        let reads = if sender.reads_tracked { Reads::Tracked } else { Reads::Untracked };
+        Some(Arc::new(Proposer { member: self, tracked: Tracked::in_log(sender.client, reads) }))
     }
 
     fn hand_over(&self) {

@@ -37,6 +37,7 @@ pub enum Reads {
 pub struct Tracked {
     client_id: u64,
     reads: Reads,
+    is_in_log: bool,
     keys: Mutex<Keys>,
 }
 
@@ -55,7 +56,13 @@ impl Tracked {
     /// A command that is about to run.
     #[must_use]
     pub fn new(client_id: u64, reads: Reads) -> Self {
-        Self { client_id, reads, keys: Mutex::default() }
+        Self { client_id, reads, is_in_log: false, keys: Mutex::default() }
+    }
+
+    /// A command in a Raft log. The keys of the client's later reads may be in the table already.
+    #[must_use]
+    pub fn in_log(client_id: u64, reads: Reads) -> Self {
+        Self { is_in_log: true, ..Self::new(client_id, reads) }
     }
 
     /// The client.
@@ -311,8 +318,12 @@ impl Tracking {
     fn take(&self, key: &Bytes, cause: Cause, by: Option<&Tracked>) -> Option<BTreeSet<u64>> {
         if let Some(tracked) = by.filter(|_| cause == Cause::Command) {
             let caller = tracked.client_id;
+            // The entry may be that of a later read, and with NOLOOP the client would not learn that
+            // it is gone.
+            let stays = tracked.is_in_log
+                && self.trackers.get(&caller).is_some_and(|tracker| tracker.no_loop);
             let mut noted = tracked.keys.lock();
-            if noted.current.contains(&key[..]) {
+            if stays || noted.current.contains(&key[..]) {
                 let mut entry = self.keys.get_mut(key)?;
                 if entry.contains(&caller) {
                     let mut readers = std::mem::replace(&mut *entry, BTreeSet::from([caller]));
@@ -348,6 +359,12 @@ impl Tracking {
     /// Tells one client that all keys may have changed.
     pub fn invalidate_all(&self, clients: &Registry, client_id: u64) {
         let message = Arc::new(PushMessage::invalidation_of_all());
+        self.tell(clients, client_id, (Cause::Server, None), &message);
+    }
+
+    /// Tells one client that a key may have changed.
+    pub fn invalidate_one(&self, clients: &Registry, client_id: u64, key: &[u8]) {
+        let message = Arc::new(PushMessage::invalidation([&Bytes::copy_from_slice(key)]));
         self.tell(clients, client_id, (Cause::Server, None), &message);
     }
 

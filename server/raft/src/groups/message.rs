@@ -28,6 +28,8 @@ pub(super) enum Message {
     Fetch { id: u64, group: GroupId },
     /// For any node: drop the snapshots of a backup.
     Cancel { id: u64 },
+    /// For the node that leads a group: the next changes of a subscription. Nil if it begins now.
+    Changes { id: u64, group: GroupId },
 }
 
 /// What an operator wants of a group. An order can be repeated.
@@ -77,6 +79,7 @@ wire_enum!(Message:
     5 => Capture { id, group, next },
     6 => Fetch { id, group },
     7 => Cancel { id },
+    8 => Changes { id, group },
 );
 
 impl Message {

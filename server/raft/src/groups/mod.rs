@@ -6,11 +6,13 @@
 //! - Where things are: `map`, kept up to date by `gossip`; `directory` and `replicas` for this node.
 //! - Clients: `router` sends each proposal to its group, `query` each read. `plan` divides a
 //!   transaction across groups, `commit` runs it, and `merge` makes one reply of its parts.
+//!   `changes` brings invalidations to nodes without a replica.
 //! - Operators: `operate` splits and moves by sending `orders` to leaders; `balance` chooses them.
 //!   `backup` writes all groups to one file.
 
 mod backup;
 mod balance;
+mod changes;
 mod commit;
 pub(crate) mod directory;
 mod gossip;

@@ -37,9 +37,6 @@ pub trait Machine: Send + Sync {
     /// Called once the Raft of a further replica runs.
     fn started(&self, raft: &Arc<RaftNode>);
 
-    /// Called after a change of the map, if this node is not a member of every group.
-    fn lacks_replicas(&self);
-
     /// Runs the command that `decoder` has just read, on a replica's data at the time `now`.
     fn read(&self, raft: &RaftNode, decoder: &Decoder<'_>, now: UnixMillis) -> Outcome;
 
@@ -177,12 +174,6 @@ impl Groups {
         rafts.filter(|raft| raft.running().is_some()).map(Arc::clone).collect()
     }
 
-    /// Whether this node is a member of every group.
-    #[must_use]
-    pub fn holds_all(&self) -> bool {
-        self.map().routes().iter().all(|route| route.view.id == 0 || route.view.has(self.id()))
-    }
-
     /// Whether this node has caught up in every group in which it votes, see
     /// [`RaftNode::has_caught_up`].
     #[must_use]
@@ -263,9 +254,6 @@ impl Groups {
         }
         drop(views);
         self.home.directory.announce();
-        if !self.holds_all() {
-            self.machine.lacks_replicas();
-        }
     }
 
     fn route(&self, view: &GroupView, replica: Option<Arc<RaftNode>>) -> Route {
@@ -304,6 +292,7 @@ impl Groups {
                 }
                 Ok(Message::Capture { id, group, next }) => self.capture((id, group), next).await,
                 Ok(Message::Fetch { id, group }) => self.fetch((id, group)).await,
+                Ok(Message::Changes { id, group }) => self.serve_changes(id, group).await,
                 Ok(Message::Cancel { id }) => {
                     locked(&self.captures).retain(|(of, _), _| *of != id);
                     Ok(Reply::Ok)

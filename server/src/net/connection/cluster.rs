@@ -156,6 +156,8 @@ pub(super) enum Wait {
     /// Until this node has delivered the messages of its clients' writes. Then the command is
     /// submitted again.
     OwnWrites,
+    /// As `OwnWrites`, and until the changes of groups on other nodes arrive here.
+    Feeds,
 }
 
 /// Sends commands through the log of a cluster.
@@ -231,6 +233,9 @@ impl Lane for ThroughLog {
             return Submitted::Done;
         }
         if kind == Kind::Local {
+            if has_groups && !self.caught_up && entry.full_name == "client|tracking" {
+                return Submitted::Wait(Wait::Feeds);
+            }
             if !leads && !self.caught_up && must_catch_up(node, raft, parts.session, entry) {
                 return Submitted::Wait(Wait::OwnWrites);
             }
@@ -325,6 +330,12 @@ impl Lane for ThroughLog {
                 connection.aside.push_front(command);
                 self.caught_up = true;
                 connection.learn_scripts(raft).await
+            }
+            Wait::Feeds => {
+                connection.aside.push_front(command);
+                self.caught_up = true;
+                connection.waiting_for(route::feeds::begin(Arc::clone(&connection.node))).await?;
+                connection.catch_up(raft).await
             }
             Wait::OwnWrites => {
                 connection.aside.push_front(command);

@@ -70,10 +70,11 @@ impl Connection {
     pub(super) fn note_reply(&self, entry: &CommandEntry, args: Args<'_>, reply: &Reply) {
         if matches!(reply, Reply::Record(_))
             && let Some(raft) = groups::raft_of_keys(&self.node, entry.row, args)
-            && raft.running().is_some()
         {
             let (client, db) = (&self.session.client, self.session.db);
-            deliver::note_grant(groups::node_of(&raft), client, (entry.row, args), db, reply);
+            // Without a replica of the group, its leader finds the holder in group 0.
+            let node = raft.running().map_or(&self.node, |_| groups::node_of(&raft));
+            deliver::note_grant(node, client, (entry.row, args), db, reply);
         } else if !reply.is_error() {
             groups::remember_script(&self.node, entry, args);
         }

@@ -74,6 +74,7 @@ impl Connection {
             }
         }
         let command = fixed.as_ref().unwrap_or(command);
+        let mut has_polled = false;
         let reply = loop {
             let waited_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
             let borrowed: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
@@ -87,7 +88,10 @@ impl Connection {
                 }
                 Some(raft) if !reads => self.wait_at_leader(&raft, entry, &command, until).await?,
                 // A read of a group that this node does not hold is repeated until it finds something.
-                _ => Waited::Again,
+                _ => {
+                    has_polled = reads;
+                    Waited::Again
+                }
             };
             match waited {
                 Waited::Served(reply) => break reply,
@@ -113,6 +117,13 @@ impl Connection {
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         self.note_reply(entry, &args, &reply);
         self.answer_in_order(entry, &args, &reply);
+        if has_polled && self.session.tracking.is_some() {
+            // The invalidation by the change that ended the wait may have overtaken the reply.
+            let (node, id) = (&self.node, self.session.client.id);
+            entry
+                .row
+                .each_named_key(&args, |key| node.tracking.invalidate_one(&node.clients, id, key));
+        }
         self.session.client.hold_pushes(false);
         Ok(())
     }
