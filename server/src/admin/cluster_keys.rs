@@ -1,5 +1,7 @@
 //! CLUSTER's subcommands about the hash slots of keys.
 
+use std::sync::Arc;
+
 use holdfast_commands::keys::browse::SCAN;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
@@ -11,11 +13,13 @@ use holdfast_engine::slots::{SLOTS, slot_of};
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::RaftNode;
+use holdfast_raft::batch::Items;
+use holdfast_raft::{Outcome, RaftNode, Refusal};
 
 use crate::context;
 use crate::node::Node;
-use crate::route::{Answer, Call, groups};
+use crate::route::waiting::Later;
+use crate::route::{Answer, Call, Waiting, groups};
 
 /// Keys per step when all keys are scanned.
 const SCAN_STEP: &[u8] = b"1000";
@@ -205,18 +209,17 @@ fn parse_cursor(text: &[u8]) -> Option<(Option<&[u8]>, &[u8])> {
 }
 
 /// `CLUSTERSCAN cursor [MATCH pattern] [COUNT count] [TYPE type] [SLOT slot]`: the next cursor, and
-/// some keys. One shard has all slots, so that the whole database is scanned at once, not slot by
-/// slot; with SLOT, the keys of other slots are left out.
+/// some keys. Any node scans the whole database in all groups at once, not slot by slot.
+/// With SLOT, the keys of other slots are left out.
 pub(super) fn cluster_scan(call: &mut Call<'_>) -> Answer {
-    match scan_slots(call) {
-        Ok(reply) => reply.into(),
-        Err(error) => error.into(),
-    }
+    scan_slots(call).unwrap_or_else(Answer::from)
 }
 
-fn scan_slots(call: &Call<'_>) -> Result<Reply, CommandError> {
+fn scan_slots(call: &Call<'_>) -> Result<Answer, CommandError> {
     raft_of(call)?;
-    call.node.needs_one_group("CLUSTERSCAN").map_or(Ok(()), Err)?;
+    if call.in_transaction {
+        call.node.needs_one_group("CLUSTERSCAN in a transaction").map_or(Ok(()), Err)?;
+    }
     let (tag, cursor) =
         parse_cursor(call.args[1]).ok_or(CommandError::known("ERR Invalid cursor"))?;
     let (mut slot, mut args) = (None, vec![SCAN.name.as_bytes(), cursor]);
@@ -232,24 +235,47 @@ fn scan_slots(call: &Call<'_>) -> Result<Reply, CommandError> {
     if slot.is_some_and(|slot| tag.is_some_and(|tag| slot_of(tag) != slot)) {
         return Err(CommandError::known("ERR Cursor slot mismatch with SLOT argument"));
     }
+    let tag = tag.map_or_else(|| tag_of(slot.unwrap_or(0)), <[u8]>::to_vec);
+    if let Some(groups) = call.node.several_groups().map(Arc::clone) {
+        let mut items = Items::default();
+        items.command(call.session.db, Touch::No, &args);
+        return Ok(Answer::Wait(Waiting::Later(Later(Box::pin(async move {
+            match groups.run(items).await.pop() {
+                Some(Ok(Outcome::Reply { reply, .. })) => page(reply, slot, &tag),
+                Some(Err(refusal)) => Reply::error(CommandError::from(refusal)),
+                _ => Reply::error(CommandError::from(Refusal::NoQuorum)),
+            }
+        })))));
+    }
     let context = context::new(call.session.db, call.node.now(), Touch::No);
     let mut effects = Effects::new(EventClass::NONE);
     let engine = &call.node.replica.engine;
     let reply = engine.run(&SCAN, &args, context, &Alone, &mut effects).reply;
-    let Reply::Array(parts) = &reply else { return Ok(reply) };
-    let [Reply::Bulk(next), Reply::Bulks(keys)] = parts.as_slice() else { return Ok(reply) };
-    let keys = keys.iter().flatten().filter(|key| slot.is_none_or(|slot| slot_of(key) == slot));
-    let keys = Reply::Bulks(keys.collect());
+    Ok(page(reply, slot, &tag).into())
+}
+
+/// Turns a reply of SCAN into one of CLUSTERSCAN.
+fn page(reply: Reply, slot: Option<u16>, tag: &[u8]) -> Reply {
+    let Reply::Array(parts) = &reply else { return reply };
+    let [Reply::Bulk(next), keys] = parts.as_slice() else { return reply };
+    let is_wanted = |key: &[u8]| slot.is_none_or(|slot| slot_of(key) == slot);
+    let keys = match keys {
+        Reply::Bulks(keys) => {
+            Reply::Bulks(keys.iter().flatten().filter(|key| is_wanted(key)).collect())
+        }
+        // The keys of several groups.
+        Reply::Array(keys) => {
+            let keys = keys.iter().filter(|key| matches!(key, Reply::Bulk(key) if is_wanted(key)));
+            Reply::Array(keys.cloned().collect())
+        }
+        _ => return reply,
+    };
     let next = if next[..] == *b"0" {
         next.to_vec()
     } else {
-        let tag = match tag {
-            Some(tag) => tag.to_vec(),
-            None => tag_of(slot.unwrap_or(0)),
-        };
-        [format!("{CURSOR_MARK}-{{").as_bytes(), &tag, b"}-", next].concat()
+        [format!("{CURSOR_MARK}-{{").as_bytes(), tag, b"}-", next].concat()
     };
-    Ok(Reply::Array(vec![Reply::bulk(&next), keys]))
+    Reply::Array(vec![Reply::bulk(&next), keys])
 }
 
 /// A short text in this slot, by which clients find its node.
