@@ -19,6 +19,7 @@ const FAMILIES: &[&[ServerCommand]] = &[
     crate::admin::migrate::ROWS,
     crate::admin::persistence::ROWS,
     crate::admin::raft::ROWS,
+    crate::admin::raft_status::ROWS,
     crate::admin::replication::ROWS,
     crate::admin::reports::ROWS,
     crate::admin::script::ROWS,

@@ -63,6 +63,14 @@ groups:
           summary: "{{ $labels.instance }} knows of no leader"
           description: Its clients get CLUSTERDOWN. Bring back a majority of the members.
 
+      - alert: HoldfastGroupDown
+        expr: holdfast_raft_group_has_quorum == 0
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} sees no majority in group {{ $labels.group }}"
+          description: Its slots answer CLUSTERDOWN. RAFT.GROUP LIST names the nodes to bring back.
+
       - alert: HoldfastMemberLost
         expr: holdfast_raft_peer_last_contact_seconds > 30
         for: 1m

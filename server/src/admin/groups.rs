@@ -17,12 +17,12 @@ use crate::route::{Answer, At, Call, ServerCommand};
 
 type Answered = Result<Answer, CommandError>;
 
-fn group_id(text: &[u8]) -> Result<GroupId, CommandError> {
+pub(super) fn group_id(text: &[u8]) -> Result<GroupId, CommandError> {
     let id = integer_text(text).and_then(|id| GroupId::try_from(id).ok());
     id.ok_or(CommandError::known("ERR not the number of a group"))
 }
 
-fn number(number: u64) -> Reply {
+pub(super) fn number(number: u64) -> Reply {
     Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
 }
 

@@ -27,6 +27,7 @@ pub mod memory;
 pub mod migrate;
 pub mod persistence;
 pub mod raft;
+pub mod raft_status;
 pub mod replication;
 pub mod reports;
 pub mod script;

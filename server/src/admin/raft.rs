@@ -1,4 +1,4 @@
-//! RAFT.CLUSTER, RAFT.NODE, RAFT.TRANSFER_LEADER, RAFT.STATUS, and INFO's section about Raft.
+//! RAFT.CLUSTER, RAFT.NODE, RAFT.TRANSFER_LEADER, and INFO's section about Raft.
 //!
 //! The names are those of RedisRaft. Commands that take time answer later; their connection waits
 //! without holding a thread.
@@ -13,7 +13,7 @@ use holdfast_engine::handler::options::is;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::RaftNode;
-use holdfast_raft::cluster::{MemberStatus, Status};
+use holdfast_raft::cluster::Status;
 use holdfast_raft::groups::{GROUPS_MAX, Groups};
 use holdfast_raft::transport::socket::{Encryption, Mode};
 use holdfast_raft::types::Member;
@@ -34,7 +34,7 @@ const ANSWER_LEN_MAX: usize = 256 << 10;
 const JOIN_TRIES: usize = 20;
 const JOIN_RETRY: Duration = Duration::from_millis(150);
 
-fn raft_of(call: &Call<'_>) -> Result<Arc<RaftNode>, CommandError> {
+pub(super) fn raft_of(call: &Call<'_>) -> Result<Arc<RaftNode>, CommandError> {
     call.node.replica.raft().map(Arc::clone).ok_or(OFF)
 }
 
@@ -352,88 +352,11 @@ fn once(call: &mut Call<'_>) -> Answer {
     }
 }
 
-/// `RAFT.STATUS`
-fn status(call: &mut Call<'_>) -> Answer {
-    let raft = match raft_of(call) {
-        Ok(raft) => raft,
-        Err(error) => return error.into(),
-    };
-    let status = raft.status();
-    let text = |text: &str| Reply::bulk(text.as_bytes());
-    let number = |number: u64| Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX));
-    let pair = |name: &str, value| (Reply::bulk(name.as_bytes()), value);
-    // Text, because RESP2 has no fractions.
-    let sync_ms = |us: u64| match us {
-        0 => Reply::Nil,
-        _ => text(&format!("{:.3}", us as f64 / 1000.0)),
-    };
-    let members = status.members.iter().map(|other| {
-        Reply::Map(vec![
-            pair("node_id", number(other.id)),
-            pair("addr", text(&other.member.client_addr)),
-            pair("raft_addr", text(&other.member.raft_addr)),
-            pair("voter", text(yes_no(other.voter))),
-            pair("role", text(role_of(&status, other))),
-            pair("lag", other.lag.map_or(Reply::Nil, |lag| number(lag.entries))),
-            pair("lag_bytes", other.lag.map_or(Reply::Nil, |lag| number(lag.bytes))),
-            pair("last_contact_ms", other.silent_ms.map_or(Reply::Nil, number)),
-            pair("version", text(&other.own.version)),
-            pair("sync_p50_ms", sync_ms(other.own.sync_us.0)),
-            pair("sync_p99_ms", sync_ms(other.own.sync_us.1)),
-            pair("disk_free_bytes", number(other.own.disk_free)),
-            pair("snapshot_received_bytes", number(other.own.receives.0)),
-            pair("snapshot_bytes", number(other.own.receives.1)),
-        ])
-    });
-    let members = Reply::Array(members.collect());
-    let own = raft.own();
-    let (log_len, snapshot_len) = raft.disk_use().unwrap_or_default();
-    Reply::Map(vec![
-        pair("role", text(status.role)),
-        pair("node_id", number(status.id)),
-        pair("cluster_id", text(&format!("{:016x}", status.cluster))),
-        pair("term", number(status.term)),
-        pair("leader_id", number(status.leader.as_ref().map_or(0, |leader| leader.0))),
-        pair("leader", text(leader_addr(&status))),
-        pair("quorum", text(yes_no(status.quorum))),
-        pair("last_index", number(status.last_index)),
-        pair("commit_index", number(status.commit_index)),
-        pair("applied_index", number(status.applied_index)),
-        pair("snapshot_index", number(status.snapshot_index)),
-        pair("held_entry", status.held.as_ref().map_or(Reply::Nil, |held| number(held.index))),
-        pair("held_command", text(status.held.as_ref().map_or("", |held| &held.command))),
-        pair("error", text(status.failed.as_deref().unwrap_or(""))),
-        pair("members", members),
-        pair("version", text(env!("CARGO_PKG_VERSION"))),
-        pair("protocol", number(u64::from(status.protocol))),
-        pair("log_bytes", number(log_len)),
-        pair("snapshot_bytes", number(snapshot_len)),
-        pair("disk_free_bytes", number(own.disk_free)),
-        pair("sync_p50_ms", sync_ms(own.sync_us.0)),
-        pair("sync_p99_ms", sync_ms(own.sync_us.1)),
-        pair("leader_changes", number(call.node.observe.elections.count())),
-        pair(
-            "groups",
-            Reply::count(call.node.groups.get().map_or(0, |all| all.look().routes().len())),
-        ),
-    ])
-    .into()
-}
-
-/// The role of a member, as this node sees it.
-fn role_of(status: &Status, member: &MemberStatus) -> &'static str {
-    match &status.leader {
-        Some((id, _)) if *id == member.id => "leader",
-        _ if member.voter => "follower",
-        _ => "learner",
-    }
-}
-
 pub(super) fn yes_no(yes: bool) -> &'static str {
     if yes { "yes" } else { "no" }
 }
 
-fn leader_addr(status: &Status) -> &str {
+pub(super) fn leader_addr(status: &Status) -> &str {
     status.leader.as_ref().map_or("", |leader| leader.1.client_addr.as_str())
 }
 
@@ -686,15 +609,5 @@ pub const ROWS: &[ServerCommand] = &[
             .differs("ours: makes the retry of a write safe whose outcome was unknown"),
         At::Once,
         once,
-    ),
-    ServerCommand::new(
-        Command::server("raft.status", 1, Group::Cluster)
-            .flags(Flags::NOSCRIPT)
-            .flags(Flags::LOADING)
-            .flags(Flags::STALE)
-            .doc("7.2.4", "O(1)", "", "Returns the state of the cluster as this node sees it.")
-            .differs("ours"),
-        At::Here,
-        status,
     ),
 ];

@@ -183,6 +183,11 @@ function showStatus(now) {
   const { raft, memory, locks: held, disk, refused } = now;
   setText($("node"), `${raft ? `node ${raft.id}, ` : ""}port ${now.port}, version ${now.version}`);
   const facts = [["Ready", now.ready ? "yes" : `no: ${now.reason}`, now.ready]];
+  const groups = raft?.groups?.length > 1 ? raft.groups : [];
+  if (groups.length) {
+    const up = groups.filter((group) => group.quorum).length;
+    facts.push(["Groups with a quorum", `${up} of ${groups.length}`, up === groups.length]);
+  }
   if (raft) {
     facts.push(
       ["Role", raft.role],
@@ -220,23 +225,30 @@ function showStatus(now) {
     place.children[1].className = good === false ? "bad" : "";
   });
   $("members-section").hidden = $("elections-section").hidden = !raft;
+  $("groups-section").hidden = $("member-groups").hidden = !groups.length;
   if (raft) {
-    showMembers(raft);
+    showMembers(raft, groups);
+    arrange($("groups"), groups.map((group) => groupRow(group, raft.members)));
     showList($("elections"), raft.elections.map((one) =>
       `${time(one.unix_s * 1000)}: node ${one.leader} leads, after ${duration(one.took_ms)} without a leader`));
   }
 }
 
-function showMembers(raft) {
+/** `groups` is empty in a cluster of one group. */
+function showMembers(raft, groups) {
   const rows = raft.members.map((member) => {
-    const row = rowOf($("members"), member.id, ["Id", "Address", "Role", "Last contact", "Lag", ""]);
+    const row = rowOf($("members"), member.id, ["Id", "Address", "Role", "Last contact", "Lag", "Groups", ""]);
+    const held = groups.filter((group) => [...group.voters, ...group.learners].includes(member.id));
+    const led = held.filter((group) => group.quorum && group.leader === member.id);
     fill(row, [
       String(member.id),
       member.addr,
       member.role,
       `${duration(member.last_contact_ms)}${member.lost ? ": lost" : ""}`,
       member.lag === null ? "?" : `${number(member.lag)} entries`,
+      `holds ${held.length}, leads ${led.length}`,
     ]);
+    row.children[5].hidden = !groups.length;
     row.children[3].className = member.lost ? "bad" : "";
     if (!row.lastElementChild.children.length) {
       const name = `node ${member.id} at ${member.addr}`;
@@ -246,15 +258,56 @@ function showMembers(raft) {
         }
       }).setAttribute("aria-label", `Hand leadership over to ${name}`);
       button(row, "Remove", async () => {
-        if (await confirmed("Remove a member", `The cluster forgets ${name}. It needs an empty directory to join again.`, member.addr)) {
+        const first = $("groups-section").hidden ? "" : "Its groups are first copied to other nodes. That goes on even if this page stops waiting. ";
+        if (await confirmed("Remove a member", `${first}The cluster forgets ${name}. It needs an empty directory to join again.`, member.addr)) {
+          notice(`Removing ${name}`, "");
           await act(() => `${name} was removed`, ["RAFT.NODE", "REMOVE", String(member.id)]);
         }
       }, "danger").setAttribute("aria-label", `Remove ${name}`);
     }
     row.lastElementChild.firstElementChild.disabled = member.role !== "follower";
+    row.lastElementChild.firstElementChild.hidden = groups.length > 0;
     return row;
   });
   arrange($("members"), rows);
+}
+
+function groupRow(group, members) {
+  const row = rowOf($("groups"), group.id, ["Group", "Slots", "Leader", "Voters", "Learners", "Quorum", "On this node", "Hand over to"]);
+  const { replica, voters } = group;
+  const isLost = (id) => members.some((member) => member.id === id && member.lost);
+  const nodes = (ids) => ids.map((id) => `${id}${isLost(id) ? " (lost)" : ""}`).join(", ") || "none";
+  const fault = replica?.held_entry ? `held at entry ${replica.held_entry}: ${replica.held_command}` : replica?.error;
+  fill(row, [
+    String(group.id),
+    `${group.first_slot}-${group.last_slot}`,
+    group.quorum ? `node ${group.leader}` : "none",
+    nodes(voters),
+    nodes(group.learners),
+    group.quorum ? "yes" : "no",
+    fault || (replica ? `${replica.role}, at entry ${number(replica.applied_index)}` : "no replica"),
+  ]);
+  row.children[3].className = voters.some(isLost) ? "bad" : "";
+  row.children[5].className = group.quorum ? "" : "bad";
+  row.children[6].className = fault ? "bad" : "";
+  // The buttons stay while the voters do, so that they keep the focus.
+  if (row.voters !== voters.join()) {
+    row.voters = voters.join();
+    row.lastElementChild.replaceChildren();
+    for (const id of voters) {
+      button(row, String(id), () => handGroupOver(group.id, id)).setAttribute("aria-label", `Hand group ${group.id} over to node ${id}`);
+    }
+  }
+  voters.forEach((id, at) => {
+    row.lastElementChild.children[at].disabled = !group.quorum || id === group.leader || isLost(id);
+  });
+  return row;
+}
+
+async function handGroupOver(group, node) {
+  if (await confirmed(`Hand group ${group} over`, `To node ${node}. Clients of this group wait for a moment.`, String(node))) {
+    await act(() => `node ${node} leads group ${group} now`, ["RAFT.GROUP", "TRANSFER", String(group), String(node)]);
+  }
 }
 
 // ---- Locks ----

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_raft::RaftNode;
+use holdfast_raft::groups::{Groups, Route};
 use holdfast_store::durations::Durations;
 use serde_json::{Value, json};
 
@@ -140,5 +141,38 @@ fn raft(node: &Node, raft: &RaftNode) -> Value {
         "leader_changes_24h": elections.len(),
         "elections": shown,
         "log": raft.log_syncs().map(syncs),
+        "groups": node.groups.get().map(|all| raft_groups(all)),
+    })
+}
+
+/// The groups in the order of their slots. `replica` is null if this node holds none.
+fn raft_groups(groups: &Groups) -> Value {
+    let group = |route @ Route { view, .. }: &Route| {
+        json!({
+            "id": view.id,
+            "first_slot": view.slots.first,
+            "last_slot": view.slots.last(),
+            "leader": (view.leader != 0).then_some(view.leader),
+            "term": view.term,
+            "quorum": groups.is_up(route),
+            "voters": view.voters,
+            "learners": view.learners,
+            "replica": groups.replica(view.id).map(|raft| replica(&raft)),
+        })
+    };
+    groups.look().routes().iter().map(group).collect()
+}
+
+fn replica(raft: &RaftNode) -> Value {
+    let status = raft.status();
+    json!({
+        "role": status.role,
+        "commit_index": status.commit_index,
+        "applied_index": status.applied_index,
+        "snapshot_index": status.snapshot_index,
+        "prepared": raft.open_transactions().0,
+        "held_entry": status.held.as_ref().map(|held| held.index),
+        "held_command": status.held.as_ref().map(|held| &held.command),
+        "error": status.failed,
     })
 }

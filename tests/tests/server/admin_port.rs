@@ -6,9 +6,10 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::server::{Kind, Server, free_port, is_available};
 use holdfast_tests::wait::wait_until;
+use serde_json::{Value, json};
 
 const BEARER: &str = "Authorization: Bearer s3cret";
 
@@ -296,6 +297,30 @@ fn members_tell_how_far_apart_they_are_and_what_they_pass_on() {
     let (_, page) = Admin::at(ports[follower]).get("/metrics", &[]);
     let failed = metric(&page, "holdfast_raft_forwarded_commands_failed_total");
     assert!(failed.is_some_and(|count| count >= 1.0), "{page}");
+}
+
+#[test]
+fn status_and_metrics_show_groups_that_the_node_lacks() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let mut cluster = Cluster::with_groups(&[Place::default()], 2, &["--raft-replicas", "1"]);
+    let port = free_port();
+    cluster.add(&["--raft-replicas", "1", "--admin-port", &port.to_string()]);
+    let admin = Admin::at(port);
+    let group = || {
+        let (_, page) = admin.get("/status", &[]);
+        let status: Value = serde_json::from_str(page.split_once("\r\n\r\n").unwrap().1).unwrap();
+        let fields = ["id", "first_slot", "voters", "replica", "quorum"];
+        json!(fields.map(|name| &status["raft"]["groups"][1][name]))
+    };
+    wait_until("the group serves", || group() == json!([1, 8192, [1], null, true]));
+    cluster.nodes[0].kill();
+    wait_until("the group is down", || group() == json!([1, 8192, [1], null, false]));
+    let (_, page) = admin.get("/metrics", &[]);
+    let of = |name, id| metric(&page, &format!("holdfast_raft_group_{name}{{group=\"{id}\"}}"));
+    assert_eq!((of("has_quorum", 1), of("slots", 1)), (Some(0.0), Some(8192.0)));
+    assert!(of("applied_index", 0).is_some() && of("applied_index", 1).is_none(), "{page}");
 }
 
 #[test]

@@ -71,6 +71,7 @@ pub(super) fn collect(node: &Node, raft: &RaftNode, out: &mut Families) {
     members(&status, out);
     if let Some(all) = node.several_groups() {
         groups(all, out);
+        replicas(all, out);
     }
     round_trips(raft, &status, out);
     let forwarded = raft.forwarded();
@@ -154,10 +155,40 @@ fn groups(groups: &Groups, out: &mut Families) {
     });
     gauge("holdfast_raft_group_term", "Its term", &|route| route.view.term);
     gauge("holdfast_raft_group_voters", "Its replicas", &|route| route.view.voters.len() as u64);
-    gauge("holdfast_raft_group_applied_index", "Its last entry applied here", &|route| {
-        route.raft.applied().next_index().saturating_sub(1)
+    gauge("holdfast_raft_group_learners", "Its replicas that catch up", &|route| {
+        route.view.learners.len() as u64
     });
-    gauge("holdfast_raft_group_prepared", "Transactions that lock its slots here", &|route| {
-        route.raft.open_transactions().0 as u64
+    gauge("holdfast_raft_group_slots", "Its hash slots", &|route| {
+        (route.view.slots.end - route.view.slots.first).into()
     });
+}
+
+/// Only for the groups that this node holds: a 0 would look like a replica that is far behind.
+fn replicas(groups: &Groups, out: &mut Families) {
+    let all: Vec<_> = groups.replicas().into_iter().map(|raft| (raft.status(), raft)).collect();
+    let mut gauge = |name, help, value: &dyn Fn(&Status, &RaftNode) -> Option<u64>| {
+        let samples = all.iter().filter_map(|(status, raft)| {
+            let labels = vec![("group", raft.group().to_string())];
+            Some((labels, Sample::Gauge(value(status, raft)? as f64)))
+        });
+        out.add_all(name, help, samples.collect());
+    };
+    gauge("holdfast_raft_group_applied_index", "Its last entry applied here", &|status, _| {
+        Some(status.applied_index)
+    });
+    gauge("holdfast_raft_group_is_held", "Whether it applies no entries here", &|status, _| {
+        Some(status.held.is_some().into())
+    });
+    gauge("holdfast_raft_group_prepared", "Transactions that lock its slots here", &|_, raft| {
+        Some(raft.open_transactions().0 as u64)
+    });
+    gauge(
+        "holdfast_raft_group_lag_entries",
+        "Entries its slowest member lacks",
+        &|status, raft| {
+            // Only the leader knows.
+            let lags = status.members.iter().filter_map(|other| Some(other.lag?.entries));
+            lags.max().filter(|_| raft.leads())
+        },
+    );
 }
