@@ -305,10 +305,11 @@ fn dashboard_and_alerts_use_metrics_that_exist() {
     }
     let port = free_port();
     let admin = port.to_string();
-    // Some metrics exist only where there is a key, or another member.
+    // Some metrics exist only where there is a key, another member, or another group.
     let watched = Node::new(&["--admin-port", &admin, "--admin-token", "token"]);
     let cluster = Cluster::form([watched, Node::new(&[])].into_iter());
     assert_eq!(cluster.nodes[0].client().line("SET key value").text(), "OK");
+    assert!(cluster.nodes[0].operate("RAFT.GROUP SPLIT 0").is_ok());
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
     let request = "GET /metrics HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer token\r\n\
                    Connection: close\r\n\r\n";
@@ -363,7 +364,7 @@ fn the_cluster_script_starts_nodes_with_tls_and_admin_port() {
         return;
     }
     let port = free_port().to_string();
-    let args = ["1", "--port", &port, "--tls", "--admin"];
+    let args = ["1", "--port", &port, "--tls", "--admin", "--groups", "2"];
     let mut script = cluster_script(&args).stdout(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(script.stdout.take().unwrap()).lines().map_while(Result::ok);
     let mut said = Vec::new();
@@ -377,7 +378,7 @@ fn the_cluster_script_starts_nodes_with_tls_and_admin_port() {
         }
     }
     assert_eq!(script.wait().unwrap().code(), Some(0), "{said:?}");
-    for start in ["With TLS:", "Console and metrics:", "Stop:"] {
+    for start in ["1      8192-16383", "With TLS:", "Console and metrics:", "Stop:"] {
         assert!(said.iter().any(|line| line.starts_with(start)), "{start} {said:?}");
     }
 }
