@@ -8,16 +8,18 @@
 //! files that they are given must exist.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
+mod groups;
 mod hosts;
 
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use holdfast_tests::certificates::Authority;
 use holdfast_tests::load::Load;
-use holdfast_tests::server::{Kind, is_available};
+use holdfast_tests::server::{Kind, Server, is_available};
 use holdfast_tests::skip_loudly;
 use hosts::{Hosts, PASSWORD, write_program};
 
@@ -48,22 +50,42 @@ fn write_programs(dir: &Path) {
         write_program(&dir.join("scripts").join(script.unwrap().file_name()), "#!/bin/sh\n");
     }
     symlink(root().join("server"), dir.join("server")).unwrap();
-    for installer in ["apt-get", "docker", "kubectl"] {
+    for installer in ["docker", "kubectl"] {
         let program = "#!/bin/sh\nfor arg; do\ncase \"$arg\" in\n\
                        server/*) [ -e \"$arg\" ] || { echo \"no file $arg\"; exit 1; } ;;\nesac\ndone\n";
         write_program(&dir.join(installer), program);
     }
 }
 
-#[test]
-fn commands_in_documents_work() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
+/// Waits for the other test, because each has six servers. `None` if a program is missing.
+fn turn() -> Option<MutexGuard<'static, ()>> {
+    static ALONE: Mutex<()> = Mutex::new(());
     if Command::new("redis-cli").arg("--version").stdout(Stdio::null()).status().is_err() {
         skip_loudly("the commands in README.md and OPERATIONS.md: redis-cli is missing");
-        return;
+        return None;
     }
+    is_available(Kind::Ours).then(|| ALONE.lock().unwrap_or_else(PoisonError::into_inner))
+}
+
+/// The section of OPERATIONS.md that needs a cluster of its own.
+fn section_on_groups() -> String {
+    let document = fs::read_to_string(root().join("OPERATIONS.md")).unwrap();
+    let mut sections = document.split("\n## ");
+    sections.find(|text| text.starts_with("Several Raft groups")).unwrap().to_owned()
+}
+
+#[test]
+fn procedures_for_several_groups_work() {
+    let Some(_turn) = turn() else { return };
+    let server = Server::start(Kind::Ours, &[]);
+    let mut hosts =
+        Hosts::new(&server.dir().join("reader"), (server.addr().port(), 0), groups::ARGS);
+    groups::run(&section_on_groups(), &mut hosts);
+}
+
+#[test]
+fn commands_in_documents_work() {
+    let Some(_turn) = turn() else { return };
     let authority = Authority::new();
     let pair = authority.issue("reader", 2040);
     let (server, tls_port) = authority.server(&pair, &[]);
@@ -71,24 +93,20 @@ fn commands_in_documents_work() {
     fs::create_dir_all(&dir).unwrap();
     write_programs(&dir);
     authority.equip(&dir, &pair);
-    let mut hosts = Hosts::new(&dir, (server.addr().port(), tls_port));
-    let addrs: Vec<_> = hosts.nodes.iter().map(|node| node.addr()).collect();
+    let mut hosts =
+        Hosts::new(&dir, (server.addr().port(), tls_port), &["--requirepass", PASSWORD]);
+    let addrs: Vec<_> = hosts.cluster.nodes.iter().map(|node| node.addr()).collect();
     let (mut ran, mut written, mut load) = (0, 0, None::<Load>);
     for name in ["README.md", "OPERATIONS.md"] {
-        for block in blocks(&fs::read_to_string(root().join(name)).unwrap()) {
+        let document = fs::read_to_string(root().join(name)).unwrap();
+        for block in blocks(&document.replace(&section_on_groups(), "")) {
             if block.contains(LOAD[1])
                 && let Some(load) = load.take()
             {
                 written = load.end(addrs[0]);
             }
             // A name that this machine knows.
-            let output = hosts.run(&block.replace("d.new.example", "localhost"));
-            assert!(
-                output.status.success(),
-                "{name} says:\n{block}\nwhich answers:\n{}{}",
-                String::from_utf8_lossy(&output.stdout),
-                String::from_utf8_lossy(&output.stderr)
-            );
+            hosts.run_well(&block.replace("d.new.example", "localhost"));
             ran += 1;
             if let Some(load) = &load {
                 println!(

@@ -1,14 +1,14 @@
-//! What operators do, while clients run transactions.
+//! What operators do, while clients run transactions. `tree::documents` runs the procedures of
+//! OPERATIONS.md.
 
-use std::collections::BTreeSet;
 use std::process::Command;
 
-use holdfast_tests::appends::{Appends, assert_whole};
+use holdfast_tests::appends::Appends;
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
 
-use super::{CALM, addrs, alone, begin, expect, flat, form, operate};
+use super::{CALM, addrs, alone, begin, expect, flat, operate};
 
 #[test]
 fn one_group_is_split_under_its_clients() {
@@ -50,42 +50,6 @@ fn one_group_is_split_under_its_clients() {
         expect(client, "DBSIZE", &keys);
         expect(client, "SADD {a}set 1 2;OBJECT ENCODING {a}set", "listpack");
         assert!(client.line("TTL {a}ttl").int() > 0);
-    });
-}
-
-#[test]
-fn three_nodes_grow_to_six_are_backed_up_and_shrink() {
-    alone(|| {
-        let mut cluster = form(3, 8, CALM);
-        let appends = Appends::begin(&addrs(&cluster), 2);
-        for _ in 0..3 {
-            cluster.add(CALM);
-        }
-        let groups = cluster.rebalance();
-        assert!(groups[1..].iter().all(|group| group.voters.len() == 3), "{groups:?}");
-        assert!(groups.iter().map(|group| group.leader).collect::<BTreeSet<_>>().len() >= 4);
-        wait_until("old replicas are gone", || {
-            cluster.nodes.iter().all(|node| (4..=5).contains(&node.number("raft_groups_held")))
-        });
-        for node in &cluster.nodes[3..] {
-            appends.goes_on();
-            operate(node, "SAVE");
-            let dump = std::fs::read(node.dir().join("dump.rdb")).unwrap();
-            let server = Server::start_with_files(Kind::Ours, &[], &[("dump.rdb", &dump[..])]);
-            assert_whole(server.addr());
-        }
-        // The first nodes get groups back that they have discarded.
-        operate(&cluster.nodes[1], &format!("RAFT.NODE REMOVE {}", cluster.nodes[5].id()));
-        cluster.nodes.pop();
-        // One node is lost for good.
-        let lost = cluster.nodes.pop().unwrap().id();
-        cluster.groups();
-        operate(&cluster.nodes[2], &format!("RAFT.NODE REMOVE {lost}"));
-        appends.goes_on();
-        println!("{:?}", appends.end(cluster.nodes[3].addr()));
-        let groups = cluster.groups();
-        assert!(groups[1..].iter().all(|one| one.voters.len() == 3 && !one.voters.contains(&lost)));
-        cluster.assert_groups_alike();
     });
 }
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use holdfast_tests::cluster::Node;
+use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::server::{Kind, Server, available};
 
 /// The password of every server.
@@ -19,7 +19,9 @@ const BLOCK_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The machines, and the directory in which the reader works.
 pub(super) struct Hosts {
-    pub nodes: Vec<Node>,
+    /// All six, whether they are members or not.
+    pub cluster: Cluster,
+    args: &'static [&'static str],
     old: Server,
     reader: PathBuf,
 }
@@ -32,8 +34,12 @@ pub(super) fn write_program(path: &Path, text: &str) {
 impl Hosts {
     /// Starts the servers, and writes the programs that reach them into the reader's directory.
     /// Port 6379 on the reader's own machine is `port`, and 6380 is `tls_port`.
-    pub(super) fn new(reader: &Path, (port, tls_port): (u16, u16)) -> Self {
-        let nodes: Vec<Node> = HOSTS.map(|_| Node::new(&["--requirepass", PASSWORD])).into();
+    pub(super) fn new(
+        reader: &Path,
+        (port, tls_port): (u16, u16),
+        args: &'static [&'static str],
+    ) -> Self {
+        let nodes: Vec<Node> = HOSTS.map(|_| Node::new(args)).into();
         for (host, node) in HOSTS.iter().zip(&nodes) {
             fs::create_dir_all(reader.join("hosts")).unwrap();
             symlink(node.dir(), reader.join("hosts").join(host)).unwrap();
@@ -43,7 +49,7 @@ impl Hosts {
         fs::create_dir(reader.join("requests")).unwrap();
         let kind = available().pop().unwrap();
         let old = Server::start(kind, &["--save", "", "--repl-diskless-sync-delay", "0"]);
-        let hosts = Self { nodes, old, reader: reader.to_owned() };
+        let hosts = Self { cluster: Cluster { nodes }, args, old, reader: reader.to_owned() };
         hosts.write_redis_cli((port, tls_port));
         hosts.write_others();
         hosts
@@ -53,7 +59,7 @@ impl Hosts {
         let old = self.old.addr().port();
         let mut hosts = format!("old) port={old} ;;\n");
         let mut addresses = format!("6380) arg={tls_port} ;;\n");
-        for (host, node) in HOSTS.iter().zip(&self.nodes) {
+        for (host, node) in HOSTS.iter().zip(&self.cluster.nodes) {
             hosts.push_str(&format!("{host}) port={} ;;\n", node.port));
             addresses.push_str(&format!("{host}:6379) arg={} ;;\n", node.addr()));
         }
@@ -136,11 +142,24 @@ while [ -e "$request" ]; do sleep 0.05; done
 "#
         );
         write_program(&self.reader.join("systemctl"), &systemctl);
+        // The package restarts the server.
+        write_program(&self.reader.join("apt-get"), "#!/bin/sh\nexec systemctl upgrade\n");
         write_program(&self.reader.join("chown"), "#!/bin/sh\n");
     }
 
+    /// Runs a block of commands, which must succeed.
+    pub(super) fn run_well(&mut self, block: &str) {
+        let output = self.run(block);
+        assert!(
+            output.status.success(),
+            "a document says:\n{block}\nwhich answers:\n{}{}",
+            String::from_utf8_lossy(&output.stdout),
+            String::from_utf8_lossy(&output.stderr)
+        );
+    }
+
     /// Runs a block of commands, and stops and starts servers as they say.
-    pub(super) fn run(&mut self, block: &str) -> Output {
+    fn run(&mut self, block: &str) -> Output {
         let path = std::env::var("PATH").unwrap();
         // Files, because a pipe that is full would stop the block.
         let [out, err] = ["out", "err"].map(|name| self.reader.join(name));
@@ -178,13 +197,16 @@ while [ -e "$request" ]; do sleep 0.05; done
             let path = request.unwrap().path();
             let (host, verb) = path.file_name().unwrap().to_str().unwrap().split_once('.').unwrap();
             let place = HOSTS.iter().position(|other| *other == host).unwrap();
-            let node = &mut self.nodes[place];
-            if ["stop", "restart"].contains(&verb) && node.is_alive() {
+            let node = &mut self.cluster.nodes[place];
+            if verb == "upgrade" {
+                node.use_program(None);
+            }
+            if ["stop", "restart", "upgrade"].contains(&verb) && node.is_alive() {
                 assert_eq!(node.stop(), Some(0), "{host}: {}", node.log());
             }
-            if ["start", "restart"].contains(&verb) {
+            if ["start", "restart", "upgrade"].contains(&verb) && !node.is_alive() {
                 let file = fs::read_to_string(node.dir().join("holdfast.conf")).unwrap();
-                let mut args = vec!["--requirepass".to_owned(), PASSWORD.to_owned()];
+                let mut args: Vec<String> = self.args.iter().map(|arg| (*arg).to_owned()).collect();
                 for (name, value) in file.lines().filter_map(|line| line.split_once(' ')) {
                     args.extend([format!("--{name}"), value.to_owned()]);
                 }
