@@ -1,9 +1,11 @@
 //! Clusters of several Raft groups.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
+mod bad_input;
 mod clients;
 mod faults;
 mod operations;
+mod tracking;
 
 use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};

@@ -4,6 +4,7 @@ use holdfast_tests::client::encode;
 use holdfast_tests::cluster::Node;
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
 
+use super::tracking::invalidations;
 use super::{CALM, alone, begin, expect, flat, form, operate};
 
 #[test]
@@ -15,14 +16,23 @@ fn any_node_serves_any_client() {
         cluster.groups();
         // The first node leads some groups and follows in others. The last holds only group 0.
         assert_eq!(cluster.nodes[3].client().info("raft", "raft_groups_held"), "1");
-        let checks = [pipelines, several_keys, transactions, scripts, blocking, locks, messages];
+        let checks = [
+            invalidations,
+            pipelines,
+            several_keys,
+            transactions,
+            scripts,
+            blocking,
+            locks,
+            messages,
+        ];
         for (node, other) in [(0, 3), (3, 1)] {
             for check in checks {
                 expect(&mut cluster.nodes[node].client(), "FLUSHALL;DBSIZE", "0");
                 check(&cluster.nodes[node], &cluster.nodes[other]);
             }
         }
-        tracking(&cluster.nodes[1], &cluster.nodes[3]);
+        status(&cluster.nodes[3], &cluster.nodes[2]);
         cluster_clients(&cluster.nodes[3], &cluster.nodes[2]);
         refusals(&cluster.nodes[3]);
         cluster.assert_groups_alike();
@@ -43,14 +53,18 @@ fn pipelines(node: &Node, other: &Node) {
     expect(&mut client, "DBSIZE", "200");
     assert_eq!(client.line("KEYS key*").elements().len(), 200);
     assert!(keys.contains(&client.line("RANDOMKEY").text()));
-    let (mut found, mut cursor) = (Vec::new(), "0".to_owned());
-    while found.is_empty() || cursor != "0" {
-        let page = client.cmd(&["SCAN", &cursor, "COUNT", "7"]);
-        cursor = page.elements()[0].text();
-        found.extend(page.elements()[1].texts());
+    for scan in ["SCAN", "CLUSTERSCAN"] {
+        let (mut found, mut cursor) = (Vec::new(), "0".to_owned());
+        while found.is_empty() || cursor != "0" {
+            let page = client.cmd(&[scan, &cursor, "COUNT", "7"]);
+            cursor = page.elements()[0].text();
+            found.extend(page.elements()[1].texts());
+        }
+        found.sort();
+        assert_eq!(found, keys);
     }
-    found.sort();
-    assert_eq!(found, keys);
+    let slot = node.client().line("CLUSTER KEYSLOT key007").int();
+    expect(&mut client, &format!("CLUSTERSCAN 0 COUNT 10000 SLOT {slot}"), "0 key007");
     wait_until("INFO counts all groups", || {
         client.line("INFO keyspace").text().contains("keys=200,")
     });
@@ -118,7 +132,9 @@ fn blocking(node: &Node, other: &Node) {
 
 fn locks(node: &Node, other: &Node) {
     let client = &mut other.client();
+    expect(client, "CLIENT SETNAME worker", "OK");
     let token = client.line("LOCK.ACQUIRE c one 600000").elements()[0].int();
+    wait_until("the holder is known", || flat(&client.line("LOCK.INFO c")).contains("worker"));
     let mut waiter = begin(node, "LOCK.ACQUIRE c two 600000 BLOCK 600000");
     wait_until("the client waits", || flat(&client.line("LOCK.INFO c")).contains("two"));
     let guarded = format!("MULTI;LOCK.CHECK c {token};INCR a;INCR b;EXEC");
@@ -146,12 +162,13 @@ fn messages(node: &Node, other: &Node) {
     assert_eq!(flat(&listener.read()), "message news second");
 }
 
-fn tracking(node: &Node, outsider: &Node) {
-    let client = &mut node.client();
-    expect(client, "HELLO 3;CLIENT TRACKING ON;GET c", "nil");
-    expect(&mut outsider.client(), "MSET c 1 a 1", "OK");
-    assert_eq!(flat(&client.read()), "invalidate c");
-    expect(&mut outsider.client(), "CLIENT TRACKING ON", "-ERR CLIENT TRACKING needs");
+fn status(outsider: &Node, leader: &Node) {
+    let status = flat(&leader.client().line("RAFT.STATUS GROUP 3"));
+    assert!(status.starts_with("role leader") && status.contains("groups 4 group 3"), "{status}");
+    assert_eq!(status.matches("groups_held 0 1 2 3").count(), 3, "{status}");
+    let elsewhere = format!("-ERR this node does not hold group 3: ask {}", leader.addr());
+    expect(&mut outsider.client(), "RAFT.STATUS GROUP 3", &elsewhere);
+    expect(&mut outsider.client(), "RAFT.STATUS GROUP 9", "-ERR there is no group 9");
 }
 
 fn cluster_clients(node: &Node, leader: &Node) {
@@ -163,7 +180,7 @@ fn cluster_clients(node: &Node, leader: &Node) {
     assert_eq!(client.line("CLUSTER SHARDS").elements().len(), 4);
     assert_eq!(client.line("CLUSTER NODES").text().matches("master").count(), 3);
     expect(client, "GET a", &format!("-MOVED 15495 {}", leader.addr()));
-    expect(&mut leader.client(), "CLUSTER SLOTS;GET a", "1");
+    expect(&mut leader.client(), "CLUSTER SLOTS;SET a 1;GET a", "1");
 }
 
 fn refusals(node: &Node) {
@@ -172,13 +189,9 @@ fn refusals(node: &Node) {
         "REPLICAOF 127.0.0.1 1",
         "SYNC",
         "PSYNC ? -1",
-        "CLUSTERSCAN 0",
         "CLUSTER COUNTKEYSINSLOT 16000",
         "CONFIG SET hash-max-ziplist-entries 1",
         "RAFT.GROUP SPLIT 9",
-        "RAFT.GROUP SPLIT 1 AT 0",
-        "RAFT.GROUP SPLIT 1 AT 4096",
-        "RAFT.GROUP MOVE 1 FROM 1 TO 1",
         "RAFT.GROUP MOVE 1 FROM 1 TO 99",
         "RAFT.GROUP TRANSFER 1 99",
         "RAFT.CLUSTER INIT GROUPS 65",
@@ -189,15 +202,4 @@ fn refusals(node: &Node) {
     expect(client, "CONFIG SET cross-slot no;MGET a b", "-CROSSSLOT");
     expect(client, "MULTI;INCR a;INCR b;EXEC", "-CROSSSLOT");
     expect(client, "MGET a {a}b", "1 nil");
-}
-
-#[test]
-fn a_transaction_covers_64_groups_and_100000_keys() {
-    alone(|| {
-        let cluster = form(1, 64, CALM);
-        let pairs: String = (0..100_000).map(|number| format!(" key{number} v")).collect();
-        assert!(cluster.nodes[0].operate(&format!("MSET{pairs}")).is_ok());
-        expect(&mut cluster.nodes[0].client(), "DBSIZE", "100000");
-        expect(&mut cluster.nodes[0].client(), "RAFT.GROUP SPLIT 1", "-ERR a cluster has at most");
-    });
 }
