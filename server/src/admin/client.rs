@@ -379,7 +379,7 @@ const CLIENT: &[ServerCommand] = &[
         sub("tracking", -3, BASE)
             .doc("6.0.0", "O(1). Some options may introduce additional complexity.", "<ON | OFF> [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]", "Controls server-assisted client-side caching for the connection.")
             .differs("BCAST sends invalidations after each command, not once per event loop"),
-        At::Here,
+        At::Tracking,
         tracking::tracking,
     ),
     ServerCommand::new(

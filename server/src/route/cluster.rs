@@ -126,9 +126,13 @@ pub fn classify(node: &Node, session: &Session, entry: &CommandEntry, args: Args
             At::ScriptFlush if is_flush(args) => Kind::Script,
             At::Leader | At::OnlyLeader => Kind::OnLeader,
             // Calls with wrong arguments get their error from this node.
-            At::Here | At::Select | At::Exec | At::Watch | At::Once | At::ScriptFlush => {
-                Kind::Local
-            }
+            At::Here
+            | At::Tracking
+            | At::Select
+            | At::Exec
+            | At::Watch
+            | At::Once
+            | At::ScriptFlush => Kind::Local,
         },
         RunBy::Container => Kind::Local,
     }

@@ -66,6 +66,8 @@ impl From<CommandError> for Answer {
 pub enum At {
     /// On the node that its client is connected to.
     Here,
+    /// CLIENT TRACKING: on this node, once the changes of all groups arrive here.
+    Tracking,
     /// As `Here`. In a transaction it also selects the database of the commands after it. Only
     /// SELECT.
     Select,

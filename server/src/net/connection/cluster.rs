@@ -233,7 +233,7 @@ impl Lane for ThroughLog {
             return Submitted::Done;
         }
         if kind == Kind::Local {
-            if has_groups && !self.caught_up && entry.full_name == "client|tracking" {
+            if has_groups && !self.caught_up && entry.at == At::Tracking {
                 return Submitted::Wait(Wait::Feeds);
             }
             if !leads && !self.caught_up && must_catch_up(node, raft, parts.session, entry) {
