@@ -114,8 +114,7 @@ def longest_waits_ms(keys, event):
     def write(key, client):
         last = time.monotonic()
         while not is_over.wait(0.002):
-            # An error reply ends the program otherwise.
-            with contextlib.suppress(SystemExit):
+            with contextlib.suppress(RuntimeError):
                 client.one("SET", key, "1")
                 longest[key], last = max(longest[key], (time.monotonic() - last) * 1000), time.monotonic()
 

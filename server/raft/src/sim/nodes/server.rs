@@ -53,8 +53,6 @@ impl Machine for Arc<Process> {
 
     fn started(&self, _: &Arc<RaftNode>) {}
 
-    fn lacks_replicas(&self) {}
-
     fn read(&self, raft: &RaftNode, decoder: &Decoder<'_>, now: UnixMillis) -> Outcome {
         let (row, effects) = (table().row_of(&decoder.args), &mut Effects::new(EventClass::NONE));
         let (engine, context) = (raft.surroundings().engine(), Context::in_db(decoder.db, now));
