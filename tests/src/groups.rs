@@ -80,6 +80,15 @@ impl Cluster {
         cluster
     }
 
+    /// Starts the nodes that do not run.
+    pub fn start_all(&mut self) {
+        for node in &mut self.nodes {
+            if !node.is_alive() {
+                node.start();
+            }
+        }
+    }
+
     /// The running nodes.
     pub fn alive(&mut self) -> Vec<&Node> {
         self.nodes.iter_mut().filter_map(|node| node.is_alive().then_some(&*node)).collect()

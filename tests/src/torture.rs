@@ -108,6 +108,15 @@ struct Seen {
     longest_silence: u64,
 }
 
+/// Stops the clients when it is dropped, so that a failed run ends.
+struct Stop<'a>(&'a AtomicBool);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Relaxed);
+    }
+}
+
 /// The outcome of one command.
 enum Told {
     Reply(Reply),
@@ -161,7 +170,8 @@ pub fn run(plan: Plan) -> Report {
 }
 
 /// As [`run`], with this many Raft groups at first. If they are several, further clients run
-/// transactions across them, and groups are split and moved during the faults.
+/// transactions across them, and groups are split and moved during the faults. From five nodes on,
+/// nodes are also removed and join again.
 ///
 /// # Panics
 /// As [`run`], and if the history of those transactions is wrong.
@@ -178,6 +188,7 @@ pub fn run_in_groups(plan: Plan, groups: usize) -> Report {
     let began = Instant::now();
     let mut report = Report::default();
     std::thread::scope(|scope| {
+        let _stop = Stop(&stop);
         for number in 0..CLIENTS {
             let random = Random::new(plan.seed.wrapping_mul(1_000_003) + number);
             let (addrs, seen, stop) = (&addrs, &seen, &stop);
@@ -198,7 +209,10 @@ pub fn run_in_groups(plan: Plan, groups: usize) -> Report {
                     .entry(faults::regroup(&mut cluster, &mut random, 2 * groups))
                     .or_default() += 1;
             }
-            let fault = faults.disturb(&mut cluster, &mut random);
+            let fault = match groups > 1 && plan.nodes > 4 && random.below(25) == 0 {
+                true => faults.replace(&mut cluster, &mut random),
+                false => faults.disturb(&mut cluster, &mut random),
+            };
             *report.faults.entry(fault).or_default() += 1;
             if plan.tell {
                 let seen = seen.lock().expect("what was seen");
@@ -206,12 +220,7 @@ pub fn run_in_groups(plan: Plan, groups: usize) -> Report {
                 eprintln!("{done:>6} s  {events:>8} operations  {fault}");
             }
         }
-        for node in &mut cluster.nodes {
-            if !node.is_alive() {
-                node.start();
-            }
-        }
-        stop.store(true, Relaxed);
+        cluster.start_all();
     });
     match appends {
         Some(appends) => {

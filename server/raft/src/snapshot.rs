@@ -394,6 +394,11 @@ impl Store {
         out.inner.flush()
     }
 
+    /// A snapshot without a file. Sending it fails, and is tried again.
+    pub(crate) fn promise(&self, position: &Position) -> (SnapshotMeta, SnapshotFile) {
+        (meta_of(position), SnapshotFile { path: self.path_of(position), len: 0 })
+    }
+
     /// The name of the snapshot at a position.
     fn path_of(&self, position: &Position) -> PathBuf {
         self.dir.join(format!("{:020}.snap", position.last.map_or(0, |last| last.index + 1)))
@@ -483,13 +488,8 @@ impl<C: Types> RaftSnapshotBuilder<C> for Builder {
 }
 
 impl Builder {
-    /// The snapshot as it will be. Its file does not exist yet.
-    pub(crate) fn promise(&self) -> (SnapshotMeta, SnapshotFile) {
-        (meta_of(&self.position), SnapshotFile { path: self.store.path_of(&self.position), len: 0 })
-    }
-
     /// Waits until the snapshot is written, and makes it the current one.
-    pub(crate) async fn build(&mut self) -> io::Result<SnapshotFile> {
+    async fn build(&mut self) -> io::Result<SnapshotFile> {
         let written = self.written.take();
         let written = written.ok_or_else(|| io::Error::other("a snapshot is built once"))?;
         let path = written.await.map_err(|_| io::Error::other("writing a snapshot failed"))??;

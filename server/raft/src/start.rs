@@ -22,7 +22,7 @@ use super::peers::{Addresses, RoundTrips};
 use super::proposer;
 use super::reader::Rounds;
 use super::rest::Rest;
-use super::snapshot::{Builder, Loaded, Store};
+use super::snapshot::{Loaded, Store};
 use super::state_machine::StateMachine;
 use super::surroundings::Surroundings;
 use super::tasks;
@@ -158,14 +158,13 @@ impl RaftNode {
         Ok(())
     }
 
-    /// Runs Raft on this log and these snapshots. A new group begins with `half`, which is then being
-    /// written as the returned snapshot.
+    /// Runs Raft on this log and these snapshots. A new group begins with `half`.
     pub(super) async fn run_on(
         self: &Arc<Self>,
         identity: &Identity,
         (log, snapshots): (LogStore, Arc<Store>),
         half: Option<Loaded>,
-    ) -> Result<Option<Builder>, StartError> {
+    ) -> Result<(), StartError> {
         let guard = Guard::open(&self.options.dir, log.clone())?;
         let hold = Arc::clone(guard.hold());
         let mut machine = StateMachine::new(
@@ -176,7 +175,7 @@ impl RaftNode {
         .guarded(guard)
         .telling(Arc::clone(&self.tickets));
         machine.directory = Some((Arc::clone(&self.directory), identity.id));
-        let first_snapshot = half.map(|half| machine.begin_with(half)).transpose()?;
+        half.map(|half| machine.begin_with(half)).transpose()?;
         let network = Network {
             group: self.group,
             trunks: Arc::clone(&self.trunks),
@@ -257,7 +256,7 @@ impl RaftNode {
         });
         self.spawn(watch::run(Arc::clone(self)));
         self.spawn(upkeep::run(Arc::clone(self)));
-        Ok(first_snapshot)
+        Ok(())
     }
 
     /// Follows changes of leadership.

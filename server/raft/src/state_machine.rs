@@ -5,6 +5,7 @@
 //! A read-only command is skipped on nodes where nobody waits for its reply.
 
 mod across;
+mod prefetch;
 mod split;
 mod storage;
 
@@ -38,6 +39,7 @@ use super::threads::run_copy;
 use super::tickets::{Ticket, Tickets};
 use super::types::{Entry, LogId, NodeId, SnapshotMeta, StoredMembership};
 use super::versions::OURS;
+use prefetch::{PREFETCHED, prefetch};
 
 /// Maximum number of keys removed after an entry that advanced the time. This keeps expired keys
 /// from piling up.
@@ -48,7 +50,7 @@ pub struct StateMachine {
     pub(super) node: Arc<dyn Surroundings>,
     pub(super) applied: Arc<Applied>,
     snapshots: Arc<Store>,
-    /// That of a new group. It stands for the current snapshot until it is written.
+    /// Stands for the snapshot of a new group until it has one, because openraft needs one to start.
     first_snapshot: Option<(SnapshotMeta, SnapshotFile)>,
     once: Once,
     pub(super) shared: Shared,
@@ -223,7 +225,11 @@ impl StateMachine {
         // Invariant: after a bounced proposal no later one of the same client runs, so that a pipeline
         // keeps its order. Proposals without a ticket may all be of one client.
         let mut bounced = None;
-        while let Some(item) = decoder.next()? {
+        loop {
+            if number % PREFETCHED as u64 == 0 {
+                prefetch(keyspace, decoder.rest());
+            }
+            let Some(item) = decoder.next()? else { break };
             number += 1;
             if let Proposal::Ticket(ticket, count) = item {
                 group = Group::begin(ticket, count, id);

@@ -4,17 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_engine::context::Touch;
+use holdfast_engine::time::UnixMillis;
 use tokio::time::Instant;
 
 use super::batch::Items;
 use super::node::{RaftNode, Running};
+use super::rest::RESTING_HEARTBEAT;
 use super::tasks;
 
 /// How often the leader checks for expired keys.
 const TICK_EVERY: Duration = Duration::from_millis(50);
-/// Interval, in ticks, at which a member looks how fast its disk is, and the leader checks for
-/// unfinished changes of members and whether it is fit to lead.
-const LEADER_LOOK_TICKS: u32 = 20;
+/// How often a member looks how fast its disk is, and the leader checks for unfinished changes of
+/// members and whether it is fit to lead.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A snapshot is due once the log has grown by this many times the length of the last one, if that
 /// is more than the operator's setting. A small change must not cause a rewrite of large data.
 const SNAPSHOTS_PER_LEN: u64 = 2;
@@ -23,8 +25,6 @@ const SPARE_SEGMENTS: u64 = 4;
 
 /// Maximum number of hashes from which one entry removes expired fields.
 const HASHES_PER_TICK: usize = 256;
-/// Interval, in ticks, at which one of several groups looks at the length of the log.
-const SHARED_LOOK_TICKS: u32 = 5;
 
 /// Runs until the process ends.
 pub(super) async fn run(node: Arc<RaftNode>) {
@@ -32,18 +32,29 @@ pub(super) async fn run(node: Arc<RaftNode>) {
     let mut ticks = node.ticks(TICK_EVERY);
     let mut written_at_snapshot = 0;
     let mut purged_to = 0;
-    let mut tick = 0_u32;
-    let mut slots_end = node.slots().end;
+    let mut slow_ticks = node.ticks(RESTING_HEARTBEAT);
+    let (mut seen_next, mut looked) = (0, Instant::now());
+    // The end of the slots when their keys were last sorted, and at the last snapshot.
+    let (mut sorted_end, mut saved_end) = (0, node.slots().end);
     loop {
+        let next = node.applied.next_index();
+        if std::mem::replace(&mut seen_next, next) == next && may_sleep(&node) {
+            tokio::select! {
+                biased;
+                _ = slow_ticks.tick() => {}
+                () = node.applied.reaches(next + 1) => {}
+            }
+        }
         ticks.tick().await;
-        tick = tick.wrapping_add(1);
+        let is_look = looked.elapsed() + TICK_EVERY > LOOK_EVERY;
         node.look_for_quorum();
         running.log.flush_commit();
-        if tick.is_multiple_of(LEADER_LOOK_TICKS) {
+        if is_look {
+            looked = Instant::now();
             node.pace.note(&running.log.syncs().counts(), Instant::now());
             node.look_at_versions();
         }
-        if tick.is_multiple_of(LEADER_LOOK_TICKS) && node.leads() {
+        if is_look && node.leads() {
             let node = Arc::clone(&node);
             tasks::spawn(async move {
                 node.finish_change().await;
@@ -61,12 +72,12 @@ pub(super) async fn run(node: Arc<RaftNode>) {
                 return;
             }
             running.hold.snapshot_made(wanted);
-        } else if wanted > 0 && tick.is_multiple_of(LEADER_LOOK_TICKS) {
+        } else if wanted > 0 && is_look {
             let _ = running.raft.trigger().snapshot().await;
         }
         if node.is_partial() {
-            // Nothing below is urgent, and a node may have many groups.
-            if !tick.is_multiple_of(SHARED_LOOK_TICKS) {
+            if std::mem::replace(&mut sorted_end, node.slots().end) != sorted_end {
+                finish_split(&node).await;
                 continue;
             }
             free_segments(&node, running).await;
@@ -76,8 +87,10 @@ pub(super) async fn run(node: Arc<RaftNode>) {
         let due = node.options().snapshot_log_len.max(last_len * SNAPSHOTS_PER_LEN);
         let is_free = can_snapshot(&node, running);
         // After a split, the last snapshot has keys that a restart or a new member need not load.
-        let was_split = is_free && std::mem::replace(&mut slots_end, node.slots().end) > slots_end;
-        if was_split || is_free && written.saturating_sub(written_at_snapshot) > due {
+        let was_split = is_free && std::mem::replace(&mut saved_end, node.slots().end) > saved_end;
+        // Until a new group has a snapshot, the old one must keep its log.
+        let is_new = is_look && node.group != 0 && last_len == 0 && next > 0;
+        if was_split || is_free && (is_new || written.saturating_sub(written_at_snapshot) > due) {
             written_at_snapshot = written;
             if running.raft.trigger().snapshot().await.is_err() {
                 return;
@@ -93,6 +106,28 @@ pub(super) async fn run(node: Arc<RaftNode>) {
             purged_to = snapshot;
         }
     }
+}
+
+/// Whether one of several groups has nothing to do before the next slow tick, unless an entry comes.
+fn may_sleep(node: &RaftNode) -> bool {
+    let is_due_soon = || {
+        let keyspace = node.surroundings.engine().keyspace();
+        let soon = UnixMillis(node.clock().0 + RESTING_HEARTBEAT.as_millis() as i64);
+        keyspace.has_due(soon) || keyspace.has_due_fields(soon)
+    };
+    node.group != 0 && node.has_quorum() && !(node.leads() && is_due_soon())
+}
+
+/// Sorts the keys that a split has left mixed.
+async fn finish_split(node: &RaftNode) {
+    // The first election of the new group needs the processor more.
+    tokio::time::sleep(2 * TICK_EVERY).await;
+    let surroundings = Arc::clone(&node.surroundings);
+    let sort = move || {
+        surroundings.engine().keyspace().finish_split();
+        Ok(())
+    };
+    let _ = tasks::blocking(sort).await;
 }
 
 /// Whether a snapshot would begin at once. It cannot during a backup, or just after a split.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_engine::command::Flags;
+use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::effects::{Audience, Effects, EventClass};
 use holdfast_engine::handler::Handler;
 use holdfast_engine::time::DbIndex;
@@ -21,6 +21,7 @@ use holdfast_raft::forward::{Listeners, Park, Publication, Request, Response};
 use holdfast_raft::threads::run_copy;
 use holdfast_raft::tickets::Ticket;
 use holdfast_raft::{Bounce, Outcome, RaftNode, Refusal};
+use smallvec::SmallVec;
 use tokio::sync::{mpsc, oneshot};
 
 use super::live::Live;
@@ -89,7 +90,7 @@ fn malformed(error: &holdfast_raft::wire::Malformed) -> Response {
 fn commands<'a>(
     item: &'a Proposal<'_>,
     decoder: &'a Decoder<'_>,
-) -> Vec<(DbIndex, &'static CommandEntry, &'a [&'a [u8]])> {
+) -> SmallVec<[(DbIndex, &'static CommandEntry, Args<'a>); 1]> {
     let resolve = |db: DbIndex, args: &'a [&'a [u8]]| {
         let entry = table().resolve(args).ok().filter(|entry| entry.is_of_engine())?;
         Some((db, entry, args))
@@ -108,7 +109,7 @@ fn commands<'a>(
         | Proposal::User
         | Proposal::Skip(_)
         | Proposal::RaiseTokens(_)
-        | Proposal::Ticket(..) => Vec::new(),
+        | Proposal::Ticket(..) => SmallVec::new(),
     }
 }
 

@@ -6,6 +6,7 @@ use super::Random;
 use crate::cluster::Cluster;
 use crate::netns::Net;
 use crate::slow_disk::set_delay;
+use crate::wait::{TIME_LIMIT, is_true_within};
 
 /// The faults that are possible on this cluster.
 pub(super) struct Faults {
@@ -83,6 +84,53 @@ impl Faults {
 }
 
 impl Faults {
+    /// Removes a node, and lets it join again with an empty disk. A fault meets each of the two.
+    pub(super) fn replace(&self, cluster: &mut Cluster, random: &mut Random) -> &'static str {
+        cluster.start_all();
+        let count = cluster.nodes.len();
+        let place = below(random, count);
+        let other = (place + 1 + below(random, count - 1)) % count;
+        let mut insist = |cluster: &mut Cluster, at: usize, line: &str, if_done: &str| {
+            let mut first = cluster.nodes[at].client();
+            let _ = first.send(&line.split(' ').collect::<Vec<_>>());
+            sleep(random, 0, 150);
+            let victim = below(random, count);
+            match &self.net {
+                Some(net) if random.below(2) == 0 => {
+                    isolate(cluster, net, victim);
+                    sleep(random, 300, 2_000);
+                    net.heal();
+                }
+                _ => {
+                    cluster.nodes[victim].kill();
+                    cluster.nodes[victim].start();
+                }
+            }
+            let mut last = String::new();
+            let is_done = is_true_within(6 * TIME_LIMIT, || {
+                sleep(random, 100, 300);
+                last = cluster.nodes[at].operate(line).text();
+                last.starts_with("OK") || last.contains(if_done)
+            });
+            assert!(is_done, "{line}: {last}");
+        };
+        let id = cluster.nodes[place].id();
+        insist(
+            cluster,
+            other,
+            &format!("RAFT.NODE REMOVE {id}"),
+            &format!("there is no node {id}"),
+        );
+        let node = &mut cluster.nodes[place];
+        node.kill();
+        std::fs::remove_dir_all(node.dir().join("raft")).expect("removing its files");
+        node.start();
+        let join = format!("RAFT.CLUSTER JOIN {}", cluster.nodes[other].addr());
+        insist(cluster, place, &join, "belongs to a cluster already");
+        let _ = cluster.nodes[other].operate("RAFT.CLUSTER REBALANCE");
+        "node removed and joined"
+    }
+
     fn partition(&self, cluster: &mut Cluster, random: &mut Random) -> &'static str {
         let (name, cut) = PARTITIONS[below(random, PARTITIONS.len())];
         if let Some(net) = &self.net {

@@ -8,6 +8,7 @@ use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::reply::Reply;
+use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::UnixMillis;
 
 use crate::table;
@@ -70,4 +71,41 @@ fn commands_see_the_old_state_or_the_new_one_whole() {
     assert_eq!(engine.keyspace().sizes(late), []);
     drop(engine.take_over(engine.stage(), Context::at(NOW, 8)).unwrap());
     assert_eq!(engine.scripts().sizes(), (0, 0));
+}
+
+#[test]
+fn both_halves_of_a_split_have_their_keys_before_they_are_sorted() {
+    const AT: u16 = 5000;
+    let keys = || (0..2000).map(|nth| format!("k{nth}"));
+    let filled = |keeps: &dyn Fn(u16) -> bool| {
+        let engine = Engine::new(table(), 16, 7);
+        for key in keys().filter(|key| keeps(slot_of(key.as_bytes()))) {
+            run(&engine, &format!("SET {key} 1 EX 100"));
+            run(&engine, &format!("HSETEX {{{key}}} EX 50 FIELDS 1 f 1"));
+        }
+        engine
+    };
+    let (lower, upper) = (filled(&|_| true), filled(&|_| false));
+    let staged = lower.stage();
+    lower.keyspace().split_off(AT, staged.keyspace(), &Alone).unwrap();
+    drop(upper.take_over(staged, Context::at(NOW, 7)).unwrap());
+    let late = UnixMillis(NOW.0 + 1_000_000);
+    let check = |half: &Engine, wanted: Engine| {
+        let keyspace = half.keyspace();
+        assert!(keyspace.has_due(late) && keyspace.has_due_fields(late) && !keyspace.has_due(NOW));
+        for (key, command) in keys().take(200).zip(["GET", "INCR"].iter().cycle()) {
+            let line = format!("{command} {key}");
+            assert_eq!(run(half, &line), run(&wanted, &line), "{line}");
+        }
+        let state = |of: &Engine| {
+            let (digest, size) =
+                (of.keyspace().content_digest(NOW), of.keyspace().sizes(late)[0].1);
+            (digest, size.expired, of.keyspace().hashes_to_sweep(late, usize::MAX).len())
+        };
+        assert_eq!(state(half), state(&wanted));
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| check(&lower, filled(&|slot| slot < AT)));
+        check(&upper, filled(&|slot| slot >= AT));
+    });
 }

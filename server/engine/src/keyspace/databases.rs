@@ -4,7 +4,7 @@ use std::hash::{BuildHasher, Hasher};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, TryLockError};
 
-use dashmap::DashMap;
+use dashmap::{DashMap, RwLockReadGuard};
 use foldhash::SharedSeed;
 use foldhash::fast::{FixedState, FoldHasher};
 
@@ -68,6 +68,24 @@ impl Db {
     /// Whether a key or a field has expired at `now` and is still stored.
     pub(super) fn has_any_due(&self, now: UnixMillis) -> bool {
         self.earliest.has_come(&self.sides, now)
+    }
+
+    /// Waits for a shard, for work outside of a command.
+    pub(super) fn read(&self, shard: usize) -> RwLockReadGuard<'_, Table> {
+        let (lock, side) = (&self.map.shards()[shard], &self.sides[shard]);
+        loop {
+            let table = lock.read();
+            if !side.is_uncut(&table) {
+                return table;
+            }
+            drop(table);
+            side.cut(&mut lock.write());
+        }
+    }
+
+    /// Reads one shard after the other.
+    pub(super) fn tables(&self) -> impl Iterator<Item = RwLockReadGuard<'_, Table>> {
+        (0..SHARDS).map(|shard| self.read(shard))
     }
 
     /// Calls `found` with the records that may have one of these hashes. Skips locked shards.
@@ -224,8 +242,7 @@ impl Keyspace {
             let Some(db) = db.get() else { continue };
             let mut size = DbSize::default();
             let mut remaining_ms = 0i128;
-            for (shard, side) in db.map.shards().iter().zip(&db.sides) {
-                let table = shard.read();
+            for (table, side) in db.tables().zip(&db.sides) {
                 size.keys += table.len();
                 let (expires, sum_ms) = side.expiry_totals();
                 size.expires += expires;
@@ -273,8 +290,8 @@ impl Keyspace {
         let mut sum = hasher.finish();
         for (index, db) in self.dbs.iter().enumerate() {
             let Some(db) = db.get() else { continue };
-            for shard in db.map.shards() {
-                for record in iterate(&shard.read()).filter(|record| !record.is_expired(now)) {
+            for table in db.tables() {
+                for record in iterate(&table).filter(|record| !record.is_expired(now)) {
                     sum = sum.wrapping_add(digest(index as u64, record));
                 }
             }

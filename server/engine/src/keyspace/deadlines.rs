@@ -79,8 +79,8 @@ impl Keyspace {
             return longest_ms;
         }
         for db in self.dbs.iter().filter_map(std::sync::OnceLock::get) {
-            for shard in db.map.shards() {
-                for record in iterate(&shard.read()).filter(|record| plain || is_lock(record)) {
+            for table in db.tables() {
+                for record in iterate(&table).filter(|record| plain || is_lock(record)) {
                     let left_ms = record.expires_at().map_or(0, |at| at.ms_since(now));
                     longest_ms = longest_ms.max(left_ms);
                 }

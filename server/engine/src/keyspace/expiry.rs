@@ -112,7 +112,7 @@ impl Keyspace {
     pub fn stored_expiry(&self, db: DbIndex, key: &[u8]) -> Option<UnixMillis> {
         let hash = self.hash(key);
         let db = self.dbs.get(db.index())?.get()?;
-        let table = db.map.shards()[usize::from(Self::shard_of(hash))].read();
+        let table = db.read(usize::from(Self::shard_of(hash)));
         table.get(hash, |(record, _)| record.key() == key)?.0.expires_at()
     }
 

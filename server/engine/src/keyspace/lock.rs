@@ -27,7 +27,20 @@ pub(super) enum Guard<'k> {
 
 impl<'k> Guard<'k> {
     #[inline]
-    fn try_lock(lock: &'k RwLock<Table>, mode: LockMode) -> Option<Self> {
+    fn try_lock(db: &'k Db, shard: u16, mode: LockMode) -> Option<Self> {
+        let (lock, side) = (&db.map.shards()[usize::from(shard)], &db.sides[usize::from(shard)]);
+        loop {
+            let guard = Self::try_table(lock, mode)?;
+            if !side.is_uncut(guard.table()) {
+                return Some(guard);
+            }
+            drop(guard);
+            side.cut(&mut *lock.try_write()?);
+        }
+    }
+
+    #[inline]
+    fn try_table(lock: &'k RwLock<Table>, mode: LockMode) -> Option<Self> {
         match mode {
             LockMode::Read => lock.try_read().map(Self::Read),
             LockMode::Write => lock.try_write().map(Self::Write),
@@ -100,11 +113,14 @@ impl Keyspace {
                 Some(db) => db,
                 None => self.new_db(*place, host)?,
             };
-            let lock = &db.map.shards()[usize::from(place.shard)];
-            let free = if self.turns.admits(*place) { Guard::try_lock(lock, mode) } else { None };
+            let free = if self.turns.admits(*place) {
+                Guard::try_lock(db, place.shard, mode)
+            } else {
+                None
+            };
             let guard = match free {
                 Some(guard) => guard,
-                None => self.wait(plan, host, || Guard::try_lock(lock, mode))?,
+                None => self.wait(plan, host, || Guard::try_lock(db, place.shard, mode))?,
             };
             held.shards.push(HeldShard { place: *place, db, guard });
         } else if !matches!(plan, Plan::Nothing) {
@@ -280,6 +296,6 @@ pub(super) fn all_places(db: DbIndex) -> impl Iterator<Item = ShardId> {
 
 /// Tries once to lock a further shard while others are held. Never waits.
 pub(super) fn try_shard<'k>(db: &'k Db, place: ShardId, mode: LockMode) -> Option<HeldShard<'k>> {
-    let guard = Guard::try_lock(&db.map.shards()[usize::from(place.shard)], mode)?;
+    let guard = Guard::try_lock(db, place.shard, mode)?;
     Some(HeldShard { place, db, guard })
 }

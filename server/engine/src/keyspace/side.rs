@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::fields::FieldExpiries;
-use crate::record::Record;
+use crate::record::{Record, Table};
 use crate::time::UnixMillis;
 
 /// Deletion marks per shard. If two keys share a mark, the deletion of one can make a WATCH on the
@@ -25,6 +25,8 @@ pub(super) struct Side {
     next_field_ms: NextExpiry,
     /// Whether a scan's index exists, so that most inserts need not lock the mutex.
     scanning: AtomicBool,
+    /// Whether [`Inner::uncut`] is set.
+    is_uncut: AtomicBool,
     /// The sequence of the last deletion, by some bits of the key's hash. Setting an expiry counts
     /// as a deletion: the key will disappear without a proposal, and a client that had watched the
     /// key while it was absent must still see a change.
@@ -81,12 +83,41 @@ pub(super) struct Inner {
     pub(super) scan: Option<super::scan_index::ScanIndex>,
     /// What the shard has yet to contribute to a snapshot.
     pub(super) capture: Option<Box<super::capture::Capture>>,
+    /// Set from a split until the shard is first used. Its table and its expiries are empty meanwhile.
+    pub(super) uncut: Option<Box<dyn Uncut>>,
+}
+
+/// The keys of a shard, while they are still mixed with those of another keyspace. See `split`.
+pub(super) trait Uncut: std::fmt::Debug + Send {
+    /// No key expires before the first of these times, and no field before the second.
+    fn first_expiries(&self) -> [Option<UnixMillis>; 2];
+
+    /// The keys, and the index of their expiries.
+    fn cut(self: Box<Self>) -> (Table, Inner);
 }
 
 impl Inner {
     fn add_expiry(&mut self, at: UnixMillis, hash: u64) {
         if self.expiries.insert((at, hash)) {
             self.sum_ms += i128::from(at.0);
+        }
+    }
+
+    /// Enters the expiries of a record.
+    pub(super) fn add_record(&mut self, hash: u64, record: &Record) {
+        if let Some(at) = record.expires_at() {
+            self.add_expiry(at, hash);
+        }
+        if let at @ Some(_) = record.first_field_expiry() {
+            self.fields.set(hash, at);
+        }
+    }
+
+    /// The earliest expiry of a key, and that of a field.
+    pub(super) fn first_expiries(&self) -> [Option<UnixMillis>; 2] {
+        match &self.uncut {
+            Some(uncut) => uncut.first_expiries(),
+            None => [self.expiries.first().map(|(at, _)| *at), self.fields.first()],
         }
     }
 
@@ -121,6 +152,7 @@ impl Inner {
         std::mem::swap(&mut self.expiries, &mut other.expiries);
         std::mem::swap(&mut self.sum_ms, &mut other.sum_ms);
         std::mem::swap(&mut self.fields, &mut other.fields);
+        std::mem::swap(&mut self.uncut, &mut other.uncut);
     }
 }
 
@@ -227,8 +259,27 @@ impl Side {
                 self.earliest.ms.0.fetch_min(ms, Ordering::AcqRel);
             }
         };
-        set(&self.next_expiry_ms, inner.expiries.first().map(|(at, _)| *at));
-        set(&self.next_field_ms, inner.fields.first());
+        let [key, field] = inner.first_expiries();
+        set(&self.next_expiry_ms, key);
+        set(&self.next_field_ms, field);
+        self.is_uncut.store(inner.uncut.is_some(), Ordering::Relaxed);
+    }
+
+    /// Whether the shard's locked table lacks its keys until [`Side::cut`].
+    #[inline]
+    pub(super) fn is_uncut(&self, table: &Table) -> bool {
+        table.is_empty() && self.is_uncut.load(Ordering::Relaxed)
+    }
+
+    /// Gives the shard its keys after a split, unless it has them.
+    #[cold]
+    pub(super) fn cut(&self, table: &mut Table) {
+        let mut inner = self.inner();
+        if let Some((keys, mut index)) = inner.uncut.take().map(Uncut::cut) {
+            *table = keys;
+            inner.swap_expiries(&mut index);
+            self.note_next(&inner);
+        }
     }
 
     /// The version of an absent key.

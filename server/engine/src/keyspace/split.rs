@@ -1,6 +1,11 @@
 //! The slots that a keyspace owns, and cutting it in two when its Raft group is split.
+//!
+//! A split only takes the table out of each shard, and gives both keyspaces a share in it. The first
+//! one to lock the shard sorts the keys into two tables. So the split takes no longer for many keys
+//! than for few, and a command waits at most for the keys of its own shards.
 
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use dashmap::SharedValue;
 
@@ -10,11 +15,13 @@ use super::libraries::Libraries;
 use super::lock::HeldShard;
 use super::place::{LockMode, Plan};
 use super::scan_index::{ScanCursor, position};
+use super::side::{Inner, Uncut};
 use super::snapshot::save_before_change;
 use crate::error::CommandError;
 use crate::host::Host;
-use crate::record::{Record, extract, iterate};
+use crate::record::{Record, Table, extract, iterate};
 use crate::slots::{SlotRange, slot_of};
+use crate::time::UnixMillis;
 
 impl Keyspace {
     /// The slots that it owns.
@@ -48,7 +55,8 @@ impl Keyspace {
 
     /// Moves the slots from `at` on to `upper`, which [`Keyspace::stage`] created. Keys keep their
     /// versions and both halves have all deletion marks, so a WATCH stays valid. Both halves have
-    /// the token counter, the leases and the libraries. O(N) in all keys.
+    /// the token counter, the leases and the libraries. [`Keyspace::finish_split`] should follow on both.
+    /// O(N) in all keys only while a snapshot is being taken.
     ///
     /// # Errors
     /// `BUSY …` if the shards could not be locked. Nothing has changed then.
@@ -56,8 +64,9 @@ impl Keyspace {
         let mut held = self.lock(&Plan::All, LockMode::Write, host)?;
         upper.set_slots(SlotRange { first: at, ..self.slots() });
         self.set_slots(SlotRange { end: at, ..self.slots() });
+        let hasher = Arc::new(Self::new(1, self.seed));
         for shard in &mut held.shards {
-            self.split_shard(shard, at, upper);
+            self.split_shard(shard, at, upper, &hasher);
         }
         upper.set_libraries(Libraries::clone(&self.libraries()));
         // Cannot fail: these bytes were made by the same code.
@@ -71,31 +80,91 @@ impl Keyspace {
         Ok(())
     }
 
-    fn split_shard(&self, shard: &mut HeldShard<'_>, at: u16, upper: &Self) {
+    /// Sorts the keys of the shards that no command has used since a split. Commands go on meanwhile.
+    pub fn finish_split(&self) {
+        self.dbs.iter().filter_map(OnceLock::get).for_each(|db| db.tables().for_each(drop));
+    }
+
+    fn split_shard(&self, shard: &mut HeldShard<'_>, at: u16, upper: &Self, hasher: &Arc<Self>) {
         let (number, to) = (usize::from(shard.place.shard), upper.db(shard.place.db));
         let (side, to_side) = (&shard.db.sides[number], &to.sides[number]);
         if let Some(marks) = side.marks() {
             to_side.set_marks(&marks);
         }
-        let leaves = |record: &Record| slot_of(record.key()) >= at;
+        if shard.guard.table().is_empty() {
+            return;
+        }
         if self.hooks.load(Relaxed) & hooks::CAPTURE != 0 {
-            let leaving = iterate(shard.guard.table()).filter(|record| leaves(record));
+            let leaving = iterate(shard.guard.table()).filter(|record| slot_of(record.key()) >= at);
             for hash in leaving.map(|record| self.hash(record.key())).collect::<Vec<_>>() {
                 save_before_change(self, shard, hash);
             }
         }
-        let mut left = Vec::with_capacity(shard.guard.table().len());
-        extract(shard.guard.table_mut(), leaves, |record| left.push(record));
-        let mut table = to.map.shards()[number].write();
-        table.reserve(left.len(), |(record, _)| self.hash(record.key()));
-        for record in left {
-            let hash = self.hash(record.key());
-            side.note_removed(hash, &record);
-            to_side.move_expiry(hash, None, record.expires_at());
-            to_side.note_fields(hash, None, record.first_field_expiry());
-            table.insert(hash, (record, SharedValue::new(())), |(record, _)| {
-                self.hash(record.key())
-            });
+        let mut whole = (std::mem::take(shard.guard.table_mut()), Inner::default());
+        whole.1.swap_expiries(&mut side.inner());
+        let first_expiries = whole.1.first_expiries();
+        let (halves, hasher) = ([whole, Default::default()], Arc::clone(hasher));
+        let both = Arc::new(Mutex::new(Halves { halves, at: Some(at), hasher }));
+        for (half, side) in [side, to_side].into_iter().enumerate() {
+            let mut inner = side.inner();
+            inner.uncut = Some(Box::new(Share { both: Arc::clone(&both), half, first_expiries }));
+            side.note_next(&inner);
         }
+    }
+}
+
+/// The keys of one shard with the index of their expiries: of the lower slots, and of the upper ones.
+struct Halves {
+    halves: [(Table, Inner); 2],
+    /// The first upper slot, while all keys are still in the lower half.
+    at: Option<u16>,
+    /// An empty keyspace with the same seed.
+    hasher: Arc<Keyspace>,
+}
+
+impl Halves {
+    fn sort(&mut self) {
+        let Some(at) = self.at.take() else { return };
+        let [(lower, lower_index), (upper, upper_index)] = &mut self.halves;
+        let rehash = |(record, _): &(Record, _)| self.hasher.hash(record.key());
+        let mut leaving = Vec::with_capacity(lower.len());
+        extract(lower, |record| slot_of(record.key()) >= at, |record| leaving.push(record));
+        upper.reserve(leaving.len(), rehash);
+        for record in leaving {
+            let hash = self.hasher.hash(record.key());
+            if let Some(at) = record.expires_at() {
+                lower_index.remove_expiry(at, hash);
+            }
+            if record.first_field_expiry().is_some() {
+                lower_index.fields.set(hash, None);
+            }
+            upper_index.add_record(hash, &record);
+            upper.insert(hash, (record, SharedValue::new(())), rehash);
+        }
+    }
+}
+
+/// One keyspace's claim to its half.
+struct Share {
+    both: Arc<Mutex<Halves>>,
+    half: usize,
+    first_expiries: [Option<UnixMillis>; 2],
+}
+
+impl std::fmt::Debug for Share {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Share").field("half", &self.half).finish_non_exhaustive()
+    }
+}
+
+impl Uncut for Share {
+    fn first_expiries(&self) -> [Option<UnixMillis>; 2] {
+        self.first_expiries
+    }
+
+    fn cut(self: Box<Self>) -> (Table, Inner) {
+        let mut both = self.both.lock().unwrap_or_else(PoisonError::into_inner);
+        both.sort();
+        std::mem::take(&mut both.halves[self.half])
     }
 }

@@ -11,6 +11,7 @@ use holdfast_engine::across::Loan;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Replies;
+use smallvec::SmallVec;
 
 use crate::once;
 use crate::types::{Leader, LogId};
@@ -168,6 +169,16 @@ impl<T: Wire> Wire for Vec<T> {
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
         (0..from.count(1, "list")?).map(|_| T::read(from)).collect()
+    }
+}
+
+impl<const N: usize> Wire for SmallVec<[u16; N]> {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.to_vec().put(out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Vec::read(from).map(Self::from_vec)
     }
 }
 

@@ -11,6 +11,7 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::keyspace::Keyspace;
 use holdfast_engine::slots::{SlotRange, slot_of};
 use holdfast_engine::time::UnixMillis;
+use smallvec::SmallVec;
 
 use super::action::{Attempt, Commit};
 use super::codec::{Wire, wire_struct};
@@ -28,7 +29,7 @@ const RESERVED_MS: i64 = 100;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Needs {
     /// The slots of its keys, in any order and possibly more than once.
-    pub(crate) slots: Vec<u16>,
+    pub(crate) slots: SmallVec<[u16; 8]>,
     /// Whether it needs all slots.
     pub(crate) all: bool,
 }

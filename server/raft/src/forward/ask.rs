@@ -159,20 +159,22 @@ impl RaftNode {
             let outcomes = self.submit(items).await.unwrap_or(Err(Refusal::Unknown))?;
             return Ok((self.applied().next_index(), outcomes));
         }
-        let known = self.leadership();
-        let Some((id, member)) = known.leader.filter(|_| known.term == ticket.term) else {
-            return Err(Refusal::NotLeader);
-        };
         let request = match is_turn {
             true => Request::SubmitTurn(ticket, bytes.clone()),
             false => Request::Submit(ticket, bytes.clone()),
         };
         // Only a replica can find out what became of a proposal.
         let if_lost = if self.running().is_some() { IfLost::FindOut } else { IfLost::Unknown };
-        let answer = match known.here && self.is_partial() {
+        let answer = match self.leads() && self.is_partial() {
             // The proposals were encoded before their group was known, so nobody has checked them.
             true => Ok(Arc::clone(&self.surroundings).serve(request).await),
-            false => self.ask_while_it_leads(id, &member, &request, if_lost).await,
+            false => {
+                let known = self.leadership();
+                let Some((id, member)) = known.leader.filter(|_| known.term == ticket.term) else {
+                    return Err(Refusal::NotLeader);
+                };
+                Box::pin(self.ask_while_it_leads(id, &member, &request, if_lost)).await
+            }
         };
         match answer {
             Ok(Response::Done(next, outcomes)) if outcomes.len() == count => Ok((next, outcomes)),

@@ -25,6 +25,7 @@ use super::table::Groups;
 use crate::across::action::{Action, Answer};
 use crate::cluster::refused;
 use crate::forward::Response;
+use crate::node::RaftNode;
 use crate::outcome::{Bounce, Outcome, Refusal};
 use crate::tasks;
 use crate::types::{GroupId, NodeId};
@@ -44,7 +45,10 @@ const FAILURES_MAX: u32 = 24;
 /// Maximum time for an order. A new replica may need a large snapshot.
 const ORDER_PATIENCE: Duration = Duration::from_secs(3600);
 
-/// Maximum time until a new group serves. Its members first write its snapshot.
+/// Maximum time that a split waits for the end of a snapshot.
+const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Maximum time until a new group serves.
 const SPLIT_PATIENCE: Duration = Duration::from_secs(120);
 
 /// How many groups a joining node receives at a time.
@@ -94,6 +98,12 @@ impl Groups {
             if self.map().routes().len() >= GROUPS_MAX {
                 return Err(refused(format!("a cluster has at most {GROUPS_MAX} groups")));
             }
+            // During a snapshot a split would have to visit all keys. Members make theirs at about
+            // the same time.
+            let is_saved =
+                |raft: Arc<RaftNode>| raft.surroundings.engine().keyspace().is_being_saved();
+            self.wait_for_map(SNAPSHOT_PATIENCE, |_| !self.replica(group).is_some_and(is_saved))
+                .await;
             let id = self.new_id().await?;
             self.cut(&view, at, id).await?;
             self.wait_until_served(&[id]).await?;

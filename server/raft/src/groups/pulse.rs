@@ -42,7 +42,7 @@ struct Timer {
 
 impl Timer {
     fn new(raft: &Arc<RaftNode>) -> Self {
-        let percent = 125 + (tasks::random() % 40) as u32;
+        let percent = 110 + (tasks::random() % 40) as u32;
         let patience = raft.election_timeout() * percent / 100;
         Self { of: Arc::downgrade(raft), is_on: true, patience }
     }

@@ -21,7 +21,7 @@ use crate::across::ledger::Ledger;
 use crate::cluster::refused;
 use crate::identity::Identity;
 use crate::node::{Options, RaftNode, StartError};
-use crate::snapshot::{Builder, Store};
+use crate::snapshot::Store;
 use crate::surroundings::Surroundings;
 use crate::tasks;
 use crate::threads::run_long;
@@ -174,11 +174,11 @@ impl Groups {
         let raft = self.new_raft(place.group, Options { dir, ..self.home.options.clone() });
         raft.set_floor(place.floor);
         self.home.trunks.begin_use();
-        let first_snapshot = raft.run_on(&identity, (log, Arc::clone(&snapshots)), half).await?;
-        if let Some((builder, old)) = first_snapshot.zip(old_snapshots) {
-            tasks::spawn(Arc::clone(self).save_half(place.group, builder, [snapshots, old]));
-        }
+        raft.run_on(&identity, (log, snapshots), half).await?;
         locked(&self.replicas).insert(place.group, Arc::clone(&raft));
+        if let Some(old) = old_snapshots {
+            tasks::spawn(Arc::clone(self).unpin_once_saved(Arc::clone(&raft), old));
+        }
         raft.spawn(Arc::clone(self).tend(Arc::clone(&raft)));
         raft.spawn(allow_elections(Arc::clone(&raft)));
         self.machine.started(&raft);
@@ -214,12 +214,16 @@ impl Groups {
         Ok(())
     }
 
-    /// Waits for the first snapshot of a new group. Then both groups may have further ones.
-    async fn save_half(self: Arc<Self>, group: GroupId, mut first: Builder, of: [Arc<Store>; 2]) {
-        match first.build().await.and_then(|_| self.mark_started(group)) {
-            Ok(()) => of.iter().for_each(|snapshots| snapshots.unpin()),
-            // The keys have changed since. Only a restart can cut them off again.
-            Err(error) => drop(self.failed.set(format!("group {group} cannot be saved: {error}"))),
+    /// Unpins the old group's snapshots once a new group has one, or has left this node.
+    async fn unpin_once_saved(self: Arc<Self>, new: Arc<RaftNode>, old: Arc<Store>) {
+        let is_here = || self.replica(new.group).is_some_and(|own| Arc::ptr_eq(&own, &new));
+        while is_here() && new.running().is_some_and(|of| of.snapshots.current_len() == 0) {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        old.unpin();
+        if is_here() {
+            // If this fails, the next start does it.
+            let _ = self.mark_started(new.group);
         }
     }
 
@@ -278,7 +282,9 @@ impl Groups {
                 removed_at.remove(&view.id);
                 continue;
             };
-            if removed_at.entry(view.id).or_insert_with(Instant::now).elapsed() >= LINGER {
+            if removed_at.entry(view.id).or_insert_with(Instant::now).elapsed() >= LINGER
+                && replica.running().is_some_and(|of| !of.snapshots.is_pinned())
+            {
                 self.discard(&replica, view.members_at).await?;
             }
         }
@@ -356,9 +362,9 @@ impl Groups {
                 () = tokio::time::sleep(LOOK_EVERY) => {}
             }
         }
-        locked(&self.replicas).remove(&replica.group);
         running.end();
         self.with_places(|places| places.write(&Place { stage: Stage::Gone, floor, ..place }))?;
+        locked(&self.replicas).remove(&replica.group);
         running.log.discard()?;
         self.remove_files(&place);
         let engine = replica.surroundings.engine();

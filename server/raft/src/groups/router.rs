@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use holdfast_engine::CommandError;
 use holdfast_engine::handler::Spread;
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::job::{Form, Job};
@@ -104,7 +105,7 @@ impl Groups {
     ) {
         // One map for all, so that two jobs on one key cannot take different ways.
         let map = self.map();
-        let mut batches: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+        let mut batches: BTreeMap<usize, SmallVec<[usize; 4]>> = BTreeMap::new();
         while let Some(nth) = left.front()
             && let Target::One(place) = target(&jobs[*nth].needs, &map)
         {
@@ -143,7 +144,7 @@ impl Groups {
         if !batch.iter().all(|nth| jobs[*nth].is_read()) {
             return self.propose(route, items).await;
         }
-        let read = self.query(route, items, &jobs[batch[0]].calls).await;
+        let read = Box::pin(self.query(route, items, &jobs[batch[0]].calls)).await;
         read.or_else(|refusal| self.bounce_if_outdated(route, refusal, batch.len()))
     }
 

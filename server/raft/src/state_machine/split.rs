@@ -1,10 +1,10 @@
 //! Applies a split: each member cuts its engine in two, and no data moves between nodes.
 //!
-//! The new group begins with a snapshot that is equal on all members. It has the members, the time,
-//! the token counter and the tagged replies of the old group.
+//! The new group begins with a state that is equal on all members. It has the members, the time, the
+//! token counter and the tagged replies of the old group.
 //!
-//! Both groups serve while that snapshot is being written. Invariant: until it is on disk, the old
-//! group neither makes nor installs one. So a restart applies the split again, and cuts off the same keys.
+//! Both groups serve at once. Invariant: until the new group has a snapshot, the old one neither makes
+//! nor installs any. So a restart applies the split again, and cuts off the same keys.
 
 use std::io;
 use std::sync::Arc;

@@ -16,22 +16,10 @@ use crate::snapshot::{Builder, Loaded, SnapshotFile};
 use crate::types::{Leader, LogId, Member, SnapshotMeta, StoredMembership, Types};
 
 impl StateMachine {
-    /// Gives a new group what a split has cut off, and begins to write that as its first snapshot.
-    /// The caller unpins the snapshots once it is built.
-    pub(crate) fn begin_with(&mut self, half: Loaded) -> io::Result<Builder> {
-        self.install(half)?;
-        self.snapshots.pin();
-        let builder = self.capture();
-        self.first_snapshot = Some(builder.promise());
-        Ok(builder)
-    }
-
-    fn capture(&self) -> Builder {
-        // Called between two entries, so that engine and position match.
-        let position = self.applied.position();
-        let mut shared = self.shared.clone();
-        shared.group = Saved::of(self.node.engine().keyspace(), &self.applied.ledger());
-        self.snapshots.capture(Arc::clone(&self.node), position, (&self.once, &shared))
+    /// Gives a new group what a split has cut off.
+    pub(crate) fn begin_with(&mut self, half: Loaded) -> io::Result<()> {
+        self.first_snapshot = Some(self.snapshots.promise(&half.position));
+        self.install(half)
     }
 
     fn install(&mut self, loaded: Loaded) -> io::Result<()> {
@@ -82,7 +70,11 @@ impl<C: Types> RaftStateMachine<C> for StateMachine {
 
     async fn get_snapshot_builder(&mut self) -> Builder {
         self.snapshots.wait_until_unpinned().await;
-        self.capture()
+        // Called between two entries, so that engine and position match.
+        let position = self.applied.position();
+        let mut shared = self.shared.clone();
+        shared.group = Saved::of(self.node.engine().keyspace(), &self.applied.ledger());
+        self.snapshots.capture(Arc::clone(&self.node), position, (&self.once, &shared))
     }
 
     async fn install_snapshot(

@@ -300,6 +300,10 @@ impl Connection {
 pub fn prefetch(node: &Node, session: &Session, commands: &holdfast_resp::Commands<'_>) {
     /// Records per round. With more, the first would be evicted from the L1 cache again.
     const GROUP: usize = 64;
+    if node.several_groups().is_some() {
+        // Most keys are in other keyspaces.
+        return;
+    }
     let keyspace = node.replica.engine.keyspace();
     let mut hashes = [0; GROUP];
     let mut len = 0;
