@@ -9,6 +9,7 @@ use std::time::Duration;
 use holdfast_commands::hash::expire::HSWEEP;
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::Effects;
+use holdfast_engine::time::UnixMillis;
 use holdfast_raft::transport::links::traffic;
 use holdfast_store::durations::Durations;
 use tokio::runtime::Handle;
@@ -32,6 +33,8 @@ use crate::session::Kill;
 const ROUND: Duration = Duration::from_millis(100);
 /// The same while no client sends anything, so that an idle server seldom wakes up.
 const IDLE_ROUND: Duration = Duration::from_millis(250);
+/// The same if no key expires meanwhile either.
+const EMPTY_ROUND: Duration = Duration::from_millis(500);
 /// Keys to expire before other tasks get a turn.
 const EXPIRE_STEP: usize = 256;
 /// Hashes whose expired fields are removed before other tasks get a turn.
@@ -59,8 +62,8 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
             _ = shutdown.changed() => return,
         }
         let began = Instant::now();
-        next_round = began + if node.observe.stats.is_idle() { IDLE_ROUND } else { ROUND };
         node.observe.stats.sample(node.clock.monotonic_us(), totals(&workers));
+        next_round = began + round_of(&node);
         workers.follow_load(&node, &mut balance).await;
         // In a cluster only entries of the log remove keys, so that all members have the same keys.
         // The source of a replica sends a DEL for each key that expires.
@@ -103,6 +106,19 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
             excess.note(holdfast_alloc::rss(), holdfast_alloc::used_memory());
         }
     }
+}
+
+/// The time until the next round.
+fn round_of(node: &Node) -> Duration {
+    if !node.observe.stats.is_idle() {
+        return ROUND;
+    }
+    let keyspace = node.replica.engine.keyspace();
+    let soon = UnixMillis(node.now().0.saturating_add(EMPTY_ROUND.as_millis() as i64));
+    // Clients of Sentinel are told of a new leader in a round.
+    let has_work =
+        keyspace.has_due(soon) || keyspace.has_due_fields(soon) || node.settings.sentinel();
+    if has_work { IDLE_ROUND } else { EMPTY_ROUND }
 }
 
 /// Lets the log's lines say whether this node follows another.

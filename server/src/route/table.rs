@@ -226,10 +226,16 @@ const SHORT_SLOTS: usize = 2048;
 /// Packs a name of up to eight bytes into one word. Letter case does not matter.
 #[inline]
 fn fold(name: &[u8]) -> Option<u64> {
-    let mut bytes = [0; 8];
-    bytes.get_mut(..name.len())?.copy_from_slice(name);
+    // Not by a copy into an array: the load of the word would have to wait for all earlier stores.
+    let word = match (name.first_chunk(), name.last_chunk()) {
+        _ if name.len() > 8 => return None,
+        (Some(head), Some(tail)) => {
+            u64::from(u32::from_le_bytes(*head)) << 32 | u64::from(u32::from_le_bytes(*tail))
+        }
+        _ => name.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)),
+    };
     // This changes other characters than letters, too. Callers compare the whole name afterwards.
-    Some(u64::from_le_bytes(bytes) | 0x2020_2020_2020_2020)
+    Some(word | 0x2020_2020_2020_2020)
 }
 
 #[inline]
