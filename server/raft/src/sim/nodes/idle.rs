@@ -9,7 +9,7 @@ use super::clients::send;
 use super::cluster::Cluster;
 use super::executor::{self, on};
 use super::network;
-use crate::groups::GroupView;
+use crate::groups::{GroupView, Groups};
 use crate::types::NodeId;
 
 const IDLE_S: u64 = 10;
@@ -19,6 +19,9 @@ async fn resting(nodes: u64, groups: usize) -> (Arc<Cluster>, Vec<GroupView>) {
     let cluster = Cluster::form(nodes, groups).await;
     let first = Arc::clone(&cluster.running()[&1]);
     let balanced = on(1, async move {
+        if nodes > 10 {
+            return spread(&first, nodes).await;
+        }
         while !first.rebalance().await.is_ok_and(|steps| steps.is_empty()) {
             sleep(Duration::from_millis(500)).await;
         }
@@ -27,6 +30,18 @@ async fn resting(nodes: u64, groups: usize) -> (Arc<Cluster>, Vec<GroupView>) {
     sleep(Duration::from_secs(4)).await;
     let views = cluster.settle().await;
     (cluster, views)
+}
+
+/// Moves all groups off the first three nodes at once. A rebalance would take one step at a time.
+async fn spread(first: &Groups, nodes: u64) {
+    let map = first.map();
+    let moves = map.routes()[1..].iter().map(|route| async move {
+        for from in [3, 2, 1] {
+            let to = 4 + (u64::from(route.view.id) * 3 + from) % (nodes - 3);
+            first.move_replica(route.view.id, (from, to)).await.expect("a move");
+        }
+    });
+    futures_util::future::join_all(moves).await;
 }
 
 /// Prints what an idle cluster does per second. Returns the packets of an average node.
@@ -102,7 +117,7 @@ fn a_resting_group_takes_a_write_at_once_and_only_a_lost_leader_is_replaced() {
 #[test]
 #[ignore = "takes minutes; prints the counts for ARCHITECTURE.md"]
 fn a_hundred_nodes() {
-    for groups in [8, 64] {
+    for groups in [64, 8] {
         executor::run(3, async move {
             let (cluster, views) = resting(100, groups).await;
             packets_per_second(&cluster).await;
