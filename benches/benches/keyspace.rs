@@ -9,6 +9,7 @@ use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{LockMode, Plan, View};
 use holdfast_engine::record::StringValue;
+use holdfast_engine::slots::{SLOTS, slot_of};
 use holdfast_engine::time::UnixMillis;
 
 const SIZES: [(&str, u64); 2] = [("1k", 1_000), ("1M", 1_000_000)];
@@ -112,6 +113,29 @@ fn expiry(c: &mut Criterion) {
     group.bench_function("pexpire", |b| {
         b.iter(|| bench.run(&[b"PEXPIRE", &keys.next().unwrap_or_default(), b"100000"]));
     });
+    group.bench_function("nothing_due", |b| b.iter(|| bench.engine.keyspace().has_due(NOW)));
+    group.finish();
+}
+
+/// A split of 100,000 keys: what clients wait for, and all of it.
+fn split(c: &mut Criterion) {
+    let mut group = c.benchmark_group("split");
+    group.bench_function("slot_of", |b| b.iter(|| slot_of(black_box(b"key:000000012345"))));
+    // Filling the keyspace takes far longer than the pause.
+    group.sample_size(10).measurement_time(std::time::Duration::from_millis(500));
+    for (name, sorts) in [("pause", false), ("sorted", true)] {
+        let split = |bench: &mut Bench| {
+            let (lower, upper) = (bench.engine.keyspace(), bench.engine.stage());
+            assert!(lower.split_off(SLOTS / 2, upper.keyspace(), &Alone).is_ok());
+            if sorts {
+                lower.finish_split();
+            }
+            upper
+        };
+        group.bench_function(name, |b| {
+            b.iter_batched_ref(|| Bench::with_keys(100_000), split, BatchSize::PerIteration);
+        });
+    }
     group.finish();
 }
 
@@ -143,5 +167,5 @@ fn newer_commands(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, through_run, on_a_view, expiry, newer_commands);
+criterion_group!(benches, through_run, on_a_view, expiry, split, newer_commands);
 criterion_main!(benches);

@@ -33,6 +33,8 @@ HOT = [
 ]
 # Many keys: here the commands themselves are the cost.
 SPREAD = [
+    # The same bytes as a GET for a handler that does nothing.
+    ("ECHO", "ECHO key:__rand_int__", None),
     ("SET", f"SET key:__rand_int__ {VALUE}", None), ("GET", "GET key:__rand_int__", None),
     ("INCR", "INCR counter:__rand_int__", None),
     ("HSET", f"HSET hash:__rand_int__ field {VALUE}", None),
