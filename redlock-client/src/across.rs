@@ -9,8 +9,8 @@ use tokio::time::{Instant, timeout_at};
 use crate::claim::Held;
 use crate::error::NodeCause;
 use crate::lease::Ttl;
-use crate::net::by_key::Across;
-use crate::net::command::{Answer, Outcome, Verb};
+use crate::net::command::{Answer, Outcome};
+use crate::net::verb::{Across, Verb};
 
 /// Most resources, so that the reply of EXEC stays within what the codec accepts.
 const KEYS_MAX: usize = 1000;

@@ -14,7 +14,8 @@ use crate::error::Error;
 use crate::guarantee::Guarantee;
 use crate::guard::Guard;
 use crate::lease::Ttl;
-use crate::net::command::{Outcome, Outcomes, Verb};
+use crate::net::command::{Outcome, Outcomes};
+use crate::net::verb::Verb;
 use crate::stats::Event;
 
 /// Minimum time that nodes have to fence before a greater token is tried.

@@ -6,7 +6,7 @@ use crate::clock::BootInstant;
 use crate::lease::Ttl;
 use crate::local_queue::Holding;
 use crate::net::claim::Claim;
-use crate::net::command::Verb;
+use crate::net::verb::Verb;
 use crate::nodes::Nodes;
 use crate::round::Round;
 

@@ -8,7 +8,9 @@ use bytes::Bytes;
 use crate::client::RedLock;
 use crate::error::Error;
 use crate::net::claim::Claim;
-use crate::net::command::{Answer, Sighting, Verb};
+use crate::net::command::Answer;
+use crate::net::replies::Sighting;
+use crate::net::verb::Verb;
 use crate::owner::Owner;
 
 /// The holder of a lock, as a majority of the nodes reports it. Returned by [`RedLock::holder`].

@@ -15,7 +15,8 @@ use crate::client::RedLock;
 use crate::error::Error;
 use crate::lease::{Ttl, quorum};
 use crate::net::claim::Claim;
-use crate::net::command::{Answer, Verb};
+use crate::net::command::Answer;
+use crate::net::verb::Verb;
 use crate::owner::{Owner, random_fraction};
 
 /// Most parties of a latch. A node reports all of them in one reply.

@@ -7,7 +7,7 @@
 pub(crate) mod actor;
 pub(crate) mod address;
 pub(crate) mod bell;
-pub(crate) mod by_key;
+mod by_key;
 pub(crate) mod claim;
 pub(crate) mod codec;
 pub(crate) mod command;
@@ -29,4 +29,5 @@ pub(crate) mod tls;
 #[cfg(not(feature = "tls"))]
 #[path = "net/no_tls.rs"]
 pub(crate) mod tls;
+pub(crate) mod verb;
 pub(crate) mod wait;

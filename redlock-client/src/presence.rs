@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 use crate::error::{Error, NodeCause};
 use crate::net::claim::Claim;
-use crate::net::command::{Answer, Outcome, Outcomes, Verb};
+use crate::net::command::{Answer, Outcome, Outcomes};
+use crate::net::verb::Verb;
 use crate::nodes::Nodes;
 use crate::round::Tally;
 

@@ -21,15 +21,16 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::error::NodeCause;
-use crate::net::by_key::{self, Across};
+use crate::net::by_key;
 use crate::net::codec::{Reply, decode};
-use crate::net::command::{Answer, Dialect, Outcome, Request, Verb};
+use crate::net::command::{Answer, Dialect, Outcome, Request};
 use crate::net::link::Link;
 use crate::net::locate;
 use crate::net::peers::ServerId;
 use crate::net::rescue;
 use crate::net::script::Form;
 use crate::net::settings::{NodeConfig, NodeKind, Reached};
+use crate::net::verb::{Across, Verb};
 use crate::owner::random_fraction;
 use crate::stats::Event;
 

@@ -8,20 +8,8 @@ use bytes::BytesMut;
 use crate::lease::Ttl;
 use crate::net::claim::{Claim, Mode};
 use crate::net::codec::{Reply, encode};
-use crate::net::command::{Lifetime, Verb, with_acquire_args};
 use crate::net::replies::granted;
-
-/// What only a claim on keys of several groups asks. See [`across`](crate::across).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Across {
-    /// Answer whether the keys are free, and make the connection's next `Take` depend on that.
-    Watch,
-    /// Take the keys in one transaction. The answer is `Missing` if one has changed since `Watch`.
-    Take(Ttl),
-    /// Store the description for keys that are held. No transaction, because that would use up
-    /// another claim's `Watch`.
-    Describe(Ttl),
-}
+use crate::net::verb::{Across, Lifetime, Verb, with_acquire_args};
 
 /// Whether the request is written by this module.
 pub(crate) fn applies(verb: Verb, claim: &Claim) -> bool {

@@ -4,7 +4,7 @@
 //! own lock commands. `handshake` finds out on each connection which one the node speaks.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
@@ -13,12 +13,13 @@ use tokio::time::Instant;
 use crate::clock::BootInstant;
 use crate::error::NodeCause;
 use crate::lease::Ttl;
-use crate::net::by_key::{self, Across};
+use crate::net::by_key;
 use crate::net::claim::{Claim, Mode};
 use crate::net::codec::{Reply, encode};
 use crate::net::peers::ServerId;
-use crate::net::replies::{granted, quarantine, refusal, sighting};
+use crate::net::replies::{Sighting, granted, quarantine, refusal, sighting};
 use crate::net::script::{self, Form};
+use crate::net::verb::{Across, Lifetime, Verb, write_acquire};
 
 /// Which lock commands a node understands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,40 +28,6 @@ pub(crate) enum Dialect {
     Plain,
     /// Also the LOCK.* commands of Holdfast.
     Native,
-}
-
-/// What a request asks of the node.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Verb {
-    /// Take the keys if they are free. Also restores them on a node that has forgotten them.
-    Acquire(Ttl),
-    /// Second phase: from now on, grant only tokens greater than this one.
-    Fence {
-        ttl: Ttl,
-        token: u64,
-    },
-    Extend(Ttl),
-    Across(Across),
-    /// Tie the lock to the session's lease on this node.
-    Tie,
-    /// Add the claim's parties to the set at the first key, and report all that are in it.
-    Meet(Ttl),
-    /// Delete the keys if this claim owns them. Sent only before `not_after`, when they must have
-    /// expired by themselves.
-    Release {
-        not_after: BootInstant,
-    },
-    /// Report who holds the first key.
-    Look,
-    /// Delete the first key, even if another client holds the lock.
-    Break,
-    /// Answer.
-    Ping,
-    /// End the wait of another connection to the same server process.
-    Unblock {
-        client_id: i64,
-        server: ServerId,
-    },
 }
 
 /// A node's answer to a request that it understood.
@@ -78,18 +45,6 @@ pub(crate) enum Answer {
     Seen(Option<Sighting>),
     /// The parties in the set.
     Arrived(Vec<Bytes>),
-}
-
-/// A lock's holder, as one node reports it.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Sighting {
-    pub(crate) owner: Bytes,
-    pub(crate) token: Option<u64>,
-    pub(crate) data: Option<Bytes>,
-    /// Since when, by the node's clock.
-    pub(crate) since: Option<SystemTime>,
-    /// Number of clients in the node's queue.
-    pub(crate) waiters: usize,
 }
 
 pub(crate) type Outcome = Result<Answer, NodeCause>;
@@ -378,63 +333,6 @@ impl Request {
             (_, other) => Err(NodeCause::Protocol(format!("{other:?}"))),
         }
     }
-}
-
-/// How long a node keeps a lock.
-#[derive(Clone, Copy)]
-pub(crate) enum Lifetime {
-    Ttl(Ttl),
-    /// As long as this lease.
-    Lease(u64),
-}
-
-/// Appends LOCK.ACQUIRE, or its script if there are several keys. `more` holds further options.
-pub(crate) fn write_acquire(
-    out: &mut BytesMut,
-    form: Form,
-    claim: &Claim,
-    lifetime: Lifetime,
-    more: &[&[u8]],
-) {
-    with_acquire_args(claim, lifetime, |args| match claim.keys.as_slice() {
-        [key] => encode(out, &[&[&b"LOCK.ACQUIRE"[..], key], args, more].concat()),
-        keys => script::LOCK_TAKE.write(out, form, keys, &[args, more].concat()),
-    });
-}
-
-/// Calls `write` with the arguments of LOCK.ACQUIRE that follow the key.
-pub(crate) fn with_acquire_args<T>(
-    claim: &Claim,
-    lifetime: Lifetime,
-    write: impl FnOnce(&[&[u8]]) -> T,
-) -> T {
-    let (count, limit, delay, number);
-    let data = claim.data();
-    let mut args: Vec<&[u8]> = vec![claim.owner.as_str().as_bytes()];
-    match lifetime {
-        Lifetime::Ttl(ttl) => number = ttl.as_millis().to_string(),
-        Lifetime::Lease(lease) => {
-            number = lease.to_string();
-            args.push(b"LEASE");
-        }
-    }
-    args.push(number.as_bytes());
-    match claim.mode {
-        Mode::Exclusive | Mode::Session => {}
-        Mode::Shared => args.push(b"SHARED"),
-        Mode::Permits { count: permits, limit: most } => {
-            (count, limit) = (permits.to_string(), most.to_string());
-            args.extend([&b"PERMITS"[..], count.as_bytes(), b"LIMIT", limit.as_bytes()]);
-        }
-    }
-    if let Some(data) = &data {
-        args.extend([&b"DATA"[..], data]);
-    }
-    if let Some(time) = claim.delay {
-        delay = time.as_millis().to_string();
-        args.extend([&b"DELAY"[..], delay.as_bytes()]);
-    }
-    write(&args)
 }
 
 #[cfg(test)]

@@ -18,12 +18,13 @@ use crate::error::NodeCause;
 use crate::lease::Ttl;
 use crate::net::claim::Claim;
 use crate::net::codec::{Reply, encode};
-use crate::net::command::{Answer, Dialect, Lifetime, Outcome, Verb, write_acquire};
+use crate::net::command::{Answer, Dialect, Outcome};
 use crate::net::link::Link;
 use crate::net::locate;
 use crate::net::replies::{granted, quarantine, refusal};
 use crate::net::script::Form;
 use crate::net::settings::NodeConfig;
+use crate::net::verb::{Lifetime, Verb, write_acquire};
 use crate::stats::Event;
 
 /// Most lanes per node. Together with the main connection a process has at most four connections to

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use crate::clock::BootInstant;
 use crate::error::NodeCause;
 use crate::net::claim::{Claim, Mode};
-use crate::net::command::{Answer, Outcome, Request, Sighting, Verb};
+use crate::net::command::{Answer, Outcome, Request};
+use crate::net::replies::Sighting;
+use crate::net::verb::Verb;
 use crate::owner::Owner;
 
 struct Holder {

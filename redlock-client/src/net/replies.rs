@@ -2,9 +2,22 @@
 
 use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
+
 use crate::error::NodeCause;
 use crate::net::codec::Reply;
-use crate::net::command::Sighting;
+
+/// A lock's holder, as one node reports it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Sighting {
+    pub(crate) owner: Bytes,
+    pub(crate) token: Option<u64>,
+    pub(crate) data: Option<Bytes>,
+    /// Since when, by the node's clock.
+    pub(crate) since: Option<SystemTime>,
+    /// Number of clients in the node's queue.
+    pub(crate) waiters: usize,
+}
 
 /// The token in a reply of LOCK.ACQUIRE: `[token, pttl]`, or a map of both in RESP3.
 pub(crate) fn granted(reply: &Reply) -> Option<u64> {

@@ -1,0 +1,113 @@
+//! What a request asks of a node, and the arguments of LOCK.ACQUIRE.
+
+use bytes::BytesMut;
+
+use crate::clock::BootInstant;
+use crate::lease::Ttl;
+use crate::net::claim::{Claim, Mode};
+use crate::net::codec::encode;
+use crate::net::peers::ServerId;
+use crate::net::script::{self, Form};
+
+/// What a request asks of the node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Verb {
+    /// Take the keys if they are free. Also restores them on a node that has forgotten them.
+    Acquire(Ttl),
+    /// Second phase: from now on, grant only tokens greater than this one.
+    Fence {
+        ttl: Ttl,
+        token: u64,
+    },
+    Extend(Ttl),
+    Across(Across),
+    /// Tie the lock to the session's lease on this node.
+    Tie,
+    /// Add the claim's parties to the set at the first key, and report all that are in it.
+    Meet(Ttl),
+    /// Delete the keys if this claim owns them. Sent only before `not_after`, when they must have
+    /// expired by themselves.
+    Release {
+        not_after: BootInstant,
+    },
+    /// Report who holds the first key.
+    Look,
+    /// Delete the first key, even if another client holds the lock.
+    Break,
+    /// Answer.
+    Ping,
+    /// End the wait of another connection to the same server process.
+    Unblock {
+        client_id: i64,
+        server: ServerId,
+    },
+}
+
+/// What only a claim on keys of several groups asks. See [`across`](crate::across).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Across {
+    /// Answer whether the keys are free, and make the connection's next `Take` depend on that.
+    Watch,
+    /// Take the keys in one transaction. The answer is `Missing` if one has changed since `Watch`.
+    Take(Ttl),
+    /// Store the description for keys that are held. No transaction, because that would use up
+    /// another claim's `Watch`.
+    Describe(Ttl),
+}
+
+/// How long a node keeps a lock.
+#[derive(Clone, Copy)]
+pub(crate) enum Lifetime {
+    Ttl(Ttl),
+    /// As long as this lease.
+    Lease(u64),
+}
+
+/// Appends LOCK.ACQUIRE, or its script if there are several keys. `more` holds further options.
+pub(crate) fn write_acquire(
+    out: &mut BytesMut,
+    form: Form,
+    claim: &Claim,
+    lifetime: Lifetime,
+    more: &[&[u8]],
+) {
+    with_acquire_args(claim, lifetime, |args| match claim.keys.as_slice() {
+        [key] => encode(out, &[&[&b"LOCK.ACQUIRE"[..], key], args, more].concat()),
+        keys => script::LOCK_TAKE.write(out, form, keys, &[args, more].concat()),
+    });
+}
+
+/// Calls `write` with the arguments of LOCK.ACQUIRE that follow the key.
+pub(crate) fn with_acquire_args<T>(
+    claim: &Claim,
+    lifetime: Lifetime,
+    write: impl FnOnce(&[&[u8]]) -> T,
+) -> T {
+    let (count, limit, delay, number);
+    let data = claim.data();
+    let mut args: Vec<&[u8]> = vec![claim.owner.as_str().as_bytes()];
+    match lifetime {
+        Lifetime::Ttl(ttl) => number = ttl.as_millis().to_string(),
+        Lifetime::Lease(lease) => {
+            number = lease.to_string();
+            args.push(b"LEASE");
+        }
+    }
+    args.push(number.as_bytes());
+    match claim.mode {
+        Mode::Exclusive | Mode::Session => {}
+        Mode::Shared => args.push(b"SHARED"),
+        Mode::Permits { count: permits, limit: most } => {
+            (count, limit) = (permits.to_string(), most.to_string());
+            args.extend([&b"PERMITS"[..], count.as_bytes(), b"LIMIT", limit.as_bytes()]);
+        }
+    }
+    if let Some(data) = &data {
+        args.extend([&b"DATA"[..], data]);
+    }
+    if let Some(time) = claim.delay {
+        delay = time.as_millis().to_string();
+        args.extend([&b"DELAY"[..], delay.as_bytes()]);
+    }
+    write(&args)
+}
