@@ -12,7 +12,6 @@ use tokio::time::Instant;
 
 use crate::clock::BootInstant;
 use crate::error::NodeCause;
-use crate::lease::Ttl;
 use crate::net::by_key;
 use crate::net::claim::{Claim, Mode};
 use crate::net::codec::{Reply, encode};

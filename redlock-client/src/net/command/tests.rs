@@ -1,6 +1,7 @@
 //! Tests of how requests are written and their replies are read.
 
 use super::*;
+use crate::lease::Ttl;
 use crate::owner::Owner;
 
 fn request(verb: Verb, keys: &[&'static str]) -> Request {
