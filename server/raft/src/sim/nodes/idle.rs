@@ -102,6 +102,13 @@ fn a_resting_group_takes_a_write_at_once_and_only_a_lost_leader_is_replaced() {
         }
         sleep(Duration::from_secs(4)).await;
         let lost = before[1].leader;
+        // One follower that does not hear the leader gets no votes.
+        let deaf = *before[1].voters.iter().find(|id| **id != lost).expect("a follower");
+        network::with(|network| network.cut.insert((lost, deaf)));
+        sleep(Duration::from_secs(2)).await;
+        cluster.heal().await;
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!(cluster.settle().await, before);
         let took = fail_over(&cluster, lost).await;
         assert!(took < Duration::from_millis(450), "{took:?}");
         // When it comes back, it has heard of no leader for long. It must not unseat any.
