@@ -124,11 +124,8 @@ async fn extreme_retry_policies_work() {
         let soon = Duration::from_millis(100);
         assert!(tokio::time::timeout(soon, &mut waiting).await.is_err(), "it gave up: {retry:?}");
         guard.release().await.unwrap();
-        // On a busy machine one attempt can fail, and then the first policy rightly waits for ever.
-        match tokio::time::timeout(Duration::from_secs(20), waiting).await {
-            Ok(guard) => guard.unwrap().release().await.unwrap(),
-            Err(_) => assert_eq!(retry, Retry::jittered(3, Duration::MAX)),
-        }
+        let guard = tokio::time::timeout(Duration::from_secs(60), waiting).await;
+        guard.expect("the released lock").unwrap().release().await.unwrap();
     }
     let until = Instant::now() + Duration::from_secs(1 << 40);
     drop(redlock.lock("far", LONG).acquire_before(until).await.unwrap());

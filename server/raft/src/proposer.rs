@@ -94,7 +94,7 @@ impl Gathered {
     }
 }
 
-/// Proposes until the node is dropped. `wake` ends the rest of the group; it is told whether the
+/// Proposes until the node is dropped. `wake` wakes a resting group. Its argument says whether the
 /// entry has proposals.
 pub(super) async fn run<F: Future>(
     raft: Raft,

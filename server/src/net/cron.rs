@@ -115,7 +115,7 @@ fn round_of(node: &Node) -> Duration {
     }
     let keyspace = node.replica.engine.keyspace();
     let soon = UnixMillis(node.now().0.saturating_add(EMPTY_ROUND.as_millis() as i64));
-    // Clients of Sentinel are told of a new leader in a round.
+    // Rounds also publish `+switch-master`, which Sentinel clients wait for.
     let has_work =
         keyspace.has_due(soon) || keyspace.has_due_fields(soon) || node.settings.sentinel();
     if has_work { IDLE_ROUND } else { EMPTY_ROUND }

@@ -41,7 +41,7 @@ impl Queue {
             let queue = Arc::clone(self);
             tasks::spawn(async move {
                 tokio::task::yield_now().await;
-                // The orders themselves are told of a failure.
+                // On failure, `flush` passes the error to each order's callback.
                 let _ = queue.flush();
             });
         }

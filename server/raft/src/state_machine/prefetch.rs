@@ -9,7 +9,7 @@ use crate::batch::{Decoder, Proposal};
 /// How many proposals are looked at together.
 pub(super) const PREFETCHED: usize = 48;
 
-/// Takes the first argument of each command for a key. If it is none, only a little time is lost.
+/// Assumes that the first argument of each command is a key. A wrong guess only costs time.
 pub(super) fn prefetch(keyspace: &Keyspace, proposals: &[u8]) {
     /// Fewer bytes hold hardly more than one command.
     const LEN_MIN: usize = 128;
