@@ -61,7 +61,7 @@ pub struct Applied {
     answered: AtomicU64,
     /// The least index in `awaited`, or `u64::MAX`. It saves `move_on` from taking the lock.
     least_awaited: AtomicU64,
-    /// `next_index` when a follower last asked this leader something for a client.
+    /// `next_index` when a client last waited for followers of this leader.
     asked_at: AtomicU64,
     /// The version of new entries.
     protocol: AtomicU8,
@@ -229,13 +229,13 @@ impl Applied {
         self.delivers(self.answered.load(Relaxed)).await;
     }
 
-    /// Notes that a follower asks this leader something for a client.
-    pub(crate) fn note_follower_asks(&self) {
+    /// Notes that a client waits for followers: it uses one of them, or has sent WAIT.
+    pub(crate) fn note_followers_awaited(&self) {
         self.asked_at.store(self.next_index(), Relaxed);
     }
 
-    /// Whether clients of followers may be waiting for entries to be applied there.
-    pub(crate) fn followers_have_clients(&self) -> bool {
+    /// Whether clients may be waiting for entries to reach the followers.
+    pub(crate) fn are_followers_awaited(&self) -> bool {
         const RECENT_ENTRIES: u64 = 1000;
         self.next_index() < self.asked_at.load(Relaxed) + RECENT_ENTRIES
     }

@@ -8,6 +8,7 @@ mod addresses;
 pub mod applied;
 pub mod batch;
 pub mod cluster;
+mod confirmations;
 pub mod contacts;
 mod data;
 pub mod disaster;

@@ -11,11 +11,13 @@ use std::time::Duration;
 
 use holdfast_engine::time::UnixMillis;
 use openraft::ReadPolicy;
+use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use tokio::sync::{mpsc, oneshot};
 
 use super::applied::Applied;
 use super::batch::Items;
+use super::confirmations::{Confirmations, Stamp};
 use super::outcome::Refusal;
 use super::proposer::Submission;
 use super::state_machine::StateMachine;
@@ -40,6 +42,7 @@ pub(super) struct Rounds {
     pub(super) raft: openraft::Raft<TypeConfig, StateMachine>,
     pub(super) node: Arc<dyn Surroundings>,
     pub(super) applied: Arc<Applied>,
+    pub(super) confirmations: Arc<Confirmations>,
     pub(super) proposals: mpsc::UnboundedSender<Submission>,
 }
 
@@ -64,18 +67,37 @@ impl Rounds {
         }
     }
 
-    async fn round(&self) -> Result<UnixMillis, Refusal> {
-        let asked = self.raft.ensure_linearizable(READ_POLICY);
-        match tokio::time::timeout(ROUND_TIMEOUT, asked).await {
-            Ok(Ok(_)) => {}
-            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => {
-                return Err(Refusal::NotLeader);
+    /// Waits until a majority has confirmed this leader, and what was committed before is applied.
+    async fn confirm(&self) -> Result<(), Refusal> {
+        let round = self.confirmations.begin_round();
+        let read =
+            self.raft.ensure_linearizable(READ_POLICY).await.map_err(|error| match error {
+                RaftError::APIError(LinearizableReadError::ForwardToLeader(_)) => {
+                    Refusal::NotLeader
+                }
+                RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => Refusal::NoQuorum,
+                RaftError::Fatal(fatal) => Refusal::stopped(fatal),
+            })?;
+        let leader = read.committed_leader_id();
+        let since = Stamp { term: leader.term, round };
+        let mut metrics = self.raft.metrics();
+        loop {
+            let members = match &*metrics.borrow_watched() {
+                seen if seen.current_term > leader.term => return Err(Refusal::NotLeader),
+                seen => Arc::clone(&seen.membership_config),
+            };
+            let majority = self.confirmations.majority(leader.node_id, since, members.membership());
+            tokio::select! {
+                biased;
+                () = majority => return Ok(()),
+                changed = metrics.changed() => changed.map_err(|_| Refusal::NoQuorum)?,
             }
-            Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) | Err(_) => {
-                return Err(Refusal::NoQuorum);
-            }
-            Ok(Err(RaftError::Fatal(fatal))) => return Err(Refusal::stopped(fatal)),
         }
+    }
+
+    async fn round(&self) -> Result<UnixMillis, Refusal> {
+        let confirmed = tokio::time::timeout(ROUND_TIMEOUT, self.confirm()).await;
+        confirmed.unwrap_or(Err(Refusal::NoQuorum))?;
         let now = self.applied.clock(self.node.monotonic_us(), self.node.wall_ms());
         let applied = self.applied.now();
         if now > applied && self.node.engine().keyspace().has_due(now) {

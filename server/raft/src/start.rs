@@ -176,7 +176,9 @@ impl RaftNode {
         .telling(Arc::clone(&self.tickets));
         machine.directory = Some((Arc::clone(&self.directory), identity.id));
         half.map(|half| machine.begin_with(half)).transpose()?;
+        let confirmations = Arc::default();
         let network = Network {
+            confirmations: Arc::clone(&confirmations),
             group: self.group,
             trunks: Arc::clone(&self.trunks),
             cluster: identity.cluster,
@@ -210,6 +212,7 @@ impl RaftNode {
             raft: raft.clone(),
             node: Arc::clone(&self.surroundings),
             applied: Arc::clone(&self.applied),
+            confirmations,
             proposals: proposals.clone(),
         };
         let node = Arc::clone(self);

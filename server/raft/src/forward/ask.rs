@@ -290,6 +290,7 @@ impl RaftNode {
     pub fn acked_at<'a>(&'a self, index: u64) -> BoxFuture<'a, Result<(u64, u64), Refusal>> {
         Box::pin(async move {
             if self.leads() {
+                self.applied().note_followers_awaited();
                 let index = match index {
                     0 => self.applied().next_index().saturating_sub(1),
                     index => index,

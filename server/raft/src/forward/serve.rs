@@ -69,7 +69,7 @@ async fn read(node: &Arc<RaftNode>, mut reader: FrameReader, answers: Answers) -
 
 async fn answer(node: &Arc<RaftNode>, request: Request) -> Response {
     if !matches!(request, Request::Members(..) | Request::Standing) {
-        node.applied().note_follower_asks();
+        node.applied().note_followers_awaited();
     }
     match request {
         Request::ReadAt => match node.read_barrier().await {

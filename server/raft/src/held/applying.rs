@@ -66,7 +66,7 @@ impl StateMachine {
         }
     }
 
-    /// Crashes the hold, once the entry has been skipped or applied.
+    /// Ends the hold, once the entry has been skipped or applied.
     fn release(&self) {
         if let Some(guard) = &self.guard
             && guard.hold.get().is_some_and(|held| held.why == Why::Crashes)
@@ -114,7 +114,7 @@ impl StateMachine {
         Ok(outcomes)
     }
 
-    /// Crashes the hold if a snapshot that covers the entry has replaced the data.
+    /// Ends the hold if a snapshot that covers the entry has replaced the data.
     pub(crate) fn note_snapshot_installed(&mut self) {
         let next = self.applied.next_index();
         if let Some(guard) = &self.guard

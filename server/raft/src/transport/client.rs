@@ -17,19 +17,21 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
+    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use tokio::time::Instant;
 
 use super::super::applied::Applied;
+use super::super::confirmations::{Confirmations, Stamp};
 use super::super::peers::{Addresses, RoundTrips};
 use super::super::snapshot::SnapshotFile;
 use super::super::threads::run_copy;
 use super::super::types::{GroupId, Leader, Member, NodeId, TypeConfig, Vote};
 use super::super::versions::{OURS, Spoken};
 use super::super::{extra_time, wire};
+use super::deferred::Deferred;
 use super::frame::Connection;
 use super::handshake::{Hello, Purpose};
 use super::message as msg;
@@ -38,9 +40,6 @@ use super::trunks::{Traffic, Trunks};
 /// An append without an answer for this long ends the stream. A slow disk answers within this time.
 /// Large entries have [`extra_time`].
 const ACK_DEADLINE: Duration = Duration::from_secs(2);
-/// A request that only announces a commit waits this long for the next entry, which announces it
-/// too. A client that writes in a row then causes half as many messages.
-const COMMIT_WAITS: Duration = Duration::from_millis(1);
 /// Maximum number of appends in flight.
 const WINDOW: usize = 32;
 /// A snapshot is sent in parts of this many bytes.
@@ -72,6 +71,8 @@ pub(crate) struct Network {
     pub spoken: Spoken,
     /// Knows the version of the log's entries.
     pub applied: Arc<Applied>,
+    /// Learns which appends the members have answered.
+    pub confirmations: Arc<Confirmations>,
 }
 
 /// A member, as used by one of openraft's tasks.
@@ -179,6 +180,7 @@ impl Peer {
 /// An unanswered append.
 struct Pending {
     len: usize,
+    stamp: Stamp,
     /// When it was sent, if it tells how far away the member is: it has no entries to be synced,
     /// and no other append before it is unanswered.
     sent: Option<Instant>,
@@ -194,15 +196,15 @@ struct Appends<'s, S> {
     input_ended: bool,
     /// The unanswered appends.
     pending: VecDeque<Pending>,
-    /// A request without entries, and when it is sent unless a later one replaces it.
-    commit: Option<(AppendEntriesRequest<TypeConfig>, Instant)>,
+    /// Heartbeats, which confirm reads, never wait here: each is the first request of its stream.
+    deferred: Deferred,
     over: bool,
 }
 
 enum Next {
     Request(Option<AppendEntriesRequest<TypeConfig>>),
     Response(io::Result<Option<(u8, bytes::BytesMut)>>),
-    CommitDue,
+    Due,
     Late,
 }
 
@@ -241,6 +243,7 @@ where
         // The appends before this one take their time, too.
         let under_way = len + self.pending.iter().map(|sent| sent.len).sum::<usize>();
         let deadline = Instant::now() + ACK_DEADLINE + extra_time(under_way);
+        let stamp = self.peer.network.confirmations.stamp(request.vote.leader_id.term);
         let writer = &mut connection.writer;
         run_copy(len, || writer.push(msg::APPEND, |out| msg::put_append(out, request)))?;
         tokio::time::timeout_at(deadline, writer.flush())
@@ -248,7 +251,7 @@ where
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
         let is_bare = request.entries.is_empty() && self.pending.is_empty();
         let sent = is_bare.then(Instant::now);
-        self.pending.push_back(Pending { len, sent, deadline });
+        self.pending.push_back(Pending { len, stamp, sent, deadline });
         Ok(())
     }
 
@@ -265,10 +268,20 @@ where
         Ok(())
     }
 
-    /// Whether a request only announces a commit that no client waits for. Heartbeats, which confirm
-    /// reads, never come here: each is the first request of its stream.
-    fn may_wait(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
-        request.entries.is_empty() && !self.peer.network.applied.followers_have_clients()
+    /// Notes the answer to the oldest unanswered append.
+    fn note_answer(&mut self, answer: &StreamAppendResult<TypeConfig>) {
+        let Some(Pending { stamp, sent, .. }) = self.pending.pop_front() else { return };
+        let Peer { network, target, .. } = &*self.peer;
+        if let Some(sent) = sent {
+            network.round_trips.note(*target, sent.elapsed());
+        }
+        match answer {
+            Ok(acknowledged) => self.deferred.note_answer(*acknowledged),
+            // The member lacks entries, but accepts this leader.
+            Err(StreamAppendError::Conflict(_)) => {}
+            Err(StreamAppendError::HigherVote(_)) => return,
+        }
+        network.confirmations.note(*target, stamp);
     }
 
     /// The next answer. `None` once all requests are sent and answered.
@@ -281,12 +294,12 @@ where
             self.connection = Some(connection);
         }
         loop {
-            if self.input_ended && self.pending.is_empty() && self.commit.is_none() {
+            let due = self.deferred.due();
+            if self.input_ended && self.pending.is_empty() && due.is_none() {
                 return Ok(None);
             }
             let Some(Connection { reader, .. }) = &mut self.connection else { return Ok(None) };
             let late = self.pending.front().map(|sent| sent.deadline);
-            let due = self.commit.as_ref().map(|(_, due)| *due);
             let next = tokio::select! {
                 biased;
                 answer = reader.next(), if !self.pending.is_empty() => Next::Response(answer),
@@ -295,31 +308,25 @@ where
                 () = tokio::time::sleep_until(late.unwrap_or_else(Instant::now)), if late.is_some()
                     => Next::Late,
                 () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some()
-                    => Next::CommitDue,
+                    => Next::Due,
             };
             match next {
                 Next::Request(None) => self.input_ended = true,
-                Next::Request(Some(request)) if self.may_wait(&request) => {
-                    let due = due.unwrap_or_else(|| Instant::now() + COMMIT_WAITS);
-                    self.commit = Some((request, due));
-                }
                 Next::Request(Some(request)) => {
-                    self.commit = None;
-                    self.send_next(&request).await?;
+                    let is_awaited = self.peer.network.applied.are_followers_awaited();
+                    if let Some(request) = self.deferred.add(request, is_awaited, Instant::now()) {
+                        self.send_next(&request).await?;
+                    }
                 }
-                Next::CommitDue => {
-                    if let Some((request, _)) = self.commit.take() {
+                Next::Due => {
+                    if let Some(request) = self.deferred.take() {
                         self.send_next(&request).await?;
                     }
                 }
                 Next::Response(Ok(Some((msg::APPENDED, bytes)))) => {
-                    let answered = self.pending.pop_front();
-                    if let Some(sent) = answered.and_then(|pending| pending.sent) {
-                        let Peer { network, target, .. } = &*self.peer;
-                        network.round_trips.note(*target, sent.elapsed());
-                    }
-                    let answer = msg::appended(&bytes);
-                    return answer.map(Some).map_err(|error| broken(&error.into()));
+                    let answer = msg::appended(&bytes).map_err(|error| broken(&error.into()))?;
+                    self.note_answer(&answer);
+                    return Ok(Some(answer));
                 }
                 Next::Response(Ok(Some((kind, _)))) => return Err(broken(&unexpected(kind))),
                 Next::Response(Ok(None)) => {
@@ -366,7 +373,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                 input,
                 input_ended: false,
                 pending: VecDeque::new(),
-                commit: None,
+                deferred: Deferred::default(),
                 over: false,
             };
             let stream: BoxStream<'s, _> =

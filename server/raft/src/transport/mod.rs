@@ -7,6 +7,7 @@
 
 mod channel;
 pub(crate) mod client;
+mod deferred;
 pub mod frame;
 pub mod handshake;
 pub mod links;

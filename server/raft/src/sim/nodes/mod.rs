@@ -10,6 +10,7 @@ mod cluster;
 pub(crate) mod executor;
 mod faults;
 mod idle;
+mod late_answers;
 pub(crate) mod network;
 mod server;
 

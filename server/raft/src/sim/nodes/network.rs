@@ -20,6 +20,8 @@ pub(super) struct Network {
     pub(super) listeners: BTreeMap<NodeId, mpsc::UnboundedSender<Socket>>,
     /// Pairs of sender and receiver.
     pub(super) cut: BTreeSet<(NodeId, NodeId)>,
+    /// Ways whose packets wait, and arrive as soon as they are no longer stalled.
+    pub(super) stalled: BTreeSet<(NodeId, NodeId)>,
     /// Whether a connection breaks now and then.
     pub(super) is_flaky: bool,
     /// The packets that each node has sent, and their bytes.
@@ -39,6 +41,9 @@ async fn travel(way: (NodeId, NodeId)) {
     while with(|network| network.cut.contains(&way)) {
         sleep_below(retry_ms).await;
         retry_ms *= 2;
+    }
+    while with(|network| network.stalled.contains(&way)) {
+        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
     }
     sleep_below(3).await;
 }
