@@ -3,7 +3,7 @@
 //!
 //! The batch figures are the cost of a command for a worker thread without the system calls.
 
-use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use holdfast_benches::{Jumps, Local, VALUE, key, request};
 
 /// The server's own allocator, so that the figures match the server's.
@@ -21,11 +21,13 @@ fn single(c: &mut Criterion) {
     let keys: Vec<_> = (0..10).map(key).collect();
     let mut mset: Vec<&[u8]> = vec![b"MSET"];
     mset.extend(keys.iter().flat_map(|key| [key.as_slice(), VALUE]));
-    let shapes: [(&str, &[&[u8]]); 6] = [
+    let shapes: [(&str, &[&[u8]]); 8] = [
         ("ping", &[b"PING"]),
         ("set", &[b"SET", &keys[0], VALUE]),
         ("get", &[b"GET", &keys[0]]),
         ("incr", &[b"INCR", b"counter"]),
+        ("hset", &[b"HSET", b"hash", b"field", VALUE]),
+        ("zadd", &[b"ZADD", b"sorted", b"1700000000", b"member"]),
         ("mset_10", &mset),
         ("unknown", &[b"NOSUCH", b"x"]),
     ];
@@ -104,5 +106,19 @@ fn batch(c: &mut Criterion) {
     }
 }
 
-criterion_group!(benches, single, batch);
+/// Fills an empty node, whose tables grow on the way.
+fn fill(c: &mut Criterion) {
+    const KEYS: u64 = 1 << 19;
+    let requests: Vec<_> = (0..KEYS).map(|n| request(&[b"SET", &key(n), VALUE])).collect();
+    let reads: Vec<_> = requests.chunks(BATCH as usize).map(<[_]>::concat).collect();
+    let mut group = c.benchmark_group("fill");
+    group.throughput(Throughput::Elements(KEYS)).sample_size(10);
+    group.bench_function("set", |b| {
+        let set_all = |local: &mut Local| reads.iter().for_each(|read| _ = local.read(read));
+        b.iter_batched_ref(Local::default, set_all, BatchSize::PerIteration);
+    });
+    group.finish();
+}
+
+criterion_group!(benches, single, batch, fill);
 criterion_main!(benches);

@@ -1,30 +1,33 @@
 """What people see who try redis-benchmark with its defaults: the table of `bench --first-look`."""
 import statistics
+from math import inf
 
-from measure.load import benchmark, costs
+from measure.load import costs
 from measure.servers import Conn
 
 VALUE = "xxx"
 LIST = f"RPUSH mylist {' '.join([VALUE] * 10)}"
 MSET = "MSET " + " ".join([f"key:__rand_int__ {VALUE}"] * 10)
 
-# The default tests of redis-benchmark, as it sends them. The last item is what fills the key that
-# the test empties, ten elements at a time.
+# The default tests of redis-benchmark, as it sends them. The last item is what fills the keys that
+# the test reads or empties, ten elements at a time.
 DEFAULTS = [
+    ("PING inline", "-t ping_inline", None),
     ("PING", "PING", None), ("SET", f"SET key:__rand_int__ {VALUE}", None),
-    ("GET", "GET key:__rand_int__", None), ("INCR", "INCR counter:__rand_int__", None),
+    ("GET", "GET key:__rand_int__", MSET), ("INCR", "INCR counter:__rand_int__", None),
     ("LPUSH", f"LPUSH mylist {VALUE}", None), ("RPUSH", f"RPUSH mylist {VALUE}", None),
     ("LPOP", "LPOP mylist", LIST), ("RPOP", "RPOP mylist", LIST),
     ("SADD", "SADD myset element:__rand_int__", None),
     ("HSET", f"HSET myhash element:__rand_int__ {VALUE}", None), ("SPOP", "SPOP myset", None),
     ("ZADD", "ZADD myzset 0 element:__rand_int__", None), ("ZPOPMIN", "ZPOPMIN myzset", None),
-    ("LRANGE 100", "LRANGE mylist 0 99", LIST), ("LRANGE 600", "LRANGE mylist 0 599", LIST),
+    *[(f"LRANGE {n}", f"LRANGE mylist 0 {n - 1}", LIST) for n in (100, 300, 500, 600)],
     ("MSET of 10", MSET, None),
 ]
 ten = lambda text: " ".join([text] * 10)
 # One key with random members, which two client threads write at once.
 HOT = [
-    ("SET", f"SET key {VALUE}", None), ("GET", "GET key", None), ("INCR", "INCR counter", None),
+    ("SET", f"SET key {VALUE}", None), ("GET", "GET key", f"SET key {VALUE}"),
+    ("INCR", "INCR counter", None),
     ("LPUSH", f"LPUSH list {VALUE}", None), ("LPOP", "LPOP list", f"RPUSH list {ten(VALUE)}"),
     ("SADD", "SADD set __rand_int__", None), ("SPOP", "SPOP set", f"SADD set {ten('__rand_int__')}"),
     ("HSET", f"HSET hash __rand_int__ {VALUE}", None),
@@ -35,44 +38,63 @@ HOT = [
 SPREAD = [
     # The same bytes as a GET for a handler that does nothing.
     ("ECHO", "ECHO key:__rand_int__", None),
-    ("SET", f"SET key:__rand_int__ {VALUE}", None), ("GET", "GET key:__rand_int__", None),
+    ("SET", f"SET key:__rand_int__ {VALUE}", None), ("GET", "GET key:__rand_int__", MSET),
     ("INCR", "INCR counter:__rand_int__", None),
     ("HSET", f"HSET hash:__rand_int__ field {VALUE}", None),
     ("ZADD", "ZADD sorted:__rand_int__ 1 member", None),
 ]
-# title, tests, pipeline, client threads, number of random numbers
+# title, tests, pipeline, client threads, number of random numbers, and the floors beside redis-server:
+# the least throughput, the greatest p99 and the greatest processor time
 PARTS = [
-    ("defaults of redis-benchmark", DEFAULTS, 1, 1, None),
-    ("defaults of redis-benchmark", DEFAULTS, 16, 1, None),
-    ("one hot key, two client threads", HOT, 16, 2, 1_000_000),
-    ("random keys", SPREAD, 64, 1, 1_000_000),
+    ("defaults of redis-benchmark", DEFAULTS, 1, 1, None, (1.0, inf, 0.95)),
+    ("defaults of redis-benchmark", DEFAULTS, 16, 1, None, (1.0, inf, 0.85)),
+    ("one hot key, two client threads", HOT, 16, 2, 1_000_000, (1.2, 1.0, inf)),
+    ("random keys", SPREAD, 64, 1, 1_000_000, (0, inf, 0.36)),
 ]
+
+
+def prepare(server, filler, requests, keys):
+    """Replaces all data by what so many requests of `filler` write."""
+    Conn(server.port).one("FLUSHALL")
+    # A server may free the old data in the background, which is no cost of the next test.
+    while server.idle_cost(0.03)[1] > 0.3:
+        pass
+    if filler:
+        costs(server, filler, 64, requests, keys)
 
 
 def run_test(servers, test, pipeline, threads, keys, args):
     """Returns, for each server, the rounds' triples of `costs`."""
     name, command, filler = test
+    only_reads = name.startswith(("GET", "LRANGE"))
     found, requests = [[] for _ in servers], []
     for server in servers:
-        Conn(server.port).one("FLUSHALL")
-        rate = costs(server, command, pipeline, 20_000 if pipeline == 1 else 200_000, keys, threads)[0]
-        requests.append(int(rate * args.seconds) + 1000)
+        prepare(server, filler, keys // 3 if keys and only_reads else 30_000, keys)
+        sample = 10_000 if pipeline == 1 or name.startswith("LRANGE") else 200_000
+        requests.append(int(costs(server, command, pipeline, sample, keys)[0] * args.seconds) + 1000)
     # What takes elements away must find enough of them on every server.
     fill = max(requests) // 10 + 1000
     for n in range(args.rounds):
         order = range(len(servers)) if n % 2 == 0 else reversed(range(len(servers)))
         for at in order:
-            Conn(servers[at].port).one("FLUSHALL")
-            if filler:
-                benchmark(servers[at], filler, 64, keys or 1, requests=fill)
+            if not only_reads:
+                prepare(servers[at], filler, fill, keys)
             found[at].append(costs(servers[at], command, pipeline, requests[at], keys, threads))
     return found
+
+
+def verdict(ratios, floors):
+    """Names the floors that these ratios miss."""
+    (rate, p99, time), (rate_min, p99_max, time_max) = (round(r, 2) for r in ratios), floors
+    misses = {"throughput": rate < rate_min, "p99": p99 > p99_max, "time": time > time_max}
+    missed = ", ".join(name for name, is_missed in misses.items() if is_missed)
+    return missed and f"  missed: {missed}"
 
 
 def run(servers, args, wanted):
     """Prints the tables. The last server is Holdfast, the others are what it is compared with."""
     *peers, _ = servers
-    for title, tests, pipeline, threads, keys in PARTS:
+    for title, tests, pipeline, threads, keys, floors in PARTS:
         tests = [test for test in tests if wanted(test[0])]
         if not tests:
             continue
@@ -88,7 +110,9 @@ def run(servers, args, wanted):
                 ratios = [statistics.median(o[c] / t[c] if t[c] else 0 for o, t in zip(ours, other))
                           for c in range(3)]
                 line += f"  | {ratios[0]:15.2f}{ratios[1]:7.2f}{ratios[2]:9.2f}"
-            print(line, flush=True)
+                if other is others[0]:
+                    missed = verdict(ratios, floors) if test[0] != "ECHO" else ""
+            print(line + missed, flush=True)
     print(f"\n{'idle':12}" + "; ".join(
         f"{server.name}: {woken:.0f} wake-ups and {used * 1000:.2f} ms of processor time per second"
         for server in reversed(servers) for woken, used in [server.idle_cost(5)]))

@@ -159,6 +159,11 @@ impl Engine {
         {
             return Plan::One(self.place(db, key));
         }
+        self.plan_by_scope(row, args, db)
+    }
+
+    #[inline(never)]
+    fn plan_by_scope(&self, row: &Command, args: Args<'_>, db: DbIndex) -> Plan {
         if matches!(row.handler, Handler::Script(_)) && self.reaches_beyond_keys(row, args) {
             return Plan::All;
         }

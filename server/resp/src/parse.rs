@@ -194,7 +194,7 @@ impl RequestParser {
     }
 
     /// Reads arguments until the command is complete.
-    #[inline]
+    #[inline(always)]
     fn arguments(&mut self, buf: &[u8], batch: &mut Batch) -> Result<(), Stop> {
         let bulk_len_allowed = self.limits.bulk_len_allowed();
         // The state is in local variables during this hot loop over complete arguments.

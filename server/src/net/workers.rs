@@ -9,8 +9,10 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::task::Waker;
 use std::time::Duration;
 
+use holdfast_store::journal::Relay;
 use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::balance::{Balance, Load};
@@ -22,6 +24,23 @@ use crate::observe::Counter;
 const TRIAL_ROUND: Duration = Duration::from_millis(10);
 /// A client that has run a command within this time is active.
 const ACTIVE_US: u64 = 100_000;
+
+thread_local! {
+    /// Wakes clients on the runtime of this thread.
+    pub(super) static RELAY: Arc<dyn Relay> = Arc::new(OnRuntime(Handle::current()));
+}
+
+#[derive(Debug)]
+struct OnRuntime(Handle);
+
+impl Relay for OnRuntime {
+    fn wake(&self, mut clients: Vec<Waker>) {
+        match clients.len() {
+            1 => clients.remove(0).wake(),
+            _ => drop(self.0.spawn(async { clients.into_iter().for_each(Waker::wake) })),
+        }
+    }
+}
 
 /// The threads that serve clients. Each has a runtime of its own, so that a client's tasks and
 /// timers stay on one thread.

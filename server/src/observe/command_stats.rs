@@ -93,7 +93,7 @@ impl CommandStats {
     }
 
     /// Counts a call that ran for `ns` nanoseconds.
-    #[inline]
+    #[inline(always)]
     pub fn record(&self, id: CommandId, ns: u64, outcome: CallResult, tracking: Tracking) {
         let (cells, access) = self.stripes.mine();
         let Some(cell) = cells.get(usize::from(id.0)) else {

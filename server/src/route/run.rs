@@ -111,6 +111,7 @@ pub fn run(
 }
 
 /// Runs or queues a command that was admitted.
+#[inline(always)]
 fn answer(
     node: &Arc<Node>,
     session: &mut Session,
@@ -219,7 +220,7 @@ fn run_monitored(
 }
 
 /// Runs an entry, counts and times it.
-#[inline]
+#[inline(always)]
 fn run_entry(
     node: &Arc<Node>,
     session: &mut Session,
@@ -234,8 +235,9 @@ fn run_entry(
             // PING is the only engine command that is admitted in subscriber mode.
             Answer::Reply(subscriber_pong(args))
         }
-        RunBy::Engine => run_in_engine(node, session, entry, args, tracked, scratch),
-        RunBy::Script => run_in_engine(node, session, entry, args, tracked, scratch),
+        RunBy::Engine | RunBy::Script => {
+            run_in_engine(node, session, entry, args, tracked, scratch)
+        }
         RunBy::Server(run) => {
             let mut call = Call { node, session, args, in_transaction: false, tracked };
             run(&mut call)
@@ -253,7 +255,7 @@ fn run_entry(
     answer
 }
 
-#[inline]
+#[inline(always)]
 fn run_in_engine(
     node: &Arc<Node>,
     session: &mut Session,
@@ -286,7 +288,7 @@ fn run_in_engine(
 }
 
 /// Delivers the effects of an engine command and returns its answer.
-#[inline]
+#[inline(always)]
 fn finish(
     node: &Arc<Node>,
     session: &Session,

@@ -213,11 +213,19 @@ impl CommandEntry {
 pub struct Table {
     entries: Vec<CommandEntry>,
     by_name: HashMap<&'static [u8], usize, FixedState>,
-    /// Hash table of the names of up to eight bytes, which nearly all frequent commands have. A
-    /// slot holds the index of an entry plus one; 0 means free. Open addressing, far from full.
-    short: Box<[u16; SHORT_SLOTS]>,
+    /// Hash table of the names of up to eight letters, which nearly all frequent commands have. Open
+    /// addressing, far from full.
+    short: Box<[ShortName; SHORT_SLOTS]>,
     names: Vec<String>,
     rows: Vec<&'static Command>,
+}
+
+/// A name as [`fold`] packs it, and the index of its entry. A free slot has the length 0.
+#[derive(Debug, Clone, Copy, Default)]
+struct ShortName {
+    word: u64,
+    len: u8,
+    index: u16,
 }
 
 /// Slots for short names. A few hundred are used.
@@ -234,7 +242,7 @@ fn fold(name: &[u8]) -> Option<u64> {
         }
         _ => name.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)),
     };
-    // This changes other characters than letters, too. Callers compare the whole name afterwards.
+    // This changes other characters than letters, too. But none of them becomes a letter.
     Some(word | 0x2020_2020_2020_2020)
 }
 
@@ -275,7 +283,7 @@ impl Table {
             by_name: HashMap::default(),
             names: Vec::new(),
             rows: Vec::new(),
-            short: Box::new([0; SHORT_SLOTS]),
+            short: Box::new([ShortName::default(); SHORT_SLOTS]),
         };
         for row in holdfast_commands::table().rows() {
             let entry = table.engine_entry(row);
@@ -375,12 +383,15 @@ impl Table {
         entry.name = name;
         let before = self.by_name.insert(name.as_bytes(), self.entries.len());
         assert!(before.is_none(), "Invariant: one row per command, not so {name}");
-        if let Some(word) = fold(name.as_bytes()) {
+        if let Some(word) = fold(name.as_bytes())
+            && name.bytes().all(|byte| byte.is_ascii_lowercase())
+        {
             let mut at = slot(word);
-            while self.short[at] != 0 {
+            while self.short[at].len != 0 {
                 at = (at + 1) % SHORT_SLOTS;
             }
-            self.short[at] = self.entries.len() as u16 + 1;
+            self.short[at] =
+                ShortName { word, len: name.len() as u8, index: self.entries.len() as u16 };
         }
         self.entries.push(entry);
     }
@@ -407,20 +418,22 @@ impl Table {
     #[inline]
     #[must_use]
     pub fn find(&self, name: &[u8]) -> Option<&CommandEntry> {
-        let Some(word) = fold(name) else { return self.find_long(name) };
+        let Some(word) = fold(name) else { return self.find_other(name) };
         let mut at = slot(word);
         loop {
-            let index = usize::from(self.short[at].checked_sub(1)?);
-            let entry = &self.entries[index];
-            if entry.name.as_bytes().eq_ignore_ascii_case(name) {
-                return Some(entry);
+            let short = self.short[at];
+            if short.len == 0 {
+                return self.find_other(name);
+            }
+            if short.word == word && usize::from(short.len) == name.len() {
+                return Some(&self.entries[usize::from(short.index)]);
             }
             at = (at + 1) % SHORT_SLOTS;
         }
     }
 
     #[cold]
-    fn find_long(&self, name: &[u8]) -> Option<&CommandEntry> {
+    fn find_other(&self, name: &[u8]) -> Option<&CommandEntry> {
         let mut lower = [0; NAME_LEN_MAX];
         let lower = lower.get_mut(..name.len())?;
         lower.copy_from_slice(name);
@@ -491,9 +504,16 @@ mod tests {
                 assert_eq!(found.map(|found| found.row.name), Some(entry.row.name));
             }
         }
-        for name in
-            ["", "ge", "gett", "g\x65\x00", "nosuch", "a name that is longer than any of ours"]
-        {
+        for name in [
+            "",
+            "ge",
+            "gett",
+            " get",
+            "hsethset",
+            "g\x65\x00",
+            "nosuch",
+            "a name that is longer than any of ours",
+        ] {
             assert!(table().find(name.as_bytes()).is_none(), "{name:?}");
         }
         // Differs from `get` by the bit that case folding sets.

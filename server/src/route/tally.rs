@@ -80,7 +80,7 @@ impl Tally {
     }
 
     /// Ends a command and counts it. Returns its duration in µs.
-    #[inline]
+    #[inline(always)]
     pub fn end(&mut self, node: &Node, id: u16, began_ns: u64, failed: bool) -> u64 {
         let now_ns = node.clock.monotonic_ns();
         self.last_ns = now_ns;
@@ -90,7 +90,7 @@ impl Tally {
     }
 
     /// Counts a command.
-    #[inline]
+    #[inline(always)]
     pub fn record(&mut self, node: &Node, id: u16, elapsed_ns: u64, failed: bool) {
         self.commands += 1;
         self.last_took_ns = elapsed_ns;

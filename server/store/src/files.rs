@@ -3,7 +3,8 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::ops::Range;
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// Makes the creation, renaming and removal of files in a directory durable.
@@ -70,4 +71,16 @@ pub fn replace<T>(path: &Path, write: impl FnOnce(&mut File) -> io::Result<T>) -
         let _ = fs::remove_file(&temporary);
     }
     written
+}
+
+/// Fills a part of a file with zeros, which small synced writes will replace.
+///
+/// # Errors
+/// I/O errors of the operating system.
+pub fn write_zeros(file: &File, part: Range<u64>) -> io::Result<()> {
+    // In small pieces: the kernel caches a file in units as large as its writes, and each sync of
+    // a few bytes walks through their whole unit.
+    static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
+    let len_at = |at: u64| (part.end - at).min(ZEROS.len() as u64) as usize;
+    part.clone().step_by(ZEROS.len()).try_for_each(|at| file.write_all_at(&ZEROS[..len_at(at)], at))
 }

@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 
 use super::databases::{Db, Keyspace};
 use super::place::{LockMode, Plan, SHARDS, ShardId};
+use super::side::Side;
 use super::turns::{Turn, Wanted};
 use crate::error::CommandError;
 use crate::host::Host;
@@ -26,9 +27,19 @@ pub(super) enum Guard<'k> {
 }
 
 impl<'k> Guard<'k> {
-    #[inline]
+    #[inline(always)]
     fn try_lock(db: &'k Db, shard: u16, mode: LockMode) -> Option<Self> {
         let (lock, side) = (&db.map.shards()[usize::from(shard)], &db.sides[usize::from(shard)]);
+        let guard = Self::try_table(lock, mode)?;
+        if side.is_uncut(guard.table()) {
+            drop(guard);
+            return Self::try_after_split(lock, side, mode);
+        }
+        Some(guard)
+    }
+
+    #[cold]
+    fn try_after_split(lock: &'k RwLock<Table>, side: &Side, mode: LockMode) -> Option<Self> {
         loop {
             let guard = Self::try_table(lock, mode)?;
             if !side.is_uncut(guard.table()) {
@@ -39,7 +50,7 @@ impl<'k> Guard<'k> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     fn try_table(lock: &'k RwLock<Table>, mode: LockMode) -> Option<Self> {
         match mode {
             LockMode::Read => lock.try_read().map(Self::Read),
@@ -100,7 +111,7 @@ impl Keyspace {
     ///
     /// # Errors
     /// As [`Keyspace::lock`]. Then nothing is locked.
-    #[inline]
+    #[inline(always)]
     pub(super) fn lock_into<'k>(
         &'k self,
         held: &mut Held<'k>,

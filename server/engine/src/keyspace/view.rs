@@ -162,7 +162,7 @@ impl<'k> View<'k> {
     ///
     /// # Errors
     /// As [`View::lock`].
-    #[inline]
+    #[inline(always)]
     pub(crate) fn hold(&mut self, plan: &Plan) -> Result<(), CommandError> {
         self.keyspace.lock_into(&mut self.held, plan, self.mode, self.host)?;
         self.context = self.keyspace.in_time(self.context, self.host);

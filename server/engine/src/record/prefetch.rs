@@ -6,6 +6,9 @@ use crate::value::Object;
 use crate::value::set::Set;
 use crate::value::sorted_set::SortedSet;
 
+/// How many records ahead a walk through a table loads.
+const AHEAD: usize = 24;
+
 /// Starts loading the first two cache lines of `record`: its header, key and short value.
 #[inline]
 pub fn prefetch_record(record: &Record) {
@@ -54,8 +57,6 @@ fn load(address: *const u8) {
 /// Removes the records that `leaves` selects, and gives each to `take`. Records are prefetched, so this
 /// is several times faster than a look-up for each.
 pub fn extract(table: &mut Table, leaves: impl Fn(&Record) -> bool, mut take: impl FnMut(Record)) {
-    /// How many records ahead are being loaded.
-    const AHEAD: usize = 24;
     // SAFETY: the table is borrowed exclusively and is never resized here, so its buckets stay valid.
     // Each of them is full until it is removed, which is its last use: `AHEAD` only looks forward.
     unsafe {
@@ -71,5 +72,25 @@ pub fn extract(table: &mut Table, leaves: impl Fn(&Record) -> bool, mut take: im
                 take(table.remove(bucket.clone()).0.0);
             }
         }
+    }
+}
+
+/// Doubles a table that is full. It would do that by itself, but wait for one key after the other.
+#[inline]
+pub fn grow_if_full(table: &mut Table, hash: impl Fn(&Record) -> u64) {
+    if table.len() > AHEAD && table.len() == table.buckets() / 8 * 7 {
+        grow(table, hash);
+    }
+}
+
+#[cold]
+fn grow(table: &mut Table, hash: impl Fn(&Record) -> u64) {
+    let full = std::mem::replace(table, Table::with_capacity(table.len() + 1));
+    let mut rest = Vec::from_iter(full).into_iter();
+    while let Some(slot) = rest.next() {
+        if let Some((later, _)) = rest.as_slice().get(AHEAD) {
+            prefetch_record(later);
+        }
+        table.insert(hash(&slot.0), slot, |(record, _)| hash(record));
     }
 }

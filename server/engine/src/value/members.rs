@@ -11,6 +11,7 @@ mod hash_order;
 use std::hash::{BuildHasher, Hasher};
 use std::sync::OnceLock;
 
+use super::equal;
 pub(crate) use cells::{Cells, Handle};
 use foldhash::SharedSeed;
 use foldhash::quality::{FixedState, FoldHasher};
@@ -68,14 +69,14 @@ impl<const H: usize> Members<H> {
     /// The handle of `member`.
     #[inline]
     pub(crate) fn find(&self, member: &[u8]) -> Option<Handle> {
-        self.order.find(hash_of(member), |handle| self.cells.member(handle) == member)
+        self.order.find(hash_of(member), |handle| equal(self.cells.member(handle), member))
     }
 
     /// Adds `member` if it is new. Returns its handle and whether it is new.
     #[inline]
     pub(crate) fn insert(&mut self, member: &[u8], owned: [u8; H]) -> (Handle, bool) {
         let hash = hash_of(member);
-        let found = self.order.find(hash, |handle| self.cells.member(handle) == member);
+        let found = self.order.find(hash, |handle| equal(self.cells.member(handle), member));
         if let Some(handle) = found {
             return (handle, false);
         }

@@ -1,6 +1,7 @@
 //! The data types that a key can hold: pure data, without the key and its expiry.
 
 mod deadlines;
+mod equal;
 pub mod glob;
 pub mod hash;
 pub mod hyperloglog;
@@ -18,6 +19,7 @@ pub mod set;
 pub mod sorted_set;
 pub mod stream;
 
+pub(crate) use equal::equal;
 pub use members::seed_members;
 pub use number::integer_text;
 pub use object::Object;

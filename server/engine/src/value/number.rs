@@ -51,6 +51,10 @@ fn parse_negative(digits: &[u8]) -> Option<i64> {
 /// or underflow to zero are refused.
 #[must_use]
 pub fn parse_f64(text: &[u8]) -> Option<f64> {
+    // Most scores are whole numbers. The conversion rounds as parsing does.
+    if let Some(whole) = integer_text(text) {
+        return Some(whole as f64);
+    }
     let unsigned = match text {
         [b'+' | b'-', rest @ ..] => rest,
         _ => text,

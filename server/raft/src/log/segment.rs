@@ -13,7 +13,7 @@ use super::record::{SEGMENT_HEADER_LEN, SEGMENT_MAGIC};
 
 /// A segment is closed once it has this many bytes.
 const SEGMENT_LEN: u64 = 64 << 20;
-/// Zeros are written in steps of this many bytes.
+/// Zeros are synced in steps of this many bytes.
 const FILL_STEP: usize = 1 << 20;
 
 /// [`SEGMENT_LEN`], or so little that a simulation fills many segments.
@@ -78,9 +78,8 @@ fn fill(path: &Path) -> io::Result<File> {
 fn try_fill(path: &Path) -> io::Result<File> {
     let file = create(path)?;
     reserve(&file, SEGMENT_LEN)?;
-    let zeros = vec![0; FILL_STEP];
     for at in (0..SEGMENT_LEN).step_by(FILL_STEP) {
-        file.write_all_at(&zeros, at)?;
+        files::write_zeros(&file, at..at + FILL_STEP as u64)?;
         // A sync of the log waits for what the disk is writing. Behind a whole segment it could
         // take long enough for the leader to lose its majority.
         file.sync_data()?;

@@ -197,6 +197,16 @@ pub(super) fn bound_output(
     if output.len() <= bound {
         return false;
     }
+    bound_long_output(node, stream, session, output)
+}
+
+#[inline(never)]
+fn bound_long_output(
+    node: &Node,
+    stream: &mut Stream,
+    session: &mut Session,
+    output: &mut Output,
+) -> bool {
     if !node.persist.journal.holds_replies() {
         write_early(stream, output);
     }

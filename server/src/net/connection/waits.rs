@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::io::bound_output;
 use super::state::{Connection, End, Event, OwnedCommand};
+use crate::net::workers::RELAY;
 use crate::route::{self, CommandEntry, Waiting, deliver, measure, table};
 use crate::session::Kill;
 use crate::session::client::Unblock;
@@ -190,7 +191,10 @@ impl Connection {
         let journal = &self.node.persist.journal;
         loop {
             let reached = poll_fn(|context| {
-                if journal.poll_reached(client.id, target, context).is_ready() {
+                if RELAY
+                    .with(|relay| journal.poll_reached(client.id, target, context, relay))
+                    .is_ready()
+                {
                     return Poll::Ready(Ok(()));
                 }
                 // A killed client does not wait for the disk.
@@ -234,7 +238,9 @@ impl Connection {
     ) -> Result<(), End> {
         let (node, id) = (Arc::clone(&self.node), self.session.client.id);
         let reached = poll_fn(|context| match target {
-            Some(target) => node.persist.journal.poll_reached(id, target, context),
+            Some(target) => {
+                RELAY.with(|relay| node.persist.journal.poll_reached(id, target, context, relay))
+            }
             None => Poll::Pending,
         });
         tokio::select! {

@@ -7,7 +7,6 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::frame::{
@@ -151,8 +150,7 @@ impl LogFile {
             return;
         }
         let end = (self.len / ROOM_STEP + 2) * ROOM_STEP;
-        let zeros = vec![0; (end - self.room_end) as usize];
-        match self.file.write_all_at(&zeros, self.room_end) {
+        match files::write_zeros(&self.file, self.room_end..end) {
             Ok(()) => self.room_end = end,
             Err(error) => {
                 // The disk may still have space for the records themselves.

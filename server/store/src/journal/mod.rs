@@ -7,6 +7,7 @@
 //! replaces it with a snapshot and a new log, and `manifest` lists its files.
 
 mod frame;
+mod gather;
 mod log_file;
 mod manifest;
 mod queue;
@@ -16,7 +17,7 @@ mod writer;
 
 pub use log_file::LogFile;
 pub use manifest::{Location, Manifest, Names};
-pub use queue::{Journal, OnFailure, Policy, Stage, Target};
+pub use queue::{Journal, OnFailure, Policy, Relay, Stage, Target};
 pub use repair::repair;
 pub(super) use replay::total_len;
 pub use replay::{CLOCK_WAS_SET, Player, Replayed, Replaying, SETTINGS_RECORD, replay};

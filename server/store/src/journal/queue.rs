@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
@@ -78,7 +79,10 @@ pub struct Journal {
     pub(super) written: AtomicU64,
     pub(super) durable: AtomicU64,
     /// Clients that wait for a target, by client id.
-    pub(super) waiters: Mutex<HashMap<u64, (Target, Waker)>>,
+    pub(super) waiters: Mutex<HashMap<u64, Waiter>>,
+    /// How many of them the writer waits for, and what wakes it then.
+    wanted: AtomicUsize,
+    gathered: Condvar,
     /// Bytes of the current log, of the logs before it, and of the base snapshot.
     pub(super) file_len: AtomicU64,
     pub(super) older_len: AtomicU64,
@@ -97,6 +101,15 @@ pub struct Journal {
 
 /// Called with `true` when writing fails, and with `false` when it works again.
 pub type OnFailure = Arc<dyn Fn(bool) + Send + Sync>;
+
+/// Wakes the clients of one worker, on that worker. If the writer woke them itself, the worker would
+/// interrupt it after the first, send one reply, and go to sleep again.
+pub trait Relay: std::fmt::Debug + Send + Sync {
+    /// Must not wait.
+    fn wake(&self, clients: Vec<Waker>);
+}
+
+type Waiter = (Target, Waker, Arc<dyn Relay>);
 
 impl Journal {
     /// Whether changes are recorded.
@@ -232,11 +245,23 @@ impl Journal {
 
     /// Completes when the target is reached; until then the client's task is registered to be
     /// woken.
-    pub fn poll_reached(&self, client: u64, target: Target, context: &Context<'_>) -> Poll<()> {
+    pub fn poll_reached(
+        &self,
+        client: u64,
+        target: Target,
+        context: &Context<'_>,
+        relay: &Arc<dyn Relay>,
+    ) -> Poll<()> {
         if self.has_reached(target) {
             return Poll::Ready(());
         }
-        self.waiters.lock().insert(client, (target, context.waker().clone()));
+        let mut waiters = self.waiters.lock();
+        waiters.insert(client, (target, context.waker().clone(), Arc::clone(relay)));
+        let is_complete = waiters.len() == self.wanted.load(Relaxed);
+        drop(waiters);
+        if is_complete {
+            self.gathered.notify_one();
+        }
         // The target may have been reached before the waker was registered.
         if self.has_reached(target) { Poll::Ready(()) } else { Poll::Pending }
     }
@@ -246,25 +271,36 @@ impl Journal {
         self.waiters.lock().remove(&client);
     }
 
-    /// Number of clients that wait.
-    pub(super) fn waiting(&self) -> usize {
-        self.waiters.lock().len()
+    /// Waits until so many clients wait for the writer, but no longer than `patience`.
+    pub(super) fn wait_for_clients(&self, count: usize, patience: Duration) {
+        let mut waiters = self.waiters.lock();
+        if waiters.len() < count {
+            self.wanted.store(count, Relaxed);
+            self.gathered.wait_for(&mut waiters, patience);
+        }
     }
 
-    /// Wakes the clients whose target is reached. Returns how many clients waited.
-    pub(super) fn wake_waiters(&self) -> usize {
-        let mut ready = Vec::new();
+    /// Wakes the clients whose target is reached.
+    pub(super) fn wake_waiters(&self) {
+        self.wake_each(|_| {});
+    }
+
+    /// The same, and calls `woken` with the id of each. Returns how many clients waited.
+    pub(super) fn wake_each(&self, mut woken: impl FnMut(u64)) -> usize {
+        let mut ready: Vec<(Arc<dyn Relay>, Vec<Waker>)> = Vec::new();
         let mut waiters = self.waiters.lock();
         let waited = waiters.len();
-        waiters.retain(|_, (target, waker)| {
-            let reached = self.has_reached(*target);
-            if reached {
-                ready.push(waker.clone());
+        for (client, (_, waker, relay)) in
+            waiters.extract_if(|_, (target, ..)| self.has_reached(*target))
+        {
+            woken(client);
+            match ready.iter_mut().find(|(known, _)| Arc::ptr_eq(known, &relay)) {
+                Some((_, wakers)) => wakers.push(waker),
+                None => ready.push((relay, vec![waker])),
             }
-            !reached
-        });
+        }
         drop(waiters);
-        ready.into_iter().for_each(Waker::wake);
+        ready.into_iter().for_each(|(relay, wakers)| relay.wake(wakers));
         waited
     }
 

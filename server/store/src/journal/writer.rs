@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::{Duration, Instant};
 
+use super::gather::Gather;
 use super::log_file::LogFile;
 use super::queue::{Journal, OnFailure, Policy};
 
@@ -52,13 +53,6 @@ const LINGER: Duration = Duration::from_millis(1);
 const SYNC_EVERY: Duration = Duration::from_secs(1);
 /// Delay before a failed write is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
-/// Only after a sync slower than this does the writer wait for more records.
-const GATHER_FROM: Duration = Duration::from_micros(400);
-/// A quarter: the writer waits for at most this part of the sync's duration, and only while more
-/// than this part of the clients is missing.
-const GATHER_PART: u32 = 4;
-/// How often the writer checks whether the clients are back.
-const GATHER_STEP: Duration = Duration::from_micros(50);
 /// A sync slower than this is counted as delayed.
 const SYNC_SLOW: Duration = Duration::from_secs(2);
 
@@ -68,6 +62,7 @@ pub(super) fn run(journal: &Journal, mut file: LogFile, on_failure: &dyn Fn(bool
     let (mut taken, mut frames) = (Vec::new(), Vec::new());
     let mut synced = Instant::now();
     let mut unsynced = false;
+    let mut gather = Gather::new(synced);
     loop {
         let waits = unsynced && journal.policy.load(Acquire) != Policy::No as u8;
         let next = take(journal, &mut taken, waits.then(|| synced + SYNC_EVERY));
@@ -98,10 +93,15 @@ pub(super) fn run(journal: &Journal, mut file: LogFile, on_failure: &dyn Fn(bool
             unsynced = false;
             journal.durable.store(journal.written.load(Relaxed), Release);
         }
-        let clients = journal.wake_waiters();
+        let waited = journal.wake_each(|client| gather.note_reply(client));
+        let goal = gather.goal(waited, took, Instant::now());
         match next {
             Next::GoOn if policy != Policy::Always as u8 => std::thread::sleep(LINGER),
-            Next::GoOn => gather(journal, clients, took),
+            Next::GoOn => {
+                if let Some((clients, patience)) = goal {
+                    journal.wait_for_clients(clients, patience);
+                }
+            }
             Next::Switch(other) => {
                 file.close();
                 journal.older_len.fetch_add(file.len(), Relaxed);
@@ -113,18 +113,6 @@ pub(super) fn run(journal: &Journal, mut file: LogFile, on_failure: &dyn Fn(bool
             }
             Next::Stop => return file.close(),
         }
-    }
-}
-
-/// After a slow sync, gives the clients just answered some time to send their next commands.
-/// Without it the clients split into two groups that sync in turn, which serves fewer of them.
-fn gather(journal: &Journal, clients: usize, sync_took: Duration) {
-    let until = Instant::now() + sync_took / GATHER_PART;
-    while sync_took > GATHER_FROM
-        && journal.waiting() < clients - clients / GATHER_PART as usize
-        && Instant::now() < until
-    {
-        std::thread::sleep(GATHER_STEP);
     }
 }
 

@@ -8,10 +8,10 @@ use super::garbage::{drop_expired, drop_later};
 use super::{Edit, View};
 use crate::context::Touch;
 use crate::effects::{Effects, EventClass};
-use crate::record::{Record, StringValue, Value, is_lock, is_stream};
+use crate::record::{Record, StringValue, Value, grow_if_full, is_lock, is_stream};
 use crate::time::UnixMillis;
-use crate::value::Object;
 use crate::value::hash::Expiries;
+use crate::value::{Object, equal};
 
 impl View<'_> {
     /// The record of a live key, for changing it. An expired key is removed first. After a change
@@ -26,7 +26,7 @@ impl View<'_> {
         let place = self.place(hash);
         let index = self.position(place)?;
         let table = self.held.shards[index].guard.table_mut();
-        let (record, _) = table.get_mut(hash, |(record, _)| record.key() == key)?;
+        let (record, _) = table.get_mut(hash, |(record, _)| equal(record.key(), key))?;
         if context.touch == Touch::Counts {
             record.touch(uses.after(record.access()));
         }
@@ -46,7 +46,7 @@ impl View<'_> {
         let hash = self.keyspace.hash(key);
         let (context, uses) = (self.context, self.uses());
         let table = self.shard_mut(hash).guard.table_mut();
-        let (record, _) = table.get_mut(hash, |(record, _)| record.key() == key)?;
+        let (record, _) = table.get_mut(hash, |(record, _)| equal(record.key(), key))?;
         if record.is_expired(context.now) {
             self.remove_expired(key, hash, effects);
             return None;
@@ -74,8 +74,11 @@ impl View<'_> {
         let hash = self.keyspace.hash(key);
         let sequence = self.context.sequence;
         self.wrote = true;
-        if let Some((record, _)) =
-            self.shard_mut(hash).guard.table_mut().get_mut(hash, |(record, _)| record.key() == key)
+        if let Some((record, _)) = self
+            .shard_mut(hash)
+            .guard
+            .table_mut()
+            .get_mut(hash, |(record, _)| equal(record.key(), key))
         {
             record.set_version(sequence);
         }
@@ -85,7 +88,7 @@ impl View<'_> {
     pub fn note_due(&mut self, key: &[u8]) {
         let hash = self.keyspace.hash(key);
         let shard = self.shard_mut(hash);
-        let found = shard.guard.table_mut().get_mut(hash, |(record, _)| record.key() == key);
+        let found = shard.guard.table_mut().get_mut(hash, |(record, _)| equal(record.key(), key));
         let at = found.and_then(|(record, _)| record.first_field_expiry());
         shard.db.sides[usize::from(shard.place.shard)].set_fields(hash, at);
     }
@@ -101,7 +104,7 @@ impl View<'_> {
         let now = self.context.now;
         let table = self.shard_mut(hash).guard.table_mut();
         let expired = table
-            .get(hash, |(record, _)| record.key() == key)
+            .get(hash, |(record, _)| equal(record.key(), key))
             .is_some_and(|(record, _)| record.is_expired(now));
         if expired {
             self.remove_expired(key, hash, effects);
@@ -113,7 +116,8 @@ impl View<'_> {
     pub(super) fn remove_expired(&mut self, key: &[u8], hash: u64, effects: &mut Effects) {
         let (db, keyspace) = (self.context.db, self.keyspace);
         let shard = self.shard_mut(hash);
-        let removed = shard.guard.table_mut().remove_entry(hash, |(record, _)| record.key() == key);
+        let removed =
+            shard.guard.table_mut().remove_entry(hash, |(record, _)| equal(record.key(), key));
         if let Some((record, _)) = removed {
             shard.db.sides[usize::from(shard.place.shard)].note_removed(hash, &record);
             drop_expired(keyspace, record, db, effects);
@@ -145,7 +149,7 @@ impl View<'_> {
         self.wrote = true;
         let shard = self.shard_mut(hash);
         if let Some((record, _)) =
-            shard.guard.table_mut().get_mut(hash, |(record, _)| record.key() == key)
+            shard.guard.table_mut().get_mut(hash, |(record, _)| equal(record.key(), key))
         {
             let before = record.expires_at();
             let simple = before.is_none() || before.is_some_and(|at| at > context.now);
@@ -234,9 +238,9 @@ impl View<'_> {
         {
             scan.insert(hash);
         }
-        shard.guard.table_mut().insert(hash, (record, SharedValue::new(())), |(record, _)| {
-            keyspace.hash(record.key())
-        });
+        let (table, hash_of) = (shard.guard.table_mut(), |of: &Record| keyspace.hash(of.key()));
+        grow_if_full(table, hash_of);
+        table.insert(hash, (record, SharedValue::new(())), |(record, _)| hash_of(record));
     }
 
     /// Removes a live key and returns its record.
@@ -248,7 +252,7 @@ impl View<'_> {
         let sequence = self.context.sequence;
         let shard = self.shard_mut(hash);
         let (record, _) =
-            shard.guard.table_mut().remove_entry(hash, |(record, _)| record.key() == key)?;
+            shard.guard.table_mut().remove_entry(hash, |(record, _)| equal(record.key(), key))?;
         let side = &shard.db.sides[usize::from(shard.place.shard)];
         side.note_removed(hash, &record);
         side.note_deletion(hash, sequence);
@@ -288,7 +292,7 @@ impl View<'_> {
         let sequence = self.context.sequence;
         let shard = self.shard_mut(hash);
         let table = shard.guard.table_mut();
-        let Some((record, _)) = table.get_mut(hash, |(record, _)| record.key() == key) else {
+        let Some((record, _)) = table.get_mut(hash, |(record, _)| equal(record.key(), key)) else {
             return false;
         };
         let before = record.expires_at();

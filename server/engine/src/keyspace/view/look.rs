@@ -7,6 +7,7 @@ use crate::keyspace::lock::HeldShard;
 use crate::keyspace::place::{LockMode, Plan, SHARDS, ShardId};
 use crate::keyspace::side::Side;
 use crate::record::{Record, Table, iterate};
+use crate::value::equal;
 
 impl<'k> View<'k> {
     /// The record of a live key. Counts as a use of it.
@@ -63,7 +64,7 @@ impl<'k> View<'k> {
             None if self.covers_all() && self.keyspace.existing(place.db).is_none() => return None,
             None => self.shard(hash),
         };
-        let (record, _) = shard.guard.table().get(hash, |(record, _)| record.key() == key)?;
+        let (record, _) = shard.guard.table().get(hash, |(record, _)| equal(record.key(), key))?;
         if record.is_expired(self.context.now) {
             self.overdue.set(true);
             return None;
@@ -189,7 +190,7 @@ impl<'k> View<'k> {
     pub fn visit_key(&self, key: &[u8], visit: impl FnOnce(&Record)) -> Result<(), CommandError> {
         let (hash, now) = (self.keyspace.hash(key), self.context.now);
         self.with_shard(Keyspace::shard_of(hash), |_, table, _| {
-            let found = table.get(hash, |(record, _)| record.key() == key);
+            let found = table.get(hash, |(record, _)| equal(record.key(), key));
             if let Some((record, _)) = found.filter(|(record, _)| !record.is_expired(now)) {
                 visit(record);
             }

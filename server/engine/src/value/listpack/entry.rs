@@ -214,7 +214,7 @@ impl<'a> Packed<'a> {
     #[inline]
     pub(super) fn is_body(&self, body: &[u8]) -> bool {
         if self.head <= SHORT_MAX {
-            body == self.text
+            crate::value::equal(body, self.text)
         } else if self.head == LONG {
             &body[4..body.len() - 4] == self.text
         } else {
