@@ -72,9 +72,15 @@ def run(places, program, directory, args, wanted):
             text = " ".join(words).replace("__rand__", "__rand_int__")
             Conn(able[-1].port).one("PING")
             peak = min(benchmark(server, text, 1, 1_000_000, threads=1, seconds=2) for server in able)
+            found = {server: [] for server in able}
+            for n in range(args.rounds):
+                for server in able if n % 2 == 0 else reversed(able):
+                    found[server].append(measure(program, server, words, 50, peak / 2, args.seconds))
             curves = []
             for server in able:
-                parts, buckets = measure(program, server, words, 50, peak / 2, args.seconds)
+                # The round with the median p99.9 is shown.
+                rounds = sorted(found[server], key=lambda one: one[0]["p99.9"])
+                parts, buckets = rounds[len(rounds) // 2]
                 curves.append((server.name, buckets))
                 print(f"{place + ' ' + name + ' ' + server.name:30}{peak / 2:9,.0f}"
                       + "".join(f"{parts[part]:10,.0f}" for part in PARTS), flush=True)

@@ -93,6 +93,8 @@ fn run(
     let mut waiting: Vec<(usize, Duration)> = Vec::new();
     let mut times = Vec::with_capacity((rate * seconds) as usize + 1);
     loop {
+        // A server that wakes up on this core would otherwise wait for the scheduler's next tick.
+        std::thread::yield_now();
         let now = began.elapsed();
         while next_due <= now && next_due < end {
             due.push_back(next_due);

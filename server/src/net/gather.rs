@@ -20,8 +20,9 @@ const PAUSE: Duration = Duration::from_micros(1);
 const PAUSE_US: f64 = 55.0;
 /// How often a worker decides whether to pause.
 const WINDOW_US: u64 = 50_000;
-/// A worker that sleeps for a greater part of its time is not busy.
-const ASLEEP_MAX: f64 = 0.4;
+/// A worker that sleeps for a greater part of its time is not busy. That part includes falling asleep and
+/// waking up, which take half of the time of a worker that does so for each request.
+const ASLEEP_MAX: f64 = 0.6;
 /// During a pause at most this part of the active clients may send something.
 const GATHERED_MAX: f64 = 0.125;
 /// If a worker serves more rounds than this each time that it wakes up, enough gathers anyway.
@@ -179,17 +180,17 @@ mod tests {
         assert!(play(&mut worker, 100, 50, (60, 2, 0.2)) > 95);
         // As soon as the clients get less done, the worker does without pauses for a while.
         assert!(play(&mut worker, 9, 50, (40, 2, 0.2)) < 2);
-        // Then it tries again.
-        assert!(play(&mut worker, 100, 50, (60, 2, 0.2)) > 90);
+        // Then it tries again, also if half of its time goes into waking up.
+        assert!(play(&mut worker, 100, 50, (60, 1, 0.5)) > 90);
         // Without clients there is nothing to gather.
         assert_eq!(play(&mut Worker::default(), 9, 0, (0, 1, 1.0)), 0);
     }
 
     #[test]
     fn nobody_waits_where_nothing_is_gained() {
-        // Few clients; a worker that is half idle; requests that gather anyway.
+        // Few clients; a worker at half of its greatest rate; requests that gather anyway.
         assert_eq!(play(&mut Worker::default(), 100, 8, (375, 2, 0.2)), 0);
-        assert_eq!(play(&mut Worker::default(), 100, 50, (30, 1, 0.5)), 0);
+        assert_eq!(play(&mut Worker::default(), 100, 50, (30, 1, 0.75)), 0);
         assert_eq!(play(&mut Worker::default(), 100, 50, (60, 20, 0.1)), 0);
     }
 }

@@ -9,7 +9,7 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 /// For how long one way is measured.
-const WINDOW: Duration = Duration::from_millis(40);
+const WINDOW: Duration = Duration::from_millis(100);
 /// One of this many windows is a trial of the other way.
 const TRIAL_EVERY: u32 = 12;
 /// Waiting must increase the rate of replies by this factor.
@@ -18,6 +18,8 @@ const GAIN_MIN: f64 = 1.03;
 const TRIAL_WEIGHT: f64 = 0.25;
 /// A result outside these bounds tells of a stalled disk or another load.
 const GAIN_BOUNDS: (f64, f64) = (0.8, 1.25);
+/// Below this part of the rate of the last trial, the load is another one, and its gain is unknown.
+const SAME_LOAD_MIN: f64 = 0.6;
 /// Fewer clients would only wait for one another.
 const CROWD: usize = 16;
 /// The longest wait for half of the clients.
@@ -33,8 +35,9 @@ pub(super) struct Gather {
     windows: u32,
     clients: HashSet<u64>,
     replies: u32,
-    /// Replies per second in the last window.
+    /// Replies per second in the last window, and in the last trial.
     last_rate: f64,
+    trial_rate: f64,
     /// The rate with waiting, divided by that without.
     gain: f64,
     /// Half of the clients, if the writer waits for them in this window.
@@ -44,7 +47,16 @@ pub(super) struct Gather {
 impl Gather {
     pub(super) fn new(now: Instant) -> Self {
         let clients = HashSet::new();
-        Self { began: now, windows: 0, clients, replies: 0, last_rate: 0.0, gain: 1.0, half: None }
+        Self {
+            began: now,
+            windows: 0,
+            clients,
+            replies: 0,
+            last_rate: 0.0,
+            trial_rate: 0.0,
+            gain: 1.0,
+            half: None,
+        }
     }
 
     /// Notes that a sync has let a client reply.
@@ -75,6 +87,9 @@ impl Gather {
             let gain =
                 if self.half.is_some() { rate / self.last_rate } else { self.last_rate / rate };
             self.gain += (gain.clamp(GAIN_BOUNDS.0, GAIN_BOUNDS.1) - self.gain) * TRIAL_WEIGHT;
+            self.trial_rate = rate;
+        } else if self.windows > 0 && rate.max(self.last_rate) < self.trial_rate * SAME_LOAD_MIN {
+            self.gain = 1.0;
         }
         let half = self.clients.len() / 2;
         let is_busy = half >= CROWD / 2 && rate * 2.0 * PATIENCE.as_secs_f64() >= half as f64;
@@ -108,17 +123,18 @@ mod tests {
     #[test]
     fn the_writer_waits_only_while_more_gets_done() {
         let mut gather = Gather::new(Instant::now());
-        assert!(play(&mut gather, 64, (1600, 2000)) > 100);
-        assert!(play(&mut gather, 64, (2000, 1600)) < 40);
-        assert_eq!(play(&mut gather, 64, (1000, 1000)), 10, "only in trials");
+        assert!(play(&mut gather, 64, (4000, 5000)) > 100);
+        assert!(play(&mut gather, 64, (5000, 4000)) < 40);
+        assert!(play(&mut gather, 64, (4000, 5000)) > 60);
+        assert!(play(&mut gather, 64, (2000, 2000)) <= 12, "hardly more than the trials");
     }
 
     #[test]
     fn few_or_slow_clients_never_wait_on_a_fast_disk() {
         let mut gather = Gather::new(Instant::now());
-        play(&mut gather, 64, (1600, 2000));
-        assert_eq!(play(&mut gather, 8, (1600, 2000)), 0);
-        assert_eq!(play(&mut gather, 1000, (1600, 2000)), 0);
+        play(&mut gather, 64, (4000, 5000));
+        assert_eq!(play(&mut gather, 8, (4000, 5000)), 0);
+        assert_eq!(play(&mut gather, 1000, (4000, 5000)), 0);
         assert_eq!(gather.goal(8, SLOW_SYNC * 4, gather.began), Some((6, SLOW_SYNC)));
     }
 }
