@@ -594,7 +594,10 @@ static l_mem singlestep (lua_State *L) {
       return GCSWEEPMAX*GCSWEEPCOST;
     }
     case GCSfinalize: {
-      if (g->tmudata) {
+      /* Holdfast: near the limits of depth, finalizers wait for the next cycle. They could
+      ** overflow the stack, at a moment that depends on earlier scripts. */
+      if (g->tmudata && L->nCcalls < LUAI_MAXCCALLS - 10 &&
+          L->ci - L->base_ci < LUAI_MAXCALLS - 10) {
         GCTM(L);
         if (g->estimate > GCFINALIZECOST)
           g->estimate -= GCFINALIZECOST;

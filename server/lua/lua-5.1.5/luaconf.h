@@ -434,7 +434,9 @@
 ** arbitrary; its only purpose is to stop infinite recursion before
 ** exhausting memory.
 */
-#define LUAI_MAXCALLS	20000
+/* Holdfast: a power of two. The array of calls doubles and halves, and an overflow cuts it to this
+** size. With any other number, the limit would depend on earlier scripts. */
+#define LUAI_MAXCALLS	16384
 
 
 /*

@@ -26,6 +26,8 @@ LUA_API void lua_setinterrupt (lua_State *L, lua_Interrupt f, void *ud, int ever
   L->basehookcount = L->hookcount = every;
   G(L)->ending = 0;
   G(L)->lastid = FIRSTID;
+  if (L->size_ci > LUAI_MAXCALLS)  /* has the last script caught an overflow in its last frame? */
+    luaD_reallocCI(L, LUAI_MAXCALLS);
 }
 
 

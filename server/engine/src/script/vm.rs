@@ -305,3 +305,12 @@ impl Drop for ResetOnDrop<'_> {
         self.0.set(false);
     }
 }
+
+#[cfg(test)]
+impl Vm {
+    /// Leaves garbage with a finalizer, as mlua does after some errors.
+    pub(super) fn leave_finalizer(&self) {
+        self.lua.gc_collect().expect("a collection");
+        drop(self.lua.create_any_userdata(String::new()).expect("memory"));
+    }
+}

@@ -167,3 +167,30 @@ fn the_same_script_does_the_same_work_wherever_it_runs() {
 }
 
 const FROZEN: &[(&str, u64)] = &[("return 1", 14)];
+
+#[test]
+fn calls_nest_equally_deep_whatever_ran_before() {
+    const DEPTH: &str = "local n = 0 local function f() n = n + 1 f() end pcall(f) ";
+    let (body, used) = (format!("{DEPTH} return n"), exact());
+    let fresh = run(&used, &body, u64::MAX);
+    assert_eq!(run(&used, &body, u64::MAX), fresh);
+    // An overflow that is caught in the last frame leaves the stack enlarged.
+    for short in 0..4 {
+        let catch = format!(
+            "{DEPTH} local function g(left) if left > 0 then g(left - 1) else pcall(f) end end
+             g(n - {short})"
+        );
+        run(&used, &catch, u64::MAX);
+        assert_eq!(run(&used, &body, u64::MAX), fresh, "{short}");
+    }
+}
+
+#[test]
+fn a_finalizer_does_not_overflow_the_stack_of_a_script() {
+    const BODY: &str = "local made = 0 local function f()
+        if not pcall(f) and made == 0 then for i = 1, 1e5 do made = made + #{i} end end end
+        pcall(f) return made";
+    let vm = exact();
+    vm.leave_finalizer();
+    assert!(run(&vm, BODY, u64::MAX).1.ends_with("100000"));
+}
