@@ -123,15 +123,17 @@ class Server:
     def idle_cost(self, seconds):
         """Returns how often per second its threads wake up, and the processor time per second."""
         def sample():
-            woken, used = 0, 0
             for task in Path(f"/proc/{self.process.pid}/task").iterdir():
-                text = (task / "status").read_text()
-                woken += int(re.search(r"^voluntary_ctxt_switches:\s+(\d+)", text, re.M).group(1))
-                used += int((task / "schedstat").read_text().split()[0])
-            return woken, used / 1e9
-        before = sample()
+                try:
+                    status, times = ((task / name).read_text() for name in ("status", "schedstat"))
+                except OSError:
+                    continue  # The thread has ended.
+                woken = re.search(r"^voluntary_ctxt_switches:\s+(\d+)", status, re.M).group(1)
+                yield task, (int(woken), int(times.split()[0]) / 1e9)
+        before = dict(sample())
         time.sleep(seconds)
-        return tuple((now - then) / seconds for now, then in zip(sample(), before))
+        pairs = [(now, before.get(task, (0, 0))) for task, now in sample()]
+        return tuple(sum(now[at] - then[at] for now, then in pairs) / seconds for at in (0, 1))
 
     def rss(self):
         text = Path(f"/proc/{self.process.pid}/status").read_text()
