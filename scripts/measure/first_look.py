@@ -54,7 +54,7 @@ PARTS = [
 
 
 def prepare(server, filler, requests, keys):
-    """Replaces all data by what so many requests of `filler` write."""
+    """Empties the server, then sends the command `filler` `requests` times."""
     Conn(server.port).one("FLUSHALL")
     # A server may free the old data in the background, which is no cost of the next test.
     while server.idle_cost(0.03)[1] > 0.3:

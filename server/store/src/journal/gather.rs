@@ -109,8 +109,8 @@ impl Gather {
 mod tests {
     use super::*;
 
-    /// Plays 120 windows with so many replies without waiting, and with it. Returns in how many the
-    /// writer waits.
+    /// Simulates 120 windows. A window has `with` replies if the writer waits in it, else `without`.
+    /// Returns the number of windows in which it waits.
     fn play(gather: &mut Gather, clients: u64, (without, with): (u64, u64)) -> usize {
         let waits = |_: &u32| {
             let replies = if gather.half.is_some() { with } else { without };

@@ -271,7 +271,7 @@ impl Journal {
         self.waiters.lock().remove(&client);
     }
 
-    /// Waits until so many clients wait for the writer, but no longer than `patience`.
+    /// Blocks until `count` clients are waiting for a sync, or `patience` has passed.
     pub(super) fn wait_for_clients(&self, count: usize, patience: Duration) {
         let mut waiters = self.waiters.lock();
         if waiters.len() < count {
