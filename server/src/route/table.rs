@@ -176,8 +176,6 @@ pub enum RunBy {
 pub struct CommandEntry {
     /// Its row.
     pub row: &'static Command,
-    /// Its current name in lower case: the row's own, unless `rename-command` changed it.
-    name: &'static str,
     /// `name` or `container|name`.
     pub full_name: String,
     /// Its index in the statistics.
@@ -324,7 +322,6 @@ impl Table {
         let children = row.subcommands.iter().map(|row| self.engine_entry(row)).collect();
         CommandEntry {
             row,
-            name: row.name,
             full_name,
             id,
             run,
@@ -347,7 +344,6 @@ impl Table {
                 // Lives as long as the table, which is never dropped.
                 alone = Some(&*Box::leak(Box::new(CommandEntry {
                     row: &command.row,
-                    name: command.row.name,
                     full_name: full_name.clone(),
                     id,
                     run: RunBy::Server(run),
@@ -363,24 +359,13 @@ impl Table {
             }
         };
         let row = &command.row;
-        CommandEntry {
-            row,
-            name: row.name,
-            full_name,
-            id,
-            run,
-            at,
-            in_script: command.in_script,
-            children,
-            alone,
-        }
+        CommandEntry { row, full_name, id, run, at, in_script: command.in_script, children, alone }
     }
 
-    fn add(&mut self, mut entry: CommandEntry) {
+    fn add(&mut self, entry: CommandEntry) {
         let Some(name) = visible_name(entry.row.name, holdfast_commands::renamed()) else {
             return;
         };
-        entry.name = name;
         let before = self.by_name.insert(name.as_bytes(), self.entries.len());
         assert!(before.is_none(), "Invariant: one row per command, not so {name}");
         if let Some(word) = fold(name.as_bytes())
