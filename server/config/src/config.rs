@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 
+use super::directive::Directive;
 use super::error::ConfigError;
 use super::load::{Draft, Renaming, default_of};
 use super::settings::Settings;
@@ -127,10 +128,10 @@ impl Config {
 
     /// Resets directives to their defaults, before anything has read them. Returns those that had
     /// another value.
-    pub fn use_defaults(&self, names: &[&'static str]) -> Vec<&'static str> {
+    pub fn use_defaults(&self, is_chosen: fn(&Directive) -> bool) -> Vec<&'static str> {
         let mut values = self.values.write();
         let mut changed = Vec::new();
-        for (index, row) in rows().iter().enumerate().filter(|(_, row)| names.contains(&row.name)) {
+        for (index, row) in rows().iter().enumerate().filter(|(_, row)| is_chosen(row)) {
             let default = default_of(row);
             if values[index] != default {
                 changed.push(row.name);

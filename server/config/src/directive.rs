@@ -116,6 +116,10 @@ pub struct Directive {
     /// Shared by all members of a cluster: CONFIG SET changes it on all of them, through the Raft
     /// log.
     pub shared: bool,
+    /// Must be equal on all members at every entry of the log, because results depend on it. For
+    /// example, the encoding of a set determines what SPOP removes. A member starts with the
+    /// default, whatever its own configuration says.
+    pub decides_results: bool,
     /// Values outside these bounds are replaced by the nearer bound instead of being rejected.
     pub clamp: Option<(i128, i128)>,
     /// A condition beyond the type.
@@ -134,6 +138,7 @@ impl Directive {
             hidden: false,
             sensitive: false,
             shared: false,
+            decides_results: false,
             clamp: None,
             check: None,
         }
@@ -229,6 +234,13 @@ impl Directive {
     pub const fn shared(mut self) -> Self {
         self.shared = true;
         self
+    }
+
+    /// Shared, and the results of commands depend on it.
+    #[must_use]
+    pub const fn decides_results(mut self) -> Self {
+        self.decides_results = true;
+        self.shared()
     }
 
     /// A secret, hidden in logs and error texts.

@@ -129,7 +129,7 @@ const GENERAL: &[Directive] = &[
     Directive::one_of("syslog-facility", FACILITIES, "local0").immutable(),
     Directive::yes_no("crash-log-enabled", "yes").inert(NO_CRASH_LOG),
     Directive::yes_no("crash-memcheck-enabled", "yes").inert(NO_CRASH_LOG),
-    Directive::int("compat-version", "7", 7, 8).shared(),
+    Directive::int("compat-version", "7", 7, 8).decides_results(),
     Directive::int("databases", "16", 1, INT).immutable(),
     Directive::yes_no("always-show-logo", "no").immutable().inert("there is no logo"),
     Directive::yes_no("set-proc-title", "yes").immutable().inert(NO_TITLE),
@@ -206,7 +206,7 @@ const SCRIPTS: &[Directive] = &[
     // About a minute of one core: far more than any script needs, unless it loops forever.
     Directive::int("lua-instruction-limit", "10000000000", 0, LONG).shared(),
     // Twice the maximum value of a command, so that a script can copy one.
-    Directive::size("lua-memory-limit", "1gb", 0, LONG).shared(),
+    Directive::size("lua-memory-limit", "1gb", 0, LONG).decides_results(),
 ];
 
 const LOCKS: &[Directive] = &[
@@ -219,27 +219,27 @@ const LOCKS: &[Directive] = &[
 
 const ENCODINGS: &[Directive] = &[
     Directive::int("hash-max-listpack-entries", "512", 0, LONG)
-        .shared()
+        .decides_results()
         .alias("hash-max-ziplist-entries"),
     Directive::size("hash-max-listpack-value", "64", 0, LONG)
-        .shared()
+        .decides_results()
         .alias("hash-max-ziplist-value"),
     Directive::int("list-max-listpack-size", "-2", -INT - 1, INT)
-        .shared()
+        .decides_results()
         .alias("list-max-ziplist-size"),
     Directive::int("list-compress-depth", "0", 0, INT).inert("lists are not compressed"),
-    Directive::int("set-max-intset-entries", "512", 0, LONG).shared(),
-    Directive::int("set-max-listpack-entries", "128", 0, LONG).shared(),
-    Directive::size("set-max-listpack-value", "64", 0, LONG).shared(),
+    Directive::int("set-max-intset-entries", "512", 0, LONG).decides_results(),
+    Directive::int("set-max-listpack-entries", "128", 0, LONG).decides_results(),
+    Directive::size("set-max-listpack-value", "64", 0, LONG).decides_results(),
     Directive::int("zset-max-listpack-entries", "128", 0, LONG)
-        .shared()
+        .decides_results()
         .alias("zset-max-ziplist-entries"),
     Directive::size("zset-max-listpack-value", "64", 0, LONG)
-        .shared()
+        .decides_results()
         .alias("zset-max-ziplist-value"),
-    Directive::size("hll-sparse-max-bytes", "3000", 0, LONG).shared(),
-    Directive::size("stream-node-max-bytes", "4096", 0, LONG).shared(),
-    Directive::int("stream-node-max-entries", "100", 0, LONG).shared(),
+    Directive::size("hll-sparse-max-bytes", "3000", 0, LONG).decides_results(),
+    Directive::size("stream-node-max-bytes", "4096", 0, LONG).decides_results(),
+    Directive::int("stream-node-max-entries", "100", 0, LONG).decides_results(),
     Directive::one_of("sanitize-dump-payload", SANITIZE, "no")
         .inert("payloads of RESTORE are always checked in full"),
 ];

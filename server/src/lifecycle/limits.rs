@@ -7,7 +7,6 @@ use holdfast_engine::access;
 
 use crate::node::{Node, eviction};
 use crate::route::live::Live;
-use crate::route::shared::FORMS;
 
 /// Directives whose values the engine keeps a copy of.
 const ENGINE_LIMITS: &[&str] = &[
@@ -48,7 +47,7 @@ pub(crate) fn keep(node: &Arc<Node>) {
         Ok(())
     });
     if node.replica.log_time().is_some() {
-        for name in node.config.use_defaults(FORMS) {
+        for name in node.config.use_defaults(|row| row.decides_results) {
             tracing::warn!(
                 "'{name}' of this node's configuration is not used: the members of a cluster share \
                  it, and CONFIG SET changes it on all of them"

@@ -268,11 +268,10 @@ impl Surroundings for Member {
     }
 
     fn decides_entries(&self, setting: &[u8]) -> bool {
-        let mut names = shared::FORMS.iter().chain(&["lock-token-floor", "replicaof-state"]);
-        // Some of them have an older name, too.
-        let setting =
-            String::from_utf8_lossy(setting).to_lowercase().replace("ziplist", "listpack");
-        names.any(|name| setting == *name)
+        use holdfast_config::table::{find, rows};
+        find(setting).map(|index| &rows()[index]).is_some_and(|row| {
+            row.decides_results || matches!(row.name, "lock-token-floor" | "replicaof-state")
+        })
     }
 
     fn change_user(&self, name_and_rules: &[&[u8]]) -> Result<(), CommandError> {

@@ -13,26 +13,6 @@ use crate::acl::User;
 use crate::node::Node;
 use crate::session::Kill;
 
-/// Directives that must be equal on all members of a cluster, because the encoding of a value
-/// determines the order of its elements, and so what SPOP removes, or because scripts may write
-/// what they have read. A member starts with the defaults, whatever its own configuration says; the
-/// Raft log changes them.
-pub const FORMS: &[&str] = &[
-    "hash-max-listpack-entries",
-    "hash-max-listpack-value",
-    "list-max-listpack-size",
-    "set-max-intset-entries",
-    "set-max-listpack-entries",
-    "set-max-listpack-value",
-    "zset-max-listpack-entries",
-    "zset-max-listpack-value",
-    "stream-node-max-bytes",
-    "stream-node-max-entries",
-    "hll-sparse-max-bytes",
-    "lua-memory-limit",
-    "compat-version",
-];
-
 /// Applies settings on this node. `pairs` holds names and values alternately.
 ///
 /// # Errors
