@@ -10,8 +10,8 @@ use holdfast_engine::{CommandError, Reply};
 const INSTRUCTIONS_MAX: u64 = 50_000;
 /// Instructions between two checks whether the script may continue.
 const INSTRUCTIONS_PER_INTERRUPT: u32 = 1000;
-/// More bytes than a script can fill with `INSTRUCTIONS_MAX` instructions.
-const MEMORY_AMPLE: usize = 64 << 20;
+/// What a run of a cluster's member may allocate. Some scripts reach this limit.
+const MEMORY_COUNTED: usize = 256 << 10;
 /// So few bytes that most scripts reach the limit.
 const MEMORY_SCARCE: usize = 2 << 20;
 
@@ -60,12 +60,18 @@ impl Caller for Counting {
 /// whether the script runs with little memory, or in two interpreters that must give the same
 /// result.
 pub fn run(data: &[u8]) {
-    fn vm(memory_bytes_max: usize) -> Vm {
+    fn vm(memory_bytes_max: usize, counts_allocations: bool) -> Vm {
         let instructions_per_interrupt = INSTRUCTIONS_PER_INTERRUPT;
-        Vm::new(Limits { memory_bytes_max, instructions_per_interrupt, compiled_scripts_max: 100 })
+        Vm::new(Limits {
+            memory_bytes_max,
+            counts_allocations,
+            instructions_per_interrupt,
+            compiled_scripts_max: 100,
+        })
     }
     thread_local! {
-        static VMS: [Vm; 3] = [vm(MEMORY_SCARCE), vm(MEMORY_AMPLE), vm(MEMORY_AMPLE)];
+        static VMS: [Vm; 3] =
+            [vm(MEMORY_SCARCE, false), vm(MEMORY_COUNTED, true), vm(MEMORY_COUNTED, true)];
     }
     let [choice, rest @ ..] = data else { return };
     let body = if choice % 8 == 0 { rest.to_vec() } else { grammar::script(rest) };
@@ -82,11 +88,14 @@ pub fn run(data: &[u8]) {
     });
 }
 
-/// Runs a script. Returns its reply, the number of its calls and its work in instructions.
-fn evaluate(vm: &Vm, body: &[u8]) -> (String, usize, u64) {
+/// Runs a script. Returns its reply, the number of its calls, its work in instructions, and the
+/// bytes that it allocated.
+fn evaluate(vm: &Vm, body: &[u8]) -> (String, usize, u64, usize) {
     let mut caller = Counting::default();
     let reply = vm.run(&Sha::of(body), body, &[b"k"], &[b"v", b"1"], &mut caller);
-    (format!("{reply:?}"), caller.calls, caller.instructions)
+    let has_run = vm.compile(&Sha::of(body), body).is_ok();
+    let allocated = if has_run { vm.allocated_bytes() } else { 0 };
+    (format!("{reply:?}"), caller.calls, caller.instructions, allocated)
 }
 
 /// Asserts that nothing a script did affects the next one.

@@ -40,7 +40,7 @@ const USEFUL: &[(&str, &str)] = &[
     ("busy-reply-threshold", "milliseconds until a running script makes others BUSY"),
     ("busy-reply-scope", "who gets BUSY: 'keys', clients that use its keys, or 'all'"),
     ("lua-instruction-limit", "instructions a script may run, 0 for no limit"),
-    ("lua-memory-limit", "bytes a script's heap may take"),
+    ("lua-memory-limit", "bytes a script's heap may take; in a cluster, all it allocates"),
 ];
 
 /// `--help`.

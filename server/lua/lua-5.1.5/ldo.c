@@ -52,6 +52,8 @@ struct lua_longjmp {
 void luaD_seterrorobj (lua_State *L, int errcode, StkId oldtop) {
   /* Holdfast: nothing may be raised here; and the error that ends a script comes again at once */
   int count = G(L)->ending ? 1 : L->hookcount;
+  size_t allowance = G(L)->allowance;
+  G(L)->allowance = 0;
   L->hookcount = MAX_INT;
   switch (errcode) {
     case LUA_ERRMEM: {
@@ -70,6 +72,7 @@ void luaD_seterrorobj (lua_State *L, int errcode, StkId oldtop) {
   }
   L->top = oldtop + 1;
   L->hookcount = count;  /* Holdfast */
+  G(L)->allowance = allowance;
 }
 
 
@@ -280,6 +283,7 @@ int luaD_precall (lua_State *L, StkId func, int nresults) {
     StkId st, base;
     Proto *p = cl->p;
     luaW_charge(L, 2 + (p->maxstacksize >> 3));  /* Holdfast: work */
+    luaW_deepen(L, p->maxstacksize);  /* Holdfast: memory */
     luaD_checkstack(L, p->maxstacksize + p->numparams);
     func = restorestack(L, funcr);
     if (!p->is_vararg) {  /* no varargs? */
@@ -314,6 +318,7 @@ int luaD_precall (lua_State *L, StkId func, int nresults) {
     CallInfo *ci;
     int n;
     luaW_charge(L, 4);  /* Holdfast: work */
+    if (isLua(L->ci)) luaW_deepen(L, LUA_MINSTACK);  /* Holdfast: memory, but not the host's */
     luaD_checkstack(L, LUA_MINSTACK);  /* ensure minimum stack size */
     ci = inc_ci(L);  /* now `enter' new function */
     ci->func = restorestack(L, funcr);

@@ -24,6 +24,8 @@
 Closure *luaF_newCclosure (lua_State *L, int nelems, Table *e) {
   Closure *c;
   luaW_charge(L, 8);  /* Holdfast: work */
+  /* Holdfast: memory; closures without upvalues are the host's helpers */
+  if (nelems > 0) luaW_allocate(L, LUAW_OBJECT + cast(size_t, nelems) * LUAW_VALUE);
   c = cast(Closure *, luaM_malloc(L, sizeCclosure(nelems)));
   luaC_link(L, obj2gco(c), LUA_TFUNCTION);
   c->c.isC = 1;
@@ -37,6 +39,7 @@ Closure *luaF_newCclosure (lua_State *L, int nelems, Table *e) {
 Closure *luaF_newLclosure (lua_State *L, int nelems, Table *e) {
   Closure *c;
   luaW_charge(L, cast(size_t, 8) + nelems * 4);  /* Holdfast: work */
+  luaW_allocate(L, LUAW_OBJECT + cast(size_t, nelems) * LUAW_NODE);  /* Holdfast: memory */
   c = cast(Closure *, luaM_malloc(L, sizeLclosure(nelems)));
   luaC_link(L, obj2gco(c), LUA_TFUNCTION);
   c->l.isC = 0;

@@ -461,6 +461,8 @@ static void GCTM (lua_State *L) {
     lu_byte oldah = L->allowhook;
     lu_mem oldt = g->GCthreshold;
     int count = L->hookcount;  /* Holdfast: when garbage is collected depends on earlier scripts */
+    size_t allowance = g->allowance;
+    g->allowance = 0;
     L->hookcount = MAX_INT;
     L->allowhook = 0;  /* stop debug hooks during GC tag method */
     g->GCthreshold = 2*g->totalbytes;  /* avoid GC steps */
@@ -470,6 +472,7 @@ static void GCTM (lua_State *L) {
     luaD_call(L, L->top - 2, 0);
     L->allowhook = oldah;  /* restore hooks */
     L->hookcount = count;  /* Holdfast */
+    g->allowance = allowance;
     g->GCthreshold = oldt;  /* restore threshold */
   }
 }

@@ -450,6 +450,7 @@ static int llex (LexState *ls, SemInfo *seminfo) {
 
 void luaX_next (LexState *ls) {
   luaW_charge(ls->L, 10);  /* Holdfast: work */
+  luaW_allocate(ls->L, LUAW_NODE);  /* Holdfast: memory */
   ls->lastline = ls->linenumber;
   if (ls->lookahead.token != TK_EOS) {  /* is there a look-ahead token? */
     ls->t = ls->lookahead;  /* use this one */

@@ -86,6 +86,7 @@ static void preinit_state (lua_State *L, global_State *g) {
   G(L) = g;
   L->stack = NULL;
   L->id = 0;  /* Holdfast */
+  L->deepest = 0;  /* Holdfast */
   L->stacksize = 0;
   L->errorJmp = NULL;
   L->hook = NULL;
@@ -121,6 +122,7 @@ static void close_state (lua_State *L) {
 lua_State *luaE_newthread (lua_State *L) {
   lua_State *L1;
   luaW_charge(L, 60);  /* Holdfast: work */
+  luaW_allocate(L, LUAW_THREAD);  /* Holdfast: memory */
   L1 = tostate(luaM_malloc(L, state_size(lua_State)));
   luaC_link(L, obj2gco(L1), LUA_TTHREAD);
   preinit_state(L1, G(L));
@@ -172,6 +174,7 @@ LUA_API lua_State *lua_newstate (lua_Alloc f, void *ud) {
   g->panic = NULL;
   g->interrupt = NULL;  /* Holdfast */
   g->interruptud = NULL;
+  g->allowance = g->allocated = 0;
   g->ending = 0;
   g->lastid = 0;
   g->gcstate = GCSpause;

@@ -93,6 +93,7 @@ typedef struct global_State {
   TString *tmname[TM_N];  /* array with tag-method names */
   lua_Interrupt interrupt;  /* Holdfast: see lua_setinterrupt */
   void *interruptud;
+  size_t allowance, allocated;  /* Holdfast: see lua_setallowance */
   int ending;  /* Holdfast: the interrupt has ended the script */
   unsigned int lastid;  /* Holdfast: see luaO_identify */
 } global_State;
@@ -122,6 +123,7 @@ struct lua_State {
   lu_byte allowhook;
   int basehookcount;
   int hookcount;
+  size_t deepest;  /* Holdfast: see luaW_deepen */
   lua_Hook hook;
   TValue l_gt;  /* table of globals */
   TValue env;  /* temporary place for environments */

@@ -101,6 +101,7 @@ TString *luaS_newlstr (lua_State *L, const char *str, size_t l) {
   size_t step = (l>>5)+1;  /* if string is too long, don't hash all its chars */
   size_t l1;
   luaW_charge(L, 12 + luaW_bytes(l));  /* Holdfast: work */
+  luaW_allocate(L, LUAW_STRING + l);  /* Holdfast: memory, also if the string exists */
   if (l >= 32) h = longhash(str, l);  /* Holdfast */
   else for (l1=l; l1>=step; l1-=step)  /* compute hash */
     h = h ^ ((h<<5)+(h>>2)+cast(unsigned char, str[l1-1]));
@@ -123,6 +124,7 @@ Udata *luaS_newudata (lua_State *L, size_t s, Table *e) {
   if (s > MAX_SIZET - sizeof(Udata))
     luaM_toobig(L);
   luaW_charge(L, luaW_bytes(s));  /* Holdfast: work */
+  luaW_checkbuffer(L, s);  /* Holdfast: memory */
   u = cast(Udata *, luaM_malloc(L, s + sizeof(Udata)));
   u->uv.marked = luaC_white(G(L));  /* is not finalized */
   u->uv.tt = LUA_TUSERDATA;

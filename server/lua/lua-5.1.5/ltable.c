@@ -307,6 +307,13 @@ static void setnodevector (lua_State *L, Table *t, int size) {
 }
 
 
+/* Holdfast: the memory that is counted for so many new elements and keys */
+static size_t partsbytes (int narray, int nhash) {
+  return (narray > 0 ? cast(size_t, narray) * LUAW_VALUE : 0) +
+         (nhash > 0 ? cast(size_t, LUAW_NODE) << ceillog2(nhash) : 0);
+}
+
+
 static void resize (lua_State *L, Table *t, int nasize, int nhsize) {
   int i;
   int oldasize = t->sizearray;
@@ -315,6 +322,7 @@ static void resize (lua_State *L, Table *t, int nasize, int nhsize) {
   /* Holdfast: work, before anything has changed */
   luaW_charge(L, (cast(size_t, nasize) + oldasize) / SLOTS +
                  (cast(size_t, nhsize) + twoto(oldhsize)) * 4);
+  luaW_allocate(L, partsbytes(nasize - oldasize, nhsize));
   if (nasize > oldasize)  /* array part must grow? */
     setarrayvector(L, t, nasize);
   /* create new hash part with appropriate size */
@@ -382,6 +390,7 @@ Table *luaH_new (lua_State *L, int narray, int nhash) {
   Table *t;
   /* Holdfast: work, with what it takes to collect the table */
   luaW_charge(L, 12 + cast(size_t, narray) / SLOTS + cast(size_t, nhash) * 2);
+  luaW_allocate(L, LUAW_OBJECT + partsbytes(narray, nhash));
   t = luaM_new(L, Table);
   luaC_link(L, obj2gco(t), LUA_TTABLE);
   t->metatable = NULL;

@@ -122,6 +122,14 @@ typedef const void * (*lua_Interrupt) (void *ud, size_t work);
 LUA_API void (lua_setinterrupt) (lua_State *L, lua_Interrupt f, void *ud, int every);
 
 /*
+** Holdfast: until the next lua_setinterrupt, counts the bytes that the script allocates (lwork.h).
+** Before they exceed `bytes', `f' is called once with LUA_OVERDRAWN. With 0 nothing is counted.
+*/
+#define LUA_OVERDRAWN	(~(size_t)0)
+LUA_API void (lua_setallowance) (lua_State *L, size_t bytes);
+LUA_API size_t (lua_allocated) (lua_State *L);
+
+/*
 ** Holdfast: numbers all objects there are, which stay, so that the scripts to come, which number
 ** theirs anew, see the same numbers whatever ran before.
 */

@@ -489,7 +489,8 @@
 /*
 @@ LUAL_BUFFERSIZE is the buffer size used by the lauxlib buffer system.
 */
-#define LUAL_BUFFERSIZE		BUFSIZ
+/* Holdfast: was BUFSIZ, which differs between C libraries, and so would work and memory */
+#define LUAL_BUFFERSIZE		8192
 
 /* }================================================================== */
 

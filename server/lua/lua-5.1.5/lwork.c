@@ -18,6 +18,9 @@
 /* the numbers of objects that scripts make begin here */
 #define FIRSTID		(1u << 20)
 
+/* see luaW_checkbuffer, bytes */
+#define SMALLBUFFER	4096
+
 
 LUA_API void lua_setinterrupt (lua_State *L, lua_Interrupt f, void *ud, int every) {
   G(L)->interrupt = f;
@@ -25,9 +28,22 @@ LUA_API void lua_setinterrupt (lua_State *L, lua_Interrupt f, void *ud, int ever
   L->hookmask = cast_byte(f ? LUA_MASKCOUNT : 0);
   L->basehookcount = L->hookcount = every;
   G(L)->ending = 0;
+  G(L)->allowance = 0;
   G(L)->lastid = FIRSTID;
   if (L->size_ci > LUAI_MAXCALLS)  /* has the last script caught an overflow in its last frame? */
     luaD_reallocCI(L, LUAI_MAXCALLS);
+}
+
+
+LUA_API void lua_setallowance (lua_State *L, size_t bytes) {
+  G(L)->allowance = bytes;
+  G(L)->allocated = 0;
+  L->deepest = 0;
+}
+
+
+LUA_API size_t lua_allocated (lua_State *L) {
+  return G(L)->allocated;
 }
 
 
@@ -88,7 +104,43 @@ const void *luaW_pulse (lua_State *L) {
 }
 
 
+void luaW_count (lua_State *L, size_t bytes) {
+  global_State *g = G(L);
+  const void *error;
+  if (bytes <= g->allowance - g->allocated) {
+    g->allocated += bytes;
+    return;
+  }
+  g->allowance = 0;
+  error = (*g->interrupt)(g->interruptud, LUA_OVERDRAWN);
+  if (error != NULL) luaW_raise(L, error);
+}
+
+
+void luaW_countstack (lua_State *L, int slots) {
+  size_t bytes = cast(size_t, L->top - L->stack + slots) * LUAW_VALUE +
+                 cast(size_t, L->ci - L->base_ci) * LUAW_NODE;
+  if (bytes > L->deepest) {
+    size_t more = bytes - L->deepest;
+    L->deepest = bytes;
+    luaW_count(L, more);
+  }
+}
+
+
+/*
+** A buffer in which a string is built is not counted, because the string will be. But it must fit.
+** Small ones always do: the host makes such userdata at times that depend on earlier scripts.
+*/
+void luaW_checkbuffer (lua_State *L, size_t bytes) {
+  global_State *g = G(L);
+  if (g->allowance != 0 && bytes > SMALLBUFFER && bytes > g->allowance - g->allocated)
+    luaW_count(L, bytes);
+}
+
+
 void luaW_raise (lua_State *L, const void *error) {
+  G(L)->allowance = 0;  /* for the error handler */
   G(L)->ending = 1;  /* see luaD_seterrorobj */
   L->hookcount = MAX_INT;  /* for the error handler */
   setpvalue(L->top, cast(void *, error));

@@ -27,6 +27,28 @@
 #define luaW_copy(L,to,from,n) \
   { if ((n) <= LUAW_PIECE) memcpy(to, from, n); else luaW_longcopy(L, to, from, n); }
 
+/*
+** Memory, for lua_setallowance. The size of the heap depends on earlier scripts: on their garbage,
+** on the strings that exist already, on how far stacks have grown. So what is counted instead is
+** every object that the script asks for, at these fixed sizes in bytes. Nothing is given back.
+*/
+#define LUAW_VALUE	16
+#define LUAW_NODE	40	/* a key with its value; also an upvalue, a call frame, a compiled token */
+#define LUAW_OBJECT	64	/* an empty table, or a function without upvalues */
+#define LUAW_STRING	32
+#define LUAW_THREAD	1280
+
+/* counts `bytes'; may raise the error that ends the script */
+#define luaW_allocate(L,bytes) \
+  { if (G(L)->allowance != 0) luaW_count(L, bytes); }
+
+/* counts how far the stack of `L' grows beyond its greatest size, if `slots' more are used */
+#define luaW_deepen(L,slots) \
+  { if (G(L)->allowance != 0) luaW_countstack(L, slots); }
+
+LUAI_FUNC void luaW_count (lua_State *L, size_t bytes);
+LUAI_FUNC void luaW_countstack (lua_State *L, int slots);
+LUAI_FUNC void luaW_checkbuffer (lua_State *L, size_t bytes);
 LUAI_FUNC void luaW_exhausted (lua_State *L, size_t work);
 LUAI_FUNC const void *luaW_pulse (lua_State *L);
 LUAI_FUNC void luaW_raise (lua_State *L, const void *error);

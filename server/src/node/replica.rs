@@ -37,13 +37,9 @@ impl Replica {
         log_time: Option<Arc<Applied>>,
         holders: Holders,
     ) -> Self {
-        Self {
-            engine: Engine::new(table(), databases, hash_seed),
-            blocked: Blocked::default(),
-            holders,
-            log_time,
-            raft: OnceLock::new(),
-        }
+        let engine = Engine::new(table(), databases, hash_seed);
+        engine.keyspace().limits().set("lua-counts-allocations", log_time.is_some().into());
+        Self { engine, blocked: Blocked::default(), holders, log_time, raft: OnceLock::new() }
     }
 
     /// The log's time, if it is replicated through Raft.

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 
+use super::vm::UNLIMITED;
 use super::{Limits as VmLimits, Sha, Vm};
 use crate::error::CommandError;
 use crate::limits::Limits;
@@ -10,28 +11,23 @@ use crate::limits::Limits;
 const INSTRUCTIONS_PER_INTERRUPT: u32 = 10_000;
 
 thread_local! {
-    /// One interpreter per thread, with its memory limit. It is replaced when the limit changes.
-    static VM: RefCell<Option<(usize, Vm)>> = const { RefCell::new(None) };
+    /// One interpreter per thread. It is replaced when its limits change.
+    static VM: RefCell<Option<Vm>> = const { RefCell::new(None) };
 }
 
 /// Runs `work` with this thread's interpreter.
 pub fn with_vm<T>(limits: &Limits, work: impl FnOnce(&Vm) -> T) -> T {
     let limit = limits.lua_memory_limit();
     let memory_bytes_max = usize::try_from(limit).ok().filter(|limit| *limit > 0);
-    let memory_bytes_max = memory_bytes_max.unwrap_or(usize::MAX >> 1);
+    let limits = VmLimits {
+        memory_bytes_max: memory_bytes_max.unwrap_or(UNLIMITED),
+        counts_allocations: limits.lua_counts_allocations() != 0,
+        instructions_per_interrupt: INSTRUCTIONS_PER_INTERRUPT,
+        ..VmLimits::default()
+    };
     VM.with_borrow_mut(|place| {
-        if place.as_ref().is_none_or(|(limit, _)| *limit != memory_bytes_max) {
-            let limits = VmLimits {
-                memory_bytes_max,
-                instructions_per_interrupt: INSTRUCTIONS_PER_INTERRUPT,
-                ..VmLimits::default()
-            };
-            *place = Some((memory_bytes_max, Vm::new(limits)));
-        }
-        match place {
-            Some((_, vm)) => work(vm),
-            None => unreachable!("Invariant: the interpreter was made just above"),
-        }
+        place.take_if(|vm| vm.limits() != limits);
+        work(place.get_or_insert_with(|| Vm::new(limits)))
     })
 }
 

@@ -14,12 +14,19 @@ use crate::script::bridge::lua::{Bridge, ChunkKind, ChunkRef, Entry, Failure};
 use crate::script::bridge::shared::Shared;
 use crate::{CommandError, CommandResult, Reply};
 
+/// A memory limit that is never reached. With no limit at all, mlua would not protect its calls.
+pub(super) const UNLIMITED: usize = usize::MAX >> 1;
+
 /// Limits of an interpreter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// Most bytes that all values of the interpreter may use. A script that needs more gets the
     /// error `not enough memory`.
     pub memory_bytes_max: usize,
+    /// Whether `memory_bytes_max` limits the sum of all that one run allocates, instead of the heap.
+    /// The size of the heap depends on earlier scripts and the sum does not, so members of a cluster
+    /// need this. A script cannot catch the error then.
+    pub counts_allocations: bool,
     /// Number of instructions between two calls of [`Caller::interrupt`].
     pub instructions_per_interrupt: u32,
     /// Most compiled scripts to keep. Beyond that, all are dropped and compiled again when needed.
@@ -32,6 +39,7 @@ impl Default for Limits {
             // A reply of proto-max-bulk-len (512 MiB) does not fit. This is intended, because a
             // script should not be able to hold half a gigabyte per thread.
             memory_bytes_max: 256 << 20,
+            counts_allocations: false,
             instructions_per_interrupt: 10_000,
             compiled_scripts_max: 10_000,
         }
@@ -98,12 +106,29 @@ impl Vm {
             // All inputs are constants of this module, so only a lack of memory can cause this.
             Err(error) => panic!("the Lua sandbox cannot be built: {error}"),
         };
+        let (heap_max, allowance) = match limits.counts_allocations {
+            true => (UNLIMITED, limits.memory_bytes_max),
+            false => (limits.memory_bytes_max, 0),
+        };
+        shared.allowance.set(allowance);
         // Cannot fail, because mlua created this interpreter.
-        let _ = lua.set_memory_limit(limits.memory_bytes_max);
+        let _ = lua.set_memory_limit(heap_max);
         let (compiled, libraries) = (RefCell::default(), RefCell::default());
         let (running, noted) = (Cell::new(false), Noted::default());
         noted.note(lua.used_memory());
         Self { lua, bridge, shared, limits, compiled, libraries, running, noted }
+    }
+
+    /// The limits that it was created with.
+    #[must_use]
+    pub fn limits(&self) -> Limits {
+        self.limits
+    }
+
+    /// Bytes that the last run has allocated; 0 without [`Limits::counts_allocations`].
+    #[must_use]
+    pub fn allocated_bytes(&self) -> usize {
+        self.bridge.allocated()
     }
 
     /// Checks that `body` compiles, and keeps the result for [`Vm::run`] (SCRIPT LOAD).
@@ -212,11 +237,8 @@ impl Vm {
         }
         self.running.set(true);
         let _idle_again = ResetOnDrop(&self.running);
-        let limits = &self.limits;
-        let ended = self.shared.caller.enter(caller, || {
-            let interval = limits.instructions_per_interrupt;
-            self.bridge.run(chunk, &entry, interval, limits.memory_bytes_max)
-        });
+        let interval = self.limits.instructions_per_interrupt;
+        let ended = self.shared.caller.enter(caller, || self.bridge.run(chunk, &entry, interval));
         self.noted.note(self.lua.used_memory());
         Ok(ended)
     }
@@ -308,6 +330,11 @@ impl Drop for ResetOnDrop<'_> {
 
 #[cfg(test)]
 impl Vm {
+    /// Bytes that the interpreter really uses.
+    pub(super) fn heap_bytes(&self) -> usize {
+        self.lua.used_memory()
+    }
+
     /// Leaves garbage with a finalizer, as mlua does after some errors.
     pub(super) fn leave_finalizer(&self) {
         self.lua.gc_collect().expect("a collection");

@@ -194,3 +194,65 @@ fn a_finalizer_does_not_overflow_the_stack_of_a_script() {
     vm.leave_finalizer();
     assert!(run(&vm, BODY, u64::MAX).1.ends_with("100000"));
 }
+
+/// An interpreter as members of a cluster have it, with a small limit.
+fn of_a_member() -> Vm {
+    Vm::new(Limits { memory_bytes_max: 8 << 20, counts_allocations: true, ..exact().limits() })
+}
+
+/// Expressions that take memory, each in another way.
+const GREEDY: &[&str] = &[
+    "true",
+    "s .. i",
+    "s:rep(2 ^ 20)",
+    "(t[i - 1] or s) .. (t[i - 1] or s)",
+    "{}",
+    "{unpack(codes)}",
+    "rawset(t, -i, i)",
+    "function() return i end",
+    "s:gmatch('x')",
+    "coroutine.create(deep)",
+    "suspended(deep, 500)",
+    "suspended(function() error(unpack(codes)) end)",
+    "suspended(function() wide(unpack(codes)) end)",
+    "loadstring('return function() return function() end end')",
+    "cjson.decode('[[],{\"a\":1},[]]')",
+    "cjson.encode({s, i})",
+    "cjson.new()",
+    "cmsgpack.unpack('\\146\\144\\144')",
+    "redis.call('echo', s, i)",
+    "{pcall(struct.pack, 'i', {})}",
+];
+
+#[test]
+fn memory_runs_out_at_the_same_point_whatever_ran_before() {
+    let used = of_a_member();
+    for greedy in GREEDY {
+        let body = format!(
+            "local s, t, codes = ('x'):rep(1000), {{}}, {{}} for i = 1, 2000 do codes[i] = i end
+             local function deep(n) if n > 0 then deep(n - 1) end coroutine.yield() end
+             local function wide(...) wide(1, select(1, ...)) end
+             local function suspended(f, n)
+                 local co = coroutine.create(f) coroutine.resume(co, n) return co end
+             pcall(function() for i = 1, 1e9 do t[i] = {greedy} end end) return #t"
+        );
+        let ending = |vm: &Vm| (run(vm, &body, 200_000_000), vm.allocated_bytes());
+        let fresh = of_a_member();
+        let expected = ending(&fresh);
+        used.leave_finalizer();
+        run(&used, "return #('y'):rep(6e5) + #('x'):rep(1000)", u64::MAX);
+        assert_eq!(ending(&used), expected, "{greedy}");
+        let ((_, reply), _) = expected;
+        assert!(reply.starts_with("-ERR not enough memory"), "{greedy}: {reply}");
+        let heap = fresh.heap_bytes();
+        assert!(heap < 3 * fresh.limits().memory_bytes_max, "{greedy}: {heap}");
+    }
+}
+
+#[test]
+fn each_run_may_allocate_up_to_the_limit() {
+    let vm = of_a_member();
+    for _ in 0..3 {
+        assert_eq!(run(&vm, "return #('x'):rep(8e6)", u64::MAX).1, ":8000000");
+    }
+}

@@ -20,7 +20,7 @@ use super::base;
 use super::command::{push_bytes, redis_call, redis_pcall};
 use super::result::{Reader, error_text, is_counted, raw_field, string_at};
 use super::shared::{COUNTED, FIELDS, Refs, Shared, is_kill, shared_upvalue};
-use super::work::{bounded, identify_all};
+use super::work::{bounded, identify_all, lua_allocated};
 use crate::{CommandError, Reply};
 
 /// The names of chunks in error messages.
@@ -193,7 +193,6 @@ impl Bridge {
         chunk: ChunkRef,
         entry: &Entry<'_>,
         instructions_per_interrupt: u32,
-        memory_max: usize,
     ) -> Result<Reply, Failure> {
         let shared = &*self.shared;
         shared.resp3.set(false);
@@ -214,7 +213,7 @@ impl Bridge {
             let status = ffi::lua_pcall(state, 1, 1, base + 1);
             Shared::stop_counting(state);
             let reply = (status == 0 && !shared.is_ending())
-                .then(|| self.result(base + 2, memory_max))
+                .then(|| self.result(base + 2))
                 // Reading a large result is work too, and may have exceeded the limit.
                 .filter(|_| !shared.is_ending());
             let result = reply.ok_or_else(|| self.failure(base + 2));
@@ -228,8 +227,14 @@ impl Bridge {
         result
     }
 
+    /// Bytes that the last run has allocated, if they are counted.
+    pub(crate) fn allocated(&self) -> usize {
+        // SAFETY: reads a counter of the interpreter, which `self` keeps alive.
+        unsafe { lua_allocated(self.state) }
+    }
+
     /// Converts a script's return value at `index` into a reply.
-    unsafe fn result(&self, index: c_int, memory_max: usize) -> Reply {
+    unsafe fn result(&self, index: c_int) -> Reply {
         // SAFETY: see `Reader`. Growing the stack for nested tables may need memory. The memory
         // limit is lifted meanwhile, so growing cannot fail and nothing can raise.
         unsafe {
@@ -238,7 +243,7 @@ impl Bridge {
                 return reader.reply(index, 0);
             }
             // Cannot fail, because mlua created this interpreter.
-            let _ = self.lua.set_memory_limit(0);
+            let memory_max = self.lua.set_memory_limit(0).unwrap_or(0);
             let reply = reader.reply(index, 0);
             let _ = self.lua.set_memory_limit(memory_max);
             reply

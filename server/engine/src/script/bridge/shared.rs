@@ -26,6 +26,8 @@ pub(crate) struct Shared {
     pub(crate) random: Cell<Option<u64>>,
     /// Number of runs so far. Settings that must not outlive a run store the number of their run.
     pub(crate) run: Cell<u64>,
+    /// Most bytes that a run may allocate; 0 if they are not counted.
+    pub(crate) allowance: Cell<usize>,
     /// Why the script is being killed; set once per run.
     pub(super) kill: RefCell<Option<CommandError>>,
     /// A panic of the caller, to be resumed when Lua's frames are gone.
@@ -45,6 +47,7 @@ impl Default for Shared {
             resp3: Cell::new(false),
             random: Cell::new(None),
             run: Cell::new(0),
+            allowance: Cell::new(0),
             kill: RefCell::new(None),
             panic: RefCell::new(None),
             reply: RefCell::new(Reply::Nil),

@@ -3,7 +3,8 @@
 //! Work is counted in instructions of Lua's virtual machine. Functions that take longer than an
 //! instruction charge for it: the interpreter's own C functions through `lwork.h` in `server/lua`,
 //! library functions in Rust through [`Shared::charge`]. Both charge by bytes and elements, never
-//! by time, so that all members of a cluster end a script at the same point.
+//! by time, so that all members of a cluster end a script at the same point. In a cluster,
+//! memory is counted in the same way: by what the script allocates.
 
 #![allow(unsafe_code)]
 
@@ -14,15 +15,24 @@ use std::ptr;
 use mlua::ffi::{self, lua_State};
 
 use super::shared::{KILL_MARK, Shared};
+use crate::CommandError;
 use crate::script::{Interrupt, LibError};
 
 type Callback = unsafe extern "C-unwind" fn(*mut c_void, usize) -> *const c_void;
+
+/// Passed to the callback in place of the work when a script has allocated too much.
+const OVERDRAWN: usize = usize::MAX;
+
+const TOO_MUCH_ALLOCATED: &str = "ERR not enough memory: the script exceeded lua-memory-limit, \
+    which in a cluster counts all that it allocates, garbage too";
 
 // Holdfast's additions to Lua's interface: server/lua/lua-5.1.5/lua.h.
 unsafe extern "C-unwind" {
     fn lua_setinterrupt(state: *mut lua_State, f: Option<Callback>, ud: *mut c_void, every: c_int);
     /// Counts work. It may raise, so the invariant of `lua.rs` applies to its callers.
     pub(super) fn lua_charge(state: *mut lua_State, work: usize);
+    fn lua_setallowance(state: *mut lua_State, bytes: usize);
+    pub(super) fn lua_allocated(state: *mut lua_State) -> usize;
     fn lua_swapcount(state: *mut lua_State, count: c_int) -> c_int;
     fn lua_identifyall(state: *mut lua_State);
 }
@@ -55,6 +65,7 @@ impl Shared {
         unsafe {
             let this = ptr::from_ref(self).cast_mut().cast::<c_void>();
             lua_setinterrupt(state, Some(interrupt), this, every);
+            lua_setallowance(state, self.allowance.get());
         }
     }
 
@@ -98,6 +109,9 @@ impl Shared {
 unsafe extern "C-unwind" fn interrupt(shared: *mut c_void, work: usize) -> *const c_void {
     // SAFETY: this is the pointer that `start_counting` passed.
     let shared = unsafe { &*shared.cast_const().cast::<Shared>() };
+    if work == OVERDRAWN && !shared.is_ending() {
+        shared.end(CommandError::known(TOO_MUCH_ALLOCATED));
+    }
     if shared.work.in_library.get() {
         // The library function notices it at its next charge.
         shared.must_end(0);
