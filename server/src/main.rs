@@ -62,11 +62,11 @@ fn main() -> ExitCode {
         let _ = writeln!(std::io::stderr(), "Can't open the log file: {error}");
         return ExitCode::FAILURE;
     }
+    holdfast_alloc::purge_sooner();
     if config.settings().disable_thp() {
         small_pages();
     }
     let count = config.settings().worker_threads();
-    // The tasks of a cluster's members need all threads, whatever their clients do.
     match Runtimes::start(count, config.settings().raft()) {
         Ok(runtimes) => {
             let code = runtimes.run(|workers| serve(config, workers, count));

@@ -17,8 +17,8 @@ use std::cell::Cell;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use libmimalloc_sys::{
-    mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc,
-    mi_zalloc_aligned,
+    mi_collect, mi_free, mi_malloc, mi_malloc_aligned, mi_option_set, mi_option_t, mi_realloc,
+    mi_realloc_aligned, mi_zalloc, mi_zalloc_aligned,
 };
 
 /// A thread adds its balance to the shared count once it is further from 0 than this.
@@ -190,6 +190,17 @@ pub fn rss() -> u64 {
     pages.unwrap_or(0) * rustix::param::page_size() as u64
 }
 
+/// mimalloc's `mi_option_purge_delay`, for which its crate has no name.
+const PURGE_DELAY: mi_option_t = 15;
+
+/// Lets free memory go back to the operating system after 100 ms instead of a second. The tables of
+/// all shards grow at about the same time, and the old ones are a seventh of a data set of short
+/// strings. To be called before other threads start.
+pub fn purge_sooner() {
+    // SAFETY: stores a number in mimalloc's table of options, and checks the index.
+    unsafe { mi_option_set(PURGE_DELAY, 100) };
+}
+
 /// Asks every thread to purge at its next call of [`purge_if_asked`].
 pub fn ask_all_to_purge() {
     PURGES_ASKED.fetch_add(1, Relaxed);
@@ -226,6 +237,13 @@ mod tests {
     /// Bytes that other tests of this process may use meanwhile.
     const NOISE: i64 = 200 << 20;
     const BLOCK: i64 = 512 << 20;
+
+    #[test]
+    fn the_number_of_the_purge_delay_is_right() {
+        // SAFETY: reads an option.
+        let default_ms = unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) };
+        assert_eq!(default_ms, 1000, "look the option up in this version of mimalloc.h");
+    }
 
     #[test]
     fn memory_is_counted_where_it_is_allocated_and_freed() {
