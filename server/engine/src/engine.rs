@@ -201,7 +201,7 @@ impl Engine {
                         places.push(self.place(db, args[index]));
                     }
                 });
-                Plan::Some(places)
+                if let [only] = places[..] { Plan::One(only) } else { Plan::Some(places) }
             }
         }
     }

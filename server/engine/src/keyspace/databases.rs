@@ -88,17 +88,16 @@ impl Db {
         (0..SHARDS).map(|shard| self.read(shard))
     }
 
-    /// Calls `found` with the records that may have one of these hashes. Skips locked shards.
+    /// Calls `found` with the likeliest record for each of these hashes. Skips locked shards.
     #[inline]
     fn each_candidate(&self, hashes: &[u64], found: impl Fn(&Record)) {
         for &hash in hashes {
             if let Some(table) = self.map.shards()[usize::from(Keyspace::shard_of(hash))].try_read()
             {
-                // The comparison always fails, so the search visits all candidates.
-                let _ = table.find(hash, |(record, _)| {
+                // The first record whose tag fits is nearly always the right one.
+                if let Some((record, _)) = table.get(hash, |_| true) {
                     found(record);
-                    false
-                });
+                }
             }
         }
     }

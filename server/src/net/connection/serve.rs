@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Buf, BytesMut};
 use holdfast_engine::command::Group;
+use holdfast_engine::handler::Handler;
 use holdfast_engine::value::offered::offering;
 use holdfast_raft::threads::run_copy;
 use holdfast_resp::{Parsed, Status, encode_protocol_error};
@@ -300,6 +301,8 @@ impl Connection {
 pub fn prefetch(node: &Node, session: &Session, commands: &holdfast_resp::Commands<'_>) {
     /// Records per round. With more, the first would be evicted from the L1 cache again.
     const GROUP: usize = 64;
+    /// After the script and the number of keys.
+    const FIRST_KEY_OF_SCRIPT: usize = 3;
     if node.several_groups().is_some() {
         // Most keys are in other keyspaces.
         return;
@@ -314,19 +317,21 @@ pub fn prefetch(node: &Node, session: &Session, commands: &holdfast_resp::Comman
             keyspace.prefetch_values(session.db, hashes);
         }
     };
-    // A pipeline mostly repeats one command.
-    let mut last: (&[u8], bool) = (b"", false);
+    // A pipeline mostly repeats one command: its name, and where its first key is.
+    let mut last: (&[u8], Option<usize>) = (b"", None);
     for args in commands.iter() {
-        let [name, key, ..] = *args else { continue };
+        let [name, _, ..] = *args else { continue };
         if name != last.0 {
-            let row = table().find(name).map(|entry| entry.row);
-            let group = row.filter(|row| row.single_key() == Some(1)).map(|row| row.group);
-            has_collections |= matches!(group, Some(Group::Hash | Group::Set | Group::SortedSet));
-            last = (name, group.is_some());
+            last = (name, None);
+            if let Some(row) = table().find(name).map(|entry| entry.row) {
+                has_collections |= matches!(row.group, Group::Hash | Group::Set | Group::SortedSet);
+                last.1 = match row.handler {
+                    Handler::Script(_) => Some(FIRST_KEY_OF_SCRIPT),
+                    _ => row.single_key(),
+                };
+            }
         }
-        if !last.1 {
-            continue;
-        }
+        let Some(key) = last.1.and_then(|index| args.get(index)) else { continue };
         hashes[len] = keyspace.hash(key);
         // One key in a row is fetched once.
         len += usize::from(len == 0 || hashes[len] != hashes[len - 1]);
