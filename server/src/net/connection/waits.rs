@@ -189,30 +189,29 @@ impl Connection {
         const PATIENCE: Duration = Duration::from_secs(5);
         let client = &self.session.client;
         let journal = &self.node.persist.journal;
-        loop {
-            let reached = poll_fn(|context| {
-                if RELAY
-                    .with(|relay| journal.poll_reached(client.id, target, context, relay))
-                    .is_ready()
-                {
-                    return Poll::Ready(Ok(()));
-                }
-                // A killed client does not wait for the disk.
-                client.register(context);
-                match client.killed() {
-                    Kill::Now => Poll::Ready(Err(End::Gone)),
-                    Kill::No | Kill::AfterReply => Poll::Pending,
-                }
-            });
-            if let Ok(reached) = tokio::time::timeout(PATIENCE, reached).await {
-                return reached.map(|()| None);
+        // Started only once writing fails, so that an ordinary write sets no timer.
+        let mut timer = None;
+        poll_fn(|context| {
+            if RELAY
+                .with(|relay| journal.poll_reached(client.id, target, context, relay))
+                .is_ready()
+            {
+                return Poll::Ready(Ok(None));
+            }
+            // A killed client does not wait for the disk.
+            client.register(context);
+            if client.killed() == Kill::Now {
+                return Poll::Ready(Err(End::Gone));
             }
             // If the disk is only slow, this goes on waiting.
-            if let Some(reason) = journal.failure() {
+            let Some(reason) = journal.failure() else { return Poll::Pending };
+            let timer = timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(PATIENCE)));
+            timer.as_mut().poll(context).map(|()| {
                 journal.forget(client.id);
-                return Ok(Some(reason));
-            }
-        }
+                Ok(Some(reason))
+            })
+        })
+        .await
     }
 
     /// Replaces the replies from `held_from` on by an error: it is unknown whether the changes that

@@ -280,7 +280,7 @@ impl Journal {
         }
     }
 
-    /// Wakes the clients whose target is reached.
+    /// Wakes the clients whose target is reached; all of them while writing fails.
     pub(super) fn wake_waiters(&self) {
         self.wake_each(|_| {});
     }
@@ -289,9 +289,9 @@ impl Journal {
     pub(super) fn wake_each(&self, mut woken: impl FnMut(u64)) -> usize {
         let mut ready: Vec<(Arc<dyn Relay>, Vec<Waker>)> = Vec::new();
         let mut waiters = self.waiters.lock();
-        let waited = waiters.len();
+        let (waited, is_failing) = (waiters.len(), self.failing.load(Acquire));
         for (client, (_, waker, relay)) in
-            waiters.extract_if(|_, (target, ..)| self.has_reached(*target))
+            waiters.extract_if(|_, (target, ..)| is_failing || self.has_reached(*target))
         {
             woken(client);
             match ready.iter_mut().find(|(known, _)| Arc::ptr_eq(known, &relay)) {
