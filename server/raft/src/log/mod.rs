@@ -112,7 +112,7 @@ impl LogStore {
         let (segment, file, offset) = match files.last_key_value() {
             Some((number, file)) => (*number, Arc::clone(file), found.end),
             None => {
-                let file = Arc::new(spares.open(found.next_frame).map_err(io)?);
+                let file = Arc::new(spares.open(found.next_frame).map_err(io)?.0);
                 files.insert(found.next_frame, Arc::clone(&file));
                 greatest.insert(found.next_frame, Greatest::new());
                 (found.next_frame, file, record::SEGMENT_HEADER_LEN as u64)
@@ -151,6 +151,7 @@ impl LogStore {
             file,
             segment,
             offset,
+            zeros_end: 0,
             next_frame: found.next_frame,
             tail,
             states,

@@ -121,24 +121,26 @@ impl Spares {
         }
     }
 
-    /// Creates a segment with its header, synced. Uses the spare file if it is ready.
-    pub(super) fn open(&self, first_frame: u64) -> io::Result<File> {
+    /// Creates a segment with its header, synced. Uses the spare file if it is ready. Also returns
+    /// up to where zeros were written in it.
+    pub(super) fn open(&self, first_frame: u64) -> io::Result<(File, u64)> {
         let path = path(&self.dir, first_frame);
-        let file = match self.ready.try_recv().inspect(|_| self.is_ordered.set(false)) {
+        let (file, zeros_end) = match self.ready.try_recv().inspect(|_| self.is_ordered.set(false))
+        {
             Ok(Ok(file)) => {
                 fs::rename(self.dir.join("spare"), &path)?;
-                file
+                (file, SEGMENT_LEN)
             }
             // Ignores an error of the spare: on a full disk the next lines fail too, and report it.
             _ => {
                 let file = create(&path)?;
                 reserve(&file, full_len())?;
-                file
+                (file, 0)
             }
         };
         file.write_all_at(&header(first_frame), 0)?;
         file.sync_all()?;
         sync_dir(&self.dir)?;
-        Ok(file)
+        Ok((file, zeros_end))
     }
 }

@@ -118,6 +118,23 @@ async fn what_was_written_is_there_after_a_restart() {
 }
 
 #[tokio::test]
+async fn zeros_written_ahead_overwrite_no_entry() {
+    let dir = TempDir::new();
+    // Small frames have zeros written behind them; large ones end within these, or beyond.
+    let lens = [10, 100 << 10, 10, 300 << 10, 10, 15 << 10];
+    let entries: Vec<Entry> = (0..18).map(|at| entry(at, lens[at as usize % lens.len()])).collect();
+    for run in entries.chunks(7) {
+        let mut log = LogStore::open(dir.path()).expect("opens");
+        for entry in run {
+            append(&mut log, vec![entry.clone()]).await;
+        }
+        settle(log);
+    }
+    let mut log = LogStore::open(dir.path()).expect("all checksums are right");
+    assert_eq!(indexes(&mut log).await, Vec::from_iter(0..18));
+}
+
+#[tokio::test]
 async fn segments_rotate_and_are_deleted_once_purged() {
     let dir = TempDir::new();
     let mut log = LogStore::open(dir.path()).expect("opens");

@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_store::durations::Durations;
+use holdfast_store::files;
 
 use super::index::{EntryPlace, Greatest, Segments, locked};
 use super::record::{self, LogNumber, Record, SEGMENT_HEADER_LEN, State};
@@ -24,6 +25,9 @@ use crate::types::LogId;
 
 /// A frame takes no more orders once it has this many bytes.
 const FRAME_LEN_MAX: usize = 16 << 20;
+/// After a frame of at most this many bytes, zeros are written ahead: so many at a time.
+const SMALL_FRAME_MAX: u64 = 16 << 10;
+const ZEROS_STEP: u64 = 256 << 10;
 /// Maximum delay of records that need no sync.
 const LAZY_AFTER: Duration = Duration::from_millis(200);
 /// Delay before a full disk is tried again.
@@ -56,6 +60,8 @@ pub(super) struct Writer {
     /// The number of the segment's first frame.
     pub(super) segment: u64,
     pub(super) offset: u64,
+    /// Up to here the segment's blocks have been written, if only with zeros.
+    pub(super) zeros_end: u64,
     pub(super) next_frame: u64,
     pub(super) tail: File,
     /// The records that the next segment will begin with.
@@ -222,6 +228,7 @@ impl Writer {
         record::end_frame(buffer, self.next_frame);
         self.file.write_all_at(buffer, self.offset).map_err(unless_full)?;
         if sync {
+            self.write_zeros_ahead(buffer.len() as u64);
             let began = Instant::now();
             self.file.sync_data()?;
             self.syncs.note(began.elapsed());
@@ -231,6 +238,17 @@ impl Writer {
         self.next_frame += 1;
         self.spares.prepare_in_time(self.offset);
         Ok(())
+    }
+
+    /// Writes zeros behind the frame at `offset`, in a segment that was not prepared, such as the
+    /// first. A sync that reaches a block for the first time must also write the file's metadata.
+    fn write_zeros_ahead(&mut self, frame_len: u64) {
+        let end = self.offset + frame_len;
+        if frame_len <= SMALL_FRAME_MAX && end > self.zeros_end {
+            self.zeros_end = (end + ZEROS_STEP).min(segment::full_len());
+            // Without the zeros, syncs only take longer.
+            let _ = files::write_zeros(&self.file, end..self.zeros_end);
+        }
     }
 
     /// Records where an entry was written.
@@ -264,7 +282,8 @@ impl Writer {
     fn rotate(&mut self) -> Result<(), Trouble> {
         // The last frame may not be synced yet, but a closed segment must be complete on disk.
         self.file.sync_data()?;
-        let file = Arc::new(self.spares.open(self.next_frame).map_err(unless_full)?);
+        let (file, zeros_end) = self.spares.open(self.next_frame).map_err(unless_full)?;
+        let file = Arc::new(file);
         let mut buffer = Vec::new();
         record::begin_frame(&mut buffer);
         for (of, state) in &self.states {
@@ -274,7 +293,7 @@ impl Writer {
             record::put(&mut buffer, &Record::State(*state));
         }
         let before = (std::mem::replace(&mut self.file, Arc::clone(&file)), self.offset);
-        self.offset = SEGMENT_HEADER_LEN as u64;
+        (self.offset, self.zeros_end) = (SEGMENT_HEADER_LEN as u64, zeros_end);
         let segment = self.next_frame;
         if let Err(trouble) = self.put_frame(&mut buffer, true) {
             (self.file, self.offset) = before;

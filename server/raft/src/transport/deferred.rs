@@ -14,16 +14,26 @@ use crate::wire;
 
 type Request = openraft::raft::AppendEntriesRequest<TypeConfig>;
 
-/// How long a request waits. The timer may add as much again.
+/// How long a request waits after the last commit. The timer may add as much again.
 const DELAY: Duration = Duration::from_millis(1);
+/// How long it waits at most while the others go on committing.
+const LAG_MAX: Duration = Duration::from_millis(8);
 /// Entries of more bytes are worth a sync of their own.
 const LEN_MAX: usize = 16 << 10;
+
+/// Requests that were joined.
+struct Waiting {
+    request: Request,
+    /// When the first one came.
+    since: Instant,
+    /// When they must be sent.
+    due: Instant,
+}
 
 /// What one stream of appends has not sent yet.
 #[derive(Default)]
 pub(super) struct Deferred {
-    /// The joined requests, and when they must be sent.
-    waiting: Option<(Request, Instant)>,
+    waiting: Option<Waiting>,
     /// The last entry that the follower has acknowledged in this stream, and the last commit.
     acknowledged: Option<LogId>,
     committed: Option<LogId>,
@@ -45,8 +55,9 @@ impl Deferred {
         self.is_spare |= self.acknowledged.is_some() && self.acknowledged < self.committed;
         let is_after_pause = !request.entries.is_empty()
             && self.last_entry_at.replace(now).is_none_or(|at| now - at > DELAY);
-        let mut due = now + DELAY;
-        if let Some((mut earlier, earlier_due)) = self.waiting.take() {
+        let (mut since, mut due) = (now, now + DELAY);
+        if let Some(waiting) = self.waiting.take() {
+            let mut earlier = waiting.request;
             let end = earlier.entries.last().map(|entry| entry.log_id).or(earlier.prev_log_id);
             assert!(
                 (earlier.vote, end) == (request.vote, request.prev_log_id),
@@ -54,7 +65,9 @@ impl Deferred {
             );
             earlier.entries.append(&mut request.entries);
             (request.prev_log_id, request.entries) = (earlier.prev_log_id, earlier.entries);
-            due = earlier_due;
+            let others_commit = self.is_spare && earlier.leader_commit < request.leader_commit;
+            since = waiting.since;
+            due = if others_commit { due.min(since + LAG_MAX) } else { waiting.due };
         }
         let len: usize = request.entries.iter().map(wire::entry_len).sum();
         let may_wait =
@@ -62,7 +75,7 @@ impl Deferred {
         if is_awaited || !may_wait {
             return Some(request);
         }
-        self.waiting = Some((request, due));
+        self.waiting = Some(Waiting { request, since, due });
         None
     }
 
@@ -74,12 +87,12 @@ impl Deferred {
 
     /// When [`Deferred::take`] must be called.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.waiting.as_ref().map(|(_, due)| *due)
+        self.waiting.as_ref().map(|waiting| waiting.due)
     }
 
     /// Returns all that waits, as one request.
     pub(super) fn take(&mut self) -> Option<Request> {
-        self.waiting.take().map(|(request, _)| request)
+        self.waiting.take().map(|waiting| waiting.request)
     }
 }
 
@@ -125,7 +138,9 @@ mod tests {
     fn entries_are_joined_until_the_follower_is_needed() {
         let now = Instant::now();
         let mut deferred = spare(now);
-        assert!(deferred.add(entry(4, 9), false, now + DELAY / 2).is_none());
+        // The others have not committed entry 3.
+        let stalled = Request { leader_commit: Some(id(2)), ..entry(4, 9) };
+        assert!(deferred.add(stalled, false, now + DELAY / 2).is_none());
         assert_eq!(deferred.due(), Some(now + DELAY));
         assert_eq!(indexes(deferred.take()), [3, 4]);
         for index in 4..9 {
@@ -133,6 +148,19 @@ mod tests {
             assert!(deferred.add(commit(index), false, now + DELAY).is_none());
             assert_eq!(indexes(deferred.add(entry(index + 1, 9), false, now + DELAY)), [index + 1]);
         }
+    }
+
+    #[test]
+    fn entries_wait_longer_while_the_others_commit_but_not_for_ever() {
+        let began = Instant::now();
+        let mut deferred = spare(began);
+        let mut due_after = |index: u32| {
+            let now = began + DELAY / 2 * (index - 3);
+            assert!(deferred.add(entry(index.into(), 9), false, now).is_none());
+            deferred.due().expect("entries wait") - began
+        };
+        assert_eq!(due_after(4), DELAY * 3 / 2);
+        assert_eq!((5..19).map(due_after).max(), Some(LAG_MAX));
     }
 
     #[test]
