@@ -117,9 +117,10 @@ pub struct Directive {
     /// log.
     pub shared: bool,
     /// Must be equal on all members at every entry of the log, because results depend on it. For
-    /// example, the encoding of a set determines what SPOP removes. A member starts with the
-    /// default, whatever its own configuration says.
+    /// example, the encoding of a set determines what SPOP removes.
     pub decides_results: bool,
+    /// A member starts with the default, whatever its own configuration says.
+    pub is_reset_on_members: bool,
     /// Values outside these bounds are replaced by the nearer bound instead of being rejected.
     pub clamp: Option<(i128, i128)>,
     /// A condition beyond the type.
@@ -139,6 +140,7 @@ impl Directive {
             sensitive: false,
             shared: false,
             decides_results: false,
+            is_reset_on_members: false,
             clamp: None,
             check: None,
         }
@@ -241,6 +243,13 @@ impl Directive {
     pub const fn decides_results(mut self) -> Self {
         self.decides_results = true;
         self.shared()
+    }
+
+    /// Decides results, and in a cluster only the log sets it.
+    #[must_use]
+    pub const fn set_by_log(mut self) -> Self {
+        self.is_reset_on_members = true;
+        self.decides_results()
     }
 
     /// A secret, hidden in logs and error texts.

@@ -129,7 +129,7 @@ const GENERAL: &[Directive] = &[
     Directive::one_of("syslog-facility", FACILITIES, "local0").immutable(),
     Directive::yes_no("crash-log-enabled", "yes").inert(NO_CRASH_LOG),
     Directive::yes_no("crash-memcheck-enabled", "yes").inert(NO_CRASH_LOG),
-    Directive::int("compat-version", "7", 7, 8).decides_results(),
+    Directive::int("compat-version", "7", 7, 8).set_by_log(),
     Directive::int("databases", "16", 1, INT).immutable(),
     Directive::yes_no("always-show-logo", "no").immutable().inert("there is no logo"),
     Directive::yes_no("set-proc-title", "yes").immutable().inert(NO_TITLE),
@@ -206,7 +206,7 @@ const SCRIPTS: &[Directive] = &[
     // About a minute of one core: far more than any script needs, unless it loops forever.
     Directive::int("lua-instruction-limit", "10000000000", 0, LONG).shared(),
     // Twice the maximum value of a command, so that a script can copy one.
-    Directive::size("lua-memory-limit", "1gb", 0, LONG).decides_results(),
+    Directive::size("lua-memory-limit", "1gb", 0, LONG).set_by_log(),
 ];
 
 const LOCKS: &[Directive] = &[
@@ -214,32 +214,32 @@ const LOCKS: &[Directive] = &[
     Directive::text("lock-quarantine", "auto").check(quarantine),
     Directive::one_of("lock-quarantine-scope", LOCK_SCOPES, "native"),
     // Operators raise it after restoring an old backup, whose token counter is behind.
-    Directive::int("lock-token-floor", "0", 0, 1 << 52).shared(),
+    Directive::int("lock-token-floor", "0", 0, 1 << 52).decides_results(),
 ];
 
 const ENCODINGS: &[Directive] = &[
     Directive::int("hash-max-listpack-entries", "512", 0, LONG)
-        .decides_results()
+        .set_by_log()
         .alias("hash-max-ziplist-entries"),
     Directive::size("hash-max-listpack-value", "64", 0, LONG)
-        .decides_results()
+        .set_by_log()
         .alias("hash-max-ziplist-value"),
     Directive::int("list-max-listpack-size", "-2", -INT - 1, INT)
-        .decides_results()
+        .set_by_log()
         .alias("list-max-ziplist-size"),
     Directive::int("list-compress-depth", "0", 0, INT).inert("lists are not compressed"),
-    Directive::int("set-max-intset-entries", "512", 0, LONG).decides_results(),
-    Directive::int("set-max-listpack-entries", "128", 0, LONG).decides_results(),
-    Directive::size("set-max-listpack-value", "64", 0, LONG).decides_results(),
+    Directive::int("set-max-intset-entries", "512", 0, LONG).set_by_log(),
+    Directive::int("set-max-listpack-entries", "128", 0, LONG).set_by_log(),
+    Directive::size("set-max-listpack-value", "64", 0, LONG).set_by_log(),
     Directive::int("zset-max-listpack-entries", "128", 0, LONG)
-        .decides_results()
+        .set_by_log()
         .alias("zset-max-ziplist-entries"),
     Directive::size("zset-max-listpack-value", "64", 0, LONG)
-        .decides_results()
+        .set_by_log()
         .alias("zset-max-ziplist-value"),
-    Directive::size("hll-sparse-max-bytes", "3000", 0, LONG).decides_results(),
-    Directive::size("stream-node-max-bytes", "4096", 0, LONG).decides_results(),
-    Directive::int("stream-node-max-entries", "100", 0, LONG).decides_results(),
+    Directive::size("hll-sparse-max-bytes", "3000", 0, LONG).set_by_log(),
+    Directive::size("stream-node-max-bytes", "4096", 0, LONG).set_by_log(),
+    Directive::int("stream-node-max-entries", "100", 0, LONG).set_by_log(),
     Directive::one_of("sanitize-dump-payload", SANITIZE, "no")
         .inert("payloads of RESTORE are always checked in full"),
 ];
@@ -331,7 +331,7 @@ const RAFT: &[Directive] = &[
     Directive::int("raft-replicas", "3", 1, 9).shared(),
     Directive::yes_no("cross-slot", "yes").shared(),
     // Which server the cluster replicates, and how far: the members write it themselves.
-    Directive::text("replicaof-state", "").hidden().shared(),
+    Directive::text("replicaof-state", "").hidden().decides_results(),
     Directive::text("replicaof-link", "").hidden().shared(),
     Directive::yes_no("sentinel", "no"),
     Directive::text("sentinel-master-name", "mymaster"),

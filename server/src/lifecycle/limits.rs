@@ -47,7 +47,7 @@ pub(crate) fn keep(node: &Arc<Node>) {
         Ok(())
     });
     if node.replica.log_time().is_some() {
-        for name in node.config.use_defaults(|row| row.decides_results) {
+        for name in node.config.use_defaults(|row| row.is_reset_on_members) {
             tracing::warn!(
                 "'{name}' of this node's configuration is not used: the members of a cluster share \
                  it, and CONFIG SET changes it on all of them"

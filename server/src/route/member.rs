@@ -269,9 +269,7 @@ impl Surroundings for Member {
 
     fn decides_entries(&self, setting: &[u8]) -> bool {
         use holdfast_config::table::{find, rows};
-        find(setting).map(|index| &rows()[index]).is_some_and(|row| {
-            row.decides_results || matches!(row.name, "lock-token-floor" | "replicaof-state")
-        })
+        find(setting).is_some_and(|index| rows()[index].decides_results)
     }
 
     fn change_user(&self, name_and_rules: &[&[u8]]) -> Result<(), CommandError> {
