@@ -168,3 +168,30 @@ fn a_command_on_every_shard_gets_its_turn_between_scripts_on_single_keys() {
         assert!(begin.elapsed() < SOON);
     });
 }
+
+/// One slow command makes all clients of its key wait. If they then took strict turns, each after a
+/// sleep, the queue would never empty again, and these commands would take minutes.
+#[test]
+fn a_hot_key_recovers_from_a_slow_command() {
+    const CLIENTS: usize = 50;
+    const PIPELINE: usize = 16;
+    const ROUNDS: usize = 400;
+    let Some(server) = server() else { return };
+    let begin = Instant::now();
+    std::thread::scope(|scope| {
+        for nth in 0..CLIENTS {
+            let mut client = server.client();
+            scope.spawn(move || {
+                for round in (0..ROUNDS).take_while(|_| begin.elapsed() < SOON) {
+                    if (nth, round) == (0, 10) {
+                        let slow = ["EVAL", "for i = 1, 70000000 do end", "1", "hot"];
+                        assert!(client.cmd(&slow).is_nil());
+                    }
+                    client.send_raw(&b"INCR hot\r\n".repeat(PIPELINE)).unwrap();
+                    assert!((0..PIPELINE).all(|_| client.read().int() > 0));
+                }
+            });
+        }
+    });
+    assert_eq!(server.client().line("GET hot").text(), (CLIENTS * ROUNDS * PIPELINE).to_string());
+}

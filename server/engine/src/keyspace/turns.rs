@@ -8,6 +8,10 @@
 //!   commands wait behind it. While one of its shards is locked for long, clients of the others
 //!   must go on.
 //!
+//! Commands that began to wait within `PATIENCE` of one another have no order. Each one sleeps between
+//! its attempts, so in strict order they would leave the queue more slowly than others join it, and a
+//! hot key would stay at a thousand commands per second after one slow command.
+//!
 //! Invariant: a command in the queue holds no shard, except a script that needs more shards after
 //! it has written. Such a script goes first. So the first in the queue waits only for running
 //! commands.
@@ -20,8 +24,8 @@ use std::time::{Duration, Instant};
 use super::place::{Plan, SHARDS, ShardId};
 
 /// Time after which a waiting command joins the queue. Ordinary commands hold a shard for less
-/// time, so normally the queue is empty.
-const PATIENCE: Duration = Duration::from_millis(2);
+/// time, so normally the queue is empty. It must be much longer than a sleep between two attempts.
+const PATIENCE: Duration = Duration::from_millis(20);
 /// A command that needs all shards goes behind others that began to wait up to this much later.
 /// They delay it only for a moment, but it may delay them for as long as a script runs.
 const COURTESY: Duration = Duration::from_millis(100);
@@ -189,6 +193,7 @@ impl<'a> Turn<'a> {
         // The clock is allowed here: the time waited affects nothing that is stored or replied.
         #[allow(clippy::disallowed_methods)]
         let since = line.first().map_or_else(Instant::now, |first| first.since);
+        let since = since.checked_sub(PATIENCE).unwrap_or(since);
         line.insert(0, Entered { since, number, wanted, claims: true });
         turns.show(&line);
         turn.entered = Some(number);
@@ -204,7 +209,10 @@ impl<'a> Turn<'a> {
     #[cold]
     fn is_next(&self) -> bool {
         let line = self.turns.line();
-        let before = line.iter().take_while(|other| Some(other.number) != self.entered);
+        let own = line.iter().find(|other| Some(other.number) == self.entered);
+        let before = line
+            .iter()
+            .take_while(|other| own.is_none_or(|own| other.since + PATIENCE <= own.since));
         let is_wide = self.wanted.extent == Extent::Every;
         !before
             .filter(|other| other.claims || is_wide)
@@ -286,6 +294,19 @@ mod tests {
         assert!(!turns.admits(ShardId { db: DbIndex(0), shard: 7 }));
         drop(waiting);
         assert!(turns.is_idle() && turns.admits(ShardId { db: DbIndex(0), shard: 7 }));
+    }
+
+    #[test]
+    fn commands_that_began_to_wait_together_need_not_take_turns() {
+        for plan in [one(7), some(&[6, 7]), Plan::All] {
+            let (turns, since) = (Turns::default(), Instant::now());
+            let waiting = [Duration::ZERO, PATIENCE / 2, PATIENCE].map(|later| {
+                let mut waiting = turn(&turns, &plan);
+                waiting.wait_on(since + later, PATIENCE);
+                waiting
+            });
+            assert_eq!(waiting.each_ref().map(Turn::may_try), [true, true, false], "{plan:?}");
+        }
     }
 
     #[test]
