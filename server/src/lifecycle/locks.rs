@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_config::settings::FsyncPolicy;
 use holdfast_engine::time::UnixMillis;
+use holdfast_raft::threads::run_long;
 use holdfast_store::clock::{Clock, kept};
 use holdfast_store::journal::Policy as Sync;
 use holdfast_store::quarantine::{Policy, Recovery};
@@ -95,7 +96,8 @@ pub fn correct_clock(node: &Arc<Node>) -> i64 {
                 keep_clock(node);
                 now
             };
-            node.replica.engine.keyspace().step_time(&Live::new(node), step).unwrap_or(false)
+            let keyspace = node.replica.engine.keyspace();
+            run_long(|| keyspace.step_time(&Live::new(node), step)).unwrap_or(false)
         }
     };
     if stepped {

@@ -16,6 +16,7 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use super::balance::Balance;
+use super::excess::Excess;
 use super::workers::Workers;
 use crate::admin::sentinel::Announcer;
 use crate::context;
@@ -99,11 +100,8 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
                 node.replica.engine.keyspace().drop_idle_scans(node.now());
             });
         }
-        if (is_shrinking || is_tidying && is_idle)
-            && excess.is_new(holdfast_alloc::rss(), holdfast_alloc::used_memory(), is_idle)
-        {
-            give_memory_back(&workers).await;
-            excess.note(holdfast_alloc::rss(), holdfast_alloc::used_memory());
+        if is_shrinking || is_tidying && is_idle {
+            excess.give_back(&workers, is_idle).await;
         }
     }
 }
@@ -205,71 +203,9 @@ impl ClockCorrection {
         if self.rounds_left > 0 {
             return;
         }
-        let is_off = tokio::task::block_in_place(|| locks::correct_clock(node)).abs() >= 1_000;
+        let is_off = locks::correct_clock(node).abs() >= 1_000;
         self.pause = if is_off { (self.pause * 2).clamp(1, PAUSE_MAX) } else { 0 };
         self.rounds_left = self.pause;
-    }
-}
-
-/// Memory that the process has but does not use.
-#[derive(Debug, Default)]
-struct Excess {
-    /// The excess that remained when memory was last returned.
-    left_bytes: u64,
-}
-
-impl Excess {
-    /// Smaller amounts are not worth the milliseconds that returning them may take.
-    const BYTES_MIN: u64 = 32 << 20;
-    /// The same while no client would have to wait.
-    const IDLE_BYTES_MIN: u64 = 2 << 20;
-
-    /// Whether the excess is large, not counting what could not be returned last time (fragments).
-    fn is_new(&mut self, rss: u64, used: u64, is_idle: bool) -> bool {
-        let excess = rss.saturating_sub(used);
-        self.left_bytes = self.left_bytes.min(excess);
-        let least = if is_idle {
-            Self::IDLE_BYTES_MIN.max(used / 64)
-        } else {
-            Self::BYTES_MIN.max(used / 4)
-        };
-        excess - self.left_bytes > least
-    }
-
-    fn note(&mut self, rss: u64, used: u64) {
-        self.left_bytes = rss.saturating_sub(used);
-    }
-}
-
-/// Makes each worker thread return its free memory. A task cannot choose its thread. So each task
-/// occupies its thread for a moment, and other threads take the other tasks.
-async fn give_memory_back(workers: &Workers) {
-    /// Long enough for another worker to take a task over.
-    const HELD: Duration = Duration::from_micros(500);
-    const ROUNDS_MAX: usize = 8;
-    let handles = workers.handles().iter();
-    let threads: Vec<&Handle> = handles
-        .flat_map(|handle| std::iter::repeat_n(handle, handle.metrics().num_workers()))
-        .collect();
-    holdfast_alloc::ask_all_to_purge();
-    let mut purged = 0;
-    for _ in 0..ROUNDS_MAX {
-        let tasks: Vec<_> = threads
-            .iter()
-            .map(|handle| {
-                handle.spawn(async {
-                    let did = holdfast_alloc::purge_if_asked();
-                    std::thread::sleep(HELD);
-                    did
-                })
-            })
-            .collect();
-        for task in tasks {
-            purged += usize::from(task.await.unwrap_or(false));
-        }
-        if purged >= threads.len() {
-            return;
-        }
     }
 }
 

@@ -4,6 +4,7 @@ mod balance;
 pub mod bind;
 pub mod connection;
 pub mod cron;
+mod excess;
 mod gather;
 pub mod listener;
 mod socket;
