@@ -35,7 +35,7 @@ use super::outcome::Outcome;
 use super::shared::{self, Shared};
 use super::snapshot::{SnapshotFile, Store};
 use super::surroundings::{Replica, Surroundings, TrackedClient};
-use super::threads::run_copy;
+use super::threads::{LongWork, run_copy};
 use super::tickets::{Ticket, Tickets};
 use super::types::{Entry, LogId, NodeId, SnapshotMeta, StoredMembership};
 use super::versions::OURS;
@@ -56,6 +56,8 @@ pub struct StateMachine {
     pub(super) shared: Shared,
     tickets: Arc<Tickets>,
     effects: Effects,
+    /// The entries that are being applied in a row.
+    work: LongWork,
     /// Asked before each entry. `None` in simulations, where nothing ends the process.
     pub(super) guard: Option<Guard>,
     /// An entry that this state machine has applied, although the cluster skips it.
@@ -136,6 +138,7 @@ impl StateMachine {
         let tickets = Arc::default();
         let newest = OURS.newest;
         Self {
+            work: LongWork::new(node.monotonic_us()),
             node,
             applied,
             snapshots,
@@ -244,6 +247,7 @@ impl StateMachine {
                 continue;
             }
             run.answers = answers || group.is_awaited;
+            self.work.go_on(if answers { run.ended_us } else { node.monotonic_us() });
             if let Some(guard) = &self.guard {
                 guard.begin_item(id.index, number);
             }

@@ -3,8 +3,10 @@
 
 use std::time::Duration;
 
-/// Copying this many bytes takes less time than handing tasks over to another thread.
-const SHORT_COPY_MAX: usize = 1 << 20;
+/// Copying this many bytes takes less time than handing tasks over to another thread. A task that
+/// moves more through a socket lets other tasks run after each part of this length, because the
+/// heartbeats of a member may share its thread.
+pub const SHORT_COPY_MAX: usize = 1 << 20;
 
 /// Runs `work`, which takes long, on this thread. If this is a worker thread, another thread takes
 /// over its other tasks first.
@@ -29,5 +31,41 @@ fn is_worker() -> bool {
 pub fn hold_thread(duration: Duration) {
     if is_worker() {
         tokio::task::block_in_place(|| std::thread::sleep(duration));
+    }
+}
+
+/// Work on a worker thread whose length is not known beforehand: a script, or many commands in a row.
+/// The thread's other tasks must not wait for its end, because they may be those of Raft.
+#[derive(Debug)]
+pub struct LongWork {
+    began_us: u64,
+    /// When the other tasks are offered to another thread next.
+    offer_at_us: u64,
+}
+
+impl LongWork {
+    /// The first offer is made after this time.
+    const PATIENCE_US: u64 = 10_000;
+    /// How long an offer lasts. The shortest suffices if the other thread wakes at once, the longest
+    /// if it must wait for a processor.
+    const OFFER_US: (u64, u64) = (500, 100_000);
+
+    /// Work that begins at `now_us`, on any monotonic clock.
+    #[must_use]
+    pub fn new(now_us: u64) -> Self {
+        Self { began_us: now_us, offer_at_us: now_us + Self::PATIENCE_US }
+    }
+
+    /// To be called between two steps. Offers the other tasks to another thread if that is due.
+    #[inline]
+    pub fn go_on(&mut self, now_us: u64) {
+        if now_us > self.offer_at_us {
+            // It is unknown whether another thread took the tasks, and on a busy machine it may
+            // come too late. So they are offered again, each time for longer.
+            let took_us = now_us - self.began_us;
+            let (least_us, most_us) = Self::OFFER_US;
+            hold_thread(Duration::from_micros((took_us / 16).clamp(least_us, most_us)));
+            self.offer_at_us = now_us + took_us;
+        }
     }
 }

@@ -4,7 +4,8 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
-use bytes::{Buf, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
+use holdfast_raft::threads::SHORT_COPY_MAX;
 use holdfast_tls::common_name;
 use holdfast_tls::tokio_rustls::server::TlsStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -42,7 +43,7 @@ impl Stream {
         context: &mut Context<'_>,
         buffer: &mut BytesMut,
     ) -> Poll<io::Result<usize>> {
-        tokio_util::io::poll_read_buf(Pin::new(self), context, buffer)
+        tokio_util::io::poll_read_buf(Pin::new(self), context, &mut buffer.limit(SHORT_COPY_MAX))
     }
 
     /// Waits until data can be read, or the stream has ended.

@@ -14,17 +14,13 @@ use holdfast_config::settings::BusyScope;
 use holdfast_engine::CommandError;
 use holdfast_engine::command::Args;
 use holdfast_engine::host::{RunningFunction, ScriptKind, ScriptProgress};
-use holdfast_raft::threads::hold_thread;
+use holdfast_raft::threads::{LongWork, hold_thread};
 
-/// After this time, a script offers its worker's other tasks to another thread.
-const HAND_OVER_AFTER: Duration = Duration::from_millis(10);
-/// As [`HAND_OVER_AFTER`], for a command that waits for a shard. Ordinary commands hold a shard for
-/// much less time.
+/// After this time, a command that waits for a shard offers its worker's other tasks to another
+/// thread. Ordinary commands hold a shard for much less time.
 const WAIT_HAND_OVER_AFTER_US: u64 = 1_000;
 /// Shortest time for another thread to take the tasks over. Suffices if it wakes at once.
 const HAND_OVER_MIN: Duration = Duration::from_micros(500);
-/// Longest time, for long scripts. Suffices if the other thread must wait for a processor.
-const HAND_OVER_MAX: Duration = Duration::from_millis(100);
 
 /// A script that has been running for some time.
 #[derive(Debug)]
@@ -65,8 +61,8 @@ pub(crate) struct Current {
     kind: ScriptKind,
     since: Instant,
     running: Option<Arc<Running>>,
-    /// The running time at which its worker's other tasks are offered to another thread next.
-    hand_over_at: Duration,
+    /// Its clock counts from `since`.
+    work: LongWork,
 }
 
 impl Scripts {
@@ -123,7 +119,7 @@ impl Scripts {
                     kind,
                     since: Instant::now(),
                     running: None,
-                    hand_over_at: HAND_OVER_AFTER,
+                    work: LongWork::new(0),
                 });
                 Ok(())
             }
@@ -158,12 +154,7 @@ impl Scripts {
         wrote: bool,
     ) -> Result<(), CommandError> {
         let elapsed = current.since.elapsed();
-        if elapsed > current.hand_over_at {
-            // It is unknown whether another thread took the tasks, and on a busy machine it may
-            // come too late. So they are offered again, each time for longer.
-            hold_thread((elapsed / 16).clamp(HAND_OVER_MIN, HAND_OVER_MAX));
-            current.hand_over_at = elapsed * 2;
-        }
+        current.work.go_on(elapsed.as_micros() as u64);
         let (kind, since) = (current.kind, current.since);
         let running = current.running.get_or_insert_with(|| {
             let running = Arc::new(Running::new(kind, since, args));

@@ -18,7 +18,7 @@ use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::batch::{Decoder, Items, Proposal, Seen};
 use holdfast_raft::forward::turns::Turns;
 use holdfast_raft::forward::{Listeners, Park, Publication, Request, Response};
-use holdfast_raft::threads::run_copy;
+use holdfast_raft::threads::{LongWork, run_copy};
 use holdfast_raft::tickets::Ticket;
 use holdfast_raft::{Bounce, Outcome, RaftNode, Refusal};
 use smallvec::SmallVec;
@@ -201,7 +201,9 @@ fn read(
     user_of: impl Fn(&[u8]) -> Arc<User>,
 ) -> Response {
     let mut outcomes = Vec::new();
+    let mut work = LongWork::new(node.clock.monotonic_us());
     let judged = Items::from_member(bytes, |item, decoder| {
+        work.go_on(node.clock.monotonic_us());
         outcomes.push(match commands(item, decoder).as_slice() {
             [(db, entry, args)] if cluster::is_read(entry) && matches!(item, Proposal::Command) => {
                 let user = decoder.rules.map(&user_of);

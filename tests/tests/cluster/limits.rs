@@ -59,6 +59,26 @@ fn large_values_pass_through_a_follower() {
     });
 }
 
+/// No command here is long enough to leave its thread, but together they take many election timeouts.
+#[test]
+fn a_pipeline_of_slow_commands_does_not_keep_heartbeats_waiting() {
+    const COUNT: usize = 300;
+    with_server(|| {
+        let cluster = Cluster::new(3, &[]);
+        let leader = &cluster.nodes[cluster.leader()];
+        let term = leader.number("raft_term");
+        let mut client = leader.client();
+        assert!(client.line("SETRANGE text 998 x").int() > 0);
+        let script = encode(&["EVAL", "for i = 1, 900000 do end", "0"]);
+        for command in [script, encode(&["LCS", "text", "text", "LEN"])] {
+            client.send_raw(&command.repeat(COUNT)).unwrap();
+            assert!((0..COUNT).all(|_| !client.read().is_any_error()));
+            assert_eq!(client.line("SET after it").text(), "OK");
+            assert_eq!(leader.number("raft_term"), term, "the leader has changed");
+        }
+    });
+}
+
 #[test]
 fn a_follower_serves_thousands_of_clients() {
     const CLIENTS: usize = 5_000;

@@ -27,6 +27,7 @@ use crate::batch::{Decoder, Items};
 use crate::forward::{ReadPoint, Response};
 use crate::node::RaftNode;
 use crate::outcome::{Bounce, Outcome, Refusal};
+use crate::threads::LongWork;
 
 impl Groups {
     /// WATCH: the versions of keys.
@@ -103,7 +104,9 @@ impl Groups {
         now: UnixMillis,
     ) -> Vec<Outcome> {
         let (mut decoder, mut outcomes) = (Decoder::over(items), Vec::new());
+        let mut work = LongWork::new(raft.surroundings.monotonic_us());
         while let Ok(Some(job)) = Job::next(&mut decoder, raft.surroundings.engine().table()) {
+            work.go_on(raft.surroundings.monotonic_us());
             // A later read of a pipeline must not see older data than one that is tried again.
             let is_held_up = matches!(outcomes.last(), Some(Outcome::Bounced(_)))
                 || raft.applied().ledger().holds_up(&job.needs);

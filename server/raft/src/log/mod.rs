@@ -42,6 +42,7 @@ pub(crate) use record::LogNumber;
 use record::Record;
 use writer::{Order, Writer};
 
+use super::threads::run_copy;
 use super::types::{Entry, LogId, Types, Vote};
 use super::wire::{self, Reader};
 
@@ -298,7 +299,7 @@ impl LogStore {
     /// Returns the entries of a range, at least one, until they reach `len_max` bytes.
     fn entries(&self, from: u64, to: u64, len_max: usize) -> io::Result<Vec<Entry>> {
         let mut found = Vec::new();
-        let mut len = 0;
+        let (mut len, mut len_on_disk) = (0, 0);
         {
             let mut index = locked(&self.index);
             for at in from.max(index.first())..to {
@@ -308,6 +309,7 @@ impl LogStore {
                     found.push(Found::Here(entry.clone()));
                 } else if let Some(place) = slot.place {
                     len += place.len as usize;
+                    len_on_disk += place.len as usize;
                     let file = locked(&self.segments).files.get(&place.segment).map(Arc::clone);
                     let file = file.ok_or_else(|| io::Error::other("a segment is gone"))?;
                     found.push(Found::There(file, place));
@@ -317,7 +319,7 @@ impl LogStore {
                 }
             }
         }
-        found.into_iter().map(Found::load).collect()
+        run_copy(len_on_disk, || found.into_iter().map(Found::load).collect())
     }
 }
 

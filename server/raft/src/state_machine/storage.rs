@@ -13,6 +13,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use super::StateMachine;
 use crate::across::ledger::Saved;
 use crate::snapshot::{Builder, Loaded, SnapshotFile};
+use crate::threads::LongWork;
 use crate::types::{Leader, LogId, Member, SnapshotMeta, StoredMembership, Types};
 
 impl StateMachine {
@@ -57,6 +58,7 @@ impl<C: Types> RaftStateMachine<C> for StateMachine {
     where
         S: Stream<Item = Result<EntryResponder<C>, io::Error>> + Unpin + OptionalSend,
     {
+        self.work = LongWork::new(self.node.monotonic_us());
         while let Some((entry, responder)) = entries.try_next().await? {
             let outcomes = self.take(entry, responder.is_some())?;
             self.applied.note_delivered();

@@ -5,12 +5,12 @@
 use std::io;
 use std::sync::Arc;
 
-use bytes::{Buf, BytesMut};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
+use bytes::{Buf, BufMut, BytesMut};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::super::notices;
-use super::super::threads::run_copy;
+use super::super::threads::{SHORT_COPY_MAX, run_copy};
 use super::channel::{Channel, Incoming, Outgoing};
 use super::handshake::{self, Hello, Purpose, Secret};
 use super::links::{self, Direction, Link};
@@ -167,6 +167,7 @@ impl FrameReader {
     /// # Errors
     /// When the connection fails, ends inside a frame, or a frame is too long.
     pub async fn next(&mut self) -> io::Result<Option<(u8, BytesMut)>> {
+        let mut yielded_at = self.buffer.len();
         loop {
             if let Some(head) = self.buffer.first_chunk::<4>() {
                 let len = u32::from_le_bytes(*head) as usize;
@@ -182,6 +183,10 @@ impl FrameReader {
                     let kind = body.get_u8();
                     return Ok(Some((kind, body)));
                 }
+                if self.buffer.len() - yielded_at >= SHORT_COPY_MAX {
+                    yielded_at = self.buffer.len();
+                    tokio::task::yield_now().await;
+                }
                 // In steps, so that a peer cannot cause a large allocation with a length alone.
                 let step = (4 + len - self.buffer.len()).min(1 << 20);
                 if self.buffer.capacity() - self.buffer.len() < step {
@@ -191,9 +196,10 @@ impl FrameReader {
             } else if !matches!(self.half, Reading::Channel(_)) {
                 self.buffer.reserve(16 << 10);
             }
+            let mut room = (&mut self.buffer).limit(SHORT_COPY_MAX);
             let received = match &mut self.half {
-                Reading::Plain(half) => half.read_buf(&mut self.buffer).await?,
-                Reading::Tls(half) => half.read_buf(&mut self.buffer).await?,
+                Reading::Plain(half) => half.read_buf(&mut room).await?,
+                Reading::Tls(half) => half.read_buf(&mut room).await?,
                 Reading::Channel(pieces) => match pieces.recv().await {
                     Some(piece) => {
                         self.buffer.extend_from_slice(&piece);
@@ -254,8 +260,8 @@ impl FrameWriter {
     pub async fn flush(&mut self) -> io::Result<()> {
         self.note_buffer();
         let sent = match &mut self.half {
-            Writing::Plain(half) => half.write_all(&self.buffer).await,
-            Writing::Tls(half) => match half.write_all(&self.buffer).await {
+            Writing::Plain(half) => write_in_parts(half, &self.buffer).await,
+            Writing::Tls(half) => match write_in_parts(half, &self.buffer).await {
                 // What was encrypted may not have been sent yet.
                 Ok(()) => half.flush().await,
                 failed => failed,
@@ -286,4 +292,14 @@ impl FrameWriter {
         self.push(kind, body)?;
         self.flush().await
     }
+}
+
+async fn write_in_parts(half: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+    for (nth, part) in bytes.chunks(SHORT_COPY_MAX).enumerate() {
+        if nth > 0 {
+            tokio::task::yield_now().await;
+        }
+        half.write_all(part).await?;
+    }
+    Ok(())
 }

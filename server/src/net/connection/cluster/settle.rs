@@ -8,6 +8,7 @@ use holdfast_engine::time::UnixMillis;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::batch::Items;
 use holdfast_raft::forward::{Publication, ReadPoint, Request, Response};
+use holdfast_raft::threads::LongWork;
 use holdfast_raft::{Bounce, Outcome, RaftNode, Refusal};
 
 use super::super::state::{Connection, End};
@@ -116,6 +117,7 @@ impl Connection {
     /// Runs reads on this node's data. Returns those that are left, because the group was split.
     fn read_here(&mut self, raft: &RaftNode, now: UnixMillis, slots: Vec<Slot>) -> Vec<Slot> {
         let mut slots = slots.into_iter();
+        let mut work = LongWork::new(self.node.clock.monotonic_us());
         while let Some(slot) = slots.next() {
             match &slot {
                 Slot::Known(reply) => self.reply_in_order(reply),
@@ -129,6 +131,7 @@ impl Connection {
                         return std::iter::once(slot).chain(slots).collect();
                     }
                     self.answer_in_order(entry, &args, &reply);
+                    work.go_on(self.node.clock.monotonic_us());
                 }
                 Slot::Transaction(..) => unreachable!("Invariant: a transaction is proposed"),
             }
