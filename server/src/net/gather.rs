@@ -2,103 +2,107 @@
 //!
 //! If many clients send one small request at a time, a worker that is just faster than they are
 //! sleeps and wakes up for nearly every request, which costs more than the request. Such a worker
-//! sleeps about 50 µs longer each time, while a few more requests arrive, and then serves them
-//! together. It does so only while the clients get as much done as before, and never with few
-//! clients, because these would wait for one another.
+//! pauses before it sleeps, while more requests arrive, and then serves them together. A pause is a
+//! small part of the time between two requests of a client. There is none for few or hurried clients,
+//! and none on a worker that has little to do or is never idle.
 //!
 //! Replies gather, too: with many clients a worker first runs all requests that have arrived, and
 //! then sends the replies. The program that reads them is then woken once instead of for each.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
+use std::ops::{Range, RangeInclusive};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-/// The system adds its timer slack to this, usually 50 µs.
-const PAUSE: Duration = Duration::from_micros(1);
-/// How long a pause takes with the slack, µs.
-const PAUSE_US: f64 = 55.0;
+/// The system usually adds this to a sleep.
+const TIMER_SLACK_US: u64 = 50;
+/// The shortest and the longest pause.
+const PAUSE_US: RangeInclusive<u64> = TIMER_SLACK_US + 1..=150;
+/// A client's cycle, the time between two of its requests, lasts this many pauses on average.
+const PAUSES_PER_CYCLE: u64 = 8;
+/// A shorter cycle would suffer from any pause. At most one in `HURRIED_ONE_IN` may be that short.
+const HURRIED_US: u64 = 250;
+const HURRIED_ONE_IN: u64 = 8;
 /// How often a worker decides whether to pause.
-const WINDOW_US: u64 = 50_000;
-/// A worker that sleeps for a greater part of its time is not busy. That part includes falling asleep and
-/// waking up, which take half of the time of a worker that does so for each request.
-const ASLEEP_MAX: f64 = 0.6;
-/// During a pause at most this part of the active clients may send something.
-const GATHERED_MAX: f64 = 0.125;
-/// If a worker serves more rounds than this each time that it wakes up, enough gathers anyway.
-const ROUNDS_PER_SLEEP_MAX: u32 = 16;
-/// The clients must get at least this part of what they got done before.
-const RATE_MIN: f64 = 0.75;
-/// How long a worker does without pauses after they did not pay.
-const BACK_OFF_US: u64 = 500_000;
-/// Replies gather from this number of active clients on.
+const WINDOW_US: u64 = 20_000;
+/// Pauses pay if the worker is awake for this percentage of its time without them. Below that they only
+/// delay replies. Above it the clients wait for the worker already.
+const AWAKE_PERCENT: Range<u64> = 40..96;
+/// A worker that is awake for this percentage although it pauses has no time to spare for them.
+const AWAKE_PERCENT_WITH_PAUSES_MAX: u64 = 86;
+/// After this many windows with pauses comes one without, which shows whether they still pay.
+const WINDOWS_IN_A_ROW: u32 = 16;
+/// Requests and replies gather from this number of active clients on.
 const CROWD: u32 = 16;
 
 thread_local! {
     static WORKER: RefCell<Worker> = RefCell::new(Worker::default());
 }
 
-/// What a worker has done in the current window.
+/// What a worker has done since its last decision.
 #[derive(Debug, Default)]
-struct Worker {
-    /// The number of the window, and when it began.
-    window: u32,
+struct Window {
+    number: u32,
     began_us: u64,
     /// Clients that were served.
     clients: u32,
-    /// How often a client was served.
-    rounds: u32,
-    sleeps: u32,
+    /// How often a client was served, and how often a hurried one.
+    rounds: u64,
+    hurried: u64,
+    /// The sum of the clients' cycles, without what would not lengthen a pause.
+    cycles_us: u64,
     asleep_us: u64,
+}
+
+#[derive(Debug, Default)]
+struct Worker {
+    window: Window,
     fell_asleep_us: u64,
-    /// Rounds per window before pauses began. `None` without pauses.
-    before: Option<f64>,
-    not_before_us: u64,
+    has_crowd: bool,
+    pause_us: Option<u64>,
+    /// Windows in a row with pauses.
+    paused_windows: u32,
 }
 
 impl Worker {
-    fn served(&mut self, last_window: &mut u32) {
-        self.rounds += 1;
-        if *last_window != self.window {
-            *last_window = self.window;
-            self.clients += 1;
-        }
+    fn served(&mut self, last_window: &mut u32, cycle_us: u64) {
+        let window = &mut self.window;
+        window.rounds += 1;
+        window.hurried += u64::from(cycle_us < HURRIED_US);
+        window.cycles_us += cycle_us.min(PAUSE_US.end() * PAUSES_PER_CYCLE);
+        window.clients += u32::from(*last_window != window.number);
+        *last_window = window.number;
     }
 
-    /// Called before the worker sleeps. Returns whether it should pause first.
-    fn sleeps(&mut self, now_us: u64) -> bool {
-        self.sleeps += 1;
+    /// Called before the worker sleeps. Returns for how long it should pause first.
+    fn sleeps(&mut self, now_us: u64) -> Option<u64> {
         self.fell_asleep_us = now_us;
-        if now_us - self.began_us >= WINDOW_US {
+        if now_us - self.window.began_us >= WINDOW_US {
             self.decide(now_us);
         }
-        self.before.is_some()
+        self.pause_us
     }
 
     fn wakes_up(&mut self, now_us: u64) {
-        self.asleep_us += now_us - self.fell_asleep_us;
+        self.window.asleep_us += now_us - self.fell_asleep_us;
     }
 
     fn decide(&mut self, now_us: u64) {
-        let passed_us = (now_us - self.began_us) as f64;
-        let rate = f64::from(self.rounds) / passed_us;
-        let may_gather = self.rounds > 0
-            && self.rounds <= self.sleeps * ROUNDS_PER_SLEEP_MAX
-            && rate * PAUSE_US <= f64::from(self.clients) * GATHERED_MAX;
-        self.before = match self.before {
-            None => {
-                let is_busy = self.asleep_us as f64 <= passed_us * ASLEEP_MAX;
-                (is_busy && may_gather && now_us >= self.not_before_us).then_some(rate)
-            }
-            Some(before) if may_gather && rate >= before * RATE_MIN => Some(before),
-            Some(_) => {
-                self.not_before_us = now_us + BACK_OFF_US;
-                None
-            }
+        let number = self.window.number.wrapping_add(1);
+        let next = Window { number, began_us: now_us, ..Window::default() };
+        let Window { began_us, clients, rounds, hurried, cycles_us, asleep_us, .. } =
+            std::mem::replace(&mut self.window, next);
+        let awake_percent = 100u64.saturating_sub(asleep_us * 100 / (now_us - began_us));
+        self.has_crowd = clients >= CROWD;
+        let pays = match self.paused_windows {
+            0 => AWAKE_PERCENT.contains(&awake_percent),
+            windows => windows < WINDOWS_IN_A_ROW && awake_percent < AWAKE_PERCENT_WITH_PAUSES_MAX,
         };
-        self.window = self.window.wrapping_add(1);
-        self.began_us = now_us;
-        (self.clients, self.rounds, self.sleeps, self.asleep_us) = (0, 0, 0, 0);
+        let pauses = pays && self.has_crowd && hurried * HURRIED_ONE_IN <= rounds;
+        self.paused_windows = if pauses { self.paused_windows + 1 } else { 0 };
+        self.pause_us =
+            pauses.then(|| (cycles_us / rounds / PAUSES_PER_CYCLE).max(*PAUSE_US.start()));
     }
 }
 
@@ -109,16 +113,17 @@ fn now_us() -> u64 {
     BEGAN.with(|began| began.elapsed().as_micros() as u64)
 }
 
-/// Notes that this worker serves a client once more. `last_window` belongs to the client.
+/// Notes that this worker serves a client once more. `last_window` belongs to the client, and
+/// `cycle_us` is the time since it was last served.
 #[inline]
-pub(super) fn served(last_window: &mut u32) {
-    WORKER.with_borrow_mut(|worker| worker.served(last_window));
+pub(super) fn served(last_window: &mut u32, cycle_us: u64) {
+    WORKER.with_borrow_mut(|worker| worker.served(last_window, cycle_us));
 }
 
 /// Lets the other clients that are ready run first, if this worker has many. Unlike tokio's
 /// `yield_now`, it does not wait until the sockets have been looked at again.
 pub(super) async fn let_others_run() {
-    let mut yields = WORKER.with_borrow(|worker| worker.clients >= CROWD);
+    let mut yields = WORKER.with_borrow(|worker| worker.has_crowd);
     poll_fn(|context| {
         if !std::mem::take(&mut yields) {
             return Poll::Ready(());
@@ -131,8 +136,8 @@ pub(super) async fn let_others_run() {
 
 /// To be called before this worker sleeps.
 pub(super) fn before_sleep() {
-    if WORKER.with_borrow_mut(|worker| worker.sleeps(now_us())) {
-        std::thread::sleep(PAUSE);
+    if let Some(pause_us) = WORKER.with_borrow_mut(|worker| worker.sleeps(now_us())) {
+        std::thread::sleep(Duration::from_micros(pause_us - TIMER_SLACK_US));
     }
 }
 
@@ -145,52 +150,53 @@ pub(super) fn after_sleep() {
 mod tests {
     use super::*;
 
-    /// Plays `windows` windows in which each of `clients` is served `rounds` times, and the worker
-    /// sleeps after every `together` rounds, for `asleep` of its time. Returns in how many it
-    /// pauses.
-    fn play(
-        worker: &mut Worker,
-        windows: u64,
-        clients: u32,
-        (rounds, together, asleep): (u32, u32, f64),
-    ) -> u64 {
-        let mut seen = vec![u32::MAX; clients as usize];
-        let mut pauses = 0;
-        for _ in 0..windows {
-            let began_us = worker.began_us;
-            let total = rounds * clients;
-            for round in 0..total {
-                worker.served(&mut seen[(round % clients) as usize]);
-                if round % together == 0 {
-                    let now_us = began_us + u64::from(round) * (WINDOW_US - 100) / u64::from(total);
-                    worker.sleeps(now_us);
-                    let step = f64::from(together) * WINDOW_US as f64 / f64::from(total);
-                    worker.wakes_up(now_us + (step * asleep) as u64);
-                }
+    /// Clients that are served in turn, each once in `cycle_us`, by a worker that is awake for these
+    /// percentages of its time: without pauses, and with them.
+    struct Load {
+        clients: usize,
+        cycle_us: u64,
+        awake_percent: (u64, u64),
+    }
+
+    const BUSY: Load = Load { clients: 50, cycle_us: 800, awake_percent: (70, 35) };
+
+    /// Plays 100 windows. Returns the pause after each that has one.
+    fn play(worker: &mut Worker, load: &Load) -> Vec<u64> {
+        let mut seen = vec![u32::MAX; load.clients];
+        let window = |_| {
+            for _ in 0..WINDOW_US / load.cycle_us {
+                seen.iter_mut().for_each(|seen| worker.served(seen, load.cycle_us));
             }
-            pauses += u64::from(worker.sleeps(began_us + WINDOW_US));
-            worker.wakes_up(began_us + WINDOW_US);
-        }
-        pauses
+            let (without, with) = load.awake_percent;
+            let awake = if worker.pause_us.is_some() { with } else { without };
+            let began_us = worker.window.began_us;
+            worker.wakes_up(began_us + WINDOW_US * (100 - awake) / 100);
+            worker.sleeps(began_us + WINDOW_US)
+        };
+        (0..100).filter_map(window).collect()
     }
 
     #[test]
-    fn many_small_requests_gather() {
+    fn many_small_requests_gather_for_a_part_of_their_cycle() {
         let mut worker = Worker::default();
-        assert!(play(&mut worker, 100, 50, (60, 2, 0.2)) > 95);
-        // As soon as the clients get less done, the worker does without pauses for a while.
-        assert!(play(&mut worker, 9, 50, (40, 2, 0.2)) < 2);
-        // Then it tries again, also if half of its time goes into waking up.
-        assert!(play(&mut worker, 100, 50, (60, 1, 0.5)) > 90);
-        // Without clients there is nothing to gather.
-        assert_eq!(play(&mut Worker::default(), 9, 0, (0, 1, 1.0)), 0);
+        assert_eq!(play(&mut worker, &BUSY), [100; 95]);
+        assert_eq!(play(&mut worker, &Load { cycle_us: 5000, ..BUSY }).last(), Some(&150));
+        assert_eq!(play(&mut worker, &Load { cycle_us: 300, ..BUSY }).last(), Some(&51));
     }
 
     #[test]
-    fn nobody_waits_where_nothing_is_gained() {
-        // Few clients; a worker at half of its greatest rate; requests that gather anyway.
-        assert_eq!(play(&mut Worker::default(), 100, 8, (375, 2, 0.2)), 0);
-        assert_eq!(play(&mut Worker::default(), 100, 50, (30, 1, 0.75)), 0);
-        assert_eq!(play(&mut Worker::default(), 100, 50, (60, 20, 0.1)), 0);
+    fn pauses_end_when_nothing_is_gained() {
+        for (load, windows_max) in [
+            (Load { clients: 0, ..BUSY }, 0),
+            (Load { clients: 8, ..BUSY }, 0),
+            (Load { cycle_us: 200, ..BUSY }, 0),
+            (Load { awake_percent: (99, 88), ..BUSY }, 0),
+            (Load { awake_percent: (30, 20), ..BUSY }, WINDOWS_IN_A_ROW as usize),
+        ] {
+            assert_eq!(play(&mut Worker::default(), &load), []);
+            let mut worker = Worker::default();
+            play(&mut worker, &BUSY);
+            assert!(play(&mut worker, &load).len() <= windows_max);
+        }
     }
 }

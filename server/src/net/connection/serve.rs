@@ -12,7 +12,7 @@ use bytes::{Buf, BytesMut};
 use holdfast_engine::command::Group;
 use holdfast_engine::handler::Handler;
 use holdfast_engine::value::offered::offering;
-use holdfast_raft::threads::run_copy;
+use holdfast_raft::threads::{SHORT_COPY_MAX, run_copy};
 use holdfast_resp::{Parsed, Status, encode_protocol_error};
 
 use super::cluster::ThroughLog;
@@ -66,7 +66,6 @@ impl Connection {
     /// to move to; `None` if the connection is closed.
     async fn serve<L: Lane>(&mut self, mut lane: L) -> Result<Option<usize>, End> {
         loop {
-            gather::served(&mut self.served_in);
             lane.begin(self);
             let stop = self.run_commands(&mut lane);
             let has_read = lane.settle(self).await?;
@@ -95,6 +94,10 @@ impl Connection {
             if !has_read {
                 if let Some(worker) = self.session.client.next_worker() {
                     return Ok(Some(worker));
+                }
+                if self.input.len() >= SHORT_COPY_MAX {
+                    // A large argument is on its way, and its next part may always be there.
+                    tokio::task::yield_now().await;
                 }
                 while !matches!(self.event(None, true).await?, Event::Read) {}
             }
@@ -279,7 +282,10 @@ impl Connection {
     /// Updates what CLIENT LIST shows. Replaces a large input buffer that is no longer needed.
     fn show(&mut self) {
         let shown = &self.session.client.shown;
-        shown.last_used_us.store(self.node.clock.monotonic_us(), Relaxed);
+        let now_us = self.node.clock.monotonic_us();
+        let cycle_us = now_us.saturating_sub(shown.last_used_us.load(Relaxed));
+        gather::served(&mut self.served_in, cycle_us);
+        shown.last_used_us.store(now_us, Relaxed);
         if self.input.is_empty() {
             // Makes the consumed part available again. Until then, `capacity` does not include it.
             let _ = self.input.try_reclaim(INPUT_KEPT_MAX + 1);
