@@ -125,6 +125,6 @@ mod tests {
         assert_eq!(purges(&mut excess, 10), [0]);
         assert_eq!(purges(&mut excess, 70), [0, 1, 3, 7, 15]);
         assert_eq!(purges(&mut excess, 70), [11]);
-        assert_eq!(purges(&mut excess, 10), []);
+        assert!(purges(&mut excess, 10).is_empty());
     }
 }

@@ -193,7 +193,7 @@ mod tests {
             (Load { awake_percent: (99, 88), ..BUSY }, 0),
             (Load { awake_percent: (30, 20), ..BUSY }, WINDOWS_IN_A_ROW as usize),
         ] {
-            assert_eq!(play(&mut Worker::default(), &load), []);
+            assert!(play(&mut Worker::default(), &load).is_empty());
             let mut worker = Worker::default();
             play(&mut worker, &BUSY);
             assert!(play(&mut worker, &load).len() <= windows_max);

@@ -64,8 +64,9 @@ fn large_values_pass_through_a_follower() {
 fn a_pipeline_of_slow_commands_does_not_keep_heartbeats_waiting() {
     const COUNT: usize = 300;
     with_server(|| {
-        let cluster = Cluster::new(3, &[]);
-        let leader = &cluster.nodes[cluster.leader()];
+        let mut cluster = Cluster::new(3, &[]);
+        let leader = cluster.leader();
+        let leader = &cluster.nodes[leader];
         let term = leader.number("raft_term");
         let mut client = leader.client();
         assert!(client.line("SETRANGE text 998 x").int() > 0);
