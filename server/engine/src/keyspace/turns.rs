@@ -8,10 +8,6 @@
 //!   commands wait behind it. While one of its shards is locked for long, clients of the others
 //!   must go on.
 //!
-//! Commands that began to wait within `PATIENCE` of one another have no order. Each one sleeps between
-//! its attempts, so in strict order they would leave the queue more slowly than others join it, and a
-//! hot key would stay at a thousand commands per second after one slow command.
-//!
 //! Invariant: a command in the queue holds no shard, except a script that needs more shards after
 //! it has written. Such a script goes first. So the first in the queue waits only for running
 //! commands.
@@ -206,6 +202,9 @@ impl<'a> Turn<'a> {
         self.turns.is_idle() || self.is_next()
     }
 
+    /// Commands that began to wait within [`PATIENCE`] of one another have no order. Each one sleeps
+    /// between its attempts, so in strict order they would leave the queue more slowly than others join
+    /// it. After one slow command, a hot key would stay at a thousand commands per second.
     #[cold]
     fn is_next(&self) -> bool {
         let line = self.turns.line();
