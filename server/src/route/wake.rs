@@ -20,6 +20,7 @@ use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::{Effects, EventClass, Notice};
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::Alone;
+use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::DbIndex;
 use holdfast_raft::batch::Items;
 
@@ -140,6 +141,15 @@ impl Blocked {
                 },
             );
             self.count.fetch_add(1, SeqCst);
+        }
+        // Serving a key visits all its waiters, which thousands of arrivals cannot afford. A key that
+        // is still absent has nothing for this one, and the command that creates it serves it.
+        if row.group != Group::Lock && !row.flags.has(Flags::ENDS_WITH_KEY) {
+            let engine = &node.replica.engine;
+            keys.retain(|(_, key)| {
+                engine.group_of(db, key, context.now).is_some()
+                    || !engine.keyspace().slots().contains(slot_of(key))
+            });
         }
         self.serve(node, keys);
     }
