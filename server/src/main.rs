@@ -67,6 +67,7 @@ fn main() -> ExitCode {
         small_pages();
     }
     let count = config.settings().worker_threads();
+    // The tasks of a cluster's members need all threads, whatever their clients do.
     match Runtimes::start(count, config.settings().raft()) {
         Ok(runtimes) => {
             let code = runtimes.run(|workers| serve(config, workers, count));

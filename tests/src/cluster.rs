@@ -238,10 +238,7 @@ impl Cluster {
     /// As [`Cluster::new`], and if `places` is empty.
     #[must_use]
     pub fn at(places: &[Place], args: &[&str]) -> Self {
-        // The second node runs its tasks as on a larger machine, where workers share one runtime.
-        let larger = [&["--worker-threads", "3"], args].concat();
-        let args_of = |nth| if nth == 1 { &larger[..] } else { args };
-        Self::form(places.iter().enumerate().map(|(nth, place)| Node::at(place, args_of(nth))))
+        Self::form(places.iter().map(|place| Node::at(place, args)))
     }
 
     /// Forms a cluster of new nodes. Each one joins before the next is created.

@@ -65,23 +65,17 @@ fn runtime(threads: usize) -> Builder {
 }
 
 impl Runtimes {
-    /// Starts `count` threads. Those of a cluster's member share one runtime, because the tasks of
-    /// Raft need them all. But on two processors the log's writer needs one, and a second worker
-    /// would mostly be woken for nothing. There it only takes clients when that pays.
+    /// Starts `count` threads. With `together` they share one runtime, and clients do not gather.
     ///
     /// # Errors
     /// If a thread cannot be started.
-    pub fn start(count: usize, is_member: bool) -> io::Result<Self> {
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        if is_member && count.max(processors) > 2 {
+    pub fn start(count: usize, together: bool) -> io::Result<Self> {
+        if together {
             return runtime(count).build().map(|all| Self(vec![all]));
         }
         let one = |_| {
             let mut builder = runtime(1);
-            // A pause would also delay each message between members.
-            if !is_member {
-                builder.on_thread_park(gather::before_sleep).on_thread_unpark(gather::after_sleep);
-            }
+            builder.on_thread_park(gather::before_sleep).on_thread_unpark(gather::after_sleep);
             builder.build()
         };
         (0..count.max(1)).map(one).collect::<io::Result<_>>().map(Self)

@@ -64,7 +64,7 @@ fn large_values_pass_through_a_follower() {
 fn a_pipeline_of_slow_commands_does_not_keep_heartbeats_waiting() {
     const COUNT: usize = 300;
     with_server(|| {
-        let mut cluster = Cluster::new(3, &[]);
+        let mut cluster = Cluster::new(3, &["--worker-threads", "1"]);
         let leader = cluster.leader();
         let leader = &cluster.nodes[leader];
         let term = leader.number("raft_term");
