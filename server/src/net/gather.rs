@@ -3,8 +3,8 @@
 //! If many clients send one small request at a time, a worker that is just faster than they are
 //! sleeps and wakes up for nearly every request, which costs more than the request. Such a worker
 //! pauses before it sleeps, while more requests arrive, and then serves them together. A pause is a
-//! small part of the time between two requests of a client. There is none for few or hurried clients,
-//! and none on a worker that has little to do or is never idle.
+//! small part of the time between two requests of a client. A worker does not pause if it has few
+//! clients, if they send again at once, if it has little to do, or if it is never idle.
 //!
 //! Replies gather, too: with many clients a worker first runs all requests that have arrived, and
 //! then sends the replies. The program that reads them is then woken once instead of for each.
