@@ -11,9 +11,13 @@ use crate::context::Context;
 use crate::effects::{Effects, EventClass};
 use crate::error::CommandError;
 use crate::handler::options::is;
-use crate::handler::{Command, CommandTable, Handler, Runner, ScriptError, ScriptName};
+use crate::handler::{
+    Command, CommandTable, Handler, Runner, ScriptError, ScriptHandler, ScriptName,
+};
 use crate::host::{Alone, Host};
-use crate::keyspace::{Candidate, Keyspace, LONG_STEPS, LockMode, Plan, ShardId, View, hooks};
+use crate::keyspace::{
+    Candidate, Keyspace, LONG_STEPS, LockMode, Lookups, Plan, ShardId, View, hooks,
+};
 use crate::record::is_lock;
 use crate::reply::{CommandResult, Reply};
 use crate::retell;
@@ -35,24 +39,8 @@ pub struct Engine {
 pub struct CommandOutcome {
     /// The reply.
     pub reply: Reply,
-    /// Number of look-ups that found a key.
-    pub hits: u32,
-    /// Number of look-ups that found no key.
-    pub misses: u32,
-    /// Whether a look-up found an expired key that is still stored. [`Keyspace::expire_key`] should
-    /// remove it.
-    pub overdue: bool,
-}
-
-impl CommandOutcome {
-    fn of(reply: Reply, view: &View<'_>) -> Self {
-        let (hits, misses, overdue) = view.lookups();
-        Self { reply, hits, misses, overdue }
-    }
-
-    fn error(error: CommandError) -> Self {
-        Self { reply: Reply::error(error), hits: 0, misses: 0, overdue: false }
-    }
+    /// What its look-ups found.
+    pub lookups: Lookups,
 }
 
 impl Runner for Engine {
@@ -252,7 +240,6 @@ impl Engine {
     }
 
     /// Runs one command of the engine's table. The caller must have checked its arity.
-    #[inline]
     pub fn run(
         &self,
         row: &'static Command,
@@ -261,44 +248,69 @@ impl Engine {
         host: &dyn Host,
         effects: &mut Effects,
     ) -> CommandOutcome {
-        let plan = self.plan(row, args, context.db);
-        let mode = match row.handler {
-            Handler::Read(_) | Handler::Wait(_) => LockMode::Read,
-            Handler::Script(_) if row.flags.has(Flags::READONLY) => LockMode::Read,
-            _ => LockMode::Write,
-        };
-        let mut view = View::empty(&self.keyspace, mode, context, host);
-        if let Err(error) = view.hold(&plan) {
-            return CommandOutcome::error(error);
-        }
-        if view.hooks() != 0 {
-            return self.run_hooked(row, args, view, effects);
-        }
-        match self.call(row, args, &mut view, effects) {
-            Ok(reply) => CommandOutcome::of(reply, &view),
-            Err(_) if view.wants_everything() => {
-                drop(view);
-                self.run_with_everything(row, args, mode, context, host, effects)
-            }
-            Err(error) => CommandOutcome::of(Reply::error(error), &view),
-        }
+        self.run_then((row, args), context, host, effects, |reply, lookups, _| CommandOutcome {
+            reply: reply.take(),
+            lookups,
+        })
     }
 
-    /// Continues [`Engine::run`] if a hook is set: a snapshot, the journal or a refusal of changes.
+    /// Does the same as [`Engine::run`], but lends the reply to `then`, after the shards were
+    /// released. Moving the reply of a fast command costs more than encoding it.
+    #[inline(always)]
+    pub fn run_then<T>(
+        &self,
+        (row, args): (&'static Command, Args<'_>),
+        context: Context,
+        host: &dyn Host,
+        effects: &mut Effects,
+        then: impl FnOnce(&mut Reply, Lookups, &mut Effects) -> T,
+    ) -> T {
+        let mut view = View::empty(&self.keyspace, lock_mode(row), context, host);
+        let held = match row.single_key().and_then(|index| args.get(index)) {
+            Some(key) => view.hold_key(key),
+            None => view.hold(&self.plan_by_scope(row, args, context.db)),
+        };
+        let mut result = match held {
+            Ok(()) if view.hooks() != 0 => self.run_hooked(row, args, &mut view, effects),
+            Ok(()) if args.len() >= LONG_STEPS => self.call_long(row, args, &mut view, effects),
+            Ok(()) => self.handle(row, args, &mut view, effects),
+            Err(error) => Err(error),
+        };
+        if result.is_err() && view.needs_long_run() {
+            result = self.call_long(row, args, &mut view, effects);
+        }
+        let mut lookups = view.lookups();
+        view.release();
+        if result.is_err() && view.wants_everything() {
+            (result, lookups) = self.run_with_everything(row, args, &view, effects);
+        }
+        let mut failure = None;
+        let reply = match &mut result {
+            Ok(reply) => reply,
+            Err(error) => failure.insert(Reply::error(error.clone())),
+        };
+        let done = then(reply, lookups, effects);
+        if reply.owns_nothing() {
+            // Saves the calls that would find out the same.
+            std::mem::forget((result, failure));
+        }
+        done
+    }
+
+    /// Runs a command if a hook is set: a snapshot, the journal or a refusal of changes.
     #[inline(never)]
     fn run_hooked(
         &self,
         row: &'static Command,
         args: Args<'_>,
-        mut view: View<'_>,
+        view: &mut View<'_>,
         effects: &mut Effects,
-    ) -> CommandOutcome {
-        let (context, host) = (*view.context(), view.host());
+    ) -> CommandResult {
         let result = match row.handler {
-            Handler::Script(_) => self.call(row, args, &mut view, effects),
-            _ => match refusal(row, &view) {
+            Handler::Script(_) => self.call(row, args, view, effects),
+            _ => match refusal(row, view) {
                 Some(error) => Err(error),
-                None => self.call_and_tell(row, args, &mut view, effects),
+                None => self.call_and_tell(row, args, view, effects),
             },
         };
         if view.hooks() & hooks::JOURNAL != 0 {
@@ -308,14 +320,7 @@ impl Engine {
             }
         }
         view.feed();
-        match result {
-            Ok(reply) => CommandOutcome::of(reply, &view),
-            Err(_) if view.wants_everything() => {
-                drop(view);
-                self.run_with_everything(row, args, LockMode::Write, context, host, effects)
-            }
-            Err(error) => CommandOutcome::of(Reply::error(error), &view),
-        }
+        result
     }
 
     /// Evicts the key of `candidate`, unless it was used since it was drawn. Returns whether it was
@@ -357,19 +362,18 @@ impl Engine {
         &self,
         row: &'static Command,
         args: Args<'_>,
-        mode: LockMode,
-        context: Context,
-        host: &dyn Host,
+        released: &View<'_>,
         effects: &mut Effects,
-    ) -> CommandOutcome {
-        let mut view = match View::lock(&self.keyspace, &Plan::All, mode, context, host) {
+    ) -> (CommandResult, Lookups) {
+        let (context, host) = (*released.context(), released.host());
+        let mut view = match View::lock(&self.keyspace, &Plan::All, lock_mode(row), context, host) {
             Ok(view) => view,
-            Err(error) => return CommandOutcome::error(error),
+            Err(error) => return (Err(error), Lookups::default()),
         };
-        let reply = Reply::from(self.call_in_view(row, args, &mut view, effects));
+        let result = self.call_in_view(row, args, &mut view, effects);
         view.journal_calls();
         view.feed();
-        CommandOutcome::of(reply, &view)
+        (result, view.lookups())
     }
 
     #[inline]
@@ -421,7 +425,7 @@ impl Engine {
         result
     }
 
-    #[inline]
+    #[inline(always)]
     fn handle(
         &self,
         row: &'static Command,
@@ -433,14 +437,25 @@ impl Engine {
             Handler::Read(run) => run(view, args),
             Handler::Wait(run) => run(view, args, effects),
             Handler::Write(run) => run(view, args, effects),
-            Handler::Script(run) => run(self, view, args, effects).map_err(|error| match error {
-                ScriptError::Command(error) => error,
-                ScriptError::NeedsEverything => view.want_everything(),
-            }),
+            Handler::Script(run) => self.handle_script(run, args, view, effects),
             Handler::Server | Handler::Container => {
                 Err(CommandError::unknown_subcommand(row.name, b""))
             }
         }
+    }
+
+    #[inline(never)]
+    fn handle_script(
+        &self,
+        run: ScriptHandler,
+        args: Args<'_>,
+        view: &mut View<'_>,
+        effects: &mut Effects,
+    ) -> CommandResult {
+        run(self, view, args, effects).map_err(|error| match error {
+            ScriptError::Command(error) => error,
+            ScriptError::NeedsEverything => view.want_everything(),
+        })
     }
 
     /// Runs one command on a view that already holds its shards: a step of a transaction, or a call
@@ -483,6 +498,15 @@ impl Engine {
         let plan = self.plan(row, args, context.db);
         let view = View::lock(&self.keyspace, &plan, LockMode::Read, context, &Alone).ok()?;
         changed(&view, args)
+    }
+}
+
+#[inline]
+fn lock_mode(row: &Command) -> LockMode {
+    match row.handler {
+        Handler::Read(_) | Handler::Wait(_) => LockMode::Read,
+        Handler::Script(_) if row.flags.has(Flags::READONLY) => LockMode::Read,
+        _ => LockMode::Write,
     }
 }
 

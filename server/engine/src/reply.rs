@@ -104,6 +104,19 @@ impl Reply {
         Self::Error(Box::new(error))
     }
 
+    /// Moves the reply out, and leaves nil.
+    #[inline]
+    #[must_use]
+    pub fn take(&mut self) -> Self {
+        std::mem::replace(self, Self::Nil)
+    }
+
+    /// Whether this is one of the frequent replies that have no memory to free.
+    #[inline]
+    pub(crate) fn owns_nothing(&self) -> bool {
+        matches!(self, Self::Ok | Self::Nil | Self::Integer(_) | Self::Bulk(Blob::Inline(..)))
+    }
+
     /// Whether this is an error reply.
     #[must_use]
     pub fn is_error(&self) -> bool {

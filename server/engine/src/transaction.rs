@@ -10,7 +10,7 @@ use crate::engine::{CommandOutcome, Engine};
 use crate::error::CommandError;
 use crate::handler::{Command, Handler};
 use crate::host::Host;
-use crate::keyspace::{LONG_STEPS, LockMode, Plan, ShardId, View};
+use crate::keyspace::{LONG_STEPS, LockMode, Lookups, Plan, ShardId, View};
 use crate::reply::{CommandResult, Reply};
 use crate::time::DbIndex;
 
@@ -51,8 +51,8 @@ impl FromIterator<CommandOutcome> for Replies {
     fn from_iter<I: IntoIterator<Item = CommandOutcome>>(outcomes: I) -> Self {
         let mut all = Self::default();
         for outcome in outcomes {
-            all.hits += outcome.hits;
-            all.misses += outcome.misses;
+            all.hits += outcome.lookups.hits;
+            all.misses += outcome.lookups.misses;
             all.replies.push(outcome.reply);
         }
         all
@@ -150,12 +150,8 @@ impl Engine {
             let before = view.lookups();
             let reply = Reply::from(self.call_in_view(step.row, step.args, view, effects));
             let after = view.lookups();
-            outcomes.push(CommandOutcome {
-                reply,
-                hits: after.0 - before.0,
-                misses: after.1 - before.1,
-                overdue: after.2,
-            });
+            let (hits, misses) = (after.hits - before.hits, after.misses - before.misses);
+            outcomes.push(CommandOutcome { reply, lookups: Lookups { hits, misses, ..after } });
         }
         view.journal_calls();
         view.feed();
@@ -208,5 +204,5 @@ fn outcome_of_condition(step: &Step<'_>, view: &View<'_>) -> CommandOutcome {
         Some(Err(error)) if !is_refusal(&error) => Reply::error(error),
         _ => Reply::Ok,
     };
-    CommandOutcome { reply, hits: 0, misses: 0, overdue: false }
+    CommandOutcome { reply, lookups: Lookups::default() }
 }

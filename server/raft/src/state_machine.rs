@@ -466,7 +466,7 @@ impl<'a> Run<'a> {
         if let Some(wait) = self.effects.wait.take() {
             return Some(Outcome::Wait(wait));
         }
-        let (hits, misses) = (outcome.hits, outcome.misses);
+        let (hits, misses) = (outcome.lookups.hits, outcome.lookups.misses);
         Some(Outcome::Reply { reply: outcome.reply, hits, misses, took_us })
     }
 

@@ -38,6 +38,8 @@ pub struct Batch {
     /// For each command, the number of spans up to its end.
     pub(super) ends: Vec<usize>,
     unquoted: Vec<u8>,
+    /// Whether a span is marked [`UNQUOTED`]. It may be empty.
+    has_unquoted: bool,
 }
 
 impl Batch {
@@ -89,7 +91,11 @@ impl Batch {
     #[must_use]
     pub fn commands<'a>(&'a self, buf: &'a [u8], room: &mut ArgRoom) -> Commands<'a> {
         let mut args = room.lend();
-        args.extend(self.spans[..self.spans_complete()].iter().map(|span| self.bytes(*span, buf)));
+        let spans = self.spans[..self.spans_complete()].iter();
+        match self.has_unquoted {
+            true => args.extend(spans.map(|span| self.bytes(*span, buf))),
+            false => args.extend(spans.map(|span| &buf[span.start..][..span.len])),
+        }
         Commands { args, ends: &self.ends }
     }
 
@@ -98,6 +104,7 @@ impl Batch {
         self.spans.clear();
         self.ends.clear();
         self.unquoted.clear();
+        self.has_unquoted = false;
         if self.spans.capacity() > ENTRIES_KEPT_MAX {
             self.spans.shrink_to(ENTRIES_KEPT_MAX);
         }
@@ -132,6 +139,7 @@ impl Batch {
 
     /// Completes the unquoted argument that began at `mark`.
     pub(super) fn end_unquoted(&mut self, mark: usize) {
+        self.has_unquoted = true;
         self.spans.push(Span::new(UNQUOTED | mark, self.unquoted.len() - mark));
     }
 

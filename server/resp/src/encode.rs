@@ -11,6 +11,8 @@ use holdfast_engine::{Blob, BulkList, CommandError, Reply};
 use super::limits::ProtocolError;
 use super::output::{Output, SHARED_LEN_MIN};
 
+const OK: &[u8] = b"+OK\r\n";
+
 /// The protocol version, chosen with HELLO.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Hash)]
 pub enum Protocol {
@@ -22,9 +24,12 @@ pub enum Protocol {
 }
 
 /// Appends `reply` to a connection's output. Long bulk strings are shared, not copied.
-#[inline]
+#[inline(always)]
 pub fn encode(reply: &Reply, protocol: Protocol, out: &mut Output) {
-    write(reply, protocol, out);
+    match reply {
+        Reply::Ok => out.tail().extend_from_slice(OK),
+        _ => write(reply, protocol, out),
+    }
 }
 
 /// Appends `reply` to a plain buffer, for messages that are encoded once and sent to many clients.
@@ -89,7 +94,7 @@ impl Sink for Vec<u8> {
 #[inline]
 fn write<S: Sink>(reply: &Reply, protocol: Protocol, out: &mut S) {
     match reply {
-        Reply::Ok => out.tail().extend_from_slice(b"+OK\r\n"),
+        Reply::Ok => out.tail().extend_from_slice(OK),
         Reply::Integer(n) => integer(*n, out.tail()),
         Reply::Bulk(blob) => bulk(blob, out),
         Reply::Nil => nil(protocol, out.tail()),
@@ -98,6 +103,7 @@ fn write<S: Sink>(reply: &Reply, protocol: Protocol, out: &mut S) {
 }
 
 /// Encodes the variants that are rare, or so long that a function call does not matter.
+#[inline(never)]
 fn write_other<S: Sink>(reply: &Reply, protocol: Protocol, out: &mut S) {
     let resp3 = protocol == Protocol::Resp3;
     match reply {
@@ -219,45 +225,41 @@ fn bulk<S: Sink>(blob: &Blob, out: &mut S) {
     }
 }
 
-/// A short piece of output, built separately and appended at once. All 32 bytes are copied and the
-/// surplus is truncated, because a copy of constant length takes two moves instead of a function
-/// call.
-struct Scratch {
-    bytes: [u8; SCRATCH_LEN],
-    len: usize,
-}
+/// The greatest length of a piece that [`append_short`] appends.
+const SHORT_LEN_MAX: usize = 32;
 
-const SCRATCH_LEN: usize = 32;
-
-impl Scratch {
-    #[inline(always)]
-    fn append_to(&self, out: &mut Vec<u8>) {
-        let end = out.len() + self.len;
-        out.extend_from_slice(&self.bytes);
-        out.truncate(end);
-    }
+/// Appends what `fill` writes, which returns its length. It gets room of a constant length, because
+/// such copies take two moves instead of a function call. The room is in the output itself: a copy
+/// of bytes that were just stored one by one would have to wait for them.
+#[inline(always)]
+fn append_short(out: &mut Vec<u8>, fill: impl FnOnce(&mut [u8]) -> usize) {
+    let start = out.len();
+    out.extend_from_slice(&[0; SHORT_LEN_MAX]);
+    let len = fill(&mut out[start..][..SHORT_LEN_MAX]);
+    out.truncate(start + len);
 }
 
 #[inline]
 fn short_bulk<const N: usize>(len: usize, room: &[u8; N], out: &mut Vec<u8>) {
     // `$`, two digits, two line ends.
-    const { assert!(N < 100 && N + 7 <= SCRATCH_LEN) };
+    const { assert!(N < 100 && N + 7 <= SHORT_LEN_MAX) };
     debug_assert!(len <= N);
-    let mut bytes = [0u8; SCRATCH_LEN];
-    bytes[0] = b'$';
-    let start = if len < 10 {
-        bytes[1] = b'0' + len as u8;
-        bytes[2..4].copy_from_slice(b"\r\n");
-        4
-    } else {
-        bytes[1] = b'0' + (len / 10) as u8;
-        bytes[2] = b'0' + (len % 10) as u8;
-        bytes[3..5].copy_from_slice(b"\r\n");
-        5
-    };
-    bytes[start..][..N].copy_from_slice(room);
-    bytes[start + len..][..2].copy_from_slice(b"\r\n");
-    Scratch { bytes, len: start + len + 2 }.append_to(out);
+    append_short(out, |bytes| {
+        bytes[0] = b'$';
+        let start = if len < 10 {
+            bytes[1] = b'0' + len as u8;
+            bytes[2..4].copy_from_slice(b"\r\n");
+            4
+        } else {
+            bytes[1] = b'0' + (len / 10) as u8;
+            bytes[2] = b'0' + (len % 10) as u8;
+            bytes[3..5].copy_from_slice(b"\r\n");
+            5
+        };
+        bytes[start..][..N].copy_from_slice(room);
+        bytes[start + len..][..2].copy_from_slice(b"\r\n");
+        start + len + 2
+    });
 }
 
 /// Appends the bytes of a bulk string, after its header, and its line end.
@@ -296,22 +298,23 @@ fn number_line(head: &[u8; 2], negative: bool, mut n: u64, out: &mut Vec<u8>) {
         return;
     }
     // This has room for the marker, the sign, twenty digits and the line end.
-    let mut bytes = [0u8; SCRATCH_LEN];
-    bytes[..2].copy_from_slice(head);
-    let end = 1 + usize::from(negative) + n.checked_ilog10().unwrap_or(0) as usize + 1;
-    let mut at = end;
-    while n >= 100 {
-        at -= 2;
-        bytes[at..][..2].copy_from_slice(&DIGIT_PAIRS[(n % 100) as usize]);
-        n /= 100;
-    }
-    if n >= 10 {
-        bytes[at - 2..][..2].copy_from_slice(&DIGIT_PAIRS[n as usize]);
-    } else {
-        bytes[at - 1] = b'0' + n as u8;
-    }
-    bytes[end..][..2].copy_from_slice(b"\r\n");
-    Scratch { bytes, len: end + 2 }.append_to(out);
+    append_short(out, |bytes| {
+        bytes[..2].copy_from_slice(head);
+        let end = 1 + usize::from(negative) + n.checked_ilog10().unwrap_or(0) as usize + 1;
+        let mut at = end;
+        while n >= 100 {
+            at -= 2;
+            bytes[at..][..2].copy_from_slice(&DIGIT_PAIRS[(n % 100) as usize]);
+            n /= 100;
+        }
+        if n >= 10 {
+            bytes[at - 2..][..2].copy_from_slice(&DIGIT_PAIRS[n as usize]);
+        } else {
+            bytes[at - 1] = b'0' + n as u8;
+        }
+        bytes[end..][..2].copy_from_slice(b"\r\n");
+        end + 2
+    });
 }
 
 /// `00` to `99`: yields two digits per division.

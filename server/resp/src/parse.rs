@@ -1,8 +1,8 @@
 //! The resumable request parser, for multibulk and inline requests.
 //!
 //! One call finds all complete commands of a buffer. After partial input the parser continues where
-//! it stopped, so that no byte is examined twice, however small the reads are. It holds only
-//! positions, relative to the first byte not yet consumed, and must never copy or own the
+//! it stopped, so that no byte is examined more than twice, however small the reads are. It holds
+//! only positions, relative to the first byte not yet consumed, and must never copy or own the
 //! connection's bytes. It fills a `batch`.
 
 use super::batch::{Batch, Span};
@@ -55,6 +55,9 @@ enum Stop {
 const TLS_HANDSHAKE: u8 = 0x16;
 /// The length line of the bulk string has not been read yet.
 const LEN_UNKNOWN: usize = usize::MAX;
+
+/// The greatest number that [`small_number`] reads.
+const SMALL_MAX: usize = 999;
 
 /// One connection's parser.
 #[derive(Debug, Default)]
@@ -121,7 +124,13 @@ impl RequestParser {
         // The batch continues with the arguments found so far. Swapping the vectors costs nothing.
         std::mem::swap(&mut batch.spans, &mut self.pending);
         let mut start = 0;
+        let allows_small =
+            self.limits.args_allowed().min(self.limits.bulk_len_allowed()) >= SMALL_MAX;
         let status = loop {
+            if allows_small && take == Take::All && !self.is_mid_command() {
+                self.at = buf.len() - small_commands(buf, &buf[self.at..], batch).len();
+                start = self.at;
+            }
             let read = if self.args_left > 0 {
                 self.arguments(buf, batch)
             } else {
@@ -169,8 +178,8 @@ impl RequestParser {
         if buf[self.at] != b'*' {
             return self.inline(buf, batch);
         }
-        let (count, next) = match small_number(&buf[self.at..]) {
-            Some((count, len)) => (count, self.at + len),
+        let (count, next) = match small_number(b'*', &buf[self.at..]) {
+            Some((count, after)) => (count, buf.len() - after.len()),
             None => {
                 let (line, next) = self.line(buf, b'\r', ProtocolError::TooBigCountLine)?;
                 match holdfast_engine::value::number::parse_i64(&line[1..]) {
@@ -194,7 +203,6 @@ impl RequestParser {
     }
 
     /// Reads arguments until the command is complete.
-    #[inline(always)]
     fn arguments(&mut self, buf: &[u8], batch: &mut Batch) -> Result<(), Stop> {
         let bulk_len_allowed = self.limits.bulk_len_allowed();
         // The state is in local variables during this hot loop over complete arguments.
@@ -203,10 +211,9 @@ impl RequestParser {
         self.bulk_len = LEN_UNKNOWN;
         while left > 0 {
             let len = if known_len == LEN_UNKNOWN {
-                let rest = &buf[at..];
-                match small_number(rest) {
-                    Some((len, line_len)) if rest[0] == b'$' && len <= bulk_len_allowed => {
-                        at += line_len;
+                match small_number(b'$', &buf[at..]) {
+                    Some((len, after)) if len <= bulk_len_allowed => {
+                        at = buf.len() - after.len();
                         len
                     }
                     _ => {
@@ -298,17 +305,47 @@ impl RequestParser {
     }
 }
 
-/// Reads `X1\r\n` to `X999\r\n`. Returns the number and the length of the line. Everything else,
-/// valid or not, is left to the slow path.
-#[inline(always)]
-fn small_number(rest: &[u8]) -> Option<(usize, usize)> {
-    let digit = |byte: u8| usize::from(byte.wrapping_sub(b'0'));
-    match *rest {
-        [_, a @ b'0'..=b'9', b'\r', _, ..] => Some((digit(a), 4)),
-        [_, a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', _, ..] => Some((digit(a) * 10 + digit(b), 5)),
-        [_, a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', b'\r', _, ..] => {
-            Some((digit(a) * 100 + digit(b) * 10 + digit(c), 6))
+/// Reads the complete commands at the start of `rest` whose numbers are all small, as nearly all
+/// are. This is faster because it keeps no state to continue from. Returns what follows them.
+#[inline(never)]
+fn small_commands<'a>(buf: &[u8], mut rest: &'a [u8], batch: &mut Batch) -> &'a [u8] {
+    while let Some((count @ 1.., mut after)) = small_number(b'*', rest) {
+        for _ in 0..count {
+            if let Some((len, bulk)) = small_number(b'$', after)
+                && let Some(next) = bulk.get(len + 2..)
+            {
+                batch.spans.push(Span::new(bulk.as_ptr().addr() - buf.as_ptr().addr(), len));
+                after = next;
+            } else {
+                batch.spans.truncate(batch.spans_complete());
+                return rest;
+            }
         }
+        batch.end_command();
+        rest = after;
+    }
+    rest
+}
+
+/// Reads a line of `marker` and a number up to [`SMALL_MAX`]. Returns the number and what follows
+/// the line. Everything else, valid or not, is left to the slow path.
+#[inline(always)]
+fn small_number(marker: u8, rest: &[u8]) -> Option<(usize, &[u8])> {
+    let digit = |byte: &u8| usize::from(byte.wrapping_sub(b'0'));
+    let ([first, a, b, c], after) = rest.split_first_chunk()?;
+    if *first != marker || digit(a) > 9 {
+        return None;
+    }
+    if *b == b'\r' {
+        return Some((digit(a), after));
+    }
+    if digit(a) == 0 || digit(b) > 9 {
+        return None;
+    }
+    let two = digit(a) * 10 + digit(b);
+    match (c, after) {
+        (b'\r', [_, after @ ..]) => Some((two, after)),
+        (b'0'..=b'9', [b'\r', _, after @ ..]) => Some((two * 10 + digit(c), after)),
         _ => None,
     }
 }

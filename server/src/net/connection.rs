@@ -7,9 +7,10 @@ mod cluster;
 mod feed;
 mod io;
 mod lane;
+mod prefetch;
 pub mod serve;
 pub mod state;
 mod waits;
 
-pub use serve::prefetch;
+pub use prefetch::prefetch;
 pub use state::Connection;

@@ -18,7 +18,7 @@ use crate::session::{Queue, ReplyMode, Session};
 ///
 /// # Errors
 /// The reason why it may not run. The caller must answer the client with [`refuse`].
-#[inline]
+#[inline(always)]
 pub fn admit(
     node: &Arc<Node>,
     session: &Session,
@@ -27,7 +27,7 @@ pub fn admit(
     check(node, session, args, Heard::No)
 }
 
-#[inline]
+#[inline(always)]
 fn check(
     node: &Arc<Node>,
     session: &Session,
@@ -40,11 +40,7 @@ fn check(
         rights::check(node, session, entry, args, heard)?;
     }
     if session.in_subscriber_mode() && !flags.has(Flags::IN_SUBSCRIBER_MODE) {
-        return Err(CommandError::new(format!(
-            "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / \
-             RESET are allowed in this context",
-            entry.full_name
-        )));
+        return Err(not_for_subscribers(entry));
     }
     if node.persist.loading.is_active() && !flags.has(Flags::LOADING) {
         return Err(IS_LOADING);
@@ -62,6 +58,15 @@ fn check(
         return Err(CommandError::known("ERR Command not allowed inside a transaction"));
     }
     Ok(entry)
+}
+
+#[cold]
+fn not_for_subscribers(entry: &CommandEntry) -> CommandError {
+    CommandError::new(format!(
+        "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are \
+         allowed in this context",
+        entry.full_name
+    ))
 }
 
 /// Answers a command that was not admitted. Inside MULTI the refusal also makes EXEC fail, so that
@@ -129,7 +134,7 @@ fn is_http(word: &[u8]) -> bool {
 }
 
 /// Writes a reply, unless CLIENT REPLY says not to, and counts errors.
-#[inline]
+#[inline(always)]
 pub fn send(node: &Node, session: &Session, reply: &Reply, out: &mut Output) {
     if let Reply::Error(error) = reply {
         node.observe.errors.record(error);

@@ -484,8 +484,8 @@ pub fn read(
     let took_ns = scratch.tally.elapsed_ns(node, began_ns);
     let failed = outcome.reply.is_error();
     scratch.tally.note(node, &session.client, (entry, args), took_ns, failed);
-    scratch.tally.lookups(outcome.hits, outcome.misses);
-    if outcome.misses > 0 && matches!(entry.row.handler, Handler::Read(_)) {
+    scratch.tally.lookups(outcome.lookups.hits, outcome.lookups.misses);
+    if outcome.lookups.misses > 0 && matches!(entry.row.handler, Handler::Read(_)) {
         deliver::note_misses(node, session.db, entry.row, args, &mut scratch.effects);
     }
     scratch.effects.wait = None;

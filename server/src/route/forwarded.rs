@@ -238,8 +238,8 @@ fn read_one(
     let outcome = node.replica.engine.run(entry.row, args, context, &live, &mut effects);
     Outcome::Reply {
         reply: outcome.reply,
-        hits: outcome.hits,
-        misses: outcome.misses,
+        hits: outcome.lookups.hits,
+        misses: outcome.lookups.misses,
         took_us: node.clock.monotonic_us().saturating_sub(began_us),
     }
 }

@@ -173,13 +173,18 @@ impl Machine for Server {
         if let Some(wait) = effects.wait.take() {
             return Outcome::Wait(wait);
         }
-        if read.misses > 0 && matches!(entry.row.handler, Handler::Read(_)) {
+        if read.lookups.misses > 0 && matches!(entry.row.handler, Handler::Read(_)) {
             deliver::note_misses(node, decoder.db, entry.row, args, &mut effects);
         }
         if !effects.is_quiet() {
             deliver::deliver(node, &mut effects, None);
         }
-        Outcome::Reply { reply: read.reply, hits: read.hits, misses: read.misses, took_us }
+        Outcome::Reply {
+            reply: read.reply,
+            hits: read.lookups.hits,
+            misses: read.lookups.misses,
+            took_us,
+        }
     }
 
     fn blocks(&self, row: &Command, args: Args<'_>) -> bool {

@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::effects::{Effects, EventClass, Wait};
-use holdfast_engine::engine::CommandOutcome;
 use holdfast_engine::handler::Handler;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_resp::{Output, encode_attributes};
@@ -31,8 +30,8 @@ use crate::session::tracking::{Reads, Tracked};
 pub enum Flow {
     /// Its replies are in the output.
     Done,
-    /// Its reply comes later.
-    Wait(Waiting),
+    /// Its reply comes later. With a box, a `Flow` fits into a register.
+    Wait(Box<Waiting>),
 }
 
 /// Buffers and counters that a connection reuses for all its commands.
@@ -51,7 +50,7 @@ impl Default for Scratch {
 }
 
 /// Runs one command of a session on this node and writes its replies to `out`.
-#[inline]
+#[inline(always)]
 pub fn dispatch(
     node: &Arc<Node>,
     session: &mut Session,
@@ -77,41 +76,72 @@ pub fn run(
     scratch: &mut Scratch,
     out: &mut Output,
 ) -> Flow {
-    let answer = answer(node, session, entry, args, scratch);
+    session.client.shown.last_command.store(u32::from(entry.id) + 1, Relaxed);
     let len_before = out.len();
-    // By reference, because moving the reply of a fast command costs more than encoding it.
-    match &answer {
-        Answer::Reply(reply) => {
-            send(node, session, reply, out);
-            if session.client.has_pushes() {
-                // A message that the command itself caused comes right after its reply.
-                session.client.take_pushes(|bytes| out.push(&bytes));
-            }
+    let flow = if goes_straight_to_engine(node, session, entry) {
+        run_in_engine(node, session, (entry, args), None, scratch, |reply| {
+            send_reply(node, session, reply, out);
+        })
+    } else {
+        answer_and_send(node, session, entry, args, scratch, out)
+    };
+    if matches!(flow, Flow::Done) {
+        let reply_len = out.len() - len_before;
+        if measure::is_wanted(node, &scratch.tally, reply_len) {
+            measure::answered(node, session, (entry.row, args), &scratch.tally, reply_len);
         }
+        after_command(session);
+    }
+    flow
+}
+
+/// Whether [`answer`] would only call [`run_in_engine`]. The reply is then encoded where the
+/// handler has left it, because moving the reply of a fast command costs more than encoding it.
+#[inline(always)]
+fn goes_straight_to_engine(node: &Node, session: &Session, entry: &CommandEntry) -> bool {
+    matches!(entry.run, RunBy::Engine | RunBy::Script)
+        && session.queue.is_none()
+        && session.tracking.is_none()
+        && !session.in_subscriber_mode()
+        && !node.pause.any()
+        && !node.monitors.any()
+}
+
+#[inline(always)]
+fn send_reply(node: &Node, session: &Session, reply: &Reply, out: &mut Output) {
+    send(node, session, reply, out);
+    if session.client.has_pushes() {
+        // A message that the command itself caused comes right after its reply.
+        session.client.take_pushes(|bytes| out.push(&bytes));
+    }
+}
+
+#[inline(never)]
+fn answer_and_send(
+    node: &Arc<Node>,
+    session: &mut Session,
+    entry: &'static CommandEntry,
+    args: Args<'_>,
+    scratch: &mut Scratch,
+    out: &mut Output,
+) -> Flow {
+    match answer(node, session, entry, args, scratch) {
+        Answer::Reply(reply) => send_reply(node, session, &reply, out),
         Answer::Attributed(attributes, reply) => {
-            encode_attributes(attributes, session.protocol, out);
-            send(node, session, reply, out);
+            encode_attributes(&attributes, session.protocol, out);
+            send(node, session, &reply, out);
         }
         Answer::Many(replies) => {
-            for reply in replies {
+            for reply in &replies {
                 send(node, session, reply, out);
             }
         }
-        Answer::Wait(_) => {}
+        Answer::Wait(waiting) => return Flow::Wait(Box::new(waiting)),
     }
-    if let Answer::Wait(waiting) = answer {
-        return Flow::Wait(waiting);
-    }
-    let reply_len = out.len() - len_before;
-    if measure::is_wanted(node, &scratch.tally, reply_len) {
-        measure::answered(node, session, (entry.row, args), &scratch.tally, reply_len);
-    }
-    after_command(session);
     Flow::Done
 }
 
 /// Runs or queues a command that was admitted.
-#[inline(always)]
 fn answer(
     node: &Arc<Node>,
     session: &mut Session,
@@ -119,7 +149,6 @@ fn answer(
     args: Args<'_>,
     scratch: &mut Scratch,
 ) -> Answer {
-    session.client.shown.last_command.store(u32::from(entry.id) + 1, Relaxed);
     if session.queue.is_some() && !entry.row.flags.has(Flags::NOT_QUEUED) {
         return enqueue(node, session, entry, args).into();
     }
@@ -220,7 +249,6 @@ fn run_monitored(
 }
 
 /// Runs an entry, counts and times it.
-#[inline(always)]
 fn run_entry(
     node: &Arc<Node>,
     session: &mut Session,
@@ -236,7 +264,12 @@ fn run_entry(
             Answer::Reply(subscriber_pong(args))
         }
         RunBy::Engine | RunBy::Script => {
-            run_in_engine(node, session, entry, args, tracked, scratch)
+            let mut taken = Reply::Nil;
+            let take = |reply: &mut Reply| taken = reply.take();
+            return match run_in_engine(node, session, (entry, args), tracked, scratch, take) {
+                Flow::Done => Answer::Reply(taken),
+                Flow::Wait(waiting) => Answer::Wait(*waiting),
+            };
         }
         RunBy::Server(run) => {
             let mut call = Call { node, session, args, in_transaction: false, tracked };
@@ -249,32 +282,43 @@ fn run_entry(
         matches!(answer, Answer::Wait(Waiting::Keys { .. } | Waiting::Pause | Waiting::Sleep(..)));
     if !waits {
         let failed = matches!(&answer, Answer::Reply(Reply::Error(_)));
-        let elapsed_us = scratch.tally.end(node, entry.id, began, failed);
-        tally::note_duration(node, &session.client, entry.row, args, elapsed_us);
+        count(node, session, (entry, args), &mut scratch.tally, (began, failed));
     }
     answer
 }
 
+/// Counts a command that began at `began_ns` and has just ended.
+#[inline(always)]
+fn count(
+    node: &Node,
+    session: &Session,
+    (entry, args): (&CommandEntry, Args<'_>),
+    tally: &mut Tally,
+    (began_ns, failed): (u64, bool),
+) {
+    let elapsed_us = tally.end(node, entry.id, began_ns, failed);
+    tally::note_duration(node, &session.client, entry.row, args, elapsed_us);
+}
+
+/// Runs a command of the engine, delivers its effects and counts it. Lends the reply to `answered`,
+/// unless the command blocks.
 #[inline(always)]
 fn run_in_engine(
     node: &Arc<Node>,
-    session: &mut Session,
-    entry: &'static CommandEntry,
-    args: Args<'_>,
+    session: &Session,
+    (entry, args): (&'static CommandEntry, Args<'_>),
     tracked: Option<&Tracked>,
-    scratch: &mut Scratch,
-) -> Answer {
-    let now = session.at.unwrap_or(scratch.tally.now());
-    let context = context::new(session.db, now, session.touch);
-    let effects = &mut scratch.effects;
+    Scratch { effects, tally }: &mut Scratch,
+    answered: impl FnOnce(&mut Reply),
+) -> Flow {
+    let (began, row) = (tally.begin(node), entry.row);
+    let context = context::new(session.db, session.at.unwrap_or(tally.now()), session.touch);
     effects.want(deliver::wanted_events(node));
-    let blocking = entry.row.flags.has(Flags::BLOCKING);
-    if blocking
+    if row.flags.has(Flags::BLOCKING)
         && node.replica.blocked.any()
-        && let Some(answer) =
-            node.replica.blocked.queue_behind(session.db, entry.row, args, context)
+        && let Some(waiting) = node.replica.blocked.queue_behind(session.db, row, args, context.now)
     {
-        return answer;
+        return Flow::Wait(Box::new(waiting));
     }
     // Only the calls of a script are limited by the caller's permissions.
     let caller = match entry.run {
@@ -282,48 +326,34 @@ fn run_in_engine(
         _ => None,
     };
     let live = Live::new(node).by(caller).tracked(tracked).sent_by(session.sender);
-    let outcome = node.replica.engine.run(entry.row, args, context, &live, effects);
-    scratch.tally.lookups(outcome.hits, outcome.misses);
-    finish(node, session, (entry, args), outcome, tracked, scratch)
-}
-
-/// Delivers the effects of an engine command and returns its answer.
-#[inline(always)]
-fn finish(
-    node: &Arc<Node>,
-    session: &Session,
-    (entry, args): (&'static CommandEntry, Args<'_>),
-    outcome: CommandOutcome,
-    tracked: Option<&Tracked>,
-    scratch: &mut Scratch,
-) -> Answer {
-    let effects = &mut scratch.effects;
-    if outcome.overdue {
-        deliver::expire_met(node, session.db, entry.row, args, effects);
-    }
-    if outcome.misses > 0 && matches!(entry.row.handler, Handler::Read(_) | Handler::Wait(_)) {
-        deliver::note_misses(node, session.db, entry.row, args, effects);
-    }
-    if let Some(wait) = effects.wait.take() {
+    node.replica.engine.run_then((row, args), context, &live, effects, |reply, lookups, effects| {
+        tally.lookups(lookups.hits, lookups.misses);
+        if lookups.overdue {
+            deliver::expire_met(node, session.db, row, args, effects);
+        }
+        if lookups.misses > 0 && matches!(row.handler, Handler::Read(_) | Handler::Wait(_)) {
+            deliver::note_misses(node, session.db, row, args, effects);
+        }
         // A command that blocks may still have changed something: XREADGROUP creates its consumer.
-        scratch.tally.changes(effects);
+        let wait = effects.wait.take();
+        tally.changes(effects);
         if !effects.is_quiet() {
             deliver::deliver(node, effects, tracked);
         }
-        return waiting_for_keys(wait);
-    }
-    scratch.tally.changes(effects);
-    if !effects.is_quiet() {
-        deliver::deliver(node, effects, tracked);
-    }
-    deliver::note_grant(node, &session.client, (entry.row, args), session.db, &outcome.reply);
-    Answer::Reply(outcome.reply)
+        if let Some(wait) = wait {
+            return Flow::Wait(Box::new(waiting_for_keys(wait)));
+        }
+        deliver::note_grant(node, &session.client, (row, args), session.db, reply);
+        count(node, session, (entry, args), tally, (began, reply.is_error()));
+        answered(reply);
+        Flow::Done
+    })
 }
 
-/// The answer of a blocking command that found nothing.
-pub(crate) fn waiting_for_keys(wait: Wait) -> Answer {
+/// What a blocking command that found nothing waits for.
+pub(crate) fn waiting_for_keys(wait: Wait) -> Waiting {
     let timeout = wait.timeout_ms.map(std::time::Duration::from_millis);
-    Answer::Wait(Waiting::Keys { timeout, reply: Reply::NilArray })
+    Waiting::Keys { timeout, reply: Reply::NilArray }
 }
 
 /// PING's reply in subscriber mode. RESP2 clients then expect every reply in the form of a message.

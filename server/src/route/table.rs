@@ -238,7 +238,7 @@ fn fold(name: &[u8]) -> Option<u64> {
         (Some(head), Some(tail)) => {
             u64::from(u32::from_le_bytes(*head)) << 32 | u64::from(u32::from_le_bytes(*tail))
         }
-        _ => name.iter().fold(0, |word, byte| word << 8 | u64::from(*byte)),
+        _ => u64::from(u32::from_le_bytes([*name.first()?, *name.get(1)?, *name.last()?, 0])),
     };
     // This changes other characters than letters, too. But none of them becomes a letter.
     Some(word | 0x2020_2020_2020_2020)
@@ -400,7 +400,7 @@ impl Table {
     }
 
     /// Finds the entry of a name, in any letter case.
-    #[inline]
+    #[inline(always)]
     #[must_use]
     pub fn find(&self, name: &[u8]) -> Option<&CommandEntry> {
         let Some(word) = fold(name) else { return self.find_other(name) };
@@ -442,9 +442,25 @@ impl Table {
     ///
     /// # Errors
     /// Unknown command or subcommand, or a wrong number of arguments, in Redis's words.
-    #[inline]
+    #[inline(always)]
     pub fn resolve(&self, args: Args<'_>) -> Result<&CommandEntry, CommandError> {
-        let Some(mut entry) = self.find(args[0]) else {
+        match self.find(args[0]) {
+            Some(entry)
+                if !matches!(entry.run, RunBy::Container) && entry.row.accepts(args.len()) =>
+            {
+                Ok(entry)
+            }
+            found => Self::resolve_further(found, args),
+        }
+    }
+
+    /// Continues [`Self::resolve`] for subcommands and errors.
+    #[cold]
+    fn resolve_further<'t>(
+        found: Option<&'t CommandEntry>,
+        args: Args<'_>,
+    ) -> Result<&'t CommandEntry, CommandError> {
+        let Some(mut entry) = found else {
             return Err(unknown_command(args));
         };
         if matches!(entry.run, RunBy::Container) {

@@ -138,7 +138,10 @@ impl Tally {
     #[inline]
     pub fn changes(&mut self, effects: &mut Effects) {
         self.changes += std::mem::take(&mut effects.changes);
-        self.expired += std::mem::take(&mut effects.expired_keys);
+        // With a branch, for the same reason.
+        if effects.expired_keys > 0 {
+            self.expired += std::mem::take(&mut effects.expired_keys);
+        }
     }
 
     /// Counts a read from the socket.

@@ -21,12 +21,12 @@ use holdfast_engine::effects::{Effects, EventClass, Notice};
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::Alone;
 use holdfast_engine::slots::slot_of;
-use holdfast_engine::time::DbIndex;
+use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_raft::batch::Items;
 
 use super::live::Live;
 use super::run::waiting_for_keys;
-use super::table::Answer;
+use super::waiting::Waiting;
 use super::{deliver, rights, tally};
 use crate::context;
 use crate::node::Node;
@@ -45,8 +45,8 @@ impl Blocked {
         db: DbIndex,
         row: &'static Command,
         args: Args<'_>,
-        context: Context,
-    ) -> Option<Answer> {
+        now: UnixMillis,
+    ) -> Option<Waiting> {
         if matches!(row.group, Group::Lock | Group::Stream) {
             // For locks the engine checks the queue itself, because a holder may acquire its lock
             // again at any time. Readers of a stream take nothing from each other.
@@ -60,14 +60,11 @@ impl Blocked {
         if !others {
             return None;
         }
-        // On an empty engine the command returns its timeout, or the error in its arguments.
+        // On an empty engine the command returns its timeout. If its arguments are wrong, it need
+        // not wait for its error.
         let mut effects = Effects::new(EventClass::NONE);
-        let context = Context { db: DbIndex(0), ..context };
-        let outcome = self.empty.run(row, args, context, &Alone, &mut effects);
-        Some(match effects.wait {
-            Some(wait) => waiting_for_keys(wait),
-            None => Answer::Reply(outcome.reply),
-        })
+        self.empty.run(row, args, Context::at(now, 0), &Alone, &mut effects);
+        effects.wait.map(waiting_for_keys)
     }
 
     /// Puts a client's command at the end of the queues of its keys, and serves those queues: a

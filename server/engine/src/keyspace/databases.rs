@@ -207,6 +207,7 @@ impl Keyspace {
         self.dbs[db.index()].get_or_init(Db::new)
     }
 
+    #[inline]
     pub(super) fn existing(&self, db: DbIndex) -> Option<&Db> {
         self.dbs[db.index()].get()
     }

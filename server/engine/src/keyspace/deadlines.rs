@@ -54,18 +54,17 @@ impl Keyspace {
             || held.shards.iter().any(|shard| iterate(shard.guard.table()).any(is_pending))
     }
 
-    /// The context of a command that has just locked its shards: no earlier than the last step, and
-    /// no later than the clock is now.
+    /// Corrects the time of a command that has just locked its shards: no earlier than the last
+    /// step, and no later than the clock is now.
     #[inline]
-    pub(super) fn in_time(&self, context: Context, host: &dyn Host) -> Context {
+    pub(super) fn keep_in_time(&self, context: &mut Context, host: &dyn Host) {
         // The value is stored while all shards are locked, so every command that locks one later
         // sees it.
         let not_before = UnixMillis(self.not_before_ms.load(Relaxed));
-        if not_before.0 == i64::MIN {
-            return context;
+        if not_before.0 != i64::MIN {
+            let now = host.clock().map_or(context.now, |clock| context.now.min(clock));
+            context.now = now.max(not_before);
         }
-        let now = host.clock().map_or(context.now, |clock| context.now.min(clock));
-        Context { now: now.max(not_before), ..context }
     }
 }
 

@@ -6,6 +6,7 @@
 //! [`View::widen_to`](super::View::widen_to)) gets them in the end. `turns` ensures that a command
 //! that has waited for long is no longer overtaken.
 
+use std::ops::{Deref, DerefMut};
 use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
@@ -81,10 +82,55 @@ pub(super) struct HeldShard<'k> {
     pub(super) guard: Guard<'k>,
 }
 
+/// A list of locked shards. Most commands have one, which is found and released without a loop.
+#[derive(Default)]
+pub(super) enum Shards<'k> {
+    #[default]
+    None,
+    One(HeldShard<'k>),
+    Several(Vec<HeldShard<'k>>),
+}
+
+impl<'k> Shards<'k> {
+    pub(super) fn insert(&mut self, at: usize, shard: HeldShard<'k>) {
+        let mut shards = match std::mem::take(self) {
+            Self::None => Vec::new(),
+            Self::One(only) => vec![only],
+            Self::Several(shards) => shards,
+        };
+        shards.insert(at, shard);
+        *self = Self::Several(shards);
+    }
+}
+
+impl<'k> Deref for Shards<'k> {
+    type Target = [HeldShard<'k>];
+
+    #[inline]
+    fn deref(&self) -> &Self::Target {
+        match self {
+            Self::None => &[],
+            Self::One(only) => std::slice::from_ref(only),
+            Self::Several(shards) => shards,
+        }
+    }
+}
+
+impl DerefMut for Shards<'_> {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        match self {
+            Self::None => &mut [],
+            Self::One(only) => std::slice::from_mut(only),
+            Self::Several(shards) => shards,
+        }
+    }
+}
+
 /// The shards that a view has locked, in ascending order.
 #[derive(Default)]
 pub(super) struct Held<'k> {
-    pub(super) shards: SmallVec<[HeldShard<'k>; 1]>,
+    pub(super) shards: Shards<'k>,
     /// Present if all shards are locked. It prevents the creation of databases.
     pub(super) everything: Option<MutexGuard<'k, ()>>,
 }
@@ -131,13 +177,24 @@ impl Keyspace {
             };
             let guard = match free {
                 Some(guard) => guard,
-                None => self.wait(plan, host, || Guard::try_lock(db, place.shard, mode))?,
+                None => self.wait_for_one(db, *place, mode, host)?,
             };
-            held.shards.push(HeldShard { place: *place, db, guard });
+            held.shards = Shards::One(HeldShard { place: *place, db, guard });
         } else if !matches!(plan, Plan::Nothing) {
             *held = self.lock_several(plan, mode, host)?;
         }
         Ok(())
+    }
+
+    #[cold]
+    fn wait_for_one<'k>(
+        &self,
+        db: &'k Db,
+        place: ShardId,
+        mode: LockMode,
+        host: &dyn Host,
+    ) -> Result<Guard<'k>, CommandError> {
+        self.wait(&Plan::One(place), host, || Guard::try_lock(db, place.shard, mode))
     }
 
     /// Creates a database at its first use. This must wait while a command holds all shards,
@@ -264,8 +321,8 @@ impl<'k> Several<'k> {
     }
 
     /// Locks all shards if all are free.
-    fn try_all(&mut self) -> Option<SmallVec<[HeldShard<'k>; 1]>> {
-        let mut shards = SmallVec::with_capacity(self.found.len());
+    fn try_all(&mut self) -> Option<Shards<'k>> {
+        let mut shards = Vec::with_capacity(self.found.len());
         let first = self.busy;
         let mut was_busy = if first > 0 { Some(self.try_one(first)?) } else { None };
         for index in 0..self.found.len() {
@@ -282,7 +339,7 @@ impl<'k> Several<'k> {
             };
             shards.push(shard);
         }
-        Some(shards)
+        Some(Shards::Several(shards))
     }
 
     /// Locks all shards of all databases if all are free, and prevents the creation of databases.

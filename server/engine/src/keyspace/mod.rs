@@ -36,4 +36,4 @@ pub use locks::Locks;
 pub use place::{LockMode, Plan, ShardId};
 pub use scan_index::{SCAN_CURSOR_BITS, ScanCursor};
 pub use snapshot::{Marks, SizeAtCut, Snapshot, SnapshotError};
-pub use view::{Edit, LONG_STEPS, View};
+pub use view::{Edit, LONG_STEPS, Lookups, View};

@@ -107,7 +107,7 @@ impl Keyspace {
         })?;
         let (mut sizes, mut marks, mut left): (Vec<SizeAtCut>, Vec<Marks>, usize) =
             (Vec::new(), Vec::new(), 0);
-        for shard in &held.shards {
+        for shard in held.shards.iter() {
             let ShardId { db, shard: number } = shard.place;
             let side = &shard.db.sides[usize::from(number)];
             let keys = shard.guard.table().len();

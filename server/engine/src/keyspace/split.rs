@@ -65,7 +65,7 @@ impl Keyspace {
         upper.set_slots(SlotRange { first: at, ..self.slots() });
         self.set_slots(SlotRange { end: at, ..self.slots() });
         let hasher = Arc::new(Self::new(1, self.seed));
-        for shard in &mut held.shards {
+        for shard in held.shards.iter_mut() {
             self.split_shard(shard, at, upper, &hasher);
         }
         upper.set_libraries(Libraries::clone(&self.libraries()));

@@ -19,7 +19,7 @@ use super::databases::Keyspace;
 use super::feed::Told;
 use super::hooks;
 use super::libraries::Libraries;
-use super::lock::Held;
+use super::lock::{Held, Shards};
 use super::locks::Locks;
 use super::place::{LockMode, Plan};
 use crate::access::{FREQUENCY, LAST_CHANGE, Rates, Uses};
@@ -81,10 +81,24 @@ impl<T> Edit<T> {
     }
 }
 
+/// Statistics of the key look-ups of a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Lookups {
+    /// Number of look-ups that found a key.
+    pub hits: u32,
+    /// Number of look-ups that found no key.
+    pub misses: u32,
+    /// Whether a look-up found an expired key that is still stored. [`Keyspace::expire_key`] should
+    /// remove it.
+    pub overdue: bool,
+}
+
 /// The locked part of the keyspace with the context of the command that runs on it.
 pub struct View<'k> {
     keyspace: &'k Keyspace,
     held: Held<'k>,
+    /// The only key of the command, and its hash.
+    key: Option<(&'k [u8], u64)>,
     host: &'k dyn Host,
     context: Context,
     mode: LockMode,
@@ -144,6 +158,7 @@ impl<'k> View<'k> {
             shelf: OnceCell::new(),
             keyspace,
             held: Held::default(),
+            key: None,
             host,
             context,
             mode,
@@ -165,9 +180,43 @@ impl<'k> View<'k> {
     #[inline(always)]
     pub(crate) fn hold(&mut self, plan: &Plan) -> Result<(), CommandError> {
         self.keyspace.lock_into(&mut self.held, plan, self.mode, self.host)?;
-        self.context = self.keyspace.in_time(self.context, self.host);
+        self.keyspace.keep_in_time(&mut self.context, self.host);
         self.hooks = self.keyspace.hooks_for(self.mode);
         Ok(())
+    }
+
+    /// Locks the shard of `key`.
+    ///
+    /// # Errors
+    /// As [`View::lock`].
+    #[inline(always)]
+    pub(crate) fn hold_key(&mut self, key: &'k [u8]) -> Result<(), CommandError> {
+        let hash = self.keyspace.hash(key);
+        self.key = Some((key, hash));
+        self.hold(&Plan::One(self.place(hash)))
+    }
+
+    /// Unlocks the shards. Unlike `drop`, this does not copy the view.
+    #[inline(always)]
+    pub(crate) fn release(&mut self) {
+        if let Shards::One(only) = std::mem::take(&mut self.held.shards) {
+            drop(only);
+        }
+        self.held.everything = None;
+    }
+
+    /// The hash of a key.
+    #[inline(always)]
+    fn hash(&self, key: &[u8]) -> u64 {
+        match self.key {
+            Some((known, hash)) if std::ptr::eq(known, key) => hash,
+            _ => self.hash_of_other(key),
+        }
+    }
+
+    #[inline(never)]
+    fn hash_of_other(&self, key: &[u8]) -> u64 {
+        self.keyspace.hash(key)
     }
 
     /// Notes that a script has stopped at a key whose shard was not free. Returns an error to end
@@ -289,11 +338,11 @@ impl<'k> View<'k> {
         self.wrote
     }
 
-    /// The number of look-ups that found a key, the number that found none, and whether one found
-    /// an expired key that is still stored.
+    /// What the look-ups in this view have found.
+    #[inline]
     #[must_use]
-    pub fn lookups(&self) -> (u32, u32, bool) {
-        (self.hits.get(), self.misses.get(), self.overdue.get())
+    pub fn lookups(&self) -> Lookups {
+        Lookups { hits: self.hits.get(), misses: self.misses.get(), overdue: self.overdue.get() }
     }
 
     /// The next random number of the sequence that begins with the proposal's seed (splitmix64).

@@ -3,7 +3,8 @@
 /// The same as `one == other`, but faster for short strings. That calls `memcmp`, which reads 32
 /// bytes whatever the length, and so may wait for a cache line that was not prefetched.
 #[inline(always)]
-pub(crate) fn equal(one: &[u8], other: &[u8]) -> bool {
+#[must_use]
+pub fn equal(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len()
         && match one.len() {
             16..=32 => ends_equal::<16>(one, other),

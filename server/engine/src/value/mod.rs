@@ -19,7 +19,7 @@ pub mod set;
 pub mod sorted_set;
 pub mod stream;
 
-pub(crate) use equal::equal;
+pub use equal::equal;
 pub use members::seed_members;
 pub use number::integer_text;
 pub use object::Object;

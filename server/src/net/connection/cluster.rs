@@ -179,7 +179,7 @@ fn run_here(parts: Parts<'_>, entry: &'static CommandEntry, args: &[&[u8]]) -> S
     let Parts { node, session, scratch, output } = parts;
     match route::run(node, session, entry, args, scratch, output) {
         Flow::Done => Submitted::Done,
-        Flow::Wait(waiting) => Submitted::Wait(Wait::For(waiting)),
+        Flow::Wait(waiting) => Submitted::Wait(Wait::For(*waiting)),
     }
 }
 

@@ -75,7 +75,7 @@ pub(super) struct AtOnce {
 }
 
 impl Lane for AtOnce {
-    type Wait = Waiting;
+    type Wait = Box<Waiting>;
 
     #[inline]
     fn begin(&mut self, connection: &mut Connection) {
@@ -84,8 +84,8 @@ impl Lane for AtOnce {
         self.held_from = connection.held_from.take().unwrap_or(connection.output.len());
     }
 
-    #[inline]
-    fn submit(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Waiting> {
+    #[inline(always)]
+    fn submit(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Self::Wait> {
         let Parts { node, session, scratch, output } = parts;
         match route::dispatch(node, session, args, scratch, output) {
             Flow::Done => {
@@ -118,9 +118,9 @@ impl Lane for AtOnce {
     async fn wait(
         &mut self,
         connection: &mut Connection,
-        waiting: Waiting,
+        waiting: Self::Wait,
         command: OwnedCommand,
     ) -> Result<(), End> {
-        connection.wait(waiting, command).await
+        connection.wait(*waiting, command).await
     }
 }

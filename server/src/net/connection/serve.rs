@@ -9,8 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Buf, BytesMut};
-use holdfast_engine::command::Group;
-use holdfast_engine::handler::Handler;
 use holdfast_engine::value::offered::offering;
 use holdfast_raft::threads::{SHORT_COPY_MAX, run_copy};
 use holdfast_resp::{Parsed, Status, encode_protocol_error};
@@ -18,14 +16,13 @@ use holdfast_resp::{Parsed, Status, encode_protocol_error};
 use super::cluster::ThroughLog;
 use super::io::bound_output;
 use super::lane::{AtOnce, Lane, Parts, Submitted};
+use super::prefetch::prefetch;
 use super::state::{
     COMMANDS_PER_TURN, Connection, End, Event, INPUT_KEPT_MAX, LARGE_LEN_MIN, OwnedCommand,
     READ_LEN, limits, owned,
 };
 use crate::net::gather;
-use crate::node::Node;
-use crate::route::table;
-use crate::session::{Kill, Session};
+use crate::session::Kill;
 
 /// Why the connection stopped running commands, though more may be there.
 enum Stop<W> {
@@ -300,51 +297,4 @@ impl Connection {
         shown.query_buffer_len.store(self.input.len(), Relaxed);
         shown.query_buffer_free.store(self.input.capacity() - self.input.len(), Relaxed);
     }
-}
-
-/// Prefetches the records that the commands of a pipeline will read, so that the cache misses
-/// overlap instead of adding up.
-pub fn prefetch(node: &Node, session: &Session, commands: &holdfast_resp::Commands<'_>) {
-    /// Records per round. With more, the first would be evicted from the L1 cache again.
-    const GROUP: usize = 64;
-    /// After the script and the number of keys.
-    const FIRST_KEY_OF_SCRIPT: usize = 3;
-    if node.several_groups().is_some() {
-        // Most keys are in other keyspaces.
-        return;
-    }
-    let keyspace = node.replica.engine.keyspace();
-    let mut hashes = [0; GROUP];
-    let mut len = 0;
-    let mut has_collections = false;
-    let fetch = |hashes: &[u64], has_collections| {
-        keyspace.prefetch(session.db, hashes);
-        if has_collections {
-            keyspace.prefetch_values(session.db, hashes);
-        }
-    };
-    // A pipeline mostly repeats one command: its name, and where its first key is.
-    let mut last: (&[u8], Option<usize>) = (b"", None);
-    for args in commands.iter() {
-        let [name, _, ..] = *args else { continue };
-        if name != last.0 {
-            last = (name, None);
-            if let Some(row) = table().find(name).map(|entry| entry.row) {
-                has_collections |= matches!(row.group, Group::Hash | Group::Set | Group::SortedSet);
-                last.1 = match row.handler {
-                    Handler::Script(_) => Some(FIRST_KEY_OF_SCRIPT),
-                    _ => row.single_key(),
-                };
-            }
-        }
-        let Some(key) = last.1.and_then(|index| args.get(index)) else { continue };
-        hashes[len] = keyspace.hash(key);
-        // One key in a row is fetched once.
-        len += usize::from(len == 0 || hashes[len] != hashes[len - 1]);
-        if len == GROUP {
-            fetch(&hashes, has_collections);
-            len = 0;
-        }
-    }
-    fetch(&hashes[..len], has_collections);
 }

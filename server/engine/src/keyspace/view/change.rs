@@ -18,7 +18,7 @@ impl View<'_> {
     /// the caller must call [`View::changed`].
     #[inline]
     pub fn get_mut(&mut self, key: &[u8], effects: &mut Effects) -> Option<&mut Record> {
-        let hash = self.keyspace.hash(key);
+        let hash = self.hash(key);
         if self.remove_if_expired(key, hash, effects) {
             return None;
         }
@@ -43,7 +43,7 @@ impl View<'_> {
         effects: &mut Effects,
         work: impl FnOnce(&mut Record) -> Edit<T>,
     ) -> Option<T> {
-        let hash = self.keyspace.hash(key);
+        let hash = self.hash(key);
         let (context, uses) = (self.context, self.uses());
         let table = self.shard_mut(hash).guard.table_mut();
         let (record, _) = table.get_mut(hash, |(record, _)| equal(record.key(), key))?;
@@ -71,7 +71,7 @@ impl View<'_> {
     /// Sets the version of a live key to this proposal's.
     #[inline]
     pub fn changed(&mut self, key: &[u8]) {
-        let hash = self.keyspace.hash(key);
+        let hash = self.hash(key);
         let sequence = self.context.sequence;
         self.wrote = true;
         if let Some((record, _)) = self
@@ -86,7 +86,7 @@ impl View<'_> {
 
     /// Updates when the server must look into the value at `key`, after it was changed in place.
     pub fn note_due(&mut self, key: &[u8]) {
-        let hash = self.keyspace.hash(key);
+        let hash = self.hash(key);
         let shard = self.shard_mut(hash);
         let found = shard.guard.table_mut().get_mut(hash, |(record, _)| equal(record.key(), key));
         let at = found.and_then(|(record, _)| record.first_field_expiry());
@@ -144,7 +144,7 @@ impl View<'_> {
         expires_at: Option<UnixMillis>,
         effects: &mut Effects,
     ) -> bool {
-        let hash = self.keyspace.hash(key);
+        let hash = self.hash(key);
         let (context, uses) = (self.context, self.uses());
         self.wrote = true;
         let shard = self.shard_mut(hash);
@@ -245,7 +245,7 @@ impl View<'_> {
 
     /// Removes a live key and returns its record.
     pub fn take(&mut self, key: &[u8], effects: &mut Effects) -> Option<Record> {
-        let hash = self.keyspace.hash(key);
+        let hash = self.hash(key);
         if self.remove_if_expired(key, hash, effects) {
             return None;
         }
@@ -285,7 +285,7 @@ impl View<'_> {
         expires_at: Option<UnixMillis>,
         effects: &mut Effects,
     ) -> bool {
-        let hash = self.keyspace.hash(key);
+        let hash = self.hash(key);
         if self.remove_if_expired(key, hash, effects) {
             return false;
         }

@@ -3,7 +3,7 @@
 use super::View;
 use crate::keyspace::databases::Keyspace;
 use crate::keyspace::hooks;
-use crate::keyspace::lock::{HeldShard, all_places, try_shard};
+use crate::keyspace::lock::{HeldShard, Shards, all_places, try_shard};
 use crate::keyspace::place::{Plan, ShardId};
 use crate::keyspace::snapshot::save_before_change;
 use crate::keyspace::turns::{Turn, Wanted};
@@ -17,7 +17,7 @@ impl<'k> View<'k> {
 
     #[inline]
     pub(super) fn position(&self, place: ShardId) -> Option<usize> {
-        match self.held.shards.as_slice() {
+        match &*self.held.shards {
             [only] if only.place == place => Some(0),
             several => several.binary_search_by_key(&place, |held| held.place).ok(),
         }
@@ -26,7 +26,7 @@ impl<'k> View<'k> {
     /// Whether this view holds the key's shard.
     #[must_use]
     pub fn covers(&self, key: &[u8]) -> bool {
-        self.position(self.place(self.keyspace.hash(key))).is_some()
+        self.position(self.place(self.hash(key))).is_some()
     }
 
     /// Whether this view holds every shard.
@@ -105,23 +105,44 @@ impl<'k> View<'k> {
                         None => std::thread::yield_now(),
                     }
                 };
-                self.held.shards.push(shard);
+                self.held.shards.insert(self.held.shards.len(), shard);
             }
             self.held.shards.sort_by_key(|held| held.place);
         }
     }
 
-    #[inline]
-    pub(super) fn shard(&self, hash: u64) -> &HeldShard<'k> {
+    /// The shard of a hash. A database that was never used does not exist, so a view of all shards
+    /// has none of it locked.
+    #[inline(never)]
+    pub(super) fn shard(&self, hash: u64) -> Option<&HeldShard<'k>> {
         let place = self.place(hash);
         match self.position(place) {
-            Some(index) => &self.held.shards[index],
+            Some(index) => Some(&self.held.shards[index]),
+            None if self.covers_all() && self.keyspace.existing(place.db).is_none() => None,
             None => panic!("Invariant: {place:?} is locked before a handler looks into it"),
         }
     }
 
-    #[inline]
+    /// The shard of a hash, if it is the only one that this view holds.
+    #[inline(always)]
+    pub(super) fn only_shard(&self, hash: u64) -> Option<&HeldShard<'k>> {
+        match &self.held.shards {
+            Shards::One(only) if only.place == self.place(hash) => Some(only),
+            _ => None,
+        }
+    }
+
+    #[inline(always)]
     pub(super) fn shard_mut(&mut self, hash: u64) -> &mut HeldShard<'k> {
+        if self.only_shard(hash).is_some() && self.hooks & hooks::CAPTURE == 0 {
+            return &mut self.held.shards[0];
+        }
+        self.prepare_shard(hash)
+    }
+
+    /// Finds the shard of a hash, and makes it ready for a change.
+    #[inline(never)]
+    fn prepare_shard(&mut self, hash: u64) -> &mut HeldShard<'k> {
         let place = self.place(hash);
         if self.held.everything.is_some() {
             self.hold_new_db();

@@ -55,15 +55,8 @@ impl<'k> View<'k> {
     #[inline]
     #[must_use]
     pub fn peek(&self, key: &[u8]) -> Option<&Record> {
-        let hash = self.keyspace.hash(key);
-        let place = self.place(hash);
-        // A database that was never used does not exist, so a view of all shards has none of it
-        // locked.
-        let shard = match self.position(place) {
-            Some(index) => &self.held.shards[index],
-            None if self.covers_all() && self.keyspace.existing(place.db).is_none() => return None,
-            None => self.shard(hash),
-        };
+        let hash = self.hash(key);
+        let shard = self.only_shard(hash).or_else(|| self.shard(hash))?;
         let (record, _) = shard.guard.table().get(hash, |(record, _)| equal(record.key(), key))?;
         if record.is_expired(self.context.now) {
             self.overdue.set(true);
@@ -76,7 +69,7 @@ impl<'k> View<'k> {
     /// deletion with the same mark for an absent key. The lowest bit is 1 if the key is absent.
     #[must_use]
     pub fn version(&self, key: &[u8]) -> u64 {
-        let hash = self.keyspace.hash(key);
+        let hash = self.hash(key);
         let Some(index) = self.position(self.place(hash)) else {
             return 1;
         };
@@ -188,7 +181,7 @@ impl<'k> View<'k> {
     /// # Errors
     /// See [`View::visit_shard`].
     pub fn visit_key(&self, key: &[u8], visit: impl FnOnce(&Record)) -> Result<(), CommandError> {
-        let (hash, now) = (self.keyspace.hash(key), self.context.now);
+        let (hash, now) = (self.hash(key), self.context.now);
         self.with_shard(Keyspace::shard_of(hash), |_, table, _| {
             let found = table.get(hash, |(record, _)| equal(record.key(), key));
             if let Some((record, _)) = found.filter(|(record, _)| !record.is_expired(now)) {

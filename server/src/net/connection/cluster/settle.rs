@@ -273,9 +273,7 @@ impl Connection {
                     self.answer_in_order(entry, &args, &reply);
                 }
                 Some(Outcome::Wait(wait)) => {
-                    if let route::Answer::Wait(Waiting::Keys { timeout, reply }) =
-                        waiting_for_keys(wait)
-                    {
+                    if let Waiting::Keys { timeout, reply } = waiting_for_keys(wait) {
                         self.park(entry, &command, timeout, &reply).await?;
                     }
                 }

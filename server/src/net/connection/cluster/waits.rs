@@ -384,7 +384,7 @@ impl Connection {
                 let Parts { node, session, scratch, output } = parts;
                 if let Flow::Wait(waiting) = route::dispatch(node, session, &args, scratch, output)
                 {
-                    self.wait(waiting, command).await?;
+                    self.wait(*waiting, command).await?;
                 }
             }
             // This node is too far behind to run the command.
