@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock, RwLock};
 
 use futures_util::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
 use openraft::{Config, RaftMetrics, ServerState, SnapshotPolicy};
 use tokio::sync::{mpsc, watch as tokio_watch};
 
@@ -266,9 +267,14 @@ impl RaftNode {
     async fn follow(self: Arc<Self>) {
         let Some(running) = self.running() else { return };
         let mut metrics = running.raft.metrics();
+        let mut roles = running.raft.server_metrics();
         let mut known = None;
         let facts = |seen: &RaftMetrics<TypeConfig>| {
             (seen.state, seen.current_leader, seen.current_term, *seen.membership_config.log_id())
+        };
+        let facts_of_role = |seen: &RaftServerMetrics<TypeConfig>| {
+            let term = seen.vote.leader_id.term;
+            (seen.state, seen.current_leader, term, *seen.membership_config.log_id())
         };
         loop {
             let (now, before) = {
@@ -287,9 +293,13 @@ impl RaftNode {
                 (Leadership { leader, here, term: seen.current_term }, facts(&seen))
             };
             self.lead(now);
-            // The metrics change with each message.
             while facts(&metrics.borrow_watched()) == before {
-                if metrics.changed().await.is_err() {
+                // The full metrics change with each message, and waking this task would wake a second
+                // worker. So they are awaited only when the role has changed, which is told earlier.
+                let is_same_role = facts_of_role(&roles.borrow_watched()) == before;
+                let changed =
+                    if is_same_role { roles.changed().await } else { metrics.changed().await };
+                if changed.is_err() {
                     return self.lead(Leadership::default());
                 }
             }
