@@ -4,7 +4,8 @@
 //! sleeps and wakes up for nearly every request, which costs more than the request. Such a worker
 //! pauses before it sleeps, while more requests arrive, and then serves them together. A pause is a
 //! small part of the time between two requests of a client. A worker does not pause if it has few
-//! clients, if they send again at once, if it has little to do, or if it is never idle.
+//! clients, if they send again at once or wait for the disk, if it has little to do, or if it is
+//! never idle.
 //!
 //! Replies gather, too: with many clients a worker first runs all requests that have arrived, and
 //! then sends the replies. The program that reads them is then woken once instead of for each.
@@ -47,7 +48,7 @@ struct Window {
     began_us: u64,
     /// Clients that were served.
     clients: u32,
-    /// How often a client was served, and how often a hurried one.
+    /// How often a client was served, and how often one that a pause would harm.
     rounds: u64,
     hurried: u64,
     /// The sum of the clients' cycles, without what would not lengthen a pause.
@@ -120,6 +121,12 @@ pub(super) fn served(last_window: &mut u32, cycle_us: u64) {
     WORKER.with_borrow_mut(|worker| worker.served(last_window, cycle_us));
 }
 
+/// Notes that the replies of a client wait for the disk. Its requests gather during syncs anyway,
+/// and a pause would delay the replies that a sync has released.
+pub(super) fn waits_for_disk() {
+    WORKER.with_borrow_mut(|worker| worker.window.hurried += 1);
+}
+
 /// Lets the other clients that are ready run first, if this worker has many. Unlike tokio's
 /// `yield_now`, it does not wait until the sockets have been looked at again.
 pub(super) async fn let_others_run() {
@@ -182,6 +189,17 @@ mod tests {
         assert_eq!(play(&mut worker, &BUSY), [100; 95]);
         assert_eq!(play(&mut worker, &Load { cycle_us: 5000, ..BUSY }).last(), Some(&150));
         assert_eq!(play(&mut worker, &Load { cycle_us: 300, ..BUSY }).last(), Some(&51));
+    }
+
+    #[test]
+    fn clients_that_wait_for_the_disk_end_the_pauses() {
+        let pauses_after = |waits: u64| {
+            (0..waits).for_each(|_| waits_for_disk());
+            WORKER.with_borrow_mut(|worker| play(worker, &BUSY).len())
+        };
+        let undisturbed = pauses_after(0);
+        WORKER.take();
+        assert!(pauses_after(WINDOW_US) < undisturbed);
     }
 
     #[test]

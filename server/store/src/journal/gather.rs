@@ -1,28 +1,29 @@
 //! Decides how many clients the writer waits for before its next sync, under `appendfsync always`.
 //!
 //! On a fast disk, syncs in a row serve few clients each, and take processor time from them. It can pay
-//! to wait for half of the clients: one half is then served while the records of the other are synced.
+//! to wait for a third of the clients: the others are then served while the records of these are synced.
 //! But it only delays clients that send at a rate of their own. So the writer tries the other way from
 //! time to time, and waits only while more gets done by it.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-/// For how long one way is measured.
-const WINDOW: Duration = Duration::from_millis(100);
-/// One of this many windows is a trial of the other way.
-const TRIAL_EVERY: u32 = 12;
+/// For how long one way is measured. The speed of a machine varies by more than the gain, so many
+/// short trials tell more than a few long ones.
+const WINDOW: Duration = Duration::from_millis(25);
+/// One of this many windows is a trial of the other way: at first, and once the gain is known.
+const TRIAL_EVERY: (u32, u32) = (3, 12);
+/// The gain is known after this many trials. It is then a moving average of about as many.
+const TRIALS_KNOWN: u32 = 16;
 /// Waiting must increase the rate of replies by this factor.
 const GAIN_MIN: f64 = 1.03;
-/// The share of the last trial in the estimate of the gain.
-const TRIAL_WEIGHT: f64 = 0.25;
 /// A result outside these bounds tells of a stalled disk or another load.
 const GAIN_BOUNDS: (f64, f64) = (0.8, 1.25);
 /// Below this part of the rate of the last trial, the load is another one, and its gain is unknown.
 const SAME_LOAD_MIN: f64 = 0.6;
 /// Fewer clients would only wait for one another.
 const CROWD: usize = 16;
-/// The longest wait for half of the clients.
+/// The longest wait for a group of clients.
 const PATIENCE: Duration = Duration::from_millis(1);
 /// After a sync slower than this, the disk is the limit.
 const SLOW_SYNC: Duration = Duration::from_micros(400);
@@ -31,8 +32,11 @@ const SLOW_SYNC: Duration = Duration::from_micros(400);
 #[derive(Debug)]
 pub(super) struct Gather {
     began: Instant,
-    /// Number of windows in a row that had a busy crowd.
+    /// Number of windows in a row that had a busy crowd, since the last trial.
     windows: u32,
+    /// Whether this window is a trial, and how many were made of this load.
+    is_trial: bool,
+    trials: u32,
     clients: HashSet<u64>,
     replies: u32,
     /// Replies per second in the last window, and in the last trial.
@@ -40,8 +44,8 @@ pub(super) struct Gather {
     trial_rate: f64,
     /// The rate with waiting, divided by that without.
     gain: f64,
-    /// Half of the clients, if the writer waits for them in this window.
-    half: Option<usize>,
+    /// A third of the clients, if the writer waits for them in this window.
+    group: Option<usize>,
 }
 
 impl Gather {
@@ -50,12 +54,14 @@ impl Gather {
         Self {
             began: now,
             windows: 0,
+            is_trial: false,
+            trials: 0,
             clients,
             replies: 0,
             last_rate: 0.0,
             trial_rate: 0.0,
             gain: 1.0,
-            half: None,
+            group: None,
         }
     }
 
@@ -78,63 +84,73 @@ impl Gather {
         }
         // On a slow disk one group of nearly all clients is better than two that take turns.
         let nearly_all = (sync_took > SLOW_SYNC).then(|| (waited - waited / 4, sync_took / 4));
-        self.half.map(|half| (half, PATIENCE)).or(nearly_all)
+        self.group.map(|group| (group, PATIENCE)).or(nearly_all)
     }
 
     fn end_window(&mut self, now: Instant) {
         let rate = f64::from(self.replies) / (now - self.began).as_secs_f64();
-        if self.is_trial() && rate > 0.0 {
+        if self.is_trial && rate > 0.0 {
             let gain =
-                if self.half.is_some() { rate / self.last_rate } else { self.last_rate / rate };
-            self.gain += (gain.clamp(GAIN_BOUNDS.0, GAIN_BOUNDS.1) - self.gain) * TRIAL_WEIGHT;
+                if self.group.is_some() { rate / self.last_rate } else { self.last_rate / rate };
+            self.trials = (self.trials + 1).min(TRIALS_KNOWN);
+            let gain = gain.clamp(GAIN_BOUNDS.0, GAIN_BOUNDS.1);
+            self.gain += (gain - self.gain) / f64::from(self.trials);
             self.trial_rate = rate;
         } else if self.windows > 0 && rate.max(self.last_rate) < self.trial_rate * SAME_LOAD_MIN {
-            self.gain = 1.0;
+            (self.gain, self.trials, self.trial_rate) = (1.0, 0, 0.0);
         }
-        let half = self.clients.len() / 2;
-        let is_busy = half >= CROWD / 2 && rate * 2.0 * PATIENCE.as_secs_f64() >= half as f64;
-        self.windows = if is_busy { self.windows.wrapping_add(1) } else { 0 };
-        self.half = (is_busy && (self.gain >= GAIN_MIN) != self.is_trial()).then_some(half);
+        let clients = self.clients.len();
+        let is_busy = clients >= CROWD && rate * 4.0 * PATIENCE.as_secs_f64() >= clients as f64;
+        self.windows = if is_busy && !self.is_trial { self.windows + 1 } else { 0 };
+        // A trial follows a whole window of the usual way.
+        let every = if self.trials < TRIALS_KNOWN { TRIAL_EVERY.0 } else { TRIAL_EVERY.1 };
+        self.is_trial = self.windows + 1 >= every;
+        let waits = is_busy && (self.gain >= GAIN_MIN) != self.is_trial;
+        self.group = waits.then_some(clients / 3);
         (self.began, self.replies, self.last_rate) = (now, 0, rate);
         self.clients.clear();
-    }
-
-    fn is_trial(&self) -> bool {
-        // Soon after a load has begun, but after a whole window of it.
-        self.windows % TRIAL_EVERY == 2
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::hash::BuildHasher;
+
     use super::*;
 
-    /// Simulates 120 windows. A window has `with` replies if the writer waits in it, else `without`.
-    /// Returns the number of windows in which it waits.
-    fn play(gather: &mut Gather, clients: u64, (without, with): (u64, u64)) -> usize {
-        let waits = |_: &u32| {
-            let replies = if gather.half.is_some() { with } else { without };
+    /// Simulates 600 windows. A window has `with` replies if the writer waits in it, else `without`,
+    /// and by chance up to `noise` more. Returns the percentage of windows in which it waits.
+    fn play(gather: &mut Gather, clients: u64, (without, with): (u64, u64), noise: u64) -> usize {
+        let hasher = std::hash::BuildHasherDefault::<std::hash::DefaultHasher>::default();
+        let waits = |window: &u32| {
+            let replies = if gather.group.is_some() { with } else { without };
+            let replies = replies + hasher.hash_one(window) % (noise + 1);
             (0..replies).for_each(|nth| gather.note_reply(nth % clients));
             gather.goal(1, SLOW_SYNC / 4, gather.began + WINDOW).is_some()
         };
-        (0..120).filter(waits).count()
+        (0..600).filter(waits).count() / 6
     }
 
     #[test]
     fn the_writer_waits_only_while_more_gets_done() {
         let mut gather = Gather::new(Instant::now());
-        assert!(play(&mut gather, 64, (4000, 5000)) > 100);
-        assert!(play(&mut gather, 64, (5000, 4000)) < 40);
-        assert!(play(&mut gather, 64, (4000, 5000)) > 60);
-        assert!(play(&mut gather, 64, (2000, 2000)) <= 12, "hardly more than the trials");
+        assert!(play(&mut gather, 64, (1000, 1250), 0) > 85);
+        assert!(play(&mut gather, 64, (1250, 1000), 0) < 35);
+        assert!(play(&mut gather, 64, (1000, 1250), 0) > 50);
+        assert!(play(&mut gather, 64, (500, 500), 0) <= 11, "hardly more than the trials");
+    }
+
+    #[test]
+    fn a_gain_is_found_although_the_speed_varies_by_more() {
+        assert!(play(&mut Gather::new(Instant::now()), 64, (800, 890), 400) > 80);
     }
 
     #[test]
     fn few_or_slow_clients_never_wait_on_a_fast_disk() {
         let mut gather = Gather::new(Instant::now());
-        play(&mut gather, 64, (4000, 5000));
-        assert_eq!(play(&mut gather, 8, (4000, 5000)), 0);
-        assert_eq!(play(&mut gather, 1000, (4000, 5000)), 0);
+        play(&mut gather, 64, (1000, 1250), 0);
+        assert_eq!(play(&mut gather, 8, (1000, 1250), 0), 0);
+        assert_eq!(play(&mut gather, 1000, (1000, 1250), 0), 0);
         assert_eq!(gather.goal(8, SLOW_SYNC * 4, gather.began), Some((6, SLOW_SYNC)));
     }
 }
