@@ -72,6 +72,10 @@ def run_test(servers, test, pipeline, threads, keys, args):
         prepare(server, filler, keys // 3 if keys and only_reads else 30_000, keys)
         sample = 10_000 if pipeline == 1 or name.startswith("LRANGE") else 200_000
         requests.append(int(costs(server, command, pipeline, sample, keys)[0] * args.seconds) + 1000)
+    if keys and "__rand_int__" in command:
+        # The number of requests decides how large the data grows, and how many of them create a key.
+        # So every server gets as many as the fastest.
+        requests = [max(requests)] * len(servers)
     # What takes elements away must find enough of them on every server.
     fill = max(requests) // 10 + 1000
     for n in range(args.rounds):

@@ -70,8 +70,8 @@ pub(super) struct AtOnce {
     appended: u64,
     /// Where the replies of the round begin in the output.
     held_from: usize,
-    /// Commands answered in the round; 0 if one waits.
-    answered: usize,
+    /// Whether the last command of the round was answered.
+    has_answered: bool,
 }
 
 impl Lane for AtOnce {
@@ -80,7 +80,7 @@ impl Lane for AtOnce {
     #[inline]
     fn begin(&mut self, connection: &mut Connection) {
         self.appended = connection.node.persist.journal.appended();
-        self.answered = 0;
+        self.has_answered = false;
         self.held_from = connection.held_from.take().unwrap_or(connection.output.len());
     }
 
@@ -89,11 +89,11 @@ impl Lane for AtOnce {
         let Parts { node, session, scratch, output } = parts;
         match route::dispatch(node, session, args, scratch, output) {
             Flow::Done => {
-                self.answered += 1;
+                self.has_answered = true;
                 Submitted::Done
             }
             Flow::Wait(waiting) => {
-                self.answered = 0;
+                self.has_answered = false;
                 Submitted::Wait(waiting)
             }
         }
@@ -109,8 +109,7 @@ impl Lane for AtOnce {
             if let Some(reason) = connection.wait_for_disk(target).await? {
                 connection.replace_with_unknown_outcome(self.held_from, &reason);
             }
-        } else if self.answered == 1 {
-            // The replies of a pipeline are worth a wake-up, and their reader has work with them.
+        } else if self.has_answered {
             gather::let_others_run().await;
         }
         Ok(false)
