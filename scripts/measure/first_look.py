@@ -51,6 +51,9 @@ PARTS = [
     ("one hot key, two client threads", HOT, 16, 2, 1_000_000, (1.2, 1.0, inf)),
     ("random keys", SPREAD, 64, 1, 1_000_000, (0, inf, 0.36)),
 ]
+# The servers take turns this often within a round, in seconds. The speed of a shared machine changes
+# by more within seconds than the servers differ. The default run of redis-benchmark is as short.
+TURN = 0.4
 
 
 def prepare(server, filler, requests, keys):
@@ -78,12 +81,20 @@ def run_test(servers, test, pipeline, threads, keys, args):
         requests = [max(requests)] * len(servers)
     # What takes elements away must find enough of them on every server.
     fill = max(requests) // 10 + 1000
+    turns = max(1, round(args.seconds / TURN))
     for n in range(args.rounds):
-        order = range(len(servers)) if n % 2 == 0 else reversed(range(len(servers)))
-        for at in order:
-            if not only_reads:
-                prepare(servers[at], filler, fill, keys)
-            found[at].append(costs(servers[at], command, pipeline, requests[at], keys, threads))
+        for server in servers if not only_reads else []:
+            prepare(server, filler, fill, keys)
+        taken, before = [[] for _ in servers], [server.cpu_s() for server in servers]
+        for turn in range(turns):
+            for at in sorted(range(len(servers)), reverse=(n + turn) % 2 == 1):
+                part = requests[at] // turns
+                taken[at].append(costs(servers[at], command, pipeline, part, keys, threads))
+        for at, server in enumerate(servers):
+            rates, p99s, _ = zip(*taken[at])
+            # This includes what the server has done between its turns.
+            used_ns = (server.cpu_s() - before[at]) / requests[at] * 1e9
+            found[at].append((statistics.harmonic_mean(rates), statistics.median(p99s), used_ns))
     return found
 
 
