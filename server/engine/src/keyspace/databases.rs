@@ -16,7 +16,9 @@ use super::place::{SHARD_BITS, SHARDS};
 use super::side::{Earliest, Side};
 use super::turns::Turns;
 use crate::limits::Limits;
-use crate::record::{Record, Table, iterate, prefetch_record, prefetch_slots, prefetch_value};
+use crate::record::{
+    Record, Table, iterate, prefetch_elements, prefetch_record, prefetch_slots, prefetch_value,
+};
 use crate::slots::SLOTS;
 use crate::time::{DbIndex, UnixMillis};
 
@@ -231,6 +233,13 @@ impl Keyspace {
     pub fn prefetch_values(&self, db: DbIndex, hashes: &[u64]) {
         if let Some(db) = self.existing(db) {
             db.each_candidate(hashes, prefetch_value);
+        }
+    }
+
+    /// Prefetches these fields or members of the large collection at `key`, unless it is locked.
+    pub fn prefetch_elements(&self, db: DbIndex, key: &[u8], elements: &[&[u8]]) {
+        if let Some(db) = self.existing(db) {
+            db.each_candidate(&[self.hash(key)], |record| prefetch_elements(record, elements));
         }
     }
 

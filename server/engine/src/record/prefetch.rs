@@ -4,7 +4,7 @@
 use super::{Record, Table, Value};
 use crate::value::Object;
 use crate::value::set::Set;
-use crate::value::sorted_set::SortedSet;
+use crate::value::sorted_set::{Boxed, SortedSet};
 
 /// How many records ahead a walk through a table loads.
 const AHEAD: usize = 24;
@@ -26,6 +26,27 @@ pub fn prefetch_value(record: &Record) {
         }
         _ => return,
     });
+}
+
+/// Starts loading what searches for these elements will read, if `record` is a large collection.
+pub fn prefetch_elements(record: &Record, elements: &[&[u8]]) {
+    /// A collection of fewer elements probably is in a cache.
+    const LEN_MIN: usize = 4096;
+    match record.value() {
+        _ if record.free_effort() < LEN_MIN => {}
+        Value::Object(Object::Hash(hash)) => hash.prefetch(elements),
+        Value::Object(Object::Set(Set::Table(table))) => table.prefetch(elements),
+        Value::Object(Object::SortedSet(SortedSet::Boxed(Boxed::Table(table)))) => {
+            table.prefetch(elements);
+        }
+        _ => {}
+    }
+}
+
+/// Starts loading the cache line in which `value` begins.
+#[inline]
+pub(crate) fn prefetch<T>(value: &T) {
+    load(std::ptr::from_ref(value).cast());
 }
 
 /// Starts loading the cache lines of `table` where the search for `hash` begins: the tags, and the

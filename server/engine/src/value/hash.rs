@@ -110,6 +110,13 @@ impl Hash {
         }
     }
 
+    /// Prefetches what searches for these fields will read, if this hash has a table.
+    pub(crate) fn prefetch(&self, fields: &[&[u8]]) {
+        if let FieldsRef::Table(table) = self.fields() {
+            table.prefetch(fields);
+        }
+    }
+
     #[inline]
     fn fields(&self) -> FieldsRef<'_> {
         match &self.0 {

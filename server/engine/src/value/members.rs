@@ -72,6 +72,14 @@ impl<const H: usize> Members<H> {
         self.order.find(hash_of(member), |handle| equal(self.cells.member(handle), member))
     }
 
+    /// Prefetches what searches for these members will read: first all slots, then all cells.
+    pub(crate) fn prefetch(&self, members: &[&[u8]]) {
+        members.iter().for_each(|member| self.order.prefetch(hash_of(member)));
+        let likeliest =
+            members.iter().filter_map(|member| self.order.find(hash_of(member), |_| true));
+        likeliest.for_each(|handle| self.cells.prefetch(handle));
+    }
+
     /// Adds `member` if it is new. Returns its handle and whether it is new.
     #[inline]
     pub(crate) fn insert(&mut self, member: &[u8], owned: [u8; H]) -> (Handle, bool) {

@@ -1,10 +1,13 @@
-//! Prefetches the records that the commands of a pipeline will read, so that the cache misses
-//! overlap instead of adding up.
+//! Prefetches what the commands of a pipeline will read, so that the cache misses overlap instead of
+//! adding up: the records of their keys or, if they share a key, the elements of its collection.
 
-use holdfast_engine::command::{Args, Group};
+use holdfast_engine::command::Group;
 use holdfast_engine::handler::{Command, Handler};
+use holdfast_engine::keyspace::Keyspace;
+use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::equal;
 use holdfast_resp::Commands;
+use smallvec::SmallVec;
 
 use crate::node::Node;
 use crate::route::table;
@@ -12,6 +15,8 @@ use crate::session::Session;
 
 /// Records per round. With more, the first would be evicted from the L1 cache again.
 const GROUP: usize = 64;
+/// After the name and the key.
+const FIRST_FIELD: usize = 2;
 /// After the script and the number of keys.
 const FIRST_KEY_OF_SCRIPT: usize = 3;
 
@@ -23,31 +28,50 @@ fn key_index(row: &Command) -> Option<usize> {
     }
 }
 
-/// Whether the first, the middle and the last command have the same key. Then probably all have, and
-/// there is nothing to overlap.
-fn has_one_key(commands: &Commands<'_>) -> bool {
+/// The key of the first command and its group, if the middle and the last command have that key, too.
+/// Then probably all have.
+fn only_key<'a>(commands: &Commands<'a>) -> Option<(&'a [u8], Group)> {
     let key_at = |nth: usize| {
-        let args: Args<'_> = commands.get(nth)?;
-        args.get(key_index(table().find(args[0])?.row)?)
+        let args = commands.get(nth)?;
+        let row = table().find(args[0])?.row;
+        Some((*args.get(key_index(row)?)?, row.group))
     };
-    let Some(first) = key_at(0) else { return false };
-    [commands.len() - 1, commands.len() / 2].iter().all(|nth| key_at(*nth) == Some(first))
+    let first = key_at(0)?;
+    let is_same = |nth| key_at(nth).is_some_and(|(key, _)| equal(key, first.0));
+    (is_same(commands.len() - 1) && is_same(commands.len() / 2)).then_some(first)
 }
 
-/// Prefetches the first key of each command. Changes nothing.
+/// Prefetches what the commands will probably read. Changes nothing.
 pub fn prefetch(node: &Node, session: &Session, commands: &Commands<'_>) {
-    // With several groups, most keys are in other keyspaces.
-    if node.several_groups().is_some() || has_one_key(commands) {
+    if node.several_groups().is_some() {
+        // Most keys are in other keyspaces.
         return;
     }
     let keyspace = node.replica.engine.keyspace();
+    // A wrong guess of where an element is only wastes its prefetch.
+    let (key, element_of): (_, fn(usize) -> usize) = match only_key(commands) {
+        None => return prefetch_keys(keyspace, session.db, commands),
+        Some((key, Group::Hash)) => (key, |_| FIRST_FIELD),
+        Some((key, Group::Set | Group::SortedSet)) => (key, |len| len - 1),
+        Some(_) => return,
+    };
+    let with_element = commands.iter().filter(|args| args.len() > FIRST_FIELD);
+    let mut elements = with_element.map(|args| args[element_of(args.len())]).peekable();
+    while elements.peek().is_some() {
+        let group: SmallVec<[&[u8]; GROUP]> = elements.by_ref().take(GROUP).collect();
+        keyspace.prefetch_elements(session.db, key, &group);
+    }
+}
+
+/// Prefetches the first key of each command.
+fn prefetch_keys(keyspace: &Keyspace, db: DbIndex, commands: &Commands<'_>) {
     let mut hashes = [0; GROUP];
     let mut len = 0;
     let mut has_collections = false;
     let fetch = |hashes: &[u64], has_collections| {
-        keyspace.prefetch(session.db, hashes);
+        keyspace.prefetch(db, hashes);
         if has_collections {
-            keyspace.prefetch_values(session.db, hashes);
+            keyspace.prefetch_values(db, hashes);
         }
     };
     // A pipeline mostly repeats one command: its name, and where its first key is.

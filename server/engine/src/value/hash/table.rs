@@ -8,9 +8,11 @@ use std::sync::LazyLock;
 
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
+use smallvec::SmallVec;
 
 use super::field_set::FieldSet;
 use crate::collections::HiddenState;
+use crate::record::prefetch;
 
 /// The seed is random per process, so that clients cannot choose fields that collide. Clients
 /// cannot see it, because the order of iteration is that of the pairs.
@@ -113,6 +115,17 @@ impl Table {
             place.half_hash == half_hash && pairs[place.pair as usize].field() == field
         })?;
         Some(self.pairs[place.pair as usize].split().1)
+    }
+
+    /// Prefetches what searches for these fields will read: first the places of all, then the pairs.
+    pub(super) fn prefetch(&self, fields: &[&[u8]]) {
+        let likeliest = fields.iter().filter_map(|field| {
+            let half_hash = half_hash(field);
+            let place = self.places.find(whole(half_hash), |_| true)?;
+            self.pairs.get(place.pair as usize).inspect(|pair| prefetch(*pair))
+        });
+        let likeliest: SmallVec<[&Pair; 64]> = likeliest.collect();
+        likeliest.iter().filter_map(|pair| pair.0.first()).for_each(prefetch);
     }
 
     /// The pair at a place.

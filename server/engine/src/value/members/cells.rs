@@ -5,6 +5,8 @@
 //! and dropping a million members frees a thousand pages. Longer members have an allocation each. A
 //! freed cell holds the index of the next free cell of its page. An empty page is freed.
 
+use crate::record::prefetch;
+
 /// Names a cell; never zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Handle(pub(super) u32);
@@ -216,6 +218,16 @@ impl<const H: usize> Cells<H> {
         }
         let cell = self.classes[class].cell(handle.index(), class * STEP);
         &cell[1 + H..][..usize::from(cell[0])]
+    }
+
+    /// Prefetches a member's cell.
+    #[inline]
+    pub(super) fn prefetch(&self, handle: Handle) {
+        let class = handle.class();
+        if class > 0 {
+            let cell = self.classes[class].cell(handle.index(), class * STEP);
+            cell.first().into_iter().chain(cell.last()).for_each(prefetch);
+        }
     }
 
     /// The `H` bytes stored beside the member.

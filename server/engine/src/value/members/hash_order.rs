@@ -5,6 +5,7 @@
 //! without hashing or reading any member, and the cursor of a scan is a hash.
 
 use super::Handle;
+use crate::record::prefetch;
 
 /// `hash << 32 | handle`. 0 is a free slot, because no handle is 0.
 type Slot = u64;
@@ -71,6 +72,15 @@ impl HashOrder {
         None
     }
 
+    /// Prefetches where the search for a hash begins.
+    #[inline]
+    pub(super) fn prefetch(&self, wanted: u32) {
+        /// Most searches end within this many slots.
+        const REACH: usize = 4;
+        let home = self.home(wanted);
+        [home, home + REACH].iter().filter_map(|at| self.slots.get(*at)).for_each(prefetch);
+    }
+
     /// Adds a handle that is not in the table.
     pub(super) fn insert(&mut self, wanted: u32, handle: Handle) {
         // Up to a load of 13/16 a search reads about three slots, in one or two cache lines.
@@ -122,13 +132,16 @@ impl HashOrder {
         self.homes = homes.max(SLOTS_MIN);
         self.slots = vec![0; self.homes];
         let mut free = 0;
-        for slot in old.into_iter().filter(|slot| *slot != 0) {
+        // A free slot is copied to a free place. That is faster than a branch which cannot be
+        // predicted, and all clients of the worker wait for this loop.
+        for slot in old {
             let at = free.max(self.home(hash(slot)));
             match self.slots.get_mut(at) {
                 Some(place) => *place = slot,
-                None => self.slots.push(slot),
+                None if slot != 0 => self.slots.push(slot),
+                None => {}
             }
-            free = at + 1;
+            free = at + usize::from(slot != 0);
         }
     }
 

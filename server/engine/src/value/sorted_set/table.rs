@@ -12,6 +12,11 @@ pub struct Table {
 }
 
 impl Table {
+    /// Prefetches what searches for these members will read.
+    pub(crate) fn prefetch(&self, members: &[&[u8]]) {
+        self.members.prefetch(members);
+    }
+
     pub(super) fn with_capacity(count: usize) -> Self {
         Self { members: Members::with_capacity(count), tree: Tree::default() }
     }
