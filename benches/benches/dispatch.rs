@@ -106,6 +106,31 @@ fn batch(c: &mut Criterion) {
     }
 }
 
+/// Pipelines on one key: a string, and collections of a million elements that exist already.
+fn one_key(c: &mut Criterion) {
+    const ELEMENTS: u64 = 1_000_000;
+    let mut group = c.benchmark_group("one_key_64");
+    group.throughput(Throughput::Elements(BATCH));
+    for name in ["set", "hset", "sadd", "zadd"] {
+        let command = |n: u64| match name {
+            "set" => request(&[b"SET", b"key", VALUE]),
+            "hset" => request(&[b"HSET", b"key", &key(n), VALUE]),
+            "sadd" => request(&[b"SADD", b"key", &key(n)]),
+            _ => request(&[b"ZADD", b"key", b"1", &key(n)]),
+        };
+        let mut local = Local::default();
+        (0..ELEMENTS).for_each(|n| _ = local.read(&command(n)));
+        let requests: Vec<_> =
+            Jumps::below(ELEMENTS).map(command).take(ELEMENTS as usize).collect();
+        let reads: Vec<_> = requests.chunks(BATCH as usize).map(<[_]>::concat).collect();
+        let mut reads = reads.iter().cycle();
+        group.bench_function(name, |b| {
+            b.iter(|| local.read(reads.next().map_or(b"", Vec::as_slice)));
+        });
+    }
+    group.finish();
+}
+
 /// Fills an empty node, whose tables grow on the way.
 fn fill(c: &mut Criterion) {
     const KEYS: u64 = 1 << 19;
@@ -120,5 +145,5 @@ fn fill(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, single, batch, fill);
+criterion_group!(benches, single, batch, one_key, fill);
 criterion_main!(benches);

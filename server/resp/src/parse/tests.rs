@@ -55,6 +55,23 @@ fn commands_are_found_whole_and_in_pieces() {
 }
 
 #[test]
+fn small_and_large_numbers_are_read_alike_between_other_commands() {
+    let encoded = |args: &Command| {
+        let bulk =
+            |arg: &Vec<u8>| [format!("${}\r\n", arg.len()).as_bytes(), arg, b"\r\n"].concat();
+        let bulks = args.iter().flat_map(bulk);
+        format!("*{}\r\n", args.len()).bytes().chain(bulks).collect::<Vec<u8>>()
+    };
+    for n in 0..=SMALL_MAX + 2 {
+        let ping = command(&[b"PING"]);
+        let long = command(&[b"ECHO", &vec![b'*'; n]]);
+        let commands = vec![ping.clone(), long, vec![b"$".to_vec(); n + 1], ping];
+        let input: Vec<u8> = commands.iter().flat_map(encoded).collect();
+        assert_eq!(whole(&input), (commands, Status::Ready), "{n}");
+    }
+}
+
+#[test]
 fn errors_are_those_of_redis() {
     let long = |head: &str, fill: u8, len: usize| {
         let mut bytes = head.as_bytes().to_vec();
