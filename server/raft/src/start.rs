@@ -294,8 +294,8 @@ impl RaftNode {
             };
             self.lead(now);
             while facts(&metrics.borrow_watched()) == before {
-                // The full metrics change with each message, and waking this task would wake a second
-                // worker. So they are awaited only when the role has changed, which is told earlier.
+                // The full metrics change with each message, so waiting for them is expensive.
+                // openraft updates the server metrics first, and only if they have changed.
                 let is_same_role = facts_of_role(&roles.borrow_watched()) == before;
                 let changed =
                     if is_same_role { roles.changed().await } else { metrics.changed().await };

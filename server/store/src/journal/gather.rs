@@ -8,8 +8,8 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-/// For how long one way is measured. The speed of a machine varies by more than the gain, so many
-/// short trials tell more than a few long ones.
+/// Length of one measurement, with or without waiting. It is short, because the machine's speed
+/// varies and only the average of many trials shows the gain.
 const WINDOW: Duration = Duration::from_millis(25);
 /// One of this many windows is a trial of the other way: at first, and once the gain is known.
 const TRIAL_EVERY: (u32, u32) = (3, 12);
