@@ -13,7 +13,6 @@ mod table;
 pub use garbage::{Garbage, GarbageTable};
 pub use garbage::{is_lock, is_stream};
 pub use layout::{INLINE_VALUE_LEN_MAX, Record, StringValue, Value};
-pub(crate) use prefetch::prefetch;
 pub use prefetch::{
     extract, grow_if_full, prefetch_elements, prefetch_record, prefetch_slots, prefetch_value,
 };

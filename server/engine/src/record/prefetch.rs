@@ -34,19 +34,13 @@ pub fn prefetch_elements(record: &Record, elements: &[&[u8]]) {
     const LEN_MIN: usize = 4096;
     match record.value() {
         _ if record.free_effort() < LEN_MIN => {}
-        Value::Object(Object::Hash(hash)) => hash.prefetch(elements),
-        Value::Object(Object::Set(Set::Table(table))) => table.prefetch(elements),
+        Value::Object(Object::Hash(hash)) => hash.prefetch(elements, load),
+        Value::Object(Object::Set(Set::Table(table))) => table.prefetch(elements, load),
         Value::Object(Object::SortedSet(SortedSet::Boxed(Boxed::Table(table)))) => {
-            table.prefetch(elements);
+            table.prefetch(elements, load);
         }
         _ => {}
     }
-}
-
-/// Starts loading the cache line in which `value` begins.
-#[inline]
-pub(crate) fn prefetch<T>(value: &T) {
-    load(std::ptr::from_ref(value).cast());
 }
 
 /// Starts loading the cache lines of `table` where the search for `hash` begins: the tags, and the

@@ -111,9 +111,9 @@ impl Hash {
     }
 
     /// Prefetches what searches for these fields will read, if this hash has a table.
-    pub(crate) fn prefetch(&self, fields: &[&[u8]]) {
+    pub(crate) fn prefetch(&self, fields: &[&[u8]], load: impl Fn(*const u8)) {
         if let FieldsRef::Table(table) = self.fields() {
-            table.prefetch(fields);
+            table.prefetch(fields, load);
         }
     }
 

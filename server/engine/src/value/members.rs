@@ -73,11 +73,12 @@ impl<const H: usize> Members<H> {
     }
 
     /// Prefetches what searches for these members will read: first all slots, then all cells.
-    pub(crate) fn prefetch(&self, members: &[&[u8]]) {
-        members.iter().for_each(|member| self.order.prefetch(hash_of(member)));
+    /// `load` prefetches the cache line at an address.
+    pub(crate) fn prefetch(&self, members: &[&[u8]], load: impl Fn(*const u8)) {
+        members.iter().for_each(|member| self.order.prefetch(hash_of(member), &load));
         let likeliest =
             members.iter().filter_map(|member| self.order.find(hash_of(member), |_| true));
-        likeliest.for_each(|handle| self.cells.prefetch(handle));
+        likeliest.for_each(|handle| self.cells.prefetch(handle, &load));
     }
 
     /// Adds `member` if it is new. Returns its handle and whether it is new.

@@ -12,7 +12,6 @@ use smallvec::SmallVec;
 
 use super::field_set::FieldSet;
 use crate::collections::HiddenState;
-use crate::record::prefetch;
 
 /// The seed is random per process, so that clients cannot choose fields that collide. Clients
 /// cannot see it, because the order of iteration is that of the pairs.
@@ -118,14 +117,16 @@ impl Table {
     }
 
     /// Prefetches what searches for these fields will read: first the places of all, then the pairs.
-    pub(super) fn prefetch(&self, fields: &[&[u8]]) {
+    pub(super) fn prefetch(&self, fields: &[&[u8]], load: impl Fn(*const u8)) {
         let likeliest = fields.iter().filter_map(|field| {
             let half_hash = half_hash(field);
             let place = self.places.find(whole(half_hash), |_| true)?;
-            self.pairs.get(place.pair as usize).inspect(|pair| prefetch(*pair))
+            self.pairs
+                .get(place.pair as usize)
+                .inspect(|pair| load(std::ptr::from_ref(*pair).cast()))
         });
         let likeliest: SmallVec<[&Pair; 64]> = likeliest.collect();
-        likeliest.iter().filter_map(|pair| pair.0.first()).for_each(prefetch);
+        likeliest.iter().for_each(|pair| load(pair.0.as_ptr()));
     }
 
     /// The pair at a place.

@@ -5,8 +5,6 @@
 //! and dropping a million members frees a thousand pages. Longer members have an allocation each. A
 //! freed cell holds the index of the next free cell of its page. An empty page is freed.
 
-use crate::record::prefetch;
-
 /// Names a cell; never zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Handle(pub(super) u32);
@@ -222,11 +220,11 @@ impl<const H: usize> Cells<H> {
 
     /// Prefetches a member's cell.
     #[inline]
-    pub(super) fn prefetch(&self, handle: Handle) {
+    pub(super) fn prefetch(&self, handle: Handle, load: impl Fn(*const u8)) {
         let class = handle.class();
         if class > 0 {
             let cell = self.classes[class].cell(handle.index(), class * STEP);
-            cell.first().into_iter().chain(cell.last()).for_each(prefetch);
+            cell.first().into_iter().chain(cell.last()).for_each(|byte| load(byte));
         }
     }
 

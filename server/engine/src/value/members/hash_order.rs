@@ -5,7 +5,6 @@
 //! without hashing or reading any member, and the cursor of a scan is a hash.
 
 use super::Handle;
-use crate::record::prefetch;
 
 /// `hash << 32 | handle`. 0 is a free slot, because no handle is 0.
 type Slot = u64;
@@ -74,11 +73,13 @@ impl HashOrder {
 
     /// Prefetches where the search for a hash begins.
     #[inline]
-    pub(super) fn prefetch(&self, wanted: u32) {
+    pub(super) fn prefetch(&self, wanted: u32, load: impl Fn(*const u8)) {
         /// Most searches end within this many slots.
         const REACH: usize = 4;
         let home = self.home(wanted);
-        [home, home + REACH].iter().filter_map(|at| self.slots.get(*at)).for_each(prefetch);
+        for at in [home, home + REACH] {
+            load(self.slots.as_ptr().wrapping_add(at).cast());
+        }
     }
 
     /// Adds a handle that is not in the table.

@@ -12,8 +12,8 @@ pub struct Table {
 
 impl Table {
     /// Prefetches what searches for these members will read.
-    pub(crate) fn prefetch(&self, members: &[&[u8]]) {
-        self.members.prefetch(members);
+    pub(crate) fn prefetch(&self, members: &[&[u8]], load: impl Fn(*const u8)) {
+        self.members.prefetch(members, load);
     }
 
     pub(super) fn with_capacity(count: usize) -> Self {
