@@ -1,37 +1,44 @@
 //! Decides how many threads serve clients.
 //!
-//! If the threads in use are busy, twice as many are tried for a moment. They stay if clients get much
-//! more done than before, or if a command costs no more than before, because clients then wait
-//! less. Otherwise the next try is later, and later each time. If the load would fit on fewer
-//! threads, one less is used.
+//! If the threads in use are loaded, twice as many are tried for a moment. They win the trial if
+//! clients get more done than just before. If the threads were busy, they also win if a command
+//! costs no more than before, because clients then wait less. One short trial can err, so the number
+//! changes only after several wins in a row. After a loss the next trial is later, and later each
+//! time. If the load would fit on fewer threads, one less is used.
 //!
 //! The last free processor is different, because clients on the same machine and the kernel need it.
 //! Only more commands justify a thread there, and from time to time one thread less is tried,
-//! because a short trial can err and the load changes.
-
-use std::mem;
+//! because the load changes.
 
 /// Above this share of its time a thread is busy.
 const BUSY: f64 = 0.8;
+/// Above this share it is loaded. More threads can pay even then: clients on the same machine can
+/// share the processors better with several threads than with one.
+const LOADED: f64 = 0.5;
 /// Below this share of their time, threads could serve their clients with one thread less.
 const IDLE: f64 = 0.6;
-/// More threads are tried if all were busy for as many rounds.
-const BUSY_ROUNDS: u32 = 3;
+/// A trial has no result if the threads are busy for less than this part of the time before it: the load
+/// has ended.
+const ENDED: f64 = 0.1;
+/// A trial follows as many loaded rounds, so that the load has filled the whole last one.
+const LOADED_ROUNDS: u32 = 2;
 /// One thread less is used if the load was low for as many rounds.
 const IDLE_ROUNDS: u32 = 20;
-/// A trial begins with a round that does not count, because clients move in it.
-const TRIAL_ROUNDS: u32 = 5;
+/// The rounds of a trial, and how many of them do not count, because clients move in them.
+const TRIAL_ROUNDS: (u32, u32) = (5, 1);
+/// More threads are kept after as many wins in a row, and fewer threads after as many.
+const WINS_MIN: (u32, u32) = (3, 2);
 /// More threads must increase the number of commands by this factor, because each costs time of the
 /// machine, and clients wait longer if there are more threads than free processors …
-const GAIN_MIN: f64 = 1.2;
+const GAIN_MIN: f64 = 1.1;
 /// … or the threads' time per command at most by this one.
 const COST_MAX: f64 = 1.03;
 /// A thread on the last free processor stays while it increases the commands by this factor.
 const GAIN_KEPT_MIN: f64 = 1.15;
-/// Rounds between two trials without that thread: at first, and at most.
-const DOUBT_ROUNDS: (u32, u32) = (4, 100);
-/// Rounds between a trial that did not pay and the next: at first, and at most.
-const PAUSE_ROUNDS: (u32, u32) = (50, 1200);
+/// Rounds between the first lost trial and the next.
+const PAUSE_ROUNDS: u32 = 4;
+/// Later pauses grow to a round for each client, because a trial moves them, within these bounds.
+const LONGEST_PAUSE_ROUNDS: (usize, usize) = (40, 1200);
 
 /// Sums since the start.
 #[derive(Debug, Clone, Default)]
@@ -41,6 +48,8 @@ pub(super) struct Load {
     pub(super) commands: u64,
     /// For how long each thread was busy.
     pub(super) busy_us: Vec<u64>,
+    /// How many clients are connected now.
+    pub(super) clients: usize,
 }
 
 /// Another number of threads, on trial.
@@ -48,36 +57,41 @@ pub(super) struct Load {
 struct Trial {
     /// How many there were before.
     before: usize,
-    /// The work of a round before.
+    /// The work of the round before.
     work: Work,
     rounds: u32,
-    /// The work of all rounds since.
+    /// The work of the rounds since that count.
     sum: Work,
 }
 
-/// What the threads did in a round.
+/// What the threads did in some time.
 #[derive(Debug, Clone, Copy, Default)]
 struct Work {
-    /// Commands per second.
-    rate: f64,
-    /// How many threads were busy on average.
-    busy: f64,
+    passed_us: f64,
+    commands: f64,
+    /// The time for which they were busy, together.
+    busy_us: f64,
 }
 
 impl Work {
     fn add(&mut self, other: Self) {
-        self.rate += other.rate;
-        self.busy += other.busy;
+        self.passed_us += other.passed_us;
+        self.commands += other.commands;
+        self.busy_us += other.busy_us;
+    }
+
+    fn rate(self) -> f64 {
+        self.commands / self.passed_us
+    }
+
+    /// How many threads were busy on average.
+    fn busy(self) -> f64 {
+        self.busy_us / self.passed_us
     }
 
     /// Whether a command costs no more in `self`, the work of more threads, than in `before`.
     fn is_as_cheap_as(self, before: Self) -> bool {
-        self.busy * before.rate <= before.busy * self.rate * COST_MAX
-    }
-
-    fn share(self, rounds: u32) -> Self {
-        let rounds = f64::from(rounds);
-        Self { rate: self.rate / rounds, busy: self.busy / rounds }
+        self.busy_us * before.commands <= before.busy_us * self.commands * COST_MAX
     }
 }
 
@@ -86,15 +100,15 @@ impl Work {
 pub(super) struct Balance {
     used: usize,
     last: Load,
-    /// The work of the last rounds.
-    recent: [Work; BUSY_ROUNDS as usize],
-    busy_rounds: u32,
+    loaded_rounds: u32,
     idle_rounds: u32,
     trial: Option<Trial>,
+    /// The number of threads that has won the last trials, and how many in a row.
+    wins: (usize, u32),
     /// Rounds until the next trial, and the length of the next pause.
     pause: (u32, u32),
-    /// The same for trials of one thread less.
-    doubt: (u32, u32),
+    /// Whether the last trial was one of fewer threads.
+    has_tried_fewer: bool,
     processors: usize,
     has_strays: bool,
 }
@@ -104,12 +118,12 @@ impl Default for Balance {
         Self {
             used: 1,
             last: Load::default(),
-            recent: Default::default(),
-            busy_rounds: 0,
+            loaded_rounds: 0,
             idle_rounds: 0,
             trial: None,
-            pause: (0, PAUSE_ROUNDS.0),
-            doubt: (0, 0),
+            wins: (0, 0),
+            pause: (0, PAUSE_ROUNDS),
+            has_tried_fewer: false,
             processors: std::thread::available_parallelism().map_or(1, usize::from),
             has_strays: false,
         }
@@ -122,8 +136,8 @@ impl Balance {
         self.has_strays
     }
 
-    /// Whether more threads are on trial. Then a round should be as short as the load can be measured,
-    /// because clients wait longer if they do not pay.
+    /// Whether another number of threads is on trial. Then a round should be as short as the load
+    /// can be measured, because clients wait longer if it loses.
     pub(super) fn is_on_trial(&self) -> bool {
         self.trial.is_some()
     }
@@ -139,161 +153,205 @@ impl Balance {
             })
             .collect();
         self.last = load;
-        self.decide(commands * 1e6 / passed_us, &shares);
+        let work = Work { passed_us, commands, busy_us: shares.iter().sum::<f64>() * passed_us };
+        match self.trial.take() {
+            Some(trial) => self.go_on_with(trial, work),
+            None => self.decide(work, &shares),
+        }
         self.has_strays = shares[self.used..].iter().any(|share| *share > 0.02);
         self.used
     }
 
-    fn decide(&mut self, rate: f64, shares: &[f64]) {
-        let work = Work { rate, busy: shares.iter().sum() };
-        if let Some(trial) = &mut self.trial {
-            trial.rounds += 1;
-            if trial.rounds > 1 {
-                trial.sum.add(work);
-            }
-            if trial.rounds == TRIAL_ROUNDS {
-                let (tried, before) =
-                    (trial.sum.share(TRIAL_ROUNDS - 1), (trial.before, trial.work));
-                self.trial = None;
-                self.judge(tried, before);
-                self.recent = Default::default();
-                (self.busy_rounds, self.idle_rounds) = (0, 0);
-            }
-            return;
-        }
-        self.recent.rotate_left(1);
-        self.recent[BUSY_ROUNDS as usize - 1] = work;
-        self.pause.0 = self.pause.0.saturating_sub(1);
+    fn decide(&mut self, work: Work, shares: &[f64]) {
         let used = &shares[..self.used];
-        let is_busy = used.iter().all(|share| *share > BUSY);
-        self.busy_rounds = if is_busy { self.busy_rounds + 1 } else { 0 };
+        self.loaded_rounds = if work.busy() > LOADED { self.loaded_rounds + 1 } else { 0 };
         let fits = used.iter().sum::<f64>() < (self.used - 1) as f64 * IDLE;
         self.idle_rounds = if fits { self.idle_rounds + 1 } else { 0 };
-        self.doubt.0 = self.doubt.0.saturating_sub(1);
-        if self.busy_rounds >= BUSY_ROUNDS && self.pause.0 == 0 && self.used < shares.len() {
-            self.try_with((self.used * 2).min(shares.len()));
-        } else if self.idle_rounds >= IDLE_ROUNDS {
+        self.pause.0 = self.pause.0.saturating_sub(1);
+        if self.idle_rounds >= IDLE_ROUNDS {
             self.used -= 1;
             self.idle_rounds = 0;
-        } else if self.used == self.processors.max(2) && self.doubt.0 == 0 {
-            self.try_with(self.used - 1);
+        } else if self.loaded_rounds >= LOADED_ROUNDS && self.pause.0 == 0 {
+            let are_loaded = used.iter().all(|share| *share > LOADED);
+            let more =
+                (are_loaded && self.used < shares.len()).then(|| shares.len().min(self.used * 2));
+            let fewer = (self.used >= self.processors.max(2)).then(|| self.used - 1);
+            // If both are possible they take turns, each until it loses.
+            let is_turn_of_fewer = self.has_tried_fewer == (self.wins.1 > 0);
+            let Some(threads) = (if is_turn_of_fewer { fewer.or(more) } else { more.or(fewer) })
+            else {
+                return;
+            };
+            self.has_tried_fewer = threads < self.used;
+            self.trial = Some(Trial { before: self.used, work, rounds: 0, sum: Work::default() });
+            self.used = threads;
         }
     }
 
-    fn try_with(&mut self, threads: usize) {
-        let mut work = Work::default();
-        self.recent.iter().for_each(|round| work.add(*round));
-        let (before, work) = (mem::replace(&mut self.used, threads), work.share(BUSY_ROUNDS));
-        self.trial = Some(Trial { before, work, rounds: 0, sum: Work::default() });
+    fn go_on_with(&mut self, mut trial: Trial, work: Work) {
+        if work.busy() < trial.work.busy() * ENDED {
+            (self.used, self.loaded_rounds) = (trial.before, 0);
+            return;
+        }
+        trial.rounds += 1;
+        if trial.rounds > TRIAL_ROUNDS.1 {
+            trial.sum.add(work);
+        }
+        if trial.rounds < TRIAL_ROUNDS.0 {
+            self.trial = Some(trial);
+            return;
+        }
+        let wins_before = if self.wins.0 == self.used { self.wins.1 } else { 0 };
+        self.wins = (self.used, if self.has_won(&trial) { wins_before + 1 } else { 0 });
+        if self.wins.1 == if self.used > trial.before { WINS_MIN.0 } else { WINS_MIN.1 } {
+            (self.wins.1, self.idle_rounds) = (0, 0);
+            self.pause = (0, PAUSE_ROUNDS);
+            return;
+        }
+        self.used = trial.before;
+        if self.wins.1 == 0 {
+            let longest = self.last.clients.clamp(LONGEST_PAUSE_ROUNDS.0, LONGEST_PAUSE_ROUNDS.1);
+            self.pause = (self.pause.1, (self.pause.1 * 2).min(longest as u32));
+        }
     }
 
-    /// Ends a trial. `before` threads did `work`, and those in use now did `tried`.
-    fn judge(&mut self, tried: Work, (before, work): (usize, Work)) {
-        let doubled = |rounds: u32, most: u32| (rounds, (rounds * 2).min(most));
-        if self.used < before {
+    /// Whether the threads in use now did better than those before.
+    fn has_won(&self, Trial { before, work, sum: tried, .. }: &Trial) -> bool {
+        if self.used < *before {
             // With many threads, the last one can add no more than its share.
-            let gain_min = 1.0 + (GAIN_KEPT_MIN - 1.0) / self.used as f64;
-            if work.rate > tried.rate * gain_min {
-                self.used = before;
-                self.doubt = doubled(self.doubt.1, DOUBT_ROUNDS.1);
-            } else {
-                self.pause = doubled(self.pause.1, PAUSE_ROUNDS.1);
-            }
-        } else if tried.rate >= work.rate * GAIN_MIN
-            || self.used < self.processors && tried.is_as_cheap_as(work)
-        {
-            self.pause = (0, PAUSE_ROUNDS.0);
-            self.doubt = doubled(DOUBT_ROUNDS.0, DOUBT_ROUNDS.1);
-        } else {
-            self.used = before;
-            self.pause = doubled(self.pause.1, PAUSE_ROUNDS.1);
+            let gain_min = 1.0 + (GAIN_KEPT_MIN - 1.0) / *before as f64;
+            return work.rate() <= tried.rate() * gain_min;
         }
+        let were_busy = work.busy() > BUSY * *before as f64;
+        tried.rate() >= work.rate() * GAIN_MIN
+            || were_busy && self.used < self.processors && tried.is_as_cheap_as(*work)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
     use super::*;
 
-    /// Clients that offer `offered` commands per second to threads that each run `each` of them, or
-    /// `together` if two or more run.
+    /// Clients that offer commands to threads that each run `each` of them per second, or `together`
+    /// if two or more run.
     struct Machine {
         balance: Balance,
         load: Load,
         each: u64,
         together: u64,
+        /// The machine is slower by up to this percentage, by chance, for 50 ms at a time.
+        noise: u64,
     }
 
     impl Machine {
         fn new(threads: usize, each: u64, together: u64) -> Self {
             let load = Load { busy_us: vec![0; threads], ..Load::default() };
-            Self {
-                balance: Balance { processors: threads + 1, ..Balance::default() },
-                load,
-                each,
-                together,
-            }
+            let balance = Balance { processors: threads + 1, ..Balance::default() };
+            Self { balance, load, each, together, noise: 0 }
         }
 
-        /// Plays `rounds` rounds of 100 ms. Returns how many threads were used in each.
-        fn play(&mut self, offered: u64, rounds: usize) -> Vec<usize> {
-            let mut seen = Vec::new();
-            for _ in 0..rounds {
-                let used = self.balance.used as u64;
-                let most =
-                    if used == 1 { self.each } else { (self.each * used).min(self.together) };
-                let done = offered.min(most);
-                self.load.now_us += 100_000;
-                self.load.commands += done / 10;
-                for busy_us in &mut self.load.busy_us[..used as usize] {
-                    *busy_us += 100_000 * done / most;
-                }
-                seen.push(self.balance.follow(self.load.clone()));
-            }
-            seen
+        fn of_two_processors() -> Self {
+            let mut machine = Self::new(2, 100_000, u64::MAX);
+            machine.balance.processors = 2;
+            machine
         }
+
+        /// Returns how many threads were used in each 10 ms of `seconds`.
+        fn play(&mut self, offered: u64, seconds: usize) -> Vec<usize> {
+            self.play_with(|_| offered, seconds)
+        }
+
+        /// `offered` gets the number of threads.
+        fn play_with(&mut self, offered: impl Fn(usize) -> u64, seconds: usize) -> Vec<usize> {
+            let tick = |_| {
+                let used = self.balance.used;
+                let most = if used == 1 {
+                    self.each
+                } else {
+                    (self.each * used as u64).min(self.together)
+                };
+                let done = offered(used).min(most);
+                let chance = BuildHasherDefault::<DefaultHasher>::default()
+                    .hash_one(self.load.now_us / 50_000);
+                self.load.now_us += 10_000;
+                self.load.commands += done / 100 * (100 - chance % (self.noise + 1)) / 100;
+                for busy_us in &mut self.load.busy_us[..used] {
+                    *busy_us += 10_000 * done / most;
+                }
+                if self.balance.is_on_trial() || self.load.now_us.is_multiple_of(100_000) {
+                    self.balance.follow(self.load.clone());
+                }
+                used
+            };
+            (0..seconds * 100).map(tick).collect()
+        }
+    }
+
+    /// The share of the time in which as many threads were used.
+    fn share(seen: &[usize], threads: usize) -> f64 {
+        seen.iter().filter(|used| **used == threads).count() as f64 / seen.len() as f64
     }
 
     #[test]
     fn a_load_that_one_thread_carries_stays_on_it() {
         let mut machine = Machine::new(8, 100_000, u64::MAX);
-        assert!(machine.play(70_000, 100).iter().all(|used| *used == 1));
+        assert!(machine.play(45_000, 10).iter().all(|used| *used == 1));
+        assert!(share(&machine.play(70_000, 60), 1) > 0.97);
     }
 
     #[test]
     fn a_high_load_gets_all_threads_and_gives_them_back() {
         let mut machine = Machine::new(8, 100_000, u64::MAX);
-        assert_eq!(machine.play(u64::MAX, 40).last(), Some(&8));
-        assert_eq!(machine.play(150_000, 200).last(), Some(&3));
-        assert_eq!(machine.play(0, 100).last(), Some(&1));
+        assert_eq!(machine.play(u64::MAX, 2).last(), Some(&8));
+        assert_eq!(machine.play(140_000, 20).last(), Some(&3));
+        assert_eq!(machine.play(0, 10).last(), Some(&1));
     }
 
     #[test]
     fn clients_of_a_busy_thread_are_shared_if_that_costs_nothing() {
         // They ask for no more than one thread can do, but wait for it most of the time.
         let mut machine = Machine::new(2, 100_000, u64::MAX);
-        assert_eq!(machine.play(95_000, 100).last(), Some(&2));
-        assert_eq!(machine.play(30_000, 100).last(), Some(&1));
+        assert_eq!(machine.play(95_000, 10).last(), Some(&2));
+        assert_eq!(machine.play(30_000, 10).last(), Some(&1));
     }
 
     #[test]
     fn the_last_processor_is_used_only_while_more_gets_done() {
-        let mut machine = Machine::new(2, 100_000, u64::MAX);
-        machine.balance.processors = 2;
-        let on_both = |seen: Vec<usize>| seen.iter().filter(|used| **used == 2).count();
-        assert!(on_both(machine.play(95_000, 40)) <= 5);
-        assert!(on_both(machine.play(u64::MAX, 1000)) > 850);
+        let mut machine = Machine::of_two_processors();
+        assert!(share(&machine.play(95_000, 60), 2) < 0.03);
+        assert!(share(&machine.play(u64::MAX, 100), 2) > 0.9);
         // Now the clients meet on one key.
         machine.together = 105_000;
-        assert!(on_both(machine.play(u64::MAX, 1000)) < 150);
+        assert!(share(&machine.play(u64::MAX, 100), 2) < 0.1);
     }
 
     #[test]
-    fn threads_that_do_not_pay_are_tried_more_and_more_rarely() {
-        // Two threads that meet on one key run less than one alone.
-        let mut machine = Machine::new(2, 100_000, 80_000);
-        let seen = machine.play(u64::MAX, 6_000);
-        let on_trial = seen.iter().filter(|used| **used == 2).count();
-        assert!((5..=60).contains(&on_trial), "{on_trial} of 6,000 rounds");
+    fn a_gain_is_found_although_the_thread_is_not_busy_and_the_speed_varies() {
+        let mut machine = Machine::of_two_processors();
+        machine.noise = 25;
+        assert!(share(&machine.play(65_000, 600), 2) < 0.03, "single trials are won by chance");
+        let offered = |threads| if threads == 1 { 65_000 } else { 85_000 };
+        assert!(share(&machine.play_with(offered, 600), 2) > 0.9);
+    }
+
+    #[test]
+    fn the_end_of_a_load_is_no_lost_trial() {
+        let mut machine = Machine::of_two_processors();
+        let offered = |threads| if threads == 1 { 65_000 } else { 0 };
+        machine.play_with(offered, 10);
+        assert_eq!(machine.balance.pause, (0, PAUSE_ROUNDS));
+    }
+
+    #[test]
+    fn threads_that_do_not_pay_are_tried_rarely_and_most_rarely_with_many_clients() {
+        for (clients, on_trial) in [(50, 0.005..0.02), (10_000, 0.0003..0.002)] {
+            // Two threads that meet on one key run less than one alone.
+            let mut machine = Machine::new(2, 100_000, 80_000);
+            machine.load.clients = clients;
+            let share = share(&machine.play(u64::MAX, 600), 2);
+            assert!(on_trial.contains(&share), "{share} with {clients} clients");
+        }
     }
 }

@@ -177,12 +177,11 @@ fn lower_mark(node: &Arc<Node>) {
 /// Totals since the start: the work of the worker threads, and the traffic between members.
 fn totals(workers: &Workers) -> Totals {
     let (repl_input, repl_output) = traffic();
-    let mut totals = Totals { repl_input, repl_output, ..Totals::default() };
+    let mut totals =
+        Totals { repl_input, repl_output, busy_us: workers.busy_us(), ..Totals::default() };
     for metrics in workers.handles().iter().map(Handle::metrics) {
         for worker in 0..metrics.num_workers() {
             totals.cycles += metrics.worker_park_count(worker);
-            let busy = metrics.worker_total_busy_duration(worker);
-            totals.busy_us += u64::try_from(busy.as_micros()).unwrap_or(u64::MAX);
         }
     }
     totals

@@ -8,6 +8,7 @@ mod excess;
 mod gather;
 pub mod listener;
 mod socket;
+mod standby;
 mod stream;
 mod tls;
 pub mod workers;

@@ -2,13 +2,13 @@
 //!
 //! Clients gather on as few threads as carry the load. A second thread that is not needed costs
 //! wake-ups, and two threads that meet on one key cost more than one that does not. When the
-//! threads in use are busy, more are tried, and stay in use only if the clients gain by it.
+//! threads in use are loaded, more are tried, and stay in use only if the clients gain by it.
 //! `balance` decides this; clients move between two of their commands.
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::balance::{Balance, Load};
 use super::gather;
+use super::standby::{self, Standby};
 use crate::node::Node;
 use crate::observe::Counter;
 
@@ -50,11 +51,17 @@ pub struct Workers {
     handles: Vec<Handle>,
     /// How many serve clients, from the first on.
     used: AtomicUsize,
+    standby: Option<Arc<Standby>>,
+    /// The last result of [`Workers::busy_us`].
+    busy_us: AtomicU64,
 }
 
 /// The runtimes behind [`Workers`]. They end with this value.
 #[derive(Debug)]
-pub struct Runtimes(Vec<Runtime>);
+pub struct Runtimes {
+    all: Vec<Runtime>,
+    standby: Option<Arc<Standby>>,
+}
 
 fn runtime(threads: usize) -> Builder {
     // Not a runtime of a single thread: a long command must be able to leave its thread's other
@@ -71,25 +78,32 @@ impl Runtimes {
     /// If a thread cannot be started.
     pub fn start(count: usize, together: bool) -> io::Result<Self> {
         if together {
-            return runtime(count).build().map(|all| Self(vec![all]));
+            let mut builder = runtime(count);
+            let standby = (count == standby::WORKERS).then(|| Arc::new(Standby::new()));
+            if let Some(standby) = &standby {
+                let (before, after) = (Arc::clone(standby), Arc::clone(standby));
+                builder.on_thread_park(move || before.before_sleep());
+                builder.on_thread_unpark(move || after.after_sleep());
+            }
+            return Ok(Self { all: vec![builder.build()?], standby });
         }
         let one = |_| {
             let mut builder = runtime(1);
             builder.on_thread_park(gather::before_sleep).on_thread_unpark(gather::after_sleep);
             builder.build()
         };
-        (0..count.max(1)).map(one).collect::<io::Result<_>>().map(Self)
+        Ok(Self { all: (0..count.max(1)).map(one).collect::<io::Result<_>>()?, standby: None })
     }
 
     /// Runs the server on the first one. `work` gets the threads for its clients.
     pub fn run<F: Future>(&self, work: impl FnOnce(Arc<Workers>) -> F) -> F::Output {
-        let handles = self.0.iter().map(|runtime| runtime.handle().clone()).collect();
-        self.0[0].block_on(work(Arc::new(Workers { handles, used: AtomicUsize::new(1) })))
+        let handles = self.all.iter().map(|runtime| runtime.handle().clone()).collect();
+        self.all[0].block_on(work(Arc::new(Workers::new(handles, self.standby.clone()))))
     }
 
     /// Ends all threads. Waits at most `patience` for each.
     pub fn end(self, patience: Duration) {
-        self.0.into_iter().for_each(|runtime| runtime.shutdown_timeout(patience));
+        self.all.into_iter().for_each(|runtime| runtime.shutdown_timeout(patience));
     }
 }
 
@@ -97,7 +111,11 @@ impl Workers {
     /// All clients are served by the runtime that `handle` belongs to.
     #[must_use]
     pub fn alone(handle: Handle) -> Self {
-        Self { handles: vec![handle], used: AtomicUsize::new(1) }
+        Self::new(vec![handle], None)
+    }
+
+    fn new(handles: Vec<Handle>, standby: Option<Arc<Standby>>) -> Self {
+        Self { handles, used: AtomicUsize::new(1), standby, busy_us: AtomicU64::new(0) }
     }
 
     /// The worker for a new client.
@@ -113,6 +131,25 @@ impl Workers {
     /// The runtimes, for statistics.
     pub(super) fn handles(&self) -> &[Handle] {
         &self.handles
+    }
+
+    #[cfg(test)]
+    pub(super) fn standby(&self) -> Option<&Standby> {
+        self.standby.as_deref()
+    }
+
+    /// For how long all threads together have worked. Never decreases.
+    pub(super) fn busy_us(&self) -> u64 {
+        let mut busy = Duration::ZERO;
+        for metrics in self.handles.iter().map(Handle::metrics) {
+            let of_each =
+                (0..metrics.num_workers()).map(|at| metrics.worker_total_busy_duration(at));
+            busy += of_each.sum::<Duration>();
+        }
+        // tokio adds this time a moment later than it is subtracted here.
+        let stood_by = self.standby.as_ref().map_or(Duration::ZERO, |standby| standby.stood_by());
+        let busy_us = u64::try_from(busy.saturating_sub(stood_by).as_micros()).unwrap_or(u64::MAX);
+        self.busy_us.fetch_max(busy_us, Relaxed).max(busy_us)
     }
 
     /// Compares the load with that of the last call, and lets clients move if more or fewer threads
@@ -143,11 +180,14 @@ impl Workers {
             now_us: node.clock.monotonic_us(),
             commands: node.observe.stats.get(Counter::CommandsProcessed),
             busy_us: busy_us.collect(),
+            clients: node.clients.len(),
         }
     }
 }
 
-/// Spreads the active clients evenly over the first `used` workers.
+/// Spreads the active clients evenly over the first `used` workers. They take turns in the order in
+/// which they connected, because programs assign connections to their own threads in that way. Then
+/// each of those threads talks with one worker, and the two can share a processor.
 fn move_clients(node: &Node, used: usize) {
     let now_us = node.clock.monotonic_us();
     let clients = node.clients.all();
