@@ -1,11 +1,7 @@
 //! openraft's network: sends requests to other members.
-//!
-//! A stream of appends keeps several requests in flight and returns the answers in order. It
-//! connects only when it has a request: openraft reopens streams to dead peers again and again, and
-//! would spin if each failed at once. A missing answer ends the stream after 2 s, or later if large
-//! entries are on their way; otherwise a peer that was cut off silently would block it for ever.
 
-use std::collections::VecDeque;
+mod appends;
+
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -17,31 +13,25 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use tokio::time::Instant;
 
 use super::super::applied::Applied;
-use super::super::confirmations::{Confirmations, Stamp};
+use super::super::confirmations::Confirmations;
 use super::super::peers::{Addresses, RoundTrips};
 use super::super::snapshot::SnapshotFile;
-use super::super::threads::run_copy;
 use super::super::types::{GroupId, Leader, Member, NodeId, TypeConfig, Vote};
 use super::super::versions::{OURS, Spoken};
-use super::super::{extra_time, wire};
-use super::deferred::Deferred;
+use super::super::wire;
 use super::frame::Connection;
 use super::handshake::{Hello, Purpose};
 use super::message as msg;
 use super::trunks::{Traffic, Trunks};
+use appends::Appends;
 
-/// An append without an answer for this long ends the stream. A slow disk answers within this time.
-/// Large entries have [`extra_time`].
-const ACK_DEADLINE: Duration = Duration::from_secs(2);
-/// Maximum number of appends in flight.
-const WINDOW: usize = 32;
 /// A snapshot is sent in parts of this many bytes.
 const SNAPSHOT_STEP: usize = 1 << 20;
 /// Timeout for each part, and for the answer to the announcement.
@@ -177,168 +167,6 @@ impl Peer {
     }
 }
 
-/// An unanswered append.
-struct Pending {
-    len: usize,
-    stamp: Stamp,
-    /// When it was sent, if it tells how far away the member is: it has no entries to be synced,
-    /// and no other append before it is unanswered.
-    sent: Option<Instant>,
-    /// When its answer is late.
-    deadline: Instant,
-}
-
-/// The state of a stream of appends.
-struct Appends<'s, S> {
-    peer: &'s mut Peer,
-    connection: Option<Connection>,
-    input: S,
-    input_ended: bool,
-    /// The unanswered appends.
-    pending: VecDeque<Pending>,
-    /// Heartbeats, which confirm reads, never wait here: each is the first request of its stream.
-    deferred: Deferred,
-    over: bool,
-}
-
-enum Next {
-    Request(Option<AppendEntriesRequest<TypeConfig>>),
-    Response(io::Result<Option<(u8, bytes::BytesMut)>>),
-    Due,
-    Late,
-}
-
-impl<S> Appends<'_, S>
-where
-    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
-{
-    async fn step(mut self) -> Option<(Result<StreamAppendResult<TypeConfig>, RpcError>, Self)> {
-        if self.over {
-            return None;
-        }
-        match self.advance().await {
-            Ok(Some(answer)) => {
-                // After a rejection openraft opens a new stream, which needs a new connection.
-                self.over = answer.is_err();
-                Some((Ok(answer), self))
-            }
-            Ok(None) => {
-                self.peer.append = self.connection.take();
-                None
-            }
-            Err(error) => {
-                self.over = true;
-                self.connection = None;
-                Some((Err(error), self))
-            }
-        }
-    }
-
-    async fn send(
-        &mut self,
-        connection: &mut Connection,
-        request: &AppendEntriesRequest<TypeConfig>,
-    ) -> io::Result<()> {
-        let len = request.entries.iter().map(wire::entry_len).sum();
-        // The appends before this one take their time, too.
-        let under_way = len + self.pending.iter().map(|sent| sent.len).sum::<usize>();
-        let deadline = Instant::now() + ACK_DEADLINE + extra_time(under_way);
-        let stamp = self.peer.network.confirmations.stamp(request.vote.leader_id.term);
-        let writer = &mut connection.writer;
-        run_copy(len, || writer.push(msg::APPEND, |out| msg::put_append(out, request)))?;
-        tokio::time::timeout_at(deadline, writer.flush())
-            .await
-            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
-        let is_bare = request.entries.is_empty() && self.pending.is_empty();
-        let sent = is_bare.then(Instant::now);
-        self.pending.push_back(Pending { len, stamp, sent, deadline });
-        Ok(())
-    }
-
-    async fn send_next(
-        &mut self,
-        request: &AppendEntriesRequest<TypeConfig>,
-    ) -> Result<(), RpcError> {
-        let Some(mut connection) = self.connection.take() else { return Ok(()) };
-        if self.pending.is_empty() {
-            connection = self.peer.reuse(Some(connection)).await?;
-        }
-        self.send(&mut connection, request).await.map_err(|error| broken(&error))?;
-        self.connection = Some(connection);
-        Ok(())
-    }
-
-    /// Notes the answer to the oldest unanswered append.
-    fn note_answer(&mut self, answer: &StreamAppendResult<TypeConfig>) {
-        let Some(Pending { stamp, sent, .. }) = self.pending.pop_front() else { return };
-        let Peer { network, target, .. } = &*self.peer;
-        if let Some(sent) = sent {
-            network.round_trips.note(*target, sent.elapsed());
-        }
-        match answer {
-            Ok(acknowledged) => self.deferred.note_answer(*acknowledged),
-            // The member lacks entries, but accepts this leader.
-            Err(StreamAppendError::Conflict(_)) => {}
-            Err(StreamAppendError::HigherVote(_)) => return,
-        }
-        network.confirmations.note(*target, stamp);
-    }
-
-    /// The next answer. `None` once all requests are sent and answered.
-    async fn advance(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, RpcError> {
-        if self.connection.is_none() {
-            let Some(first) = self.input.next().await else { return Ok(None) };
-            let idle = self.peer.append.take();
-            let mut connection = self.peer.reuse(idle).await?;
-            self.send(&mut connection, &first).await.map_err(|error| broken(&error))?;
-            self.connection = Some(connection);
-        }
-        loop {
-            let due = self.deferred.due();
-            if self.input_ended && self.pending.is_empty() && due.is_none() {
-                return Ok(None);
-            }
-            let Some(Connection { reader, .. }) = &mut self.connection else { return Ok(None) };
-            let late = self.pending.front().map(|sent| sent.deadline);
-            let next = tokio::select! {
-                biased;
-                answer = reader.next(), if !self.pending.is_empty() => Next::Response(answer),
-                request = self.input.next(), if !self.input_ended && self.pending.len() < WINDOW =>
-                    Next::Request(request),
-                () = tokio::time::sleep_until(late.unwrap_or_else(Instant::now)), if late.is_some()
-                    => Next::Late,
-                () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some()
-                    => Next::Due,
-            };
-            match next {
-                Next::Request(None) => self.input_ended = true,
-                Next::Request(Some(request)) => {
-                    let is_awaited = self.peer.network.applied.are_followers_awaited();
-                    if let Some(request) = self.deferred.add(request, is_awaited, Instant::now()) {
-                        self.send_next(&request).await?;
-                    }
-                }
-                Next::Due => {
-                    if let Some(request) = self.deferred.take() {
-                        self.send_next(&request).await?;
-                    }
-                }
-                Next::Response(Ok(Some((msg::APPENDED, bytes)))) => {
-                    let answer = msg::appended(&bytes).map_err(|error| broken(&error.into()))?;
-                    self.note_answer(&answer);
-                    return Ok(Some(answer));
-                }
-                Next::Response(Ok(Some((kind, _)))) => return Err(broken(&unexpected(kind))),
-                Next::Response(Ok(None)) => {
-                    return Err(broken(&io::ErrorKind::UnexpectedEof.into()));
-                }
-                Next::Response(Err(error)) => return Err(broken(&error)),
-                Next::Late => return Err(unreachable(&io::ErrorKind::TimedOut.into())),
-            }
-        }
-    }
-}
-
 impl RaftNetworkV2<TypeConfig> for Peer {
     type SnapshotData = SnapshotFile;
 
@@ -367,15 +195,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            let appends = Appends {
-                peer: self,
-                connection: None,
-                input,
-                input_ended: false,
-                pending: VecDeque::new(),
-                deferred: Deferred::default(),
-                over: false,
-            };
+            let appends = Appends::new(self, input);
             let stream: BoxStream<'s, _> =
                 Box::pin(futures_util::stream::unfold(appends, Appends::step));
             Ok(stream)

@@ -3,7 +3,7 @@
 //! A request that only announces a commit waits for the next entry, which announces it too. And while
 //! small entries follow one another quickly, a follower that the majority has not needed gets several at
 //! a time, for one sync. The followers that made the last commit never wait. If one of them stalls, the
-//! other takes its place after [`DELAY`].
+//! other takes its place after [`DELAY`] or twice that.
 
 use std::time::Duration;
 
@@ -16,6 +16,8 @@ type Request = openraft::raft::AppendEntriesRequest<TypeConfig>;
 
 /// How long a request waits after the last commit. The timer may add as much again.
 const DELAY: Duration = Duration::from_millis(1);
+/// An entry that comes later than this after the one before does not wait.
+const PAUSE: Duration = Duration::from_millis(2);
 /// How long it waits at most while the others go on committing.
 const LAG_MAX: Duration = Duration::from_millis(8);
 /// Entries of more bytes are worth a sync of their own.
@@ -54,7 +56,8 @@ impl Deferred {
         self.committed = request.leader_commit;
         self.is_spare |= self.acknowledged.is_some() && self.acknowledged < self.committed;
         let is_after_pause = !request.entries.is_empty()
-            && self.last_entry_at.replace(now).is_none_or(|at| now - at > DELAY);
+            && self.last_entry_at.replace(now).is_none_or(|at| now - at > PAUSE)
+            && !self.holds_entries();
         let (mut since, mut due) = (now, now + DELAY);
         if let Some(waiting) = self.waiting.take() {
             let mut earlier = waiting.request;
@@ -85,14 +88,20 @@ impl Deferred {
         self.is_spare &= acknowledged <= self.committed;
     }
 
-    /// When [`Deferred::take`] must be called.
+    /// Whether entries wait. Then further requests need not be added before they are due, and openraft
+    /// makes one request for all entries up to then, instead of two for each.
+    pub(super) fn holds_entries(&self) -> bool {
+        self.waiting.as_ref().is_some_and(|waiting| !waiting.request.entries.is_empty())
+    }
+
+    /// When [`Deferred::take_due`] must be called.
     pub(super) fn due(&self) -> Option<Instant> {
         self.waiting.as_ref().map(|waiting| waiting.due)
     }
 
-    /// Returns all that waits, as one request.
-    pub(super) fn take(&mut self) -> Option<Request> {
-        self.waiting.take().map(|waiting| waiting.request)
+    /// Returns all that waits, as one request, if it is due.
+    pub(super) fn take_due(&mut self, now: Instant) -> Option<Request> {
+        self.waiting.take_if(|waiting| waiting.due <= now).map(|waiting| waiting.request)
     }
 }
 
@@ -142,7 +151,8 @@ mod tests {
         let stalled = Request { leader_commit: Some(id(2)), ..entry(4, 9) };
         assert!(deferred.add(stalled, false, now + DELAY / 2).is_none());
         assert_eq!(deferred.due(), Some(now + DELAY));
-        assert_eq!(indexes(deferred.take()), [3, 4]);
+        assert!(deferred.take_due(now + DELAY / 2).is_none());
+        assert_eq!(indexes(deferred.take_due(now + DELAY)), [3, 4]);
         for index in 4..9 {
             deferred.note_answer(Some(id(index)));
             assert!(deferred.add(commit(index), false, now + DELAY).is_none());
@@ -164,12 +174,20 @@ mod tests {
     }
 
     #[test]
-    fn large_rare_and_awaited_entries_do_not_wait() {
+    fn large_and_awaited_entries_do_not_wait() {
         let now = Instant::now();
-        for (len, is_awaited, at) in
-            [(LEN_MAX, false, now), (9, false, now + DELAY * 2), (9, true, now)]
-        {
-            assert_eq!(indexes(spare(now).add(entry(4, len), is_awaited, at)), [3, 4]);
+        for (len, is_awaited) in [(LEN_MAX, false), (9, true)] {
+            assert_eq!(indexes(spare(now).add(entry(4, len), is_awaited, now)), [3, 4]);
         }
+    }
+
+    #[test]
+    fn an_entry_after_a_pause_waits_only_behind_others() {
+        let (now, later) = (Instant::now(), PAUSE * 2);
+        // This one may have come long before it is added.
+        assert!(spare(now).add(entry(4, 9), false, now + later).is_none());
+        let mut deferred = spare(now);
+        assert_eq!(indexes(deferred.take_due(now + DELAY)), [3]);
+        assert_eq!(indexes(deferred.add(entry(4, 9), false, now + later)), [4]);
     }
 }

@@ -1,0 +1,222 @@
+//! The appends for one member.
+//!
+//! A stream of appends keeps several requests in flight and returns the answers in order. It
+//! connects only when it has a request: openraft reopens streams to dead peers again and again, and
+//! would spin if each failed at once. A missing answer ends the stream after 2 s, or later if large
+//! entries are on their way; otherwise a peer that was cut off silently would block it for ever.
+
+use std::collections::VecDeque;
+use std::io;
+use std::time::Duration;
+
+use futures_util::{FutureExt, Stream, StreamExt};
+use openraft::OptionalSend;
+use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use tokio::time::Instant;
+
+use super::{Peer, RpcError, broken, unexpected, unreachable};
+use crate::confirmations::Stamp;
+use crate::threads::run_copy;
+use crate::transport::deferred::Deferred;
+use crate::transport::frame::Connection;
+use crate::transport::message as msg;
+use crate::types::TypeConfig;
+use crate::{extra_time, wire};
+
+/// An append without an answer for this long ends the stream. A slow disk answers within this time.
+/// Large entries have [`extra_time`].
+const ACK_DEADLINE: Duration = Duration::from_secs(2);
+/// Maximum number of appends in flight.
+const WINDOW: usize = 32;
+
+/// An unanswered append.
+struct Pending {
+    len: usize,
+    stamp: Stamp,
+    /// When it was sent, if it tells how far away the member is: it has no entries to be synced,
+    /// and no other append before it is unanswered.
+    sent: Option<Instant>,
+    /// When its answer is late.
+    deadline: Instant,
+}
+
+/// The state of a stream of appends.
+pub(super) struct Appends<'s, S> {
+    peer: &'s mut Peer,
+    connection: Option<Connection>,
+    input: S,
+    input_ended: bool,
+    /// The unanswered appends.
+    pending: VecDeque<Pending>,
+    /// Heartbeats, which confirm reads, never wait here: each is the first request of its stream.
+    deferred: Deferred,
+    over: bool,
+}
+
+enum Next {
+    Request(Option<AppendEntriesRequest<TypeConfig>>),
+    Response(io::Result<Option<(u8, bytes::BytesMut)>>),
+    Due,
+    Late,
+}
+
+impl<'s, S> Appends<'s, S>
+where
+    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+{
+    pub(super) fn new(peer: &'s mut Peer, input: S) -> Self {
+        let (pending, deferred) = (VecDeque::new(), Deferred::default());
+        Self { peer, connection: None, input, input_ended: false, pending, deferred, over: false }
+    }
+
+    /// Returns the next answer, and the stream that follows it.
+    pub(super) async fn step(
+        mut self,
+    ) -> Option<(Result<StreamAppendResult<TypeConfig>, RpcError>, Self)> {
+        if self.over {
+            return None;
+        }
+        match self.advance().await {
+            Ok(Some(answer)) => {
+                // After a rejection openraft opens a new stream, which needs a new connection.
+                self.over = answer.is_err();
+                Some((Ok(answer), self))
+            }
+            Ok(None) => {
+                self.peer.append = self.connection.take();
+                None
+            }
+            Err(error) => {
+                self.over = true;
+                self.connection = None;
+                Some((Err(error), self))
+            }
+        }
+    }
+
+    async fn send(
+        &mut self,
+        connection: &mut Connection,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> io::Result<()> {
+        let len = request.entries.iter().map(wire::entry_len).sum();
+        // The appends before this one take their time, too.
+        let under_way = len + self.pending.iter().map(|sent| sent.len).sum::<usize>();
+        let deadline = Instant::now() + ACK_DEADLINE + extra_time(under_way);
+        let stamp = self.peer.network.confirmations.stamp(request.vote.leader_id.term);
+        let writer = &mut connection.writer;
+        run_copy(len, || writer.push(msg::APPEND, |out| msg::put_append(out, request)))?;
+        tokio::time::timeout_at(deadline, writer.flush())
+            .await
+            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
+        let is_bare = request.entries.is_empty() && self.pending.is_empty();
+        let sent = is_bare.then(Instant::now);
+        self.pending.push_back(Pending { len, stamp, sent, deadline });
+        Ok(())
+    }
+
+    async fn send_next(
+        &mut self,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<(), RpcError> {
+        let Some(mut connection) = self.connection.take() else { return Ok(()) };
+        if self.pending.is_empty() {
+            connection = self.peer.reuse(Some(connection)).await?;
+        }
+        self.send(&mut connection, request).await.map_err(|error| broken(&error))?;
+        self.connection = Some(connection);
+        Ok(())
+    }
+
+    /// Whether more requests can come, and could be sent.
+    fn has_room(&self) -> bool {
+        !self.input_ended && self.pending.len() < WINDOW
+    }
+
+    /// Sends or defers the next request. `None` is the end of the requests.
+    async fn take(
+        &mut self,
+        request: Option<AppendEntriesRequest<TypeConfig>>,
+    ) -> Result<(), RpcError> {
+        self.input_ended = request.is_none();
+        let is_awaited = self.peer.network.applied.are_followers_awaited();
+        match request.and_then(|request| self.deferred.add(request, is_awaited, Instant::now())) {
+            Some(request) => self.send_next(&request).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Sends what was deferred, unless the requests that have come meanwhile defer it further.
+    async fn send_due(&mut self) -> Result<(), RpcError> {
+        while self.has_room()
+            && self.deferred.holds_entries()
+            && let Some(request) = self.input.next().now_or_never()
+        {
+            self.take(request).await?;
+        }
+        match self.deferred.take_due(Instant::now()) {
+            Some(request) => self.send_next(&request).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Notes the answer to the oldest unanswered append.
+    fn note_answer(&mut self, answer: &StreamAppendResult<TypeConfig>) {
+        let Some(Pending { stamp, sent, .. }) = self.pending.pop_front() else { return };
+        let Peer { network, target, .. } = &*self.peer;
+        if let Some(sent) = sent {
+            network.round_trips.note(*target, sent.elapsed());
+        }
+        match answer {
+            Ok(acknowledged) => self.deferred.note_answer(*acknowledged),
+            // The member lacks entries, but accepts this leader.
+            Err(StreamAppendError::Conflict(_)) => {}
+            Err(StreamAppendError::HigherVote(_)) => return,
+        }
+        network.confirmations.note(*target, stamp);
+    }
+
+    /// The next answer. `None` once all requests are sent and answered.
+    async fn advance(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, RpcError> {
+        if self.connection.is_none() {
+            let Some(first) = self.input.next().await else { return Ok(None) };
+            let idle = self.peer.append.take();
+            let mut connection = self.peer.reuse(idle).await?;
+            self.send(&mut connection, &first).await.map_err(|error| broken(&error))?;
+            self.connection = Some(connection);
+        }
+        loop {
+            let due = self.deferred.due();
+            if self.input_ended && self.pending.is_empty() && due.is_none() {
+                return Ok(None);
+            }
+            let takes_requests = self.has_room() && !self.deferred.holds_entries();
+            let Some(Connection { reader, .. }) = &mut self.connection else { return Ok(None) };
+            let late = self.pending.front().map(|sent| sent.deadline);
+            let next = tokio::select! {
+                biased;
+                answer = reader.next(), if !self.pending.is_empty() => Next::Response(answer),
+                request = self.input.next(), if takes_requests => Next::Request(request),
+                () = tokio::time::sleep_until(late.unwrap_or_else(Instant::now)), if late.is_some()
+                    => Next::Late,
+                () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some()
+                    => Next::Due,
+            };
+            match next {
+                Next::Request(request) => self.take(request).await?,
+                Next::Due => self.send_due().await?,
+                Next::Response(Ok(Some((msg::APPENDED, bytes)))) => {
+                    let answer = msg::appended(&bytes).map_err(|error| broken(&error.into()))?;
+                    self.note_answer(&answer);
+                    return Ok(Some(answer));
+                }
+                Next::Response(Ok(Some((kind, _)))) => return Err(broken(&unexpected(kind))),
+                Next::Response(Ok(None)) => {
+                    return Err(broken(&io::ErrorKind::UnexpectedEof.into()));
+                }
+                Next::Response(Err(error)) => return Err(broken(&error)),
+                Next::Late => return Err(unreachable(&io::ErrorKind::TimedOut.into())),
+            }
+        }
+    }
+}
