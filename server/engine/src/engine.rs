@@ -177,6 +177,7 @@ impl Engine {
         if result.is_err() && view.wants_everything() {
             (result, lookups) = self.run_with_everything(row, args, &view, effects);
         }
+        view.end();
         let mut failure = None;
         let reply = match &mut result {
             Ok(reply) => reply,

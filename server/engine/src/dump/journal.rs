@@ -41,6 +41,12 @@ pub struct Changes {
 }
 
 impl Changes {
+    /// Whether it has no memory to free.
+    #[inline]
+    pub(crate) fn owns_nothing(&self) -> bool {
+        self.bytes.capacity() == 0
+    }
+
     /// Adds a call.
     pub fn push(&mut self, call: &Call<'_>) {
         self.count += 1;

@@ -16,9 +16,7 @@ use super::place::{SHARD_BITS, SHARDS};
 use super::side::{Earliest, Side};
 use super::turns::Turns;
 use crate::limits::Limits;
-use crate::record::{
-    Record, Table, iterate, prefetch_elements, prefetch_record, prefetch_slots, prefetch_value,
-};
+use crate::record::{Lines, Record, Table, iterate, prefetch_elements};
 use crate::slots::SLOTS;
 use crate::time::{DbIndex, UnixMillis};
 
@@ -90,16 +88,14 @@ impl Db {
         (0..SHARDS).map(|shard| self.read(shard))
     }
 
-    /// Calls `found` with the likeliest record for each of these hashes. Skips locked shards.
+    /// Calls `found` with each of these hashes and its likeliest record. Skips locked shards.
     #[inline]
-    fn each_candidate(&self, hashes: &[u64], found: impl Fn(&Record)) {
+    fn each_candidate(&self, hashes: &[u64], mut found: impl FnMut(u64, Option<&Record>)) {
         for &hash in hashes {
             if let Some(table) = self.map.shards()[usize::from(Keyspace::shard_of(hash))].try_read()
             {
                 // The first record whose tag fits is nearly always the right one.
-                if let Some((record, _)) = table.get(hash, |_| true) {
-                    found(record);
-                }
+                found(hash, table.get(hash, |_| true).map(|(record, _)| record));
             }
         }
     }
@@ -214,32 +210,47 @@ impl Keyspace {
         self.dbs[db.index()].get()
     }
 
-    /// Prefetches the memory that look-ups of these hashes will read: first the table slots of all,
+    /// Prefetches the memory that look-ups of up to 64 hashes will read: first the table slots of all,
     /// then the records of all, so that the cache misses overlap. Skips locked shards.
     #[inline]
     pub fn prefetch(&self, db: DbIndex, hashes: &[u64]) {
         let Some(db) = self.existing(db) else { return };
         let shards = db.map.shards();
         let table = |hash| shards[usize::from(Self::shard_of(hash))].try_read();
+        let mut lines = Lines::default();
         for &hash in hashes {
             if let Some(table) = table(hash) {
-                prefetch_slots(&table, hash);
+                lines.add_slots(&table, hash);
             }
         }
-        db.each_candidate(hashes, prefetch_record);
+        lines.load_slots();
+        db.each_candidate(hashes, |hash, record| match record {
+            Some(record) => lines.add_record(record),
+            // The key may be about to be created.
+            None => lines.add_flag(db.sides[usize::from(Self::shard_of(hash))].scanning_flag()),
+        });
+        lines.load_records();
     }
 
     /// After [`Keyspace::prefetch`]: also prefetches the small collections at these hashes.
     pub fn prefetch_values(&self, db: DbIndex, hashes: &[u64]) {
         if let Some(db) = self.existing(db) {
-            db.each_candidate(hashes, prefetch_value);
+            let mut lines = Lines::default();
+            db.each_candidate(hashes, |_, record| {
+                record.into_iter().for_each(|it| lines.add_value(it))
+            });
+            lines.load_values();
         }
     }
 
     /// Prefetches these fields or members of the large collection at `key`, unless it is locked.
     pub fn prefetch_elements(&self, db: DbIndex, key: &[u8], elements: &[&[u8]]) {
         if let Some(db) = self.existing(db) {
-            db.each_candidate(&[self.hash(key)], |record| prefetch_elements(record, elements));
+            db.each_candidate(&[self.hash(key)], |_, record| {
+                if let Some(record) = record {
+                    prefetch_elements(record, elements);
+                }
+            });
         }
     }
 

@@ -179,7 +179,12 @@ impl Keyspace {
                 Some(guard) => guard,
                 None => self.wait_for_one(db, *place, mode, host)?,
             };
-            held.shards = Shards::One(HeldShard { place: *place, db, guard });
+            let one = Shards::One(HeldShard { place: *place, db, guard });
+            match std::mem::replace(&mut held.shards, one) {
+                // Saves the call that would find out the same.
+                none @ Shards::None => std::mem::forget(none),
+                others => drop(others),
+            }
         } else if !matches!(plan, Plan::Nothing) {
             *held = self.lock_several(plan, mode, host)?;
         }

@@ -332,6 +332,12 @@ impl Side {
         self.scanning.load(Ordering::Relaxed)
     }
 
+    /// What [`Side::is_scanning`] reads, for prefetching.
+    #[inline]
+    pub(super) fn scanning_flag(&self) -> &AtomicBool {
+        &self.scanning
+    }
+
     pub(super) fn set_scanning(&self, scanning: bool) {
         self.scanning.store(scanning, Ordering::Relaxed);
     }

@@ -205,6 +205,17 @@ impl<'k> View<'k> {
         self.held.everything = None;
     }
 
+    /// Drops the view. Most own nothing once they are released; this saves the calls that would find
+    /// that out.
+    #[inline(always)]
+    pub(crate) fn end(self) {
+        let Self { held: Held { shards, everything }, changes, told, shelf, .. } = self;
+        let is_released = matches!(shards, Shards::None) && everything.is_none();
+        if is_released && changes.owns_nothing() && told.is_none() && shelf.get().is_none() {
+            std::mem::forget((shards, everything, changes, told, shelf));
+        }
+    }
+
     /// The hash of a key.
     #[inline(always)]
     fn hash(&self, key: &[u8]) -> u64 {

@@ -1,6 +1,8 @@
 //! Prefetching: the processor loads memory before it is needed.
 #![allow(unsafe_code)]
 
+use std::sync::atomic::AtomicBool;
+
 use super::{Record, Table, Value};
 use crate::value::Object;
 use crate::value::set::Set;
@@ -9,23 +11,92 @@ use crate::value::sorted_set::{Boxed, SortedSet};
 /// How many records ahead a walk through a table loads.
 const AHEAD: usize = 24;
 
-/// Starts loading the first two cache lines of `record`: its header, key and short value.
-#[inline]
-pub fn prefetch_record(record: &Record) {
-    load(record.address());
-    load(record.address().wrapping_add(64));
+/// Memory that will soon be read. The addresses are collected first and then loaded in one short
+/// loop, because the processor can then translate more of them at the same time.
+#[derive(Debug)]
+pub struct Lines {
+    addresses: [*const u8; Self::LEN],
+    len: usize,
 }
 
-/// Starts loading the beginning of a small collection, where a search in it begins. Reads the record.
-#[inline]
-pub fn prefetch_value(record: &Record) {
-    load(match record.value() {
-        Value::Object(Object::Hash(hash)) => hash.address(),
-        Value::Object(Object::Set(Set::Pack(pack)) | Object::SortedSet(SortedSet::Pack(pack))) => {
-            pack.address()
+impl Default for Lines {
+    #[inline]
+    fn default() -> Self {
+        Self { addresses: [std::ptr::null(); Self::LEN], len: 0 }
+    }
+}
+
+impl Lines {
+    /// Of more addresses, only the last ones are loaded.
+    const LEN: usize = 128;
+
+    #[inline]
+    fn add(&mut self, address: *const u8) {
+        self.addresses[self.len % Self::LEN] = address;
+        self.len += 1;
+    }
+
+    /// Starts loading the lines at these distances from each address, and forgets the addresses.
+    #[inline]
+    fn load<const N: usize>(&mut self, distances: [isize; N]) {
+        for address in &self.addresses[..std::mem::take(&mut self.len).min(Self::LEN)] {
+            distances.iter().for_each(|distance| load(address.wrapping_offset(*distance)));
         }
-        _ => return,
-    });
+    }
+
+    /// Adds where the search for `hash` begins in `table`: the tags, and the slots, which grow
+    /// downwards from them. Reads neither.
+    #[inline]
+    pub fn add_slots(&mut self, table: &Table, hash: u64) {
+        /// Most keys are within this many slots of the first one searched.
+        const REACH: usize = 5;
+        let tags = table.data_end().cast::<u8>().as_ptr().cast_const();
+        let first = hash as usize & (table.buckets() - 1);
+        self.add(tags.wrapping_add(first));
+        self.add(tags.wrapping_sub((first + REACH) * size_of::<Record>()));
+    }
+
+    /// Starts loading the added slots and tags.
+    #[inline]
+    pub fn load_slots(&mut self) {
+        self.load([0, 32]);
+    }
+
+    /// Adds a record. Does not read it.
+    #[inline]
+    pub fn add_record(&mut self, record: &Record) {
+        self.add(record.address());
+    }
+
+    /// Adds a flag instead of a record. Does not read it.
+    #[inline]
+    pub fn add_flag(&mut self, flag: &AtomicBool) {
+        self.add(flag.as_ptr().cast_const().cast());
+    }
+
+    /// Starts loading the first two cache lines of each added record: its header, key and short value.
+    #[inline]
+    pub fn load_records(&mut self) {
+        self.load([0, 64]);
+    }
+
+    /// Adds the beginning of a small collection, where a search in it begins. Reads the record.
+    #[inline]
+    pub fn add_value(&mut self, record: &Record) {
+        self.add(match record.value() {
+            Value::Object(Object::Hash(hash)) => hash.address(),
+            Value::Object(
+                Object::Set(Set::Pack(pack)) | Object::SortedSet(SortedSet::Pack(pack)),
+            ) => pack.address(),
+            _ => return,
+        });
+    }
+
+    /// Starts loading the added collections.
+    #[inline]
+    pub fn load_values(&mut self) {
+        self.load([0]);
+    }
 }
 
 /// Starts loading what searches for these elements will read, if `record` is a large collection.
@@ -41,20 +112,6 @@ pub fn prefetch_elements(record: &Record, elements: &[&[u8]]) {
         }
         _ => {}
     }
-}
-
-/// Starts loading the cache lines of `table` where the search for `hash` begins: the tags, and the
-/// slots, which grow downwards from them. Reads neither.
-#[inline]
-pub fn prefetch_slots(table: &Table, hash: u64) {
-    /// Most keys are within this many slots of the first one searched.
-    const REACH: usize = 5;
-    let tags = table.data_end().cast::<u8>().as_ptr().cast_const();
-    let first = hash as usize & (table.buckets() - 1);
-    let slot_len = size_of::<Record>();
-    load(tags.wrapping_add(first));
-    load(tags.wrapping_sub((first + 1) * slot_len));
-    load(tags.wrapping_sub((first + REACH) * slot_len));
 }
 
 #[inline]
@@ -104,7 +161,8 @@ fn grow(table: &mut Table, hash: impl Fn(&Record) -> u64) {
     let mut rest = Vec::from_iter(full).into_iter();
     while let Some(slot) = rest.next() {
         if let Some((later, _)) = rest.as_slice().get(AHEAD) {
-            prefetch_record(later);
+            load(later.address());
+            load(later.address().wrapping_add(64));
         }
         table.insert(hash(&slot.0), slot, |(record, _)| hash(record));
     }

@@ -10,6 +10,7 @@
 
 mod expiries;
 mod field_set;
+mod setting;
 mod shaped;
 mod table;
 
@@ -339,120 +340,6 @@ impl Hash {
         let live = self.expiries().is_none()
             || !self.is_field_expired(field.text(&mut itoa::Buffer::new()), now);
         live.then_some((field, value))
-    }
-
-    /// Sets these alternating fields and values, and drops expiries of the fields. Returns how many
-    /// are new. [`Hash::remove_expired`] must have been called.
-    pub fn set_all(&mut self, pairs: &[&[u8]], limits: HashLimits) -> usize {
-        if self.stored_len() == 0
-            && pairs.len() / 2 <= limits.entries
-            && pairs.iter().all(|bytes| bytes.len() <= limits.value_len)
-            && let Some(shaped) = Shaped::new(pairs.iter().map(|bytes| Packed::new(bytes)))
-        {
-            self.0 = Form::Boxed(Boxed::Shaped(shaped));
-            return pairs.len() / 2;
-        }
-        self.prepare(pairs, limits);
-        let set = pairs.chunks_exact(2).map(|pair| {
-            let set = self.set(pair[0], pair[1], FieldExpiry::Dropped, limits);
-            usize::from(set == FieldSet::Created)
-        });
-        set.sum()
-    }
-
-    /// Prepares the hash for setting these alternating fields and values. It becomes a table at
-    /// once if one of them is too long or there are too many, as in Redis, which converts before it
-    /// sets the first.
-    pub fn prepare(&mut self, pairs: &[&[u8]], limits: HashLimits) {
-        if let FieldsRef::Table(_) = self.fields() {
-            return;
-        }
-        let mut len = 0usize;
-        let mut fits = pairs.len() / 2 <= limits.entries;
-        for bytes in pairs {
-            fits &= bytes.len() <= limits.value_len;
-            len += bytes.len() + 9;
-        }
-        let pack = match &mut self.0 {
-            Form::Compact(pack) => pack,
-            Form::Boxed(Boxed::Shaped(_)) if fits => return,
-            Form::Boxed(Boxed::Shaped(_)) => return self.convert_to_table(pairs.len() / 2),
-            Form::Boxed(Boxed::Rich(rich)) => match &mut rich.fields {
-                Fields::Compact(pack) => pack,
-                Fields::Table(_) => return,
-            },
-        };
-        if !fits || !pack.has_room_for(len) {
-            self.convert_to_table(pairs.len() / 2);
-        } else if pack.is_empty() {
-            let exact = pairs.iter().map(|bytes| Packed::new(bytes).packed_len()).sum();
-            *pack = Listpack::with_capacity(exact);
-        }
-    }
-
-    #[cold]
-    fn convert_to_table(&mut self, more: usize) {
-        let rich = self.rich();
-        if let Fields::Compact(pack) = &rich.fields {
-            let mut table = Table::with_capacity(pack.len() / 2 + more);
-            let mut entries = pack.iter();
-            while let (Some(field), Some(value)) = (entries.next(), entries.next()) {
-                let (mut field_room, mut value_room) = (itoa::Buffer::new(), itoa::Buffer::new());
-                table.insert(field.text(&mut field_room), value.text(&mut value_room));
-            }
-            rich.fields = Fields::Table(table);
-        }
-    }
-
-    /// Sets a field. [`Hash::remove_expired`] must have been called.
-    pub fn set(
-        &mut self,
-        field: &[u8],
-        value: &[u8],
-        expiry: FieldExpiry,
-        limits: HashLimits,
-    ) -> FieldSet {
-        if let Form::Boxed(Boxed::Rich(rich)) = &mut self.0
-            && expiry == FieldExpiry::Dropped
-        {
-            rich.expiries.set(field, None);
-        }
-        if let Form::Boxed(Boxed::Shaped(shaped)) = &mut self.0
-            && value.len() <= limits.value_len
-            && let Some(index) = shaped.find(field)
-            && shaped.set(index, value)
-        {
-            return FieldSet::Replaced;
-        }
-        self.unshare();
-        let pack = match &mut self.0 {
-            Form::Compact(pack) => pack,
-            Form::Boxed(Boxed::Shaped(_)) => unreachable!("Invariant: the hash has its own names"),
-            Form::Boxed(Boxed::Rich(rich)) => match &mut rich.fields {
-                Fields::Compact(pack) => pack,
-                Fields::Table(table) => return table.insert(field, value),
-            },
-        };
-        if field.len() > limits.value_len
-            || value.len() > limits.value_len
-            || !pack.has_room_for(field.len() + value.len() + 18)
-        {
-            self.convert_to_table(1);
-            return self.set(field, value, expiry, limits);
-        }
-        let field = Packed::new(field);
-        if let Some(index) = pack.find(&field, 0, 2) {
-            pack.replace(index + 1, value);
-            return FieldSet::Replaced;
-        }
-        let value = Packed::new(value);
-        pack.reserve(field.packed_len() + value.packed_len());
-        pack.push_back_packed(&field);
-        pack.push_back_packed(&value);
-        if pack.len() / 2 > limits.entries {
-            self.convert_to_table(0);
-        }
-        FieldSet::Created
     }
 
     /// Removes a field with its expiry. Returns whether it existed.

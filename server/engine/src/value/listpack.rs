@@ -11,6 +11,7 @@
 
 mod entry;
 mod iter;
+mod pairs;
 pub(crate) mod room;
 
 use entry::{BODY_LEN, LONG, decode, len_at, len_before};
@@ -205,13 +206,24 @@ impl Listpack {
     /// The index of the first entry equal to `needle` among `first`, `first + step`, …
     #[must_use]
     pub fn find(&self, needle: &Packed<'_>, first: usize, step: usize) -> Option<usize> {
+        self.find_with_end(needle, first, step).map(|(index, _)| index)
+    }
+
+    /// As [`Listpack::find`], and where the body of that entry ends.
+    #[inline(always)]
+    fn find_with_end(
+        &self,
+        needle: &Packed<'_>,
+        first: usize,
+        step: usize,
+    ) -> Option<(usize, usize)> {
         let bodies = self.bodies();
         let (mut at, mut next) = (0, first);
         for (index, &head) in self.heads().iter().rev().enumerate() {
             let len = len_at(bodies, head, at);
             if index == next {
                 if head == needle.head && needle.is_body(&bodies[at..at + len]) {
-                    return Some(index);
+                    return Some((index, at + len));
                 }
                 next += step;
             }
@@ -388,20 +400,28 @@ impl Listpack {
 
     /// Replaces the entry at `index`, which must exist, by one that is already encoded.
     pub fn replace_packed(&mut self, index: usize, entry: &Packed<'_>) {
+        self.replace_at(index, self.offset(index), entry);
+    }
+
+    /// Replaces entry `index`, whose body begins at `at`.
+    #[inline(always)]
+    fn replace_at(&mut self, index: usize, at: usize, entry: &Packed<'_>) {
         debug_assert!(index < self.len());
         let place = self.head_place(index);
-        let at = self.offset(index);
         let old = len_at(self.bodies(), self.buf[place], at);
         let new = entry.body_len();
+        if new == old {
+            entry.write(&mut self.buf[usize::from(self.front) + at..][..new]);
+            self.buf[place] = entry.head;
+            return;
+        }
         let room = usize::from(self.gap) + old;
         if room < new || room - new > GAP_MAX {
             return self.splice(index, 1, Some(entry), Side::Back);
         }
         let front = usize::from(self.front);
         let (at, end) = (front + at, front + self.bodies_len());
-        if new != old {
-            self.buf.copy_within(at + old..end, at + new);
-        }
+        self.buf.copy_within(at + old..end, at + new);
         entry.write(&mut self.buf[at..at + new]);
         self.buf[place] = entry.head;
         self.gap = gap_of(room - new);

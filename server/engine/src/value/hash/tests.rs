@@ -224,3 +224,26 @@ fn hashes_with_the_same_fields_store_the_names_once() {
 fn a_small_hash_takes_no_more_room_than_its_listpack() {
     assert!(size_of::<Hash>() <= 24, "{}", size_of::<Hash>());
 }
+
+proptest! {
+    #[test]
+    fn one_field_at_a_time_gives_what_the_general_way_gives(
+        sets in vec(("[a-f]|1|300|f{13}", "[a-c]{0,3}|-?[0-9]{1,6}|v{13}"), 1..24),
+        entries in 0usize..9,
+        value_len in 12usize..15,
+    ) {
+        let limits = HashLimits { entries, value_len };
+        let (mut short, mut general) = (Hash::default(), Hash::default());
+        let mut model = BTreeMap::new();
+        for (field, value) in sets {
+            let pair = [field.as_bytes(), value.as_bytes()];
+            let is_new = model.insert(pair[0].to_vec(), pair[1].to_vec()).is_none();
+            prop_assert_eq!(short.set_all(&pair, limits), usize::from(is_new));
+            general.set_any(&pair, limits);
+            prop_assert_eq!(&contents(&short, UnixMillis(0)), &model);
+            prop_assert_eq!(digest(&short), digest(&general));
+            prop_assert_eq!(short.encoding(), general.encoding());
+            prop_assert_eq!(short.memory_len(), general.memory_len());
+        }
+    }
+}
