@@ -56,6 +56,9 @@ fn batches(name: &[u8], value: Option<&[u8]>, count: u64) -> Vec<Vec<u8>> {
                 args.extend([VALUE]);
                 args.extend([&b"key:000000000001"[..], VALUE].repeat(9));
             }
+            if name.eq_ignore_ascii_case(b"hset") {
+                args.push(b"field");
+            }
             args.extend(value);
             request(&args)
         });
@@ -96,12 +99,14 @@ fn batch(c: &mut Criterion) {
             b.iter(|| local.read(reads.next().map_or(b"", Vec::as_slice)));
         });
         // Small collections, which are one step further from the table than strings.
-        local.dispatch(&[b"FLUSHALL"]);
-        let reads = batches(b"SADD", Some(VALUE), count);
-        let mut reads = reads.iter().cycle();
-        group.bench_function("sadd", |b| {
-            b.iter(|| local.read(reads.next().map_or(b"", Vec::as_slice)));
-        });
+        for name in ["sadd", "hset"] {
+            local.dispatch(&[b"FLUSHALL"]);
+            let reads = batches(name.as_bytes(), Some(VALUE), count);
+            let mut reads = reads.iter().cycle();
+            group.bench_function(name, |b| {
+                b.iter(|| local.read(reads.next().map_or(b"", Vec::as_slice)));
+            });
+        }
         group.finish();
     }
 }
