@@ -27,7 +27,7 @@ use super::snapshot::{Loaded, Store};
 use super::state_machine::StateMachine;
 use super::surroundings::Surroundings;
 use super::tasks;
-use super::transport::client::Network;
+use super::transport::peer::Network;
 use super::transport::trunks::Trunks;
 use super::types::{GroupId, TypeConfig};
 use super::versions::Spoken;

@@ -1,7 +1,5 @@
 //! openraft's network: sends requests to other members.
 
-mod appends;
-
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;
@@ -10,7 +8,7 @@ use std::time::Duration;
 use futures_util::{Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
-use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::errors::{ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
@@ -19,18 +17,14 @@ use openraft::raft::{
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use tokio::time::Instant;
 
-use super::super::applied::Applied;
-use super::super::confirmations::Confirmations;
-use super::super::peers::{Addresses, RoundTrips};
 use super::super::snapshot::SnapshotFile;
-use super::super::types::{GroupId, Leader, Member, NodeId, TypeConfig, Vote};
-use super::super::versions::{OURS, Spoken};
+use super::super::types::{Leader, Member, NodeId, TypeConfig, Vote};
 use super::super::wire;
-use super::frame::Connection;
-use super::handshake::{Hello, Purpose};
+use super::appends::Appends;
+use super::handshake::Purpose;
 use super::message as msg;
-use super::trunks::{Traffic, Trunks};
-use appends::Appends;
+use super::peer::{Network, Peer, RpcError, broken, unexpected};
+use super::trunks::Traffic;
 
 /// A snapshot is sent in parts of this many bytes.
 const SNAPSHOT_STEP: usize = 1 << 20;
@@ -39,43 +33,7 @@ const SNAPSHOT_STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the other member to install a snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
-type RpcError = RPCError<TypeConfig>;
 type Snapshot = openraft::storage::Snapshot<Leader, NodeId, Member, SnapshotFile>;
-
-/// Creates the connections to members.
-#[derive(Debug, Clone)]
-pub(crate) struct Network {
-    /// Opens them.
-    pub trunks: Arc<Trunks>,
-    /// The cluster's id.
-    pub cluster: u64,
-    /// The Raft group.
-    pub group: GroupId,
-    /// This node's id.
-    pub id: NodeId,
-    /// Where the members are now.
-    pub addresses: Addresses,
-    /// Counts how long answers of members take.
-    pub round_trips: RoundTrips,
-    /// Learns the version in which this node talks with each member.
-    pub spoken: Spoken,
-    /// Knows the version of the log's entries.
-    pub applied: Arc<Applied>,
-    /// Learns which appends the members have answered.
-    pub confirmations: Arc<Confirmations>,
-}
-
-/// A member, as used by one of openraft's tasks.
-#[derive(Debug)]
-pub(crate) struct Peer {
-    network: Arc<Network>,
-    target: NodeId,
-    addr: String,
-    /// What its appends are: entries, or heartbeats.
-    traffic: Traffic,
-    append: Option<Connection>,
-    control: Option<Connection>,
-}
 
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Peer;
@@ -93,77 +51,6 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_heartbeat_client(&mut self, target: NodeId, node: &Member) -> Peer {
         Peer { traffic: Traffic::Urgent, ..self.new_client(target, node).await }
-    }
-}
-
-fn unreachable(error: &io::Error) -> RpcError {
-    RPCError::Unreachable(Unreachable::new(error))
-}
-
-fn broken(error: &io::Error) -> RpcError {
-    RPCError::Network(NetworkError::new(error))
-}
-
-fn unexpected(kind: u8) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("an answer of kind {kind}"))
-}
-
-impl Peer {
-    async fn open(&self, purpose: Purpose) -> io::Result<Connection> {
-        let hello = Hello {
-            purpose,
-            cluster: self.network.cluster,
-            group: self.network.group,
-            from: self.network.id,
-            to: self.target,
-            versions: OURS.since(self.network.applied.protocol()),
-        };
-        let Network { trunks, spoken, .. } = &*self.network;
-        let traffic = if purpose == Purpose::Append { self.traffic } else { Traffic::Urgent };
-        // openraft keeps a peer when only its address changes.
-        let moved = self.network.addresses.of(self.target);
-        let addr = moved.as_deref().unwrap_or(&self.addr);
-        let connection = Box::pin(trunks.open(addr, &hello, traffic)).await?;
-        spoken.note(self.target, connection.version);
-        Ok(connection)
-    }
-
-    /// Returns an idle connection for appends, or opens one. One from the time when there was only
-    /// one group is replaced by a channel.
-    async fn reuse(&self, idle: Option<Connection>) -> Result<Connection, RpcError> {
-        match idle.filter(|idle| idle.is_channel() == self.network.trunks.are_used()) {
-            Some(connection) => Ok(connection),
-            None => self.open(Purpose::Append).await.map_err(|error| unreachable(&error)),
-        }
-    }
-
-    /// Sends a request over the persistent control connection and waits for the answer.
-    async fn ask<T>(
-        &mut self,
-        kind: u8,
-        answer_kind: u8,
-        within: Duration,
-        body: impl FnOnce(&mut Vec<u8>),
-        read: impl FnOnce(&[u8]) -> Result<T, wire::Malformed>,
-    ) -> Result<T, RpcError> {
-        let talk = async {
-            let mut connection = match self.control.take() {
-                Some(connection) => connection,
-                None => self.open(Purpose::Control).await?,
-            };
-            let (got, bytes) = connection.ask(kind, body).await?;
-            if got != answer_kind {
-                return Err(unexpected(got));
-            }
-            let answer = read(&bytes)?;
-            self.control = Some(connection);
-            Ok(answer)
-        };
-        match tokio::time::timeout(within, talk).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(error)) => Err(unreachable(&error)),
-            Err(_) => Err(unreachable(&io::ErrorKind::TimedOut.into())),
-        }
     }
 }
 

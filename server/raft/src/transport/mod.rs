@@ -5,6 +5,7 @@
 //! follow ([`frame`]). Heartbeats, votes, replication and snapshots use separate connections, so
 //! that none waits for another (`client`, [`server`]). Several groups share theirs (`trunks`).
 
+mod appends;
 mod channel;
 pub(crate) mod client;
 mod deferred;
@@ -12,6 +13,7 @@ pub mod frame;
 pub mod handshake;
 pub mod links;
 pub mod message;
+pub(crate) mod peer;
 pub mod server;
 pub mod socket;
 pub(crate) mod trunks;

@@ -14,7 +14,7 @@ use openraft::OptionalSend;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use tokio::time::Instant;
 
-use super::{Peer, RpcError, broken, unexpected, unreachable};
+use super::peer::{Peer, RpcError, broken, unexpected, unreachable};
 use crate::confirmations::Stamp;
 use crate::threads::run_copy;
 use crate::transport::deferred::Deferred;

@@ -1,0 +1,125 @@
+//! Another member, and the connections to it.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::errors::{NetworkError, RPCError, Unreachable};
+
+use super::frame::Connection;
+use super::handshake::{Hello, Purpose};
+use super::trunks::{Traffic, Trunks};
+use crate::applied::Applied;
+use crate::confirmations::Confirmations;
+use crate::peers::{Addresses, RoundTrips};
+use crate::types::{GroupId, NodeId, TypeConfig};
+use crate::versions::{OURS, Spoken};
+use crate::wire;
+
+pub(super) type RpcError = RPCError<TypeConfig>;
+
+/// Creates the connections to members.
+#[derive(Debug, Clone)]
+pub(crate) struct Network {
+    /// Opens them.
+    pub trunks: Arc<Trunks>,
+    /// The cluster's id.
+    pub cluster: u64,
+    /// The Raft group.
+    pub group: GroupId,
+    /// This node's id.
+    pub id: NodeId,
+    /// Where the members are now.
+    pub addresses: Addresses,
+    /// Counts how long answers of members take.
+    pub round_trips: RoundTrips,
+    /// Learns the version in which this node talks with each member.
+    pub spoken: Spoken,
+    /// Knows the version of the log's entries.
+    pub applied: Arc<Applied>,
+    /// Learns which appends the members have answered.
+    pub confirmations: Arc<Confirmations>,
+}
+
+/// A member, as used by one of openraft's tasks.
+#[derive(Debug)]
+pub(crate) struct Peer {
+    pub(super) network: Arc<Network>,
+    pub(super) target: NodeId,
+    pub(super) addr: String,
+    /// What its appends are: entries, or heartbeats.
+    pub(super) traffic: Traffic,
+    pub(super) append: Option<Connection>,
+    pub(super) control: Option<Connection>,
+}
+
+pub(super) fn unreachable(error: &io::Error) -> RpcError {
+    RPCError::Unreachable(Unreachable::new(error))
+}
+
+pub(super) fn broken(error: &io::Error) -> RpcError {
+    RPCError::Network(NetworkError::new(error))
+}
+
+pub(super) fn unexpected(kind: u8) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("an answer of kind {kind}"))
+}
+
+impl Peer {
+    pub(super) async fn open(&self, purpose: Purpose) -> io::Result<Connection> {
+        let hello = Hello {
+            purpose,
+            cluster: self.network.cluster,
+            group: self.network.group,
+            from: self.network.id,
+            to: self.target,
+            versions: OURS.since(self.network.applied.protocol()),
+        };
+        let Network { trunks, spoken, .. } = &*self.network;
+        let traffic = if purpose == Purpose::Append { self.traffic } else { Traffic::Urgent };
+        // openraft keeps a peer when only its address changes.
+        let moved = self.network.addresses.of(self.target);
+        let addr = moved.as_deref().unwrap_or(&self.addr);
+        let connection = Box::pin(trunks.open(addr, &hello, traffic)).await?;
+        spoken.note(self.target, connection.version);
+        Ok(connection)
+    }
+
+    /// Returns an idle connection for appends, or opens one. One from the time when there was only
+    /// one group is replaced by a channel.
+    pub(super) async fn reuse(&self, idle: Option<Connection>) -> Result<Connection, RpcError> {
+        match idle.filter(|idle| idle.is_channel() == self.network.trunks.are_used()) {
+            Some(connection) => Ok(connection),
+            None => self.open(Purpose::Append).await.map_err(|error| unreachable(&error)),
+        }
+    }
+
+    /// Sends a request over the persistent control connection and waits for the answer.
+    pub(super) async fn ask<T>(
+        &mut self,
+        kind: u8,
+        answer_kind: u8,
+        within: Duration,
+        body: impl FnOnce(&mut Vec<u8>),
+        read: impl FnOnce(&[u8]) -> Result<T, wire::Malformed>,
+    ) -> Result<T, RpcError> {
+        let talk = async {
+            let mut connection = match self.control.take() {
+                Some(connection) => connection,
+                None => self.open(Purpose::Control).await?,
+            };
+            let (got, bytes) = connection.ask(kind, body).await?;
+            if got != answer_kind {
+                return Err(unexpected(got));
+            }
+            let answer = read(&bytes)?;
+            self.control = Some(connection);
+            Ok(answer)
+        };
+        match tokio::time::timeout(within, talk).await {
+            Ok(Ok(answer)) => Ok(answer),
+            Ok(Err(error)) => Err(unreachable(&error)),
+            Err(_) => Err(unreachable(&io::ErrorKind::TimedOut.into())),
+        }
+    }
+}
