@@ -1,9 +1,11 @@
 //! Decides how many clients the writer waits for before its next sync, under `appendfsync always`.
 //!
-//! On a fast disk, syncs in a row serve few clients each, and take processor time from them. It can pay
-//! to wait for a third of the clients: the others are then served while the records of these are synced.
-//! But it only delays clients that send at a rate of their own. So the writer tries the other way from
-//! time to time, and waits only while more gets done by it.
+//! Syncs in a row serve few clients each, and take processor time from them. So the writer waits a moment
+//! for nearly as many clients as were waiting at the end of the last sync. A lone client never waits.
+//!
+//! With many clients it can pay to wait longer, for a third of them: the others are then served while the
+//! records of these are synced. But that only delays clients that send at a rate of their own. So the
+//! writer tries the other way from time to time, and waits for a third only while more gets done by it.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -23,10 +25,11 @@ const GAIN_BOUNDS: (f64, f64) = (0.8, 1.25);
 const SAME_LOAD_MIN: f64 = 0.6;
 /// Fewer clients would only wait for one another.
 const CROWD: usize = 16;
-/// The longest wait for a group of clients.
+/// The longest wait for a third of the clients.
 const PATIENCE: Duration = Duration::from_millis(1);
-/// After a sync slower than this, the disk is the limit.
-const SLOW_SYNC: Duration = Duration::from_micros(400);
+/// Clients that a sync has released need about this long to come back. The writer waits less for them on
+/// a very fast disk, where another sync costs little, and longer on a slow one.
+const RETURN: Duration = Duration::from_micros(300);
 
 /// What the writer knows of its clients.
 #[derive(Debug)]
@@ -82,8 +85,8 @@ impl Gather {
         if now - self.began >= WINDOW {
             self.end_window(now);
         }
-        // On a slow disk one group of nearly all clients is better than two that take turns.
-        let nearly_all = (sync_took > SLOW_SYNC).then(|| (waited - waited / 4, sync_took / 4));
+        let patience = RETURN.clamp(sync_took / 4, sync_took * 2);
+        let nearly_all = (waited > 1).then_some((waited - waited / 4, patience));
         self.group.map(|group| (group, PATIENCE)).or(nearly_all)
     }
 
@@ -126,7 +129,7 @@ mod tests {
             let replies = if gather.group.is_some() { with } else { without };
             let replies = replies + hasher.hash_one(window) % (noise + 1);
             (0..replies).for_each(|nth| gather.note_reply(nth % clients));
-            gather.goal(1, SLOW_SYNC / 4, gather.began + WINDOW).is_some()
+            gather.goal(1, RETURN, gather.began + WINDOW).is_some()
         };
         (0..600).filter(waits).count() / 6
     }
@@ -146,11 +149,20 @@ mod tests {
     }
 
     #[test]
-    fn few_or_slow_clients_never_wait_on_a_fast_disk() {
+    fn the_writer_never_waits_for_a_third_of_few_or_slow_clients() {
         let mut gather = Gather::new(Instant::now());
         play(&mut gather, 64, (1000, 1250), 0);
         assert_eq!(play(&mut gather, 8, (1000, 1250), 0), 0);
         assert_eq!(play(&mut gather, 1000, (1000, 1250), 0), 0);
-        assert_eq!(gather.goal(8, SLOW_SYNC * 4, gather.began), Some((6, SLOW_SYNC)));
+    }
+
+    #[test]
+    fn it_waits_for_the_clients_of_the_last_sync_as_long_as_another_sync_would_cost() {
+        let (mut gather, us) = (Gather::new(Instant::now()), Duration::from_micros);
+        let mut goal = |waited, took_us| gather.goal(waited, us(took_us), gather.began);
+        assert_eq!(goal(1, 200), None);
+        assert_eq!(goal(2, 200), Some((2, RETURN)));
+        assert_eq!(goal(8, 20), Some((6, us(40))));
+        assert_eq!(goal(8, 8000), Some((6, us(2000))));
     }
 }
