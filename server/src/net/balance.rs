@@ -4,7 +4,8 @@
 //! clients get more done than just before. If the threads were busy, they also win if a command
 //! costs no more than before, because clients then wait less. One short trial can err, so the number
 //! changes only after several wins in a row. After a loss the next trial is later, and later each
-//! time. If the load would fit on fewer threads, one less is used.
+//! time. If the load would fit on fewer threads, one less is used. A pause in the load changes
+//! nothing: the next burst is probably like the last.
 //!
 //! The last free processor is different, because clients on the same machine and the kernel need it.
 //! Only more commands justify a thread there, and from time to time one thread less is tried,
@@ -17,6 +18,8 @@ const BUSY: f64 = 0.8;
 const LOADED: f64 = 0.5;
 /// Below this share of their time, threads could serve their clients with one thread less.
 const IDLE: f64 = 0.6;
+/// Below this share there is no load, and so nothing to learn about the next one.
+const NO_LOAD: f64 = 0.02;
 /// A trial has no result if the threads are busy for less than this part of the time before it: the load
 /// has ended.
 const ENDED: f64 = 0.1;
@@ -33,10 +36,13 @@ const WINS_MIN: (u32, u32) = (3, 2);
 const GAIN_MIN: f64 = 1.1;
 /// … or the threads' time per command at most by this one.
 const COST_MAX: f64 = 1.03;
-/// A thread on the last free processor stays while it increases the commands by this factor.
-const GAIN_KEPT_MIN: f64 = 1.15;
+/// A thread on the last free processor stays while it adds this part of an even share of the commands:
+/// 2.5 % of them if there are two threads. That is far below `GAIN_MIN`, so that chance seldom undoes a gain.
+const SHARE_KEPT_MIN: f64 = 0.05;
 /// Rounds between the first lost trial and the next.
 const PAUSE_ROUNDS: u32 = 4;
+/// A loss that follows a win divides the pause by this.
+const NEARLY_WON_SOONER: u32 = 4;
 /// Later pauses grow to a round for each client, because a trial moves them, within these bounds.
 const LONGEST_PAUSE_ROUNDS: (usize, usize) = (40, 1200);
 
@@ -158,16 +164,19 @@ impl Balance {
             Some(trial) => self.go_on_with(trial, work),
             None => self.decide(work, &shares),
         }
-        self.has_strays = shares[self.used..].iter().any(|share| *share > 0.02);
+        self.has_strays = shares[self.used..].iter().any(|share| *share > NO_LOAD);
         self.used
     }
 
     fn decide(&mut self, work: Work, shares: &[f64]) {
         let used = &shares[..self.used];
         self.loaded_rounds = if work.busy() > LOADED { self.loaded_rounds + 1 } else { 0 };
+        self.pause.0 = self.pause.0.saturating_sub(1);
+        if work.busy() < NO_LOAD {
+            return;
+        }
         let fits = used.iter().sum::<f64>() < (self.used - 1) as f64 * IDLE;
         self.idle_rounds = if fits { self.idle_rounds + 1 } else { 0 };
-        self.pause.0 = self.pause.0.saturating_sub(1);
         if self.idle_rounds >= IDLE_ROUNDS {
             self.used -= 1;
             self.idle_rounds = 0;
@@ -210,6 +219,10 @@ impl Balance {
         }
         self.used = trial.before;
         if self.wins.1 == 0 {
+            if wins_before > 0 {
+                // The load may have changed, and the loss may have been the chance result.
+                self.pause.1 = self.pause.1.div_ceil(NEARLY_WON_SOONER).max(PAUSE_ROUNDS);
+            }
             let longest = self.last.clients.clamp(LONGEST_PAUSE_ROUNDS.0, LONGEST_PAUSE_ROUNDS.1);
             self.pause = (self.pause.1, (self.pause.1 * 2).min(longest as u32));
         }
@@ -218,8 +231,7 @@ impl Balance {
     /// Whether the threads in use now did better than those before.
     fn has_won(&self, Trial { before, work, sum: tried, .. }: &Trial) -> bool {
         if self.used < *before {
-            // With many threads, the last one can add no more than its share.
-            let gain_min = 1.0 + (GAIN_KEPT_MIN - 1.0) / *before as f64;
+            let gain_min = 1.0 + SHARE_KEPT_MIN / *before as f64;
             return work.rate() <= tried.rate() * gain_min;
         }
         let were_busy = work.busy() > BUSY * *before as f64;
@@ -265,27 +277,26 @@ mod tests {
 
         /// `offered` gets the number of threads.
         fn play_with(&mut self, offered: impl Fn(usize) -> u64, seconds: usize) -> Vec<usize> {
-            let tick = |_| {
-                let used = self.balance.used;
-                let most = if used == 1 {
-                    self.each
-                } else {
-                    (self.each * used as u64).min(self.together)
-                };
-                let done = offered(used).min(most);
-                let chance = BuildHasherDefault::<DefaultHasher>::default()
-                    .hash_one(self.load.now_us / 50_000);
-                self.load.now_us += 10_000;
-                self.load.commands += done / 100 * (100 - chance % (self.noise + 1)) / 100;
-                for busy_us in &mut self.load.busy_us[..used] {
-                    *busy_us += 10_000 * done / most;
-                }
-                if self.balance.is_on_trial() || self.load.now_us.is_multiple_of(100_000) {
-                    self.balance.follow(self.load.clone());
-                }
-                used
-            };
-            (0..seconds * 100).map(tick).collect()
+            (0..seconds * 100).map(|_| self.tick(&offered)).collect()
+        }
+
+        /// Plays 10 ms.
+        fn tick(&mut self, offered: impl Fn(usize) -> u64) -> usize {
+            let used = self.balance.used;
+            let most =
+                if used == 1 { self.each } else { (self.each * used as u64).min(self.together) };
+            let done = offered(used).min(most);
+            let chance =
+                BuildHasherDefault::<DefaultHasher>::default().hash_one(self.load.now_us / 50_000);
+            self.load.now_us += 10_000;
+            self.load.commands += done / 100 * (100 - chance % (self.noise + 1)) / 100;
+            for busy_us in &mut self.load.busy_us[..used] {
+                *busy_us += 10_000 * done / most;
+            }
+            if self.balance.is_on_trial() || self.load.now_us.is_multiple_of(100_000) {
+                self.balance.follow(self.load.clone());
+            }
+            used
         }
     }
 
@@ -306,7 +317,8 @@ mod tests {
         let mut machine = Machine::new(8, 100_000, u64::MAX);
         assert_eq!(machine.play(u64::MAX, 2).last(), Some(&8));
         assert_eq!(machine.play(140_000, 20).last(), Some(&3));
-        assert_eq!(machine.play(0, 10).last(), Some(&1));
+        assert_eq!(machine.play(0, 10).last(), Some(&3), "the next burst finds its threads");
+        assert_eq!(machine.play(10_000, 10).last(), Some(&1));
     }
 
     #[test]
@@ -323,7 +335,7 @@ mod tests {
         assert!(share(&machine.play(95_000, 60), 2) < 0.03);
         assert!(share(&machine.play(u64::MAX, 100), 2) > 0.9);
         // Now the clients meet on one key.
-        machine.together = 105_000;
+        machine.together = 102_000;
         assert!(share(&machine.play(u64::MAX, 100), 2) < 0.1);
     }
 
@@ -334,6 +346,30 @@ mod tests {
         assert!(share(&machine.play(65_000, 600), 2) < 0.03, "single trials are won by chance");
         let offered = |threads| if threads == 1 { 65_000 } else { 85_000 };
         assert!(share(&machine.play_with(offered, 600), 2) > 0.9);
+    }
+
+    #[test]
+    fn a_loss_after_a_win_is_soon_followed_by_another_trial() {
+        let mut machine = Machine::of_two_processors();
+        machine.play(65_000, 60);
+        let (_, longest) = machine.balance.pause;
+        while machine.balance.wins.1 == 0 {
+            machine.tick(|threads| if threads == 1 { 65_000 } else { 85_000 });
+        }
+        while machine.balance.wins.1 > 0 {
+            machine.tick(|_| 65_000);
+        }
+        assert_eq!((longest, machine.balance.pause.0), (40, 10));
+    }
+
+    #[test]
+    fn a_small_gain_keeps_a_thread_but_adds_none() {
+        let mut machine = Machine::of_two_processors();
+        let offered = |threads| if threads == 1 { 65_000 } else { 68_000 };
+        assert!(share(&machine.play_with(offered, 60), 2) < 0.03);
+        machine.play(u64::MAX, 10);
+        machine.together = 100_000;
+        assert!(share(&machine.play_with(offered, 60), 2) > 0.9);
     }
 
     #[test]

@@ -196,6 +196,8 @@ mod tests {
             }
         }
         // The time in which a worker stood by is no work.
-        assert!(Duration::from_micros(workers.busy_us()) < began.elapsed() * 2 - STEP * 20);
+        let (busy, metrics) = (Duration::from_micros(workers.busy_us()), runtime.metrics());
+        let awake: Duration = (0..WORKERS).map(|at| metrics.worker_total_busy_duration(at)).sum();
+        assert!(busy <= awake.saturating_sub(STEP * 20), "{busy:?} of {awake:?}");
     }
 }
