@@ -59,6 +59,9 @@ fn batches(name: &[u8], value: Option<&[u8]>, count: u64) -> Vec<Vec<u8>> {
             if name.eq_ignore_ascii_case(b"hset") {
                 args.push(b"field");
             }
+            if name.eq_ignore_ascii_case(b"zadd") {
+                args.push(b"1");
+            }
             args.extend(value);
             request(&args)
         });
@@ -99,7 +102,7 @@ fn batch(c: &mut Criterion) {
             b.iter(|| local.read(reads.next().map_or(b"", Vec::as_slice)));
         });
         // Small collections, which are one step further from the table than strings.
-        for name in ["sadd", "hset"] {
+        for name in ["sadd", "hset", "zadd"] {
             local.dispatch(&[b"FLUSHALL"]);
             let reads = batches(name.as_bytes(), Some(VALUE), count);
             let mut reads = reads.iter().cycle();

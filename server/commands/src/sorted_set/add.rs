@@ -192,9 +192,44 @@ fn add_new(
     Ok(tally)
 }
 
+/// Does what [`add`] does for one element without options, which is the most frequent form.
+fn add_one(
+    view: &mut View<'_>,
+    key: &[u8],
+    (score, member): (f64, &[u8]),
+    effects: &mut Effects,
+) -> CommandResult {
+    let limits = view.limits();
+    let upsert = |set: &mut SortedSet| {
+        set.expect(1, limits);
+        set.upsert(member, score, limits, |before| (before != score).then_some(score))
+    };
+    let done = edit_sorted_set(view, key, effects, |set| {
+        let done = upsert(set);
+        Ok(if done == Upsert::Kept { Edit::Declined(done) } else { Edit::Made(done) })
+    })?;
+    let done = done.unwrap_or_else(|| {
+        let mut set = SortedSet::default();
+        let done = upsert(&mut set);
+        view.set_object(key, Object::SortedSet(set), None, effects);
+        done
+    });
+    if done != Upsert::Kept {
+        effects.event(EventClass::SORTED_SET, "zadd", view.db(), key);
+        effects.changed(1);
+    }
+    Ok(Reply::flag(done == Upsert::Added))
+}
+
 /// `ZADD key [NX|XX] [GT|LT] [CH] [INCR] score member [score member ...]`: the number of new
 /// members; with CH, of new or changed ones; with INCR, the score or nil. O(log N) per member.
 pub(crate) fn zadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
+    // No option can be read as a score.
+    if let [_, key, score, member] = *args
+        && let Some(score) = parse_f64(score)
+    {
+        return add_one(view, key, (score, member), effects);
+    }
     add(view, args, effects, false)
 }
 

@@ -53,6 +53,31 @@ fn zadd_minds_its_options() {
 }
 
 #[test]
+fn zadd_of_one_element_does_what_the_general_form_does() {
+    let (mut short, mut general) = (Bench::new(), Bench::new());
+    let long = "m".repeat(100);
+    let members = ["a", "7", "b", "a", long.as_str(), "7", "c"];
+    for (key, members) in [("small", &members[..4]), ("grows", &members), ("large", &members[4..])]
+    {
+        for score in ["1", "1", "-0", "0", "2.5", "1e300", "-inf", "nan", "x"] {
+            for member in members {
+                // To give the element twice changes nothing, but takes the general way.
+                let line = format!("zadd {key} {score} {member}");
+                let twice = format!("{line} {score} {member}");
+                assert_eq!(short.show(&line), general.show(&twice), "{line}");
+                assert_eq!(short.events(), general.events(), "{line}");
+                assert_eq!(short.effects.changes, general.effects.changes, "{line}");
+                for look in
+                    [format!("zrange {key} 0 -1 withscores"), format!("object encoding {key}")]
+                {
+                    assert_eq!(short.show(&look), general.show(&look), "{line}");
+                }
+            }
+        }
+    }
+}
+
+#[test]
 fn scores_ranks_and_counts() {
     let mut bench = Bench::new();
     bench.check(&[

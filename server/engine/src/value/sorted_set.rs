@@ -150,6 +150,7 @@ impl SortedSet {
     }
 
     /// Prepares the set for `count` new members.
+    #[inline]
     pub fn expect(&mut self, count: usize, limits: &Limits) {
         if let Self::Boxed(Boxed::Mortal(mortal)) = self {
             return mortal.change(|set| set.expect(count, limits));

@@ -189,18 +189,24 @@ impl View<'_> {
         expires_at: Option<UnixMillis>,
         effects: &mut Effects,
     ) {
-        self.put(Record::object(key, object, expires_at), effects);
+        self.put_at(self.hash(key), Record::object(key, object, expires_at), effects);
     }
 
     /// Stores a record, whatever its key was before.
-    pub fn put(&mut self, mut record: Record, effects: &mut Effects) {
-        let hash = self.keyspace.hash(record.key());
+    pub fn put(&mut self, record: Record, effects: &mut Effects) {
+        self.put_at(self.keyspace.hash(record.key()), record, effects);
+    }
+
+    fn put_at(&mut self, hash: u64, mut record: Record, effects: &mut Effects) {
         let (context, uses) = (self.context, self.uses());
         self.wrote = true;
-        self.remove_if_expired(record.key(), hash, effects);
         let shard = self.shard_mut(hash);
         let table = shard.guard.table_mut();
         if let Some((place, _)) = table.get_mut(hash, |(old, _)| old.key() == record.key()) {
+            if place.is_expired(context.now) {
+                self.remove_expired(record.key(), hash, effects);
+                return self.insert_new(hash, record, effects);
+            }
             record.set_version(context.sequence);
             record.touch(uses.after(place.access()));
             let (before, after) = (place.expires_at(), record.expires_at());

@@ -1,6 +1,7 @@
 //! Entries in pairs, such as the fields and values of a small hash.
 
-use super::{Listpack, Packed, gap_of};
+use super::entry::{decode, len_at};
+use super::{Entry, Listpack, Packed, gap_of};
 
 impl Listpack {
     /// A sequence of two entries, which must fit the limits of the format.
@@ -16,6 +17,15 @@ impl Listpack {
         second.write(&mut rest[..second.body_len()]);
         (pack.count, pack.gap) = (2, gap_of(pack.buf.len() - len));
         pack
+    }
+
+    /// Takes the entries as pairs. Returns the index of the one that is `first`, and its second.
+    #[inline]
+    #[must_use]
+    pub fn find_pair(&self, first: &Packed<'_>) -> Option<(usize, Entry<'_>)> {
+        let (index, at) = self.find_with_end(first, 0, 2)?;
+        let (bodies, head) = (self.bodies(), self.buf[self.head_place(index + 1)]);
+        Some((index, decode(head, &bodies[at..][..len_at(bodies, head, at)])))
     }
 
     /// Takes the entries as pairs, and replaces the second of the pair that begins with `first`.

@@ -56,10 +56,9 @@ pub(super) fn score_of(entry: Entry<'_>) -> f64 {
 }
 
 /// The index of the member's entry, and its score.
+#[inline]
 pub(super) fn find(pack: &Listpack, member: &[u8]) -> Option<(usize, f64)> {
-    let index = pack.find(&Packed::new(member), 0, 2)?;
-    let score = pack.get(index + 1).map(score_of)?;
-    Some((index, score))
+    pack.find_pair(&Packed::new(member)).map(|(index, score)| (index, score_of(score)))
 }
 
 /// The elements in order.
@@ -86,8 +85,14 @@ pub(super) fn rank(pack: &Listpack, bound: Bound<'_>) -> usize {
 
 /// Adds an element that does not exist.
 pub(super) fn insert(pack: &mut Listpack, member: &[u8], score: f64) {
+    let encoded = PackedScore::new(score);
+    let (first, second) = (Packed::new(member), encoded.packed());
+    if pack.memory_len() == 0 {
+        *pack = Listpack::pair(&first, &second);
+        return;
+    }
     let index = 2 * rank(pack, Bound::Element(score, member));
-    let score = PackedScore::new(score);
-    pack.insert(index, member);
-    pack.insert_packed(index + 1, &score.packed());
+    pack.reserve(first.packed_len() + second.packed_len());
+    pack.insert_packed(index, &first);
+    pack.insert_packed(index + 1, &second);
 }
