@@ -16,9 +16,10 @@ use super::place::{SHARD_BITS, SHARDS};
 use super::side::{Earliest, Side};
 use super::turns::Turns;
 use crate::limits::Limits;
-use crate::record::{Lines, Record, Table, iterate, prefetch_elements};
+use crate::record::{Lines, Record, Table, iterate};
 use crate::slots::SLOTS;
 use crate::time::{DbIndex, UnixMillis};
+use crate::value::search::SearchStep;
 
 /// All databases of a node.
 pub struct Keyspace {
@@ -216,14 +217,16 @@ impl Keyspace {
     pub fn prefetch(&self, db: DbIndex, hashes: &[u64]) {
         let Some(db) = self.existing(db) else { return };
         let shards = db.map.shards();
-        let table = |hash| shards[usize::from(Self::shard_of(hash))].try_read();
+        let shard = |hash| &shards[usize::from(Self::shard_of(hash))];
+        // A lock that another processor took last is a miss, too, and locking waits for it.
+        hashes.iter().for_each(|hash| Lines::load_now(shard(*hash)));
         let mut lines = Lines::default();
         for &hash in hashes {
-            if let Some(table) = table(hash) {
+            if let Some(table) = shard(hash).try_read() {
                 lines.add_slots(&table, hash);
             }
         }
-        lines.load_slots();
+        lines.load_lines();
         db.each_candidate(hashes, |hash, record| match record {
             Some(record) => lines.add_record(record),
             // The key may be about to be created.
@@ -239,18 +242,24 @@ impl Keyspace {
             db.each_candidate(hashes, |_, record| {
                 record.into_iter().for_each(|it| lines.add_value(it))
             });
-            lines.load_values();
+            lines.load_lines();
         }
     }
 
-    /// Prefetches these fields or members of the large collection at `key`, unless it is locked.
+    /// Prefetches up to 64 fields or members of the large collection at `key`, unless it is locked
+    /// for long. The lock is not held while the memory is loaded, because other workers wait for it.
     pub fn prefetch_elements(&self, db: DbIndex, key: &[u8], elements: &[&[u8]]) {
-        if let Some(db) = self.existing(db) {
-            db.each_candidate(&[self.hash(key)], |_, record| {
-                if let Some(record) = record {
-                    prefetch_elements(record, elements);
-                }
+        /// Enough for a gap between two commands of another worker.
+        const ATTEMPTS: usize = 64;
+        let (Some(db), hash) = (self.existing(db), self.hash(key)) else { return };
+        let shard = &db.map.shards()[usize::from(Self::shard_of(hash))];
+        let attempt = |_| shard.try_read().ok_or_else(std::hint::spin_loop).ok();
+        let (mut lines, mut next) = (Lines::default(), Some(SearchStep::Slots));
+        while let Some(step) = next {
+            next = (0..ATTEMPTS).find_map(attempt).and_then(|table| {
+                lines.add_elements(&table.get(hash, |_| true)?.0, elements, step)
             });
+            lines.load_lines();
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use super::{Record, Table, Value};
 use crate::value::Object;
+use crate::value::search::{SearchStep, first_read};
 use crate::value::set::Set;
 use crate::value::sorted_set::{Boxed, SortedSet};
 
@@ -28,7 +29,7 @@ impl Default for Lines {
 
 impl Lines {
     /// Of more addresses, only the last ones are loaded.
-    const LEN: usize = 128;
+    const LEN: usize = 256;
 
     #[inline]
     fn add(&mut self, address: *const u8) {
@@ -44,22 +45,16 @@ impl Lines {
         }
     }
 
-    /// Adds where the search for `hash` begins in `table`: the tags, and the slots, which grow
-    /// downwards from them. Reads neither.
+    /// Starts loading a value at once. Does not read it.
     #[inline]
-    pub fn add_slots(&mut self, table: &Table, hash: u64) {
-        /// Most keys are within this many slots of the first one searched.
-        const REACH: usize = 5;
-        let tags = table.data_end().cast::<u8>().as_ptr().cast_const();
-        let first = hash as usize & (table.buckets() - 1);
-        self.add(tags.wrapping_add(first));
-        self.add(tags.wrapping_sub((first + REACH) * size_of::<Record>()));
+    pub fn load_now<T>(value: &T) {
+        load(std::ptr::from_ref(value).cast());
     }
 
-    /// Starts loading the added slots and tags.
+    /// Adds where the search for `hash` begins in `table`. Does not read it.
     #[inline]
-    pub fn load_slots(&mut self) {
-        self.load([0, 32]);
+    pub fn add_slots(&mut self, table: &Table, hash: u64) {
+        first_read(table, hash).into_iter().for_each(|address| self.add(address));
     }
 
     /// Adds a record. Does not read it.
@@ -92,25 +87,42 @@ impl Lines {
         });
     }
 
-    /// Starts loading the added collections.
+    /// Starts loading the cache line of each added slot, collection or element.
     #[inline]
-    pub fn load_values(&mut self) {
+    pub fn load_lines(&mut self) {
         self.load([0]);
     }
-}
 
-/// Starts loading what searches for these elements will read, if `record` is a large collection.
-pub fn prefetch_elements(record: &Record, elements: &[&[u8]]) {
-    /// A collection of fewer elements probably is in a cache.
-    const LEN_MIN: usize = 4096;
-    match record.value() {
-        _ if record.free_effort() < LEN_MIN => {}
-        Value::Object(Object::Hash(hash)) => hash.prefetch(elements, load),
-        Value::Object(Object::Set(Set::Table(table))) => table.prefetch(elements, load),
-        Value::Object(Object::SortedSet(SortedSet::Boxed(Boxed::Table(table)))) => {
-            table.prefetch(elements, load);
+    /// Adds what searches for these elements will read in this step, if `record` is a large
+    /// collection. Returns the next step, if there is one.
+    pub(crate) fn add_elements(
+        &mut self,
+        record: &Record,
+        elements: &[&[u8]],
+        step: SearchStep,
+    ) -> Option<SearchStep> {
+        /// A collection of fewer elements probably is in a cache.
+        const LEN_MIN: usize = 4096;
+        let Value::Object(object) = record.value() else { return None };
+        if record.free_effort() < LEN_MIN {
+            return None;
         }
-        _ => {}
+        for element in elements {
+            let add = |address| self.add(address);
+            match object {
+                Object::Hash(hash) => hash.prefetch(element, step, add),
+                Object::Set(Set::Table(table)) => table.prefetch(element, step, add),
+                Object::SortedSet(SortedSet::Boxed(Boxed::Table(table))) => {
+                    table.prefetch(element, step, add);
+                }
+                _ => return None,
+            }
+        }
+        match (step, object) {
+            (SearchStep::Slots, _) => Some(SearchStep::Element),
+            (SearchStep::Element, Object::Hash(_)) => Some(SearchStep::Bytes),
+            _ => None,
+        }
     }
 }
 
@@ -157,13 +169,16 @@ pub fn grow_if_full(table: &mut Table, hash: impl Fn(&Record) -> u64) {
 
 #[cold]
 fn grow(table: &mut Table, hash: impl Fn(&Record) -> u64) {
+    const AT_ONCE: usize = 48;
+    /// Where most keys have ended in a record.
+    const KEY_END: isize = 47;
     let full = std::mem::replace(table, Table::with_capacity(table.len() + 1));
-    let mut rest = Vec::from_iter(full).into_iter();
-    while let Some(slot) = rest.next() {
-        if let Some((later, _)) = rest.as_slice().get(AHEAD) {
-            load(later.address());
-            load(later.address().wrapping_add(64));
+    let (mut rest, mut lines) = (Vec::from_iter(full).into_iter(), Lines::default());
+    while rest.len() > 0 {
+        rest.as_slice().iter().take(AT_ONCE).for_each(|(record, _)| lines.add_record(record));
+        lines.load([0, KEY_END]);
+        for slot in rest.by_ref().take(AT_ONCE) {
+            table.insert(hash(&slot.0), slot, |(record, _)| hash(record));
         }
-        table.insert(hash(&slot.0), slot, |(record, _)| hash(record));
     }
 }

@@ -22,6 +22,7 @@ pub use table::Table;
 use crate::limits::Limits;
 use crate::time::UnixMillis;
 use crate::value::listpack::{Entry, LISTPACK_ENTRIES_MAX, Listpack, Packed};
+use crate::value::search::SearchStep;
 
 /// Fields with values.
 #[derive(Debug, Clone)]
@@ -111,10 +112,12 @@ impl Hash {
         }
     }
 
-    /// Prefetches what searches for these fields will read, if this hash has a table.
-    pub(crate) fn prefetch(&self, fields: &[&[u8]], load: impl Fn(*const u8)) {
+    /// Gives `add` the addresses that a search for `field` will read in this step, if this hash has
+    /// a table.
+    #[inline]
+    pub(crate) fn prefetch(&self, field: &[u8], step: SearchStep, add: impl FnMut(*const u8)) {
         if let FieldsRef::Table(table) = self.fields() {
-            table.prefetch(fields, load);
+            table.prefetch(field, step, add);
         }
     }
 

@@ -12,6 +12,7 @@ use std::hash::{BuildHasher, Hasher};
 use std::sync::OnceLock;
 
 use super::equal;
+use super::search::SearchStep;
 pub(crate) use cells::{Cells, Handle};
 use foldhash::SharedSeed;
 use foldhash::quality::{FixedState, FoldHasher};
@@ -72,13 +73,14 @@ impl<const H: usize> Members<H> {
         self.order.find(hash_of(member), |handle| equal(self.cells.member(handle), member))
     }
 
-    /// Prefetches what searches for these members will read: first all slots, then all cells.
-    /// `load` prefetches the cache line at an address.
-    pub(crate) fn prefetch(&self, members: &[&[u8]], load: impl Fn(*const u8)) {
-        members.iter().for_each(|member| self.order.prefetch(hash_of(member), &load));
-        let likeliest =
-            members.iter().filter_map(|member| self.order.find(hash_of(member), |_| true));
-        likeliest.for_each(|handle| self.cells.prefetch(handle, &load));
+    /// Gives `add` the addresses that a search for `member` will read in this step.
+    #[inline]
+    pub(crate) fn prefetch(&self, member: &[u8], step: SearchStep, add: impl FnMut(*const u8)) {
+        if step == SearchStep::Slots {
+            self.order.prefetch(hash_of(member), add);
+        } else if let Some(likeliest) = self.order.find(hash_of(member), |_| true) {
+            self.cells.prefetch(likeliest, add);
+        }
     }
 
     /// Adds `member` if it is new. Returns its handle and whether it is new.

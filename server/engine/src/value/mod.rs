@@ -15,6 +15,7 @@ pub mod mortal;
 pub mod number;
 mod object;
 pub mod offered;
+pub(crate) mod search;
 pub mod set;
 pub mod sorted_set;
 pub mod stream;

@@ -6,12 +6,12 @@
 use std::hash::{BuildHasher, Hasher};
 use std::sync::LazyLock;
 
-use hashbrown::HashTable;
-use hashbrown::hash_table::Entry;
-use smallvec::SmallVec;
+use hashbrown::raw::RawTable;
 
 use super::field_set::FieldSet;
 use crate::collections::HiddenState;
+use crate::value::equal;
+use crate::value::search::{SearchStep, first_read};
 
 /// The seed is random per process, so that clients cannot choose fields that collide. Clients
 /// cannot see it, because the order of iteration is that of the pairs.
@@ -23,7 +23,7 @@ fn half_hash(field: &[u8]) -> u32 {
     hasher.finish() as u32
 }
 
-/// Spreads half a hash over 64 bits: `HashTable` uses the highest bits as tags and the lowest as
+/// Spreads half a hash over 64 bits: `RawTable` uses the highest bits as tags and the lowest as
 /// positions.
 #[inline]
 fn whole(half: u32) -> u64 {
@@ -80,7 +80,7 @@ struct Position {
 /// Pairs in order of insertion. A removal moves the last pair to the free place.
 #[derive(Clone, Default)]
 pub struct Table {
-    places: HashTable<Position>,
+    places: RawTable<Position>,
     pairs: Vec<Pair>,
 }
 
@@ -88,7 +88,7 @@ impl Table {
     /// An empty table with room for `fields` fields.
     #[must_use]
     pub fn with_capacity(fields: usize) -> Self {
-        Self { places: HashTable::with_capacity(fields), pairs: Vec::with_capacity(fields) }
+        Self { places: RawTable::with_capacity(fields), pairs: Vec::with_capacity(fields) }
     }
 
     /// Number of pairs.
@@ -108,25 +108,29 @@ impl Table {
     #[inline]
     #[must_use]
     pub fn get(&self, field: &[u8]) -> Option<&[u8]> {
-        let half_hash = half_hash(field);
-        let pairs = &self.pairs;
-        let place = self.places.find(whole(half_hash), |place| {
-            place.half_hash == half_hash && pairs[place.pair as usize].field() == field
-        })?;
-        Some(self.pairs[place.pair as usize].split().1)
+        Some(self.pairs[self.place_of(field, half_hash(field))? as usize].split().1)
     }
 
-    /// Prefetches what searches for these fields will read: first the places of all, then the pairs.
-    pub(super) fn prefetch(&self, fields: &[&[u8]], load: impl Fn(*const u8)) {
-        let likeliest = fields.iter().filter_map(|field| {
-            let half_hash = half_hash(field);
-            let place = self.places.find(whole(half_hash), |_| true)?;
-            self.pairs
-                .get(place.pair as usize)
-                .inspect(|pair| load(std::ptr::from_ref(*pair).cast()))
-        });
-        let likeliest: SmallVec<[&Pair; 64]> = likeliest.collect();
-        likeliest.iter().for_each(|pair| load(pair.0.as_ptr()));
+    #[inline]
+    fn place_of(&self, field: &[u8], half_hash: u32) -> Option<u32> {
+        let is_it = |place: &Position| {
+            place.half_hash == half_hash && equal(self.pairs[place.pair as usize].field(), field)
+        };
+        self.places.get(whole(half_hash), is_it).map(|place| place.pair)
+    }
+
+    /// Gives `add` the addresses that a search for `field` will read in this step.
+    #[inline]
+    pub(super) fn prefetch(&self, field: &[u8], step: SearchStep, mut add: impl FnMut(*const u8)) {
+        let hash = whole(half_hash(field));
+        let likeliest = || self.pairs.get(self.places.get(hash, |_| true)?.pair as usize);
+        match step {
+            SearchStep::Slots => first_read(&self.places, hash).into_iter().for_each(add),
+            SearchStep::Element => {
+                likeliest().into_iter().for_each(|pair| add(std::ptr::from_ref(pair).cast()));
+            }
+            SearchStep::Bytes => likeliest().into_iter().for_each(|pair| add(pair.0.as_ptr())),
+        }
     }
 
     /// The pair at a place.
@@ -147,51 +151,36 @@ impl Table {
     /// Panics at more than 2^32 fields.
     pub fn insert(&mut self, field: &[u8], value: &[u8]) -> FieldSet {
         let half_hash = half_hash(field);
-        let pairs = &mut self.pairs;
-        let entry = self.places.entry(
-            whole(half_hash),
-            |place| place.half_hash == half_hash && pairs[place.pair as usize].field() == field,
-            |place| whole(place.half_hash),
-        );
-        match entry {
-            Entry::Occupied(entry) => {
-                let pair = &mut pairs[entry.get().pair as usize];
-                let old = pair.split().1.len();
-                if old == value.len() {
-                    let at = pair.0.len() - old;
-                    pair.0[at..].copy_from_slice(value);
-                } else {
-                    *pair = Pair::new(field, value);
-                }
-                FieldSet::Replaced
-            }
-            Entry::Vacant(entry) => {
-                let Ok(pair) = u32::try_from(pairs.len()) else {
-                    panic!("Invariant: a hash holds fewer than 2^32 fields")
-                };
-                entry.insert(Position { pair, half_hash });
-                pairs.push(Pair::new(field, value));
-                FieldSet::Created
-            }
+        let Some(at) = self.place_of(field, half_hash) else {
+            let Ok(pair) = u32::try_from(self.pairs.len()) else {
+                panic!("Invariant: a hash holds fewer than 2^32 fields")
+            };
+            let hash_of = |place: &Position| whole(place.half_hash);
+            self.places.insert(whole(half_hash), Position { pair, half_hash }, hash_of);
+            self.pairs.push(Pair::new(field, value));
+            return FieldSet::Created;
+        };
+        let pair = &mut self.pairs[at as usize];
+        let old = pair.split().1.len();
+        if old == value.len() {
+            let at = pair.0.len() - old;
+            pair.0[at..].copy_from_slice(value);
+        } else {
+            *pair = Pair::new(field, value);
         }
+        FieldSet::Replaced
     }
 
     /// Removes a field. Returns whether it existed.
     pub fn remove(&mut self, field: &[u8]) -> bool {
         let half_hash = half_hash(field);
-        let pairs = &self.pairs;
-        let Ok(entry) = self.places.find_entry(whole(half_hash), |place| {
-            place.half_hash == half_hash && pairs[place.pair as usize].field() == field
-        }) else {
-            return false;
-        };
-        let (Position { pair: hole, .. }, _) = entry.remove();
+        let Some(hole) = self.place_of(field, half_hash) else { return false };
+        self.places.erase_entry(whole(half_hash), |place| place.pair == hole);
         self.pairs.swap_remove(hole as usize);
         if let Some(moved) = self.pairs.get(hole as usize) {
             let half_hash = self::half_hash(moved.field());
             let from = self.pairs.len() as u32;
-            if let Some(place) = self.places.find_mut(whole(half_hash), |place| place.pair == from)
-            {
+            if let Some(place) = self.places.get_mut(whole(half_hash), |place| place.pair == from) {
                 place.pair = hole;
             }
         }

@@ -218,13 +218,13 @@ impl<const H: usize> Cells<H> {
         &cell[1 + H..][..usize::from(cell[0])]
     }
 
-    /// Prefetches a member's cell.
+    /// Gives `add` the first and the last address of a member's cell.
     #[inline]
-    pub(super) fn prefetch(&self, handle: Handle, load: impl Fn(*const u8)) {
+    pub(super) fn prefetch(&self, handle: Handle, mut add: impl FnMut(*const u8)) {
         let class = handle.class();
         if class > 0 {
             let cell = self.classes[class].cell(handle.index(), class * STEP);
-            cell.first().into_iter().chain(cell.last()).for_each(|byte| load(byte));
+            cell.first().into_iter().chain(cell.last()).for_each(|byte| add(byte));
         }
     }
 

@@ -71,14 +71,14 @@ impl HashOrder {
         None
     }
 
-    /// Prefetches where the search for a hash begins.
+    /// Gives `add` the addresses at which the search for a hash begins.
     #[inline]
-    pub(super) fn prefetch(&self, wanted: u32, load: impl Fn(*const u8)) {
+    pub(super) fn prefetch(&self, wanted: u32, mut add: impl FnMut(*const u8)) {
         /// Most searches end within this many slots.
         const REACH: usize = 4;
         let home = self.home(wanted);
         for at in [home, home + REACH] {
-            load(self.slots.as_ptr().wrapping_add(at).cast());
+            add(self.slots.as_ptr().wrapping_add(at).cast());
         }
     }
 

@@ -1,6 +1,7 @@
 //! The large encoding of sets: members are found by hash and drawn at random by index.
 
 use super::super::members::{Handle, Members};
+use crate::value::search::SearchStep;
 
 /// The members of a set in order of insertion; a removal moves the last one to the free place.
 #[derive(Debug, Clone, Default)]
@@ -11,9 +12,10 @@ pub struct Table {
 }
 
 impl Table {
-    /// Prefetches what searches for these members will read.
-    pub(crate) fn prefetch(&self, members: &[&[u8]], load: impl Fn(*const u8)) {
-        self.members.prefetch(members, load);
+    /// Gives `add` the addresses that a search for `member` will read in this step.
+    #[inline]
+    pub(crate) fn prefetch(&self, member: &[u8], step: SearchStep, add: impl FnMut(*const u8)) {
+        self.members.prefetch(member, step, add);
     }
 
     pub(super) fn with_capacity(count: usize) -> Self {

@@ -3,6 +3,7 @@
 use super::super::members::{Handle, Members};
 use super::bound::{Bound, SCORE_LEN};
 use super::tree::Tree;
+use crate::value::search::SearchStep;
 
 /// A large sorted set. The tree contains handles, so the bytes of each member are stored once.
 #[derive(Debug, Clone, Default)]
@@ -12,9 +13,10 @@ pub struct Table {
 }
 
 impl Table {
-    /// Prefetches what searches for these members will read.
-    pub(crate) fn prefetch(&self, members: &[&[u8]], load: impl Fn(*const u8)) {
-        self.members.prefetch(members, load);
+    /// Gives `add` the addresses that a search for `member` will read in this step.
+    #[inline]
+    pub(crate) fn prefetch(&self, member: &[u8], step: SearchStep, add: impl FnMut(*const u8)) {
+        self.members.prefetch(member, step, add);
     }
 
     pub(super) fn with_capacity(count: usize) -> Self {
