@@ -1,5 +1,5 @@
 """What people see who try redis-benchmark with its defaults: the table of `bench --first-look`."""
-import statistics
+import statistics, time
 from math import inf
 
 from measure.load import costs
@@ -54,6 +54,8 @@ PARTS = [
 # The servers take turns this often within a round, in seconds. The speed of a shared machine changes
 # by more within seconds than the servers differ. The default run of redis-benchmark is as short.
 TURN = 0.4
+# A server counts as idle this many seconds after its last command.
+SETTLE = 6
 
 
 def prepare(server, filler, requests, keys):
@@ -100,8 +102,8 @@ def run_test(servers, test, pipeline, threads, keys, args):
 
 def verdict(ratios, floors):
     """Names the floors that these ratios miss."""
-    (rate, p99, time), (rate_min, p99_max, time_max) = (round(r, 2) for r in ratios), floors
-    misses = {"throughput": rate < rate_min, "p99": p99 > p99_max, "time": time > time_max}
+    (rate, p99, used), (rate_min, p99_max, used_max) = (round(r, 2) for r in ratios), floors
+    misses = {"throughput": rate < rate_min, "p99": p99 > p99_max, "time": used > used_max}
     missed = ", ".join(name for name, is_missed in misses.items() if is_missed)
     return missed and f"  missed: {missed}"
 
@@ -128,6 +130,8 @@ def run(servers, args, wanted):
                 if other is others[0]:
                     missed = verdict(ratios, floors) if test[0] != "ECHO" else ""
             print(line + missed, flush=True)
+    # After a load a server returns memory, and its averages need time to fall to 0.
+    time.sleep(SETTLE)
     print(f"\n{'idle':12}" + "; ".join(
         f"{server.name}: {woken:.0f} wake-ups and {used * 1000:.2f} ms of processor time per second"
-        for server in reversed(servers) for woken, used in [server.idle_cost(5)]))
+        for server in reversed(servers) for woken, used in [server.idle_cost(10)]))
