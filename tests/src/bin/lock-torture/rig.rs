@@ -203,6 +203,17 @@ impl Rig {
         }
     }
 
+    /// How a client has ended, or else what the system says of its process.
+    pub(crate) fn state_of_worker(&mut self, client: u64) -> String {
+        let Some(worker) = self.workers.get_mut(&client) else { return "killed".to_owned() };
+        if let Ok(Some(status)) = worker.child.try_wait() {
+            return status.to_string();
+        }
+        let status = std::fs::read_to_string(format!("/proc/{}/status", worker.child.id()));
+        let status = status.unwrap_or_default();
+        status.lines().find(|line| line.starts_with("State:")).unwrap_or("running").to_owned()
+    }
+
     pub(crate) fn kill_worker(&mut self, client: u64) {
         if let Some(mut worker) = self.workers.remove(&client) {
             let _ = worker.child.kill();

@@ -65,9 +65,14 @@ fn pause_and_overtake(rig: &mut Rig, resource: &str) -> Result<(), String> {
     let ended = rig.wait_for(SOON, move |event| {
         event.client == slow && matches!(event.what, What::Wrote | What::Refused)
     });
+    let state = rig.state_of_worker(slow);
     rig.kill_worker(slow);
     rig.kill_worker(quick);
-    if ended { Ok(()) } else { Err(format!("the late holder of {resource} did not wake up")) }
+    if ended {
+        Ok(())
+    } else {
+        Err(format!("the late holder of {resource} did not wake up: {state}"))
+    }
 }
 
 /// Crashes all servers, so that they forget a held lock, while the next client asks for it. The
