@@ -2,6 +2,7 @@
 import statistics, time
 from math import inf
 
+from measure import host
 from measure.load import costs
 from measure.servers import Conn
 
@@ -119,6 +120,7 @@ def run(servers, args, wanted):
         print(f"{'':12}{'holdfast':>12}{'p99 ms':>8}{'ns each':>9}"
               + "".join(f"  | ×{peer.name[:14]:>14}{'p99':>7}{'ns each':>9}" for peer in peers))
         for test in tests:
+            began = host.ticks()
             *others, ours = run_test(servers, test, pipeline, threads, keys, args)
             middle = lambda rounds, column: statistics.median(r[column] for r in rounds)
             line = (f"{test[0]:12}{middle(ours, 0):12,.0f}{middle(ours, 1):8.2f}"
@@ -129,7 +131,7 @@ def run(servers, args, wanted):
                 line += f"  | {ratios[0]:15.2f}{ratios[1]:7.2f}{ratios[2]:9.2f}"
                 if other is others[0]:
                     missed = verdict(ratios, floors) if test[0] != "ECHO" else ""
-            print(line + missed, flush=True)
+            print(line + missed + host.warning(began), flush=True)
     # After a load a server returns memory, and its averages need time to fall to 0.
     time.sleep(SETTLE)
     print(f"\n{'idle':12}" + "; ".join(

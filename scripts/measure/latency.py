@@ -2,6 +2,7 @@
 import subprocess, sys
 from pathlib import Path
 
+from measure import host
 from measure.load import benchmark
 from measure.servers import Conn
 
@@ -72,7 +73,7 @@ def run(places, program, directory, args, wanted):
             text = " ".join(words).replace("__rand__", "__rand_int__")
             Conn(able[-1].port).one("PING")
             peak = min(benchmark(server, text, 1, 1_000_000, threads=1, seconds=2) for server in able)
-            found = {server: [] for server in able}
+            found, began = {server: [] for server in able}, host.ticks()
             for n in range(args.rounds):
                 for server in able if n % 2 == 0 else reversed(able):
                     found[server].append(measure(program, server, words, 50, peak / 2, args.seconds))
@@ -83,7 +84,8 @@ def run(places, program, directory, args, wanted):
                 parts, buckets = rounds[len(rounds) // 2]
                 curves.append((server.name, buckets))
                 print(f"{place + ' ' + name + ' ' + server.name:30}{peak / 2:9,.0f}"
-                      + "".join(f"{parts[part]:10,.0f}" for part in PARTS), flush=True)
+                      + "".join(f"{parts[part]:10,.0f}" for part in PARTS) + host.warning(began),
+                      flush=True)
             path = directory / f"latency-{place}-{name}.svg".replace(" ", "-")
             draw(Path(path), f"{place}: {name} at {peak / 2:,.0f} per second", curves)
     print(f"pictures: {directory}/latency-*.svg")
