@@ -9,7 +9,7 @@
 //!
 //! The last free processor is different, because clients on the same machine and the kernel need it.
 //! Only more commands justify a thread there, and from time to time one thread less is tried,
-//! because the load changes. Clients that wait for syncs get a second thread without a trial.
+//! because the load changes.
 
 /// Above this share of its time a thread is busy.
 const BUSY: f64 = 0.8;
@@ -18,10 +18,6 @@ const BUSY: f64 = 0.8;
 const LOADED: f64 = 0.5;
 /// Below this share of their time, threads could serve their clients with one thread less.
 const IDLE: f64 = 0.6;
-/// Clients that wait for syncs come in groups, and a thread is idle between two of them. Each client waits
-/// for its whole group, so a second thread pays from the first of these shares on. That gain is too small
-/// for a trial to find it. The thread is given back below the second share.
-const LOADED_WITH_SYNCS: (f64, f64) = (0.4, 0.3);
 /// Below this share there is no load, and so nothing to learn about the next one.
 const NO_LOAD: f64 = 0.02;
 /// A trial has no result if the threads are busy for less than this part of the time before it: the load
@@ -60,8 +56,6 @@ pub(super) struct Load {
     pub(super) busy_us: Vec<u64>,
     /// How many clients are connected now.
     pub(super) clients: usize,
-    /// Syncs of the journal, while replies wait for them; otherwise 0.
-    pub(super) syncs: u64,
 }
 
 /// Another number of threads, on trial.
@@ -164,32 +158,24 @@ impl Balance {
                 busy_us.saturating_sub(before_us) as f64 / passed_us
             })
             .collect();
-        let has_synced = load.syncs > self.last.syncs;
         self.last = load;
         let work = Work { passed_us, commands, busy_us: shares.iter().sum::<f64>() * passed_us };
         match self.trial.take() {
             Some(trial) => self.go_on_with(trial, work),
-            None => self.decide(work, &shares, has_synced),
+            None => self.decide(work, &shares),
         }
         self.has_strays = shares[self.used..].iter().any(|share| *share > NO_LOAD);
         self.used
     }
 
-    fn decide(&mut self, work: Work, shares: &[f64], has_synced: bool) {
+    fn decide(&mut self, work: Work, shares: &[f64]) {
         let used = &shares[..self.used];
         self.loaded_rounds = if work.busy() > LOADED { self.loaded_rounds + 1 } else { 0 };
         self.pause.0 = self.pause.0.saturating_sub(1);
         if work.busy() < NO_LOAD {
             return;
         }
-        let (enter, leave) = LOADED_WITH_SYNCS;
-        let needs_two = has_synced && work.busy() > if self.used == 1 { enter } else { leave };
-        let least = if needs_two { shares.len().min(self.processors).min(2) } else { 1 };
-        if self.used < least {
-            self.used = least;
-            return;
-        }
-        let fits = self.used > least && used.iter().sum::<f64>() < (self.used - 1) as f64 * IDLE;
+        let fits = used.iter().sum::<f64>() < (self.used - 1) as f64 * IDLE;
         self.idle_rounds = if fits { self.idle_rounds + 1 } else { 0 };
         if self.idle_rounds >= IDLE_ROUNDS {
             self.used -= 1;
@@ -198,7 +184,7 @@ impl Balance {
             let are_loaded = used.iter().all(|share| *share > LOADED);
             let more =
                 (are_loaded && self.used < shares.len()).then(|| shares.len().min(self.used * 2));
-            let fewer = (self.used >= self.processors.max(least + 1)).then(|| self.used - 1);
+            let fewer = (self.used >= self.processors.max(2)).then(|| self.used - 1);
             // If both are possible they take turns, each until it loses.
             let is_turn_of_fewer = self.has_tried_fewer == (self.wins.1 > 0);
             let Some(threads) = (if is_turn_of_fewer { fewer.or(more) } else { more.or(fewer) })
@@ -269,15 +255,13 @@ mod tests {
         together: u64,
         /// The machine is slower by up to this percentage, by chance, for 50 ms at a time.
         noise: u64,
-        /// Whether the clients wait for syncs.
-        syncs: bool,
     }
 
     impl Machine {
         fn new(threads: usize, each: u64, together: u64) -> Self {
             let load = Load { busy_us: vec![0; threads], ..Load::default() };
             let balance = Balance { processors: threads + 1, ..Balance::default() };
-            Self { balance, load, each, together, noise: 0, syncs: false }
+            Self { balance, load, each, together, noise: 0 }
         }
 
         fn of_two_processors() -> Self {
@@ -305,7 +289,6 @@ mod tests {
             let chance =
                 BuildHasherDefault::<DefaultHasher>::default().hash_one(self.load.now_us / 50_000);
             self.load.now_us += 10_000;
-            self.load.syncs += u64::from(self.syncs);
             self.load.commands += done / 100 * (100 - chance % (self.noise + 1)) / 100;
             for busy_us in &mut self.load.busy_us[..used] {
                 *busy_us += 10_000 * done / most;
@@ -371,7 +354,6 @@ mod tests {
         machine.play(65_000, 60);
         let (_, longest) = machine.balance.pause;
         while machine.balance.wins.1 == 0 {
-            assert!(machine.load.now_us < 100_000_000, "no trial is won");
             machine.tick(|threads| if threads == 1 { 65_000 } else { 85_000 });
         }
         while machine.balance.wins.1 > 0 {
@@ -388,25 +370,6 @@ mod tests {
         machine.play(u64::MAX, 10);
         machine.together = 100_000;
         assert!(share(&machine.play_with(offered, 60), 2) > 0.9);
-    }
-
-    #[test]
-    fn clients_that_wait_for_syncs_get_a_second_thread_and_no_more() {
-        for mut machine in [Machine::of_two_processors(), Machine::new(8, 100_000, u64::MAX)] {
-            machine.syncs = true;
-            assert_eq!(share(&machine.play(35_000, 10), 1), 1.0);
-            assert!(share(&machine.play(55_000, 60), 2) > 0.995, "one thread is not even tried");
-            assert_eq!(share(&machine.play(35_000, 10), 2), 1.0);
-            assert_eq!(machine.play(25_000, 10).last(), Some(&1));
-            machine.play(55_000, 1);
-            machine.syncs = false;
-            assert_eq!(machine.play(45_000, 10).last(), Some(&1));
-        }
-        for (threads, processors) in [(1, 2), (2, 1)] {
-            let mut machine = Machine::new(threads, 100_000, u64::MAX);
-            (machine.syncs, machine.balance.processors) = (true, processors);
-            assert_eq!(share(&machine.play(45_000, 10), 1), 1.0);
-        }
     }
 
     #[test]

@@ -176,13 +176,11 @@ impl Workers {
             let busy = handle.metrics().worker_total_busy_duration(0);
             u64::try_from(busy.as_micros()).unwrap_or(u64::MAX)
         });
-        let journal = &node.persist.journal;
         Load {
             now_us: node.clock.monotonic_us(),
             commands: node.observe.stats.get(Counter::CommandsProcessed),
             busy_us: busy_us.collect(),
             clients: node.clients.len(),
-            syncs: if journal.holds_replies() { journal.syncs.counts().count() } else { 0 },
         }
     }
 }

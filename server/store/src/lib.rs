@@ -7,7 +7,7 @@
 //! - [`load`]: loads these files at the start. [`files`]: replaces a file atomically.
 //! - [`claim`]: locks a data directory against other processes.
 //! - [`clock`]: the server clock, which never jumps.
-//! - [`durations`]: how long syncs take, for metrics. [`scheduler`]: lets a thread that syncs run soon.
+//! - [`durations`]: how long syncs take, for metrics.
 //! - [`quarantine`]: refuses locks after a restart while forgotten ones may still be held.
 //!
 //! [`Persist`] is the state that they share. Nothing here depends on sessions or sockets.
@@ -24,6 +24,5 @@ pub mod quarantine;
 pub mod rdb;
 pub mod rewrite;
 pub mod save;
-pub mod scheduler;
 
 pub use persist::{Job, JobEnd, Loading, Persist, Report, Saving};

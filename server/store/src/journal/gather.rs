@@ -3,80 +3,85 @@
 //! Syncs in a row serve few clients each, and take processor time from them. So the writer waits a moment
 //! for nearly as many clients as were waiting at the end of the last sync. A lone client never waits.
 //!
-//! Many busy clients of a fast disk are served best in two groups: the processors work for one while the
-//! disk syncs for the other. So the writer waits for almost half of them, as long as they come in time.
+//! With many clients it can pay to wait longer, for a third of them: the others are then served while the
+//! records of these are synced. But that only delays clients that send at a rate of their own. So the
+//! writer tries the other way from time to time, and waits for a third only while more gets done by it.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-/// The clients are counted anew for each period of this length.
+/// Length of one measurement, with or without waiting. It is short, because the machine's speed
+/// varies and only the average of many trials shows the gain.
 const WINDOW: Duration = Duration::from_millis(25);
+/// One of this many windows is a trial of the other way: at first, and once the gain is known.
+const TRIAL_EVERY: (u32, u32) = (3, 12);
+/// The gain is known after this many trials. It is then a moving average of about as many.
+const TRIALS_KNOWN: u32 = 16;
+/// Waiting must increase the rate of replies by this factor.
+const GAIN_MIN: f64 = 1.03;
+/// A result outside these bounds tells of a stalled disk or another load.
+const GAIN_BOUNDS: (f64, f64) = (0.8, 1.25);
+/// Below this part of the rate of the last trial, the load is another one, and its gain is unknown.
+const SAME_LOAD_MIN: f64 = 0.6;
 /// Fewer clients would only wait for one another.
 const CROWD: usize = 16;
-/// Clients are busy if they are answered at least this often, on average.
-const BUSY_CYCLE: Duration = Duration::from_millis(4);
-/// The part of the clients that makes a group. With half of them or more, the writer would also wait for
-/// those that it has just released, and all would end up in one group.
-const GROUP_SHARE: (usize, usize) = (3, 7);
-/// The longest wait for a group. On a disk whose syncs take longer, a second group costs more than it gains.
-const PATIENCE: Duration = Duration::from_micros(700);
-/// After a window in which most groups came too late, the writer does without groups: for one window, and
-/// for twice as many each time, up to this number.
-const REST_WINDOWS_MAX: u32 = 32;
+/// The longest wait for a third of the clients.
+const PATIENCE: Duration = Duration::from_millis(1);
 /// Clients that a sync has released need about this long to come back. The writer waits less for them on
 /// a very fast disk, where another sync costs little, and longer on a slow one.
 const RETURN: Duration = Duration::from_micros(300);
-
-/// What has happened in the current window.
-#[derive(Debug, Default)]
-struct Window {
-    clients: HashSet<u64>,
-    replies: u32,
-    /// The shortest sync tells the disk's speed. The others may have waited for a processor.
-    has_fast_sync: bool,
-    /// How often the clients that the writer waited for came in time, and how often they did not.
-    in_time: u32,
-    late: u32,
-}
 
 /// What the writer knows of its clients.
 #[derive(Debug)]
 pub(super) struct Gather {
     began: Instant,
-    window: Window,
-    /// The size of a group, if the writer waits for groups in this window.
+    /// Number of windows in a row that had a busy crowd, since the last trial.
+    windows: u32,
+    /// Whether this window is a trial, and how many were made of this load.
+    is_trial: bool,
+    trials: u32,
+    clients: HashSet<u64>,
+    replies: u32,
+    /// Replies per second in the last window, and in the last trial.
+    last_rate: f64,
+    trial_rate: f64,
+    /// The rate with waiting, divided by that without.
+    gain: f64,
+    /// A third of the clients, if the writer waits for them in this window.
     group: Option<usize>,
-    /// Windows without groups that are left, and the length of the next such rest.
-    rest_left: u32,
-    next_rest: u32,
 }
 
 impl Gather {
     pub(super) fn new(now: Instant) -> Self {
-        Self { began: now, window: Window::default(), group: None, rest_left: 0, next_rest: 1 }
+        let clients = HashSet::new();
+        Self {
+            began: now,
+            windows: 0,
+            is_trial: false,
+            trials: 0,
+            clients,
+            replies: 0,
+            last_rate: 0.0,
+            trial_rate: 0.0,
+            gain: 1.0,
+            group: None,
+        }
     }
 
     /// Notes that a sync has let a client reply.
     pub(super) fn note_reply(&mut self, client: u64) {
-        self.window.clients.insert(client);
-        self.window.replies += 1;
-    }
-
-    /// Notes whether the clients of the last goal came in time.
-    pub(super) fn note_wait(&mut self, have_come: bool) {
-        self.window.in_time += u32::from(have_come);
-        self.window.late += u32::from(!have_come);
+        self.clients.insert(client);
+        self.replies += 1;
     }
 
     /// How many clients to wait for, and for how long at most. `waited` clients were waiting at the
-    /// end of the last sync. `sync_took` is zero if there was nothing to sync.
+    /// end of the last sync.
     pub(super) fn goal(
         &mut self,
         waited: usize,
         sync_took: Duration,
         now: Instant,
     ) -> Option<(usize, Duration)> {
-        self.window.has_fast_sync |= !sync_took.is_zero() && sync_took < PATIENCE;
         if now - self.began >= WINDOW {
             self.end_window(now);
         }
@@ -86,84 +91,69 @@ impl Gather {
     }
 
     fn end_window(&mut self, now: Instant) {
-        let Window { clients, replies, has_fast_sync, in_time, late } =
-            std::mem::take(&mut self.window);
-        let passed = now - std::mem::replace(&mut self.began, now);
-        match self.group {
-            None => self.rest_left = self.rest_left.saturating_sub(1),
-            Some(_) if late <= in_time => self.next_rest = 1,
-            Some(_) => {
-                self.rest_left = self.next_rest;
-                self.next_rest = (self.next_rest * 2).min(REST_WINDOWS_MAX);
-            }
+        let rate = f64::from(self.replies) / (now - self.began).as_secs_f64();
+        if self.is_trial && rate > 0.0 {
+            let gain =
+                if self.group.is_some() { rate / self.last_rate } else { self.last_rate / rate };
+            self.trials = (self.trials + 1).min(TRIALS_KNOWN);
+            let gain = gain.clamp(GAIN_BOUNDS.0, GAIN_BOUNDS.1);
+            self.gain += (gain - self.gain) / f64::from(self.trials);
+            self.trial_rate = rate;
+        } else if self.windows > 0 && rate.max(self.last_rate) < self.trial_rate * SAME_LOAD_MIN {
+            (self.gain, self.trials, self.trial_rate) = (1.0, 0, 0.0);
         }
-        let clients = clients.len();
-        let are_busy = clients >= CROWD
-            && BUSY_CYCLE.as_secs_f64() * f64::from(replies)
-                >= passed.as_secs_f64() * clients as f64;
-        let waits = are_busy && has_fast_sync && self.rest_left == 0;
-        self.group = waits.then_some(clients * GROUP_SHARE.0 / GROUP_SHARE.1);
+        let clients = self.clients.len();
+        let is_busy = clients >= CROWD && rate * 4.0 * PATIENCE.as_secs_f64() >= clients as f64;
+        self.windows = if is_busy && !self.is_trial { self.windows + 1 } else { 0 };
+        // A trial follows a whole window of the usual way.
+        let every = if self.trials < TRIALS_KNOWN { TRIAL_EVERY.0 } else { TRIAL_EVERY.1 };
+        self.is_trial = self.windows + 1 >= every;
+        let waits = is_busy && (self.gain >= GAIN_MIN) != self.is_trial;
+        self.group = waits.then_some(clients / 3);
+        (self.began, self.replies, self.last_rate) = (now, 0, rate);
+        self.clients.clear();
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::hash::BuildHasher;
+
     use super::*;
 
-    /// Clients that get `replies` in each window, from a disk that needs `sync_us`.
-    #[derive(Clone, Copy)]
-    struct Load {
-        clients: u64,
-        replies: u64,
-        sync_us: u64,
-        /// How many of ten groups come too late.
-        late: u32,
-    }
-
-    const BUSY: Load = Load { clients: 63, replies: 1000, sync_us: 200, late: 3 };
-
-    /// Plays some windows. Returns the size of the groups after each that is followed by groups.
-    fn play(gather: &mut Gather, load: Load, windows: u32) -> Vec<usize> {
-        let window = |_| {
-            (0..load.replies).for_each(|nth| gather.note_reply(nth % load.clients));
-            (0..10).for_each(|nth| gather.note_wait(nth >= load.late));
-            gather.goal(1, Duration::ZERO, gather.began);
-            let goal = gather.goal(1, Duration::from_micros(load.sync_us), gather.began + WINDOW);
-            goal.map(|(clients, _)| clients)
+    /// Simulates 600 windows. A window has `with` replies if the writer waits in it, else `without`,
+    /// and by chance up to `noise` more. Returns the percentage of windows in which it waits.
+    fn play(gather: &mut Gather, clients: u64, (without, with): (u64, u64), noise: u64) -> usize {
+        let hasher = std::hash::BuildHasherDefault::<std::hash::DefaultHasher>::default();
+        let waits = |window: &u32| {
+            let replies = if gather.group.is_some() { with } else { without };
+            let replies = replies + hasher.hash_one(window) % (noise + 1);
+            (0..replies).for_each(|nth| gather.note_reply(nth % clients));
+            gather.goal(1, RETURN, gather.began + WINDOW).is_some()
         };
-        (0..windows).filter_map(window).collect()
+        (0..600).filter(waits).count() / 6
     }
 
     #[test]
-    fn the_writer_waits_for_groups_while_most_come_in_time() {
+    fn the_writer_waits_only_while_more_gets_done() {
         let mut gather = Gather::new(Instant::now());
-        assert_eq!(play(&mut gather, BUSY, 100), [27; 100]);
-        let tries = play(&mut gather, Load { late: 7, ..BUSY }, 1000).len();
-        assert!((30..40).contains(&tries), "{tries}");
-        assert!(play(&mut gather, BUSY, 100).len() >= 100 - REST_WINDOWS_MAX as usize);
+        assert!(play(&mut gather, 64, (1000, 1250), 0) > 85);
+        assert!(play(&mut gather, 64, (1250, 1000), 0) < 35);
+        assert!(play(&mut gather, 64, (1000, 1250), 0) > 50);
+        assert!(play(&mut gather, 64, (500, 500), 0) <= 11, "hardly more than the trials");
     }
 
     #[test]
-    fn a_stall_of_the_machine_ends_the_groups_for_one_window() {
+    fn a_gain_is_found_although_the_speed_varies_by_more() {
+        assert!(play(&mut Gather::new(Instant::now()), 64, (800, 890), 400) > 80);
+    }
+
+    #[test]
+    fn the_writer_never_waits_for_a_third_of_few_or_slow_clients() {
         let mut gather = Gather::new(Instant::now());
-        play(&mut gather, BUSY, 1);
-        for _ in 0..10 {
-            assert_eq!(play(&mut gather, Load { late: 10, ..BUSY }, 1), []);
-            assert_eq!(play(&mut gather, BUSY, 2), [27; 2]);
-        }
-    }
-
-    #[test]
-    fn there_are_no_groups_of_few_or_slow_clients_or_on_a_slow_disk() {
-        for load in [
-            Load { clients: 8, ..BUSY },
-            Load { clients: 1000, ..BUSY },
-            Load { sync_us: 2000, ..BUSY },
-        ] {
-            let mut gather = Gather::new(Instant::now());
-            play(&mut gather, BUSY, 10);
-            assert_eq!(play(&mut gather, load, 100), []);
-        }
+        play(&mut gather, 64, (1000, 1250), 0);
+        assert_eq!(play(&mut gather, 8, (1000, 1250), 0), 0);
+        assert_eq!(play(&mut gather, 1000, (1000, 1250), 0), 0);
     }
 
     #[test]

@@ -271,15 +271,13 @@ impl Journal {
         self.waiters.lock().remove(&client);
     }
 
-    /// Blocks until `count` clients are waiting for a sync, or `patience` has passed. Returns whether
-    /// they are.
-    pub(super) fn wait_for_clients(&self, count: usize, patience: Duration) -> bool {
+    /// Blocks until `count` clients are waiting for a sync, or `patience` has passed.
+    pub(super) fn wait_for_clients(&self, count: usize, patience: Duration) {
         let mut waiters = self.waiters.lock();
         if waiters.len() < count {
             self.wanted.store(count, Relaxed);
             self.gathered.wait_for(&mut waiters, patience);
         }
-        waiters.len() >= count
     }
 
     /// Wakes the clients whose target is reached; all of them while writing fails.

@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use super::gather::Gather;
 use super::log_file::LogFile;
 use super::queue::{Journal, OnFailure, Policy};
-use crate::scheduler::ask_for_short_slices;
 
 impl Journal {
     /// Starts recording to `file`. From now on [`Journal::append`] may be called.
@@ -60,7 +59,6 @@ const SYNC_SLOW: Duration = Duration::from_secs(2);
 /// Writes the queue until the journal is stopped. Calls `on_failure(true)` when writing fails and
 /// `on_failure(false)` when it works again.
 pub(super) fn run(journal: &Journal, mut file: LogFile, on_failure: &dyn Fn(bool)) {
-    ask_for_short_slices();
     let (mut taken, mut frames) = (Vec::new(), Vec::new());
     let mut synced = Instant::now();
     let mut unsynced = false;
@@ -101,7 +99,7 @@ pub(super) fn run(journal: &Journal, mut file: LogFile, on_failure: &dyn Fn(bool
             Next::GoOn if policy != Policy::Always as u8 => std::thread::sleep(LINGER),
             Next::GoOn => {
                 if let Some((clients, patience)) = goal {
-                    gather.note_wait(journal.wait_for_clients(clients, patience));
+                    journal.wait_for_clients(clients, patience);
                 }
             }
             Next::Switch(other) => {
