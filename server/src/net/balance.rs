@@ -353,11 +353,12 @@ mod tests {
         let mut machine = Machine::of_two_processors();
         machine.play(65_000, 60);
         let (_, longest) = machine.balance.pause;
-        while machine.balance.wins.1 == 0 {
-            machine.tick(|threads| if threads == 1 { 65_000 } else { 85_000 });
-        }
-        while machine.balance.wins.1 > 0 {
-            machine.tick(|_| 65_000);
+        for (with_two, has_won) in [(85_000, true), (65_000, false)] {
+            let is_decided = (0..6000).any(|_| {
+                machine.tick(|threads| if threads == 1 { 65_000 } else { with_two });
+                (machine.balance.wins.1 > 0) == has_won
+            });
+            assert!(is_decided, "no such trial within a minute");
         }
         assert_eq!((longest, machine.balance.pause.0), (40, 10));
     }

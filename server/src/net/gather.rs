@@ -4,11 +4,12 @@
 //! sleeps and wakes up for nearly every request, which costs more than the request. Such a worker
 //! pauses before it sleeps, while more requests arrive, and then serves them together. A pause is a
 //! small part of the time between two requests of a client. A worker does not pause if it has few
-//! clients, if they send again at once or wait for the disk, if it has little to do, or if it is
-//! never idle.
+//! clients, if they send again at once or wait for the disk, if it has little to do or little time
+//! to spare, or if every processor has a worker: the end of a pause would then interrupt a client.
 //!
-//! Replies gather, too: with many clients a worker first runs all requests that have arrived, and
+//! A worker with many clients that does not pause first runs all requests that have arrived, and
 //! then sends the replies. The program that reads them is then woken once instead of for each.
+//! If the worker has time to pause, that program is awake anyway and should get each reply at once.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -21,7 +22,7 @@ const TIMER_SLACK_US: u64 = 50;
 /// The shortest and the longest pause.
 const PAUSE_US: RangeInclusive<u64> = TIMER_SLACK_US + 1..=150;
 /// A client's cycle, the time between two of its requests, lasts this many pauses on average.
-const PAUSES_PER_CYCLE: u64 = 8;
+const PAUSES_PER_CYCLE: u64 = 6;
 /// A shorter cycle would suffer from any pause. At most one in `HURRIED_ONE_IN` may be that short.
 const HURRIED_US: u64 = 250;
 const HURRIED_ONE_IN: u64 = 8;
@@ -31,7 +32,9 @@ const WINDOW_US: u64 = 20_000;
 /// delay replies. Above it the clients wait for the worker already.
 const AWAKE_PERCENT: Range<u64> = 40..96;
 /// A worker that is awake for this percentage although it pauses has no time to spare for them.
-const AWAKE_PERCENT_WITH_PAUSES_MAX: u64 = 86;
+const AWAKE_PERCENT_WITH_PAUSES_MAX: u64 = 77;
+/// If already the first window with pauses shows that, as many windows without them follow.
+const WINDOWS_AFTER_FAILURE: u32 = 4;
 /// After this many windows with pauses comes one without, which shows whether they still pay.
 const WINDOWS_IN_A_ROW: u32 = 16;
 /// Requests and replies gather from this number of active clients on.
@@ -60,10 +63,12 @@ struct Window {
 struct Worker {
     window: Window,
     fell_asleep_us: u64,
-    has_crowd: bool,
+    gathers_replies: bool,
     pause_us: Option<u64>,
     /// Windows in a row with pauses.
     paused_windows: u32,
+    /// Windows until pauses may be tried again.
+    barred_windows: u32,
 }
 
 impl Worker {
@@ -77,30 +82,35 @@ impl Worker {
     }
 
     /// Called before the worker sleeps. Returns for how long it should pause first.
-    fn sleeps(&mut self, now_us: u64) -> Option<u64> {
+    fn sleeps(&mut self, now_us: u64, may_pause: bool) -> Option<u64> {
         self.fell_asleep_us = now_us;
         if now_us - self.window.began_us >= WINDOW_US {
-            self.decide(now_us);
+            self.decide(now_us, may_pause);
         }
-        self.pause_us
+        self.pause_us.filter(|_| may_pause)
     }
 
     fn wakes_up(&mut self, now_us: u64) {
         self.window.asleep_us += now_us - self.fell_asleep_us;
     }
 
-    fn decide(&mut self, now_us: u64) {
+    fn decide(&mut self, now_us: u64, may_pause: bool) {
         let number = self.window.number.wrapping_add(1);
         let next = Window { number, began_us: now_us, ..Window::default() };
         let Window { began_us, clients, rounds, hurried, cycles_us, asleep_us, .. } =
             std::mem::replace(&mut self.window, next);
         let awake_percent = 100u64.saturating_sub(asleep_us * 100 / (now_us - began_us));
-        self.has_crowd = clients >= CROWD;
+        let has_crowd = clients >= CROWD;
         let pays = match self.paused_windows {
-            0 => AWAKE_PERCENT.contains(&awake_percent),
+            0 => self.barred_windows == 0 && AWAKE_PERCENT.contains(&awake_percent),
             windows => windows < WINDOWS_IN_A_ROW && awake_percent < AWAKE_PERCENT_WITH_PAUSES_MAX,
         };
-        let pauses = pays && self.has_crowd && hurried * HURRIED_ONE_IN <= rounds;
+        self.barred_windows = match self.paused_windows {
+            1 if !pays => WINDOWS_AFTER_FAILURE - 1,
+            _ => self.barred_windows.saturating_sub(1),
+        };
+        let pauses = may_pause && pays && has_crowd && hurried * HURRIED_ONE_IN <= rounds;
+        self.gathers_replies = has_crowd && !pauses;
         self.paused_windows = if pauses { self.paused_windows + 1 } else { 0 };
         self.pause_us =
             pauses.then(|| (cycles_us / rounds / PAUSES_PER_CYCLE).max(*PAUSE_US.start()));
@@ -127,10 +137,10 @@ pub(super) fn waits_for_disk() {
     WORKER.with_borrow_mut(|worker| worker.window.hurried += 1);
 }
 
-/// Lets the other clients that are ready run first, if this worker has many. Unlike tokio's
-/// `yield_now`, it does not wait until the sockets have been looked at again.
+/// Lets the other clients that are ready run first, if this worker gathers replies. Unlike
+/// tokio's `yield_now`, it does not wait until the sockets have been looked at again.
 pub(super) async fn let_others_run() {
-    let mut yields = WORKER.with_borrow(|worker| worker.has_crowd);
+    let mut yields = WORKER.with_borrow(|worker| worker.gathers_replies);
     poll_fn(|context| {
         if !std::mem::take(&mut yields) {
             return Poll::Ready(());
@@ -141,9 +151,10 @@ pub(super) async fn let_others_run() {
     .await;
 }
 
-/// To be called before this worker sleeps.
-pub(super) fn before_sleep() {
-    if let Some(pause_us) = WORKER.with_borrow_mut(|worker| worker.sleeps(now_us())) {
+/// To be called before this worker sleeps. It pauses only if there is a processor without a worker.
+pub(super) fn before_sleep(has_free_processor: bool) {
+    let pause_us = WORKER.with_borrow_mut(|worker| worker.sleeps(now_us(), has_free_processor));
+    if let Some(pause_us) = pause_us {
         std::thread::sleep(Duration::from_micros(pause_us - TIMER_SLACK_US));
     }
 }
@@ -163,9 +174,11 @@ mod tests {
         clients: usize,
         cycle_us: u64,
         awake_percent: (u64, u64),
+        has_free_processor: bool,
     }
 
-    const BUSY: Load = Load { clients: 50, cycle_us: 800, awake_percent: (70, 35) };
+    const BUSY: Load =
+        Load { clients: 50, cycle_us: 600, awake_percent: (70, 35), has_free_processor: true };
 
     /// Plays 100 windows. Returns the pause after each that has one.
     fn play(worker: &mut Worker, load: &Load) -> Vec<u64> {
@@ -178,7 +191,7 @@ mod tests {
             let awake = if worker.pause_us.is_some() { with } else { without };
             let began_us = worker.window.began_us;
             worker.wakes_up(began_us + WINDOW_US * (100 - awake) / 100);
-            worker.sleeps(began_us + WINDOW_US)
+            worker.sleeps(began_us + WINDOW_US, load.has_free_processor)
         };
         (0..100).filter_map(window).collect()
     }
@@ -203,12 +216,42 @@ mod tests {
     }
 
     #[test]
+    fn a_worker_with_little_time_to_spare_seldom_tries_pauses() {
+        let mut worker = Worker::default();
+        assert_eq!(play(&mut worker, &Load { awake_percent: (88, 82), ..BUSY }).len(), 20);
+        assert!(play(&mut worker, &Load { awake_percent: (88, 70), ..BUSY }).len() > 90);
+    }
+
+    #[test]
+    fn pauses_end_at_once_when_the_last_processor_gets_a_worker() {
+        let mut worker = Worker::default();
+        play(&mut worker, &BUSY);
+        let now_us = worker.window.began_us;
+        assert_eq!((worker.sleeps(now_us, true), worker.sleeps(now_us, false)), (Some(100), None));
+    }
+
+    #[test]
+    fn replies_gather_for_many_clients_unless_the_worker_pauses() {
+        for (load, gathers) in [
+            (BUSY, false),
+            (Load { clients: 8, ..BUSY }, false),
+            (Load { awake_percent: (99, 99), ..BUSY }, true),
+            (Load { has_free_processor: false, ..BUSY }, true),
+        ] {
+            let mut worker = Worker::default();
+            play(&mut worker, &load);
+            assert_eq!(worker.gathers_replies, gathers);
+        }
+    }
+
+    #[test]
     fn pauses_end_when_nothing_is_gained() {
         for (load, windows_max) in [
             (Load { clients: 0, ..BUSY }, 0),
             (Load { clients: 8, ..BUSY }, 0),
             (Load { cycle_us: 200, ..BUSY }, 0),
             (Load { awake_percent: (99, 88), ..BUSY }, 0),
+            (Load { has_free_processor: false, ..BUSY }, 0),
             (Load { awake_percent: (30, 20), ..BUSY }, WINDOWS_IN_A_ROW as usize),
         ] {
             assert!(play(&mut Worker::default(), &load).is_empty());

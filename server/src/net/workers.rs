@@ -50,7 +50,7 @@ pub struct Workers {
     /// The first one is the runtime of everything else that the server does.
     handles: Vec<Handle>,
     /// How many serve clients, from the first on.
-    used: AtomicUsize,
+    used: Arc<AtomicUsize>,
     standby: Option<Arc<Standby>>,
     /// The last result of [`Workers::busy_us`].
     busy_us: AtomicU64,
@@ -60,6 +60,7 @@ pub struct Workers {
 #[derive(Debug)]
 pub struct Runtimes {
     all: Vec<Runtime>,
+    used: Arc<AtomicUsize>,
     standby: Option<Arc<Standby>>,
 }
 
@@ -71,12 +72,23 @@ fn runtime(threads: usize) -> Builder {
     builder
 }
 
+/// How many processors the server may run on. A container's limit on processor time does not count,
+/// because it leaves the processors free.
+fn processors() -> usize {
+    #[cfg(target_os = "linux")]
+    if let Ok(allowed) = rustix::thread::sched_getaffinity(None) {
+        return allowed.count() as usize;
+    }
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
 impl Runtimes {
     /// Starts `count` threads. With `together` they share one runtime, and clients do not gather.
     ///
     /// # Errors
     /// If a thread cannot be started.
     pub fn start(count: usize, together: bool) -> io::Result<Self> {
+        let used = Arc::new(AtomicUsize::new(1));
         if together {
             let mut builder = runtime(count);
             let standby = (count == standby::WORKERS).then(|| Arc::new(Standby::new()));
@@ -85,20 +97,23 @@ impl Runtimes {
                 builder.on_thread_park(move || before.before_sleep());
                 builder.on_thread_unpark(move || after.after_sleep());
             }
-            return Ok(Self { all: vec![builder.build()?], standby });
+            return Ok(Self { all: vec![builder.build()?], used, standby });
         }
+        let processors = processors();
         let one = |_| {
-            let mut builder = runtime(1);
-            builder.on_thread_park(gather::before_sleep).on_thread_unpark(gather::after_sleep);
-            builder.build()
+            let (mut builder, used) = (runtime(1), Arc::clone(&used));
+            builder.on_thread_park(move || gather::before_sleep(used.load(Relaxed) < processors));
+            builder.on_thread_unpark(gather::after_sleep).build()
         };
-        Ok(Self { all: (0..count.max(1)).map(one).collect::<io::Result<_>>()?, standby: None })
+        let all = (0..count.max(1)).map(one).collect::<io::Result<_>>()?;
+        Ok(Self { all, used, standby: None })
     }
 
     /// Runs the server on the first one. `work` gets the threads for its clients.
     pub fn run<F: Future>(&self, work: impl FnOnce(Arc<Workers>) -> F) -> F::Output {
         let handles = self.all.iter().map(|runtime| runtime.handle().clone()).collect();
-        self.all[0].block_on(work(Arc::new(Workers::new(handles, self.standby.clone()))))
+        let workers = Workers::new(handles, Arc::clone(&self.used), self.standby.clone());
+        self.all[0].block_on(work(Arc::new(workers)))
     }
 
     /// Ends all threads. Waits at most `patience` for each.
@@ -111,11 +126,11 @@ impl Workers {
     /// All clients are served by the runtime that `handle` belongs to.
     #[must_use]
     pub fn alone(handle: Handle) -> Self {
-        Self::new(vec![handle], None)
+        Self::new(vec![handle], Arc::new(AtomicUsize::new(1)), None)
     }
 
-    fn new(handles: Vec<Handle>, standby: Option<Arc<Standby>>) -> Self {
-        Self { handles, used: AtomicUsize::new(1), standby, busy_us: AtomicU64::new(0) }
+    fn new(handles: Vec<Handle>, used: Arc<AtomicUsize>, standby: Option<Arc<Standby>>) -> Self {
+        Self { handles, used, standby, busy_us: AtomicU64::new(0) }
     }
 
     /// The worker for a new client.
