@@ -213,3 +213,40 @@ impl std::fmt::Debug for Table {
         f.debug_map().entries(self.iter().map(|(field, value)| (text(field), text(value)))).finish()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+
+    use super::*;
+
+    #[test]
+    fn fields_with_the_same_half_hash_stay_apart() {
+        // Among 80,000 fields, two share their 32 bits on average.
+        let mut seen = HashMap::new();
+        let (first, second) = (0u64..)
+            .map(u64::to_le_bytes)
+            .find_map(|field| Some((seen.insert(half_hash(&field), field)?, field)))
+            .unwrap();
+        let mut table = Table::default();
+        table.insert(&first, b"1");
+        assert_eq!(table.get(&second), None);
+        table.insert(&second, b"2");
+        assert_eq!((table.get(&first), table.get(&second)), (Some(&b"1"[..]), Some(&b"2"[..])));
+        assert!(table.remove(&first));
+        assert_eq!((table.get(&first), table.get(&second)), (None, Some(&b"2"[..])));
+    }
+
+    #[test]
+    fn the_remaining_fields_are_found_after_the_table_has_shrunk() {
+        let mut table = Table::default();
+        let fields: Vec<_> = (0..2000u32).map(u32::to_le_bytes).collect();
+        for field in &fields {
+            table.insert(field, field);
+        }
+        let (removed, kept) = fields.split_at(1950);
+        assert!(removed.iter().all(|field| table.remove(field)));
+        assert!(table.places.capacity() < 1000);
+        assert!(kept.iter().all(|field| table.get(field) == Some(field)));
+    }
+}
