@@ -3,6 +3,10 @@
 //!
 //! The batch figures are the cost of a command for a worker thread without the system calls.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use holdfast_benches::{Jumps, Local, VALUE, key, request};
 
@@ -139,6 +143,35 @@ fn one_key(c: &mut Criterion) {
     group.finish();
 }
 
+/// How long a command waits for its key while another thread runs pipelines of slow commands on it.
+fn busy_key(c: &mut Criterion) {
+    let mut local = Local::default();
+    let members: Vec<_> = (0..200).map(key).collect();
+    let mut add: Vec<&[u8]> = vec![b"SADD", b"key"];
+    add.extend(members.iter().map(Vec::as_slice));
+    let pipeline = request(&add).repeat(BATCH as usize);
+    c.bench_function("busy_key/scard", |b| {
+        let (node, stop) = (Arc::clone(&local.node), AtomicBool::new(false));
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let mut other = Local::on(node);
+                while !stop.load(Relaxed) {
+                    other.read(&pipeline);
+                }
+            });
+            let mut time_one = |_| {
+                // Lets the other thread take the key again.
+                std::thread::sleep(Duration::from_micros(200));
+                let began = Instant::now();
+                local.dispatch(&[b"SCARD", b"key"]);
+                began.elapsed()
+            };
+            b.iter_custom(|runs| (0..runs).map(&mut time_one).sum());
+            stop.store(true, Relaxed);
+        });
+    });
+}
+
 /// Fills an empty node, whose tables grow on the way.
 fn fill(c: &mut Criterion) {
     const KEYS: u64 = 1 << 19;
@@ -153,5 +186,5 @@ fn fill(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, single, batch, one_key, fill);
+criterion_group!(benches, single, batch, one_key, busy_key, fill);
 criterion_main!(benches);

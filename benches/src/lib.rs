@@ -119,7 +119,14 @@ pub struct Local {
 impl Default for Local {
     fn default() -> Self {
         holdfast::commands::install();
-        let node = lifecycle::node(Config::default(), Claims::default());
+        Self::on(lifecycle::node(Config::default(), Claims::default()))
+    }
+}
+
+impl Local {
+    /// A client of this node.
+    #[must_use]
+    pub fn on(node: Arc<Node>) -> Self {
         let client = Client::new(1, ("local:1".into(), "local:2".into()), -1, false, 0);
         let session = Session::new(&node.pubsub, Arc::new(client), &node.acl);
         Self {
@@ -132,9 +139,7 @@ impl Default for Local {
             output: Output::new(),
         }
     }
-}
 
-impl Local {
     /// Runs one parsed command. Returns the length of the reply.
     ///
     /// # Panics

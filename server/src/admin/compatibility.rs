@@ -48,6 +48,7 @@ Files and DUMP keep all of this in fields that Redis ignores.
 - REPLICAOF makes this server a replica of a Redis or Valkey server. It serves its old data until the source's
   snapshot is complete. Locks, and messages that are not due, stay at a source that is Holdfast. If the source sends a command
   that is not supported here, the replication stops, and INFO names the command in `holdfast_master_link_failure`.
+- A command's time in SLOWLOG and INFO commandstats includes its wait for keys that other commands hold.
 - DBSIZE does not count expired keys that have not been removed yet.
 - A request has at most 1,048,576 arguments.
 - Scripts are limited by `lua-memory-limit` and `lua-instruction-limit`. A pattern may make Lua's search nest 2,000

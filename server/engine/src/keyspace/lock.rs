@@ -22,6 +22,12 @@ use crate::host::Host;
 use crate::record::Table;
 use crate::time::DbIndex;
 
+/// A waiting command claims its shards briefly after this time. Until then their holder runs
+/// undisturbed, with the data in the cache of its processor.
+const CLAIM_AFTER: Duration = Duration::from_micros(500);
+/// For this long a command that has claimed its shards retries without sleeping.
+const INSIST_FOR: Duration = Duration::from_micros(500);
+
 pub(super) enum Guard<'k> {
     Read(RwLockReadGuard<'k, Table>),
     Write(RwLockWriteGuard<'k, Table>),
@@ -245,7 +251,7 @@ impl Keyspace {
     }
 
     /// Retries until `attempt` succeeds: without a pause for about as long as an ordinary command
-    /// takes, then with short sleeps. After each sleep the host may end the wait. The thread does
+    /// takes, then with short sleeps, and once with a brief claim. After each sleep the host may end the wait. The thread does
     /// not block on the lock, because a script may hold it for seconds, and the wait must then be
     /// able to end with `BUSY`.
     #[cold]
@@ -276,6 +282,7 @@ impl Keyspace {
         #[allow(clippy::disallowed_methods)]
         let since = Instant::now();
         let mut pause = Duration::from_micros(20);
+        let mut has_claimed = false;
         loop {
             // The same is true of this sleep.
             #[allow(clippy::disallowed_methods)]
@@ -286,11 +293,42 @@ impl Keyspace {
                 return Ok(done);
             }
             let waited = since.elapsed();
+            let was_queued = turn.is_queued();
             turn.wait_on(since, waited);
+            if turn.is_queued() && !was_queued {
+                // Later commands wait from now on. If this one slept first, so many of them would join
+                // the queue meanwhile that it would never empty again.
+                if let Some(done) = insist(&turn, &mut attempt) {
+                    return Ok(done);
+                }
+            } else if !has_claimed
+                && waited >= CLAIM_AFTER
+                && let Some(claim) = turn.claim_briefly(since)
+            {
+                has_claimed = true;
+                if let Some(done) = insist(&claim, &mut attempt) {
+                    return Ok(done);
+                }
+            }
             pause = (pause * 2).min(SLEEP_MAX);
             host.waiting_for_lock(waited.as_micros() as u64)?;
         }
     }
+}
+
+/// Retries until the command that holds the shards has ended, unless that takes long.
+fn insist<T>(turn: &Turn<'_>, attempt: &mut impl FnMut() -> Option<T>) -> Option<T> {
+    // The clock is allowed here for the same reason as in `Keyspace::wait`.
+    #[allow(clippy::disallowed_methods)]
+    let since = Instant::now();
+    while turn.may_try() {
+        let done = attempt();
+        if done.is_some() || since.elapsed() >= INSIST_FOR {
+            return done;
+        }
+        std::thread::yield_now();
+    }
+    None
 }
 
 /// Several shards that must be locked together.
@@ -371,4 +409,47 @@ pub(super) fn all_places(db: DbIndex) -> impl Iterator<Item = ShardId> {
 pub(super) fn try_shard<'k>(db: &'k Db, place: ShardId, mode: LockMode) -> Option<HeldShard<'k>> {
     let guard = Guard::try_lock(db, place.shard, mode)?;
     Some(HeldShard { place, db, guard })
+}
+
+#[cfg(test)]
+#[allow(clippy::disallowed_methods)]
+mod tests {
+    use super::*;
+    use crate::host::SimpleHost;
+    use crate::keyspace::turns::PATIENCE;
+
+    const PLACE: ShardId = ShardId { db: DbIndex(0), shard: 7 };
+
+    /// Ends a wait that is about to sleep with a claim, or after this time.
+    struct Strict<'k>(&'k Keyspace, Duration);
+
+    impl SimpleHost for Strict<'_> {
+        fn waiting_for_lock(&self, waited_us: u64) -> Result<(), CommandError> {
+            let may_sleep = self.0.turns.is_idle() && Duration::from_micros(waited_us) < self.1;
+            if may_sleep { Ok(()) } else { Err(CommandError::NOT_BUSY) }
+        }
+    }
+
+    /// Waits for shards that others hold for `held_for`, and then take again at once unless there is a
+    /// claim. Returns whether the command gets them without a sleep after `limit`.
+    fn gets_its_turn(plan: &Plan, held_for: Duration, limit: Duration) -> bool {
+        let (keyspace, began) = (Keyspace::new(1, 0), Instant::now());
+        let attempt =
+            || (began.elapsed() >= held_for && !keyspace.turns.admits(PLACE)).then_some(());
+        keyspace.wait(plan, &Strict(&keyspace, limit), attempt).is_ok() && keyspace.turns.is_idle()
+    }
+
+    #[test]
+    fn a_command_gets_its_turn_within_a_pipeline_long_before_it_would_join_the_queue() {
+        for plan in [Plan::One(PLACE), Plan::All] {
+            assert!(gets_its_turn(&plan, Duration::ZERO, CLAIM_AFTER), "{plan:?}");
+        }
+    }
+
+    #[test]
+    fn a_command_that_joins_the_queue_takes_free_shards_before_it_sleeps_again() {
+        for plan in [Plan::One(PLACE), Plan::All] {
+            assert!(gets_its_turn(&plan, PATIENCE, PATIENCE), "{plan:?}");
+        }
+    }
 }

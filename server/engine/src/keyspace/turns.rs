@@ -8,6 +8,8 @@
 //!   commands wait behind it. While one of its shards is locked for long, clients of the others
 //!   must go on.
 //!
+//! Before that it may claim its shards for a moment, see [`Turn::claim_briefly`].
+//!
 //! Invariant: a command in the queue holds no shard, except a script that needs more shards after
 //! it has written. Such a script goes first. So the first in the queue waits only for running
 //! commands.
@@ -21,7 +23,7 @@ use super::place::{Plan, SHARDS, ShardId};
 
 /// Time after which a waiting command joins the queue. Ordinary commands hold a shard for less
 /// time, so normally the queue is empty. It must be much longer than a sleep between two attempts.
-const PATIENCE: Duration = Duration::from_millis(20);
+pub(super) const PATIENCE: Duration = Duration::from_millis(20);
 /// A command that needs all shards goes behind others that began to wait up to this much later.
 /// They delay it only for a moment, but it may delay them for as long as a script runs.
 const COURTESY: Duration = Duration::from_millis(100);
@@ -196,6 +198,11 @@ impl<'a> Turn<'a> {
         turn
     }
 
+    /// Whether the command has joined the queue.
+    pub(super) fn is_queued(&self) -> bool {
+        self.entered.is_some()
+    }
+
     /// Whether the command may take its shards if they are free.
     #[inline]
     pub(super) fn may_try(&self) -> bool {
@@ -218,6 +225,19 @@ impl<'a> Turn<'a> {
             .any(|other| other.wanted.shards.meets(&self.wanted.shards))
     }
 
+    /// Makes later commands wait for as long as the result lives. Returns `None` if the command is in
+    /// the queue or must wait behind another one.
+    ///
+    /// A pipeline on one key releases its shard only for nanoseconds, which a waiting thread seldom hits.
+    /// The caller must not sleep meanwhile, or the shards would be unused.
+    pub(super) fn claim_briefly(&self, since: Instant) -> Option<Self> {
+        (!self.is_queued() && self.may_try()).then(|| {
+            let mut claim = Self::new(self.turns, self.wanted);
+            claim.enter(since, true);
+            claim
+        })
+    }
+
     /// Must be called repeatedly while the command waits. Adds it to the queue after `PATIENCE`,
     /// and begins and ends its claims.
     pub(super) fn wait_on(&mut self, since: Instant, waited: Duration) {
@@ -225,7 +245,7 @@ impl<'a> Turn<'a> {
             return;
         }
         if self.entered.is_none() {
-            self.enter(since);
+            self.enter(since, self.wanted.extent == Extent::One);
         }
         if self.wanted.extent == Extent::One || waited < self.next_change {
             return;
@@ -240,13 +260,9 @@ impl<'a> Turn<'a> {
         self.turns.show(&line);
     }
 
-    fn enter(&mut self, since: Instant) {
+    fn enter(&mut self, since: Instant, claims: bool) {
         let number = self.turns.last_number.fetch_add(1, Relaxed) + 1;
-        let (since, claims) = match self.wanted.extent {
-            Extent::One => (since, true),
-            Extent::Several => (since, false),
-            Extent::Every => (since + COURTESY, false),
-        };
+        let since = if self.wanted.extent == Extent::Every { since + COURTESY } else { since };
         let mut line = self.turns.line();
         let place = line.partition_point(|other| other.since <= since);
         line.insert(place, Entered { since, number, wanted: self.wanted, claims });
@@ -293,6 +309,22 @@ mod tests {
         assert!(!turns.admits(ShardId { db: DbIndex(0), shard: 7 }));
         drop(waiting);
         assert!(turns.is_idle() && turns.admits(ShardId { db: DbIndex(0), shard: 7 }));
+    }
+
+    #[test]
+    fn a_brief_claim_holds_up_newcomers_and_overtakes_nobody() {
+        let (turns, since) = (Turns::default(), Instant::now());
+        for plan in [one(7), some(&[6, 7]), Plan::All] {
+            let claim = turn(&turns, &plan).claim_briefly(since).unwrap();
+            assert!(claim.may_try() && !turn(&turns, &one(7)).may_try());
+            assert_eq!(turn(&turns, &one(8)).may_try(), !matches!(plan, Plan::All));
+            drop(claim);
+            assert!(turns.is_idle() && turns.admits(ShardId { db: DbIndex(0), shard: 7 }));
+        }
+        let mut waiting = turn(&turns, &one(7));
+        waiting.wait_on(since, PATIENCE);
+        assert!(waiting.claim_briefly(since).is_none());
+        assert!(turn(&turns, &one(7)).claim_briefly(since).is_none());
     }
 
     #[test]
