@@ -55,6 +55,8 @@ PARTS = [
 # The servers take turns this often within a round, in seconds. The speed of a shared machine changes
 # by more within seconds than the servers differ. The default run of redis-benchmark is as short.
 TURN = 0.4
+# Random members of so wide a range seldom repeat, so a set gets about as many as are sent.
+DISTINCT = 2_000_000_000
 # A server counts as idle this many seconds after its last command.
 SETTLE = 6
 
@@ -87,7 +89,7 @@ def run_test(servers, test, pipeline, threads, keys, args):
     turns = max(1, round(args.seconds / TURN))
     for n in range(args.rounds):
         for server in servers if not only_reads else []:
-            prepare(server, filler, fill, keys)
+            prepare(server, filler, fill, keys and DISTINCT)
         taken, before = [[] for _ in servers], [server.cpu_s() for server in servers]
         for turn in range(turns):
             for at in sorted(range(len(servers)), reverse=(n + turn) % 2 == 1):
