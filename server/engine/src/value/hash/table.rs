@@ -216,14 +216,14 @@ impl std::fmt::Debug for Table {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashMap;
+    use std::collections::BTreeMap;
 
     use super::*;
 
     #[test]
     fn fields_with_the_same_half_hash_stay_apart() {
         // Among 80,000 fields, two share their 32 bits on average.
-        let mut seen = HashMap::new();
+        let mut seen = BTreeMap::new();
         let (first, second) = (0u64..)
             .map(u64::to_le_bytes)
             .find_map(|field| Some((seen.insert(half_hash(&field), field)?, field)))
