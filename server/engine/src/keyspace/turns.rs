@@ -315,7 +315,7 @@ mod tests {
     fn a_brief_claim_holds_up_newcomers_and_overtakes_nobody() {
         let (turns, since) = (Turns::default(), Instant::now());
         for plan in [one(7), some(&[6, 7]), Plan::All] {
-            let claim = turn(&turns, &plan).claim_briefly(since).unwrap();
+            let claim = turn(&turns, &plan).claim_briefly(since).expect("nobody else waits");
             assert!(claim.may_try() && !turn(&turns, &one(7)).may_try());
             assert_eq!(turn(&turns, &one(8)).may_try(), !matches!(plan, Plan::All));
             drop(claim);
