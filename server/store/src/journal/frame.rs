@@ -380,8 +380,8 @@ mod tests {
             for (nth, _) in lost.iter().enumerate().filter(|(_, lost)| **lost) {
                 let from = (first + nth) * SECTOR_LEN as usize;
                 let sector = from.max(good)..(from + SECTOR_LEN as usize).min(end);
-                // Losing a sector that holds nothing but the end mark is harmless.
-                whole &= sector.len() <= 1;
+                // Losing a sector that holds nothing but zeros and the end mark is harmless.
+                whole &= sector.clone().all(|at| at == end - 1 || bytes[at] == 0);
                 if !sector.is_empty() {
                     bytes[sector].fill(0);
                 }
