@@ -296,8 +296,8 @@ impl Keyspace {
             let was_queued = turn.is_queued();
             turn.wait_on(since, waited);
             if turn.is_queued() && !was_queued {
-                // Later commands wait from now on. If this one slept first, so many of them would join
-                // the queue meanwhile that it would never empty again.
+                // This command now blocks later ones, so it retries at once. During a sleep, more
+                // commands would join the queue than leave it.
                 if let Some(done) = insist(&turn, &mut attempt) {
                     return Ok(done);
                 }
