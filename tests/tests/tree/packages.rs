@@ -363,7 +363,8 @@ fn the_cluster_script_starts_nodes_with_tls_and_admin_port() {
     if !is_available(Kind::Ours) {
         return;
     }
-    let port = free_port().to_string();
+    // The Raft port is 10,000 higher, and must lie below those that outgoing connections get.
+    let port = (free_port() - 10_000).to_string();
     let args = ["1", "--port", &port, "--tls", "--admin", "--groups", "2"];
     let mut script = cluster_script(&args).stdout(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(script.stdout.take().unwrap()).lines().map_while(Result::ok);
