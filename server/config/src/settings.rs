@@ -352,6 +352,8 @@ settings! {
         raft_election_timeout_ms: u64 = "raft-election-timeout",
         /// Bytes appended to the Raft log after which a new snapshot is made.
         raft_snapshot_log_size: u64 = "raft-snapshot-log-size",
+        /// For how many microseconds a worker polls for the next entry of a series; 0 for never.
+        raft_poll_us: u64 = "raft-poll-time",
         /// Whether READONLY clients of a follower read its own, perhaps stale, data.
         raft_stale_reads: bool = "raft-stale-reads",
         /// How many nodes hold each Raft group but group 0.

@@ -327,6 +327,7 @@ const RAFT: &[Directive] = &[
     Directive::text("raft-announce", "").immutable(),
     Directive::int("raft-election-timeout", "150", 100, 60_000).immutable(),
     Directive::size("raft-snapshot-log-size", "67108864", 65_536, ULONG).immutable(),
+    Directive::int("raft-poll-time", "1000", 0, 1_000_000),
     Directive::yes_no("raft-stale-reads", "no").shared(),
     Directive::int("raft-replicas", "3", 1, 9).shared(),
     Directive::yes_no("cross-slot", "yes").shared(),

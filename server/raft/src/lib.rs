@@ -27,6 +27,7 @@ mod once;
 pub mod outcome;
 mod pace;
 pub mod peers;
+pub mod polling;
 mod proposer;
 mod reader;
 mod rest;

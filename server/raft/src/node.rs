@@ -429,6 +429,15 @@ impl RaftNode {
 
     /// Submits proposals. The returned channel receives one outcome per proposal.
     pub fn submit(&self, items: Items) -> oneshot::Receiver<Result<Vec<Outcome>, Refusal>> {
+        self.submit_or_linger(items, false)
+    }
+
+    /// As [`Self::submit`]. If they `may_wait`, they wait up to 2 ms for others to share an entry with.
+    pub fn submit_or_linger(
+        &self,
+        items: Items,
+        may_wait: bool,
+    ) -> oneshot::Receiver<Result<Vec<Outcome>, Refusal>> {
         let (done, told) = oneshot::channel();
         if let Some(refusal) = self.held().or_else(|| self.full_disk()).filter(|_| self.leads()) {
             let _ = done.send(Err(refusal));
@@ -439,7 +448,7 @@ impl RaftNode {
                 let _ = done.send(Err(Refusal::NoQuorum));
             }
             Some(running) if self.leads() => {
-                let submission = Submission { items, done };
+                let submission = Submission { items, may_wait, done };
                 if let Err(back) = running.proposals.send(submission) {
                     let _ = back.0.done.send(Err(Refusal::NoQuorum));
                 }

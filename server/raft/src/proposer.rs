@@ -3,6 +3,8 @@
 //!
 //! A few entries are in flight at a time. Whatever queues up meanwhile makes up the next entry. So
 //! a busy cluster syncs once for hundreds of writes, and an idle one syncs each write at once.
+//!
+//! A submission that is in no hurry gets no entry of its own, which an urgent one would have to wait for.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,12 +37,17 @@ const IN_FLIGHT_MAX: usize = 4;
 /// The outcome of a proposal is unknown if there is no answer within this time. Large entries have
 /// [`extra_time`].
 const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a submission that may wait does so, once no entry is in flight. The timer may add as
+/// much again.
+const LINGER: Duration = Duration::from_millis(1);
 
 /// What a connection submits, and the receiver of the outcomes, one per proposal.
 #[derive(Debug)]
 pub(super) struct Submission {
     /// The proposals.
     pub items: Items,
+    /// Whether it may wait for the next submission, to share its entry.
+    pub may_wait: bool,
     /// Receives the outcomes, or why there are none.
     pub done: oneshot::Sender<Result<Vec<Outcome>, Refusal>>,
 }
@@ -75,6 +82,20 @@ struct Size {
 }
 
 impl Gathered {
+    /// Adds a submission behind the one that lingers, or lets it linger. Two never linger together:
+    /// the clients of one entry are answered in any order, and join a lock's queue in that order.
+    fn take_or_keep(&mut self, submission: Submission, lingering: &mut Option<Submission>) {
+        let lingers = submission.may_wait && self.items.is_empty();
+        if let Some(earlier) = lingering.take() {
+            self.take(earlier);
+        }
+        if lingers {
+            *lingering = Some(submission);
+        } else {
+            self.take(submission);
+        }
+    }
+
     /// Adds a submission, or refuses it if it is too large for any entry.
     fn take(&mut self, submission: Submission) {
         let len = submission.items.len_bytes();
@@ -84,7 +105,7 @@ impl Gathered {
         }
         self.count += submission.items.count();
         self.len += len;
-        let Submission { items, done } = submission;
+        let Submission { items, done, .. } = submission;
         self.askers.push(Asker { count: items.count(), term: items.term(), done });
         self.items.push(items);
     }
@@ -105,11 +126,12 @@ pub(super) async fn run<F: Future>(
 ) {
     let mut in_flight = FuturesOrdered::new();
     let (mut group, mut under_way, mut ended) = (Gathered::default(), Size::default(), false);
+    let mut lingering = None;
     loop {
         while !group.is_full()
             && let Ok(next) = submissions.try_recv()
         {
-            group.take(next);
+            group.take_or_keep(next, &mut lingering);
         }
         // Several groups keep disk and network busy together, and share the proposals of a node.
         let is_only_group = !node.engine().keyspace().is_partial();
@@ -146,11 +168,17 @@ pub(super) async fn run<F: Future>(
             Some(done) = in_flight.next(), if !in_flight.is_empty() => {
                 under_way.count -= done.count;
                 under_way.len -= done.len;
-                }
+            }
             next = submissions.recv(), if !ended && !group.is_full() => match next {
-                Some(next) => group.take(next),
+                Some(next) => group.take_or_keep(next, &mut lingering),
                 None => ended = true,
             },
+            // In a block, so that there is no timer otherwise.
+            () = async { tokio::time::sleep(LINGER).await },
+                if lingering.is_some() && in_flight.is_empty() =>
+            {
+                lingering.take().into_iter().for_each(|due| group.take(due));
+            }
             else => return,
         }
     }
@@ -197,11 +225,33 @@ mod tests {
     use super::*;
 
     #[test]
+    fn one_submission_at_most_lingers_and_the_order_is_kept() {
+        // Each is known by its length.
+        let after = |may_wait: &[bool]| {
+            let (mut group, mut lingering) = (Gathered::default(), None);
+            for (len, &may_wait) in may_wait.iter().enumerate() {
+                let (items, done) = (Items::from_parts(vec![0; len], 1), oneshot::channel().0);
+                group.take_or_keep(Submission { items, may_wait, done }, &mut lingering);
+            }
+            let taken: Vec<usize> = group.items.iter().map(Items::len_bytes).collect();
+            (taken, lingering.map(|kept| kept.items.len_bytes()))
+        };
+        assert_eq!(after(&[true]), (vec![], Some(0)));
+        assert_eq!(after(&[true, false]), (vec![0, 1], None));
+        assert_eq!(after(&[true, true]), (vec![0], Some(1)));
+        assert_eq!(after(&[false, true]), (vec![0, 1], None));
+    }
+
+    #[test]
     fn what_fits_into_no_entry_is_refused() {
         let mut group = Gathered::default();
         let mut take = |len| {
             let (done, mut told) = oneshot::channel();
-            group.take(Submission { items: Items::from_parts(vec![0; len], 1), done });
+            group.take(Submission {
+                items: Items::from_parts(vec![0; len], 1),
+                may_wait: false,
+                done,
+            });
             told.try_recv().ok()
         };
         assert_eq!(take(ENTRY_LEN_MAX), Some(Err(Refusal::TooLarge)));

@@ -114,7 +114,7 @@ pub(super) async fn submit(
     items: Items,
 ) -> Result<(), Refusal> {
     let (done, told) = oneshot::channel();
-    let submission = Submission { items, done };
+    let submission = Submission { items, may_wait: false, done };
     proposals.send(submission).map_err(|_| Refusal::NoQuorum)?;
     told.await.unwrap_or(Err(Refusal::Unknown)).map(|_| ())
 }

@@ -4,6 +4,7 @@ use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_engine::effects::{Audience, Effects, EventClass};
@@ -61,6 +62,11 @@ pub trait Surroundings: Any + Send + Sync {
 
     /// Maximum number of instructions for a script of a new proposal.
     fn instruction_limit(&self) -> u64;
+
+    /// For how long a worker may poll for the next entry, see [`crate::polling`].
+    fn poll_time(&self) -> Duration {
+        Duration::ZERO
+    }
 
     /// Called when this node has lost leadership.
     fn lost_leadership(&self);

@@ -373,7 +373,7 @@ pub(super) fn info(node: &Node, raft: &RaftNode, out: &mut String) {
          raft_quorum:{}\r\nraft_caught_up:{}\r\nraft_last_index:{}\r\nraft_commit_index:{}\r\n\
          raft_applied_index:{}\r\nraft_snapshot_index:{}\r\nraft_log_entries:{entries}\r\n\
          raft_log_cached_bytes:{bytes}\r\nraft_held_entry:{}\r\nraft_held_command:{}\r\n\
-         raft_error:{}\r\nraft_protocol:{}\r\nraft_members:{}\r\n",
+         raft_error:{}\r\nraft_protocol:{}\r\nraft_polled_usec:{}\r\nraft_members:{}\r\n",
         status.role,
         status.id,
         status.cluster,
@@ -389,6 +389,7 @@ pub(super) fn info(node: &Node, raft: &RaftNode, out: &mut String) {
         status.held.as_ref().map_or("", |held| &held.command),
         status.failed.as_deref().unwrap_or("").replace(['\r', '\n'], " "),
         status.protocol,
+        holdfast_raft::polling::polled().as_micros(),
         status.members.len(),
     );
     for other in &status.members {

@@ -13,6 +13,8 @@ use std::cell::Cell;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use holdfast_raft::polling::polled;
+
 /// This works for two workers only. Of more, tokio would wake a third.
 pub(super) const WORKERS: usize = 2;
 /// How often the worker that stands by looks at the other.
@@ -105,9 +107,12 @@ impl Standby {
             loop {
                 let (step_began, asleep_before) = (now, state.asleep_until(now));
                 drop(state);
+                let polled_before = polled();
                 std::thread::sleep(STEP);
+                let polled = polled() - polled_before;
                 (state, now) = (self.state(), Instant::now());
-                if !has_time_to_spare(state.asleep_until(now) - asleep_before, now - step_began) {
+                let idle = state.asleep_until(now) - asleep_before + polled;
+                if !has_time_to_spare(idle, now - step_began) {
                     break;
                 }
             }
@@ -120,9 +125,9 @@ impl Standby {
     }
 }
 
-/// Whether a worker that has slept for a part of a step has work, but not too much.
-fn has_time_to_spare(asleep: Duration, step: Duration) -> bool {
-    asleep < step && asleep > step.mul_f64(1.0 - BUSY)
+/// Whether a worker that has slept or polled for a part of a step has work, but not too much.
+fn has_time_to_spare(idle: Duration, step: Duration) -> bool {
+    idle < step && idle > step.mul_f64(1.0 - BUSY)
 }
 
 #[cfg(test)]

@@ -73,6 +73,12 @@ impl LockQueues {
         !self.is_empty() && self.inner().queues.contains_key(&(db, key.to_vec()))
     }
 
+    /// Number of clients that wait for this lock.
+    #[must_use]
+    pub fn len_of(&self, db: DbIndex, key: &[u8]) -> usize {
+        self.inner().queues.get(&(db, key.to_vec())).map_or(0, VecDeque::len)
+    }
+
     /// The clients that wait for this lock, the next one first.
     #[must_use]
     pub fn waiters(&self, db: DbIndex, key: &[u8], now_us: u64) -> Vec<LockWaiter> {

@@ -124,7 +124,7 @@ async fn submit(
     }
     let now_us = node.clock.monotonic_us();
     let mut is_paused = false;
-    let mut releases = Vec::new();
+    let (mut releases, mut only_queues) = (Vec::new(), false);
     let judge = |item: &Proposal<'_>, decoder: &Decoder<'_>| {
         let commands = commands(item, decoder);
         let flagged = |flag| commands.iter().any(|(_, entry, _)| entry.row.flags.has(flag));
@@ -144,9 +144,12 @@ async fn submit(
             });
         }
         for (db, entry, args) in &commands {
-            if entry.row.is(&RELEASE) && matches!(item, Proposal::Command) {
-                let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
-                releases.push((*db, args));
+            if matches!(item, Proposal::Command) {
+                only_queues = node.replica.blocked.only_queues(node, *db, entry.row, args);
+                if entry.row.is(&RELEASE) {
+                    let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
+                    releases.push((*db, args));
+                }
             }
         }
         let writes = commands
@@ -168,7 +171,8 @@ async fn submit(
     let outcomes = if items.count() == 0 {
         Ok(Vec::new())
     } else {
-        let told = raft.submit(items.with_ticket(ticket));
+        let may_wait = only_queues && items.count() == 1 && !is_turn;
+        let told = raft.submit_or_linger(items.with_ticket(ticket), may_wait);
         for (db, args) in &releases {
             node.replica.blocked.follow_release(node, *db, args);
         }

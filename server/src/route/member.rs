@@ -175,6 +175,10 @@ impl Surroundings for Member {
         self.live().run_long(work);
     }
 
+    fn poll_time(&self) -> Duration {
+        Duration::from_micros(self.node.settings.raft_poll_us())
+    }
+
     fn monotonic_ns(&self) -> u64 {
         self.node.clock.monotonic_ns()
     }

@@ -171,6 +171,10 @@ impl Blocked {
         let since_us = i64::try_from(arrived_us).unwrap_or(i64::MAX).saturating_sub(age_us);
         let owner = patience.owner.to_vec();
         let before = self.locks.join(key, Queued { arrival, client_id, owner, since_us });
+        if before + 1 == self.locks.len_of(key.0, &key.1) {
+            queue.push_back(arrival);
+            return;
+        }
         let waiters = &inner.waiters;
         let is_lock = |arrival: &u64| {
             waiters.get(arrival).is_some_and(|waiter| waiter.row.group == Group::Lock)

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::server::{Kind, is_available};
-use holdfast_tests::wait::{TIME_LIMIT, wait_until};
+use holdfast_tests::wait::{TIME_LIMIT, wait_until, wait_until_blocked};
 use holdfast_tests::wire::Reply;
 
 /// Runs a check if there is a server to test.
@@ -103,6 +103,54 @@ fn a_lock_goes_from_one_to_the_next_in_order() {
         assert_eq!(patient.line("LOCK.RELEASE rw r1").int(), 1);
         token(&writer.read());
         cluster.assert_alike();
+    });
+}
+
+#[test]
+fn a_turn_of_a_long_queue_takes_one_log_entry() {
+    const CLIENTS: u64 = 8;
+    const TURNS_EACH: u64 = 25;
+    with_server(|| {
+        let mut cluster = Cluster::new(3, &[]);
+        let leader = cluster.leader();
+        let leader = &cluster.nodes[leader];
+        // A client that is slow to release makes the request behind it take an entry of its own.
+        wait_until("a new request shares the entry of the next release", || {
+            let before = leader.number("raft_last_index");
+            std::thread::scope(|scope| {
+                for (owner, mut client) in (0..CLIENTS).map(|owner| (owner, leader.client())) {
+                    scope.spawn(move || {
+                        for _ in 0..TURNS_EACH {
+                            token(&client.line(&format!("LOCK.ACQUIRE k {owner} 60000 BLOCK 0")));
+                            assert_eq!(client.line(&format!("LOCK.RELEASE k {owner}")).int(), 1);
+                        }
+                    });
+                }
+            });
+            let entries = leader.number("raft_last_index") - before;
+            println!("{entries} entries");
+            entries < CLIENTS * TURNS_EACH * 5 / 4
+        });
+    });
+}
+
+#[test]
+fn a_list_and_a_lock_can_be_awaited_at_one_key() {
+    with_server(|| {
+        let mut cluster = Cluster::new(1, &[]);
+        let (mut client, mut popper) = (cluster.client(), cluster.client());
+        popper.send(&["BLPOP", "k", "0"]).unwrap();
+        wait_until_blocked(&mut client, 1);
+        token(&client.line("LOCK.ACQUIRE k a 60000"));
+        let mut last = waiter(&mut cluster, "LOCK.ACQUIRE k b 60000 BLOCK 0", 1);
+        let mut first = waiter(&mut cluster, "LOCK.ACQUIRE k c 60000 BLOCK 0 AGE 90000", 2);
+        for line in ["MULTI", "DEL k", "RPUSH k x", "EXEC"] {
+            client.line(line);
+        }
+        assert_eq!(popper.read().elements()[1].text(), "x");
+        token(&first.read());
+        assert_eq!(first.line("LOCK.RELEASE k c").int(), 1);
+        token(&last.read());
     });
 }
 

@@ -16,6 +16,7 @@ mod locks;
 mod members;
 mod notices;
 mod peers;
+mod polling;
 mod power;
 mod replicaof;
 mod reports;

@@ -75,6 +75,12 @@ pub fn closed_until(record: &Record, now: UnixMillis) -> Option<Option<UnixMilli
     }
 }
 
+/// Whether `owner` is a holder of this lock.
+#[must_use]
+pub fn is_held_by(record: &Record, owner: &[u8], now: UnixMillis) -> bool {
+    lock_in(record).is_ok_and(|(lock, ends_at)| lock.find(owner, ends_at, now).is_some())
+}
+
 /// Whether a waiting client may get the lock once `owner` has released it.
 #[must_use]
 pub fn may_open(record: &Record, owner: &[u8], now: UnixMillis) -> bool {

@@ -137,7 +137,7 @@ impl RaftNode {
             let mut items = Items::default();
             items.skip(index);
             let (done, told) = oneshot::channel();
-            let sent = running.proposals.send(Submission { items, done });
+            let sent = running.proposals.send(Submission { items, may_wait: false, done });
             sent.map_err(|_| refused("Raft has stopped on this node"))?;
             match told.await.unwrap_or(Err(Refusal::Unknown)) {
                 Ok(_) => Ok(()),

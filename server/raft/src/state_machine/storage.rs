@@ -12,6 +12,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 
 use super::StateMachine;
 use crate::across::ledger::Saved;
+use crate::polling;
 use crate::snapshot::{Builder, Loaded, SnapshotFile};
 use crate::threads::LongWork;
 use crate::types::{Leader, LogId, Member, SnapshotMeta, StoredMembership, Types};
@@ -59,7 +60,9 @@ impl<C: Types> RaftStateMachine<C> for StateMachine {
         S: Stream<Item = Result<EntryResponder<C>, io::Error>> + Unpin + OptionalSend,
     {
         self.work = LongWork::new(self.node.monotonic_us());
+        let (mut count, (sequence_before, _)) = (0, self.applied.numbers());
         while let Some((entry, responder)) = entries.try_next().await? {
+            count += 1;
             let outcomes = self.take(entry, responder.is_some())?;
             self.applied.note_delivered();
             if let (Some(responder), Some(outcomes)) = (responder, outcomes) {
@@ -67,6 +70,8 @@ impl<C: Types> RaftStateMachine<C> for StateMachine {
             }
         }
         self.rest();
+        let proposals = self.applied.numbers().0.saturating_sub(sequence_before);
+        polling::note_applied(count, proposals, self.node.poll_time());
         Ok(())
     }
 

@@ -13,6 +13,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use holdfast_commands::lock;
+use holdfast_commands::lock::acquire::{ACQUIRE, Patience, patience};
 use holdfast_engine::Reply;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::effects::{Effects, EventClass, Wait};
@@ -110,9 +111,7 @@ impl Blocked {
 
     fn is_awaited_by_others(&self, key: &Key) -> bool {
         let inner = self.inner();
-        inner.by_key.get(key).into_iter().flatten().any(|arrival| {
-            inner.waiters.get(arrival).is_some_and(|waiter| waiter.row.group != Group::Lock)
-        })
+        inner.by_key.get(key).is_some_and(|all| all.len() > self.locks.len_of(key.0, &key.1))
     }
 
     /// Waits, 1 s at most, until all keys that are ready now, and those that become ready by that,
@@ -257,6 +256,26 @@ impl Blocked {
                 return;
             }
         }
+    }
+
+    /// Whether this command will only join a lock's queue, and has time for that: the first client
+    /// there may be getting the lock already, but the second needs another log entry.
+    pub fn only_queues(
+        &self,
+        node: &Node,
+        db: DbIndex,
+        row: &Command,
+        args: &[impl AsRef<[u8]>],
+    ) -> bool {
+        if self.locks.is_empty() || !row.is(&ACQUIRE) {
+            return false;
+        }
+        let args: Vec<&[u8]> = args.iter().map(AsRef::as_ref).collect();
+        let Some(Patience { owner, .. }) = patience(&args) else { return false };
+        let (key, now) = (args[1], node.proposal_time());
+        let is_holder = |record: &Record| lock::is_held_by(record, owner, now);
+        self.locks.len_of(db, key) >= 2
+            && node.replica.engine.look_at(db, key, now, is_holder) != Some(true)
     }
 
     /// Proposes the command at the head of a lock's queue directly behind the release that was just

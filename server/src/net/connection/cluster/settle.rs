@@ -71,7 +71,9 @@ impl Connection {
         slots: Vec<Slot>,
     ) -> Result<(), End> {
         let outcomes = if raft.leads() {
-            let told = raft.submit(items);
+            let may_wait = matches!(&slots[..], [Slot::One(entry, command)]
+                if self.node.replica.blocked.only_queues(&self.node, self.session.db, entry.row, command));
+            let told = raft.submit_or_linger(items, may_wait);
             for slot in &slots {
                 if let Slot::One(entry, command) = slot
                     && entry.row.is(&RELEASE)
