@@ -432,7 +432,8 @@ impl RaftNode {
         self.submit_or_linger(items, false)
     }
 
-    /// As [`Self::submit`]. If they `may_wait`, they wait up to 2 ms for others to share an entry with.
+    /// As [`Self::submit`]. With `may_wait`, the proposals wait to share the next submission's entry:
+    /// until no entry is in flight, and then up to 2 ms.
     pub fn submit_or_linger(
         &self,
         items: Items,

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use crate::tasks;
 
-/// A lock's turn has so many: a release, a grant and a new request. More clients keep the processors
-/// busy anyway.
+/// Maximum number of proposals in a small entry. A lock's turn has three: a release, a grant and a
+/// new request. With more clients the processors are busy anyway.
 const PROPOSALS_MAX: u64 = 3;
 /// Polling begins after this many entries of a series.
 const SERIES_MIN: u32 = 16;
@@ -22,7 +22,7 @@ const SERIES_MIN: u32 = 16;
 const SERIES_MAX: u32 = SERIES_MIN * 3;
 /// If the processor comes back later than this, another thread has used up a time slice on it.
 const STALL: Duration = Duration::from_millis(1);
-/// After a stall, polling rests for so many times its length, which limits the share of stalls.
+/// After a stall, polling pauses for the stall's length times this factor, so stalls stay rare.
 const REST_PER_STALL: u32 = 32;
 const REST_MAX: Duration = Duration::from_secs(1);
 /// If the task runs again within this time, its worker had nothing else to do.
@@ -86,8 +86,8 @@ pub fn polled() -> Duration {
     series().polled
 }
 
-/// Notes that `entries` with so many `proposals` were applied in a row. The next entry continues the
-/// series if it comes within `patience`; zero switches polling off.
+/// Records one call of `apply`: the number of its entries, and of the proposals in them. The next
+/// entry continues the series if it comes within `patience`; zero switches polling off.
 pub(crate) fn note_applied(entries: u64, proposals: u64, patience: Duration) {
     if patience.is_zero() || !*HAS_PROCESSORS {
         return;
