@@ -324,7 +324,34 @@ impl Cluster {
         self.nodes[leader].client()
     }
 
-    /// Waits until all running nodes have applied the leader's log.
+    /// Waits until all running nodes have applied what the leader has applied by now. Clients may
+    /// go on writing.
+    ///
+    /// # Panics
+    /// When they do not.
+    #[track_caller]
+    pub fn catch_up(&mut self) {
+        let mut index = 0;
+        wait_until("the leader reports its applied index", || {
+            let leader = self.leader();
+            index = self.nodes[leader].number("raft_applied_index");
+            index > 0
+        });
+        let mut applied = Vec::new();
+        let has_caught_up = is_true_within(TIME_LIMIT, || {
+            applied = self.applied();
+            applied.iter().all(|applied| *applied >= index)
+        });
+        assert!(has_caught_up, "applied {applied:?} of {index}");
+    }
+
+    /// The applied index of each running node.
+    fn applied(&mut self) -> Vec<u64> {
+        self.running().map(|(_, node)| node.number("raft_applied_index")).collect()
+    }
+
+    /// Waits until all running nodes have applied the leader's whole log. While clients write, that
+    /// happens only by chance: use [`Cluster::catch_up`] then.
     ///
     /// # Panics
     /// When they do not.
@@ -334,7 +361,7 @@ impl Cluster {
         let is_settled = is_true_within(TIME_LIMIT, || {
             let leader = self.leader();
             index = self.nodes[leader].number("raft_last_index");
-            applied = self.running().map(|(_, node)| node.number("raft_applied_index")).collect();
+            applied = self.applied();
             applied.iter().all(|applied| *applied == index)
         });
         assert!(is_settled, "applied {applied:?} of {index}");
@@ -349,14 +376,11 @@ impl Cluster {
         let mut digests: Vec<String> = Vec::new();
         let is_quiet = is_true_within(TIME_LIMIT, || {
             self.settle();
-            let places = |cluster: &mut Self| -> Vec<u64> {
-                cluster.running().map(|(_, node)| node.number("raft_applied_index")).collect()
-            };
-            let before = places(self);
+            let before = self.applied();
             digests =
                 self.running().map(|(_, node)| node.client().line("DEBUG DIGEST").text()).collect();
             // Of an entry that came meanwhile, such as the end of a lock, only the later digests know.
-            before == places(self)
+            before == self.applied()
         });
         assert!(is_quiet, "the log did not come to rest");
         let all_alike = digests.windows(2).all(|pair| pair[0] == pair[1]);

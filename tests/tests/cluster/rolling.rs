@@ -28,7 +28,7 @@ fn a_cluster_grows_restarts_and_shrinks_under_load() {
     for place in 0..cluster.nodes.len() {
         assert_eq!(cluster.nodes[place].stop(), Some(0));
         cluster.nodes[place].start();
-        cluster.settle();
+        cluster.catch_up();
     }
     println!("longest pause while all were restarted: {:?}", load.longest_pause());
     // One member loses its disk. A new node takes its place.
