@@ -106,31 +106,40 @@ fn a_lock_goes_from_one_to_the_next_in_order() {
     });
 }
 
-#[test]
-fn a_turn_of_a_long_queue_takes_one_log_entry() {
-    const CLIENTS: u64 = 8;
-    const TURNS_EACH: u64 = 25;
-    with_server(|| {
-        let mut cluster = Cluster::new(3, &[]);
-        let leader = cluster.leader();
-        let leader = &cluster.nodes[leader];
-        // A client that is slow to release makes the request behind it take an entry of its own.
-        wait_until("a new request shares the entry of the next release", || {
-            let before = leader.number("raft_last_index");
-            std::thread::scope(|scope| {
-                for (owner, mut client) in (0..CLIENTS).map(|owner| (owner, leader.client())) {
-                    scope.spawn(move || {
-                        for _ in 0..TURNS_EACH {
-                            token(&client.line(&format!("LOCK.ACQUIRE k {owner} 60000 BLOCK 0")));
-                            assert_eq!(client.line(&format!("LOCK.RELEASE k {owner}")).int(), 1);
-                        }
-                    });
+/// Lets `clients` clients of `node` take one lock `turns` times each.
+fn take_turns(node: &Node, clients: u64, turns: u64) {
+    std::thread::scope(|scope| {
+        for (owner, mut client) in (0..clients).map(|owner| (owner, node.client())) {
+            scope.spawn(move || {
+                for _ in 0..turns {
+                    token(&client.line(&format!("LOCK.ACQUIRE k {owner} 60000 BLOCK 0")));
+                    assert_eq!(client.line(&format!("LOCK.RELEASE k {owner}")).int(), 1);
                 }
             });
-            let entries = leader.number("raft_last_index") - before;
-            println!("{entries} entries");
-            entries < CLIENTS * TURNS_EACH * 5 / 4
-        });
+        }
+    });
+}
+
+#[test]
+fn a_request_behind_a_long_queue_takes_no_log_entry_of_its_own() {
+    const CLIENTS: u64 = 8;
+    const TURNS_EACH: u64 = 25;
+    const TURNS: u64 = CLIENTS * TURNS_EACH;
+    with_server(|| {
+        let mut cluster = Cluster::new(3, &[]);
+        let at = cluster.leader();
+        let (leader, follower) = (&cluster.nodes[at], &cluster.nodes[(at + 1) % 3]);
+        // A follower proposes the grant for its own client, which takes a second entry.
+        for (role, node, per_turn) in [("leader", leader, 1), ("follower", follower, 2)] {
+            // A client that is slow to release makes the request behind it take an entry of its own.
+            wait_until(&format!("a request at the {role} shares another entry"), || {
+                let before = leader.number("raft_last_index");
+                take_turns(node, CLIENTS, TURNS_EACH);
+                let entries = leader.number("raft_last_index") - before;
+                println!("{entries} entries for the clients of the {role}");
+                entries < TURNS * per_turn + TURNS / 4
+            });
+        }
     });
 }
 
