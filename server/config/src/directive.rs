@@ -125,6 +125,13 @@ pub struct Directive {
     pub clamp: Option<(i128, i128)>,
     /// A condition beyond the type.
     pub check: Option<Rule>,
+    /// What an active directive does, for operators. The first sentence stands alone in `--help`
+    /// and in shell completions.
+    pub about: &'static str,
+    /// A typical value for `holdfast.conf`, where the default would be a poor example.
+    pub example: Option<&'static str>,
+    /// Listed by `--help`.
+    pub is_common: bool,
 }
 
 impl Directive {
@@ -143,6 +150,9 @@ impl Directive {
             is_reset_on_members: false,
             clamp: None,
             check: None,
+            about: "",
+            example: None,
+            is_common: false,
         }
     }
 
@@ -273,10 +283,42 @@ impl Directive {
         self
     }
 
+    /// Adds the description.
+    #[must_use]
+    pub const fn about(mut self, about: &'static str) -> Self {
+        self.about = about;
+        self
+    }
+
+    /// Adds a typical value, as written in a configuration file.
+    #[must_use]
+    pub const fn example(mut self, value: &'static str) -> Self {
+        self.example = Some(value);
+        self
+    }
+
+    /// Listed by `--help`.
+    #[must_use]
+    pub const fn common(mut self) -> Self {
+        self.is_common = true;
+        self
+    }
+
+    /// The first sentence of the description, without its full stop.
+    #[must_use]
+    pub fn summary(&self) -> &'static str {
+        first_sentence(self.about)
+    }
+
     /// Whether `name` is this directive's name or alias, in any case.
     #[must_use]
     pub fn is_named(&self, name: &[u8]) -> bool {
         self.name.as_bytes().eq_ignore_ascii_case(name)
             || self.alias.is_some_and(|alias| alias.as_bytes().eq_ignore_ascii_case(name))
     }
+}
+
+/// The text up to its first full stop.
+pub(crate) fn first_sentence(text: &str) -> &str {
+    text.split_once(". ").map_or(text.trim_end_matches('.'), |(first, _)| first)
 }

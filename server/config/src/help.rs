@@ -1,6 +1,92 @@
-//! What `--help` and `--version` print.
+//! What `--help` and `--version` print, and the table of options that are not directives.
 
-use super::table::{find, rows};
+use super::directive::first_sentence;
+use super::table::rows;
+
+/// An option of the command line that is not a directive.
+#[derive(Debug, Clone, Copy)]
+pub struct Flag {
+    /// The name, without dashes.
+    pub name: &'static str,
+    /// The one-letter form.
+    pub short: Option<char>,
+    /// What follows it, empty for nothing.
+    pub argument: &'static str,
+    /// What it does. The first sentence stands alone in shell completions.
+    pub about: &'static str,
+}
+
+impl Flag {
+    const fn new(name: &'static str, argument: &'static str, about: &'static str) -> Self {
+        Self { name, short: None, argument, about }
+    }
+
+    /// The first sentence of the description, without its full stop.
+    #[must_use]
+    pub fn summary(&self) -> &'static str {
+        first_sentence(self.about)
+    }
+
+    /// How it is written: `-h, --help` or `--restore FILE`.
+    #[must_use]
+    pub fn synopsis(&self) -> String {
+        let short = self.short.map(|letter| format!("-{letter}, ")).unwrap_or_default();
+        format!("{short}--{} {}", self.name, self.argument).trim_end().to_owned()
+    }
+}
+
+/// All options that are not directives. With each, the program exits instead of serving.
+pub const FLAGS: &[Flag] = &[
+    Flag::new("check", "", "Check the configuration. Nothing is started."),
+    Flag::new(
+        "check-migration",
+        "HOST[:PORT]",
+        "Report what of a running Redis would not work here. REDISCLI_AUTH holds its password.",
+    ),
+    Flag::new(
+        "repair-journal",
+        "DIR",
+        "Truncate a damaged journal at its first fault. What is cut off is kept in a file.",
+    ),
+    Flag::new(
+        "restore",
+        "FILE",
+        "Write a backup into the directory that --dir names. It must not hold data.",
+    ),
+    Flag::new(
+        "force-new-cluster",
+        "yes",
+        "Turn this stopped member into a cluster of one. Only for a majority that is lost for \
+         good: read docs/recovery.md first.",
+    ),
+    Flag { short: Some('v'), ..Flag::new("version", "", "Print the version.") },
+    Flag { short: Some('h'), ..Flag::new("help", "", "Print the options and common directives.") },
+];
+
+/// The width of `--help`.
+const COLUMNS: usize = 100;
+
+/// Breaks `text` into lines of at most `columns` characters. A longer word gets a line to itself.
+#[must_use]
+pub fn wrap(text: &str, columns: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split_whitespace() {
+        match lines.last_mut() {
+            Some(line) if line.len() + 1 + word.len() <= columns => {
+                line.push(' ');
+                line.push_str(word);
+            }
+            _ => lines.push(word.to_owned()),
+        }
+    }
+    lines
+}
+
+/// `left`, and beside it `right`, wrapped.
+fn two_columns(left: &str, right: &str) -> String {
+    let next_line = format!("\n{:1$}", "", left.len());
+    format!("{left}{}\n", wrap(right, COLUMNS - left.len()).join(&next_line))
+}
 
 /// `--version`, in the form scripts parse out of `redis-server --version`.
 pub(super) fn version() -> String {
@@ -11,38 +97,6 @@ pub(super) fn version() -> String {
     )
 }
 
-/// The most useful directives, each with a short description.
-const USEFUL: &[(&str, &str)] = &[
-    ("port", "TCP port, 0 for none"),
-    ("bind", "addresses to listen on; '-' before one: skip it if it is missing"),
-    ("unixsocket", "also listen on this path"),
-    ("protected-mode", "refuse remote clients while no password is set"),
-    ("requirepass", "password of the default user"),
-    ("admin-port", "port for metrics, health checks and the console, 0 for none"),
-    ("admin-token", "secret for the admin port: Authorization: Bearer SECRET"),
-    ("maxmemory", "evict or refuse beyond this many bytes, 0 for no limit"),
-    ("maxmemory-policy", "what to evict: allkeys-lru, volatile-ttl, ..."),
-    ("maxclients", "maximum number of client connections"),
-    ("timeout", "disconnect clients after this many idle seconds, 0 for never"),
-    ("databases", "number of databases"),
-    ("worker-threads", "most threads that serve clients, 0: one less than the cores, at least 2"),
-    ("dir", "working directory"),
-    ("save", "save after this many seconds if this many keys changed, e.g. 3600 1"),
-    ("appendonly", "keep a journal, so that a crash loses nothing acknowledged"),
-    ("appendfsync", "when the journal is synced: always, everysec or no"),
-    ("raft", "yes: this node replicates through Raft (RAFT.CLUSTER INIT or JOIN)"),
-    ("raft-secret", "shared secret of the members; without it, only of this machine"),
-    ("raft-port", "port for other members, 0: the client port plus 10,000"),
-    ("logfile", "path of the log, empty for standard output"),
-    ("loglevel", "debug, verbose, notice or warning"),
-    ("slowlog-log-slower-than", "log commands that take at least this many microseconds"),
-    ("notify-keyspace-events", "which keyspace events to publish, e.g. KEA"),
-    ("busy-reply-threshold", "milliseconds until a running script makes others BUSY"),
-    ("busy-reply-scope", "who gets BUSY: 'keys', clients that use its keys, or 'all'"),
-    ("lua-instruction-limit", "instructions a script may run, 0 for no limit"),
-    ("lua-memory-limit", "bytes a script's heap may take; in a cluster, all it allocates"),
-];
-
 /// `--help`.
 pub(super) fn usage() -> String {
     let mut text = String::from(
@@ -50,20 +104,6 @@ pub(super) fn usage() -> String {
 Holdfast: a Redis-protocol server. Any Redis client can talk to it.
 
 Usage: holdfast-server [/path/to/holdfast.conf] [--directive value ...] [-]
-       holdfast-server -                  read the configuration from standard input
-       holdfast-server --check [...]      read the configuration, say what is wrong, exit
-       holdfast-server --repair-journal DIR
-                                          truncate a damaged journal at its first fault, exit
-       holdfast-server --restore FILE --dir DIR
-                                          write a backup into an empty directory, exit
-       holdfast-server [...] --force-new-cluster yes
-                                          go on with this member alone, after the others are
-                                          lost for good; exit. See OPERATIONS.md
-       holdfast-server --check-migration HOST[:PORT]
-                                          look at a running Redis, say what would not work
-                                          here, exit; REDISCLI_AUTH holds its password
-       holdfast-server -v | --version
-       holdfast-server -h | --help
 
 Examples:
        holdfast-server                    port 6379, in memory, nothing else needed
@@ -72,21 +112,24 @@ Examples:
        holdfast-server /etc/redis/redis.conf --daemonize no --port 7777
        echo 'maxmemory 128mb' | holdfast-server -
 
-A file holds one directive per line, '#' begins a comment; the files of Redis 7.2 are
-understood. Options of the command line override the file, the last one wins. Directives
-that have no effect here are named in the log at the start.
+A file holds one directive per line, and '#' begins a comment; files of Redis 7.2 work.
+'-' reads directives from standard input. The command line overrides the file, and the last
+value wins. Directives that have no effect here are named in the log at the start.
 
-Useful directives and their defaults:
+Options that exit instead of serving:
 ",
     );
-    for (name, about) in USEFUL {
-        let default = find(name.as_bytes()).map_or("", |index| rows()[index].default);
-        let default = match (*name, default) {
+    for flag in FLAGS {
+        text += &two_columns(&format!("  {:<30} ", flag.synopsis()), flag.about);
+    }
+    text += "\nUseful directives and their defaults:\n";
+    for row in rows().iter().filter(|row| row.is_common) {
+        let default = match (row.name, row.default) {
             ("dir", _) => "here",
             (_, "") => "none",
             (_, default) => default,
         };
-        text += &format!("  {name:<24} {default:<12} {about}\n");
+        text += &two_columns(&format!("  {:<24} {default:<12} ", row.name), row.summary());
     }
-    text + "\nCONFIG GET * lists them all; holdfast.conf explains them.\n"
+    text + "\nholdfast.conf and 'man holdfast-server' describe all directives.\n"
 }

@@ -517,7 +517,7 @@ fn later_directives_work_or_warn_or_are_refused() {
         let reason = reason.trim_end_matches(['"', ']']);
         assert!(outcome == "works" || reason.len() > name.len() + 30, "{directive}: {told}");
     }
-    for row in newer::NEWER {
+    for row in table::THEMES.last().expect("the theme of later servers").rows {
         assert!(known.contains(row.name), "{} is not in the list", row.name);
     }
 }

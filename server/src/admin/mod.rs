@@ -14,7 +14,6 @@ pub mod cluster;
 mod cluster_groups;
 mod cluster_keys;
 pub mod command;
-pub mod compatibility;
 pub mod config;
 pub mod connection;
 pub mod debug;

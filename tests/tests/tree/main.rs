@@ -3,6 +3,7 @@
 //! `cargo test --workspace --test tree tidy::` runs one module.
 
 mod documents;
+mod generated;
 mod imports;
 mod packages;
 mod tidy;

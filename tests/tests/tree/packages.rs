@@ -11,7 +11,7 @@ use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use holdfast_config::table::THEMES;
+use holdfast_config::table::find;
 use holdfast_config::{Config, Request};
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::server::{Kind, Server, free_port, is_available};
@@ -250,8 +250,7 @@ fn the_debian_package_has_what_its_unit_starts() {
 
 /// The options that `--help` names, without the server's directives.
 fn options(program: &str, help: &str) -> BTreeSet<String> {
-    let is_directive =
-        |name: &str| THEMES.iter().copied().flatten().any(|row| row.is_named(name.as_bytes()));
+    let is_directive = |name: &str| find(name.as_bytes()).is_some();
     help.lines()
         .map(|line| line.trim_start().trim_start_matches("Usage:").trim_start())
         .filter(|line| line.starts_with('-') || line.starts_with(program))

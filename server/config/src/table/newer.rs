@@ -3,13 +3,9 @@
 //! They are accepted, so that a configuration of these servers works unchanged. CONFIG GET shows
 //! them only by their full name, because clients see a Redis 7.2 here.
 
-use super::directive::{Directive, Words};
+use super::common::{INT, LONG, NO_REPLICAS, PORT};
+use crate::directive::{Directive, Words};
 
-const INT: i128 = i32::MAX as i128;
-const LONG: i128 = i64::MAX as i128;
-const PORT: i128 = 65_535;
-
-const NO_REPLICAS: &str = "replication from and to Redis does not need it here";
 const NO_BUS: &str = "there is no Redis Cluster bus here";
 const NO_THREADS: &str = "every connection is already served by worker-threads threads";
 const NO_MPTCP: &str = "connections use plain TCP";
@@ -48,7 +44,6 @@ const fn text(name: &'static str, why: &'static str) -> Directive {
 pub(super) const NEWER: &[Directive] = &[
     yes_no("extended-redis-compatibility", "no", "the server always calls itself Redis 7.2"),
     yes_no("hide-user-data-from-log", "yes", "values of keys are never logged"),
-    Directive::yes_no("cluster-slot-stats-enabled", "no").hidden(),
     yes_no("dual-channel-replication-enabled", "no", NO_REPLICAS),
     yes_no("repl-rdb-channel", "no", NO_REPLICAS),
     yes_no("repl-mptcp", "no", NO_REPLICAS),
@@ -116,8 +111,4 @@ pub(super) const NEWER: &[Directive] = &[
     int("rdma-port", "0", PORT, NO_RDMA),
     int("rdma-rx-size", "1048576", INT, NO_RDMA),
     int("rdma-completion-vector", "-1", 1024, NO_RDMA),
-    Directive::int("commandlog-large-request-max-len", "128", 0, LONG).hidden(),
-    Directive::int("commandlog-large-reply-max-len", "128", 0, LONG).hidden(),
-    Directive::int("commandlog-request-larger-than", "1048576", -1, LONG).hidden(),
-    Directive::int("commandlog-reply-larger-than", "1048576", -1, LONG).hidden(),
 ];

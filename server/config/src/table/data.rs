@@ -1,0 +1,266 @@
+//! Directives of the data: memory, scripts, locks, encodings, snapshots and the journal.
+
+use super::common::{INT, LONG, NO_CRASH_LOG, NO_REPLICAS, ULONG};
+use crate::directive::{Directive, Kind, Words};
+use crate::value::Value;
+
+const NO_RDB: &str = "loading and saving are never slowed down";
+const NO_AOF: &str = "the journal is not Redis's append-only file";
+const NO_DEFRAG: &str = "the allocator is mimalloc, which has no active defragmentation";
+const NO_LAZY_FREE: &str = "values are freed by the thread that removes them, off the shard lock";
+
+const POLICIES: Words = &[
+    ("volatile-lru", 0),
+    ("volatile-lfu", 1),
+    ("volatile-random", 2),
+    ("volatile-ttl", 3),
+    ("allkeys-lru", 4),
+    ("allkeys-lfu", 5),
+    ("allkeys-random", 6),
+    ("volatile-lrm", 8),
+    ("allkeys-lrm", 9),
+    ("noeviction", 7),
+];
+const BUSY_SCOPES: Words = &[("keys", 0), ("all", 1)];
+const LOCK_SCOPES: Words = &[("native", 0), ("all", 1)];
+const FSYNC: Words = &[("everysec", 2), ("always", 1), ("no", 0)];
+const SANITIZE: Words = &[("no", 0), ("yes", 1), ("clients", 2)];
+
+pub(super) const MEMORY: &[Directive] = &[
+    Directive::size("maxmemory", "0", 0, ULONG).common().example("100mb").about(
+        "Evict keys or refuse writes above this many bytes, 0 for no limit. It is compared \
+             with used_memory in INFO.",
+    ),
+    Directive::one_of("maxmemory-policy", POLICIES, "noeviction").common().about(
+        "What to evict at maxmemory. The lrm policies evict what was modified least \
+             recently, whatever is read. Keep 'noeviction' for locks and queues; a cluster \
+             accepts nothing else.",
+    ),
+    Directive::int("maxmemory-samples", "5", 1, INT).about("Keys sampled for each eviction."),
+    Directive::int("maxmemory-eviction-tenacity", "10", 0, 100)
+        .about("How long eviction may delay a command."),
+    Directive::int("lfu-log-factor", "10", 0, INT)
+        .about("How slowly the access frequency of a key grows."),
+    Directive::int("lfu-decay-time", "1", 0, INT)
+        .about("Idle minutes after which the access frequency of a key drops by one, 0 for never."),
+    Directive::int("active-expire-effort", "1", 1, 10)
+        .about("How much time goes to finding expired keys."),
+    // Redis replaces a rate out of bounds by the nearer bound instead of rejecting it.
+    Directive::int("hz", "10", 0, INT)
+        .clamp(1, 500)
+        .about("Rounds of periodic work per second, such as finding expired keys."),
+    Directive::yes_no("dynamic-hz", "yes")
+        .inert("the rate of periodic work does not depend on the number of clients"),
+    Directive::yes_no("activerehashing", "yes")
+        .inert("each shard has a small hash table, which needs no background rehashing"),
+    Directive::yes_no("lazyfree-lazy-eviction", "no").inert(NO_LAZY_FREE),
+    Directive::yes_no("lazyfree-lazy-expire", "no").inert(NO_LAZY_FREE),
+    Directive::yes_no("lazyfree-lazy-server-del", "no").inert(NO_LAZY_FREE),
+    Directive::yes_no("lazyfree-lazy-user-del", "no").inert(NO_LAZY_FREE),
+    Directive::yes_no("lazyfree-lazy-user-flush", "no").inert(NO_LAZY_FREE),
+];
+
+pub(super) const SCRIPTS: &[Directive] = &[
+    Directive::int("busy-reply-threshold", "5000", 0, LONG).alias("lua-time-limit").common().about(
+        "Milliseconds until a running script makes other clients get BUSY. From then on \
+             SCRIPT KILL can stop it.",
+    ),
+    Directive::one_of("busy-reply-scope", BUSY_SCOPES, "keys").common().about(
+        "Who gets BUSY. 'keys' means clients that need the script's keys, 'all' every \
+             client, as in Redis.",
+    ),
+    // About a minute of one core: far more than any script needs, unless it loops forever.
+    Directive::int("lua-instruction-limit", "10000000000", 0, LONG).shared().common().about(
+        "Instructions that a script may run, 0 for no limit. Ten billion take about a \
+             minute. A library call counts by the bytes and elements that it touches. In a \
+             cluster the limit is at most 100 million, about five seconds, because every member \
+             runs the script.",
+    ),
+    // Twice the maximum value of a command, so that a script can copy one.
+    Directive::size("lua-memory-limit", "1gb", 0, LONG).set_by_log().common().about(
+        "Bytes that a script's heap may take, 0 for no limit. In a cluster it counts all \
+             that one run allocates, garbage included.",
+    ),
+];
+
+pub(super) const LOCKS: &[Directive] = &[
+    // Takes effect at the next start, because the quarantine is decided when the server starts.
+    Directive::text("lock-quarantine", "auto").check(quarantine).about(
+        "How long no lock is granted after a start that may have forgotten locks. 'auto' \
+             waits for the longest lease that the data directory records, 'no' never waits, and \
+             a number waits that many milliseconds at every start, which a server with a \
+             replaced disk needs. A change applies from the next start.",
+    ),
+    Directive::one_of("lock-quarantine-scope", LOCK_SCOPES, "native")
+        .about("Which locks the quarantine covers. 'all' includes SET NX PX."),
+    // Operators raise it after restoring an old backup, whose token counter is behind.
+    Directive::int("lock-token-floor", "0", 0, 1 << 52).decides_results().about(
+        "Lower bound for fencing tokens. Raise it after restoring an old backup or \
+             replacing a disk.",
+    ),
+];
+
+pub(super) const ENCODINGS: &[Directive] = &[
+    Directive::int("hash-max-listpack-entries", "512", 0, LONG)
+        .set_by_log()
+        .alias("hash-max-ziplist-entries")
+        .about("Maximum fields of a hash in the compact encoding."),
+    Directive::size("hash-max-listpack-value", "64", 0, LONG)
+        .set_by_log()
+        .alias("hash-max-ziplist-value")
+        .about("Maximum bytes of a field or value of a hash in the compact encoding."),
+    Directive::int("list-max-listpack-size", "-2", -INT - 1, INT)
+        .set_by_log()
+        .alias("list-max-ziplist-size")
+        .about("Maximum elements of a list node. -1 to -5 mean 4 to 64 KiB instead."),
+    Directive::int("list-compress-depth", "0", 0, INT).inert("lists are not compressed"),
+    Directive::int("set-max-intset-entries", "512", 0, LONG)
+        .set_by_log()
+        .about("Maximum members of a set stored as integers."),
+    Directive::int("set-max-listpack-entries", "128", 0, LONG)
+        .set_by_log()
+        .about("Maximum members of a set in the compact encoding."),
+    Directive::size("set-max-listpack-value", "64", 0, LONG)
+        .set_by_log()
+        .about("Maximum bytes of a member of a set in the compact encoding."),
+    Directive::int("zset-max-listpack-entries", "128", 0, LONG)
+        .set_by_log()
+        .alias("zset-max-ziplist-entries")
+        .about("Maximum members of a sorted set in the compact encoding."),
+    Directive::size("zset-max-listpack-value", "64", 0, LONG)
+        .set_by_log()
+        .alias("zset-max-ziplist-value")
+        .about("Maximum bytes of a member of a sorted set in the compact encoding."),
+    Directive::size("hll-sparse-max-bytes", "3000", 0, LONG)
+        .set_by_log()
+        .about("Maximum bytes of a sparse HyperLogLog."),
+    Directive::size("stream-node-max-bytes", "4096", 0, LONG)
+        .set_by_log()
+        .about("Maximum bytes of a stream node, 0 for no limit."),
+    Directive::int("stream-node-max-entries", "100", 0, LONG)
+        .set_by_log()
+        .about("Maximum entries of a stream node, 0 for no limit."),
+    Directive::one_of("sanitize-dump-payload", SANITIZE, "no")
+        .inert("payloads of RESTORE are always checked in full"),
+];
+
+pub(super) const SAVING: &[Directive] = &[
+    // Redis's default is `3600 1 300 100 60 10000`. Holdfast saves only when asked to.
+    Directive::special("save", Kind::SavePoints, "")
+        .common()
+        .example("3600 1 300 100 60 10000")
+        .about(
+            "Write a snapshot after this many seconds if this many keys changed. One line may \
+             hold several such pairs. Unlike Redis, Holdfast has no rule by default.",
+        ),
+    Directive::special("dir", Kind::Directory, "")
+        .protected()
+        .common()
+        .example("./")
+        .about("Directory for all data. The default is the working directory."),
+    Directive::text("dbfilename", "dump.rdb")
+        .protected()
+        .check(plain_rdb_name)
+        .about("Name of the snapshot within dir. The format is Redis's RDB."),
+    Directive::yes_no("rdbcompression", "yes").about("Compress long strings in snapshots."),
+    Directive::yes_no("rdbchecksum", "yes").immutable().about("End snapshots with a checksum."),
+    Directive::yes_no("rdb-del-sync-files", "no").inert(NO_REPLICAS),
+    Directive::yes_no("rdb-save-incremental-fsync", "yes")
+        .inert("a snapshot is always synced in steps"),
+    Directive::yes_no("stop-writes-on-bgsave-error", "yes")
+        .about("Refuse writes after a background save has failed."),
+];
+
+pub(super) const JOURNAL: &[Directive] = &[
+    Directive::yes_no("appendonly", "no")
+        .by_hook()
+        .common()
+        .about("Keep a journal of every change."),
+    Directive::one_of("appendfsync", FSYNC, "everysec").common().about(
+        "When the journal is synced. With 'always' that is before each reply, so a crash \
+             loses nothing acknowledged. With 'everysec' a crash of the machine loses about a \
+             second. 'no' leaves it to the operating system.",
+    ),
+    Directive::text("appendfilename", "appendonly.aof")
+        .immutable()
+        .check(plain_journal_name)
+        .about("Prefix of the journal's file names."),
+    Directive::text("appenddirname", "appendonlydir")
+        .immutable()
+        .check(plain_journal_dir)
+        .about("Directory of the journal within dir."),
+    Directive::yes_no("no-appendfsync-on-rewrite", "no").inert("a rewrite does not delay syncs"),
+    Directive::int("auto-aof-rewrite-percentage", "100", 0, INT)
+        .about("Rewrite the journal when it has grown by this percentage, 0 for never."),
+    Directive::size("auto-aof-rewrite-min-size", "67108864", 0, LONG)
+        .example("64mb")
+        .about("Minimum size of the journal for an automatic rewrite."),
+    Directive::yes_no("aof-load-truncated", "yes").about(
+        "Start even if the journal ends in an incomplete record. That record is dropped. A \
+             crash can leave one.",
+    ),
+    Directive::yes_no("aof-use-rdb-preamble", "yes").inert(NO_AOF),
+    Directive::yes_no("aof-timestamp-enabled", "no").inert("every record contains its time"),
+    Directive::yes_no("aof-rewrite-incremental-fsync", "yes")
+        .inert("a snapshot is always synced in steps"),
+    Directive::yes_no("aof-disable-auto-gc", "no").inert(NO_AOF),
+];
+
+pub(super) const DEFRAG: &[Directive] = &[
+    Directive::yes_no("activedefrag", "no").inert(NO_DEFRAG),
+    Directive::yes_no("jemalloc-bg-thread", "yes").inert(NO_DEFRAG),
+    Directive::size("active-defrag-ignore-bytes", "104857600", 1, LONG).inert(NO_DEFRAG),
+    Directive::int("active-defrag-threshold-lower", "10", 0, 1000).inert(NO_DEFRAG),
+    Directive::int("active-defrag-threshold-upper", "100", 0, 1000).inert(NO_DEFRAG),
+    Directive::int("active-defrag-cycle-min", "1", 1, 99).inert(NO_DEFRAG),
+    Directive::int("active-defrag-cycle-max", "25", 1, 99).inert(NO_DEFRAG),
+    Directive::int("active-defrag-max-scan-fields", "1000", 1, LONG).inert(NO_DEFRAG),
+];
+
+/// Directives that Redis's own test suite sets.
+pub(super) const HIDDEN: &[Directive] = &[
+    Directive::yes_no("use-exit-on-panic", "no").hidden().inert(NO_CRASH_LOG),
+    Directive::int("rdb-key-save-delay", "0", -INT - 1, INT).hidden().inert(NO_RDB),
+    Directive::int("key-load-delay", "0", -INT - 1, INT).hidden().inert(NO_RDB),
+    Directive::int("watchdog-period", "0", 0, INT).hidden().inert(NO_CRASH_LOG),
+    Directive::size("loading-process-events-interval-bytes", "2097152", 1024, INT)
+        .hidden()
+        .inert(NO_RDB),
+];
+
+fn quarantine(value: &Value) -> Result<(), &'static str> {
+    let text = value.as_text();
+    let is_number = !text.is_empty() && text.len() < 19 && text.iter().all(u8::is_ascii_digit);
+    if is_number || text.eq_ignore_ascii_case(b"auto") || text.eq_ignore_ascii_case(b"no") {
+        return Ok(());
+    }
+    Err("argument must be 'auto', 'no' or a number of milliseconds")
+}
+
+fn is_path(value: &Value) -> bool {
+    value.as_text().contains(&b'/')
+}
+
+fn plain_rdb_name(value: &Value) -> Result<(), &'static str> {
+    if is_path(value) { Err("dbfilename can't be a path, just a filename") } else { Ok(()) }
+}
+
+fn plain_journal_name(value: &Value) -> Result<(), &'static str> {
+    if value.as_text().is_empty() {
+        Err("appendfilename can't be empty")
+    } else if is_path(value) {
+        Err("appendfilename can't be a path, just a filename")
+    } else {
+        Ok(())
+    }
+}
+
+fn plain_journal_dir(value: &Value) -> Result<(), &'static str> {
+    if value.as_text().is_empty() {
+        Err("appenddirname can't be empty")
+    } else if is_path(value) {
+        Err("appenddirname can't be a path, just a dirname")
+    } else {
+        Ok(())
+    }
+}

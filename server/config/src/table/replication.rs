@@ -1,0 +1,167 @@
+//! Directives of Raft, of replication from and to Redis, and of Redis Cluster.
+
+use super::common::{INT, LONG, NO_REPLICAS, PORT, TLS_MODES, ULONG};
+use crate::directive::{Directive, Kind, Words};
+
+const NO_BUS: &str = "there is no Redis Cluster bus here";
+
+const DISKLESS_LOAD: Words = &[("disabled", 0), ("on-empty-db", 1), ("swapdb", 2)];
+const ENDPOINTS: Words = &[("ip", 0), ("hostname", 1), ("unknown-endpoint", 2)];
+const ON_ERROR: Words = &[("ignore", 0), ("panic", 1), ("panic-on-replicas", 2)];
+
+pub(super) const REPLICATION: &[Directive] = &[
+    Directive::special("replicaof", Kind::HostPort, "")
+        .alias("slaveof")
+        .immutable()
+        .example("no one")
+        .about(
+            "Replicate this Redis or Valkey server. Every start replaces the data with the \
+             source's, so remove the line after the cut-over. A cluster takes the command \
+             REPLICAOF instead.",
+        ),
+    Directive::yes_no("rdb-skip-modules", "no")
+        .shared()
+        .about("Skip the keys of modules in Redis's snapshots instead of refusing the file."),
+    Directive::text("masteruser", "")
+        .alias("primaryuser")
+        .sensitive()
+        .shared()
+        .about("User for logging in to the source of replication, empty for 'default'."),
+    Directive::text("masterauth", "")
+        .alias("primaryauth")
+        .sensitive()
+        .shared()
+        .about("Password for logging in to the source of replication."),
+    Directive::yes_no("replica-serve-stale-data", "yes")
+        .alias("slave-serve-stale-data")
+        .inert(NO_REPLICAS),
+    Directive::yes_no("replica-read-only", "yes")
+        .alias("slave-read-only")
+        .shared()
+        .about("Refuse writes of clients while this server is a replica."),
+    Directive::yes_no("replica-lazy-flush", "no").alias("slave-lazy-flush").inert(NO_REPLICAS),
+    Directive::yes_no("replica-ignore-maxmemory", "yes")
+        .alias("slave-ignore-maxmemory")
+        .inert(NO_REPLICAS),
+    Directive::yes_no("replica-ignore-disk-write-errors", "no").inert(NO_REPLICAS),
+    Directive::yes_no("replica-announced", "yes").inert(NO_REPLICAS),
+    Directive::text("replica-announce-ip", "").alias("slave-announce-ip").inert(NO_REPLICAS),
+    Directive::int("replica-announce-port", "0", 0, PORT)
+        .alias("slave-announce-port")
+        .inert(NO_REPLICAS),
+    Directive::int("replica-priority", "100", 0, INT).alias("slave-priority").inert(NO_REPLICAS),
+    Directive::yes_no("repl-diskless-sync", "yes").inert(NO_REPLICAS),
+    Directive::int("repl-diskless-sync-delay", "5", 0, INT).inert(NO_REPLICAS),
+    Directive::int("repl-diskless-sync-max-replicas", "0", 0, INT).inert(NO_REPLICAS),
+    Directive::one_of("repl-diskless-load", DISKLESS_LOAD, "disabled").inert(NO_REPLICAS),
+    Directive::yes_no("repl-disable-tcp-nodelay", "no").inert(NO_REPLICAS),
+    Directive::int("repl-ping-replica-period", "10", 1, INT)
+        .alias("repl-ping-slave-period")
+        .about("Seconds between pings to Redis replicas."),
+    Directive::int("repl-timeout", "60", 1, INT)
+        .about("Seconds of silence after which a replication link is dropped."),
+    Directive::size("repl-backlog-size", "1048576", 1, LONG)
+        .example("1mb")
+        .about("Bytes of changes kept for Redis replicas that reconnect."),
+    Directive::int("repl-backlog-ttl", "3600", 0, LONG)
+        .about("Seconds for which the backlog outlives the last replica, 0 for ever."),
+    Directive::int("min-replicas-to-write", "0", 0, INT).alias("min-slaves-to-write").about(
+        "Above 0, a single server refuses every write. Redis replicas get a change after \
+             its reply, so none counts. A cluster ignores it.",
+    ),
+    Directive::int("min-replicas-max-lag", "10", 0, INT)
+        .alias("min-slaves-max-lag")
+        .inert(NO_REPLICAS),
+    Directive::one_of("propagation-error-behavior", ON_ERROR, "ignore").inert(NO_REPLICAS),
+];
+
+/// Holdfast's own directives for Raft.
+pub(super) const RAFT: &[Directive] = &[
+    Directive::yes_no("raft", "no").immutable().common().about(
+        "Replicate through Raft. Then run RAFT.CLUSTER INIT once on the first node, and \
+             RAFT.CLUSTER JOIN host:port on each other one. The data is in the directory 'raft' \
+             within dir.",
+    ),
+    Directive::int("raft-port", "0", 0, PORT)
+        .immutable()
+        .common()
+        .about("Port for other members, 0 for the client port plus 10,000."),
+    Directive::text("raft-secret", "").immutable().sensitive().common().about(
+        "Secret with which members authenticate each other. Without it they listen on \
+             127.0.0.1 only.",
+    ),
+    Directive::one_of("raft-tls", TLS_MODES, "no").immutable().about(
+        "Use TLS between members. 'optional' accepts both, for a cluster that is changing \
+             over. The certificates are those of the tls directives.",
+    ),
+    Directive::text("raft-announce", "").immutable().about(
+        "Host that other members are told to connect to. By default it is the address by \
+             which this node was reached.",
+    ),
+    Directive::int("raft-election-timeout", "150", 100, 60_000).immutable().about(
+        "Milliseconds without a leader after which a follower starts an election. Each wait \
+             is random, up to twice as long.",
+    ),
+    Directive::size("raft-snapshot-log-size", "67108864", 65_536, ULONG)
+        .immutable()
+        .example("64mb")
+        .about("Bytes appended to the Raft log after which a snapshot is taken."),
+    Directive::int("raft-poll-time", "1000", 0, 1_000_000).about(
+        "Microseconds for which a worker polls for the next entry, 0 for never. Polling \
+             speeds up a lone client's writes, and takes up to one core while they last.",
+    ),
+    Directive::yes_no("raft-stale-reads", "no").shared().about(
+        "Let READONLY clients read a follower's data without asking the leader. Such a read \
+             may miss the latest writes of other clients. It has no effect with several Raft \
+             groups.",
+    ),
+    Directive::int("raft-replicas", "3", 1, 9)
+        .shared()
+        .about("Number of nodes that hold each Raft group. Group 0 is on every node."),
+    Directive::yes_no("cross-slot", "yes").shared().about(
+        "Allow commands and transactions on keys of several hash slots. With 'no' a cluster \
+             answers CROSSSLOT, as Redis Cluster does.",
+    ),
+    // Which server the cluster replicates, and how far: the members write it themselves.
+    Directive::text("replicaof-state", "").hidden().decides_results().about(
+        "Source that a cluster replicates, and its position there. Only the members set it.",
+    ),
+    Directive::text("replicaof-link", "")
+        .hidden()
+        .shared()
+        .about("State of the leader's link to that source. Only the members set it."),
+    Directive::yes_no("sentinel", "no").about(
+        "Answer SENTINEL, so that Sentinel clients find the leader. Give them the nodes' \
+             client ports as their Sentinels.",
+    ),
+    Directive::text("sentinel-master-name", "mymaster")
+        .about("Name of the service in SENTINEL replies."),
+];
+
+pub(super) const CLUSTER: &[Directive] = &[
+    Directive::yes_no("cluster-enabled", "no")
+        .immutable()
+        .refused("there is no Redis Cluster here: a cluster is formed with Raft; remove the line"),
+    Directive::text("cluster-config-file", "nodes.conf").immutable().inert(NO_BUS),
+    Directive::int("cluster-port", "0", 0, PORT).immutable().inert(NO_BUS),
+    Directive::int("cluster-node-timeout", "15000", 0, LONG).inert(NO_BUS),
+    Directive::text("cluster-announce-ip", "").inert(NO_BUS),
+    Directive::text("cluster-announce-hostname", "").inert(NO_BUS),
+    Directive::text("cluster-announce-human-nodename", "").inert(NO_BUS),
+    Directive::int("cluster-announce-port", "0", 0, PORT).inert(NO_BUS),
+    Directive::int("cluster-announce-bus-port", "0", 0, PORT).inert(NO_BUS),
+    Directive::int("cluster-announce-tls-port", "0", 0, PORT).inert(NO_BUS),
+    Directive::one_of("cluster-preferred-endpoint-type", ENDPOINTS, "ip").inert(NO_BUS),
+    Directive::size("cluster-link-sendbuf-limit", "0", 0, ULONG).inert(NO_BUS),
+    Directive::yes_no("cluster-require-full-coverage", "yes").inert(NO_BUS),
+    Directive::yes_no("cluster-allow-reads-when-down", "no").inert(NO_BUS),
+    Directive::yes_no("cluster-allow-pubsubshard-when-down", "yes").inert(NO_BUS),
+    Directive::yes_no("cluster-allow-replica-migration", "yes").inert(NO_BUS),
+    Directive::int("cluster-migration-barrier", "1", 0, INT).inert(NO_BUS),
+    Directive::int("cluster-replica-validity-factor", "10", 0, INT)
+        .alias("cluster-slave-validity-factor")
+        .inert(NO_BUS),
+    Directive::yes_no("cluster-replica-no-failover", "no")
+        .alias("cluster-slave-no-failover")
+        .inert(NO_BUS),
+];
