@@ -4,22 +4,27 @@
 //! Nodes talk over loopback and share one secret.
 
 use std::ffi::OsString;
+use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::{Deref, DerefMut};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
 use crate::client::{Client, Received};
-use crate::preload::Environment;
+use crate::preload::{self, Environment};
 use crate::process::Process;
 use crate::server::{Kind, free_port, with_free_ports};
 use crate::wait::{TIME_LIMIT, is_true_within, wait_until};
 use crate::wire::Reply;
-use crate::{power, slow_disk};
+use crate::{clock_rate, power, skip_loudly, slow_disk, slow_names, wall_clock};
 
 /// The secret of clusters made here.
 pub const SECRET: &str = "the secret of the tests";
+
+/// A member's data in its directory, and the copy of [`Node::copy_data`].
+const DATA: &str = "raft";
+const DATA_COPY: &str = "older-copy";
 
 /// Where and how a node runs.
 #[derive(Clone, Debug)]
@@ -34,6 +39,34 @@ pub struct Place {
     pub slow_disk: bool,
     /// Whether it can lose unsynced writes; see [`crate::power`].
     pub loses_unsynced_writes: bool,
+    /// Whether members know each other by names; see [`crate::slow_names`].
+    pub slow_names: bool,
+    /// Whether its wall clock can be set; see [`crate::wall_clock`].
+    pub own_wall_clock: bool,
+    /// Whether its clocks can run fast or slow; see [`crate::clock_rate`].
+    pub own_clock_rates: bool,
+}
+
+impl Place {
+    /// Whether this machine can give a node the faults of this place. Reports it if not.
+    #[must_use]
+    pub fn is_possible(&self) -> bool {
+        self.environment(Process::new("probe").dir()).map_err(|why| skip_loudly(&why)).is_ok()
+    }
+
+    fn environment(&self, dir: &Path) -> Result<Environment, String> {
+        type Library = fn(&Path) -> Result<Environment, String>;
+        let libraries: [(bool, &str, Library); 5] = [
+            (self.loses_unsynced_writes, "power failures", power::environment),
+            (self.slow_disk, "slow disks", slow_disk::environment),
+            (self.slow_names, "slow names", slow_names::environment),
+            (self.own_wall_clock, "wall clocks that are set", wall_clock::environment),
+            (self.own_clock_rates, "clocks at other rates", clock_rate::environment),
+        ];
+        let wanted = libraries.into_iter().filter(|(is_wanted, ..)| *is_wanted);
+        let each = wanted.map(|(_, what, make)| make(dir).map_err(|why| format!("{what}: {why}")));
+        each.collect::<Result<Vec<_>, _>>().map(preload::together)
+    }
 }
 
 impl Default for Place {
@@ -44,6 +77,9 @@ impl Default for Place {
             program: None,
             slow_disk: false,
             loses_unsynced_writes: false,
+            slow_names: false,
+            own_wall_clock: false,
+            own_clock_rates: false,
         }
     }
 }
@@ -91,13 +127,8 @@ impl Node {
         expect_started(with_free_ports(|| {
             let (port, raft_port) = (free_port(), free_port());
             let mut process = Process::new(&format!("{} {port}", Kind::Ours.name()));
-            process.environment = if place.loses_unsynced_writes {
-                power::environment(process.dir()).expect("power that can fail")
-            } else if place.slow_disk {
-                slow_disk::environment(process.dir()).expect("a disk that can be slow")
-            } else {
-                environment.clone()
-            };
+            let faults = place.environment(process.dir()).expect("the faults of the place");
+            process.environment = preload::together([faults, environment.clone()]);
             let mut node =
                 Self { port, raft_port, place: place.clone(), args: Vec::new(), process };
             node.set_args(args);
@@ -132,6 +163,9 @@ impl Node {
         let raft = ["--raft", "yes", "--raft-secret", SECRET, "--raft-port", &raft_port];
         let mut command = Command::new(&words[0]);
         let args = raft.into_iter().chain(["--protected-mode", "no"]);
+        let name = slow_names::name_of(self.place.host);
+        let announce = self.place.slow_names.then_some(["--raft-announce", &name]);
+        let args = args.chain(announce.into_iter().flatten());
         let args = args.chain(self.args.iter().map(String::as_str));
         self.process.spawn_server(command.args(&words[1..]), self.addr(), args);
     }
@@ -169,6 +203,36 @@ impl Node {
         assert!(self.place.loses_unsynced_writes, "a node whose writes are noted");
         self.kill();
         power::fail(self.dir())
+    }
+
+    /// Copies its data for [`Node::roll_back`], as a snapshot of its disk would. The process must be
+    /// stopped or dead.
+    ///
+    /// # Panics
+    /// When the files cannot be copied.
+    pub fn copy_data(&self) {
+        let copy = self.dir().join(DATA_COPY);
+        let _ = fs::remove_dir_all(&copy);
+        let copied = Command::new("cp").arg("-a").args([self.dir().join(DATA), copy]).status();
+        assert!(copied.is_ok_and(|status| status.success()), "copying the node's data");
+    }
+
+    /// Kills the process and replaces its data by the last copy.
+    ///
+    /// # Panics
+    /// If there is no copy.
+    pub fn roll_back(&mut self) {
+        self.wipe();
+        fs::rename(self.dir().join(DATA_COPY), self.dir().join(DATA)).expect("a copy of the data");
+    }
+
+    /// Kills the process and deletes its data.
+    ///
+    /// # Panics
+    /// If it has none.
+    pub fn wipe(&mut self) {
+        self.kill();
+        fs::remove_dir_all(self.dir().join(DATA)).expect("deleting the node's data");
     }
 
     /// Returns a field of INFO raft; `None` if the node does not answer.

@@ -34,9 +34,14 @@ pub fn fail(dir: &Path) {
     tell(dir, "-1");
 }
 
+/// Lets no sync of a server end, until [`set_delay`] restores the normal speed.
+///
+/// # Panics
+/// As [`set_delay`].
+pub fn stall(dir: &Path) {
+    tell(dir, &i32::MAX.to_string());
+}
+
 fn tell(dir: &Path, text: &str) {
-    // Replace the file atomically, because the server may read it at any time.
-    let (part, whole) = (dir.join("slow.part"), dir.join("slow"));
-    fs::write(&part, text).expect("setting the delay of the disk");
-    fs::rename(part, whole).expect("setting the delay of the disk");
+    preload::replace_file(&dir.join("slow"), text);
 }

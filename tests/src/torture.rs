@@ -157,6 +157,7 @@ fn surroundings(count: usize) -> (Vec<Place>, Faults) {
         None => Place { slow_disk: set_delay, ..Place::default() },
     };
     let places = (0..count).map(place).collect();
+    let net = net.map(|net| faults::Cuts((net, Vec::new()).into()));
     (places, Faults { net, set_delay })
 }
 

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use super::Random;
 use crate::cluster::Cluster;
-use crate::netns::Net;
+use crate::netns::{Link, Net};
 use crate::slow_disk::set_delay;
 use crate::wait::{TIME_LIMIT, is_true_within};
 
 /// The faults that are possible on this cluster.
 pub(super) struct Faults {
     /// The links between its nodes, if they can be cut.
-    pub(super) net: Option<Net>,
+    pub(super) net: Option<Cuts>,
     /// Whether its disks can be slowed down.
     pub(super) set_delay: bool,
 }
@@ -26,7 +26,7 @@ const PARTITIONS: &[(&str, Cut)] = &[
     ("two halves and a bridge", bridged),
 ];
 
-type Cut = fn(&mut Cluster, &Net, &mut Random);
+type Cut = fn(&mut Cluster, &Cuts, &mut Random);
 
 impl Faults {
     /// Inflicts one fault and heals it, but leaves killed nodes dead until the next call. Returns
@@ -180,48 +180,48 @@ fn pause(cluster: &Cluster, place: usize, random: &mut Random) {
     cluster.nodes[place].signal("CONT");
 }
 
-fn isolate(cluster: &Cluster, net: &Net, place: usize) {
+fn isolate(cluster: &Cluster, net: &Cuts, place: usize) {
     for other in (0..cluster.nodes.len()).filter(|other| *other != place) {
         net.cut(place, other);
         net.cut(other, place);
     }
 }
 
-fn silence(cluster: &Cluster, net: &Net, place: usize) {
+fn silence(cluster: &Cluster, net: &Cuts, place: usize) {
     for other in (0..cluster.nodes.len()).filter(|other| *other != place) {
         net.cut(place, other);
     }
 }
 
-fn leader_alone(cluster: &mut Cluster, net: &Net, _: &mut Random) {
+fn leader_alone(cluster: &mut Cluster, net: &Cuts, _: &mut Random) {
     let leader = cluster.leader();
     isolate(cluster, net, leader);
 }
 
-fn node_alone(cluster: &mut Cluster, net: &Net, random: &mut Random) {
+fn node_alone(cluster: &mut Cluster, net: &Cuts, random: &mut Random) {
     isolate(cluster, net, below(random, cluster.nodes.len()));
 }
 
-fn leader_unheard(cluster: &mut Cluster, net: &Net, _: &mut Random) {
+fn leader_unheard(cluster: &mut Cluster, net: &Cuts, _: &mut Random) {
     let leader = cluster.leader();
     silence(cluster, net, leader);
 }
 
-fn node_unheard(cluster: &mut Cluster, net: &Net, random: &mut Random) {
+fn node_unheard(cluster: &mut Cluster, net: &Cuts, random: &mut Random) {
     silence(cluster, net, below(random, cluster.nodes.len()));
 }
 
-fn halves(cluster: &mut Cluster, net: &Net, random: &mut Random) {
+fn halves(cluster: &mut Cluster, net: &Cuts, random: &mut Random) {
     split(cluster, net, usize::MAX, random);
 }
 
-fn bridged(cluster: &mut Cluster, net: &Net, random: &mut Random) {
+fn bridged(cluster: &mut Cluster, net: &Cuts, random: &mut Random) {
     let bridge = below(random, cluster.nodes.len());
     split(cluster, net, bridge, random);
 }
 
 /// Cuts all links between two halves of the nodes, except those of the node `bridge`.
-fn split(cluster: &Cluster, net: &Net, bridge: usize, random: &mut Random) {
+fn split(cluster: &Cluster, net: &Cuts, bridge: usize, random: &mut Random) {
     let count = cluster.nodes.len();
     let (first, len) = (below(random, count), count.div_ceil(2));
     let is_here = |place: usize| (place + count - first) % count < len;
@@ -229,5 +229,22 @@ fn split(cluster: &Cluster, net: &Net, bridge: usize, random: &mut Random) {
         for to in (0..count).filter(|to| *to != bridge && is_here(*to) != is_here(from)) {
             net.cut(from, to);
         }
+    }
+}
+
+/// A net, and which of its links are cut.
+pub(super) struct Cuts(pub(super) std::cell::RefCell<(Net, Vec<(usize, usize)>)>);
+
+impl Cuts {
+    fn cut(&self, from: usize, to: usize) {
+        let (net, cut) = &mut *self.0.borrow_mut();
+        cut.push((from, to));
+        net.set_links(|from, to| if cut.contains(&(from, to)) { Link::CUT } else { Link::UP });
+    }
+
+    fn heal(&self) {
+        let (net, cut) = &mut *self.0.borrow_mut();
+        cut.clear();
+        net.heal();
     }
 }

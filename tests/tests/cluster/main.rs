@@ -5,6 +5,7 @@
 
 mod backup;
 mod basics;
+mod clock;
 mod disaster;
 mod disk;
 mod failover;
@@ -18,6 +19,7 @@ mod notices;
 mod peers;
 mod polling;
 mod power;
+mod progress;
 mod replicaof;
 mod reports;
 mod rolling;

@@ -1,0 +1,174 @@
+//! Clients that find out whether a cluster serves while a fault lasts.
+
+use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use crate::client::{Client, REPLY_DEADLINE, Received, encode};
+use crate::groups::Group;
+
+/// How often another connection tries, while the earlier ones still wait.
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
+/// Most connections that wait for one key.
+const ATTEMPTS_MAX: usize = 16;
+/// The pause between two commands of a client of [`traffic_during`].
+const COMMAND_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Returns a key that begins with `prefix` and belongs to `group`. Its hash tag decides that, so
+/// anything may be appended.
+///
+/// # Panics
+/// If the group has no slots.
+#[must_use]
+pub fn key_in(group: &Group, prefix: &str) -> String {
+    let is_in = |key: &String| {
+        let slot = i64::from(redis_protocol::redis_keyslot(key.as_bytes()));
+        (group.slots.0..=group.slots.1).contains(&slot)
+    };
+    (0..1_000_000).map(|tag| format!("{prefix}{{{tag}}}")).find(is_in).expect("a key of the group")
+}
+
+/// Returns one key of each group.
+#[must_use]
+pub fn keys_in(groups: &[Group]) -> Vec<String> {
+    groups.iter().map(|group| key_in(group, "progress")).collect()
+}
+
+/// A write and a read that have been sent.
+pub(crate) struct Attempt {
+    client: Client,
+    replies_left: usize,
+}
+
+impl Attempt {
+    /// Sends them.
+    pub(crate) fn begin(node: SocketAddr, key: &str) -> Result<Self, String> {
+        let mut client = Client::connect(node).map_err(|error| error.to_string())?;
+        let commands = [encode(&["INCR", key]), encode(&["GET", key])];
+        client.send_raw(&commands.concat()).map_err(|error| error.to_string())?;
+        Ok(Self { client, replies_left: commands.len() })
+    }
+
+    /// Returns whether both were served, once that is known.
+    pub(crate) fn outcome(&mut self, wait: Duration) -> Option<Result<(), String>> {
+        while self.replies_left > 0 {
+            match self.client.receive(wait) {
+                Received::Reply(reply) if reply.is_any_error() => return Some(Err(reply.text())),
+                Received::Reply(_) => self.replies_left -= 1,
+                Received::Closed => return Some(Err("the connection was closed".to_owned())),
+                Received::Nothing => return None,
+            }
+        }
+        Some(Ok(()))
+    }
+}
+
+/// Waits until `node` has served a write and a read of each key. Returns how long that took.
+///
+/// # Errors
+/// The last answer for a key that was not served within `limit`.
+///
+/// # Panics
+/// When the node breaks the protocol.
+pub fn time_to_serve(
+    node: SocketAddr,
+    keys: &[String],
+    limit: Duration,
+) -> Result<Duration, String> {
+    let began = Instant::now();
+    let serve = |key: &String| {
+        let (mut attempts, mut last) = (Vec::new(), "no reply".to_owned());
+        while began.elapsed() < limit {
+            // The oldest stay, because they may be all that a slow cluster has time for.
+            attempts.truncate(ATTEMPTS_MAX - 1);
+            attempts.extend(Attempt::begin(node, key).map_err(|why| last = why));
+            let next = Instant::now() + ATTEMPT_INTERVAL;
+            while Instant::now() < next {
+                let mut is_served = false;
+                attempts.retain_mut(|attempt| {
+                    let Some(outcome) = attempt.outcome(Duration::ZERO) else { return true };
+                    is_served |= outcome.map_err(|why| last = why).is_ok();
+                    false
+                });
+                if is_served {
+                    return Ok(began.elapsed());
+                }
+                std::thread::sleep(COMMAND_INTERVAL);
+            }
+        }
+        Err(format!("{key} was not served within {limit:?}: {last}"))
+    };
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = keys.iter().map(|key| scope.spawn(|| serve(key))).collect();
+        let mut times = threads.into_iter().map(|thread| thread.join().expect("a client"));
+        times.try_fold(Duration::ZERO, |longest, time| Ok(longest.max(time?)))
+    })
+}
+
+/// What the clients of [`traffic_during`] have met.
+#[derive(Debug, Default)]
+pub struct Traffic {
+    /// Number of commands that were served.
+    pub served: usize,
+    /// What the others got.
+    pub errors: Vec<String>,
+    /// The longest time that a command took.
+    pub longest_wait: Duration,
+}
+
+/// Sets a flag when it is dropped, so that threads end even if the test has failed.
+pub(crate) struct Stop<'a>(pub(crate) &'a AtomicBool);
+
+impl Drop for Stop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Relaxed);
+    }
+}
+
+/// Runs `action` while each node has a client that writes the keys and one that reads them. Like
+/// most applications, they wait for each reply and repeat nothing.
+///
+/// # Panics
+/// When a node does not accept a connection.
+pub fn traffic_during(nodes: &[SocketAddr], keys: &[String], action: impl FnOnce()) -> Traffic {
+    let ends = AtomicBool::new(false);
+    let work = |mut client: Client, command: &str| {
+        let mut traffic = Traffic::default();
+        for key in keys.iter().cycle().take_while(|_| !ends.load(Relaxed)) {
+            let sent = Instant::now();
+            let received = client.send(&[command, key]).map(|()| client.receive(REPLY_DEADLINE));
+            traffic.longest_wait = traffic.longest_wait.max(sent.elapsed());
+            match received {
+                Ok(Received::Reply(reply)) if !reply.is_any_error() => traffic.served += 1,
+                Ok(Received::Reply(reply)) => traffic.errors.push(reply.text()),
+                other => {
+                    traffic.errors.push(format!("{command}: {other:?}"));
+                    break;
+                }
+            }
+            std::thread::sleep(COMMAND_INTERVAL);
+        }
+        traffic
+    };
+    std::thread::scope(|scope| {
+        let stop = Stop(&ends);
+        let mut threads = Vec::new();
+        for node in nodes {
+            for command in ["INCR", "GET"] {
+                let client = Client::connect(*node).expect("connecting to the node");
+                threads.push(scope.spawn(move || work(client, command)));
+            }
+        }
+        action();
+        drop(stop);
+        let mut all = Traffic::default();
+        for thread in threads {
+            let one = thread.join().expect("a client");
+            all.served += one.served;
+            all.errors.extend(one.errors);
+            all.longest_wait = all.longest_wait.max(one.longest_wait);
+        }
+        all
+    })
+}

@@ -1,0 +1,126 @@
+//! Disks that are slow or stall.
+
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use holdfast_tests::cluster::Node;
+use holdfast_tests::progress::traffic_during;
+use holdfast_tests::rig::Rig;
+use holdfast_tests::slow_disk::{set_delay, stall};
+use holdfast_tests::wait::wait_until;
+
+use super::{GROUPS, assert_no_error, fail_over, slow_disk};
+
+fn followers(rig: &Rig, leader: usize) -> [&Node; 2] {
+    [1, 2].map(|step| &rig.cluster.nodes[(leader + step) % 3])
+}
+
+#[test]
+fn members_with_slow_disks_elect_a_leader() {
+    for groups in GROUPS {
+        let Some(mut rig) = Rig::on_loopback(3, groups, &slow_disk()) else { return };
+        rig.cluster.nodes.iter().for_each(|node| set_delay(node.dir(), 80));
+        fail_over(&mut rig, "syncs of 80 ms");
+    }
+}
+
+#[test]
+fn clients_wait_while_the_disks_of_both_followers_stall() {
+    for groups in GROUPS {
+        let Some(mut rig) = Rig::on_loopback(3, groups, &slow_disk()) else { return };
+        for stall_ms in [400, 1_500] {
+            let leader = rig.cluster.leader();
+            let traffic = traffic_during(&rig.addrs(), &rig.keys, || {
+                followers(&rig, leader).iter().for_each(|node| stall(node.dir()));
+                sleep(Duration::from_millis(stall_ms));
+                followers(&rig, leader).iter().for_each(|node| set_delay(node.dir(), 0));
+                rig.wait_served(leader);
+            });
+            assert_no_error(&traffic, &format!("followers stall for {stall_ms} ms"), groups);
+        }
+    }
+}
+
+#[test]
+fn clients_wait_while_every_sync_is_slow() {
+    for groups in GROUPS {
+        let Some(rig) = Rig::on_loopback(3, groups, &slow_disk()) else { return };
+        let traffic = traffic_during(&rig.addrs(), &rig.keys, || {
+            rig.cluster.nodes.iter().for_each(|node| set_delay(node.dir(), 200));
+            sleep(Duration::from_secs(3));
+        });
+        assert_no_error(&traffic, "syncs of 200 ms", groups);
+    }
+}
+
+/// A read needs the answers of a majority to a heartbeat, and no disk.
+#[test]
+fn heartbeats_do_not_wait_for_a_disk() {
+    let Some(mut rig) = Rig::on_loopback(3, 1, &slow_disk()) else { return };
+    assert!(rig.cluster.client().line("SET k v").is_ok());
+    // A busy machine may cause an election, which does need the disks. So there are several rounds.
+    wait_until("the leader serves a read while its followers' disks stall", || {
+        let leader = rig.cluster.leader();
+        rig.wait_served(leader);
+        followers(&rig, leader).iter().for_each(|node| stall(node.dir()));
+        let mut writer = rig.cluster.nodes[leader].client();
+        writer.send(&["INCR", "waits"]).unwrap();
+        sleep(Duration::from_secs(1));
+        let read = rig.cluster.nodes[leader].client().line("GET k");
+        followers(&rig, leader).iter().for_each(|node| set_delay(node.dir(), 0));
+        read.text() == "v"
+    });
+}
+
+#[test]
+fn a_client_waits_for_raft_wait_timeout_and_then_gets_an_error() {
+    for groups in GROUPS {
+        let Some(rig) = Rig::on_loopback(3, groups, &slow_disk()) else { return };
+        let nodes = &rig.cluster.nodes;
+        for node in nodes {
+            let mut client = node.client();
+            let default = client.line("CONFIG GET raft-wait-timeout").texts();
+            assert_eq!(default, ["raft-wait-timeout", "5000"]);
+            assert!(client.line("CONFIG SET raft-wait-timeout 1000").is_ok());
+        }
+        nodes.iter().for_each(|node| stall(node.dir()));
+        std::thread::scope(|scope| {
+            for mut client in nodes.iter().map(Node::client) {
+                scope.spawn(move || {
+                    let sent = Instant::now();
+                    let (reply, waited) = (client.line("SET k v"), sent.elapsed());
+                    println!("all disks stall, {groups} groups: {reply:?} after {waited:.2?}");
+                    assert!(
+                        reply.is_error("UNKNOWN") || reply.is_error("CLUSTERDOWN"),
+                        "{reply:?}"
+                    );
+                    assert!(waited >= Duration::from_millis(950), "{reply:?} after {waited:?}");
+                });
+            }
+        });
+        nodes.iter().for_each(|node| set_delay(node.dir(), 0));
+        rig.wait_served(0);
+    }
+}
+
+#[test]
+fn another_member_leads_while_the_disk_of_the_leader_stalls() {
+    for groups in GROUPS {
+        let Some(mut rig) = Rig::on_loopback(3, groups, &slow_disk()) else { return };
+        let leader = rig.cluster.leader();
+        let (stalled, follower) = (&rig.cluster.nodes[leader], (leader + 1) % 3);
+        let id = stalled.id();
+        let traffic = traffic_during(&rig.addrs()[follower..=follower], &rig.keys, || {
+            stall(stalled.dir());
+            let time = rig.wait_served(follower);
+            println!("the leader's disk stalls, {groups} groups: served after {time:.2?}");
+            wait_until("others lead all groups", || {
+                let groups = rig.cluster.nodes[follower].groups();
+                groups.iter().all(|group| ![0, id].contains(&group.leader))
+            });
+        });
+        assert_no_error(&traffic, "the leader's disk stalls", groups);
+        set_delay(stalled.dir(), 0);
+        rig.wait_served(leader);
+    }
+}
