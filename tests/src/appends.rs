@@ -5,9 +5,9 @@
 //! must see whole, and LMOVE, which must neither lose nor double an element.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -33,6 +33,8 @@ struct Shared {
     ends: AtomicBool,
     ticks: AtomicUsize,
     done: AtomicUsize,
+    is_idle: AtomicBool,
+    pause: Mutex<Duration>,
 }
 
 /// The clients, while they run.
@@ -67,6 +69,15 @@ impl Appends {
             std::thread::spawn(move || work(&nodes, Random::new(seed * CLIENTS + number), &shared))
         });
         Self { threads: threads.collect(), shared }
+    }
+
+    /// Paces the clients like others that pause so long between single commands. With `None` they send nothing.
+    ///
+    /// # Panics
+    /// If a client has panicked.
+    pub fn set_pause(&self, pause: Option<Duration>) {
+        self.shared.is_idle.store(pause.is_none(), SeqCst);
+        *self.shared.pause.lock().expect("the pause") = pause.unwrap_or_default();
     }
 
     /// Waits until some more transactions have been answered.
@@ -170,11 +181,17 @@ fn work(nodes: &[SocketAddr], mut random: Random, shared: &Shared) -> Vec<Transa
     let mut all = Vec::new();
     while !shared.ends.load(SeqCst) {
         std::thread::sleep(Duration::from_millis(10));
+        if shared.is_idle.load(SeqCst) {
+            continue;
+        }
         let Ok(mut client) = Client::connect(nodes[random.below(nodes.len() as u64) as usize])
         else {
             continue;
         };
-        for _ in 0..10 {
+        for _ in (0..10).take_while(|_| !shared.is_idle.load(SeqCst)) {
+            let pause = *shared.pause.lock().expect("the pause");
+            // A transaction and a command that borrows, each of which takes several entries.
+            std::thread::sleep(4 * pause);
             let one = transact(&mut client, &mut random, shared);
             let goes_on = one.lens.is_ok() && borrow(&mut client, &mut random, one.called).is_ok();
             all.push(one);

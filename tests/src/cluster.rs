@@ -347,8 +347,7 @@ impl Cluster {
     #[must_use]
     pub fn join(&mut self, node: &Node) -> Reply {
         let leader = self.leader();
-        let target = self.nodes[leader].addr().to_string();
-        node.client().cmd(&["RAFT.CLUSTER", "JOIN", &target])
+        node.operate(&format!("RAFT.CLUSTER JOIN {}", self.nodes[leader].addr()))
     }
 
     /// Waits for a leader that reaches a majority. Returns the index of the one with the latest

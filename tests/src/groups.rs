@@ -20,12 +20,15 @@ pub struct Group {
     pub is_steady: bool,
 }
 
+/// Returns a field of an element of RAFT.GROUP LIST.
+pub(crate) fn field<'a>(group: &'a Reply, name: &str) -> &'a Reply {
+    let mut fields = group.elements().chunks(2);
+    &fields.find(|field| field[0].text() == name).expect("a field of the group")[1]
+}
+
 impl Group {
-    fn of(reply: &Reply) -> Self {
-        let field = |name: &str| {
-            let mut fields = reply.elements().chunks(2);
-            &fields.find(|field| field[0].text() == name).expect("a field of the group")[1]
-        };
+    pub(crate) fn of(reply: &Reply) -> Self {
+        let field = |name| field(reply, name);
         Self {
             id: field("id").int(),
             slots: (field("first_slot").int(), field("last_slot").int()),

@@ -10,8 +10,8 @@ use crate::groups::Group;
 
 /// How often another connection tries, while the earlier ones still wait.
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(100);
-/// Most connections that wait for one key.
-const ATTEMPTS_MAX: usize = 16;
+/// The interval grows to this part of the time waited, so that attempts do not pile up.
+const ATTEMPT_BACKOFF: u32 = 10;
 /// The pause between two commands of a client of [`traffic_during`].
 const COMMAND_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -36,14 +36,14 @@ pub fn keys_in(groups: &[Group]) -> Vec<String> {
 }
 
 /// A write and a read that have been sent.
-pub(crate) struct Attempt {
+struct Attempt {
     client: Client,
     replies_left: usize,
 }
 
 impl Attempt {
     /// Sends them.
-    pub(crate) fn begin(node: SocketAddr, key: &str) -> Result<Self, String> {
+    fn begin(node: SocketAddr, key: &str) -> Result<Self, String> {
         let mut client = Client::connect(node).map_err(|error| error.to_string())?;
         let commands = [encode(&["INCR", key]), encode(&["GET", key])];
         client.send_raw(&commands.concat()).map_err(|error| error.to_string())?;
@@ -51,9 +51,9 @@ impl Attempt {
     }
 
     /// Returns whether both were served, once that is known.
-    pub(crate) fn outcome(&mut self, wait: Duration) -> Option<Result<(), String>> {
+    fn outcome(&mut self) -> Option<Result<(), String>> {
         while self.replies_left > 0 {
-            match self.client.receive(wait) {
+            match self.client.receive(Duration::ZERO) {
                 Received::Reply(reply) if reply.is_any_error() => return Some(Err(reply.text())),
                 Received::Reply(_) => self.replies_left -= 1,
                 Received::Closed => return Some(Err("the connection was closed".to_owned())),
@@ -68,42 +68,49 @@ impl Attempt {
 ///
 /// # Errors
 /// The last answer for a key that was not served within `limit`.
-///
-/// # Panics
-/// When the node breaks the protocol.
 pub fn time_to_serve(
     node: SocketAddr,
     keys: &[String],
     limit: Duration,
 ) -> Result<Duration, String> {
-    let began = Instant::now();
-    let serve = |key: &String| {
-        let (mut attempts, mut last) = (Vec::new(), "no reply".to_owned());
-        while began.elapsed() < limit {
-            // The oldest stay, because they may be all that a slow cluster has time for.
-            attempts.truncate(ATTEMPTS_MAX - 1);
-            attempts.extend(Attempt::begin(node, key).map_err(|why| last = why));
-            let next = Instant::now() + ATTEMPT_INTERVAL;
-            while Instant::now() < next {
-                let mut is_served = false;
-                attempts.retain_mut(|attempt| {
-                    let Some(outcome) = attempt.outcome(Duration::ZERO) else { return true };
-                    is_served |= outcome.map_err(|why| last = why).is_ok();
-                    false
-                });
-                if is_served {
-                    return Ok(began.elapsed());
-                }
-                std::thread::sleep(COMMAND_INTERVAL);
-            }
-        }
-        Err(format!("{key} was not served within {limit:?}: {last}"))
-    };
+    let targets: Vec<_> = keys.iter().map(|key| (key.clone(), vec![node])).collect();
+    let mut times = time_to_serve_through(&targets, limit).into_iter();
+    times.try_fold(Duration::ZERO, |longest, time| Ok(longest.max(time?)))
+}
+
+/// Like [`time_to_serve`], for each key through any of its own nodes.
+pub(crate) fn time_to_serve_through(
+    targets: &[(String, Vec<SocketAddr>)],
+    limit: Duration,
+) -> Vec<Result<Duration, String>> {
     std::thread::scope(|scope| {
-        let threads: Vec<_> = keys.iter().map(|key| scope.spawn(|| serve(key))).collect();
-        let mut times = threads.into_iter().map(|thread| thread.join().expect("a client"));
-        times.try_fold(Duration::ZERO, |longest, time| Ok(longest.max(time?)))
+        let threads =
+            targets.iter().map(|(key, nodes)| scope.spawn(move || serve(key, nodes, limit)));
+        let threads: Vec<_> = threads.collect();
+        threads.into_iter().map(|thread| thread.join().expect("a client")).collect()
     })
+}
+
+fn serve(key: &str, nodes: &[SocketAddr], limit: Duration) -> Result<Duration, String> {
+    let began = Instant::now();
+    let (mut attempts, mut last) = (Vec::new(), "no reply".to_owned());
+    for node in nodes.iter().cycle().take_while(|_| began.elapsed() < limit) {
+        attempts.extend(Attempt::begin(*node, key).map_err(|why| last = why));
+        let next = Instant::now() + ATTEMPT_INTERVAL.max(began.elapsed() / ATTEMPT_BACKOFF);
+        while Instant::now() < next {
+            let mut is_served = false;
+            attempts.retain_mut(|attempt| {
+                let Some(outcome) = attempt.outcome() else { return true };
+                is_served |= outcome.map_err(|why| last = why).is_ok();
+                false
+            });
+            if is_served {
+                return Ok(began.elapsed());
+            }
+            std::thread::sleep(COMMAND_INTERVAL);
+        }
+    }
+    Err(format!("{key} was not served within {limit:?}: {last}"))
 }
 
 /// What the clients of [`traffic_during`] have met.

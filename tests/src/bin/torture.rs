@@ -1,56 +1,147 @@
-//! `scripts/torture`: runs a cluster under faults for a given time and judges the result.
+//! `scripts/torture`: runs clusters under faults for a given time and judges the result.
+#![allow(clippy::print_stdout)]
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use holdfast_tests::torture::{Plan, run_in_groups};
+use clap::{Parser, value_parser};
+use holdfast_tests::torture::{GRACE, Plan, Report, run};
 
-const USAGE: &str = "scripts/torture [--minutes M] [--seed S] [--nodes N] [--groups G]";
+/// What each further run adds to the default pause of all clients, so that the load stays the same.
+const PAUSE_MS_PER_RUN: u64 = 15;
+/// Runs start one after the other, because forming a cluster takes more processor time than running it.
+const START_INTERVAL: Duration = Duration::from_secs(2);
 
-#[allow(clippy::print_stdout)]
-fn main() -> ExitCode {
-    let (mut minutes, mut seed, mut nodes, mut groups) = (1.0, 1, 3, 1);
-    let mut args = std::env::args().skip(1);
-    while let Some(name) = args.next() {
-        let value = args.next().unwrap_or_default();
-        let fits = match name.as_str() {
-            "--minutes" => value.parse().map(|value| minutes = value).is_ok(),
-            "--seed" => value.parse().map(|value| seed = value).is_ok(),
-            "--nodes" => value.parse().map(|value| nodes = value).is_ok(),
-            "--groups" => value.parse().map(|value| groups = value).is_ok(),
-            _ => false,
+/// Runs Raft clusters of real processes under load and faults. Fails if a history is not
+/// linearizable, a connected majority does not serve while a fault lasts, a lock or a TTL ends early,
+/// or TIME goes back.
+#[derive(Parser)]
+#[command(name = "scripts/torture")]
+struct Options {
+    /// Duration of each run
+    #[arg(long, default_value = "1", value_parser = minutes)]
+    minutes: Duration,
+    /// Seed of the first run; further runs count up [default: from the time]
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Nodes of the cluster. Runs take turns with the numbers of a list such as 3,5
+    #[arg(long, default_value = "3", value_delimiter = ',', value_parser = value_parser!(u8).range(3..=9))]
+    nodes: Vec<u8>,
+    /// Raft groups at first
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u8).range(1..))]
+    groups: u8,
+    /// Runs side by side, each with its own cluster
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u8).range(1..))]
+    runs: u8,
+    /// Average pause of a client between operations [default: 15 for each run beyond the first]
+    #[arg(long)]
+    pause_ms: Option<u64>,
+    /// How long a connected majority may take to serve. Slow parts add 20 round trips, 20 syncs, 5
+    /// look-ups, and a second for each percent of loss
+    #[arg(long, default_value_t = GRACE.as_millis() as u64)]
+    grace_ms: u64,
+}
+
+fn minutes(text: &str) -> Result<Duration, String> {
+    let minutes: f64 = text.parse().map_err(|_| "give a number")?;
+    Duration::try_from_secs_f64(minutes * 60.0).map_err(|error| error.to_string())
+}
+
+impl Options {
+    fn plans(&self) -> Vec<Plan> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let first_seed = self.seed.unwrap_or(now.as_secs() % 1_000_000 * 100);
+        let pause_ms = self.pause_ms.unwrap_or(PAUSE_MS_PER_RUN * u64::from(self.runs - 1));
+        let plan = |(run, nodes): (u8, &u8)| Plan {
+            nodes: usize::from(*nodes),
+            groups: usize::from(self.groups),
+            time: self.minutes,
+            seed: first_seed.wrapping_add(run.into()),
+            pause: Duration::from_millis(pause_ms),
+            grace: Duration::from_millis(self.grace_ms),
+            tells: self.runs == 1,
         };
-        if !fits {
-            println!("{USAGE}");
-            return ExitCode::FAILURE;
+        (0..self.runs).zip(self.nodes.iter().cycle()).map(plan).collect()
+    }
+}
+
+fn main() -> ExitCode {
+    let plans = Options::parse().plans();
+    let reports: Vec<Report> = std::thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for (plan, earlier) in plans.iter().zip(0..) {
+            let Plan { seed, nodes, groups, time, pause, grace, .. } = plan;
+            println!(
+                "seed {seed}: {nodes} nodes, {groups} groups, {time:?}, clients pause {pause:?}, grace {grace:?}"
+            );
+            threads.push(scope.spawn(move || {
+                std::thread::sleep(START_INTERVAL * earlier);
+                run(plan)
+            }));
+        }
+        let unformed =
+            |_| Report { failures: vec!["no cluster was formed".into()], ..Report::default() };
+        threads.into_iter().map(|thread| thread.join().unwrap_or_else(unformed)).collect()
+    });
+    print_counts(&reports);
+    for (plan, report) in plans.iter().zip(&reports) {
+        let verdict = if report.failures.is_empty() { "passed" } else { "FAILED" };
+        let longest = report.waits.iter().max().copied().unwrap_or_default();
+        println!(
+            "seed {}: {verdict}; {} operations, {} windows, longest wait {longest:.2?}",
+            plan.seed,
+            report.answered,
+            report.waits.len()
+        );
+        report.failures.iter().for_each(|failure| println!("  {failure}"));
+        if let Some(dir) = &report.evidence {
+            println!("  timeline and logs: {}", dir.display());
         }
     }
-    let time = Duration::from_secs_f64(minutes * 60.0);
-    let report = run_in_groups(Plan { nodes, time, seed, tell: true }, groups);
-    println!("\nseed {seed}, {nodes} nodes, {minutes} minutes\n");
-    for (fault, count) in &report.faults {
-        println!("{fault:<28}{count:>8}");
+    if reports.iter().any(|report| !report.failures.is_empty()) {
+        return ExitCode::FAILURE;
     }
-    for (what, count) in [
-        ("operations answered", report.answered),
-        ("refused, nothing done", report.refused),
-        ("unknown", report.unknown),
-        ("transactions across groups", report.transactions.done),
-        ("locks given", report.locks),
-        ("keys judged", report.keys),
-        ("keys that are not linearizable", report.violations.len()),
-        ("locks held by two", report.shared_locks),
-        ("tokens given out", report.tokens),
-        ("tokens that did not grow", report.tokens_out_of_order),
-    ] {
-        println!("{what:<28}{count:>8}");
+    println!("\nlinearizable; every connected majority served; no time was lost");
+    ExitCode::SUCCESS
+}
+
+/// Prints the sums of all runs.
+fn print_counts(reports: &[Report]) {
+    let mut faults = BTreeMap::<&str, usize>::new();
+    for (name, count) in reports.iter().flat_map(|report| &report.faults) {
+        *faults.entry(name).or_default() += count;
     }
-    println!("{:<28}{:>8} ms", "longest silence", report.longest_silence.as_millis());
-    let wrong = report.violations.len() + report.shared_locks + report.tokens_out_of_order;
-    let is_fine = wrong == 0;
-    println!("\n{}", if is_fine { "linearizable" } else { "NOT LINEARIZABLE" });
-    for key in &report.violations {
-        println!("  {key}");
+    let sum = |count: fn(&Report) -> usize| reports.iter().map(count).sum::<usize>();
+    let mut waits: Vec<Duration> = reports.iter().flat_map(|report| report.waits.clone()).collect();
+    waits.sort();
+    let wait_ms = |percent: usize| {
+        let wait = waits.get(waits.len().saturating_sub(1) * percent / 100);
+        wait.map_or(0, |wait| wait.as_millis() as usize)
+    };
+    let offset = reports.iter().map(|report| report.time_offset_max).max().unwrap_or_default();
+    let checks = [
+        ("faults in all", faults.values().sum()),
+        ("operations answered", sum(|report| report.answered)),
+        ("refused, nothing done", sum(|report| report.refused)),
+        ("unknown", sum(|report| report.unknown)),
+        ("keys judged", sum(|report| report.keys)),
+        ("transactions across groups", sum(|report| report.transactions.done)),
+        ("locks and TTLs judged", sum(|report| report.locks)),
+        ("tokens given out", sum(|report| report.tokens)),
+        ("replies to TIME judged", sum(|report| report.time_readings)),
+        ("  farthest from wall time, ms", offset.as_millis() as usize),
+        ("progress windows served", waits.len()),
+        ("  while faults were in force", sum(|report| report.windows_with_faults)),
+        ("  wait p50, ms", wait_ms(50)),
+        ("  wait p99, ms", wait_ms(99)),
+        ("  longest wait, ms", wait_ms(100)),
+        ("windows without a majority", sum(|report| report.windows_without_majority)),
+        ("failures", sum(|report| report.failures.len())),
+    ];
+    println!();
+    for (what, count) in faults.into_iter().chain(checks) {
+        println!("{what:<32}{count:>10}");
     }
-    if is_fine { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    println!();
 }

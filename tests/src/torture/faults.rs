@@ -1,250 +1,168 @@
-//! Inflicts faults on a cluster, one at a time.
-
-use std::time::Duration;
+//! The kinds of fault that last for a while and may overlap. A new kind is one row of [`KINDS`].
 
 use super::Random;
-use crate::cluster::Cluster;
-use crate::netns::{Link, Net};
-use crate::slow_disk::set_delay;
-use crate::wait::{TIME_LIMIT, is_true_within};
+use super::conditions::{Conditions, Life};
+use crate::netns::Link;
 
-/// The faults that are possible on this cluster.
-pub(super) struct Faults {
-    /// The links between its nodes, if they can be cut.
-    pub(super) net: Option<Cuts>,
-    /// Whether its disks can be slowed down.
-    pub(super) set_delay: bool,
+/// The most by which a clock runs fast or slow: a hundred times the error of a bad quartz.
+pub(super) const CLOCK_PPM_MAX: u64 = 10_000;
+/// The longest round trip that default settings must bear.
+const ROUND_TRIP_MS_MAX: u64 = 150;
+
+/// What a kind of fault needs of this machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Needs {
+    Nothing,
+    Links,
+    Disks,
+    Names,
+    WallClocks,
+    ClockRates,
 }
 
-/// The ways to cut links.
-const PARTITIONS: &[(&str, Cut)] = &[
-    ("the leader alone", leader_alone),
-    ("any node alone", node_alone),
-    ("one way: the leader is not heard", leader_unheard),
-    ("one way: any node is not heard", node_unheard),
-    ("two halves", halves),
-    ("two halves and a bridge", bridged),
+/// The choices that were made for a fault.
+pub(super) struct Target<'a> {
+    /// The node that it is aimed at: as often a leader as any node.
+    pub(super) node: usize,
+    pub(super) count: usize,
+    pub(super) random: &'a mut Random,
+}
+
+impl Target<'_> {
+    /// The position of a node in a ring that begins at the target.
+    fn rank(&self, node: usize) -> usize {
+        (node + self.count - self.node) % self.count
+    }
+
+    fn other(&mut self) -> usize {
+        (self.node + 1 + self.random.index(self.count - 1)) % self.count
+    }
+
+    fn ppm(&mut self) -> i64 {
+        self.random.between(0, 2 * CLOCK_PPM_MAX) as i64 - CLOCK_PPM_MAX as i64
+    }
+}
+
+/// A kind of fault. At most one of each is in force.
+pub(super) struct Kind {
+    pub(super) name: &'static str,
+    pub(super) needs: Needs,
+    /// Adds the fault to healthy conditions.
+    pub(super) inflict: Inflict,
+}
+
+type Inflict = fn(&mut Conditions, &mut Target<'_>);
+
+const fn kind(name: &'static str, needs: Needs, inflict: Inflict) -> Kind {
+    Kind { name, needs, inflict }
+}
+
+pub(super) const KINDS: &[Kind] = &[
+    kind("kill -9", Needs::Nothing, |all, at| all.nodes[at.node].life = Life::Killed),
+    kind("kill -9 of several nodes", Needs::Nothing, kill_several),
+    kind("SIGTERM", Needs::Nothing, |all, at| all.nodes[at.node].life = Life::Terminated),
+    kind("SIGSTOP", Needs::Nothing, |all, at| all.nodes[at.node].life = Life::Paused),
+    kind("idle period", Needs::Nothing, |all, _| all.is_idle = true),
+    kind("one slow disk", Needs::Disks, slow_disk),
+    kind("all disks slow", Needs::Disks, slow_disks),
+    kind("one stalled disk", Needs::Disks, |all, at| all.nodes[at.node].is_stalled = true),
+    kind("all other disks stalled", Needs::Disks, stall_others),
+    kind("slow names", Needs::Names, slow_names),
+    kind("one wall clock set", Needs::WallClocks, set_wall_clock),
+    kind("clocks at different rates", Needs::ClockRates, clock_rates),
+    kind("one node alone", Needs::Links, |all, at| all.cut(|a, b| a == at.node || b == at.node)),
+    kind("one node is not heard", Needs::Links, |all, at| all.cut(|from, _| from == at.node)),
+    kind("one node hears nothing", Needs::Links, |all, at| all.cut(|_, to| to == at.node)),
+    kind("one node reaches one other", Needs::Links, reach_one),
+    kind("two halves", Needs::Links, halves),
+    kind("two halves and a bridge", Needs::Links, bridged_halves),
+    kind("a star", Needs::Links, star),
+    kind("any graph of links", Needs::Links, any_graph),
+    kind("delay", Needs::Links, delay),
+    kind("delay and jitter by link", Needs::Links, jitter),
+    kind("loss", Needs::Links, loss),
 ];
 
-type Cut = fn(&mut Cluster, &Cuts, &mut Random);
-
-impl Faults {
-    /// Inflicts one fault and heals it, but leaves killed nodes dead until the next call. Returns
-    /// its name.
-    pub(super) fn disturb(&self, cluster: &mut Cluster, random: &mut Random) -> &'static str {
-        let count = cluster.nodes.len();
-        if let Some(dead) = (0..count).find(|place| !cluster.nodes[*place].is_alive()) {
-            cluster.nodes[dead].start();
-            return "restart";
-        }
-        let place = below(random, count);
-        match random.below(12) {
-            0 => {
-                cluster.nodes[place].kill();
-                "kill -9 of any node"
-            }
-            1 => {
-                let leader = cluster.leader();
-                cluster.nodes[leader].kill();
-                "kill -9 of the leader"
-            }
-            2 => {
-                let leader = cluster.leader();
-                pause(cluster, leader, random);
-                "SIGSTOP of the leader"
-            }
-            3 => {
-                pause(cluster, place, random);
-                "SIGSTOP of any node"
-            }
-            4 => {
-                cluster.nodes[place].stop();
-                "SIGTERM"
-            }
-            5 if self.set_delay => {
-                set_delay(cluster.nodes[place].dir(), 20 + random.below(400));
-                sleep(random, 300, 1_500);
-                set_delay(cluster.nodes[place].dir(), 0);
-                "slow disk"
-            }
-            6 if self.set_delay => {
-                let leader = cluster.leader();
-                set_delay(cluster.nodes[leader].dir(), 20 + random.below(400));
-                sleep(random, 300, 1_500);
-                set_delay(cluster.nodes[leader].dir(), 0);
-                "slow disk of the leader"
-            }
-            7..=10 if self.net.is_some() => self.partition(cluster, random),
-            _ => {
-                let _ = cluster.client().line("RAFT.TRANSFER_LEADER");
-                "leadership moved"
-            }
-        }
+/// From two nodes to all.
+fn kill_several(all: &mut Conditions, at: &mut Target<'_>) {
+    let killed = 2 + at.random.index(at.count - 1);
+    for node in (0..at.count).filter(|node| at.rank(*node) < killed) {
+        all.nodes[node].life = Life::Killed;
     }
 }
 
-impl Faults {
-    /// Removes a node, and lets it join again with an empty disk. A fault meets each of the two.
-    pub(super) fn replace(&self, cluster: &mut Cluster, random: &mut Random) -> &'static str {
-        cluster.start_all();
-        let count = cluster.nodes.len();
-        let place = below(random, count);
-        let other = (place + 1 + below(random, count - 1)) % count;
-        let mut insist = |cluster: &mut Cluster, at: usize, line: &str, if_done: &str| {
-            let mut first = cluster.nodes[at].client();
-            let _ = first.send(&line.split(' ').collect::<Vec<_>>());
-            sleep(random, 0, 150);
-            let victim = below(random, count);
-            match &self.net {
-                Some(net) if random.below(2) == 0 => {
-                    isolate(cluster, net, victim);
-                    sleep(random, 300, 2_000);
-                    net.heal();
-                }
-                _ => {
-                    cluster.nodes[victim].kill();
-                    cluster.nodes[victim].start();
-                }
-            }
-            let mut last = String::new();
-            let is_done = is_true_within(6 * TIME_LIMIT, || {
-                sleep(random, 100, 300);
-                last = cluster.nodes[at].operate(line).text();
-                last.starts_with("OK") || last.contains(if_done)
-            });
-            assert!(is_done, "{line}: {last}");
-        };
-        let id = cluster.nodes[place].id();
-        insist(
-            cluster,
-            other,
-            &format!("RAFT.NODE REMOVE {id}"),
-            &format!("there is no node {id}"),
-        );
-        let node = &mut cluster.nodes[place];
-        node.kill();
-        std::fs::remove_dir_all(node.dir().join("raft")).expect("removing its files");
-        node.start();
-        let join = format!("RAFT.CLUSTER JOIN {}", cluster.nodes[other].addr());
-        insist(cluster, place, &join, "belongs to a cluster already");
-        let _ = cluster.nodes[other].operate("RAFT.CLUSTER REBALANCE");
-        "node removed and joined"
-    }
+fn slow_disk(all: &mut Conditions, at: &mut Target<'_>) {
+    all.nodes[at.node].sync_ms = at.random.between(20, 420);
+}
 
-    fn partition(&self, cluster: &mut Cluster, random: &mut Random) -> &'static str {
-        let (name, cut) = PARTITIONS[below(random, PARTITIONS.len())];
-        if let Some(net) = &self.net {
-            cut(cluster, net, random);
-            sleep(random, 300, 2_000);
-            net.heal();
-        }
-        name
+fn slow_disks(all: &mut Conditions, at: &mut Target<'_>) {
+    let sync_ms = at.random.between(20, 200);
+    all.nodes.iter_mut().for_each(|node| node.sync_ms = sync_ms);
+}
+
+fn stall_others(all: &mut Conditions, at: &mut Target<'_>) {
+    for (node, faults) in all.nodes.iter_mut().enumerate() {
+        faults.is_stalled = node != at.node;
     }
 }
 
-/// Begins to split or move a group, and does not wait for the end. Returns which it was.
-pub(super) fn regroup(
-    cluster: &mut Cluster,
-    random: &mut Random,
-    groups_max: usize,
-) -> &'static str {
-    let nodes = cluster.alive();
-    let (node, to) = (nodes[below(random, nodes.len())], nodes[below(random, nodes.len())].id());
-    let groups = node.groups();
-    let Some(group) = groups.get(below(random, groups.len().max(1))) else { return "no map yet" };
-    let (id, from) = (group.id, group.voters[below(random, group.voters.len())]);
-    let (name, line) = if groups.len() < groups_max && random.below(3) == 0 {
-        ("split", format!("RAFT.GROUP SPLIT {id}"))
-    } else if group.voters.contains(&to) {
-        ("transfer", format!("RAFT.GROUP TRANSFER {id} {to}"))
-    } else {
-        ("move", format!("RAFT.GROUP MOVE {id} FROM {from} TO {to}"))
-    };
-    let mut client = node.client();
-    let _ = client.send(&line.split(' ').collect::<Vec<_>>());
-    let _ = client.receive(Duration::from_millis(5 + random.below(100)));
-    name
+fn slow_names(all: &mut Conditions, at: &mut Target<'_>) {
+    all.nodes.iter_mut().for_each(|node| node.look_up_ms = at.random.between(50, 500));
 }
 
-fn below(random: &mut Random, bound: usize) -> usize {
-    random.below(bound as u64) as usize
+fn set_wall_clock(all: &mut Conditions, at: &mut Target<'_>) {
+    const OFFSETS_S: [i64; 6] = [-86_400, -60, -3, 3, 60, 86_400];
+    all.nodes[at.node].wall_offset_s = OFFSETS_S[at.random.index(OFFSETS_S.len())];
 }
 
-fn sleep(random: &mut Random, least_ms: u64, most_ms: u64) {
-    std::thread::sleep(Duration::from_millis(least_ms + random.below(most_ms - least_ms)));
-}
-
-fn pause(cluster: &Cluster, place: usize, random: &mut Random) {
-    cluster.nodes[place].signal("STOP");
-    sleep(random, 100, 1_300);
-    cluster.nodes[place].signal("CONT");
-}
-
-fn isolate(cluster: &Cluster, net: &Cuts, place: usize) {
-    for other in (0..cluster.nodes.len()).filter(|other| *other != place) {
-        net.cut(place, other);
-        net.cut(other, place);
+fn clock_rates(all: &mut Conditions, at: &mut Target<'_>) {
+    for node in &mut all.nodes {
+        (node.monotonic_ppm, node.wall_ppm) = (at.ppm(), at.ppm());
     }
 }
 
-fn silence(cluster: &Cluster, net: &Cuts, place: usize) {
-    for other in (0..cluster.nodes.len()).filter(|other| *other != place) {
-        net.cut(place, other);
-    }
+fn reach_one(all: &mut Conditions, at: &mut Target<'_>) {
+    let other = at.other();
+    all.cut(|from, to| [from, to].contains(&at.node) && ![from, to].contains(&other));
 }
 
-fn leader_alone(cluster: &mut Cluster, net: &Cuts, _: &mut Random) {
-    let leader = cluster.leader();
-    isolate(cluster, net, leader);
+/// The target is in the smaller half.
+fn halves(all: &mut Conditions, at: &mut Target<'_>) {
+    let side = |node| at.rank(node) < at.count / 2;
+    all.cut(|from, to| side(from) != side(to));
 }
 
-fn node_alone(cluster: &mut Cluster, net: &Cuts, random: &mut Random) {
-    isolate(cluster, net, below(random, cluster.nodes.len()));
+fn bridged_halves(all: &mut Conditions, at: &mut Target<'_>) {
+    let bridge = at.other();
+    let side = |node| at.rank(node) < at.count / 2;
+    all.cut(|from, to| side(from) != side(to) && from != bridge && to != bridge);
 }
 
-fn leader_unheard(cluster: &mut Cluster, net: &Cuts, _: &mut Random) {
-    let leader = cluster.leader();
-    silence(cluster, net, leader);
+fn star(all: &mut Conditions, at: &mut Target<'_>) {
+    let hub = at.other();
+    all.cut(|from, to| from != hub && to != hub);
 }
 
-fn node_unheard(cluster: &mut Cluster, net: &Cuts, random: &mut Random) {
-    silence(cluster, net, below(random, cluster.nodes.len()));
+fn any_graph(all: &mut Conditions, at: &mut Target<'_>) {
+    let cut_percent = at.random.between(15, 55);
+    all.cut(|_, _| at.random.below(100) < cut_percent);
 }
 
-fn halves(cluster: &mut Cluster, net: &Cuts, random: &mut Random) {
-    split(cluster, net, usize::MAX, random);
+fn delay(all: &mut Conditions, at: &mut Target<'_>) {
+    let link = Link::with_round_trip(at.random.between(10, ROUND_TRIP_MS_MAX) as u16);
+    all.set_links(|_, _| link);
 }
 
-fn bridged(cluster: &mut Cluster, net: &Cuts, random: &mut Random) {
-    let bridge = below(random, cluster.nodes.len());
-    split(cluster, net, bridge, random);
+fn jitter(all: &mut Conditions, at: &mut Target<'_>) {
+    const JITTER_MS_MAX: u64 = 25;
+    all.set_links(|_, _| Link {
+        delay_ms: at.random.between(0, ROUND_TRIP_MS_MAX / 2 - JITTER_MS_MAX) as u16,
+        jitter_ms: at.random.between(1, JITTER_MS_MAX) as u8,
+        loss_percent: 0,
+    });
 }
 
-/// Cuts all links between two halves of the nodes, except those of the node `bridge`.
-fn split(cluster: &Cluster, net: &Cuts, bridge: usize, random: &mut Random) {
-    let count = cluster.nodes.len();
-    let (first, len) = (below(random, count), count.div_ceil(2));
-    let is_here = |place: usize| (place + count - first) % count < len;
-    for from in (0..count).filter(|from| *from != bridge) {
-        for to in (0..count).filter(|to| *to != bridge && is_here(*to) != is_here(from)) {
-            net.cut(from, to);
-        }
-    }
-}
-
-/// A net, and which of its links are cut.
-pub(super) struct Cuts(pub(super) std::cell::RefCell<(Net, Vec<(usize, usize)>)>);
-
-impl Cuts {
-    fn cut(&self, from: usize, to: usize) {
-        let (net, cut) = &mut *self.0.borrow_mut();
-        cut.push((from, to));
-        net.set_links(|from, to| if cut.contains(&(from, to)) { Link::CUT } else { Link::UP });
-    }
-
-    fn heal(&self) {
-        let (net, cut) = &mut *self.0.borrow_mut();
-        cut.clear();
-        net.heal();
-    }
+fn loss(all: &mut Conditions, at: &mut Target<'_>) {
+    let link = Link { loss_percent: at.random.between(1, 5) as u8, ..Link::UP };
+    all.set_links(|_, _| link);
 }

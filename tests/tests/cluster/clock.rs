@@ -100,9 +100,13 @@ fn assert_ttls_outlive(rig: &mut Rig, leader: usize, ttl_ms: u64, condition: &st
     let key = key_in(rig.groups.last().unwrap(), "k");
     let mut client = rig.cluster.nodes[leader].client();
     let asked = Instant::now();
-    assert!(client.line(&format!("SET {key}:ttl x PX {ttl_ms}")).is_ok());
-    assert!(client.line(&format!("LOCK.ACQUIRE {key} first {ttl_ms}")).elements()[0].int() > 0);
+    // One entry, so that the others have applied nothing since the idle period when the leader dies.
+    assert!(client.line("MULTI").is_ok());
+    client.line(&format!("LOCK.ACQUIRE {key} first {ttl_ms}"));
+    client.line(&format!("SET {key}:ttl x PX {ttl_ms}"));
+    let replies = client.line("EXEC");
     rig.cluster.nodes[leader].kill();
+    assert!(replies.elements()[0].elements()[0].int() > 0, "{replies:?}");
     let mut client = rig.cluster.nodes[(leader + 1) % 3].client();
     let (mut lock_lasted, mut key_lasted) = (None, None);
     wait_until("the lock and the key have ended", || {

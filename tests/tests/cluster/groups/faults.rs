@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_tests::appends::Appends;
 use holdfast_tests::client::Received;
 use holdfast_tests::cluster::{Cluster, Node};
-use holdfast_tests::torture::{Plan, run_in_groups};
+use holdfast_tests::torture::{Plan, run};
 use holdfast_tests::wait::{is_true_within, wait_until};
 use holdfast_tests::wire::Reply;
 
@@ -126,13 +126,9 @@ fn the_power_fails_on_all_nodes_after_a_split() {
 #[test]
 fn transactions_are_serializable_under_faults_splits_and_moves() {
     alone(|| {
-        let report = run_in_groups(
-            Plan { nodes: 4, time: Duration::from_secs(15), seed: 5, tell: false },
-            3,
-        );
+        let report = run(&Plan::new(4, 3, Duration::from_secs(15), 5));
         println!("{report:?}");
-        assert!(report.violations.is_empty(), "no order explains {:?}", report.violations);
-        assert_eq!((report.shared_locks, report.tokens_out_of_order), (0, 0));
+        report.assert_sound();
         assert!(report.transactions.done > 0, "{report:?}");
     });
 }

@@ -63,9 +63,11 @@ fn heartbeats_do_not_wait_for_a_disk() {
         let leader = rig.cluster.leader();
         rig.wait_served(leader);
         followers(&rig, leader).iter().for_each(|node| stall(node.dir()));
-        let mut writer = rig.cluster.nodes[leader].client();
-        writer.send(&["INCR", "waits"]).unwrap();
-        sleep(Duration::from_secs(1));
+        let mut writers = [(); 10].map(|()| rig.cluster.nodes[leader].client());
+        for writer in &mut writers {
+            writer.send(&["INCR", "waits"]).unwrap();
+            sleep(Duration::from_millis(100));
+        }
         let read = rig.cluster.nodes[leader].client().line("GET k");
         followers(&rig, leader).iter().for_each(|node| set_delay(node.dir(), 0));
         read.text() == "v"
@@ -111,13 +113,15 @@ fn another_member_leads_while_the_disk_of_the_leader_stalls() {
         let (stalled, follower) = (&rig.cluster.nodes[leader], (leader + 1) % 3);
         let id = stalled.id();
         let traffic = traffic_during(&rig.addrs()[follower..=follower], &rig.keys, || {
+            let began = Instant::now();
             stall(stalled.dir());
-            let time = rig.wait_served(follower);
-            println!("the leader's disk stalls, {groups} groups: served after {time:.2?}");
             wait_until("others lead all groups", || {
                 let groups = rig.cluster.nodes[follower].groups();
                 groups.iter().all(|group| ![0, id].contains(&group.leader))
             });
+            let time = began.elapsed();
+            println!("the leader's disk stalls, {groups} groups: others lead after {time:.2?}");
+            rig.wait_served(follower);
         });
         assert_no_error(&traffic, "the leader's disk stalls", groups);
         set_delay(stalled.dir(), 0);

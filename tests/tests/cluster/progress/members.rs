@@ -8,7 +8,7 @@ use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::netns::Net;
 use holdfast_tests::progress::{keys_in, time_to_serve, traffic_during};
 use holdfast_tests::rig::Rig;
-use holdfast_tests::server::{Kind, is_available};
+use holdfast_tests::server::{Kind, Server, is_available};
 use holdfast_tests::skip_loudly;
 use holdfast_tests::slow_disk::{set_delay, stall};
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until};
@@ -30,12 +30,19 @@ impl Join {
             return None;
         }
         let count = std::env::var("HOLDFAST_JOIN_KEYS").unwrap_or_else(|_| "100000".to_owned());
-        let first = Node::new(&[]);
-        assert!(first.operate(&format!("DEBUG POPULATE {count}")).is_ok());
+        let alone = Server::start(Kind::Ours, &[]);
+        assert!(alone.client().line(&format!("DEBUG POPULATE {count}")).is_ok());
+        assert!(alone.client().line("SAVE").is_ok());
+        let mut first = Node::new(&[]);
+        first.kill();
+        std::fs::rename(alone.dir().join("dump.rdb"), first.dir().join("dump.rdb")).unwrap();
+        drop(alone);
+        first.start();
         let reply = first.operate(&format!("RAFT.CLUSTER INIT GROUPS {groups}"));
         assert!(reply.text().starts_with("OK"), "{reply:?}");
         let keys = keys_in(&first.groups());
         time_to_serve(first.addr(), &keys, TIME_LIMIT).unwrap();
+        assert!(first.client().line("DBSIZE").int() > count.parse().unwrap());
         Some(Self { first, second: Node::at(&slow_disk(), &[]), keys })
     }
 

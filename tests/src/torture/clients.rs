@@ -1,0 +1,351 @@
+//! The clients of a run, what they have seen, and whether that is possible.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Mutex;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread::Scope;
+use std::time::Duration;
+
+use super::faults::CLOCK_PPM_MAX;
+use super::timeline::{Timeline, locked, wall_time};
+use super::{Plan, Random, Report};
+use crate::client::{Client, Received};
+use crate::history::{Event, Held, Op, Token, shared_locks, tokens_out_of_order, violations};
+use crate::wire::Reply;
+
+/// Number of concurrent clients.
+const CLIENTS: u64 = 8;
+/// How long a key is written before the next ones replace it. Short histories are checked quickly.
+const KEY_LIFE: Duration = Duration::from_millis(1_500);
+/// TTLs of the locks: one that ends often, and one that outlasts an election.
+const LOCK_TTLS_MS: [u64; 2] = [300, 3_000];
+/// How long some clients wait for a lock.
+const LOCK_WAIT_MS: u64 = 500;
+/// How much faster than the fastest node's a cluster's clock may run while it approaches wall time.
+const SLEW_PPM_MAX: u64 = 500;
+/// How long a client waits for a reply. Longer than `raft-wait-timeout`, so that it sees those errors.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
+/// How often each node is asked for the time, and how often idle clients look for work.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Default)]
+struct Seen {
+    events: Vec<Event>,
+    /// By the name of the lock.
+    held: BTreeMap<String, Vec<Held>>,
+    tokens: BTreeMap<String, Vec<Token>>,
+    refused: usize,
+    time_readings: usize,
+    time_offset_max: Duration,
+}
+
+/// What the threads of a run share.
+pub(super) struct Shared {
+    pub(super) addrs: Vec<SocketAddr>,
+    pub(super) timeline: Timeline,
+    pub(super) ends: AtomicBool,
+    pub(super) is_idle: AtomicBool,
+    /// The last reply to TIME by each node.
+    times: Vec<Mutex<Duration>>,
+    seen: Mutex<Seen>,
+}
+
+/// Starts the clients. They run until [`Shared::ends`] is set.
+pub(super) fn spawn<'a>(scope: &'a Scope<'a, '_>, plan: &Plan, shared: &'a Shared) {
+    let pause_us = plan.pause.as_micros() as u64;
+    for number in 0..CLIENTS {
+        let random = Random::new(plan.seed.wrapping_mul(1_000_003).wrapping_add(number));
+        let mut worker = Worker { shared, random, number, client: None, next: 0 };
+        scope.spawn(move || {
+            while !shared.ends.load(Relaxed) {
+                if shared.is_idle.load(Relaxed) {
+                    std::thread::sleep(POLL_INTERVAL);
+                    continue;
+                }
+                worker.work();
+                std::thread::sleep(Duration::from_micros(worker.random.between(0, 2 * pause_us)));
+            }
+        });
+    }
+    for node in 0..shared.addrs.len() {
+        scope.spawn(move || shared.watch_time(node));
+    }
+}
+
+impl Shared {
+    pub(super) fn new(plan: &Plan, addrs: Vec<SocketAddr>) -> Self {
+        let times = addrs.iter().map(|_| Mutex::default()).collect();
+        let (ends, is_idle, seen) = Default::default();
+        Self { addrs, timeline: Timeline::new(plan), ends, is_idle, times, seen }
+    }
+
+    /// Forgets what a dead node has said about the time, because it loses its data.
+    pub(super) fn forget_time(&self, node: usize) {
+        *locked(&self.times[node]) = Duration::ZERO;
+    }
+
+    fn watch_time(&self, node: usize) {
+        let mut client = None;
+        while !self.ends.load(Relaxed) {
+            std::thread::sleep(POLL_INTERVAL);
+            // Held while asking, so that a reply from before `forget_time` is not noted after it.
+            let mut last = locked(&self.times[node]);
+            let asked = wall_time();
+            client = client.or_else(|| Client::connect(self.addrs[node]).ok());
+            let Some(time) = client.as_mut().and_then(ask_time) else {
+                client = None;
+                continue;
+            };
+            if time < *last {
+                let back = *last - time;
+                self.timeline.fail(&format!("TIME went back by {back:?} on host {}", node + 1));
+            }
+            *last = time;
+            let offset = asked.saturating_sub(time).max(time.saturating_sub(wall_time()));
+            let mut seen = locked(&self.seen);
+            seen.time_readings += 1;
+            if offset.as_secs() > seen.time_offset_max.as_secs() {
+                self.timeline.note(&format!("TIME is off by {offset:.2?} on host {}", node + 1));
+            }
+            seen.time_offset_max = seen.time_offset_max.max(offset);
+        }
+    }
+
+    /// Judges what the clients have seen, and counts it.
+    pub(super) fn check(&self, report: &mut Report) {
+        let seen = locked(&self.seen);
+        report.unknown = seen.events.iter().filter(|event| event.returned.is_none()).count();
+        report.answered = seen.events.len() - report.unknown;
+        report.refused = seen.refused;
+        report.keys = seen.events.iter().map(|event| &event.key).collect::<BTreeSet<_>>().len();
+        report.locks = seen.held.values().map(Vec::len).sum();
+        report.tokens = seen.tokens.values().map(Vec::len).sum();
+        (report.time_readings, report.time_offset_max) = (seen.time_readings, seen.time_offset_max);
+        for key in violations(&seen.events) {
+            self.timeline.fail(&format!("the history of {key} is not linearizable"));
+            for event in seen.events.iter().filter(|event| event.key == key) {
+                self.timeline.note(&format!("    {event:?}"));
+            }
+        }
+        for (name, held) in &seen.held {
+            let mut held = held.clone();
+            held.sort_by_key(|one| one.returned);
+            // If any two overlap, two neighbours do.
+            for pair in held.windows(2).filter(|pair| shared_locks(pair) > 0) {
+                let [first, until, second] =
+                    [pair[0].returned, pair[0].until, pair[1].returned].map(Duration::from_nanos);
+                self.timeline.fail(&format!(
+                    "{name} had two holders: one from {first:.3?} until {until:.3?}, one from {second:.3?}"
+                ));
+            }
+        }
+        for (name, tokens) in &seen.tokens {
+            let wrong = tokens_out_of_order(tokens);
+            if wrong > 0 {
+                self.timeline.fail(&format!("{wrong} tokens of {name} did not grow"));
+            }
+        }
+    }
+}
+
+fn ask_time(client: &mut Client) -> Option<Duration> {
+    client.send(&["TIME"]).ok()?;
+    let Received::Reply(Reply::Array(parts)) = client.receive(REPLY_TIMEOUT) else { return None };
+    let part = |at: usize| parts.get(at)?.text().parse().ok();
+    Some(Duration::from_secs(part(0)?) + Duration::from_micros(part(1)?))
+}
+
+/// The outcome of one command.
+enum Told {
+    Reply(Reply),
+    Refused,
+    Unknown,
+}
+
+struct Worker<'a> {
+    shared: &'a Shared,
+    random: Random,
+    number: u64,
+    client: Option<Client>,
+    next: i64,
+}
+
+impl Worker<'_> {
+    fn now(&self) -> u64 {
+        self.shared.timeline.elapsed().as_nanos() as u64
+    }
+
+    fn command(&mut self, args: &[String]) -> Told {
+        if self.client.is_none() || self.random.below(40) == 0 {
+            let addrs = &self.shared.addrs;
+            self.client = Client::connect(addrs[self.random.index(addrs.len())]).ok();
+        }
+        let Some(client) = &mut self.client else {
+            std::thread::sleep(Duration::from_millis(5));
+            return Told::Refused;
+        };
+        if client.send(args).is_err() {
+            self.client = None;
+            return Told::Unknown;
+        }
+        match client.receive(REPLY_TIMEOUT) {
+            Received::Reply(reply)
+                if ["CLUSTERDOWN", "LOADING", "UNBLOCKED", "TRYAGAIN"]
+                    .iter()
+                    .any(|no| reply.is_error(no)) =>
+            {
+                self.client = None;
+                Told::Refused
+            }
+            Received::Reply(reply) if reply.is_error("UNKNOWN") => {
+                self.client = None;
+                Told::Unknown
+            }
+            Received::Reply(reply) if reply.is_any_error() => {
+                self.shared.timeline.fail(&format!("{args:?}: {}", reply.text()));
+                Told::Unknown
+            }
+            Received::Reply(reply) => Told::Reply(reply),
+            Received::Nothing | Received::Closed => {
+                self.client = None;
+                Told::Unknown
+            }
+        }
+    }
+
+    fn note(&self, key: &str, op: Op, called: u64, returned: Option<u64>) {
+        locked(&self.shared.seen).events.push(Event { key: key.to_owned(), op, called, returned });
+    }
+
+    fn work(&mut self) {
+        let life = self.shared.timeline.elapsed().as_nanos() / KEY_LIFE.as_nanos();
+        let kind = self.random.below(13);
+        if kind >= 11 {
+            return self.lock();
+        }
+        self.next += 1;
+        let value = self.next * CLIENTS as i64 + self.number as i64;
+        let some = self.random.below(2);
+        let (key, args, op) = match kind {
+            0..=2 => {
+                let key = format!("register:{some}:{life}");
+                (key.clone(), vec!["SET".into(), key, value.to_string()], Op::Write(value))
+            }
+            3 | 4 => {
+                let key = format!("register:{some}:{life}");
+                (key.clone(), vec!["GET".into(), key], Op::Read(None))
+            }
+            5 => {
+                let key = format!("register:{some}:{life}");
+                let Some(from) = self.current(&key) else { return };
+                let args = ["SET", &key, &value.to_string(), "IFEQ", &from.to_string()];
+                (
+                    key.clone(),
+                    args.map(str::to_owned).to_vec(),
+                    Op::CompareAndSet(from, value, None),
+                )
+            }
+            6 => {
+                let key = format!("counter:{some}:{life}");
+                (key.clone(), vec!["INCR".into(), key], Op::Increment(None))
+            }
+            7 => {
+                let key = format!("counter:{some}:{life}");
+                (key.clone(), vec!["GET".into(), key], Op::Read(None))
+            }
+            8 => {
+                let key = format!("list:{some}:{life}");
+                (key.clone(), vec!["RPUSH".into(), key, value.to_string()], Op::Push(value, None))
+            }
+            9 => {
+                let key = format!("list:{some}:{life}");
+                (key.clone(), vec!["LPOP".into(), key], Op::Pop(None))
+            }
+            _ => {
+                let key = format!("list:{some}:{life}");
+                let args = ["LRANGE", &key, "0", "-1"].map(str::to_owned).to_vec();
+                (key.clone(), args, Op::ReadAll(None))
+            }
+        };
+        self.perform(&key, &args, op);
+    }
+
+    /// Returns the current value of a register.
+    fn current(&mut self, key: &str) -> Option<i64> {
+        let told = self.perform(key, &["GET".into(), key.to_owned()], Op::Read(None))?;
+        told.text().parse().ok()
+    }
+
+    fn perform(&mut self, key: &str, args: &[String], op: Op) -> Option<Reply> {
+        let called = self.now();
+        let reply = match self.command(args) {
+            Told::Refused => {
+                locked(&self.shared.seen).refused += 1;
+                return None;
+            }
+            Told::Unknown => {
+                // A read with an unknown outcome gives no information.
+                if !matches!(op, Op::Read(_) | Op::ReadAll(_)) {
+                    self.note(key, op, called, None);
+                }
+                return None;
+            }
+            Told::Reply(reply) => reply,
+        };
+        let number = |reply: &Reply| reply.text().parse().ok();
+        let op = match op {
+            Op::Read(_) => Op::Read(Some(number(&reply))),
+            Op::Write(value) => Op::Write(value),
+            Op::CompareAndSet(from, to, _) => Op::CompareAndSet(from, to, Some(reply.is_ok())),
+            Op::Increment(_) => Op::Increment(Some(reply.int())),
+            Op::Push(value, _) => Op::Push(value, Some(reply.int() as usize)),
+            Op::Pop(_) => Op::Pop(Some(number(&reply))),
+            Op::ReadAll(_) => {
+                Op::ReadAll(Some(reply.elements().iter().filter_map(number).collect()))
+            }
+        };
+        self.note(key, op, called, Some(self.now()));
+        Some(reply)
+    }
+
+    /// Takes a lock, by LOCK.ACQUIRE or as a key with a TTL. Releases it soon or lets it expire.
+    fn lock(&mut self) {
+        let owner = format!("{}:{}", self.number, self.next);
+        self.next += 1;
+        let ttl_ms = LOCK_TTLS_MS[self.random.index(LOCK_TTLS_MS.len())];
+        let is_native = self.random.below(2) == 0;
+        let name = format!("{}:{ttl_ms}", if is_native { "lock" } else { "key" });
+        let (acquire, release) = match (is_native, self.random.below(2)) {
+            (false, _) => (format!("SET {name} {owner} NX PX {ttl_ms}"), "DELIFEQ"),
+            (true, 0) => (format!("LOCK.ACQUIRE {name} {owner} {ttl_ms}"), "LOCK.RELEASE"),
+            (true, _) => (
+                format!("LOCK.ACQUIRE {name} {owner} {ttl_ms} BLOCK {LOCK_WAIT_MS}"),
+                "LOCK.RELEASE",
+            ),
+        };
+        let acquire: Vec<String> = acquire.split(' ').map(str::to_owned).collect();
+        let called = self.now();
+        let Told::Reply(reply) = self.command(&acquire) else { return };
+        if reply.is_nil() {
+            return;
+        }
+        let returned = self.now();
+        if is_native {
+            let token = Token { called, returned, token: reply.elements()[0].int() };
+            locked(&self.shared.seen).tokens.entry(name.clone()).or_default().push(token);
+        }
+        // Milliseconds times parts per million are nanoseconds. Servers count whole milliseconds.
+        let mut until = called + (ttl_ms - 1) * (1_000_000 - CLOCK_PPM_MAX - SLEW_PPM_MAX);
+        if self.random.below(2) == 0 {
+            std::thread::sleep(Duration::from_millis(self.random.below(40)));
+            until = until.min(self.now());
+            self.command(&[release.to_owned(), name.clone(), owner]);
+        }
+        if until > returned {
+            let held = Held { called, returned, until };
+            locked(&self.shared.seen).held.entry(name).or_default().push(held);
+        }
+    }
+}

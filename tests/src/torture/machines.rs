@@ -1,0 +1,198 @@
+//! The nodes of a run, and how conditions are imposed on their processes, disks, clocks and links.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use super::conditions::{Conditions, Life, NodeFaults};
+use super::faults::Needs;
+use super::timeline::Timeline;
+use super::{Plan, Random};
+use crate::client::{Client, Received};
+use crate::clock_rate::{self, Clock};
+use crate::cluster::{Cluster, Node, Place};
+use crate::netns::Net;
+use crate::wait::TIME_LIMIT;
+use crate::wire::Reply;
+use crate::{skip_loudly, slow_disk, slow_names, wall_clock};
+
+/// The logs of all earlier starts of a node, in its directory.
+const EARLIER_LOGS: &str = "earlier-logs";
+/// How long a node may take to load, while it runs and its disk works.
+const START_LIMIT: Duration = TIME_LIMIT.saturating_mul(2);
+
+/// What the run knows of a node beyond its faults.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Status {
+    /// Since when it has been loading without hindrance; `None` once it answers.
+    loads_since: Option<Instant>,
+    /// Whether there is an older copy of its data.
+    pub(super) has_copy: bool,
+}
+
+pub(super) struct Machines {
+    /// Declared before `net`, so that the nodes end before their namespaces.
+    pub(super) cluster: Cluster,
+    net: Option<Net>,
+    /// The kinds of fault that this machine allows.
+    pub(super) allows: Vec<Needs>,
+    /// The nodes' ids in the cluster.
+    pub(super) ids: Vec<i64>,
+    pub(super) status: Vec<Status>,
+    pub(super) conditions: Conditions,
+}
+
+/// Sends a command. `None` if no reply comes within `wait`.
+pub(super) fn ask(node: &Node, line: &str, wait: Duration) -> Option<Reply> {
+    let mut client = Client::connect(node.addr()).ok()?;
+    client.send(&line.split(' ').collect::<Vec<_>>()).ok()?;
+    match client.receive(wait) {
+        Received::Reply(reply) => Some(reply),
+        Received::Nothing | Received::Closed => None,
+    }
+}
+
+impl Machines {
+    /// Forms a cluster. Reports the faults that this machine does not allow.
+    pub(super) fn start(plan: &Plan) -> Self {
+        type Enable = fn(&mut Place);
+        let options: [(Needs, Enable); 4] = [
+            (Needs::Disks, |place| place.slow_disk = true),
+            (Needs::Names, |place| place.slow_names = true),
+            (Needs::WallClocks, |place| place.own_wall_clock = true),
+            (Needs::ClockRates, |place| place.own_clock_rates = true),
+        ];
+        let (mut place, mut allows) = (Place::default(), vec![Needs::Nothing]);
+        for (needs, enable) in options {
+            let mut alone = Place::default();
+            enable(&mut alone);
+            if alone.is_possible() {
+                enable(&mut place);
+                allows.push(needs);
+            }
+        }
+        let net =
+            Net::new(plan.nodes).map_err(|why| skip_loudly(&format!("faults of links: {why}")));
+        let net = net.ok();
+        allows.extend(net.as_ref().map(|_| Needs::Links));
+        let places =
+            net.as_ref().map_or_else(|| vec![place.clone(); plan.nodes], |net| net.places(&place));
+        let cluster = Cluster::with_groups(&places, plan.groups, &[]);
+        if plan.groups > 1 {
+            let _ = cluster.nodes[0].operate("RAFT.CLUSTER REBALANCE");
+        }
+        let ids = cluster.nodes.iter().map(Node::id).collect();
+        let (status, conditions) =
+            (vec![Status::default(); plan.nodes], Conditions::healthy(plan.nodes));
+        Self { cluster, net, allows, ids, status, conditions }
+    }
+
+    /// Changes the conditions. Does not wait for nodes that start or end.
+    pub(super) fn impose(&mut self, new: Conditions, random: &mut Random) {
+        if let Some(net) = &mut self.net {
+            net.set_links(|from, to| new.links[from][to]);
+        }
+        let old = std::mem::replace(&mut self.conditions, new);
+        for (at, old) in old.nodes.into_iter().enumerate() {
+            let new = self.conditions.nodes[at];
+            impose_surroundings(self.cluster.nodes[at].dir(), old, new);
+            if old.life != new.life {
+                self.change_life(at, (old.life, new.life), random);
+            }
+        }
+    }
+
+    fn change_life(&mut self, at: usize, (old, new): (Life, Life), random: &mut Random) {
+        if old >= Life::Terminated && new < Life::Terminated {
+            self.cluster.nodes[at].kill();
+            if !self.status[at].has_copy || random.below(3) == 0 {
+                self.cluster.nodes[at].copy_data();
+                self.status[at].has_copy = true;
+            }
+            self.restart(at);
+        }
+        let node = &mut self.cluster.nodes[at];
+        if old == Life::Paused && new != Life::Killed {
+            node.signal("CONT");
+        }
+        match new {
+            Life::Paused => node.signal("STOP"),
+            Life::Terminated if old != Life::Killed => node.signal("TERM"),
+            Life::Killed => node.kill(),
+            Life::Running | Life::Terminated => {}
+        }
+    }
+
+    /// Kills a node if it runs, and starts it without waiting for it.
+    pub(super) fn restart(&mut self, at: usize) {
+        let node = &mut self.cluster.nodes[at];
+        node.kill();
+        let logs = OpenOptions::new().create(true).append(true).open(node.dir().join(EARLIER_LOGS));
+        let ended = format!("{}---- started again as node {}\n", node.log(), self.ids[at]);
+        logs.and_then(|mut logs| logs.write_all(ended.as_bytes())).expect("keeping the node's log");
+        node.spawn();
+        self.status[at].loads_since = Some(Instant::now());
+    }
+
+    /// Notes which nodes have loaded. A node that has ended by itself or does not load is a failure.
+    pub(super) fn watch(&mut self, timeline: &Timeline) {
+        for at in 0..self.ids.len() {
+            let (faults, id) = (self.conditions.nodes[at], self.ids[at]);
+            let node = &mut self.cluster.nodes[at];
+            if faults.life == Life::Running && !node.is_alive() {
+                let last = node.log().lines().last().unwrap_or_default().to_owned();
+                timeline.fail(&format!("node {id} has ended by itself: {last}"));
+                self.restart(at);
+            } else if let Some(since) = &mut self.status[at].loads_since {
+                if !faults.works() {
+                    *since = Instant::now();
+                } else if ask(node, "PING", Duration::from_millis(100))
+                    .is_some_and(|reply| !reply.is_any_error())
+                {
+                    self.status[at].loads_since = None;
+                } else if since.elapsed() > START_LIMIT {
+                    timeline.fail(&format!("node {id} has not loaded within {START_LIMIT:?}"));
+                    self.restart(at);
+                }
+            }
+        }
+    }
+
+    /// The nodes that run, have loaded, and whose disks work.
+    pub(super) fn working(&self) -> Vec<usize> {
+        let works = |at: &usize| {
+            self.conditions.nodes[*at].works() && self.status[*at].loads_since.is_none()
+        };
+        (0..self.ids.len()).filter(works).collect()
+    }
+
+    /// Writes each node's logs to `dir`, under the last number of its address.
+    pub(super) fn save_logs(&self, dir: &Path) -> io::Result<()> {
+        self.cluster.nodes.iter().enumerate().try_for_each(|(at, node)| {
+            let earlier = fs::read_to_string(node.dir().join(EARLIER_LOGS)).unwrap_or_default();
+            fs::write(dir.join(format!("host-{}.log", at + 1)), earlier + &node.log())
+        })
+    }
+}
+
+fn impose_surroundings(dir: &Path, old: NodeFaults, new: NodeFaults) {
+    if (old.is_stalled, old.sync_ms) != (new.is_stalled, new.sync_ms) {
+        match new.is_stalled {
+            true => slow_disk::stall(dir),
+            false => slow_disk::set_delay(dir, new.sync_ms),
+        }
+    }
+    if old.look_up_ms != new.look_up_ms {
+        slow_names::set_delay(dir, new.look_up_ms);
+    }
+    if old.wall_offset_s != new.wall_offset_s {
+        wall_clock::set(dir, new.wall_offset_s);
+    }
+    if old.wall_ppm != new.wall_ppm {
+        clock_rate::set(dir, Clock::Wall, new.wall_ppm);
+    }
+    if old.monotonic_ppm != new.monotonic_ppm {
+        clock_rate::set(dir, Clock::Monotonic, new.monotonic_ppm);
+    }
+}
