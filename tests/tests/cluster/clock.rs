@@ -11,7 +11,7 @@ use holdfast_tests::groups::Group;
 use holdfast_tests::progress::key_in;
 use holdfast_tests::rig::Rig;
 use holdfast_tests::wait::wait_until;
-use holdfast_tests::wall_clock;
+use holdfast_tests::{skip_loudly, slow_disk, wall_clock};
 
 /// How far the cluster's clock may be from wall time.
 const OFFSET_MAX_MS: i64 = 1_000;
@@ -93,21 +93,34 @@ fn wait_caught_up(node: &Node) {
     wait_until("the node has caught up", || node.info("raft_caught_up").as_deref() == Some("yes"));
 }
 
-/// Takes a lock and sets a key with the same TTL at one node, kills it, and asserts at another that
-/// neither ends early.
+/// Takes a lock and sets a key with the same TTL at the leader of group 0, kills it, and asserts at
+/// another node that neither ends early.
+///
+/// The worst moment to die is after the reply and before the others learn that the entry is committed.
+/// To them that is the same as a death just before the reply, which their stalled disks make certain.
 #[track_caller]
 fn assert_ttls_outlive(rig: &mut Rig, leader: usize, ttl_ms: u64, condition: &str) {
-    let key = key_in(rig.groups.last().unwrap(), "k");
-    let mut client = rig.cluster.nodes[leader].client();
-    let asked = Instant::now();
-    // One entry, so that the others have applied nothing since the idle period when the leader dies.
+    let key = key_in(&rig.groups[0], "k");
+    let others = [1, 2].map(|step| (leader + step) % 3);
+    let nodes = &mut rig.cluster.nodes;
+    let mut client = nodes[leader].client();
     assert!(client.line("MULTI").is_ok());
     client.line(&format!("LOCK.ACQUIRE {key} first {ttl_ms}"));
     client.line(&format!("SET {key}:ttl x PX {ttl_ms}"));
-    let replies = client.line("EXEC");
-    rig.cluster.nodes[leader].kill();
-    assert!(replies.elements()[0].elements()[0].int() > 0, "{replies:?}");
-    let mut client = rig.cluster.nodes[(leader + 1) % 3].client();
+    client.line(&format!("SET {key}:done x"));
+    let (index, asked) = (nodes[leader].number("raft_last_index"), Instant::now());
+    others.iter().for_each(|at| slow_disk::stall(nodes[*at].dir()));
+    client.send(&["EXEC"]).unwrap();
+    wait_until("the others have received the entry", || {
+        others.iter().all(|at| nodes[*at].number("raft_last_index") > index)
+    });
+    nodes[leader].kill();
+    others.iter().for_each(|at| slow_disk::set_delay(nodes[*at].dir(), 0));
+    rig.wait_served(others[0]);
+    let mut client = rig.cluster.nodes[others[0]].client();
+    if client.line(&format!("GET {key}:done")).is_nil() {
+        return skip_loudly(&format!("{condition}: an election came before the lock"));
+    }
     let (mut lock_lasted, mut key_lasted) = (None, None);
     wait_until("the lock and the key have ended", || {
         let second = client.line(&format!("LOCK.ACQUIRE {key} second 60000"));
@@ -134,10 +147,11 @@ fn assert_ttls_outlive(rig: &mut Rig, leader: usize, ttl_ms: u64, condition: &st
 
 #[test]
 fn a_lock_from_a_restarted_leader_lasts_as_long_as_promised() {
-    with_one_and_several_groups(&Place::default(), |mut rig| {
+    let place = Place { slow_disk: true, ..Place::default() };
+    with_one_and_several_groups(&place, |mut rig| {
         rig.wait_served(0);
         sleep(GAP);
-        let group = rig.cluster.groups().pop().unwrap();
+        let group = rig.cluster.groups().swap_remove(0);
         let follower = rig.cluster.nodes.iter().position(|node| node.id() != group.leader).unwrap();
         let node = &mut rig.cluster.nodes[follower];
         node.stop();
@@ -151,10 +165,9 @@ fn a_lock_from_a_restarted_leader_lasts_as_long_as_promised() {
 /// The successor's clock has gained on the leader's while nothing was written.
 #[test]
 fn a_lock_from_a_leader_with_a_slow_clock_lasts_as_long_as_promised() {
-    let place = Place { own_clock_rates: true, ..Place::default() };
+    let place = Place { slow_disk: true, own_clock_rates: true, ..Place::default() };
     with_one_and_several_groups(&place, |mut rig| {
-        let group = rig.groups.last().unwrap().clone();
-        make_leader(&rig.cluster.nodes[0], &group);
+        make_leader(&rig.cluster.nodes[0], &rig.groups[0]);
         rig.wait_served(0);
         clock_rate::set(rig.cluster.nodes[0].dir(), Clock::Monotonic, -200_000);
         sleep(GAP);

@@ -11,9 +11,12 @@ use holdfast_tests::rig::Rig;
 use holdfast_tests::server::{Kind, Server, is_available};
 use holdfast_tests::skip_loudly;
 use holdfast_tests::slow_disk::{set_delay, stall};
-use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until};
+use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until, wait_until_within};
 
 use super::{GROUPS, assert_no_error, slow_disk};
+
+/// Enough for millions of keys.
+const JOIN_LIMIT: Duration = Duration::from_secs(120);
 
 /// A cluster of one node with data from before INIT, and a node that is to join it.
 struct Join {
@@ -29,7 +32,7 @@ impl Join {
         if !is_available(Kind::Ours) || !slow_disk().is_possible() {
             return None;
         }
-        let count = std::env::var("HOLDFAST_JOIN_KEYS").unwrap_or_else(|_| "100000".to_owned());
+        let count = std::env::var("HOLDFAST_JOIN_KEYS").unwrap_or_else(|_| "300000".to_owned());
         let alone = Server::start(Kind::Ours, &[]);
         assert!(alone.client().line(&format!("DEBUG POPULATE {count}")).is_ok());
         assert!(alone.client().line("SAVE").is_ok());
@@ -46,20 +49,26 @@ impl Join {
         Some(Self { first, second: Node::at(&slow_disk(), &[]), keys })
     }
 
+    /// Sends JOIN, and waits until the cluster knows the new node.
+    fn begin(&self) -> Client {
+        let mut client = self.second.client();
+        client.send(&["RAFT.CLUSTER", "JOIN", &self.first.addr().to_string()]).unwrap();
+        wait_until("the cluster knows the node", || self.first.number("raft_members") == 2);
+        client
+    }
+
     /// Sends JOIN, and stalls the disk of the new node as soon as the cluster knows it.
     fn begin_and_stall(&self) -> Client {
         // It cannot have stored the data before the test sees it.
         set_delay(self.second.dir(), 500);
-        let mut client = self.second.client();
-        client.send(&["RAFT.CLUSTER", "JOIN", &self.first.addr().to_string()]).unwrap();
-        wait_until("the cluster knows the node", || self.first.number("raft_members") == 2);
+        let client = self.begin();
         stall(self.second.dir());
         client
     }
 
     /// The line of INFO about the new node.
     fn member(&self) -> String {
-        self.first.info("raft_member2").unwrap()
+        self.first.client().info("raft", "raft_member2")
     }
 
     #[track_caller]
@@ -75,7 +84,13 @@ fn writes_go_on_while_a_node_joins() {
         let Some(join) = Join::prepare(groups) else { return };
         let traffic = traffic_during(&[join.first.addr()], &join.keys, || {
             let began = Instant::now();
-            let reply = join.second.operate(&format!("RAFT.CLUSTER JOIN {}", join.first.addr()));
+            let index = join.first.number("raft_applied_index");
+            let mut joining = join.begin();
+            wait_until_within(JOIN_LIMIT, "the node votes", || join.member().contains("voter=yes"));
+            let applied: u64 =
+                join.second.client().info("raft", "raft_applied_index").parse().unwrap();
+            assert!(applied >= index, "it votes, and has applied {applied} of {index}");
+            let Received::Reply(reply) = joining.receive(JOIN_LIMIT) else { panic!("no reply") };
             assert!(reply.text().starts_with("OK"), "{reply:?}");
             println!("JOIN, {groups} groups: OK after {:.2?}", began.elapsed());
         });
