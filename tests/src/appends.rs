@@ -25,6 +25,9 @@ const LISTS: u64 = 12;
 const PILES: u64 = 4;
 const ELEMENTS: usize = 8;
 
+/// A transaction and a command that borrows cost the servers as much as this many single commands.
+const ROUND_COST: u32 = 8;
+
 /// How long a client waits for a reply.
 const PATIENCE: Duration = Duration::from_secs(15);
 
@@ -190,8 +193,7 @@ fn work(nodes: &[SocketAddr], mut random: Random, shared: &Shared) -> Vec<Transa
         };
         for _ in (0..10).take_while(|_| !shared.is_idle.load(SeqCst)) {
             let pause = *shared.pause.lock().expect("the pause");
-            // A transaction and a command that borrows, each of which takes several entries.
-            std::thread::sleep(4 * pause);
+            std::thread::sleep(ROUND_COST * pause);
             let one = transact(&mut client, &mut random, shared);
             let goes_on = one.lens.is_ok() && borrow(&mut client, &mut random, one.called).is_ok();
             all.push(one);

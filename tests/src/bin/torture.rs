@@ -9,6 +9,7 @@ use clap::{Parser, value_parser};
 use holdfast_tests::torture::{GRACE, Plan, Report, run};
 
 /// What each further run adds to the default pause of all clients, so that the load stays the same.
+/// Twice as much with several groups, whose heartbeats leave less processor time.
 const PAUSE_MS_PER_RUN: u64 = 15;
 /// Runs start one after the other, because forming a cluster takes more processor time than running it.
 const START_INTERVAL: Duration = Duration::from_secs(2);
@@ -34,7 +35,8 @@ struct Options {
     /// Runs side by side, each with its own cluster
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u8).range(1..))]
     runs: u8,
-    /// Average pause of a client between operations [default: 15 for each run beyond the first]
+    /// Average pause of a client between operations [default: 15 for each run beyond the first;
+    /// 30 with several groups]
     #[arg(long)]
     pause_ms: Option<u64>,
     /// How long a connected majority may take to serve. Slow parts add 20 round trips, 20 syncs, 5
@@ -52,7 +54,8 @@ impl Options {
     fn plans(&self) -> Vec<Plan> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let first_seed = self.seed.unwrap_or(now.as_secs() % 1_000_000 * 100);
-        let pause_ms = self.pause_ms.unwrap_or(PAUSE_MS_PER_RUN * u64::from(self.runs - 1));
+        let per_run_ms = PAUSE_MS_PER_RUN * u64::from(self.groups.min(2));
+        let pause_ms = self.pause_ms.unwrap_or(per_run_ms * u64::from(self.runs - 1));
         let plan = |(run, nodes): (u8, &u8)| Plan {
             nodes: usize::from(*nodes),
             groups: usize::from(self.groups),

@@ -18,6 +18,8 @@ use crate::wait::{TIME_LIMIT, is_true_within};
 const OVERLAP_MAX: usize = 3;
 /// The longest fault. In a short run it is a fifth of the run.
 const FAULT_MAX: Duration = Duration::from_secs(30);
+/// Each further group costs processor time for the rest of the run.
+const SPLITS_MAX: usize = 4;
 /// A run ends early after so many failures.
 const FAILURES_MAX: usize = 5;
 /// How long a cluster without faults may take to repair a node, or to remove or admit one.
@@ -107,6 +109,8 @@ impl<'a> Nemesis<'a> {
             Verdict::NoMajority => {}
         }
         self.sleep(100, 900);
+        // The judge is a client too, of every group.
+        std::thread::sleep(self.plan.pause * self.plan.groups as u32 / 2);
     }
 
     fn sleep(&mut self, least_ms: u64, most_ms: u64) {
@@ -193,7 +197,7 @@ impl<'a> Nemesis<'a> {
         let (id, from) = (group.id, group.voters[self.random.index(group.voters.len())]);
         let [at, to] = [(); 2].map(|()| working[self.random.index(working.len())]);
         let to = self.machines.ids[to];
-        let may_split = self.plan.groups > 1 && groups.len() < 2 * self.plan.groups;
+        let may_split = self.plan.groups > 1 && groups.len() < self.plan.groups + SPLITS_MAX;
         let (name, line) = if may_split && self.random.below(8) == 0 {
             ("group split", format!("RAFT.GROUP SPLIT {id}"))
         } else if group.voters.contains(&to) {
