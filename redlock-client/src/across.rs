@@ -12,7 +12,7 @@ use crate::lease::Ttl;
 use crate::net::command::{Answer, Outcome};
 use crate::net::verb::{Across, Verb};
 
-/// Most resources, so that the reply of EXEC stays within what the codec accepts.
+/// Most resources, so that one transaction does not hold up the groups for long.
 const KEYS_MAX: usize = 1000;
 
 /// Whether the cluster has refused the script because its keys are in several groups.

@@ -1,11 +1,12 @@
 //! The settings of a client, and what is wrong with them.
 
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::client::RedLock;
 use crate::error::Error;
-use crate::net::address::Endpoint;
+use crate::net::address::{Endpoint, shown};
 use crate::net::command::Dialect;
 use crate::net::memory::Memory;
 use crate::net::node::Node;
@@ -39,7 +40,7 @@ impl RedLock {
 }
 
 /// Builds a [`RedLock`].
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 #[must_use]
 pub struct Builder {
     urls: Vec<String>,
@@ -68,6 +69,24 @@ impl Default for Builder {
             tls: None,
             in_memory: false,
         }
+    }
+}
+
+impl fmt::Debug for Builder {
+    /// Shows no passwords.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Builder")
+            .field("urls", &self.urls.iter().map(|url| shown(url)).collect::<Vec<_>>())
+            .field("cluster", &self.cluster)
+            .field("node_timeout", &self.node_timeout)
+            .field("connect_timeout", &self.connect_timeout)
+            .field("silence_timeout", &self.silence_timeout)
+            .field("retry", &self.retry)
+            .field("key_prefix", &self.key_prefix)
+            .field("queueing", &self.queueing)
+            .field("tls", &self.tls)
+            .field("in_memory", &self.in_memory)
+            .finish()
     }
 }
 
@@ -158,7 +177,6 @@ impl Builder {
 
     /// Sets which certificates to accept from `rediss://` nodes. Default: those of the authorities
     /// that the operating system trusts.
-    #[cfg(feature = "tls")]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
         self
@@ -187,6 +205,13 @@ impl Builder {
         let targets = self.targets()?;
         let mut addresses = targets.iter().flat_map(|target| &target.addresses);
         let wants_tls = addresses.any(|address| matches!(address.endpoint, Endpoint::Tls { .. }));
+        if wants_tls && !cfg!(feature = "tls") {
+            return Err(Error::Config(
+                "rediss:// URLs need the feature `tls` of redlock-client: add features = [\"tls\"] \
+                 to the dependency"
+                    .to_owned(),
+            ));
+        }
         let tls = match &self.tls {
             Some(tls) => Some(tls.clone()),
             None if wants_tls => Some(Tls::system()?),

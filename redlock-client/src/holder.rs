@@ -1,5 +1,6 @@
 //! Who holds a lock, and how an operator takes it away.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -58,14 +59,14 @@ impl RedLock {
             for outcome in round.tally.outcomes() {
                 match outcome {
                     None => open += 1,
-                    Some(Ok(Answer::Seen(sighting))) => {
+                    Some(Ok(Answer::Seen(sightings))) => {
                         heard += 1;
-                        seen.extend(sighting);
+                        seen.extend(sightings);
                     }
                     Some(_) => {}
                 }
             }
-            let (best, votes) = most_frequent(&seen, |one| &one.owner);
+            let (best, votes) = latest_holder(&seen, quorum);
             if let Some(best) = best.filter(|_| votes >= quorum) {
                 let of_holder: Vec<&Sighting> =
                     seen.iter().copied().filter(|one| one.owner == best.owner).collect();
@@ -124,6 +125,20 @@ impl RedLock {
     fn inquiry(&self, key: Bytes) -> Result<Arc<Claim>, Error> {
         Ok(Arc::new(Claim::new(vec![key], Owner::random()?, self.nodes.count())))
     }
+}
+
+/// Finds the holder with the greatest token among those that `quorum` nodes name, or else the one
+/// that most nodes name. Returns one sighting of it, and how many there are.
+///
+/// Every holder counts, because readers that arrive together have another order on each node.
+fn latest_holder<'a>(seen: &[&'a Sighting], quorum: usize) -> (Option<&'a Sighting>, usize) {
+    let mut votes: HashMap<&[u8], usize> = HashMap::new();
+    for one in seen {
+        *votes.entry(&one.owner).or_default() += 1;
+    }
+    let count = |one: &Sighting| votes[&one.owner[..]];
+    let best = seen.iter().copied().max_by_key(|one| (count(one).min(quorum), one.token));
+    (best, best.map_or(0, count))
 }
 
 /// Finds the most frequent value of `of`. Returns one sighting that has it, and how many do.

@@ -53,7 +53,8 @@ pub use holder::Holder;
 pub use latch::{DoubleBarrier, Latch};
 pub use lock::Lock;
 pub use locks::{HeldLock, Locks};
-#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub use net::socket::take_inherited_sockets;
 pub use net::tls::Tls;
 pub use owner::Owner;
 pub use ready::NodeStatus;

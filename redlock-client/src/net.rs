@@ -22,6 +22,7 @@ pub(crate) mod replies;
 pub(crate) mod rescue;
 pub(crate) mod script;
 pub(crate) mod settings;
+pub(crate) mod socket;
 pub(crate) mod stream;
 pub(crate) mod target;
 #[cfg(feature = "tls")]

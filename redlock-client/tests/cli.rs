@@ -264,3 +264,18 @@ async fn a_paused_client_loses_a_write_unless_tokens_are_checked() {
     let (register, accepted) = paused_client(&servers, true).await;
     assert!(!accepted && register.value == "successor");
 }
+
+#[tokio::test]
+async fn a_list_of_nodes_may_have_spaces_and_a_stray_url_is_not_repeated() {
+    let Some(servers) = ours(2).await else { return };
+    let run = async |args: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast-lock"));
+        command.args(args).args(["job", "--", "true"]).output().await.unwrap()
+    };
+    let list = format!("{}, {}", servers[0].url(), servers[1].url());
+    let output = run(&["--node-timeout", "10s", "--nodes", &list]).await;
+    assert!(output.status.success(), "{output:?}");
+    let output = run(&["--nodes", "redis://a,", "redis://b,", "redis://:hunter2@c"]).await;
+    assert_eq!(output.status.code(), Some(64));
+    assert!(!String::from_utf8_lossy(&output.stderr).contains("hunter2"), "{output:?}");
+}

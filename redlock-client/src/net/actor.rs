@@ -312,7 +312,7 @@ impl Actor {
             && dialect == Dialect::Native
             && text.contains("nknown command")
         {
-            // COMMAND INFO was not permitted in the handshake. This reply shows the dialect.
+            // A proxy can answer the handshake otherwise than the server behind it.
             self.dialect = Dialect::Plain;
             self.config.dialect.set(Dialect::Plain);
             self.submit(request, Form::Digest, output);

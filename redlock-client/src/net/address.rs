@@ -35,14 +35,6 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    /// Parses `redis://`, `rediss://` and `unix://` URLs.
-    ///
-    /// # Errors
-    /// Which URL is wrong, and why. Does not repeat the whole URL, because it may hold a password.
-    pub(crate) fn parse(url: &str) -> Result<Self, String> {
-        Self::parse_parts(url).map_err(|problem| format!("{}: the URL {problem}", shown(url)))
-    }
-
     /// The same credentials at another `host:port`; `None` for a Unix socket. Without a host, that
     /// of this address.
     pub(crate) fn at(&self, place: &str) -> Option<Self> {
@@ -58,7 +50,12 @@ impl Address {
         Some(Self { endpoint, ..self.clone() })
     }
 
-    fn parse_parts(url: &str) -> Result<Self, String> {
+    /// Parses `redis://`, `rediss://` and `unix://` URLs.
+    ///
+    /// # Errors
+    /// What is wrong, for [`explain`]. It repeats nothing of the URL: where a password has a
+    /// character that is not encoded, any part can be a piece of it.
+    pub(crate) fn parse(url: &str) -> Result<Self, String> {
         let (scheme, rest) = url
             .split_once("://")
             .ok_or("has no scheme: write redis://host:port, rediss://host:port or unix:///path")?;
@@ -84,11 +81,17 @@ impl Address {
                 ("user", user) => address.user = Some(user.to_owned()),
                 ("pass", password) => address.password = Some(password.to_owned()),
                 _ => {
-                    return Err(format!(
-                        "has the unknown parameter {name:?}: protocol, db, user and pass are known"
-                    ));
+                    return Err(
+                        "has an unknown parameter: protocol, db, user and pass are known, \
+                                and an & in a password is written %26"
+                            .to_owned(),
+                    );
                 }
             }
+        }
+        if address.user.is_none() {
+            // `redis://:@host` is what a template gives if there is no password.
+            address.password.take_if(|password| password.is_empty());
         }
         if address.user.is_some() && address.password.is_none() {
             return Err("names a user but no password: write user:password@".to_owned());
@@ -126,16 +129,34 @@ impl Address {
     }
 }
 
+/// Says which URL has the `problem`, without any part of a password.
+pub(crate) fn explain(url: &str, problem: &str) -> String {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    let hint = if has_stray_at(rest) {
+        "; in a user or password, write / as %2F, ? as %3F, # as %23 and @ as %40"
+    } else {
+        ""
+    };
+    format!("{}: the URL {problem}{hint}", shown(url))
+}
+
+/// Whether an @ comes after the place where the host ends. Then the password may be anywhere.
+fn has_stray_at(rest: &str) -> bool {
+    rest.find(['/', '?', '#']).is_some_and(|end| rest[end..].contains('@'))
+}
+
 /// The parts of a URL that can hold no password: its scheme and its host or path.
-fn shown(url: &str) -> String {
-    let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
-    let rest = rest.rsplit_once('@').map_or(rest, |(_, host)| host);
-    let rest = rest.split(['?', '#']).next().unwrap_or_default();
-    let host = match scheme {
-        "unix" | "redis+unix" => rest,
+pub(crate) fn shown(url: &str) -> String {
+    let is_scheme = |text: &str| text.chars().all(|c| c.is_ascii_alphabetic() || c == '+');
+    let (scheme, rest) = url.split_once("://").filter(|(s, _)| is_scheme(s)).unwrap_or(("", url));
+    let place = rest.rsplit_once('@').map_or(rest, |(_, host)| host);
+    let place = place.split(['?', '#']).next().unwrap_or_default();
+    let host = match place.chars().next() {
+        _ if has_stray_at(rest) => "…",
+        Some('/') => place,
+        Some('[') if place.contains(']') => place.split_inclusive(']').next().unwrap_or_default(),
         // What follows a colon could be a password whose @ is missing.
-        _ if !rest.starts_with('[') => rest.split([':', '/']).next().unwrap_or_default(),
-        _ => rest.split_inclusive(']').next().unwrap_or_default(),
+        _ => place.split([':', '/']).next().unwrap_or_default(),
     };
     if scheme.is_empty() { host.to_owned() } else { format!("{scheme}://{host}") }
 }
@@ -154,6 +175,9 @@ fn split_credentials(authority: &str) -> Result<(Option<String>, Option<String>,
 }
 
 fn split_port(host_port: &str) -> Result<(String, u16), String> {
+    if host_port.contains(',') {
+        return Err("names several hosts: give each server a URL of its own".to_owned());
+    }
     let (host, port) = if let Some(rest) = host_port.strip_prefix('[') {
         let (host, after) =
             rest.split_once(']').ok_or("has an unclosed [ around its IPv6 address")?;
@@ -185,7 +209,7 @@ fn split_port(host_port: &str) -> Result<(String, u16), String> {
 }
 
 fn parse_database(number: &str) -> Result<u32, String> {
-    number.parse().map_err(|_| format!("has the database {number:?}: use a number"))
+    number.parse().map_err(|_| "has an invalid database: use a number".to_owned())
 }
 
 pub(crate) fn percent_decode(text: &str) -> Result<String, String> {
@@ -285,7 +309,7 @@ mod tests {
             "unix://path",
             "unix://host/path",
         ] {
-            let error = Address::parse(url).expect_err(url);
+            let error = explain(url, &Address::parse(url).expect_err(url));
             assert!(!error.contains("hunter2"), "{error}");
         }
         for (url, named) in [
@@ -294,7 +318,7 @@ mod tests {
             ("unix:///run/s?nonsense=1", "unix:///run/s: "),
             ("node-b:6379", "node-b: "),
         ] {
-            let error = Address::parse(url).expect_err(url);
+            let error = explain(url, &Address::parse(url).expect_err(url));
             assert!(error.starts_with(named), "{error}");
         }
         let address = parse("redis://u:hunter2@a:1/3");

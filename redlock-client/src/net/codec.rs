@@ -9,8 +9,10 @@
 
 use bytes::{Bytes, BytesMut};
 
-/// Far more than the reply to any request made here.
-const REPLY_BYTES_MAX: usize = 64 * 1024;
+/// LOCK.INFO lists every reader and waiter, in about 200 bytes each, and a latch every party.
+const REPLY_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Far more than any status or error.
+const LINE_BYTES_MAX: usize = 64 * 1024;
 /// Deepest nesting of arrays and maps accepted.
 const DEPTH_MAX: usize = 8;
 
@@ -122,8 +124,8 @@ fn frame_len(input: &[u8]) -> Result<Option<usize>, String> {
             continue;
         }
         let Some(line_len) = find_crlf(&input[at..]) else {
-            return if input.len() > REPLY_BYTES_MAX {
-                Err(format!("reply longer than {REPLY_BYTES_MAX} bytes"))
+            return if input.len() - at > LINE_BYTES_MAX {
+                Err(format!("reply with a line longer than {LINE_BYTES_MAX} bytes"))
             } else {
                 Ok(None)
             };
@@ -257,7 +259,7 @@ mod tests {
     #[test]
     fn hostile_replies_are_refused_not_obeyed() {
         let nested = b"*1\r\n".repeat(10_000);
-        let long_line = [b"+".as_slice(), &[b'x'; REPLY_BYTES_MAX + 1]].concat();
+        let long_line = [b"+".as_slice(), &[b'x'; LINE_BYTES_MAX + 1]].concat();
         for bytes in [
             nested.as_slice(),
             long_line.as_slice(),
@@ -271,9 +273,10 @@ mod tests {
             let mut input = BytesMut::from(bytes);
             assert!(decode(&mut input).is_err(), "{:?}", &bytes[..8.min(bytes.len())]);
         }
-        // Many small elements: the limit on bytes applies once they arrive.
+        // Many elements: the limit on bytes applies once they arrive.
+        let element = [b"$60000\r\n".as_slice(), &[b'x'; 60_000], b"\r\n"].concat();
         let mut many = BytesMut::from(&b"*60000\r\n"[..]);
-        many.extend_from_slice(&b":1\r\n".repeat(20_000));
+        many.extend_from_slice(&element.repeat(REPLY_BYTES_MAX / 60_000 + 1));
         assert!(decode(&mut many).is_err());
     }
 

@@ -16,7 +16,7 @@ use crate::net::by_key;
 use crate::net::claim::{Claim, Mode};
 use crate::net::codec::{Reply, encode};
 use crate::net::peers::ServerId;
-use crate::net::replies::{Sighting, granted, quarantine, refusal, sighting};
+use crate::net::replies::{Sighting, granted, quarantine, refusal, sightings};
 use crate::net::script::{self, Form};
 use crate::net::verb::{Across, Lifetime, Verb, write_acquire};
 
@@ -40,8 +40,8 @@ pub(crate) enum Answer {
     /// Another owner holds the keys.
     Foreign,
     Quarantined(Duration),
-    /// The holder of the key, if there is one.
-    Seen(Option<Sighting>),
+    /// The holders of the key, by token.
+    Seen(Vec<Sighting>),
     /// The parties in the set.
     Arrived(Vec<Bytes>),
 }
@@ -262,7 +262,7 @@ impl Request {
                     Ok(Answer::Foreign)
                 }
                 Verb::Release { .. } if text.starts_with("WRONGTYPE") => Ok(Answer::Missing),
-                Verb::Look if text.starts_with("WRONGTYPE") => Ok(Answer::Seen(None)),
+                Verb::Look if text.starts_with("WRONGTYPE") => Ok(Answer::Seen(Vec::new())),
                 _ => Err(refusal(text)),
             };
         }
@@ -303,13 +303,13 @@ impl Request {
             (Verb::Extend(_) | Verb::Fence { .. }, Reply::Int(-1)) => Ok(Answer::Foreign),
             (Verb::Extend(_) | Verb::Fence { .. }, Reply::Int(0) | Reply::Nil)
             | (Verb::Release { .. } | Verb::Break, Reply::Int(0)) => Ok(Answer::Missing),
-            (Verb::Look, Reply::Nil) => Ok(Answer::Seen(None)),
+            (Verb::Look, Reply::Nil) => Ok(Answer::Seen(Vec::new())),
             (Verb::Look, Reply::Text(owner)) => {
                 let owner = owner.clone();
                 let (token, data, since) = (None, None, None);
-                Ok(Answer::Seen(Some(Sighting { owner, token, data, since, waiters: 0 })))
+                Ok(Answer::Seen(vec![Sighting { owner, token, data, since, waiters: 0 }]))
             }
-            (Verb::Look, Reply::List(fields)) => Ok(Answer::Seen(sighting(fields))),
+            (Verb::Look, Reply::List(fields)) => Ok(Answer::Seen(sightings(fields))),
             (_, other) => Err(NodeCause::Protocol(format!("{other:?}"))),
         }
     }

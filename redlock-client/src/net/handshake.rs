@@ -25,24 +25,47 @@ pub(crate) async fn greet(
     let names = greeting(address, &mut out);
     link.send(&mut out).await?;
     let mut identity = Identity::default();
+    let mut knows_dialect = true;
     for name in names {
         let reply = link.reply().await.map_err(|why| format!("{why} at {name}"))?;
         match (name, reply) {
-            // If asking is not permitted, the first lock command shows the dialect. A server that
-            // does not say who it is cannot be compared with the others.
-            ("COMMAND" | "INFO", Reply::Error(_)) => {}
+            ("COMMAND", Reply::Error(_)) => knows_dialect = false,
+            // A server that does not say who it is cannot be compared with the others.
+            ("INFO", Reply::Error(_)) => {}
             ("INFO", Reply::Text(info)) => identity.read(&String::from_utf8_lossy(&info)),
             // A refused PING is still an answer.
             ("PING", Reply::Error(text)) if text.starts_with("NOPERM") => {}
-            (_, Reply::Error(text)) => return Err(format!("{name} refused: {text}")),
+            (_, Reply::Error(text)) => return Err(refused(name, &text)),
             ("COMMAND", Reply::List(rows)) if !matches!(rows.first(), Some(Reply::List(_))) => {
                 link.dialect = Dialect::Plain;
             }
             _ => {}
         }
     }
+    if !knows_dialect {
+        link.dialect = probe_dialect(&mut link).await?;
+    }
     link.server = identity.server;
     Ok((link, identity))
+}
+
+/// Finds the dialect for a user who may not run COMMAND. A server looks a command up before it
+/// checks arguments and permissions, so the error tells whether it has it.
+async fn probe_dialect(link: &mut Link) -> Result<Dialect, String> {
+    let mut out = BytesMut::new();
+    encode(&mut out, &[b"LOCK.INFO"]);
+    link.send(&mut out).await?;
+    Ok(match link.reply().await? {
+        Reply::Error(text) if text.contains("nknown command") => Dialect::Plain,
+        _ => Dialect::Native,
+    })
+}
+
+/// Describes a refused set-up command. A server that lacks AUTH or HELLO repeats the arguments, and
+/// so the password.
+pub(crate) fn refused(command: &str, error: &str) -> String {
+    let cause = error.split_once(", with args").map_or(error, |(cause, _)| cause);
+    format!("{command} refused: {cause}")
 }
 
 /// Writes the set-up commands. Returns their names in the order of the replies.

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::net::address::Address;
 use crate::net::codec::{Reply, encode};
 use crate::net::command::Dialect;
-use crate::net::handshake::greet;
+use crate::net::handshake::{greet, refused};
 use crate::net::link::Link;
 use crate::net::peers::Identity;
 use crate::net::settings::{NodeConfig, NodeKind};
@@ -116,7 +116,7 @@ impl Guide<'_> {
             let user = service.user.as_deref().unwrap_or("default");
             let login = ask(&mut link, &[b"AUTH", user.as_bytes(), password.as_bytes()]).await?;
             if let Reply::Error(text) = login {
-                return Err(format!("AUTH refused: {text}"));
+                return Err(refused("AUTH", &text));
             }
         }
         let name = service.name.as_bytes();

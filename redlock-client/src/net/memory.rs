@@ -67,14 +67,15 @@ impl Memory {
             }
             Verb::Release { .. } => Ok(table.release(claim)),
             Verb::Look => {
-                let holder = table.holders(&claim.keys[0]).last();
-                Ok(Answer::Seen(holder.map(|holder| Sighting {
+                let holders = table.holders(&claim.keys[0]).iter();
+                let seen = holders.map(|holder| Sighting {
                     owner: Bytes::copy_from_slice(holder.owner.as_str().as_bytes()),
                     token: Some(holder.token),
                     data: holder.data.clone(),
                     since: Some(holder.since),
                     waiters: 0,
-                })))
+                });
+                Ok(Answer::Seen(seen.collect()))
             }
             Verb::Break => {
                 let was_held = table.locks.remove(&claim.keys[0]).is_some();

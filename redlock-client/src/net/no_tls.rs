@@ -1,25 +1,41 @@
 //! Stands in for `tls` if this crate is built without it.
 
-use tokio::net::TcpStream;
-
 use crate::error::Error;
 
-/// Has no values, so no connection can be encrypted.
+/// Which certificates to accept from `rediss://` nodes.
+///
+/// This crate was built without its feature `tls`. A program that makes these settings compiles and
+/// can use `redis://` nodes. [`Builder::build`](crate::Builder::build) refuses `rediss://` nodes.
 #[derive(Clone, Debug)]
-pub(crate) enum Tls {}
+pub struct Tls(());
 
 impl Tls {
-    pub(crate) fn system() -> Result<Self, Error> {
-        Err(Error::Config(
-            "rediss:// URLs need the feature `tls` of redlock-client: switch it on".to_owned(),
-        ))
+    /// Has no effect without the feature `tls`.
+    pub fn system() -> Result<Self, Error> {
+        Ok(Self(()))
     }
 
-    pub(crate) async fn connect(
-        &self,
-        _host: &str,
-        _stream: TcpStream,
-    ) -> Result<TcpStream, String> {
-        match *self {}
+    /// Has no effect without the feature `tls`.
+    pub fn with_ca_pem(_pem: impl AsRef<[u8]>) -> Result<Self, Error> {
+        Ok(Self(()))
+    }
+
+    /// Has no effect without the feature `tls`.
+    pub fn insecure_without_verification() -> Result<Self, Error> {
+        Ok(Self(()))
+    }
+
+    /// Has no effect without the feature `tls`.
+    pub fn with_client_cert(
+        self,
+        _certificate: impl AsRef<[u8]>,
+        _key: impl AsRef<[u8]>,
+    ) -> Result<Self, Error> {
+        Ok(self)
+    }
+
+    /// Invariant: a connection that must be encrypted is never used in plain text.
+    pub(crate) async fn connect<S>(&self, _host: &str, _stream: S) -> Result<S, String> {
+        Err("this build has no TLS".to_owned())
     }
 }

@@ -38,11 +38,18 @@ fn field<'a>(fields: &'a [Reply], name: &str) -> Option<&'a Reply> {
     fields.chunks_exact(2).find(|pair| is_it(&pair[0])).map(|pair| &pair[1])
 }
 
-/// The holder with the greatest token in a reply of LOCK.INFO.
-pub(crate) fn sighting(fields: &[Reply]) -> Option<Sighting> {
-    let Reply::List(holders) = field(fields, "holders")? else { return None };
-    // LOCK.INFO sorts the holders by token.
-    let Reply::List(holder) = holders.last()? else { return None };
+/// The holders in a reply of LOCK.INFO, which sorts them by token.
+pub(crate) fn sightings(fields: &[Reply]) -> Vec<Sighting> {
+    let Some(Reply::List(holders)) = field(fields, "holders") else { return Vec::new() };
+    let waiters = match field(fields, "waiters") {
+        Some(Reply::List(waiters)) => waiters.len(),
+        _ => 0,
+    };
+    holders.iter().filter_map(|holder| sighting(holder, waiters)).collect()
+}
+
+fn sighting(holder: &Reply, waiters: usize) -> Option<Sighting> {
+    let Reply::List(holder) = holder else { return None };
     let text = |name| match field(holder, name) {
         Some(Reply::Text(text)) => Some(text.clone()),
         _ => None,
@@ -53,10 +60,6 @@ pub(crate) fn sighting(fields: &[Reply]) -> Option<Sighting> {
     };
     let since = number("since").map(Duration::from_millis);
     let since = since.and_then(|since| SystemTime::UNIX_EPOCH.checked_add(since));
-    let waiters = match field(fields, "waiters") {
-        Some(Reply::List(waiters)) => waiters.len(),
-        _ => 0,
-    };
     let (owner, data) = (text("owner")?, text("data"));
     Some(Sighting { owner, token: number("token"), data, since, waiters })
 }

@@ -1,6 +1,6 @@
 //! Parses the URL of a node, which may name several servers.
 
-use crate::net::address::{Address, percent_decode};
+use crate::net::address::{Address, explain, percent_decode};
 use crate::net::settings::{NodeKind, Service};
 
 const SENTINEL_PORT_DEFAULT: u16 = 26379;
@@ -20,6 +20,11 @@ impl Target {
     /// # Errors
     /// Which URL is wrong, and why, without a password.
     pub(crate) fn parse(url: &str) -> Result<Self, String> {
+        let url = url.trim();
+        Self::parse_parts(url).map_err(|problem| explain(url, &problem))
+    }
+
+    fn parse_parts(url: &str) -> Result<Self, String> {
         let (scheme, rest) = url.split_once("://").unwrap_or(("", url));
         let (scheme, kind) = match scheme.split_once('+') {
             Some((scheme @ ("redis" | "rediss"), "sentinel")) => (scheme, NodeKind::Sentinel),
@@ -43,19 +48,14 @@ impl Target {
         if kind == NodeKind::Sentinel {
             let name = parts.next().unwrap_or_default().to_owned();
             if name.is_empty() {
-                return Err(format!(
-                    "{scheme}+sentinel://{hosts}: the URL names no master: write it after the hosts, as \
-                     in /mymaster"
-                ));
+                return Err("names no master: write it after the hosts, as in /mymaster".to_owned());
             }
             let (user, password) = take_credentials(&mut query)?;
             service = Some(Service { name, user, password });
         }
         let database = parts.next().unwrap_or_default();
         if kind == NodeKind::RedisCluster && !matches!(database, "" | "0") {
-            return Err(format!(
-                "{scheme}+cluster://{hosts}: the URL names a database, but a Redis Cluster has only one"
-            ));
+            return Err("names a database, but a Redis Cluster has only one".to_owned());
         }
         let address = |host: &str| {
             let has_port = host.rsplit(']').next().is_some_and(|end| end.contains(':'));
@@ -65,7 +65,7 @@ impl Target {
             };
             Address::parse(&format!("{scheme}://{credentials}{host}{port}/{database}?{query}"))
         };
-        let addresses = hosts.split(',').map(address).collect::<Result<_, _>>()?;
+        let addresses = hosts.split(',').map(str::trim).map(address).collect::<Result<_, _>>()?;
         Ok(Self { kind, addresses, service })
     }
 
@@ -100,6 +100,9 @@ fn take_credentials(query: &mut String) -> Result<(Option<String>, Option<String
             Some(("sentinel_pass", value)) => password = Some(percent_decode(value)?),
             _ => others.push(pair),
         }
+    }
+    if user.is_none() {
+        password.take_if(|password| password.is_empty());
     }
     *query = others.join("&");
     Ok((user, password))

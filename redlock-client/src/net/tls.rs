@@ -3,7 +3,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls;
@@ -19,6 +18,7 @@ use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
 use crate::error::Error;
+use crate::net::stream::Duplex;
 
 /// Which certificates to accept from `rediss://` nodes.
 ///
@@ -112,11 +112,11 @@ impl Tls {
     }
 
     /// Encrypts the connection, and checks that the server may call itself `host`.
-    pub(crate) async fn connect(
+    pub(crate) async fn connect<S: Duplex>(
         &self,
         host: &str,
-        stream: TcpStream,
-    ) -> Result<TlsStream<TcpStream>, String> {
+        stream: S,
+    ) -> Result<TlsStream<S>, String> {
         let name = ServerName::try_from(host.to_owned())
             .map_err(|e| format!("{host:?} as a TLS name: {e}"))?;
         let connector = TlsConnector::from(Arc::clone(&self.config));
@@ -131,6 +131,7 @@ impl fmt::Debug for Tls {
 }
 
 /// Chosen explicitly, because the process-wide default belongs to the program and not to a library.
+#[allow(deprecated, reason = "newer rustls prefers aws-lc, which is much harder to build")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }

@@ -41,6 +41,11 @@ const NODES_VARIABLE: &str = "HOLDFAST_NODES";
 fn main() -> ExitCode {
     let options = match Options::try_parse() {
         Ok(options) => options,
+        // The message would repeat the argument, which can have a password.
+        Err(error) if error.use_stderr() && names_a_url(&error) => {
+            let text = "a URL is out of place: give all of them to --nodes, as one quoted argument";
+            return ExitCode::from(complain(text, USAGE));
+        }
         Err(error) => {
             // `--help` and `--version` come this way too, and are not errors.
             let code = if error.use_stderr() { USAGE } else { 0 };
@@ -55,6 +60,10 @@ fn main() -> ExitCode {
     };
     let code = runtime.block_on(run(&options));
     ExitCode::from(code.unwrap_or_else(|(text, code)| complain(&text, code)))
+}
+
+fn names_a_url(error: &clap::Error) -> bool {
+    error.context().any(|(_, value)| value.to_string().contains("://"))
 }
 
 /// A message and the exit code.

@@ -38,7 +38,7 @@ pub(crate) struct Options {
     /// URLs of the servers, separated by commas: redis://host:port, rediss://… or unix:///path,
     /// with user:password@ before the host and /db after the port if needed. All users of a lock
     /// must name the same servers. Default: HOLDFAST_NODES
-    #[arg(long, value_name = "URL,…", value_delimiter = ',')]
+    #[arg(long, value_name = "URL,…")]
     nodes: Vec<String>,
 
     /// The servers are members of one Raft cluster, not independent ones
@@ -91,10 +91,10 @@ impl Options {
     /// The nodes from the command line, or else from the environment.
     pub(crate) fn node_urls(&self) -> Vec<String> {
         if !self.nodes.is_empty() {
-            return self.nodes.clone();
+            return self.nodes.iter().flat_map(|list| split_urls(list)).collect();
         }
         let given = std::env::var(NODES_VARIABLE).unwrap_or_default();
-        given.split(',').filter(|url| !url.is_empty()).map(str::to_owned).collect()
+        split_urls(&given).into_iter().filter(|url| !url.is_empty()).collect()
     }
 
     /// Whether nobody else can hold the lock at the same time.
@@ -110,6 +110,29 @@ impl Options {
             format!("{}:{} {command}", host.nodename().to_string_lossy(), std::process::id());
         text.chars().take(DESCRIPTION_CHARS_MAX).collect()
     }
+}
+
+/// Splits a list at the commas between its URLs. Other commas belong to a password, or separate the
+/// hosts of Sentinels. A comma at the end gives an empty URL.
+fn split_urls(list: &str) -> Vec<String> {
+    let begins_url = |piece: &str| {
+        let scheme = piece.trim_start().split_once("://").map(|(scheme, _)| scheme);
+        scheme.is_some_and(|scheme| scheme.chars().all(|c| c.is_ascii_alphabetic() || c == '+'))
+    };
+    let mut urls: Vec<String> = Vec::new();
+    for piece in list.split(',') {
+        match urls.last_mut() {
+            Some(url) if !begins_url(piece) => *url = format!("{url},{piece}"),
+            _ => urls.push(piece.to_owned()),
+        }
+    }
+    let mut urls: Vec<String> =
+        urls.iter().map(|url| url.trim_end_matches([',', ' ']).trim().to_owned()).collect();
+    if list.trim_end().ends_with(',') {
+        // The shell may have taken the next URL for the name of the lock.
+        urls.push(String::new());
+    }
+    urls
 }
 
 /// Far below the servers' limit of 4096 bytes. A path may be long.
@@ -144,6 +167,14 @@ mod tests {
         for bad in ["", "5", "s", "-1s", "1.5s", "1d", "99999999999999999999s"] {
             assert!(duration(bad).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn lists_are_split_between_urls_only() {
+        assert_eq!(split_urls(" redis://a , redis://b"), ["redis://a", "redis://b"]);
+        let urls = ["redis://:x,,y@a", "redis+sentinel://b, c/main", "unix:///s"];
+        assert_eq!(split_urls(&urls.join(",")), urls);
+        assert_eq!(split_urls("redis://a,"), ["redis://a", ""]);
     }
 
     #[test]
