@@ -11,12 +11,14 @@
 
 from __future__ import annotations
 
+import functools
 import threading
 from contextlib import suppress
 from types import SimpleNamespace, TracebackType
-from typing import Any, List, Optional, Type, cast
+from typing import Any, Callable, List, Optional, Type, TypeVar, cast
 
 from . import _native
+from ._waiting import wait
 from .base import HELD_BY_ANOTHER, BaseClient, BaseLock, Holder, Name, to_bytes, to_holder
 from .errors import (
     LockConfigError,
@@ -43,6 +45,27 @@ __all__ = [
 ]
 
 
+_F = TypeVar("_F", bound=Callable[..., bool])
+
+
+def _also_in_the_order_of_redis_py(acquire: _F) -> _F:
+    """Lets `acquire` take `(sleep, blocking, blocking_timeout, token)` too, where the types show it."""
+
+    @functools.wraps(acquire)
+    def either(self: Any, *args: Any, **named: Any) -> bool:
+        if args and (
+            isinstance(args[0], float)
+            or any(isinstance(second, bool) for second in args[1:2])
+            or "blocking" in named
+        ):
+            names = ("sleep", "blocking", "blocking_timeout", "token")
+            if not isinstance(args[0], bool) and len(args) <= len(names):
+                return acquire(self, **dict(zip(names, args)), **named)
+        return acquire(self, *args, **named)
+
+    return cast(_F, either)
+
+
 class Lock(BaseLock):
     """A lock with the interface of `redis.lock.Lock`, made by `Client.lock`.
 
@@ -53,7 +76,7 @@ class Lock(BaseLock):
 
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
-        self._local: Any = threading.local() if self._thread_local else SimpleNamespace()
+        self._local: Any = threading.local() if self.thread_local else SimpleNamespace()
 
     @property
     def _holds(self) -> List[_native.Held]:
@@ -69,21 +92,26 @@ class Lock(BaseLock):
         """Whether the caller holds the lock."""
         return self.remaining > 0
 
+    @_also_in_the_order_of_redis_py
     def acquire(
         self,
         blocking: Optional[bool] = None,
         blocking_timeout: Optional[float] = None,
         sleep: Optional[float] = None,
+        token: None = None,
     ) -> bool:
         """Acquires the lock. Returns `False` if somebody else holds it and the time is over.
 
-        Arguments that are missing are those of `Client.lock`.
+        Arguments that are missing are those of `Client.lock`. redis-py's order, with `sleep` first,
+        is understood if `sleep` is a float or `blocking` is given. `token` must be `None`.
         """
-        if self._thread_local and self.owned():
-            raise LockError("this thread already holds the lock, and would wait for itself")
-        wait = self._wait(blocking, blocking_timeout)
+        self._refuse_token(token)
+        if self._refuses_its_holder and self.thread_local and self.owned():
+            message = "this thread already holds the lock, and would wait for itself"
+            raise LockError(message, lock_name=self.name)
+        limit = self._wait(blocking, blocking_timeout)
         try:
-            held = self._client.acquire(self._with(sleep), wait)
+            held = wait(self.name, self._client.acquire, self._with(sleep), limit)
         except LockContendedError:
             return False
         holds = self._holds
@@ -98,12 +126,14 @@ class Lock(BaseLock):
         try:
             held = self._holds.pop()
         except IndexError:
-            raise LockNotOwnedError("this thread does not hold the lock") from None
-        held.release()
+            message = "this thread does not hold the lock"
+            raise LockNotOwnedError(message, lock_name=self.name) from None
+        wait(self.name, held.release)
 
     def locked(self) -> bool:
         """Whether anybody holds the lock. Asks the nodes."""
-        return any(self._client.holder(name) is not None for name in self._settings.names)
+        names = self._with(None).names
+        return any(wait(self.name, self._client.holder, name) is not None for name in names)
 
     def extend(self, additional_time: float = 0, replace_ttl: bool = False) -> bool:
         """Makes the lock last longer by `additional_time`. Never shortens it.
@@ -114,16 +144,16 @@ class Lock(BaseLock):
         extension = self._extension(self._held, additional_time, replace_ttl)
         if extension is not None:
             held, duration = extension
-            held.extend(duration)
+            wait(self.name, held.extend, duration)
         return True
 
     def reacquire(self) -> bool:
         """Makes the lock last for its `timeout` from now."""
-        return self.extend(self._settings.timeout, replace_ttl=True)
+        return self.extend(self._with(None).timeout, replace_ttl=True)
 
     def __enter__(self) -> Lock:
         if not self.acquire():
-            raise LockContendedError(HELD_BY_ANOTHER)
+            raise LockContendedError(HELD_BY_ANOTHER, lock_name=self.name)
         return self
 
     def __exit__(
@@ -134,10 +164,8 @@ class Lock(BaseLock):
     ) -> None:
         try:
             self.release()
-        except LockError:
-            # An error of the work says more.
-            if error is None:
-                raise
+        except LockError as failure:
+            self._release_failed(failure, error)
 
 
 class Client(BaseClient[Lock]):
@@ -146,8 +174,8 @@ class Client(BaseClient[Lock]):
 
     def holder(self, name: Name) -> Optional[Holder]:
         """Returns who holds a lock or leads, if a majority of the nodes names the same one."""
-        return to_holder(self._native.holder(to_bytes(name)))
+        return to_holder(wait(name, self._native.holder, to_bytes(name)))
 
     def break_lock(self, name: Name) -> bool:
         """Takes a lock away from its holders. Returns whether there were any."""
-        return bool(self._native.break_lock(to_bytes(name)))
+        return bool(wait(name, self._native.break_lock, to_bytes(name)))

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from types import TracebackType
-from typing import Any, Callable, Coroutine, Generator, List, NamedTuple, Optional, Type
+from typing import Any, Coroutine, Generator, List, NamedTuple, Optional, Type
 from weakref import ref
 
 from . import _native
+from ._waiting import wait_async
 from .base import (
     HELD_BY_ANOTHER,
     BaseClient,
@@ -21,27 +22,6 @@ from .base import (
 from .errors import LockContendedError, LockError, LockNotOwnedError
 
 __all__ = ["Client", "Lock"]
-
-
-async def _result(start: Callable[..., _native.Task], *args: Any) -> Any:
-    """Waits for what `start` does on threads of the binding."""
-    loop = asyncio.get_running_loop()
-    future: asyncio.Future[Any] = loop.create_future()
-
-    def settle(result: Any, error: Optional[BaseException]) -> None:
-        # If the caller was cancelled, a lock that came too late is dropped here, which releases it.
-        if not future.done():
-            if error is None:
-                future.set_result(result)
-            else:
-                future.set_exception(error)
-
-    task = start(*args, lambda result, error: loop.call_soon_threadsafe(settle, result, error))
-    try:
-        return await future
-    except asyncio.CancelledError:
-        task.cancel()
-        raise
 
 
 class Answer(int):
@@ -84,11 +64,15 @@ class Lock(BaseLock):
         super().__init__(*args)
         self._holds: List[Hold] = []
 
+    def _is_open_to_others(self) -> bool:
+        """Whether any task can use and release what another one has acquired."""
+        return not self.thread_local
+
     def _find(self, caller: Optional[asyncio.Task[Any]]) -> Optional[Hold]:
         own = [hold for hold in self._holds if hold.task() is caller and caller is not None]
         if own:
             return own[-1]
-        free = [hold for hold in self._holds if not self._thread_local or hold.is_left()]
+        free = [hold for hold in self._holds if self._is_open_to_others() or hold.is_left()]
         return free[-1] if free else None
 
     @property
@@ -107,8 +91,11 @@ class Lock(BaseLock):
         blocking: Optional[bool] = None,
         blocking_timeout: Optional[float] = None,
         sleep: Optional[float] = None,
+        token: None = None,
     ) -> Coroutine[Any, Any, bool]:
         """Acquires the lock. Returns `False` if somebody else holds it and the time is over."""
+        # redis-py has its `token` in the third place.
+        self._refuse_token(sleep if isinstance(sleep, (str, bytes)) else token)
         wait = self._wait(blocking, blocking_timeout)
         return self._acquire(_caller(), self._with(sleep), wait)
 
@@ -118,10 +105,12 @@ class Lock(BaseLock):
         owner = caller or asyncio.current_task()
         assert owner is not None, "a coroutine of asyncio runs in a task"
         own = [hold.held.remaining() > 0 for hold in self._holds if hold.task() is owner]
-        if self._thread_local and any(own) and owner is asyncio.current_task():
-            raise LockError("this task already holds the lock, and would wait for itself")
+        refuses = self._refuses_its_holder and self.thread_local
+        if refuses and any(own) and owner is asyncio.current_task():
+            message = "this task already holds the lock, and would wait for itself"
+            raise LockError(message, lock_name=self.name)
         try:
-            held = await _result(self._client.acquire, settings, wait)
+            held = await wait_async(self.name, self._client.acquire, settings, wait)
         except LockContendedError:
             return False
         # Other tasks that have lost the lock must hear of it from their own release.
@@ -140,14 +129,14 @@ class Lock(BaseLock):
     async def _release(self, caller: Optional[asyncio.Task[Any]]) -> None:
         hold = self._find(caller or asyncio.current_task())
         if hold is None:
-            raise LockNotOwnedError("this task does not hold the lock")
+            raise LockNotOwnedError("this task does not hold the lock", lock_name=self.name)
         self._holds.remove(hold)
-        await _result(hold.held.release)
+        await wait_async(self.name, hold.held.release)
 
     async def locked(self) -> bool:
         """Whether anybody holds the lock. Asks the nodes."""
-        for name in self._settings.names:
-            if await _result(self._client.holder, name) is not None:
+        for name in self._with(None).names:
+            if await wait_async(self.name, self._client.holder, name) is not None:
                 return True
         return False
 
@@ -163,16 +152,16 @@ class Lock(BaseLock):
         extension = self._extension(held, additional_time, replace_ttl)
         if extension is not None:
             held, duration = extension
-            await _result(held.extend, duration)
+            await wait_async(self.name, held.extend, duration)
         return True
 
     def reacquire(self) -> Coroutine[Any, Any, bool]:
         """Makes the lock last for its `timeout` from now."""
-        return self.extend(self._settings.timeout, replace_ttl=True)
+        return self.extend(self._with(None).timeout, replace_ttl=True)
 
     async def __aenter__(self) -> Lock:
         if not await self.acquire():
-            raise LockContendedError(HELD_BY_ANOTHER)
+            raise LockContendedError(HELD_BY_ANOTHER, lock_name=self.name)
         return self
 
     async def __aexit__(
@@ -183,10 +172,8 @@ class Lock(BaseLock):
     ) -> None:
         try:
             await self.release()
-        except LockError:
-            # An error of the work says more.
-            if error is None:
-                raise
+        except LockError as failure:
+            self._release_failed(failure, error)
 
 
 class Client(BaseClient[Lock]):
@@ -195,8 +182,8 @@ class Client(BaseClient[Lock]):
 
     async def holder(self, name: Name) -> Optional[Holder]:
         """Returns who holds a lock or leads, if a majority of the nodes names the same one."""
-        return to_holder(await _result(self._native.holder, to_bytes(name)))
+        return to_holder(await wait_async(name, self._native.holder, to_bytes(name)))
 
     async def break_lock(self, name: Name) -> bool:
         """Takes a lock away from its holders. Returns whether there were any."""
-        return bool(await _result(self._native.break_lock, to_bytes(name)))
+        return bool(await wait_async(name, self._native.break_lock, to_bytes(name)))

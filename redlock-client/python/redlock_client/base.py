@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import functools
+import logging
 from dataclasses import dataclass, replace
 from typing import Any, Callable, Generic, List, NamedTuple, Optional, Sequence, Tuple, TypeVar, Union
 
 from . import _native
-from .errors import LockNotOwnedError
+from ._redis import Tls, resolve
+from ._waiting import translate
+from .errors import LockConfigError, LockError, LockNotOwnedError, LockUnsupportedError
 
 Name = Union[str, bytes]
 L = TypeVar("L", bound="BaseLock")
@@ -16,8 +20,18 @@ TIMEOUT = 10.0
 
 HELD_BY_ANOTHER = "somebody else holds the lock, and the time to wait is over"
 
+SHARED_NODE_TIMEOUT = 1.0
+"""How long programs for other libraries wait for one server, in seconds. It is pottery's default."""
 
-def to_bytes(text: Name) -> bytes:
+_EXTENSION_MIN = 0.01
+"""The shortest time to live that the binding accepts, in seconds."""
+
+_logger = logging.getLogger("redlock_client")
+
+
+def to_bytes(text: Union[Name, memoryview]) -> bytes:
+    if isinstance(text, memoryview):
+        return text.tobytes()
     return text.encode() if isinstance(text, str) else text
 
 
@@ -42,18 +56,24 @@ class Settings:
     """What to lock, and how. The binding reads these attributes."""
 
     names: List[bytes]
-    timeout: float
-    shared: bool
-    permits: Optional[Tuple[int, int]]
-    value: bytes
-    fenced: bool
-    max_hold: Optional[float]
-    sleep: float
-    renew: bool
+    timeout: float = TIMEOUT
+    shared: bool = False
+    permits: Optional[Tuple[int, int]] = None
+    value: bytes = b""
+    fenced: bool = False
+    max_hold: Optional[float] = None
+    sleep: float = 0.1
+    renew: bool = True
 
 
 class BaseLock:
-    """A lock. Locks nothing until it is acquired, which can be done any number of times."""
+    """A lock. Locks nothing until it is acquired, which can be done any number of times.
+
+    Once acquired, it ends by `release` or by its time, never with this object, a thread or a task.
+    """
+
+    _refuses_its_holder = True
+    """Whether `acquire` by the holder is an error. Otherwise the holder waits like anybody else."""
 
     def __init__(
         self,
@@ -65,18 +85,46 @@ class BaseLock:
     ) -> None:
         self._client = client
         self._settings = settings
-        self._blocking = blocking
-        self._blocking_timeout = blocking_timeout
-        self._thread_local = thread_local
+        self.name: Any = None
+        """The resource or resources, as they were named."""
+        self.timeout: Optional[float] = settings.timeout
+        self.sleep = settings.sleep
+        self.blocking = blocking
+        self.blocking_timeout = blocking_timeout
+        self.thread_local = thread_local
+        self.raise_on_release_error = True
 
     def _wait(self, blocking: Optional[bool], blocking_timeout: Optional[float]) -> Optional[float]:
         """How long to wait, in seconds. `None` has no limit."""
-        if not (self._blocking if blocking is None else blocking):
+        if not (self.blocking if blocking is None else blocking):
             return 0.0
-        return self._blocking_timeout if blocking_timeout is None else blocking_timeout
+        wait = self.blocking_timeout if blocking_timeout is None else blocking_timeout
+        # Programs pass what is left until a deadline.
+        return None if wait is None else max(wait, 0.0)
 
     def _with(self, sleep: Optional[float]) -> Settings:
-        return self._settings if sleep is None else replace(self._settings, sleep=sleep)
+        """The settings for one acquisition."""
+        settings, timeout = self._settings, TIMEOUT if self.timeout is None else self.timeout
+        sleep = self.sleep if sleep is None else sleep
+        if (sleep, timeout) == (settings.sleep, settings.timeout):
+            return settings
+        return replace(settings, sleep=sleep, timeout=timeout)
+
+    def _refuse_token(self, token: object) -> None:
+        if token is not None:
+            raise LockUnsupportedError(
+                "acquire takes no token, because each attempt needs a random one: "
+                "describe the holder with Client.lock(value=...)",
+                lock_name=self.name,
+            )
+
+    def _release_failed(self, failure: LockError, error: Optional[BaseException]) -> None:
+        """Handles a failed release at the end of a `with` block, which `error` may have ended."""
+        if not self.raise_on_release_error:
+            _logger.warning("the lock %r was not released: %s", self.name, failure)
+        elif error is None:
+            # Otherwise the error of the work says more.
+            raise failure
 
     @property
     def _held(self) -> Optional[_native.Held]:
@@ -89,10 +137,11 @@ class BaseLock:
         """What to extend, and for how many seconds from now; `None` if the lock is renewed anyway."""
         remaining = 0.0 if held is None else held.remaining()
         if held is None or remaining == 0:
-            raise LockNotOwnedError("the lock is not held any more")
-        if self._settings.renew:
+            raise LockNotOwnedError("the lock is not held any more", lock_name=self.name)
+        if self._with(None).renew:
             return None
-        return held, additional_time if replace_ttl else remaining + additional_time
+        duration = additional_time if replace_ttl else remaining + additional_time
+        return held, max(duration, _EXTENSION_MIN)
 
     @property
     def token(self) -> Optional[int]:
@@ -108,6 +157,13 @@ class BaseLock:
         return 0.0 if self._held is None else self._held.remaining()
 
 
+class _Resolved(NamedTuple):
+    """Nodes whose URLs are known."""
+
+    urls: Tuple[str, ...]
+    tls: Optional[Tls]
+
+
 class BaseClient(Generic[L]):
     """The nodes. Connects when the first lock is acquired, and again in a forked process.
 
@@ -115,31 +171,42 @@ class BaseClient(Generic[L]):
     name the same nodes. With `cluster` they are members of one Raft cluster. `node_timeout` is how
     long to wait for the answer of one node, in seconds. `key_prefix` comes before every name.
     `ca_pem` holds the certificates to trust for `rediss://` nodes, instead of those of the system.
+
+    A node can also be a client of redis-py. Its address, credentials and settings for TLS are used,
+    not its connections.
     """
 
     _lock: Callable[..., L]
 
     def __init__(
         self,
-        nodes: Union[str, Sequence[str]],
+        nodes: Union[str, Sequence[str], Any],
         *,
         cluster: bool = False,
         node_timeout: Optional[float] = None,
         key_prefix: Name = b"",
         ca_pem: Optional[bytes] = None,
     ) -> None:
-        urls = [nodes] if isinstance(nodes, str) else list(nodes)
-        self._native = _native.Client(urls, cluster, node_timeout, to_bytes(key_prefix), ca_pem)
+        urls, tls = nodes if isinstance(nodes, _Resolved) else resolve(nodes)
+        if ca_pem is not None:
+            tls = (tls or Tls())._replace(ca_pem=ca_pem, verify=True)
+        try:
+            self._native = _native.Client(urls, cluster, node_timeout, to_bytes(key_prefix), tls)
+        except _native.Failure as failure:
+            raise translate(failure) from None
 
     def lock(
         self,
-        names: Union[Name, Sequence[Name]],
+        names: Union[Name, Sequence[Name], None] = None,
         timeout: Optional[float] = TIMEOUT,
         sleep: float = 0.1,
         blocking: bool = True,
         blocking_timeout: Optional[float] = None,
-        *,
+        lock_class: None = None,
         thread_local: bool = True,
+        raise_on_release_error: bool = True,
+        *,
+        name: Optional[Name] = None,
         shared: bool = False,
         permits: Optional[Tuple[int, int]] = None,
         value: Name = b"",
@@ -149,9 +216,12 @@ class BaseClient(Generic[L]):
     ) -> L:
         """Describes a lock on one or several resources. Sends nothing yet.
 
+        `names`, or `name` as in redis-py: the resource, or a list of them.
         `timeout`: after how many seconds the lock ends if this process dies. `None` means 10.
-        `renew`: whether the lock is renewed until it is released. Otherwise it ends after `timeout`
-        seconds, unless `extend` is called.
+        `renew`: whether the lock is renewed until it is released, even if the program no longer has
+        the object. Otherwise it ends after `timeout` seconds, unless `extend` is called.
+        `lock_class`: keeps the order of redis-py's arguments, and must be `None`.
+        `raise_on_release_error`: whether a `with` block raises an error if its release fails.
         `sleep`: mean time between two attempts, in seconds. Holdfast servers have queues instead.
         `blocking`, `blocking_timeout`: whether to wait for the lock, and for how many seconds at most.
         `thread_local`: whether each thread that acquires the lock is an owner of its own. Otherwise
@@ -162,9 +232,14 @@ class BaseClient(Generic[L]):
         `fenced`: acquire the lock only with a fencing token.
         `max_hold`: for how many seconds the lock is renewed at most.
         """
-        several = [names] if isinstance(names, (str, bytes)) else names
+        given = name if names is None else names
+        if given is None or (name is not None and names is not None):
+            raise TypeError("lock() needs either names or name")
+        if lock_class is not None:
+            raise LockConfigError("lock_class is not supported: leave it out", lock_name=given)
+        several = [given] if isinstance(given, (str, bytes, memoryview)) else given
         settings = Settings(
-            [to_bytes(name) for name in several],
+            [to_bytes(one) for one in several],
             TIMEOUT if timeout is None else timeout,
             shared,
             permits,
@@ -174,11 +249,25 @@ class BaseClient(Generic[L]):
             sleep,
             renew,
         )
-        return self._lock(self._native, settings, blocking, blocking_timeout, thread_local)
+        lock = self._lock(self._native, settings, blocking, blocking_timeout, thread_local)
+        lock.name, lock.raise_on_release_error = given, raise_on_release_error
+        return lock
 
     def election(self, name: Name, value: Name, timeout: float = 10.0) -> L:
         """An election. Who holds the returned lock leads. `holder` tells others its `value`."""
         return self.lock(name, timeout, value=value)
+
+
+def shared_client(kind: Callable[..., Any], masters: Any, key_prefix: Name) -> Any:
+    """One client for all locks on the same servers: programs for other libraries have none of ours."""
+    urls, tls = resolve(masters)
+    return _cached_client(kind, _Resolved(tuple(sorted(urls)), tls), key_prefix)
+
+
+# Bounded, because credentials can change all the time. A lock keeps its client alive.
+@functools.lru_cache(maxsize=64)
+def _cached_client(kind: Callable[..., Any], nodes: _Resolved, key_prefix: Name) -> Any:
+    return kind(nodes, key_prefix=key_prefix, node_timeout=SHARED_NODE_TIMEOUT)
 
 
 def to_holder(found: Any) -> Optional[Holder]:

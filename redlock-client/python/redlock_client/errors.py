@@ -1,19 +1,50 @@
-"""What can go wrong with a lock. All errors are of the class `LockError`."""
+"""What can go wrong with a lock. All errors are of the class `LockError`.
+
+If redis-py is installed they are also its errors, so `except redis.exceptions.LockError` works.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
 
 
-class LockError(Exception):
-    """The base of all errors of this package."""
+class _Absent:
+    """Stands in for the classes of redis-py."""
+
+
+if TYPE_CHECKING:
+    # Programs are checked without redis-py too.
+    _Base = _Absent
+    _NotOwned = _Absent
+    _Unreachable = _Absent
+else:
+    try:
+        from redis.exceptions import ConnectionError as _Unreachable
+        from redis.exceptions import LockError as _Base
+        from redis.exceptions import LockNotOwnedError as _NotOwned
+    except ImportError:
+        _Base = _NotOwned = _Unreachable = _Absent
+
+
+class LockError(_Base, Exception):
+    """The base of all errors of this package. `lock_name` is the name of the lock, if one is meant."""
+
+    def __init__(self, *args: Any, lock_name: Any = None) -> None:
+        self.message = args[0] if args else None
+        super().__init__(self.message)
+        self.args = args
+        self.lock_name = lock_name
 
 
 class LockContendedError(LockError):
     """Somebody else holds the lock, and the time to wait is over."""
 
 
-class LockNotOwnedError(LockError):
+class LockNotOwnedError(LockError, _NotOwned):
     """The lock is not held: it was lost, or never acquired. Stop touching the resource."""
 
 
-class LockUnavailableError(LockError):
+class LockUnavailableError(LockError, _Unreachable):
     """Too few nodes answered in time. The text has the cause for each. A later attempt can succeed."""
 
 

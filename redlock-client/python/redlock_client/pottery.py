@@ -14,10 +14,11 @@ from __future__ import annotations
 import functools
 import os
 from types import TracebackType
-from typing import Any, Callable, Iterable, Optional, Tuple, Type, TypeVar, Union, cast
-from urllib.parse import quote
+from typing import Any, Callable, Iterable, Optional, Type, TypeVar, Union, cast
 
 from . import Client, Lock, asyncio
+from ._redis import node_of, several
+from .base import SHARED_NODE_TIMEOUT, shared_client
 from .errors import LockContendedError, LockError, LockNotOwnedError, LockUnavailableError
 
 __all__ = [
@@ -33,7 +34,7 @@ __all__ = [
 ]
 
 KEY_PREFIX = "redlock:"
-NODE_TIMEOUT = 1.0
+NODE_TIMEOUT = SHARED_NODE_TIMEOUT
 """How long to wait for one server, in seconds. It is pottery's own default."""
 
 FAILURES = (LockNotOwnedError, LockUnavailableError)
@@ -62,33 +63,8 @@ class ReleaseUnlockedLock(LockNotOwnedError, RuntimeError):
 
 
 def url_of(master: Any) -> str:
-    """The URL of a server, given as such or as a client of redis-py."""
-    if isinstance(master, str):
-        return master
-    pool = master.connection_pool
-    options = pool.connection_kwargs
-    user, password = (quote(options.get(name) or "", safe="") for name in ("username", "password"))
-    database = options.get("db") or 0
-    if "path" in options:
-        login = f"&user={user}&pass={password}" if password else ""
-        return f"unix://{options['path']}?db={database}{login}"
-    scheme = "rediss" if "SSL" in pool.connection_class.__name__ else "redis"
-    login = f"{user}:{password}@" if password else ""
-    host = options.get("host", "localhost")
-    if ":" in host:
-        host = f"[{host}]"
-    return f"{scheme}://{login}{host}:{options.get('port', 6379)}/{database}"
-
-
-def _urls(masters: Iterable[Any]) -> Tuple[str, ...]:
-    default = os.environ.get("REDIS_URL", "redis://localhost:6379/0")
-    return tuple(sorted(map(url_of, masters))) or (default,)
-
-
-@functools.lru_cache(maxsize=None)
-def _client(kind: Callable[..., Any], urls: Tuple[str, ...]) -> Any:
-    """One client for all locks on the same servers: programs make a `Redlock` for each use."""
-    return kind(urls, key_prefix=KEY_PREFIX, node_timeout=NODE_TIMEOUT)
+    """The URL of a server, given as such or as a client of redis-py. It lacks the settings for TLS."""
+    return node_of(master).url
 
 
 class _Base:
@@ -114,7 +90,8 @@ class _Base:
         self.num_extensions = num_extensions
         self.context_manager_blocking = context_manager_blocking
         self.context_manager_timeout = context_manager_timeout
-        client = _client(self._kind, _urls(masters))
+        servers = several(masters) or os.environ.get("REDIS_URL", "redis://localhost:6379/0")
+        client = shared_client(self._kind, servers, KEY_PREFIX)
         self._lock = client.lock(key, auto_release_time, thread_local=False, renew=False)
         self._extensions = 0
 
@@ -274,6 +251,8 @@ def synchronize(
     timeout: float = -1,
 ) -> Callable[[F], F]:
     """Lets only one thread of all machines run the decorated function at a time."""
+    # An iterator would be empty at the second call, which means the default server.
+    masters = several(masters)
 
     def decorate(function: F) -> F:
         @functools.wraps(function)

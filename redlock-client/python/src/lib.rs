@@ -1,26 +1,25 @@
 //! What Python needs of `redlock-client`: acquire, look, release. The package `redlock_client` makes
 //! locks as Python's users know them of it.
 //!
-//! A Python thread waits for the work, and runs it (`driver`), without the interpreter lock, or
-//! gives a function `done(result, error)` to be called later, for asyncio.
+//! Each operation returns a `Call`. A Python thread waits for it, and runs it (`driver`), without the
+//! interpreter lock. Tasks and greenlets poll it.
 
+mod call;
 mod driver;
 
 use std::mem;
+use std::os::fd::RawFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use pyo3::IntoPyObjectExt;
-use pyo3::exceptions::{PyRuntimeError, PyValueError};
+use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use redlock_client::{Builder, Error, Guarantee, Guard, Kept, Lease, RedLock, Retry, Tls};
 use tokio::sync::Mutex as AsyncMutex;
-use tokio::task::AbortHandle;
 
+use crate::call::{Call, Failure, Inbox, failure};
 use crate::driver::Driver;
 
-/// How often a waiting thread looks for signals such as Ctrl-C.
-const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
 /// Shortest mean delay between two attempts, so that no program burdens the servers by mistake.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(1);
 
@@ -43,6 +42,10 @@ impl<T> Local<T> {
         self.value.as_ref().filter(|_| self.process == std::process::id())
     }
 
+    fn get_mut(&mut self) -> Option<&mut T> {
+        self.value.as_mut().filter(|_| self.process == std::process::id())
+    }
+
     fn take(&mut self) -> Option<T> {
         if self.process == std::process::id() { self.value.take() } else { None }
     }
@@ -56,8 +59,8 @@ impl<T> Drop for Local<T> {
     }
 }
 
-/// Locks a value that is only used under the interpreter lock. A fork needs that lock too, so no
-/// child inherits the mutex locked.
+/// Locks a value that is only used under the interpreter lock, or never by a forked child. A fork
+/// needs that lock too, so no child finds the mutex locked.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -74,80 +77,14 @@ fn driver() -> PyResult<&'static Driver> {
     Ok(driver)
 }
 
-/// The exception for `error`, of a class in `redlock_client.errors`.
-fn exception(py: Python<'_>, error: &Error) -> PyErr {
-    let class = match error {
-        Error::Contended { .. } => "LockContendedError",
-        Error::Lost => "LockNotOwnedError",
-        Error::Unsupported { .. } | Error::GuaranteeUnavailable { .. } => "LockUnsupportedError",
-        Error::InvalidTtl { .. } | Error::Config(_) => "LockConfigError",
-        _ => "LockUnavailableError",
-    };
-    let made = py
-        .import("redlock_client.errors")
-        .and_then(|errors| errors.getattr(class)?.call1((error.to_string(),)));
-    made.map_or_else(|failed| failed, PyErr::from_value)
-}
-
-/// Does `work`. Without `done`, waits and returns the result. With it, returns a [`Task`] at once.
-fn submit<T>(
-    py: Python<'_>,
-    done: Option<Py<PyAny>>,
-    work: impl Future<Output = Result<T, Error>> + Send + 'static,
-) -> PyResult<Py<PyAny>>
-where
-    T: for<'py> IntoPyObject<'py> + Send + 'static,
-{
-    let driver = driver()?;
-    if let Some(done) = done {
-        let task = driver.spawn(async move {
-            let result = work.await;
-            // On another thread, because the interpreter may be busy, and locks must be renewed.
-            tokio::task::spawn_blocking(move || {
-                // `done` moves in, so it is dropped under the interpreter lock. Otherwise it stays,
-                // and the lock with it, until the program calls this module again.
-                Python::try_attach(move |py| {
-                    let result = result.map_err(|error| exception(py, &error));
-                    let called = match result.and_then(|value| value.into_py_any(py)) {
-                        Ok(value) => done.call1(py, (value, py.None())),
-                        Err(error) => done.call1(py, (py.None(), error)),
-                    };
-                    // It fails if the event loop has ended. Then nobody waits for the result.
-                    drop(called);
-                })
-            });
-        });
-        return Task(task.abort_handle()).into_py_any(py);
-    }
-    // After a signal nobody takes the result. Dropping it releases its lock.
-    let mut task = driver.spawn(work);
-    loop {
-        match py.detach(|| driver.wait(SIGNAL_INTERVAL, &mut task)) {
-            Some(Ok(Ok(value))) => return value.into_py_any(py),
-            Some(Ok(Err(error))) => return Err(exception(py, &error)),
-            None => py.check_signals().inspect_err(|_| task.abort())?,
-            Some(Err(_)) => {
-                return Err(PyRuntimeError::new_err("a task of redlock-client has panicked"));
-            }
-        }
-    }
-}
-
-/// Work that was given a function to call when it is done.
-#[pyclass(frozen)]
-struct Task(AbortHandle);
-
-#[pymethods]
-impl Task {
-    /// Ends the work. A lock that it has acquired is released.
-    fn cancel(&self) {
-        self.0.abort();
-    }
-}
-
 fn seconds(value: f64) -> PyResult<Duration> {
     Duration::try_from_secs_f64(value)
         .map_err(|_| PyValueError::new_err(format!("{value} is no length of time in seconds")))
+}
+
+/// A limit on time. One that is too great for the clock, such as infinity, is never reached.
+fn limit(value: f64) -> PyResult<Duration> {
+    seconds(value).or_else(|error| if value > 0.0 { Ok(Duration::MAX) } else { Err(error) })
 }
 
 /// What to lock, and how: the attributes of a Python object.
@@ -179,10 +116,32 @@ impl Settings {
         if self.fenced {
             lock = lock.require(Guarantee::FencedQuorum);
         }
-        if let Some(limit) = self.max_hold {
-            lock = lock.max_hold(seconds(limit)?);
+        if let Some(longest) = self.max_hold {
+            lock = lock.max_hold(limit(longest)?);
         }
         Ok(lock.retry(Retry::forever(seconds(self.sleep)?.max(RETRY_DELAY_MIN))))
+    }
+}
+
+/// The settings for `rediss://` nodes: the attributes of a Python object.
+#[derive(FromPyObject)]
+struct TlsSettings {
+    ca_pem: Option<Vec<u8>>,
+    identity: Option<(Vec<u8>, Vec<u8>)>,
+    verify: bool,
+}
+
+impl TlsSettings {
+    fn build(self) -> Result<Tls, Error> {
+        let tls = match self.ca_pem {
+            _ if !self.verify => Tls::insecure_without_verification()?,
+            Some(pem) => Tls::with_ca_pem(pem)?,
+            None => Tls::system()?,
+        };
+        match self.identity {
+            Some((certificate, key)) => tls.with_client_cert(certificate, key),
+            None => Ok(tls),
+        }
     }
 }
 
@@ -194,12 +153,12 @@ struct Client {
 }
 
 impl Client {
-    fn redlock(&self, py: Python<'_>) -> PyResult<RedLock> {
+    fn redlock(&self) -> PyResult<RedLock> {
         let mut current = lock(&self.redlock);
         if let Some(redlock) = current.get() {
             return Ok(redlock.clone());
         }
-        let redlock = self.builder.clone().build().map_err(|error| exception(py, &error))?;
+        let redlock = self.builder.clone().build().map_err(|error| failure(&error))?;
         *current = Local::new(redlock.clone());
         Ok(redlock)
     }
@@ -209,12 +168,11 @@ impl Client {
 impl Client {
     #[new]
     fn new(
-        py: Python<'_>,
         nodes: Vec<String>,
         cluster: bool,
         node_timeout: Option<f64>,
         key_prefix: Vec<u8>,
-        ca_pem: Option<Vec<u8>>,
+        tls: Option<TlsSettings>,
     ) -> PyResult<Self> {
         let mut builder = RedLock::builder().nodes(nodes).key_prefix(key_prefix);
         if cluster {
@@ -223,27 +181,20 @@ impl Client {
         if let Some(timeout) = node_timeout {
             builder = builder.node_timeout(seconds(timeout)?);
         }
-        if let Some(pem) = ca_pem {
-            builder = builder.tls(Tls::with_ca_pem(pem).map_err(|error| exception(py, &error))?);
+        if let Some(tls) = tls {
+            builder = builder.tls(tls.build().map_err(|error| failure(&error))?);
         }
-        let redlock = builder.clone().build().map_err(|error| exception(py, &error))?;
+        let redlock = builder.clone().build().map_err(|error| failure(&error))?;
         Ok(Self { builder, redlock: Mutex::new(Local::new(redlock)) })
     }
 
     /// Acquires a lock and keeps it. Waits for `wait` seconds: 0 tries once, `None` has no limit.
-    #[pyo3(signature = (settings, wait, done=None))]
-    fn acquire(
-        &self,
-        py: Python<'_>,
-        settings: Settings,
-        wait: Option<f64>,
-        done: Option<Py<PyAny>>,
-    ) -> PyResult<Py<PyAny>> {
+    fn acquire(&self, settings: Settings, wait: Option<f64>) -> PyResult<Call> {
         let renew = settings.renew;
-        let lock = settings.lock(&self.redlock(py)?)?;
-        let wait = wait.map(seconds).transpose()?;
-        submit(py, done, async move {
-            let hold = if renew {
+        let lock = settings.lock(&self.redlock()?)?;
+        let wait = wait.map(limit).transpose()?;
+        Call::start(async move {
+            Ok(if renew {
                 Hold::Renewed(match wait {
                     Some(Duration::ZERO) => lock.try_hold().await?,
                     Some(wait) => lock.hold_for(wait).await?,
@@ -256,22 +207,14 @@ impl Client {
                     None => lock.acquire().await?,
                 };
                 Hold::Once(guard.lease(), Arc::new(AsyncMutex::new(Some(guard))))
-            };
-            let (token, owner) = (hold.lease().token(), hold.lease().owner().to_string());
-            Ok(Held { token, owner, hold: Mutex::new(Local::new(hold)) })
+            })
         })
     }
 
-    /// Returns the fields of `redlock_client.Holder`, or `None`.
-    #[pyo3(signature = (name, done=None))]
-    fn holder(
-        &self,
-        py: Python<'_>,
-        name: Vec<u8>,
-        done: Option<Py<PyAny>>,
-    ) -> PyResult<Py<PyAny>> {
-        let redlock = self.redlock(py)?;
-        submit(py, done, async move {
+    /// The result is the fields of `redlock_client.Holder`, or `None`.
+    fn holder(&self, name: Vec<u8>) -> PyResult<Call> {
+        let redlock = self.redlock()?;
+        Call::start(async move {
             let holder = redlock.holder(name).await?;
             Ok(holder.map(|holder| {
                 let since =
@@ -282,16 +225,10 @@ impl Client {
         })
     }
 
-    /// Takes a lock away from its holders. Returns whether there were any.
-    #[pyo3(signature = (name, done=None))]
-    fn break_lock(
-        &self,
-        py: Python<'_>,
-        name: Vec<u8>,
-        done: Option<Py<PyAny>>,
-    ) -> PyResult<Py<PyAny>> {
-        let redlock = self.redlock(py)?;
-        submit(py, done, async move { redlock.break_lock(name).await })
+    /// Takes a lock away from its holders. The result is whether there were any.
+    fn break_lock(&self, name: Vec<u8>) -> PyResult<Call> {
+        let redlock = self.redlock()?;
+        Call::start(async move { redlock.break_lock(name).await })
     }
 }
 
@@ -309,6 +246,18 @@ impl Hold {
             Self::Renewed(kept) => kept,
             Self::Once(lease, _) => lease,
         }
+    }
+}
+
+/// The moment at which Python receives the lock. Until then, a cancelled call releases it.
+impl<'py> IntoPyObject<'py> for Hold {
+    type Target = Held;
+    type Output = Bound<'py, Held>;
+    type Error = PyErr;
+
+    fn into_pyobject(self, py: Python<'py>) -> PyResult<Self::Output> {
+        let (token, owner) = (self.lease().token(), self.lease().owner().to_string());
+        Bound::new(py, Held { token, owner, hold: Mutex::new(Local::new(self)) })
     }
 }
 
@@ -332,19 +281,13 @@ impl Held {
     }
 
     /// Makes a lock that is not renewed last for at least `duration` seconds from now.
-    #[pyo3(signature = (duration, done=None))]
-    fn extend(
-        &self,
-        py: Python<'_>,
-        duration: f64,
-        done: Option<Py<PyAny>>,
-    ) -> PyResult<Py<PyAny>> {
+    fn extend(&self, duration: f64) -> PyResult<Call> {
         let duration = seconds(duration)?;
         let guard = match lock(&self.hold).get() {
             Some(Hold::Once(_, guard)) => Some(Arc::clone(guard)),
             _ => None,
         };
-        submit(py, done, async move {
+        Call::start(async move {
             let Some(guard) = guard else { return Err(Error::Lost) };
             match guard.lock().await.as_mut() {
                 Some(guard) => guard.extend(duration).await,
@@ -353,10 +296,9 @@ impl Held {
         })
     }
 
-    #[pyo3(signature = (done=None))]
-    fn release(&self, py: Python<'_>, done: Option<Py<PyAny>>) -> PyResult<Py<PyAny>> {
+    fn release(&self) -> PyResult<Call> {
         let hold = lock(&self.hold).take();
-        submit(py, done, async move {
+        Call::start(async move {
             let guard = match hold {
                 Some(Hold::Renewed(kept)) => return kept.release().await,
                 Some(Hold::Once(_, guard)) => guard.lock().await.take(),
@@ -370,10 +312,31 @@ impl Held {
     }
 }
 
+impl Drop for Held {
+    /// Invariant: a lock ends by release or by its time. The program may still be at work under it,
+    /// and cannot know when an object is collected.
+    fn drop(&mut self) {
+        let Some(hold) = lock(&self.hold).take() else { return };
+        // It has started, because it has acquired the lock.
+        if let Ok(driver) = driver() {
+            driver.spawn(async move { hold.lease().lost().await });
+        }
+    }
+}
+
+/// The sockets that a forked child must close.
+#[pyfunction]
+fn take_inherited_sockets() -> Vec<RawFd> {
+    redlock_client::take_inherited_sockets()
+}
+
 // Free-threaded Python would need another rule for forks; see `lock`.
 #[pymodule(gil_used = true)]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    module.add("Failure", module.py().get_type::<Failure>())?;
+    module.add_function(wrap_pyfunction!(take_inherited_sockets, module)?)?;
+    module.add_class::<Call>()?;
     module.add_class::<Client>()?;
     module.add_class::<Held>()?;
-    module.add_class::<Task>()
+    module.add_class::<Inbox>()
 }

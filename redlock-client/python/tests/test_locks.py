@@ -4,14 +4,12 @@ import asyncio
 import gc
 import os
 import signal
-import socket
-import subprocess
-import tempfile
 import threading
 import time
-from typing import Callable, Iterator, List
+from typing import List
 
 import pytest
+from support import eventually
 
 import redlock_client
 import redlock_client.asyncio
@@ -35,49 +33,6 @@ from redlock_client.pottery import (
     synchronize,
     url_of,
 )
-
-BINARY = os.environ.get("HOLDFAST_SERVER_BIN")
-
-
-def eventually(condition: Callable[[], object]) -> None:
-    """Waits for less than the default TTL, so a lock that has gone was released."""
-    end = time.monotonic() + 5
-    while not condition():
-        assert time.monotonic() < end
-        time.sleep(0.01)
-
-
-@pytest.fixture(scope="module")
-def urls() -> Iterator[List[str]]:
-    if not BINARY:
-        pytest.skip("HOLDFAST_SERVER_BIN is not set")
-    servers, found = [], []
-    with tempfile.TemporaryDirectory() as directory:
-        for _ in range(3):
-            with socket.socket() as free:
-                free.bind(("127.0.0.1", 0))
-                port = free.getsockname()[1]
-            home = os.path.join(directory, str(port))
-            os.mkdir(home)
-            command = [BINARY, "--port", str(port), "--save", ""]
-            servers.append(subprocess.Popen(command, cwd=home, stdout=subprocess.DEVNULL))
-            found.append(f"redis://127.0.0.1:{port}")
-        for url in found:
-            for _ in range(400):
-                try:
-                    socket.create_connection(("127.0.0.1", int(url.rsplit(":")[-1]))).close()
-                    break
-                except OSError:
-                    time.sleep(0.05)
-        yield found
-        for server in servers:
-            server.kill()
-            server.wait()
-
-
-@pytest.fixture
-def client(urls: List[str]) -> Client:
-    return Client(urls, node_timeout=2)
 
 
 def test_a_lock_excludes_others_and_has_growing_tokens(client: Client) -> None:
@@ -222,7 +177,9 @@ def test_asyncio_keeps_a_lock_that_a_short_task_acquired(urls: List[str]) -> Non
             assert not await client.lock("short").acquire(blocking=False)
             await asyncio.create_task(lock.release())
             assert not lock.owned() and not await lock.owned()
-            assert await client.lock("short").acquire(blocking_timeout=5)
+            other = client.lock("short")
+            assert await other.acquire(blocking_timeout=5)
+            await other.release()
         async with lock:
             with pytest.raises(LockNotOwnedError):
                 await asyncio.create_task(release())
