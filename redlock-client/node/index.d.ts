@@ -2,18 +2,39 @@ import { EventEmitter } from 'node:events';
 
 /** The base of all errors of this package. */
 export class RedlockError extends Error {}
+/** No majority did what was asked. Without a subclass: too few nodes answered in time. */
+export class ExecutionError extends RedlockError {
+  /** Always empty; for programs written for `redlock`. The message has the cause for each node. */
+  readonly attempts: ReadonlyArray<Promise<ExecutionStats>>;
+}
 /** Somebody else holds the lock, and the retries are used up. */
-export class ResourceLockedError extends RedlockError {}
-/** Too few nodes answered in time, or the lock was lost. */
-export class ExecutionError extends RedlockError {}
+export class ResourceLockedError extends ExecutionError {
+  // Without it, the compiler takes every `ExecutionError` for one of these.
+  private readonly locked;
+}
 /** The lock is no longer held. */
 export class LockLostError extends ExecutionError {}
 /** A setting is wrong, or these nodes cannot give such a lock. */
 export class ConfigurationError extends RedlockError {}
 
+/** A client of ioredis. Its address, credentials, `keyPrefix` and settings for TLS are used, not its
+ * connection. */
+export interface IORedisClient {
+  readonly options: object;
+  quit(): Promise<unknown>;
+}
+
+/** For programs written for `redlock`; see `ExecutionError.attempts`. */
+export interface ExecutionStats {
+  readonly membershipSize: number;
+  readonly quorumSize: number;
+  readonly votesFor: Set<IORedisClient>;
+  readonly votesAgainst: Map<IORedisClient, Error>;
+}
+
 export interface LockSettings {
-  /** How often to try again; -1 has no limit. On Holdfast the client waits in a queue for as long as
-   * all retries would take. Default: 10. */
+  /** How often to try again; -1 and `Infinity` have no limit. On Holdfast the client waits in a queue
+   * for as long as all retries would take. Default: 10. */
   retryCount?: number;
   /** Mean delay between two attempts, in ms. Default: 200. */
   retryDelay?: number;
@@ -41,7 +62,8 @@ export interface LockSettings {
 export interface Settings extends LockSettings {
   /** The nodes are members of one Raft cluster, not independent servers. */
   cluster?: boolean;
-  /** How long to wait for the answer of one node, in ms. Default: 50, and 2000 for a cluster. */
+  /** How long to wait for the answer of one node, in ms. Default: 50; 1000 with clients of ioredis;
+   * 2000 for a cluster. */
   nodeTimeout?: number;
   /** Comes before the name of every resource. */
   keyPrefix?: string;
@@ -66,6 +88,9 @@ export interface Holder {
 /** An acquired lock. */
 export class Lock {
   private constructor();
+  readonly redlock: Redlock;
+  /** Always empty; for programs written for `redlock`. */
+  readonly attempts: ReadonlyArray<Promise<ExecutionStats>>;
   readonly resources: string[];
   /** Identifies this acquisition on the nodes. */
   readonly value: string;
@@ -89,14 +114,19 @@ export type RedlockAbortSignal = AbortSignal & { readonly error?: Error };
 /** Emits `error` for each lock that could not be acquired, extended or released. This includes errors
  * that also reject a promise, and releases after `using` that too few nodes confirmed. */
 export class Redlock extends EventEmitter {
-  /** `nodes` are URLs such as `redis://host:6379`. Every client must name the same nodes. */
-  constructor(nodes: Iterable<string>, settings?: Settings);
+  /** `nodes` are URLs such as `redis://host:6379`, or clients of ioredis. Every client must name the
+   * same nodes. */
+  constructor(nodes: Iterable<string | IORedisClient>, settings?: Settings);
+  /** The nodes, as they were given. */
+  readonly clients: Set<string | IORedisClient>;
+  /** The settings, with their defaults. */
+  readonly settings: Readonly<Settings>;
   /** Acquires all resources or none. The lock ends after `duration` ms, unless it is extended. */
   acquire(resources: string[], duration: number, settings?: LockSettings): Promise<Lock>;
   /** Does the same as `lock.extend(duration)`. */
-  extend(lock: Lock, duration: number): Promise<Lock>;
+  extend(lock: Lock, duration: number, settings?: LockSettings): Promise<Lock>;
   /** Does the same as `lock.release()`. */
-  release(lock: Lock): Promise<void>;
+  release(lock: Lock, settings?: LockSettings): Promise<void>;
   /** Runs `routine` under a lock that is renewed until it ends. `signal` is aborted if it is lost, and
    * then the promise rejects with `LockLostError`, even if `routine` has ended. */
   using<T>(
@@ -114,7 +144,8 @@ export class Redlock extends EventEmitter {
   holder(resource: string): Promise<Holder | null>;
   /** Takes a resource away from its holders. Returns whether there were any. */
   breakLock(resource: string): Promise<boolean>;
-  /** Closes the connections, once the locks still held have ended. Later calls are rejected. */
+  /** Closes the connections, once the locks still held have ended. Later calls are rejected. Also quits
+   * the clients of ioredis that it was given. */
   quit(): Promise<void>;
 }
 

@@ -3,6 +3,7 @@
 
 const { EventEmitter } = require('node:events');
 
+const { resolveNodes } = require('./ioredis.js');
 const native = require('./redlock-client.node');
 
 /** The base of all errors of this package. */
@@ -12,10 +13,12 @@ class RedlockError extends Error {
     this.name = this.constructor.name;
   }
 }
+/** No majority did what was asked. Without a subclass: too few nodes answered in time. */
+class ExecutionError extends RedlockError {
+  attempts = [];
+}
 /** Somebody else holds the lock, and the retries are used up. */
-class ResourceLockedError extends RedlockError {}
-/** Too few nodes answered in time, or the lock was lost. */
-class ExecutionError extends RedlockError {}
+class ResourceLockedError extends ExecutionError {}
 /** The lock is no longer held. */
 class LockLostError extends ExecutionError {}
 /** A setting is wrong, or these nodes cannot give such a lock. */
@@ -28,6 +31,17 @@ const KINDS = {
   unsupported: ConfigurationError,
   config: ConfigurationError,
 };
+
+const DEFAULTS = {
+  driftFactor: 0.01, retryCount: 10, retryDelay: 200, retryJitter: 100, automaticExtensionThreshold: 500,
+};
+/** npm's redlock has no limit, so its programs can have servers that are far away. */
+const IOREDIS_NODE_TIMEOUT_MS = 1000;
+
+/** Leaves out settings without a value, which would replace their defaults. */
+function defined(settings) {
+  return Object.fromEntries(Object.entries(settings ?? {}).filter(([, value]) => value != null));
+}
 
 /** Turns an error of the binding into one of the classes above. */
 function translated(error) {
@@ -48,7 +62,11 @@ class Lock {
   #held;
   #watched;
 
-  constructor(held, resources, watched) {
+  attempts = [];
+
+  constructor(redlock, held, resources, watched) {
+    // Not enumerable, so that logging a lock does not print the credentials of the nodes.
+    Object.defineProperty(this, 'redlock', { value: redlock });
     this.#held = held;
     this.#watched = watched;
     this.resources = resources;
@@ -91,12 +109,31 @@ class Lock {
 class Redlock extends EventEmitter {
   #client;
   #settings;
+  /** The nodes that are clients of ioredis. A program that has any was written for npm's redlock. */
+  #ioredis;
 
   constructor(nodes, settings = {}) {
     super();
-    this.#settings = { retryCount: 10, retryDelay: 200, ...settings };
+    this.#settings = { ...DEFAULTS, ...defined(settings) };
+    const given = typeof nodes === 'string' ? [nodes] : [...nodes];
+    this.#ioredis = given.filter((node) => typeof node !== 'string');
+    // Writable, because a subclass may have such properties. Not enumerable, because logs would
+    // show passwords.
+    Object.defineProperties(this, {
+      clients: { value: new Set(given), writable: true, configurable: true },
+      settings: { value: this.#settings, writable: true, configurable: true },
+    });
     try {
-      this.#client = new native.Client([...nodes], settings);
+      const { urls, tls, keyPrefix } = resolveNodes(given);
+      const { cluster, ca } = this.#settings;
+      const timeout = this.#ioredis.length > 0 && !cluster ? IOREDIS_NODE_TIMEOUT_MS : undefined;
+      this.#client = new native.Client(urls, {
+        ...tls,
+        ...(ca !== undefined && { ca, verify: true }),
+        cluster,
+        nodeTimeout: this.#settings.nodeTimeout ?? timeout,
+        keyPrefix: keyPrefix + (this.#settings.keyPrefix ?? ''),
+      });
     } catch (error) {
       throw translated(error);
     }
@@ -109,12 +146,14 @@ class Redlock extends EventEmitter {
     } catch (error) {
       // Node.js throws an `error` event that nobody listens to.
       if (this.listenerCount('error') > 0) this.emit('error', error);
+      // npm's redlock rejects with this name whatever the cause, and its programs test for it.
+      if (this.#ioredis.length > 0 && error instanceof ExecutionError) error.name = 'ExecutionError';
       throw error;
     }
   };
 
   async #acquire(resources, duration, settings, renewed) {
-    const { signal, ...others } = { ...this.#settings, ...settings };
+    const { signal, ...others } = { ...this.#settings, ...defined(settings) };
     signal?.throwIfAborted();
     let acquisition;
     try {
@@ -137,7 +176,7 @@ class Redlock extends EventEmitter {
   /** Acquires all resources or none. The lock ends after `duration` ms, unless it is extended. */
   async acquire(resources, duration, settings = {}) {
     const held = await this.#acquire(resources, duration, settings, false);
-    return new Lock(held, resources, this.#watched);
+    return new Lock(this, held, resources, this.#watched);
   }
 
   /** Does the same as `lock.extend(duration)`. */
@@ -167,7 +206,7 @@ class Redlock extends EventEmitter {
     let released;
     let result;
     try {
-      result = await routine(controller.signal, new Lock(held, resources, this.#watched));
+      result = await routine(controller.signal, new Lock(this, held, resources, this.#watched));
       // Work that ended too late may have overlapped with that of the next holder.
       controller.signal.throwIfAborted();
     } finally {
@@ -191,9 +230,11 @@ class Redlock extends EventEmitter {
     return call(this.#client.breakLock(resource));
   }
 
-  /** Closes the connections, once the locks that are still held have ended. */
+  /** Closes the connections, once the locks that are still held have ended. Also quits the clients of
+   * ioredis that it was given, as npm's redlock does. */
   async quit() {
     this.#client.close();
+    await Promise.all(this.#ioredis.map((client) => client.quit()));
   }
 }
 

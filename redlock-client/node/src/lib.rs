@@ -3,13 +3,14 @@
 //!
 //! The text of an error begins with its kind and a colon.
 
-use std::sync::{Mutex as SyncMutex, PoisonError};
+use std::io;
+use std::sync::{LazyLock, Mutex as SyncMutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use napi::{Error, Result};
 use napi_derive::napi;
 use redlock_client::{Error as LockError, Guarantee, Guard, Kept, Lease, RedLock, Retry, Tls};
-use tokio::runtime::Handle;
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Mutex, Notify};
 
 fn failure(error: &LockError) -> Error {
@@ -28,6 +29,31 @@ fn milliseconds(value: f64) -> Result<Duration> {
         .map_err(|_| Error::from_reason(format!("config:{value} is no length of time in ms")))
 }
 
+/// A count from JavaScript. The usual conversion would turn `Infinity` into 0, and cut fractions.
+fn whole(name: &str, value: f64) -> Result<u32> {
+    if value.fract() != 0.0 || !(0.0..=f64::from(u32::MAX)).contains(&value) {
+        return Err(Error::from_reason(format!("config:{name} is {value}: use a whole number")));
+    }
+    Ok(value as u32)
+}
+
+fn retry(count: f64, delay: Duration) -> Result<Retry> {
+    if count < 0.0 || count > f64::from(u32::MAX) {
+        return Ok(Retry::forever(delay));
+    }
+    // Programs divide a time to wait by the delay.
+    Ok(Retry::jittered(whole("retryCount", count.ceil())?, delay))
+}
+
+/// The runtime for tasks that own an acquired lock. That of napi ends with the last thread that
+/// uses this module, which would release their locks.
+fn keeper() -> Result<&'static Runtime> {
+    static KEEPER: LazyLock<io::Result<Runtime>> = LazyLock::new(|| {
+        Builder::new_multi_thread().worker_threads(1).thread_name("redlock").enable_all().build()
+    });
+    KEEPER.as_ref().map_err(|error| Error::from_reason(format!("unavailable:no thread: {error}")))
+}
+
 /// The settings of a client. `index.d.ts` describes them.
 #[napi(object)]
 pub struct ClientSettings {
@@ -35,17 +61,38 @@ pub struct ClientSettings {
     pub node_timeout: Option<f64>,
     pub key_prefix: Option<String>,
     pub ca: Option<String>,
+    /// The client's certificate and key.
+    pub cert: Option<String>,
+    pub key: Option<String>,
+    /// Whether to check the certificates of the nodes.
+    pub verify: Option<bool>,
+}
+
+impl ClientSettings {
+    /// `None` if nothing differs from the default.
+    fn tls(&self) -> std::result::Result<Option<Tls>, LockError> {
+        let tls = match &self.ca {
+            _ if self.verify == Some(false) => Tls::insecure_without_verification()?,
+            Some(pem) => Tls::with_ca_pem(pem)?,
+            None if self.cert.is_some() => Tls::system()?,
+            None => return Ok(None),
+        };
+        match &self.cert {
+            Some(cert) => tls.with_client_cert(cert, self.key.as_ref().unwrap_or(cert)).map(Some),
+            None => Ok(Some(tls)),
+        }
+    }
 }
 
 /// The settings of a lock.
 #[napi(object)]
 pub struct LockSettings {
-    /// Negative: no limit.
-    pub retry_count: i32,
+    /// Negative or infinite: no limit.
+    pub retry_count: f64,
     pub retry_delay: f64,
     pub shared: Option<bool>,
-    pub permits: Option<u32>,
-    pub limit: Option<u32>,
+    pub permits: Option<f64>,
+    pub limit: Option<f64>,
     pub value: Option<String>,
     pub fenced: Option<bool>,
 }
@@ -87,11 +134,11 @@ impl Client {
         if let Some(timeout) = settings.node_timeout {
             builder = builder.node_timeout(milliseconds(timeout)?);
         }
+        if let Some(tls) = settings.tls().map_err(|error| failure(&error))? {
+            builder = builder.tls(tls);
+        }
         if let Some(prefix) = settings.key_prefix {
             builder = builder.key_prefix(prefix);
-        }
-        if let Some(pem) = settings.ca {
-            builder = builder.tls(Tls::with_ca_pem(pem).map_err(|error| failure(&error))?);
         }
         let redlock = builder.build().map_err(|error| failure(&error))?;
         Ok(Self { redlock: SyncMutex::new(Some(redlock)) })
@@ -112,16 +159,13 @@ impl Client {
         settings: LockSettings,
     ) -> Result<Acquisition> {
         let mut lock = self.redlock()?.lock_many(resources, milliseconds(duration)?);
-        let delay = milliseconds(settings.retry_delay)?;
-        lock = lock.retry(match u32::try_from(settings.retry_count) {
-            Ok(retries) => Retry::jittered(retries, delay),
-            Err(_) => Retry::forever(delay),
-        });
+        lock = lock.retry(retry(settings.retry_count, milliseconds(settings.retry_delay)?)?);
         if settings.shared == Some(true) {
             lock = lock.shared();
         }
         if let Some(limit) = settings.limit {
-            lock = lock.permits(settings.permits.unwrap_or(1), limit);
+            let permits = whole("permits", settings.permits.unwrap_or(1.0))?;
+            lock = lock.permits(permits, whole("limit", limit)?);
         }
         if let Some(value) = settings.value {
             lock = lock.describe(value);
@@ -165,13 +209,15 @@ impl Acquisition {
     /// Acquires the lock. With `renewed` it is renewed in the background.
     #[napi]
     pub async fn run(&self, renewed: bool) -> Result<Held> {
+        let runtime = keeper()?;
         let guard = tokio::select! {
             guard = self.lock.acquire() => guard.map_err(|error| failure(&error))?,
             () = self.cancelled.notified() => return Err(Error::from_reason("cancelled:")),
         };
         let lease = guard.lease();
+        let _entered = runtime.enter();
         let state = if renewed { State::Renewed(guard.keep()) } else { State::Once(guard) };
-        Ok(Held { lease, state: Mutex::new(Some(state)), runtime: Handle::current() })
+        Ok(Held { lease, state: Mutex::new(Some(state)), runtime })
     }
 
     /// Ends the wait. What was granted is released.
@@ -192,7 +238,7 @@ pub struct Held {
     lease: Lease,
     /// `None` once it is released.
     state: Mutex<Option<State>>,
-    runtime: Handle,
+    runtime: &'static Runtime,
 }
 
 #[napi]
@@ -244,9 +290,15 @@ impl Held {
 impl Drop for Held {
     /// Keeps a lock that was not released until its time is over. JavaScript's users expect that, and
     /// cannot know when an object is collected.
+    ///
+    /// A renewed lock gets here only if its thread has ended in `using`. It must not stay for ever.
     fn drop(&mut self) {
-        if let Some(State::Once(guard)) = self.state.get_mut().take() {
-            self.runtime.spawn(async move { guard.lost().await });
+        if let Some(state) = self.state.get_mut().take() {
+            let remaining = self.lease.remaining();
+            self.runtime.spawn(async move {
+                tokio::time::sleep(remaining).await;
+                drop(state);
+            });
         }
     }
 }

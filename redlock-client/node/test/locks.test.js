@@ -2,10 +2,8 @@
 // Tests against real servers: `HOLDFAST_SERVER_BIN=… npm test`. Without it they are skipped.
 
 const assert = require('node:assert/strict');
-const { execFileSync, spawn } = require('node:child_process');
-const { mkdirSync, mkdtempSync, readFileSync, rmSync } = require('node:fs');
-const net = require('node:net');
-const { tmpdir } = require('node:os');
+const { execFileSync } = require('node:child_process');
+const { readFileSync } = require('node:fs');
 const { join } = require('node:path');
 const { after, before, test } = require('node:test');
 const { setTimeout: sleep } = require('node:timers/promises');
@@ -13,48 +11,18 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const {
   Redlock, ResourceLockedError, ExecutionError, LockLostError, ConfigurationError,
 } = require('..');
+const { binary, options, startServer, stopServers } = require('./servers.js');
 
-const binary = process.env.HOLDFAST_SERVER_BIN;
-const options = { skip: binary ? false : 'HOLDFAST_SERVER_BIN is not set' };
-const directory = mkdtempSync(join(tmpdir(), 'redlock-node-'));
-const servers = [];
 const urls = [];
 let redlock;
 
-function freePort() {
-  return new Promise((resolve) => {
-    const server = net.createServer().listen(0, '127.0.0.1', () => {
-      const { port } = server.address();
-      server.close(() => resolve(port));
-    });
-  });
-}
-
-function answers(port) {
-  return new Promise((resolve) => {
-    const socket = net.connect(port, '127.0.0.1');
-    socket.on('connect', () => { socket.destroy(); resolve(true); });
-    socket.on('error', () => resolve(false));
-  });
-}
-
 before(async () => {
   if (!binary) return;
-  for (let count = 0; count < 3; count += 1) {
-    const port = await freePort();
-    const cwd = join(directory, String(port));
-    mkdirSync(cwd);
-    servers.push(spawn(binary, ['--port', port, '--save', ''], { cwd, stdio: 'ignore' }));
-    urls.push(`redis://127.0.0.1:${port}`);
-    for (let tries = 0; tries < 400 && !(await answers(port)); tries += 1) await sleep(50);
-  }
+  for (let count = 0; count < 3; count += 1) urls.push(`redis://127.0.0.1:${await startServer()}`);
   redlock = new Redlock(urls, { nodeTimeout: 2000 });
 });
 
-after(() => {
-  servers.forEach((server) => server.kill('SIGKILL'));
-  rmSync(directory, { recursive: true, force: true });
-});
+after(stopServers);
 
 test('a lock excludes others, is extended and released', options, async () => {
   const lock = await redlock.acquire(['a', 'b'], 60000, { value: 'me' });
@@ -162,8 +130,8 @@ test('the code in the README runs', options, async () => {
   assert.ok(blocks.length > 0);
   for (const block of blocks) {
     const code = block
-      .replace("require('redlock-client')", "require('..')")
       .replace("['redis://a', 'redis://b', 'redis://c']", `${JSON.stringify(urls)}, { nodeTimeout: 2000 }`);
-    await new Function('require', `return (async () => {${code}})()`)(require);
+    // Inside this package, its name leads to itself.
+    execFileSync(process.execPath, ['--input-type=module'], { input: code, cwd: join(__dirname, '..') });
   }
 });
