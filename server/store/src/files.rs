@@ -33,12 +33,16 @@ pub fn create(path: &Path) -> io::Result<File> {
     private().write(true).create(true).truncate(true).open(path)
 }
 
-/// Creates a state directory and its missing parents, with mode 0700.
+/// Creates a state directory and its missing parents, with mode 0700. They survive a power failure,
+/// as the files that are synced in them must.
 ///
 /// # Errors
 /// I/O errors of the operating system.
 pub fn create_dir(dir: &Path) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)
+    let is_missing = |dir: &&Path| !dir.as_os_str().is_empty() && !dir.exists();
+    let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    missing.into_iter().try_for_each(|made| sync_dir(&dir_of(made)))
 }
 
 /// The directory that contains a path.

@@ -173,3 +173,46 @@ fn files_of_state_are_the_servers_alone() {
         }
     }
 }
+
+/// Otherwise a power failure could take a directory away, with all that was synced in it.
+#[test]
+fn a_new_directory_is_synced_in_its_parent_before_its_files() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    if !Command::new("strace").arg("true").output().is_ok_and(|done| done.status.success()) {
+        return holdfast_tests::skip_loudly("the syncs of directories: strace cannot be used");
+    }
+    let modes: [(&[&str], &str); 2] =
+        [(&["--appendonly", "yes"], "appendonlydir"), (&["--raft", "yes"], "raft")];
+    for (args, name) in modes {
+        let mut server = holdfast_tests::process::Process::new("a traced server");
+        let dir = server.dir().canonicalize().unwrap();
+        let [port, raft_port] = [(); 2].map(|()| holdfast_tests::server::free_port());
+        let mut command = Command::new("strace");
+        // With -D the server is the child, so it ends with the test.
+        command.args([
+            "-D",
+            "-f",
+            "-y",
+            "-e",
+            "trace=mkdir,mkdirat,fsync,fdatasync",
+            "-o",
+            "trace",
+        ]);
+        command.arg(Kind::Ours.binary().unwrap()).args(args).args(["--bind", "127.0.0.1"]);
+        command.args(["--port", &port.to_string(), "--raft-port", &raft_port.to_string()]);
+        server.spawn(command.current_dir(&dir));
+        server.wait_logged("Ready to accept connections");
+        let client = holdfast_tests::client::Client::connect(([127, 0, 0, 1], port).into());
+        client.unwrap().line("RAFT.CLUSTER INIT");
+        let (inside, mut trace) = (format!("<{}/{name}/", dir.display()), String::new());
+        wait_until("a file in it is synced", || {
+            trace = fs::read_to_string(dir.join("trace")).unwrap();
+            trace.contains(&inside)
+        });
+        let (_, after) = trace.split_once(&format!("/{name}\"")).unwrap();
+        let (between, _) = after.split_once(&inside).unwrap();
+        assert!(between.contains(&format!("<{}>", dir.display())), "{trace}");
+    }
+}
