@@ -72,6 +72,9 @@ pub fn read(settings: &Settings) -> Result<Option<Loaded>, String> {
                     tls-ca-cert-dir, because the servers check one another's certificates"
             .to_owned());
     }
+    if let Some(warning) = &loaded.warning {
+        tracing::warn!("TLS: no certificate of a client or a member will be accepted: {warning}");
+    }
     Ok(Some(loaded))
 }
 

@@ -8,6 +8,7 @@ mod certificate;
 mod load;
 mod outgoing;
 mod peers;
+mod restated;
 #[cfg(test)]
 mod tests;
 

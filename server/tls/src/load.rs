@@ -10,14 +10,18 @@ use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{
     ClientConfig, Error, RootCertStore, ServerConfig, SupportedCipherSuite,
     SupportedProtocolVersion,
 };
 
-use crate::certificate::expires_unix_s;
-use crate::peers::AnyHost;
+use crate::certificate::{OWN_RSA_BITS, PEER_RSA_BITS, expires_unix_s, unsupported_key};
+use crate::peers::{AnyHost, Clients, readable};
+
+/// A certificate, followed by intermediate ones, and its key.
+type Pair = Arc<CertifiedKey>;
 
 /// Whether clients must have a certificate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -71,6 +75,8 @@ pub struct Loaded {
     pub client: Option<Arc<ClientConfig>>,
     /// When the server's certificate expires, in Unix seconds.
     pub expires_unix_s: i64,
+    /// Says that no peer can be verified, if the key of no authority is supported.
+    pub warning: Option<String>,
     seen: Vec<Seen>,
 }
 
@@ -91,12 +97,12 @@ impl Loaded {
         let provider = Arc::new(provider(&options.ciphersuites)?);
         let versions = versions(&options.protocols)?;
         let roots = Arc::new(authorities(options)?);
-        let own = Pair::read(&options.cert, &options.key)?;
-        let expires_unix_s = own
-            .chain
-            .first()
-            .and_then(|certificate| expires_unix_s(certificate))
-            .ok_or_else(|| unusable(&options.cert, &"it is not an X.509 certificate"))?;
+        let own = read_pair(&options.cert, &options.key, &provider)?;
+        let expires_unix_s =
+            own.cert
+                .first()
+                .and_then(|certificate| expires_unix_s(certificate))
+                .ok_or_else(|| unusable(&options.cert, &"it is not an X.509 certificate"))?;
         let needs_roots = options.clients != ClientCertificates::No;
         if needs_roots && roots.is_empty() {
             return Err("Either tls-ca-cert-file or tls-ca-cert-dir must be specified when \
@@ -109,7 +115,7 @@ impl Loaded {
         } else {
             let other = match options.client_cert.as_os_str().is_empty() {
                 true => None,
-                false => Some(Pair::read(&options.client_cert, &options.client_key)?),
+                false => Some(read_pair(&options.client_cert, &options.client_key, &provider)?),
             };
             let pair = other.as_ref().unwrap_or(&own);
             let client = client(pair, &provider, &versions, &roots)?;
@@ -121,6 +127,7 @@ impl Loaded {
             members,
             client,
             expires_unix_s,
+            warning: unsupported_authorities(options),
             seen,
         })
     }
@@ -136,52 +143,41 @@ fn unusable(path: &Path, why: &dyn Display) -> String {
     format!("{} cannot be used: {why}", path.display())
 }
 
-/// A certificate and its key.
-struct Pair<'a> {
-    chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
-    paths: (&'a Path, &'a Path),
+/// Reads a certificate and its key.
+fn read_pair(cert: &Path, key: &Path, provider: &CryptoProvider) -> Result<Pair, String> {
+    let chain = certificates(cert)?;
+    let first = chain.first().ok_or_else(|| unusable(cert, &"there is no certificate in it"))?;
+    if let Some(why) = unsupported_key(first, &OWN_RSA_BITS) {
+        return Err(unusable(cert, &why));
+    }
+    let alone = vec![readable(first).into_owned().into_owned()];
+    let (cert, key, private) = (cert.display(), key.display(), read_key(key)?);
+    match CertifiedKey::from_der(alone, private, provider) {
+        Ok(checked) => Ok(Arc::new(CertifiedKey::new(chain, checked.key))),
+        Err(Error::InconsistentKeys(_)) => {
+            Err(format!("the key {key} does not belong to the certificate {cert}"))
+        }
+        Err(other) => Err(format!("{cert} and {key} cannot be used: {other}")),
+    }
 }
 
-impl<'a> Pair<'a> {
-    fn read(cert: &'a Path, key: &'a Path) -> Result<Self, String> {
-        let chain = certificates(cert)?;
-        if chain.is_empty() {
-            return Err(unusable(cert, &"there is no certificate in it"));
-        }
-        let text = std::fs::read(key).map_err(|error| unusable(key, &error))?;
-        let found = PrivateKeyDer::from_pem_slice(&text).map_err(|error| {
-            // `BEGIN ENCRYPTED PRIVATE KEY`, or the header `Proc-Type: 4,ENCRYPTED`.
-            const MARK: &[u8] = b"ENCRYPTED";
-            if text.windows(MARK.len()).any(|part| part == MARK) {
-                return unusable(
-                    key,
-                    &"the key is encrypted. Decrypt it with 'openssl pkey -in FILE -out NEWFILE', \
+fn read_key(key: &Path) -> Result<PrivateKeyDer<'static>, String> {
+    let text = std::fs::read(key).map_err(|error| unusable(key, &error))?;
+    PrivateKeyDer::from_pem_slice(&text).map_err(|error| {
+        // `BEGIN ENCRYPTED PRIVATE KEY`, or the header `Proc-Type: 4,ENCRYPTED`.
+        const MARK: &[u8] = b"ENCRYPTED";
+        if text.windows(MARK.len()).any(|part| part == MARK) {
+            return unusable(
+                key,
+                &"the key is encrypted. Decrypt it with 'openssl pkey -in FILE -out NEWFILE', \
                       and let only the server read it",
-                );
-            }
-            match error {
-                pem::Error::NoItemsFound => unusable(key, &"there is no private key in it"),
-                error => unusable(key, &error),
-            }
-        })?;
-        Ok(Self { chain, key: found, paths: (cert, key) })
-    }
-
-    /// Explains why rustls does not take the pair.
-    fn explain(&self, error: &Error) -> String {
-        let (cert, key) = self.paths;
-        match error {
-            Error::InconsistentKeys(_) => format!(
-                "the key {} does not belong to the certificate {}",
-                key.display(),
-                cert.display()
-            ),
-            other => {
-                format!("{} and {} cannot be used: {other}", cert.display(), key.display())
-            }
+            );
         }
-    }
+        match error {
+            pem::Error::NoItemsFound => unusable(key, &"there is no private key in it"),
+            error => unusable(key, &error),
+        }
+    })
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -220,6 +216,18 @@ fn authorities(options: &Options) -> Result<RootCertStore, String> {
         }
     }
     Ok(roots)
+}
+
+/// Why none of the authorities can be used, if that is so. A few unsupported ones are common in
+/// collections.
+fn unsupported_authorities(options: &Options) -> Option<String> {
+    let mut why = None;
+    for path in files_in(&options.ca_dir).iter().chain([&options.ca_file]) {
+        for certificate in certificates(path).unwrap_or_default() {
+            why = Some(unusable(path, &unsupported_key(&certificate, &PEER_RSA_BITS)?));
+        }
+    }
+    why
 }
 
 /// The state of every file that `options` name.
@@ -282,7 +290,7 @@ fn provider(text: &str) -> Result<CryptoProvider, String> {
 }
 
 fn server(
-    own: &Pair<'_>,
+    own: &Pair,
     provider: &Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
     roots: &Arc<RootCertStore>,
@@ -299,16 +307,16 @@ fn server(
         if clients == ClientCertificates::Optional {
             verifier = verifier.allow_unauthenticated();
         }
-        let verifier =
+        let ordinary =
             verifier.build().map_err(|error| format!("TLS cannot be set up: {error}"))?;
-        builder.with_client_cert_verifier(verifier)
+        let (roots, provider) = (Arc::clone(roots), Arc::clone(provider));
+        builder.with_client_cert_verifier(Arc::new(Clients { ordinary, roots, provider }))
     };
-    let config = builder.with_single_cert(own.chain.clone(), own.key.clone_key());
-    config.map(Arc::new).map_err(|error| own.explain(&error))
+    Ok(Arc::new(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))))))
 }
 
 fn client(
-    own: &Pair<'_>,
+    own: &Pair,
     provider: &Arc<CryptoProvider>,
     versions: &[&'static SupportedProtocolVersion],
     roots: &Arc<RootCertStore>,
@@ -319,8 +327,7 @@ fn client(
         .map_err(|error| format!("TLS cannot be set up: {error}"))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_client_auth_cert(own.chain.clone(), own.key.clone_key())
-        .map_err(|error| own.explain(&error))?;
+        .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))));
     // Sessions are remembered by host name, and here all hosts have the same one.
     config.resumption = Resumption::disabled();
     Ok(Arc::new(config))

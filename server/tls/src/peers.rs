@@ -1,6 +1,6 @@
-//! Checks the certificates of servers that this server connects to: other members, and the targets
-//! of MIGRATE.
+//! Checks the certificates of peers: of clients, and of the servers that this one connects to.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use tokio_rustls::rustls::client::danger::{
@@ -12,7 +12,77 @@ use tokio_rustls::rustls::crypto::{
 };
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
-use tokio_rustls::rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use tokio_rustls::rustls::{
+    DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+};
+use webpki::KeyUsage;
+
+use crate::restated::Restated;
+
+/// A certificate in a form from which rustls can read its key.
+pub(crate) fn readable<'a>(certificate: &'a CertificateDer<'a>) -> Cow<'a, CertificateDer<'a>> {
+    Restated::of(certificate).map_or(Cow::Borrowed(certificate), |it| Cow::Owned(it.certificate))
+}
+
+/// The verifier of rustls for clients, extended to [`Restated`] certificates.
+#[derive(Debug)]
+pub(crate) struct Clients {
+    pub(crate) ordinary: Arc<dyn ClientCertVerifier>,
+    pub(crate) roots: Arc<RootCertStore>,
+    pub(crate) provider: Arc<CryptoProvider>,
+}
+
+impl ClientCertVerifier for Clients {
+    fn client_auth_mandatory(&self) -> bool {
+        self.ordinary.client_auth_mandatory()
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.ordinary.root_hint_subjects()
+    }
+
+    fn verify_client_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let Some(restated) = Restated::of(end_entity) else {
+            return self.ordinary.verify_client_cert(end_entity, intermediates, now);
+        };
+        let algorithms = self.provider.signature_verification_algorithms.all;
+        restated.verify(
+            (intermediates, &self.roots.roots),
+            algorithms,
+            KeyUsage::client_auth(),
+            now,
+        )?;
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.ordinary.verify_tls12_signature(message, &readable(cert), dss)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        cert: &CertificateDer<'_>,
+        dss: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.ordinary.verify_tls13_signature(message, &readable(cert), dss)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.ordinary.supported_verify_schemes()
+    }
+}
 
 /// Accepts every valid certificate of the configured authorities, whatever host it names, as Redis
 /// does: members are known by addresses that may change.
@@ -31,14 +101,25 @@ impl ServerCertVerifier for AnyHost {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let certificate = ParsedCertificate::try_from(end_entity)?;
-        verify_server_cert_signed_by_trust_anchor(
-            &certificate,
-            &self.roots,
-            intermediates,
-            now,
-            self.provider.signature_verification_algorithms.all,
-        )?;
+        let (roots, algorithms) =
+            (&self.roots, self.provider.signature_verification_algorithms.all);
+        if let Some(restated) = Restated::of(end_entity) {
+            restated.verify(
+                (intermediates, &roots.roots),
+                algorithms,
+                KeyUsage::server_auth(),
+                now,
+            )?;
+        } else {
+            let parsed = ParsedCertificate::try_from(end_entity)?;
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                roots,
+                intermediates,
+                now,
+                algorithms,
+            )?;
+        }
         Ok(ServerCertVerified::assertion())
     }
 
@@ -49,7 +130,7 @@ impl ServerCertVerifier for AnyHost {
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls12_signature(message, cert, dss, algorithms)
+        verify_tls12_signature(message, &readable(cert), dss, algorithms)
     }
 
     fn verify_tls13_signature(
@@ -59,7 +140,7 @@ impl ServerCertVerifier for AnyHost {
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, cert, dss, algorithms)
+        verify_tls13_signature(message, &readable(cert), dss, algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
