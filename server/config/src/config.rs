@@ -158,6 +158,16 @@ impl Config {
         }
     }
 
+    /// Records the password of the user `default`, for CONFIG GET and CONFIG REWRITE. Runs no hook.
+    pub fn note_requirepass(&self, password: &[u8]) {
+        const NAME: &str = "requirepass";
+        if let Some(index) = find(NAME.as_bytes()) {
+            let mut values = self.values.write();
+            values[index] = Value::Text(password.into());
+            self.settings.store(NAME, &values[index]);
+        }
+    }
+
     /// The value of a directive as CONFIG GET prints it; `None` for an unknown name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<Vec<u8>> {

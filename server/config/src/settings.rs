@@ -24,6 +24,15 @@ pub enum TlsMode {
     Optional,
 }
 
+/// What a member of a cluster tells its clients that it is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClientMode {
+    /// A node of a Redis Cluster, whose master is the leader.
+    Cluster,
+    /// One writable Redis.
+    Standalone,
+}
+
 /// What to evict when `maxmemory` is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EvictionPolicy {
@@ -257,6 +266,10 @@ from_bits! {
         2 => Self::Optional,
         _ => Self::No,
     };
+    ClientMode: |bits| match bits {
+        1 => Self::Standalone,
+        _ => Self::Cluster,
+    };
     BusyScope: |bits| match bits {
         1 => Self::All,
         _ => Self::Keys,
@@ -346,6 +359,8 @@ settings! {
         tcp_backlog: u32 = "tcp-backlog",
         /// Whether this node replicates through Raft.
         raft: bool = "raft",
+        /// What a member of a cluster tells its clients that it is.
+        raft_client_mode: ClientMode = "raft-client-mode",
         /// Port for the other members; 0 means the client port plus 10,000.
         raft_port: u16 = "raft-port",
         /// A follower that hears nothing from a leader for this long starts an election.
@@ -362,6 +377,8 @@ settings! {
         cross_slot: bool = "cross-slot",
         /// Whether this node answers SENTINEL.
         sentinel: bool = "sentinel",
+        /// A further port, on which this node says that it is a Sentinel; 0 for none.
+        sentinel_port: u16 = "sentinel-port",
         /// Seconds between keep-alive probes, 0 for none.
         tcp_keepalive_s: u32 = "tcp-keepalive",
         /// Seconds after which an idle client is disconnected, 0 for never.
@@ -515,6 +532,8 @@ settings! {
         admin_bind = "admin-bind",
         /// What requests to the admin port prove themselves with, empty for none.
         admin_token = "admin-token",
+        /// A secret for the admin port that only reads the metrics, empty for none.
+        metrics_token = "metrics-token",
         /// The user with which a replica logs in to its source, empty for `default`.
         masteruser = "masteruser",
         /// The password with which a replica logs in to its source, empty for none.

@@ -5,6 +5,7 @@ use crate::directive::{Directive, Kind, Words};
 
 const NO_BUS: &str = "there is no Redis Cluster bus here";
 
+const CLIENT_MODES: Words = &[("cluster", 0), ("standalone", 1)];
 const DISKLESS_LOAD: Words = &[("disabled", 0), ("on-empty-db", 1), ("swapdb", 2)];
 const ENDPOINTS: Words = &[("ip", 0), ("hostname", 1), ("unknown-endpoint", 2)];
 const ON_ERROR: Words = &[("ignore", 0), ("panic", 1), ("panic-on-replicas", 2)];
@@ -90,6 +91,11 @@ pub(super) const RAFT: &[Directive] = &[
         "Secret with which members authenticate each other. Without it they listen on \
              127.0.0.1 only.",
     ),
+    Directive::one_of("raft-client-mode", CLIENT_MODES, "cluster").common().example("standalone").about(
+        "What a member tells its clients that it is. With 'standalone' it is one writable Redis, \
+             which suits ordinary clients and load balancers. With 'cluster' it is a node of a \
+             Redis Cluster, whose clients go straight to the leader.",
+    ),
     Directive::one_of("raft-tls", TLS_MODES, "no").immutable().about(
         "Use TLS between members. 'optional' accepts both, for a cluster that is changing \
              over. The certificates are those of the tls directives.",
@@ -133,6 +139,11 @@ pub(super) const RAFT: &[Directive] = &[
     Directive::yes_no("sentinel", "no").about(
         "Answer SENTINEL, so that Sentinel clients find the leader. Give them the nodes' \
              client ports as their Sentinels.",
+    ),
+    Directive::int("sentinel-port", "0", 0, PORT).immutable().about(
+        "A further port on which the node says that it is a Sentinel; 0 for none. It is for \
+             clients that check redis_mode, implies 'sentinel yes', and uses TLS if there is a \
+             tls-port.",
     ),
     Directive::text("sentinel-master-name", "mymaster")
         .about("Name of the service in SENTINEL replies."),

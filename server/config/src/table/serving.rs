@@ -51,7 +51,11 @@ pub(super) const NETWORK: &[Directive] = &[
         .about("Address of the admin port. '*' is every IPv4 interface."),
     Directive::text("admin-token", "").sensitive().common().about(
         "Secret for the admin port. Requests send it as 'Authorization: Bearer SECRET', or \
-             use Basic authentication as an ACL user.",
+             use Basic authentication as an ACL user. It stands for the user 'default'.",
+    ),
+    Directive::text("metrics-token", "").sensitive().about(
+        "Secret that can only read /metrics at the admin port. Give this one to Prometheus, not \
+             admin-token.",
     ),
     Directive::int("tcp-backlog", "511", 0, INT).immutable().about(
         "Connections that the kernel queues until they are accepted. net.core.somaxconn \
@@ -168,6 +172,7 @@ pub(super) const GENERAL: &[Directive] = &[
 pub(super) const CLIENTS: &[Directive] = &[
     Directive::text("requirepass", "")
         .sensitive()
+        .shared()
         .common()
         .example("\"correct horse battery staple\"")
         .about("Password of the default user. Guessing is fast, so choose a long one."),
