@@ -114,6 +114,10 @@ pub trait Host: Sync {
     /// Whether the caller of a script may run a command; `None` if there is no such command.
     fn acl_check(&self, args: &[&[u8]]) -> Option<bool>;
 
+    /// Whether the caller may read a key. Only scripts and commands with
+    /// [`Flags::FILTERS_KEYS`](crate::command::Flags::FILTERS_KEYS) have a caller.
+    fn may_read_key(&self, db: DbIndex, key: &[u8]) -> bool;
+
     /// Runs a command of the server's own table that a script called (INFO, COMMAND, …).
     ///
     /// # Errors
@@ -365,6 +369,10 @@ impl<T: SimpleHost> Host for T {
 
     fn acl_check(&self, args: &[&[u8]]) -> Option<bool> {
         SimpleHost::acl_check(self, args)
+    }
+
+    fn may_read_key(&self, _db: DbIndex, _key: &[u8]) -> bool {
+        true
     }
 
     fn server_command(&self, args: &[&[u8]]) -> Result<Reply, CommandError> {

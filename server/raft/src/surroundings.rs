@@ -115,6 +115,11 @@ pub trait Surroundings: Any + Send + Sync {
     /// Without rules everything is allowed.
     fn rules_check(&self, rules: Option<&[u8]>, args: &[&[u8]]) -> Option<bool>;
 
+    /// Whether a user with these rules may read a key. A node without users allows it.
+    fn rules_allow_key(&self, _rules: &[u8], _db: DbIndex, _key: &[u8]) -> bool {
+        true
+    }
+
     /// Changes settings that all members share. `pairs` alternates names and values.
     ///
     /// # Errors
@@ -278,6 +283,10 @@ impl Host for Replica<'_> {
 
     fn acl_check(&self, args: &[&[u8]]) -> Option<bool> {
         self.node.rules_check(self.rules, args)
+    }
+
+    fn may_read_key(&self, db: DbIndex, key: &[u8]) -> bool {
+        self.rules.is_none_or(|rules| self.node.rules_allow_key(rules, db, key))
     }
 
     fn server_command(&self, args: &[&[u8]]) -> CommandResult {

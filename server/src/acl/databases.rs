@@ -46,6 +46,11 @@ impl Databases {
         self.only.is_none()
     }
 
+    /// Whether this database is allowed.
+    pub(super) fn contain(&self, db: DbIndex) -> bool {
+        self.only.as_ref().is_none_or(|only| only.contains(&i64::from(db.0)))
+    }
+
     /// Whether a command may run while `selected` is selected; `None` if that is not known.
     pub(super) fn allow(&self, selected: Option<DbIndex>, row: &Command, args: Args<'_>) -> bool {
         let Some(only) = &self.only else { return true };

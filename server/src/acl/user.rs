@@ -167,6 +167,12 @@ impl User {
         self.enabled && (self.any_password || known > 0)
     }
 
+    /// Whether this is one of its passwords, even if it is off.
+    #[must_use]
+    pub fn has_password(&self, password: &[u8]) -> bool {
+        self.passwords.contains(&password::hash(password))
+    }
+
     fn all_selectors(&self) -> impl Iterator<Item = &Selector> {
         std::iter::once(&self.root).chain(&self.selectors)
     }
@@ -218,6 +224,13 @@ impl User {
             || self.all_selectors().any(|selector| {
                 selector.reads_all_keys() && check(selector, (None, id), row, args, &keys).is_ok()
             })
+    }
+
+    /// Whether one of its selectors allows reading a key, whichever commands that one allows.
+    #[must_use]
+    pub fn may_read_key(&self, db: DbIndex, key: &[u8]) -> bool {
+        let need = Need { read: true, write: false };
+        self.all_selectors().any(|one| one.databases.contain(db) && one.allows_key(key, need))
     }
 
     /// Whether it may stay subscribed to a channel, or to a pattern of channels.

@@ -185,6 +185,14 @@ impl Users {
         });
     }
 
+    /// The user that [`Users::set_default_password`] would make of `default`. Nothing is stored.
+    #[must_use]
+    pub fn default_with_password(&self, password: &[u8]) -> User {
+        let mut user = User::clone(&self.default_user());
+        set_password(&mut user, password, &self.reading());
+        user
+    }
+
     /// Replaces all users.
     pub(super) fn replace(&self, users: ByName) {
         self.change(|by_name| *by_name = users);

@@ -207,6 +207,10 @@ impl Host for Live<'_> {
         rights::acl_check(self.caller.as_ref(), args)
     }
 
+    fn may_read_key(&self, db: DbIndex, key: &[u8]) -> bool {
+        self.caller.as_ref().is_none_or(|(user, _)| user.may_read_key(db, key))
+    }
+
     fn server_command(&self, args: &[&[u8]]) -> CommandResult {
         from_script::script_calls_server(self.node, args)
     }

@@ -267,6 +267,10 @@ impl Surroundings for Member {
         rights::user_may(user.as_deref(), args)
     }
 
+    fn rules_allow_key(&self, rules: &[u8], db: DbIndex, key: &[u8]) -> bool {
+        self.users.get(rules, &self.node.acl).may_read_key(db, key)
+    }
+
     fn change_settings(&self, pairs: &[&[u8]]) -> Result<(), CommandError> {
         shared::change_settings(&self.node, pairs)
     }

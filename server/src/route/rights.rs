@@ -55,6 +55,12 @@ pub(super) fn check(
     })
 }
 
+/// Whether the user's permissions still matter while a command runs, and not only before.
+#[inline]
+pub(super) fn apply_while_running(entry: &CommandEntry) -> bool {
+    matches!(entry.run, RunBy::Script) || entry.row.flags.has(Flags::FILTERS_KEYS)
+}
+
 /// Why a command may not run.
 enum Refusal {
     Denied(Denied),

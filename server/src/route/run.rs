@@ -320,11 +320,7 @@ fn run_in_engine(
     {
         return Flow::Wait(Box::new(waiting));
     }
-    // Only the calls of a script are limited by the caller's permissions.
-    let caller = match entry.run {
-        RunBy::Script => session.caller(),
-        _ => None,
-    };
+    let caller = if super::rights::apply_while_running(entry) { session.caller() } else { None };
     let live = Live::new(node).by(caller).tracked(tracked).sent_by(session.sender);
     node.replica.engine.run_then((row, args), context, &live, effects, |reply, lookups, effects| {
         tally.lookups(lookups.hits, lookups.misses);

@@ -4,6 +4,8 @@
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::server::{Kind, is_available};
+use holdfast_tests::transcript::notation::render_line;
+use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
 const ALICE: &str = "ACL SETUSER alice on >pw resetkeys ~app:* resetchannels +@all -flushall";
@@ -85,6 +87,37 @@ fn a_user_is_judged_where_its_client_is() {
             assert!(c.line("SET app:k v").is_ok());
             assert_eq!(c.line("GET app:k").text(), "v");
             assert!(c.line("SET other v").is_error("NOPERM"));
+        }
+    }
+}
+
+#[test]
+fn lists_of_locks_have_only_the_users_own_keys() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let mut cluster = Cluster::new(2, &[]);
+    let mut client = cluster.client();
+    wait_until("entries have a protocol that filters", || {
+        assert!(client.line(ALICE).is_ok());
+        client.info("raft", "raft_protocol") != "1"
+    });
+    let lease = client.line("LEASE.GRANT 600000").int();
+    for key in ["app:mine", "secret:theirs"] {
+        assert!(!client.line(&format!("LOCK.ACQUIRE {key} me LEASE {lease}")).is_any_error());
+    }
+    cluster.catch_up();
+    for mut alice in as_alice(&mut cluster) {
+        for line in ["LOCK.LIST 0 COUNT 1000".to_owned(), format!("LEASE.INFO {lease}")] {
+            let mut replies = vec![alice.line(&line)];
+            // With a write, it goes through the log.
+            for queued in ["MULTI", "SET app:k v", &line] {
+                assert!(!alice.line(queued).is_any_error());
+            }
+            replies.push(alice.line("EXEC"));
+            for shown in replies.iter().map(render_line) {
+                assert!(shown.contains("app:mine") && !shown.contains("secret"), "{line}: {shown}");
+            }
         }
     }
 }

@@ -6,7 +6,7 @@ use holdfast_engine::handler::options::{Options, integer, is};
 use holdfast_engine::handler::{Command, Merge, Spread};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{CommandResult, Reply};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::value::glob::Glob;
 use holdfast_engine::value::lock::{Holder, Lock, Mode};
 
@@ -82,6 +82,13 @@ fn describe(view: &View<'_>, key: &[u8], lock: Lock<'_>, ends_at: UnixMillis) ->
     fields
 }
 
+/// Whether a list may show a key to the caller.
+pub(super) fn is_visible(view: &View<'_>, db: DbIndex, key: &[u8]) -> bool {
+    // Members that speak protocol 1 show all keys, and a script can store what it has seen.
+    let shows_all = view.host().is_replica() && view.context().protocol < 2;
+    shows_all || view.host().may_read_key(db, key)
+}
+
 /// `LOCK.INFO key`: mode, holders with their tokens, remaining ms and waiting clients; nil if the
 /// key does not exist. O(N) in holders and waiting clients.
 fn info(view: &View<'_>, args: Args<'_>) -> CommandResult {
@@ -93,7 +100,8 @@ fn info(view: &View<'_>, args: Args<'_>) -> CommandResult {
 /// `LOCK.LIST cursor [MATCH pattern] [COUNT count]`: the next cursor, 0 at the end, and some locks,
 /// each with its key and the fields of LOCK.INFO. O(1) per call, O(N) for a whole iteration.
 ///
-/// COUNT is the number of keys to visit, of any type, as with SCAN … TYPE.
+/// COUNT is the number of keys to visit, of any type, as with SCAN … TYPE. Locks whose keys the
+/// user may not read are left out.
 fn list(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let cursor = parse_cursor(args[1])?;
     let (mut pattern, mut count) = (None, LIST_COUNT);
@@ -116,6 +124,7 @@ fn list(view: &View<'_>, args: Args<'_>) -> CommandResult {
         let key = record.key();
         if pattern.as_ref().is_none_or(|pattern| matches(pattern, key))
             && let Ok((lock, ends_at)) = lock_in(record)
+            && is_visible(view, view.db(), key)
         {
             let mut fields = vec![field("key", Reply::bulk(key))];
             fields.extend(describe(view, key, lock, ends_at));
@@ -141,7 +150,7 @@ pub const ROWS: &[Command] = &[
     Command::read("lock.list", -2, Group::Lock, list)
         .spread(Spread::Everywhere(Merge::Cursor))
         .scope(Scope::Free)
-        .flags(Flags::UNORDERED.with(Flags::LEADER))
+        .flags(Flags::UNORDERED.with(Flags::LEADER).with(Flags::FILTERS_KEYS))
         .doc(
             "holdfast 0.1",
             "O(1) for every call. O(N) for a complete iteration, N being the number of keys.",

@@ -152,17 +152,18 @@ fn revoke(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
 }
 
 /// `LEASE.INFO id`: lifetime, remaining time and keys of the lease; nil if it has expired. O(N) in
-/// its keys.
+/// its keys. Keys that the user may not read are left out.
 fn info(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let (id, now) = (id_of(args[1])?, view.now());
     let Some(lease) = view.locks().lease(id, now) else { return Ok(Reply::NilArray) };
     let key = |(db, key): &(DbIndex, Box<[u8]>)| {
         Reply::Array(vec![number(db.0.into()), Reply::bulk(key)])
     };
+    let visible = lease.keys.iter().filter(|(db, key)| super::inspect::is_visible(view, *db, key));
     Ok(Reply::Map(vec![
         (Reply::bulk(b"ttl"), Reply::Integer(lease.ttl_ms)),
         (Reply::bulk(b"pttl"), Reply::Integer(lease.expires_at.ms_since(now))),
-        (Reply::bulk(b"keys"), Reply::Array(lease.keys.iter().map(key).collect())),
+        (Reply::bulk(b"keys"), Reply::Array(visible.map(key).collect())),
     ]))
 }
 
@@ -205,6 +206,7 @@ pub const ROWS: &[Command] = &[
     Command::read("lease.info", 2, Group::Lock, info)
         .spread(Spread::Everywhere(Merge::Join))
         .scope(Scope::Free)
+        .flags(Flags::FILTERS_KEYS)
         .doc(
             "holdfast 0.1",
             "O(N) where N is the number of its keys.",

@@ -89,6 +89,9 @@ flags! {
     KEEPS_CACHING = 29, "";
     /// A client blocked in it must be woken when the key is deleted or replaced; Holdfast only.
     ENDS_WITH_KEY = 30, "";
+    /// Lists keys that it does not name, and leaves out those that its user may not read; Holdfast
+    /// only.
+    FILTERS_KEYS = 31, "";
 }
 
 impl Flags {
