@@ -1,16 +1,22 @@
-//! Who may use the admin port: those with the admin token, and users with their passwords.
+//! Who may use the admin port: those with a token, and users with their passwords.
+//!
+//! Invariant: without a secret, nobody can do more here than on a port for clients, except read the
+//! metrics. Requests from this machine count as the operator's.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use holdfast_config::Settings;
+use holdfast_config::settings::TlsMode;
 use hyper::HeaderMap;
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use sha2::{Digest, Sha256};
 
 use super::peer::Peer;
 use crate::acl::User;
+use crate::admin::info;
 use crate::node::Node;
 use crate::observe::Counter;
 
@@ -19,43 +25,85 @@ use crate::observe::Counter;
 pub(super) enum Denied {
     /// It must authenticate.
     Unknown,
-    /// Its user lacks the permission.
+    /// Its user lacks the permission to run INFO.
     Forbidden,
+    /// It has the metrics token, and asks for another page.
+    OnlyMetrics,
+    /// It has the admin token, and the user `default` is off.
+    DefaultOff,
     /// It needs no password, and names a host under which a page of another site could have sent
     /// it (DNS rebinding).
     Host,
 }
 
-/// The user of a request. The admin token stands for the user `default`.
+/// What a request may do.
+#[derive(Debug)]
+pub(super) enum Access {
+    /// What this user may.
+    User(Arc<User>),
+    /// Read the metrics. Anything else is refused for this reason.
+    Metrics(Denied),
+}
+
+impl Access {
+    /// The user, for pages other than the metrics.
+    pub(super) fn user(self) -> Result<Arc<User>, Denied> {
+        match self {
+            Self::User(user) => Ok(user),
+            Self::Metrics(denied) => Err(denied),
+        }
+    }
+
+    /// Only the metrics, if `user` may see them.
+    fn metrics_of(user: &User, otherwise: Denied) -> Result<Self, Denied> {
+        if info::is_open_to(user) { Ok(Self::Metrics(otherwise)) } else { Err(Denied::Forbidden) }
+    }
+}
+
+/// What a request may do. The admin token stands for the user `default`.
 ///
 /// # Errors
 /// If it has no valid token or password, and one is required.
-pub(super) fn user_of(node: &Node, peer: &Peer, headers: &HeaderMap) -> Result<Arc<User>, Denied> {
+pub(super) fn of(node: &Node, peer: &Peer, headers: &HeaderMap) -> Result<Access, Denied> {
     let Some(credentials) = headers.get(AUTHORIZATION).map(HeaderValue::as_bytes) else {
         // As for clients of the server: everybody is the user `default` while that one needs no
         // password.
         if node.acl.asks_password() {
             return Err(Denied::Unknown);
         }
-        return check_open(node, peer, headers).map(|()| node.acl.default_user());
+        return without_secret(node, peer, headers, node.acl.default_user());
     };
-    let token = node.settings.admin_token();
-    let user = if let Some(secret) = after_scheme(credentials, b"bearer ") {
-        let right = !token.is_empty() && Sha256::digest(secret) == Sha256::digest(&*token);
-        right.then(|| node.acl.default_user())
-    } else {
-        let named = after_scheme(credentials, b"basic ").and_then(|known| by_password(node, known));
-        if named.as_ref().is_some_and(|user| user.takes_any_password()) {
+    let access = match after_scheme(credentials, b"bearer ") {
+        Some(secret) => by_token(node, secret),
+        None => match after_scheme(credentials, b"basic ").and_then(|it| by_password(node, it)) {
             // Its password proves nothing.
-            check_open(node, peer, headers)?;
-        }
-        named
+            Some(user) if user.takes_any_password() => {
+                return without_secret(node, peer, headers, user);
+            }
+            user => user.map(Access::User).ok_or(Denied::Unknown),
+        },
     };
-    if user.is_none() {
+    if matches!(access, Err(Denied::Unknown)) {
         node.observe.stats.count(Counter::AuthFailures);
         tracing::debug!(addr = %peer.addr, "wrong credentials at the admin port");
     }
-    user.ok_or(Denied::Unknown)
+    access
+}
+
+fn by_token(node: &Node, secret: &[u8]) -> Result<Access, Denied> {
+    let is = |token: &[u8]| !token.is_empty() && Sha256::digest(secret) == Sha256::digest(token);
+    // First, so that a secret which is given as both tokens is the weaker one.
+    if is(&node.settings.metrics_token()) {
+        return Ok(Access::Metrics(Denied::OnlyMetrics));
+    }
+    if !is(&node.settings.admin_token()) {
+        return Err(Denied::Unknown);
+    }
+    let user = node.acl.default_user();
+    match user.is_enabled() {
+        true => Ok(Access::User(user)),
+        false => Access::metrics_of(&user, Denied::DefaultOff),
+    }
 }
 
 /// What follows the name of the scheme, which may have any letter case.
@@ -71,15 +119,49 @@ fn by_password(node: &Node, encoded: &[u8]) -> Option<Arc<User>> {
     node.acl.get(name).filter(|user| user.admits(password.get(1..).unwrap_or_default()))
 }
 
-/// Refuses a request that proves nothing, unless the port is open: there is no admin token, and with
-/// protected mode the request comes from this machine.
-fn check_open(node: &Node, peer: &Peer, headers: &HeaderMap) -> Result<(), Denied> {
+/// What a request may do that proves nothing, as a user who needs no password. It is refused if
+/// there is an admin token, and with protected mode unless it comes from this machine.
+fn without_secret(
+    node: &Node,
+    peer: &Peer,
+    headers: &HeaderMap,
+    user: Arc<User>,
+) -> Result<Access, Denied> {
+    let settings = &node.settings;
     let is_local = peer.addr.ip().to_canonical().is_loopback();
-    if !node.settings.admin_token().is_empty() || !is_local && node.settings.protected_mode() {
+    if !settings.admin_token().is_empty() || !is_local && settings.protected_mode() {
         return Err(Denied::Unknown);
     }
     let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    if names_address(host) { Ok(()) } else { Err(Denied::Host) }
+    if !names_address(host) {
+        return Err(Denied::Host);
+    }
+    if is_local || serves_anybody_at(settings, &peer.local) {
+        return Ok(Access::User(user));
+    }
+    if !settings.metrics_token().is_empty() {
+        return Err(Denied::Unknown);
+    }
+    Access::metrics_of(&user, Denied::Unknown)
+}
+
+/// Whether a request could be any user who needs no password.
+pub(super) fn is_open(node: &Node, peer: &Peer, headers: &HeaderMap) -> bool {
+    matches!(without_secret(node, peer, headers, node.acl.default_user()), Ok(Access::User(_)))
+}
+
+/// Whether a client without a certificate is served on the IP address of `local`.
+fn serves_anybody_at(settings: &Settings, local: &str) -> bool {
+    let Ok(local) = local.parse::<SocketAddr>().map(|addr| addr.ip().to_canonical()) else {
+        return false;
+    };
+    let covers = |address: &String| match address.strip_prefix('-').unwrap_or(address) {
+        "*" | "0.0.0.0" => local.is_ipv4(),
+        "::*" | "::" => local.is_ipv6(),
+        address => address.parse() == Ok(local),
+    };
+    let has_open_tls = settings.tls_port() != 0 && settings.tls_auth_clients() != TlsMode::Yes;
+    (settings.port() != 0 || has_open_tls) && settings.bind().iter().any(covers)
 }
 
 /// Whether a `Host` header names an IP address, this machine, or nothing.

@@ -39,17 +39,31 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 type Command = Vec<Vec<u8>>;
 
+/// Whether the commands of a request may change its user: AUTH, HELLO and RESET.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Logins {
+    Allowed,
+    Refused,
+}
+
 /// Runs the commands of a request.
 pub(super) async fn run(
     (node, workers): (&Arc<Node>, &Arc<Workers>),
     peer: &Peer,
-    user: Arc<User>,
+    (user, logins): (Arc<User>, Logins),
     body: &[u8],
 ) -> Response<Page> {
     let commands = match parse(body) {
         Ok(commands) => commands,
         Err(error) => return text(StatusCode::BAD_REQUEST, format!("{error}\n")),
     };
+    if logins == Logins::Refused && commands.iter().any(|command| may_log_in(command)) {
+        return text(
+            StatusCode::FORBIDDEN,
+            "a request cannot change its user: send that user's name and password by Basic \
+             authentication\n",
+        );
+    }
     for command in &commands {
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         log_change(peer, &user, &args);
@@ -64,6 +78,12 @@ pub(super) async fn run(
         Ok(Err(error)) => text(StatusCode::BAD_GATEWAY, format!("{error}\n")),
         Err(_) => text(StatusCode::GATEWAY_TIMEOUT, "the commands have not ended in time\n"),
     }
+}
+
+/// Whether a command is one of those that run before a login, whatever the permissions.
+fn may_log_in(command: &[Vec<u8>]) -> bool {
+    let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+    table().resolve(&args).is_ok_and(|entry| entry.row.flags.has(Flags::NO_AUTH))
 }
 
 /// Reads the commands from a request's body.

@@ -1,15 +1,19 @@
-//! `/events`: the status once a second, and what happens to locks, as server-sent events.
+//! `/events`: the status once a second, and what happens to locks, as server-sent events. A user sees
+//! only the locks whose keys it may read.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_engine::time::DbIndex;
 use hyper::{Response, StatusCode};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use super::page::{Page, answer};
 use super::{commands, status};
+use crate::acl::User;
+use crate::admin::info;
 use crate::node::{Node, Shutdown};
 
 /// The path of the events.
@@ -22,13 +26,13 @@ const EVENTS_MAX: usize = 600;
 const WAITING_MAX: usize = 2;
 
 /// Begins a stream.
-pub(super) fn open(node: &Arc<Node>) -> Response<Page> {
+pub(super) fn open(node: &Arc<Node>, user: Arc<User>) -> Response<Page> {
     let (sender, receiver) = mpsc::channel(WAITING_MAX);
-    tokio::spawn(send(Arc::clone(node), sender));
+    tokio::spawn(send(Arc::clone(node), user, sender));
     answer(StatusCode::OK, "text/event-stream", Page::Live(receiver))
 }
 
-async fn send(node: Arc<Node>, sender: mpsc::Sender<Bytes>) {
+async fn send(node: Arc<Node>, user: Arc<User>, sender: mpsc::Sender<Bytes>) {
     let mut shutdown = node.shutdown_signal();
     let mut ticks = tokio::time::interval(EVERY);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -39,10 +43,16 @@ async fn send(node: Arc<Node>, sender: mpsc::Sender<Bytes>) {
             () = sender.closed() => return,
             _ = shutdown.wait_for(|state| *state != Shutdown::No) => return,
         }
+        // Its permissions may have changed.
+        let user = node.acl.get(user.name());
+        let Some(user) = user.filter(|user| user.is_enabled() && info::is_open_to(user)) else {
+            return;
+        };
         let mut text = event("status", &status::of(&node));
-        let events = node.observe.lock_events.after(seen);
-        if let Some(last) = events.last() {
-            seen = last.number;
+        let mut events = node.observe.lock_events.after(seen);
+        seen = events.last().map_or(seen, |last| last.number);
+        events.retain(|event| user.may_read_key(DbIndex(event.db), &event.key));
+        if !events.is_empty() {
             let events = events.iter().map(|event| {
                 json!({
                     "number": event.number,

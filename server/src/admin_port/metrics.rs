@@ -18,6 +18,8 @@ use super::page::{Page, answer, text};
 use crate::admin::info;
 use crate::node::Node;
 
+/// The path of this page.
+pub(super) const PATH: &str = "/metrics";
 /// The type of the answer.
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 /// The sections of INFO that become metrics.

@@ -18,7 +18,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_io_timeout::TimeoutStream;
 
-use super::access::{self, Denied};
+use super::access::{self, Access, Denied};
+use super::commands::Logins;
 use super::page::{Page, file, json, text};
 use super::peer::Peer;
 use super::{commands, events, health, metrics, status};
@@ -72,18 +73,24 @@ async fn respond(
         "/console.js" => file("text/javascript; charset=utf-8", include_str!("console.js")),
         // Tells the console whether to ask for a secret, which is no error.
         "/access" => {
-            let known = access::user_of(node, peer, request.headers()).is_ok();
+            let known = access::of(node, peer, request.headers()).and_then(Access::user).is_ok();
             json(StatusCode::OK, &serde_json::json!({ "signed_in": known }))
         }
         "/health/live" => health::live(),
         "/health/ready" => health::ready(node),
-        "/metrics" | "/status" | events::PATH | commands::PATH => {
-            return match access::user_of(node, peer, request.headers()) {
+        metrics::PATH | "/status" | events::PATH | commands::PATH => {
+            return match access::of(node, peer, request.headers()) {
                 Err(denied) => refuse(denied),
+                Ok(Access::Metrics(denied)) if path != metrics::PATH => refuse(denied),
                 Ok(_) if !is_method(&request, &needed) => wrong_method(&needed),
-                Ok(user) => {
+                Ok(access) => {
                     peer.is_known.store(true, Relaxed);
-                    respond_to((node, workers), peer, user, request).await
+                    match access {
+                        Access::Metrics(_) => metrics::page(node),
+                        Access::User(user) => {
+                            respond_to((node, workers), peer, user, request).await
+                        }
+                    }
                 }
             };
         }
@@ -105,9 +112,17 @@ async fn respond_to(
         if !kind.is_some_and(|kind| kind.starts_with(b"application/json")) {
             return text(StatusCode::UNSUPPORTED_MEDIA_TYPE, "send application/json\n");
         }
+        // Users without a password are not protected from one who is logged in already.
+        let logins = match user.is_unrestricted() || access::is_open(node, peer, request.headers())
+        {
+            true => Logins::Allowed,
+            false => Logins::Refused,
+        };
         let body = Limited::new(request.into_body(), BODY_LEN_MAX).collect();
         return match tokio::time::timeout(BODY_TIMEOUT, body).await {
-            Ok(Ok(body)) => commands::run((node, workers), peer, user, &body.to_bytes()).await,
+            Ok(Ok(body)) => {
+                commands::run((node, workers), peer, (user, logins), &body.to_bytes()).await
+            }
             Ok(Err(_)) => text(StatusCode::PAYLOAD_TOO_LARGE, "the request is too long\n"),
             Err(_) => text(StatusCode::REQUEST_TIMEOUT, "the request did not arrive in time\n"),
         };
@@ -116,8 +131,8 @@ async fn respond_to(
         return refuse(Denied::Forbidden);
     }
     match request.uri().path() {
-        "/metrics" => metrics::page(node),
-        events::PATH => events::open(node),
+        metrics::PATH => metrics::page(node),
+        events::PATH => events::open(node, user),
         _ => json(StatusCode::OK, &status::of(node)),
     }
 }
@@ -138,8 +153,8 @@ fn refuse(denied: Denied) -> Response<Page> {
         Denied::Unknown => {
             let mut response = text(
                 StatusCode::UNAUTHORIZED,
-                "send the admin-token as 'Authorization: Bearer SECRET', or a user's name and \
-                 password by Basic authentication\n",
+                "send the admin-token as 'Authorization: Bearer SECRET' (for /metrics also the \
+                 metrics-token), or a user's name and password by Basic authentication\n",
             );
             // Not `Basic`: browsers would ask for a password themselves, before the console can.
             let scheme = HeaderValue::from_static("Bearer realm=\"holdfast\"");
@@ -149,6 +164,14 @@ fn refuse(denied: Denied) -> Response<Page> {
         Denied::Forbidden => {
             text(StatusCode::FORBIDDEN, "this user has no permission to run INFO\n")
         }
+        Denied::OnlyMetrics => {
+            text(StatusCode::FORBIDDEN, "the metrics-token only reads /metrics\n")
+        }
+        Denied::DefaultOff => text(
+            StatusCode::FORBIDDEN,
+            "the admin-token stands for the user 'default', which is off: send another user's name \
+             and password by Basic authentication\n",
+        ),
         Denied::Host => text(
             StatusCode::FORBIDDEN,
             "without a password or an admin-token, this port must be reached by its IP address or \

@@ -2,12 +2,17 @@
 //! do.
 #![allow(clippy::unwrap_used)]
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
+use holdfast_tests::certificates::{Authority, FILES};
 use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::netns::Net;
+use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server, free_port, is_available};
+use holdfast_tests::skip_loudly;
 use holdfast_tests::wait::wait_until;
 use serde_json::{Value, json};
 
@@ -107,6 +112,107 @@ fn only_those_who_know_a_secret_see_data() {
     // A command has the permissions of its user.
     let (status, reply) = admin.run(&["Authorization: Basic Ym9iOnB3"], r#"[["SET", "k", "v"]]"#);
     assert!(status == 200 && reply.contains("NOPERM"), "{status} {reply}");
+}
+
+#[test]
+fn the_metrics_token_only_reads_metrics() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let args = ["--admin-token", "s3cret", "--metrics-token", "scraper", "--requirepass", "pw"];
+    let (_server, admin) = Admin::start(&args);
+    let scraper = ["Authorization: Bearer scraper"];
+    assert_eq!(admin.get("/metrics", &scraper).0, 200);
+    for path in ["/status", "/events"] {
+        assert_eq!(admin.get(path, &scraper).0, 403, "{path}");
+    }
+    assert_eq!(admin.run(&scraper, r#"[["CONFIG", "GET", "requirepass"]]"#).0, 403);
+    assert!(admin.get("/access", &scraper).1.ends_with(r#"{"signed_in":false}"#));
+}
+
+#[test]
+fn the_port_obeys_the_acl() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let (server, admin) = Admin::start(&["--admin-token", "s3cret"]);
+    let mut client = server.client();
+    assert!(client.line("SET k v").is_ok());
+    // bob:pw. The user `default` needs no password, and only the token protects it here.
+    assert!(client.line("ACL SETUSER bob on >pw +get ~*").is_ok());
+    for login in [r#"["RESET"]"#, r#"["AUTH", "default", "x"]"#] {
+        let commands = format!(r#"[{login}, ["FLUSHALL"]]"#);
+        assert_eq!(admin.run(&["Authorization: Basic Ym9iOnB3"], &commands).0, 403, "{login}");
+    }
+    assert!(client.line("ACL SETUSER default off").is_ok());
+    let (status, why) = admin.run(&[BEARER], r#"[["FLUSHALL"]]"#);
+    assert!(status == 403 && why.contains("'default', which is off"), "{status} {why}");
+    assert_eq!(admin.get("/status", &[BEARER]).0, 403);
+    assert_eq!(admin.get("/metrics", &[BEARER]).0, 200);
+    assert_eq!(client.line("GET k").text(), "v");
+}
+
+#[test]
+fn another_machine_can_do_no_more_than_on_the_port_for_clients() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let net = match Net::new(1) {
+        Ok(net) => net,
+        Err(why) => return skip_loudly(&format!("the admin port from another machine: {why}")),
+    };
+    let mut server = Process::new("a server on another machine");
+    let authority = Authority::new();
+    authority.equip(server.dir(), &authority.issue("server", 2040));
+    let admin = Admin((net.addr(0), 9121).into());
+    let by_certificate =
+        [&FILES[..], &["--port", "0", "--tls-port", "6380", "--bind", "*"]].concat();
+    let cases: [(&[&str], u16); 3] =
+        [(&by_certificate, 401), (&["--bind", "127.0.0.1"], 401), (&["--bind", "*"], 200)];
+    for (args, expected) in cases {
+        let prefix = net.prefix(0);
+        let mut command = Command::new(&prefix[0]);
+        command.args(&prefix[1..]).arg(Kind::Ours.binary().unwrap()).args(args);
+        command.args(["--protected-mode", "no", "--admin-bind", "*", "--admin-port", "9121"]);
+        server.spawn(command.current_dir(server.dir()));
+        wait_until("it is ready", || {
+            TcpStream::connect(admin.0).is_ok() && admin.get("/health/ready", &[]).0 == 200
+        });
+        assert_eq!(admin.run(&[], r#"[["SET", "k", "v"]]"#).0, expected, "{args:?}");
+        // default:x
+        let as_default = ["Authorization: Basic ZGVmYXVsdDp4"];
+        assert_eq!(admin.get("/status", &as_default).0, expected, "{args:?}");
+        assert_eq!(admin.get("/metrics", &[]).0, 200, "{args:?}");
+        server.kill();
+    }
+}
+
+#[test]
+fn a_user_sees_only_the_locks_of_its_own_keys() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let (server, admin) = Admin::start(&[]);
+    let mut client = server.client();
+    assert!(client.line("ACL SETUSER ann on >pw +info +lock.list +eval ~app:*").is_ok());
+    for key in ["secret:theirs", "app:mine"] {
+        assert!(!client.line(&format!("LOCK.ACQUIRE {key} me 600000")).is_nil());
+    }
+    let ann = "Authorization: Basic YW5uOnB3";
+    let in_script = r#"[["EVAL", "return redis.call('lock.list', 0, 'COUNT', 1000)", "0"]]"#;
+    for commands in [r#"[["LOCK.LIST", "0", "COUNT", "1000"]]"#, in_script] {
+        let (_, list) = admin.run(&[ann], commands);
+        assert!(list.contains("app:mine") && !list.contains("secret"), "{list}");
+    }
+    let mut stream = admin.connect();
+    let request = format!("GET /events HTTP/1.1\r\nConnection: close\r\n{ann}\r\n\r\n");
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
+    let events = lines.find(|line| line.contains("lock.granted")).unwrap();
+    assert!(events.contains("app:mine") && !events.contains("secret"), "{events}");
+    // The stream ends with the user, not after its 600 events.
+    assert_eq!(client.line("ACL DELUSER ann").int(), 1);
+    assert!(lines.filter(|line| line == "event: status").nth(60).is_none());
 }
 
 #[test]
