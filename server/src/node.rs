@@ -12,6 +12,7 @@ pub mod monitors;
 pub mod pause;
 pub mod replica;
 pub mod scripts;
+pub mod sentinel;
 pub mod source;
 pub mod waiters;
 
@@ -19,7 +20,7 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
 use std::sync::{Arc, OnceLock};
 
-use holdfast_config::settings::EvictionPolicy;
+use holdfast_config::settings::{ClientMode, EvictionPolicy};
 use holdfast_config::{Config, Settings};
 use holdfast_engine::CommandError;
 use holdfast_engine::effects::EventClass;
@@ -40,10 +41,12 @@ use self::monitors::Monitors;
 use self::pause::Pause;
 use self::replica::Replica;
 use self::scripts::Scripts;
+use self::sentinel::Sentinel;
 use self::source::Source;
 use crate::acl::{Catalogue, Users};
 use crate::observe::Observed;
 use crate::pubsub::Registry as PubSub;
+use crate::session::ids::{client_id, provisional_owner};
 use crate::session::tracking::Tracking;
 use crate::session::{Registry, Sender};
 
@@ -126,6 +129,8 @@ pub struct Process {
     pub(crate) last_clock_offset_ms: AtomicI64,
     /// CLIENT PAUSE.
     pub pause: Pause,
+    /// What this node tells clients of Redis Sentinel.
+    pub sentinel: Sentinel,
     /// Scripts that run for long.
     pub scripts: Scripts,
     /// Whether expired keys are removed before a command meets them (DEBUG SET-ACTIVE-EXPIRE).
@@ -138,6 +143,8 @@ pub struct Process {
     pub run_id: String,
     /// Changes of the data set since the last save.
     pub changes: AtomicU64,
+    /// Stands for the id of this node in the ids of its clients, until it belongs to a cluster.
+    provisional_id: u64,
     connected: AtomicUsize,
     shutdown: watch::Sender<Shutdown>,
 }
@@ -183,11 +190,13 @@ impl Node {
             refreshing: parking_lot::Mutex::new(()),
             last_clock_offset_ms: AtomicI64::new(0),
             pause: Pause::default(),
+            sentinel: Sentinel::default(),
             scripts: Scripts::new(Arc::clone(&settings)),
             active_expire: std::sync::atomic::AtomicBool::new(true),
             debug_in_scripts: std::sync::atomic::AtomicBool::new(false),
             run_id: random_hex(40),
             changes: AtomicU64::new(0),
+            provisional_id: provisional_owner(random_u64()),
             connected: AtomicUsize::new(0),
             shutdown: watch::channel(Shutdown::No).0,
             config,
@@ -207,6 +216,22 @@ impl Node {
     #[must_use]
     pub fn several_groups(&self) -> Option<&Arc<Groups>> {
         self.groups.get().filter(|groups| groups.are_several())
+    }
+
+    /// Whether this node tells its clients that it is a node of a Redis Cluster.
+    #[must_use]
+    pub fn shows_cluster(&self) -> bool {
+        self.replica.raft().is_some() && self.settings.raft_client_mode() == ClientMode::Cluster
+    }
+
+    /// An id for a new client, which no client of another member has.
+    #[must_use]
+    pub fn next_client_id(&self) -> u64 {
+        let owner = match self.replica.raft() {
+            None => 0,
+            Some(raft) => raft.running().map_or(self.provisional_id, |running| running.id),
+        };
+        client_id(owner, self.clients.next_id())
     }
 
     /// The error for something that works only with one group, if there are several.

@@ -1,5 +1,7 @@
 //! CLIENT: a client's own settings, and commands about other clients.
 
+mod elsewhere;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -158,6 +160,10 @@ fn kill(call: &mut Call<'_>) -> Answer {
         Ok(filter) => filter,
         Err(error) => return error.into(),
     };
+    let owners = match elsewhere::owners(call, filter.ids()) {
+        Ok(owners) => owners,
+        Err(error) => return error.into(),
+    };
     let own = call.session.client.id;
     let now_us = call.node.clock.monotonic_us();
     let mut killed = 0;
@@ -167,7 +173,7 @@ fn kill(call: &mut Call<'_>) -> Answer {
             killed += 1;
         }
     }
-    Reply::Integer(killed).into()
+    elsewhere::pass_on(call, owners, killed)
 }
 
 /// Disconnects a client. The caller itself gets its reply first.
@@ -265,8 +271,13 @@ fn unblock(call: &mut Call<'_>) -> Answer {
     let Some(id) = integer_text(call.args[2]) else {
         return CommandError::NOT_AN_INTEGER.into();
     };
-    let client = u64::try_from(id).ok().and_then(|id| call.node.clients.get(id));
-    Reply::flag(client.is_some_and(|client| client.unblock(how))).into()
+    if let Some(client) = u64::try_from(id).ok().and_then(|id| call.node.clients.get(id)) {
+        return Reply::flag(client.unblock(how)).into();
+    }
+    match elsewhere::owners(call, &[id]) {
+        Ok(owners) => elsewhere::pass_on(call, owners, 0),
+        Err(error) => error.into(),
+    }
 }
 
 /// `CLIENT HELP`
@@ -330,8 +341,8 @@ const CLIENT: &[ServerCommand] = &[
             "<ip:port | <[ID client-id] | [TYPE <NORMAL | MASTER | SLAVE | REPLICA | PUBSUB>] | [USER username] | [ADDR ip:port] | [LADDR ip:port] | [SKIPME <YES | NO>] | [MAXAGE maxage] | [NAME name] | [LIB-NAME lib-name] | [LIB-VER lib-ver] | [IP ip] | [IDLE idle] | [FLAGS flags] | [DB db] | [CAPA capa]> [...]>",
             "Terminates open connections.",
         )
-        .differs("Has the filters of Valkey 9, also several ids and those that begin with NOT-."),
-        At::Here,
+        .differs("Has the filters of Valkey 9, also several ids and those that begin with NOT-. In a cluster, ID also finds the clients of other nodes."),
+        At::NamedClient,
         kill,
     ),
     ServerCommand::new(
@@ -389,7 +400,7 @@ const CLIENT: &[ServerCommand] = &[
     ),
     ServerCommand::new(
         sub("unblock", -3, ADMIN).flags(Flags::ALLOW_BUSY).doc("5.0.0", "O(log N) where N is the number of client connections", "client-id [TIMEOUT | ERROR]", "Unblocks a client blocked by a blocking command from a different connection."),
-        At::Here,
+        At::NamedClient,
         unblock,
     ),
     ServerCommand::new(

@@ -66,6 +66,15 @@ impl<'a> Filter<'a> {
             && self.tests.iter().all(|(test, wanted)| test.passes(client, now_us) == *wanted)
     }
 
+    /// The ids that follow ID; none without that option.
+    pub(super) fn ids(&self) -> &[i64] {
+        let ids = self.tests.iter().find_map(|test| match test {
+            (Test::Ids(ids), true) => Some(ids.as_slice()),
+            _ => None,
+        });
+        ids.unwrap_or_default()
+    }
+
     /// A repeated option replaces the earlier one, except that ids add up.
     fn add(&mut self, (test, wanted): (Test<'a>, bool)) {
         let kind = std::mem::discriminant(&test);

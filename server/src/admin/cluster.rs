@@ -20,16 +20,12 @@ use super::cluster_keys::{
     cluster_scan, count_keys_in_slot, get_keys_in_slot, key_slot, slot_stats,
 };
 use super::{help_reply, help_texts};
+use crate::route::cluster::host_and_port;
 use crate::route::{Answer, At, Call, ServerCommand};
 
 /// A node's id for clients of Redis Cluster: 40 hex digits.
 fn long_id(status: &Status, id: u64) -> String {
     format!("{:016x}{id:024x}", status.cluster)
-}
-
-fn host_port(addr: &str) -> (&str, i64) {
-    let (host, port) = addr.rsplit_once(':').unwrap_or((addr, "0"));
-    (host, port.parse().unwrap_or(0))
 }
 
 /// `CLUSTER SLOTS`
@@ -51,11 +47,11 @@ fn range_of(shard: &Shard<'_>) -> Vec<Reply> {
 
 fn slots_of(status: &Status, shard: &Shard<'_>) -> Reply {
     let members = shard.reachable().map(|member| {
-        let (host, port) = host_port(&member.member.client_addr);
+        let (host, port) = host_and_port(&member.member.client_addr);
         let id = long_id(status, member.id);
         Reply::Array(vec![
             Reply::bulk(host.as_bytes()),
-            Reply::Integer(port),
+            Reply::Integer(port.into()),
             Reply::bulk(id.as_bytes()),
             Reply::Array(Vec::new()),
         ])
@@ -82,11 +78,11 @@ fn describe(status: &Status, shard: &Shard<'_>) -> Reply {
         .members()
         .enumerate()
         .map(|(place, member)| {
-            let (host, port) = host_port(&member.member.client_addr);
+            let (host, port) = host_and_port(&member.member.client_addr);
             let role: &[u8] = if place == 0 { b"master" } else { b"replica" };
             Reply::Map(vec![
                 pair("id", Reply::bulk(long_id(status, member.id).as_bytes())),
-                pair("port", Reply::Integer(port)),
+                pair("port", Reply::Integer(port.into())),
                 pair("ip", Reply::bulk(host.as_bytes())),
                 pair("endpoint", Reply::bulk(host.as_bytes())),
                 pair("role", Reply::bulk(role)),
@@ -117,16 +113,16 @@ fn nodes(call: &mut Call<'_>) -> Answer {
 fn line(status: &Status, shards: &[Shard<'_>], member: &MemberStatus) -> String {
     let leader = status.last_leader;
     let leads = shards.iter().any(|shard| shard.leader.id == member.id);
-    let (_, raft_port) = host_port(&member.member.raft_addr);
+    let (host, port) = host_and_port(&member.member.client_addr);
+    let (_, raft_port) = host_and_port(&member.member.raft_addr);
     let myself = if member.id == status.id { "myself," } else { "" };
     let master = match leader {
         Some(leader) if !leads => long_id(status, leader),
         _ => "-".to_owned(),
     };
     let mut text = format!(
-        "{} {}@{raft_port} {myself}{}{} {master} 0 0 {} {}",
+        "{} {host}:{port}@{raft_port} {myself}{}{} {master} 0 0 {} {}",
         long_id(status, member.id),
-        member.member.client_addr,
         if leads { "master" } else { "slave" },
         if member.is_lost { ",fail" } else { "" },
         status.term,
@@ -272,9 +268,19 @@ fn refused(call: &mut Call<'_>) -> Answer {
     }
 }
 
+/// Refuses READONLY and READWRITE as a Redis without cluster support does, unless they choose
+/// between stale and linearizable reads.
+fn check_read_modes(call: &Call<'_>) -> Result<(), CommandError> {
+    let may_read_stale = call.node.settings.raft_stale_reads() || call.session.readonly;
+    match call.node.replica.raft() {
+        Some(_) if may_read_stale => Ok(()),
+        _ => raft_of(call).map(drop),
+    }
+}
+
 /// `READONLY`: this client may read this node's data although it may be stale.
 fn read_only(call: &mut Call<'_>) -> Answer {
-    if let Err(error) = raft_of(call) {
+    if let Err(error) = check_read_modes(call) {
         return error.into();
     }
     call.session.readonly = true;
@@ -284,7 +290,7 @@ fn read_only(call: &mut Call<'_>) -> Answer {
 
 /// `READWRITE`: ends READONLY.
 fn read_write(call: &mut Call<'_>) -> Answer {
-    if let Err(error) = raft_of(call) {
+    if let Err(error) = check_read_modes(call) {
         return error.into();
     }
     call.session.readonly = false;

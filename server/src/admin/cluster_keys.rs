@@ -29,8 +29,10 @@ const KEYS_MAX: usize = 1_000_000;
 const DISABLED: CommandError =
     CommandError::known("ERR This instance has cluster support disabled");
 
+/// The Raft of a node that shows itself as a node of a Redis Cluster.
 pub(super) fn raft_of<'a>(call: &'a Call<'_>) -> Result<&'a RaftNode, CommandError> {
-    call.node.replica.raft().map(|raft| &**raft).ok_or(DISABLED)
+    let raft = call.node.replica.raft().filter(|_| call.node.shows_cluster());
+    raft.map(|raft| &**raft).ok_or(DISABLED)
 }
 
 /// `CLUSTER KEYSLOT key`

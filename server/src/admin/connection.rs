@@ -7,6 +7,7 @@ use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_resp::Protocol;
 
+use super::sentinel::is_on_own_port;
 use crate::node::Node;
 use crate::route::{Answer, At, Call, ServerCommand, rights};
 use crate::session::{ReplyMode, Session};
@@ -107,22 +108,24 @@ fn hello(call: &mut Call<'_>) -> Answer {
     set_protocol(call.session, protocol);
     let redis = redis_version(call.node.settings.compat_version());
     let version = if protocol == Protocol::Resp3 { 3 } else { 2 };
+    let mode = if is_on_own_port(call) { "sentinel" } else { super::server::mode(call.node) };
     let pair = |name: &str, value| (Reply::bulk(name.as_bytes()), value);
     Reply::Map(vec![
         pair("server", Reply::bulk(b"redis")),
         pair("version", Reply::bulk(redis.as_bytes())),
         pair("proto", Reply::Integer(version)),
         pair("id", Reply::Integer(call.session.client.id as i64)),
-        pair("mode", Reply::bulk(super::server::mode(call.node).as_bytes())),
+        pair("mode", Reply::bulk(mode.as_bytes())),
         pair("role", Reply::bulk(if follows(call.node) { b"replica" } else { b"master" })),
         pair("modules", Reply::Array(Vec::new())),
     ])
     .into()
 }
 
-/// Whether this node is a member of a cluster that another leads.
+/// Whether this node shows itself as a replica: of a source, or of the leader of its cluster.
 fn follows(node: &Node) -> bool {
-    node.replica.raft().is_some_and(|raft| raft.running().is_some() && !raft.leads())
+    let raft = node.replica.raft().filter(|_| node.shows_cluster());
+    node.source.is_set() || raft.is_some_and(|raft| raft.running().is_some() && !raft.leads())
 }
 
 fn set_protocol(session: &mut Session, protocol: Protocol) {

@@ -9,6 +9,7 @@ use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_store::clock::Clock;
 
+use super::sentinel::is_on_own_port;
 use crate::acl::User;
 use crate::node::Node;
 use crate::observe::{CommandId, Counter, supervise};
@@ -56,7 +57,27 @@ const HOT_KEYS: &str = "hotkeys";
 
 /// `INFO [section [section ...]]`
 fn info(call: &mut Call<'_>) -> Answer {
-    Reply::Verbatim(text(call.node, &call.args[1..]).into()).into()
+    let names = &call.args[1..];
+    let text = if is_on_own_port(call) { of_sentinel(call, names) } else { text(call.node, names) };
+    Reply::Verbatim(text.into()).into()
+}
+
+/// INFO on `sentinel-port`: only the sections that a Sentinel has.
+fn of_sentinel(call: &Call<'_>, names: &[&[u8]]) -> String {
+    let named = |word: &str| names.iter().any(|name| name.eq_ignore_ascii_case(word.as_bytes()));
+    let all = names.is_empty() || ["default", "all", "everything"].into_iter().any(named);
+    let mut sections = Vec::new();
+    if all || named("server") {
+        let mut out = "# Server\r\n".to_owned();
+        server_in_mode(call.node, "sentinel", &mut out);
+        sections.push(out);
+    }
+    let plain = ["clients", "cpu", "stats"].into_iter().filter(|name| all || named(name));
+    sections.extend(plain.map(|name| text(call.node, &[name.as_bytes()])));
+    if all || named("sentinel") {
+        sections.push(super::sentinel::info(call));
+    }
+    sections.join("\r\n")
 }
 
 /// Whether a user may see what INFO shows.
@@ -98,6 +119,10 @@ pub fn text(node: &Node, names: &[&[u8]]) -> String {
 }
 
 fn server(node: &Node, out: &mut String) {
+    server_in_mode(node, super::server::mode(node), out);
+}
+
+fn server_in_mode(node: &Node, mode: &str, out: &mut String) {
     let uname = rustix::system::uname();
     let uptime_s = node.clock.monotonic_us() / 1_000_000;
     let offset_ms = node.clock.wall_offset_ms();
@@ -111,7 +136,7 @@ fn server(node: &Node, out: &mut String) {
         "redis_git_sha1": "00000000",
         "redis_git_dirty": 0,
         "redis_build_id": "0",
-        "redis_mode": super::server::mode(node),
+        "redis_mode": mode,
         "os": format_args!("{} {} {}", uname.sysname().to_string_lossy(), uname.release().to_string_lossy(), uname.machine().to_string_lossy()),
         "arch_bits": usize::BITS,
         "monotonic_clock": "CLOCK_BOOTTIME, slewed",
@@ -339,7 +364,7 @@ fn latencystats(node: &Node, out: &mut String) {
 }
 
 fn cluster(node: &Node, out: &mut String) {
-    lines!(out, "cluster_enabled": u8::from(node.replica.raft().is_some()));
+    lines!(out, "cluster_enabled": u8::from(node.shows_cluster()));
 }
 
 fn raft(node: &Node, out: &mut String) {

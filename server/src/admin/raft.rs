@@ -20,6 +20,7 @@ use holdfast_raft::types::Member;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::node::Node;
+use crate::route::cluster::host_and_port;
 use crate::route::waiting::Later;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting};
 
@@ -408,16 +409,19 @@ pub(super) fn info(node: &Node, raft: &RaftNode, out: &mut String) {
     }
 }
 
-/// INFO's section `replication` in a cluster: the leader is the master.
+/// INFO's section `replication` in a cluster. The master is the leader, or with
+/// `raft-client-mode standalone` every node.
 pub(super) fn replication(node: &Node, status: &Status, out: &mut String) {
-    if status.role == "leader" {
+    if !node.shows_cluster() {
+        lines!(out, "role": "master", "connected_slaves": 0);
+    } else if status.role == "leader" {
         // Clients pass this number to WAIT, which counts the followers that every group has.
         let waitable = node.several_groups().map_or(usize::MAX, |groups| groups.followers_min());
         let others = status.members.iter().filter(|other| other.id != status.id);
         let others: Vec<_> = others.filter(|other| !other.is_lost).take(waitable).collect();
         let _ = write!(out, "role:master\r\nconnected_slaves:{}\r\n", others.len());
         for (place, other) in others.iter().enumerate() {
-            let (host, port) = other.member.client_addr.rsplit_once(':').unwrap_or_default();
+            let (host, port) = host_and_port(&other.member.client_addr);
             let lag = other.lag.map_or(status.last_index, |lag| lag.entries);
             let _ = write!(
                 out,
@@ -428,7 +432,7 @@ pub(super) fn replication(node: &Node, status: &Status, out: &mut String) {
             );
         }
     } else {
-        let (host, port) = leader_addr(status).rsplit_once(':').unwrap_or(("", "0"));
+        let (host, port) = host_and_port(leader_addr(status));
         let link = if status.leader.is_some() { "up" } else { "down" };
         let leader = status.members.iter().find(|member| status.last_leader == Some(member.id));
         let silent_ms = leader.and_then(|leader| leader.silent_ms).filter(|_| link == "up");

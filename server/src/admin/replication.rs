@@ -9,10 +9,12 @@ use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::cluster::MemberStatus;
 
+use super::sentinel::is_on_own_port;
 use crate::node::Node;
 use crate::node::backlog::Replica;
 use crate::node::source::{Address, Link, Stage};
 use crate::replicaof;
+use crate::route::cluster::host_and_port;
 use crate::route::{Answer, At, Call, ServerCommand};
 
 const NOBODY: &str = "0000000000000000000000000000000000000000";
@@ -20,6 +22,10 @@ const NOBODY: &str = "0000000000000000000000000000000000000000";
 /// `ROLE`
 fn role(call: &mut Call<'_>) -> Answer {
     let number = |number: u64| Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX));
+    if is_on_own_port(call) {
+        let names = vec![Reply::bulk(&call.node.settings.sentinel_master_name())];
+        return Reply::Array(vec![Reply::bulk(b"sentinel"), Reply::Array(names)]).into();
+    }
     let raft = call.node.replica.raft().filter(|raft| raft.running().is_some());
     if let Some(link) = replicaof::cluster::shown_link(call.node) {
         let state: &[u8] = match link.stage {
@@ -50,11 +56,16 @@ fn role(call: &mut Call<'_>) -> Answer {
         return Reply::Array(vec![Reply::bulk(b"master"), number(end), replicas]).into();
     };
     let status = raft.status();
+    if !call.node.shows_cluster() {
+        let offset = number(status.applied_index);
+        return Reply::Array(vec![Reply::bulk(b"master"), offset, Reply::Array(Vec::new())]).into();
+    }
     if raft.leads() {
         let replica = |other: &MemberStatus| {
-            let (host, port) = other.member.client_addr.rsplit_once(':')?;
+            let (host, port) = host_and_port(&other.member.client_addr);
             let offset = status.last_index.saturating_sub(other.lag?.entries).to_string();
-            let fields = [host, port, &offset].map(|field| Reply::bulk(field.as_bytes()));
+            let fields =
+                [host, &port.to_string(), &offset].map(|field| Reply::bulk(field.as_bytes()));
             Some(Reply::Array(fields.into()))
         };
         let others = status.members.iter().filter(|other| other.id != status.id && !other.is_lost);
@@ -63,12 +74,12 @@ fn role(call: &mut Call<'_>) -> Answer {
         return Reply::Array(vec![Reply::bulk(b"master"), offset, replicas]).into();
     }
     let leader = raft.last_leader().map(|(_, member)| member.client_addr).unwrap_or_default();
-    let (host, port) = leader.rsplit_once(':').unwrap_or(("", "0"));
+    let (host, port) = host_and_port(&leader);
     let state: &[u8] = if status.leader.is_some() { b"connected" } else { b"connect" };
     Reply::Array(vec![
         Reply::bulk(b"slave"),
         Reply::bulk(host.as_bytes()),
-        Reply::Integer(port.parse().unwrap_or(0)),
+        Reply::Integer(port.into()),
         Reply::bulk(state),
         number(status.applied_index),
     ])

@@ -1,20 +1,29 @@
 //! SENTINEL: answers clients that ask a Redis Sentinel where the master is.
 //!
-//! With `sentinel yes` every node answers on its ordinary port. The only service is this server, or
-//! its cluster, whose members count as Sentinels too. Source:
+//! With `sentinel yes` every node answers on its ordinary port. With `sentinel-port` it also listens
+//! on a port where INFO, ROLE and HELLO say that it is a Sentinel. The only service is this server,
+//! or its cluster, whose members count as Sentinels too. Source:
 //! <https://redis.io/docs/latest/develop/reference/sentinel-clients/>
+
+pub mod announce;
+mod entrance;
+
+use std::fmt::Write;
 
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::cluster::MemberStatus;
 
+use self::entrance::Entrance;
 use crate::node::Node;
+use crate::node::sentinel::{Ports, is_on};
+use crate::route::cluster::host_and_port;
 use crate::route::{Answer, At, Call, ServerCommand};
 
-/// The channel that clients of Sentinel subscribe to.
-const SWITCH_MASTER: &[u8] = b"+switch-master";
+const UNKNOWN_MASTER: CommandError = CommandError::known("ERR No such master with that name");
 
-/// A server of the service.
+/// A server of the service, or one of its Sentinels.
 struct Seat {
     host: String,
     port: String,
@@ -26,9 +35,13 @@ struct Seat {
 }
 
 impl Seat {
-    fn new(address: &str, id: u64) -> Self {
-        let (host, port) = split(address);
-        Self { host: host.to_owned(), port: port.to_owned(), id, is_lost: false, silent_ms: 0 }
+    fn outside_cluster(host: &str, port: u16) -> Self {
+        Self { host: host.to_owned(), port: port.to_string(), id: 0, is_lost: false, silent_ms: 0 }
+    }
+
+    fn of_member(member: &MemberStatus, (host, port): (&str, u16)) -> Self {
+        let (id, is_lost, silent_ms) = (member.id, member.is_lost, member.silent_ms.unwrap_or(0));
+        Self { host: host.to_owned(), port: port.to_string(), id, is_lost, silent_ms }
     }
 
     fn address(&self) -> String {
@@ -53,16 +66,13 @@ impl Seat {
     }
 }
 
-/// Splits `host:port`. An IPv6 address may have brackets.
-fn split(address: &str) -> (&str, &str) {
-    let (host, port) = address.rsplit_once(':').unwrap_or((address, "0"));
-    (host.trim_matches(['[', ']']), port)
-}
-
-/// The service: its master and the other servers.
+/// The service, with the ports that suit the client who asks.
 struct Service {
     master: Seat,
-    others: Vec<Seat>,
+    /// The other members, unless they say that they are masters (`raft-client-mode standalone`).
+    replicas: Vec<Seat>,
+    /// All members.
+    sentinels: Vec<Seat>,
     /// Whether the master can accept writes.
     has_quorum: bool,
     /// The term, which grows with each new master.
@@ -72,7 +82,7 @@ struct Service {
 impl Service {
     /// Number of members that a new master needs.
     fn majority(&self) -> usize {
-        self.others.len().div_ceil(2) + 1
+        self.sentinels.len() / 2 + 1
     }
 
     fn describe_master(&self, node: &Node) -> Reply {
@@ -82,12 +92,11 @@ impl Service {
             fields.retain(|(name, _)| *name != "flags");
             fields.push(("flags", "s_down,o_down,master".to_owned()));
         }
-        let others = self.others.len().to_string();
         fields.extend([
             ("role-reported", "master".to_owned()),
             ("config-epoch", self.term.to_string()),
-            ("num-slaves", others.clone()),
-            ("num-other-sentinels", others),
+            ("num-slaves", self.replicas.len().to_string()),
+            ("num-other-sentinels", self.sentinels.len().saturating_sub(1).to_string()),
             ("quorum", self.majority().to_string()),
         ]);
         map(fields)
@@ -106,7 +115,7 @@ impl Service {
             ]);
             map(fields)
         };
-        Reply::Array(self.others.iter().map(describe).collect())
+        Reply::Array(self.replicas.iter().map(describe).collect())
     }
 }
 
@@ -117,42 +126,61 @@ fn map(fields: Vec<(&'static str, String)>) -> Reply {
     Reply::Map(fields.into_iter().map(pair).collect())
 }
 
-/// Returns the service.
+/// Returns the service that the call names.
 ///
 /// # Errors
 /// If `sentinel` is `no`, the call names another service, or this node belongs to no cluster yet.
 fn service(call: &Call<'_>) -> Result<Service, CommandError> {
-    const UNKNOWN: CommandError = CommandError::known("ERR No such master with that name");
-    let node = call.node;
-    if !node.settings.sentinel() {
+    let settings = &call.node.settings;
+    if !is_on(settings) {
         return Err(CommandError::known(
             "ERR this node does not answer for Sentinel: CONFIG SET sentinel yes",
         ));
     }
-    if call.args.get(2).is_some_and(|name| **name != *node.settings.sentinel_master_name()) {
-        return Err(UNKNOWN);
+    if call.args.get(2).is_some_and(|name| **name != *settings.sentinel_master_name()) {
+        return Err(UNKNOWN_MASTER);
     }
-    let Some(raft) = node.replica.raft() else {
-        let master = match node.source.link() {
-            Some(link) => Seat::new(&link.address.to_string(), 0),
-            None => Seat::new(&call.session.client.local_addr, 0),
-        };
-        return Ok(Service { master, others: Vec::new(), has_quorum: true, term: 0 });
-    };
+    only_service(call)
+}
+
+fn only_service(call: &Call<'_>) -> Result<Service, CommandError> {
+    let node = call.node;
+    let entrance = Entrance::of(node, &call.session.client);
+    let Some(raft) = node.replica.raft() else { return Ok(service_of_one(call, entrance)) };
     let status = raft.status();
-    let (mut master, mut others) = (None, Vec::new());
-    for member in &status.members {
-        let mut seat = Seat::new(&member.member.client_addr, member.id);
-        seat.is_lost = member.is_lost;
-        seat.silent_ms = member.silent_ms.unwrap_or(0);
-        if status.last_leader == Some(member.id) {
-            master = Some(seat);
-        } else {
-            others.push(seat);
+    let find = |id| status.members.iter().find(|member| Some(member.id) == id);
+    let master = find(node.sentinel.master()).or_else(|| find(status.last_leader));
+    let master = master.ok_or(UNKNOWN_MASTER)?;
+    let server = |member: &MemberStatus| {
+        Seat::of_member(member, entrance.server(node, member.id, &member.member))
+    };
+    let sentinel = |member: &MemberStatus| {
+        Seat::of_member(member, entrance.sentinel(node, member.id, &member.member))
+    };
+    let replicas = status.members.iter().filter(|one| one.id != master.id && node.shows_cluster());
+    Ok(Service {
+        master: server(master),
+        replicas: replicas.map(server).collect(),
+        sentinels: status.members.iter().map(sentinel).collect(),
+        has_quorum: status.quorum,
+        term: status.term,
+    })
+}
+
+/// The service of a server without Raft.
+fn service_of_one(call: &Call<'_>, entrance: Entrance) -> Service {
+    let settings = &call.node.settings;
+    let (host, port) = host_and_port(&call.session.client.local_addr);
+    let master = match call.node.source.link() {
+        Some(link) => Seat::outside_cluster(&link.address.host, link.address.port),
+        None if entrance == Entrance::SentinelPort => {
+            let tls = entrance.tls_port(settings, Ports::of(settings));
+            Seat::outside_cluster(host, tls.unwrap_or(settings.port()))
         }
-    }
-    let master = master.ok_or(UNKNOWN)?;
-    Ok(Service { master, others, has_quorum: status.quorum, term: status.term })
+        None => Seat::outside_cluster(host, port),
+    };
+    let sentinels = vec![Seat::outside_cluster(host, port)];
+    Service { master, replicas: Vec::new(), sentinels, has_quorum: true, term: 0 }
 }
 
 /// `SENTINEL GET-MASTER-ADDR-BY-NAME name`: host and port, or nil.
@@ -162,7 +190,7 @@ fn get_master_addr_by_name(call: &mut Call<'_>) -> Answer {
             let fields = [master.host, master.port].map(|field| Reply::bulk(field.as_bytes()));
             Reply::Array(fields.into()).into()
         }
-        Err(error) if !call.node.settings.sentinel() => error.into(),
+        Err(error) if !is_on(&call.node.settings) => error.into(),
         Err(_) => Reply::NilArray.into(),
     }
 }
@@ -198,7 +226,7 @@ fn sentinels(call: &mut Call<'_>) -> Answer {
         Err(error) => return error.into(),
     };
     let own = own_id(call.node);
-    let others = service.others.iter().chain([&service.master]).filter(|seat| seat.id != own);
+    let others = service.sentinels.iter().filter(|seat| seat.id != own);
     let describe = |seat: &Seat| map(seat.fields(format!("{:040x}", seat.id), "sentinel"));
     Reply::Array(others.map(describe).collect()).into()
 }
@@ -209,8 +237,7 @@ fn ckquorum(call: &mut Call<'_>) -> Answer {
         Ok(service) => service,
         Err(error) => return error.into(),
     };
-    let seats = service.others.iter().chain([&service.master]);
-    let usable = seats.filter(|seat| !seat.is_lost).count();
+    let usable = service.sentinels.iter().filter(|seat| !seat.is_lost).count();
     if service.has_quorum {
         let text = format!(
             "OK {usable} usable Sentinels. Quorum and failover authorization can be reached"
@@ -234,30 +261,28 @@ fn own_id(node: &Node) -> u64 {
     node.replica.raft().and_then(|raft| raft.running()).map_or(0, |running| running.id)
 }
 
-/// Tells the subscribers of this node when another one has become the leader.
-#[derive(Debug, Default)]
-pub struct Announcer {
-    /// The client address of the last leader.
-    leader: Option<String>,
+/// Whether the client has connected to `sentinel-port`, where this node says that it is a Sentinel.
+pub(super) fn is_on_own_port(call: &Call<'_>) -> bool {
+    Entrance::of(call.node, &call.session.client) == Entrance::SentinelPort
 }
 
-impl Announcer {
-    /// Publishes `+switch-master` if the leader has changed since the last call. Called several
-    /// times a second.
-    pub fn look(&mut self, node: &Node) {
-        let leader = node.replica.raft().and_then(|raft| raft.leadership().leader);
-        let Some((_, member)) = leader else { return };
-        if self.leader.as_ref() == Some(&member.client_addr) {
-            return;
-        }
-        let before = self.leader.replace(member.client_addr.clone());
-        let Some(before) = before.filter(|_| node.settings.sentinel()) else { return };
-        let name = node.settings.sentinel_master_name();
-        let name = String::from_utf8_lossy(&name);
-        let ((old_host, old_port), (host, port)) = (split(&before), split(&member.client_addr));
-        let message = format!("{name} {old_host} {old_port} {host} {port}");
-        node.pubsub.publish(SWITCH_MASTER, message.as_bytes());
+/// INFO's section `sentinel`.
+pub(super) fn info(call: &Call<'_>) -> String {
+    let service = only_service(call).ok();
+    let mut out = "# Sentinel\r\n".to_owned();
+    lines!(out, "sentinel_masters": u8::from(service.is_some()), "sentinel_tilt": 0);
+    if let Some(service) = service {
+        let name = call.node.settings.sentinel_master_name();
+        lines!(out, "master0": format_args!(
+            "name={},status={},address={},slaves={},sentinels={}",
+            String::from_utf8_lossy(&name),
+            if service.has_quorum { "ok" } else { "odown" },
+            service.master.address(),
+            service.replicas.len(),
+            service.sentinels.len(),
+        ));
     }
+    out
 }
 
 const fn sentinel(

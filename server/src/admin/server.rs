@@ -11,9 +11,9 @@ use super::{help_reply, help_texts};
 use crate::node::Node;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting};
 
-/// The server's mode in INFO and HELLO.
+/// The server's mode in INFO and HELLO, except on `sentinel-port`.
 pub(super) fn mode(node: &Node) -> &'static str {
-    if node.replica.raft().is_some() { "cluster" } else { "standalone" }
+    if node.shows_cluster() { "cluster" } else { "standalone" }
 }
 
 /// Parses a timeout in milliseconds. 0 means no timeout.

@@ -25,6 +25,7 @@ fn place(settings: &Settings, layer: Layer) -> Addresses {
     let port = match layer {
         Layer::Plain => settings.port(),
         Layer::Tls => settings.tls_port(),
+        Layer::Sentinel => settings.sentinel_port(),
     };
     (port, settings.bind())
 }
@@ -34,6 +35,7 @@ fn place(settings: &Settings, layer: Layer) -> Addresses {
 pub struct Listeners {
     tcp: Vec<TcpListener>,
     tls: Vec<TcpListener>,
+    sentinel: Vec<TcpListener>,
     unix: Option<(UnixListener, PathBuf)>,
 }
 
@@ -49,6 +51,7 @@ impl Listeners {
         let mut listeners = Self {
             tcp: bind_all(Layer::Plain, &place(settings, Layer::Plain), backlog)?,
             tls: bind_all(Layer::Tls, &place(settings, Layer::Tls), backlog)?,
+            sentinel: bind_all(Layer::Sentinel, &place(settings, Layer::Sentinel), backlog)?,
             unix: None,
         };
         let path = settings.unixsocket();
@@ -69,6 +72,7 @@ impl Listeners {
             .tcp
             .iter()
             .chain(&self.tls)
+            .chain(&self.sentinel)
             .filter_map(|listener| listener.local_addr().ok())
             .map(|addr| addr.to_string())
             .collect();
@@ -84,6 +88,7 @@ impl Listeners {
         }
         follow_changes((node, workers), Layer::Plain, self.tcp, &["port", "bind"]);
         follow_changes((node, workers), Layer::Tls, self.tls, &["tls-port", "bind"]);
+        follow_changes((node, workers), Layer::Sentinel, self.sentinel, &["bind"]);
     }
 }
 
@@ -186,6 +191,7 @@ fn bind_all(
     let option = match layer {
         Layer::Plain => "--port",
         Layer::Tls => "--tls-port",
+        Layer::Sentinel => "--sentinel-port",
     };
     let mut bound = Vec::new();
     let addresses: &[String] = if *port == 0 { &[] } else { addresses };

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::balance::Balance;
 use super::excess::Excess;
 use super::workers::Workers;
-use crate::admin::sentinel::Announcer;
+use crate::admin::sentinel;
 use crate::context;
 use crate::lifecycle::locks;
 use crate::node::{Node, Shutdown};
@@ -49,13 +49,13 @@ const SHRINK_EVERY: Duration = Duration::from_secs(5);
 
 /// Runs until the process ends.
 pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
+    sentinel::announce::start(&node);
     let mut balance = Balance::default();
     let mut shutdown = node.shutdown_signal();
     let mut next_round = Instant::now();
     let (mut next_tidy, mut next_shrink) = (next_round + TIDY_EVERY, next_round + SHRINK_EVERY);
     let mut clock = ClockCorrection::default();
     let mut excess = Excess::default();
-    let mut announcer = Announcer::default();
     let mut next_ping = next_round;
     while *shutdown.borrow_and_update() == Shutdown::No {
         tokio::select! {
@@ -76,7 +76,6 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
         crate::lifecycle::saves::tick(&node);
         note_pauses(&node);
         node.observe.hot_keys.stop_if_due(node.clock.now_ms());
-        announcer.look(&node);
         // Evicts what commands had no time for, and what a lower `maxmemory` requires.
         let _ = memory::has_room(&node);
         node.eviction.note(node.is_full(), node.clock.monotonic_us());

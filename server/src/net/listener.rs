@@ -46,6 +46,8 @@ const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 pub(super) enum Layer {
     Plain,
     Tls,
+    /// `sentinel-port`: TLS if the node has a `tls-port`.
+    Sentinel,
 }
 
 /// Accepts clients until the node shuts down.
@@ -66,7 +68,10 @@ pub(super) async fn accept_tcp(
         match accepted {
             Ok((stream, peer)) => match layer {
                 Layer::Plain => admit_tcp((&node, &workers), stream, peer),
-                Layer::Tls => {
+                Layer::Sentinel if node.settings.tls_port() == 0 => {
+                    admit_tcp((&node, &workers), stream, peer);
+                }
+                Layer::Tls | Layer::Sentinel => {
                     let to = (Arc::clone(&node), Arc::clone(&workers));
                     handshakes.begin(&node, (stream, peer), move |stream| {
                         admit_tls((&to.0, &to.1), stream, peer);
@@ -259,7 +264,7 @@ fn welcome(
     (fd, is_unix): (i32, bool),
     user: Option<Arc<User>>,
 ) {
-    let id = node.clients.next_id();
+    let id = node.next_client_id();
     let client = Arc::new(Client::new(id, (addr, local), fd, is_unix, node.clock.monotonic_us()));
     node.clients.add(Arc::clone(&client));
     let place = ClientPlace { node: Arc::clone(node), id };

@@ -69,6 +69,19 @@ impl Registry {
         receivers
     }
 
+    /// As [`Registry::publish`], with a payload that depends on the subscriber's id. `payload` must
+    /// not use this registry.
+    pub fn publish_each(&self, channel: &[u8], payload: impl Fn(u64) -> Vec<u8>) {
+        if let Some(topic) = topic(&self.channels, channel) {
+            topic.publish_each(|id| PushMessage::message(channel, &payload(id)));
+        }
+        for pattern in self.matching_patterns(channel) {
+            let text = pattern.glob.pattern();
+            let make = |id| PushMessage::pattern_message(text, channel, &payload(id));
+            pattern.topic.publish_each(make);
+        }
+    }
+
     /// Delivers `payload` to the shard channel's subscribers. Returns their number.
     pub fn publish_shard(&self, channel: &[u8], payload: &[u8]) -> usize {
         topic(&self.shard_channels, channel)

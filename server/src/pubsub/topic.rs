@@ -89,6 +89,13 @@ impl Topic {
         state.subscribers.len()
     }
 
+    /// Delivers to each subscriber the message that `make` builds for its id.
+    pub(super) fn publish_each(&self, make: impl Fn(u64) -> PushMessage) {
+        for subscriber in &self.state().subscribers {
+            subscriber.sink.push(Arc::new(make(subscriber.client_id)));
+        }
+    }
+
     /// The ids of its subscribers.
     pub(super) fn client_ids(&self) -> Vec<u64> {
         self.state().subscribers.iter().map(|subscriber| subscriber.client_id).collect()

@@ -127,6 +127,7 @@ pub fn classify(node: &Node, session: &Session, entry: &CommandEntry, args: Args
             At::Leader | At::OnlyLeader => Kind::OnLeader,
             // Calls with wrong arguments get their error from this node.
             At::Here
+            | At::NamedClient
             | At::Tracking
             | At::Select
             | At::Exec
@@ -150,6 +151,7 @@ pub fn moved(
 ) -> Option<Reply> {
     let reads_here = session.readonly && kind == Kind::Read;
     if !session.moves
+        || !node.shows_cluster()
         || session.queue.is_some()
         || reads_here
         || !matches!(kind, Kind::Read | Kind::Write)
@@ -169,7 +171,15 @@ pub fn moved(
         None if raft.leads() => return None,
         None => raft.leadership().leader?.1,
     };
-    Some(Reply::error(CommandError::new(format!("MOVED {slot} {}", leader.client_addr))))
+    let (host, port) = host_and_port(&leader.client_addr);
+    Some(Reply::error(CommandError::new(format!("MOVED {slot} {host}:{port}"))))
+}
+
+/// Splits the address of a member as Redis names hosts to its clients: IPv6 without brackets.
+#[must_use]
+pub fn host_and_port(address: &str) -> (&str, u16) {
+    let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
+    (host.trim_matches(['[', ']']), port.parse().unwrap_or(0))
 }
 
 /// Whether a command, or the transaction that it runs, names keys of more than one slot.
@@ -332,11 +342,12 @@ fn is_flush(args: Args<'_>) -> bool {
     }
 }
 
-/// Returns the ACL rules that limit what a script may call, if there are any. They are part of the
-/// proposal, because every member runs the script, and its users may differ from this node's.
+/// Returns the ACL rules that limit what a script may call or a command may list, if there are any.
+/// They are part of the proposal, because every member runs it, and its users may differ from this
+/// node's.
 #[must_use]
 pub fn bounds(session: &Session, entry: &CommandEntry) -> Option<Vec<u8>> {
-    let is_bound = !session.unrestricted && matches!(entry.run, RunBy::Script);
+    let is_bound = !session.unrestricted && rights::apply_while_running(entry);
     is_bound.then(|| session.user.rules())
 }
 

@@ -27,7 +27,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::live::Live;
 use super::table::{Answer, At, Call, CommandEntry, RunBy, table};
 use super::waiting::Waiting;
-use super::{cluster, memory};
+use super::{cluster, memory, peers};
 use crate::acl::User;
 use crate::context;
 use crate::node::Node;
@@ -61,7 +61,10 @@ pub async fn serve(
             Some(groups) => groups.serve(&raft, &bytes).await,
             None => Response::Refused(Refusal::NotLeader),
         },
-        Request::Run(args) => run(node, &raft, &args).await,
+        Request::Run(args) => match peers::serve(node, &args).await {
+            Some(response) => response,
+            None => run(node, &raft, &args).await,
+        },
         Request::Publish(behind, messages) => {
             Response::Counts(publish_behind(node, &raft, behind, &messages).await)
         }
@@ -250,17 +253,18 @@ fn read_one(
 
 /// Creates a stand-in for a client of another member.
 pub(super) fn stand_in(node: &Node, addr: String) -> Arc<Client> {
-    let (id, now_us) = (node.clients.next_id(), node.clock.monotonic_us());
+    let (id, now_us) = (node.next_client_id(), node.clock.monotonic_us());
     Arc::new(Client::new(id, (addr, String::new()), -1, false, now_us))
 }
 
-/// Runs a command of the server that only the leader can run.
+/// Runs a command of the server that only the leader can run, or that names a client of this node.
 async fn run(node: &Arc<Node>, raft: &RaftNode, args: &[Vec<u8>]) -> Response {
-    if !raft.leads() {
+    let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
+    let entry = table().resolve(&args);
+    if !raft.leads() && !entry.as_ref().is_ok_and(|entry| entry.at == At::NamedClient) {
         return Response::Refused(Refusal::NotLeader);
     }
-    let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
-    let entry = match table().resolve(&args) {
+    let entry = match entry {
         Ok(entry) => entry,
         Err(error) => return Response::Reply(Reply::error(error)),
     };
@@ -269,7 +273,7 @@ async fn run(node: &Arc<Node>, raft: &RaftNode, args: &[Vec<u8>]) -> Response {
             "ERR not a command of the server",
         )));
     };
-    if !matches!(entry.at, At::Leader | At::OnlyLeader) {
+    if !matches!(entry.at, At::Leader | At::OnlyLeader | At::NamedClient) {
         return Response::Reply(Reply::error(CommandError::known(
             "ERR this command cannot be forwarded to the leader",
         )));

@@ -20,6 +20,7 @@ pub mod live;
 pub mod measure;
 pub mod member;
 pub mod memory;
+pub mod peers;
 pub mod rename;
 pub mod replay;
 pub mod repropose;

@@ -66,6 +66,9 @@ impl From<CommandError> for Answer {
 pub enum At {
     /// On the node that its client is connected to.
     Here,
+    /// On the node of the client that sent it, which passes it on to the nodes of the clients that
+    /// it names by their ids.
+    NamedClient,
     /// CLIENT TRACKING: on this node, once the changes of all groups arrive here.
     Tracking,
     /// As `Here`. In a transaction it also selects the database of the commands after it. Only

@@ -57,6 +57,8 @@ pub struct Shown {
     pub timed: AtomicBool,
     /// Held back by CLIENT PAUSE, which CLIENT UNBLOCK does not end.
     pub paused: AtomicBool,
+    /// In a cluster: it has commands that may be in the log, and are not answered yet.
+    pub in_flight: AtomicBool,
     pub query_buffer_len: AtomicUsize,
     pub query_buffer_free: AtomicUsize,
     pub output_len: AtomicUsize,
@@ -394,6 +396,18 @@ impl Client {
         drop(place);
         self.waker.wake();
         true
+    }
+
+    /// Whether it stands in for a client that is elsewhere, and has no connection.
+    #[must_use]
+    pub const fn is_stand_in(&self) -> bool {
+        self.fd < 0
+    }
+
+    /// The port that it has connected to; `None` for a Unix socket.
+    #[must_use]
+    pub fn local_port(&self) -> Option<u16> {
+        self.local_addr.parse::<std::net::SocketAddr>().ok().map(|addr| addr.port())
     }
 
     /// Whether another task has ended its block.

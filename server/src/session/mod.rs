@@ -4,6 +4,7 @@
 //! LIST, CLIENT KILL and messages.
 
 pub mod client;
+pub mod ids;
 pub mod registry;
 pub mod tracking;
 

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use dashmap::DashMap;
 
+use super::ids::serial_of;
 use super::{Client, Kill};
 
 /// The connected clients. A client that is being disconnected at once is no longer found.
@@ -16,7 +17,7 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// An id for a new client. Ids grow and are never reused.
+    /// A number for a new client of this node. Numbers grow and are never reused.
     pub fn next_id(&self) -> u64 {
         self.last_id.fetch_add(1, Relaxed) + 1
     }
@@ -64,7 +65,7 @@ impl Registry {
     pub fn all(&self) -> Vec<Arc<Client>> {
         let mut clients = Vec::with_capacity(self.clients.len());
         self.each(|client| clients.push(Arc::clone(client)));
-        clients.sort_unstable_by_key(|client| client.id);
+        clients.sort_unstable_by_key(|client| serial_of(client.id));
         clients
     }
 }

@@ -1,11 +1,13 @@
 //! Clients of Redis Sentinel find the leader of a cluster, and hear when it changes.
 #![allow(clippy::unwrap_used)]
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use holdfast_tests::client::Received;
-use holdfast_tests::cluster::Cluster;
-use holdfast_tests::server::{Kind, is_available};
+use holdfast_tests::client::{Client, Received};
+use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::server::{Kind, Server, free_port, is_available};
 use holdfast_tests::wait::wait_until;
 
 #[test]
@@ -13,7 +15,6 @@ fn every_node_names_the_leader_and_announces_the_next_one() {
     if !is_available(Kind::Ours) {
         return;
     }
-    // Nodes look for the leader four times a second, and must have seen the first one.
     let mut cluster = Cluster::new(3, &["--sentinel", "yes", "--raft-election-timeout", "600"]);
     let leader = cluster.leader();
     let follower = (leader + 1) % 3;
@@ -37,4 +38,92 @@ fn every_node_names_the_leader_and_announces_the_next_one() {
     wait_until("the dead node is not counted", || {
         client.line("SENTINEL CKQUORUM mymaster").text().starts_with("OK 2 usable Sentinels")
     });
+}
+
+/// Increments `n` until `is_switched`, and then disconnects without waiting for a reply, as clients
+/// of Sentinel do. Returns the number of replies.
+fn write_until_switched(mut client: Client, is_switched: &AtomicBool) -> i64 {
+    let mut answered = 0;
+    loop {
+        client.send(&["INCR", "n"]).unwrap();
+        loop {
+            let received = client.receive(Duration::from_millis(10));
+            if is_switched.load(Relaxed) {
+                return answered;
+            }
+            if let Received::Reply(reply) = received {
+                assert!(reply.int() > 0);
+                answered += 1;
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn in_a_planned_hand_over_no_unanswered_write_runs() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    // The time for clients to follow a new master grows with the election timeout.
+    let mut cluster = Cluster::new(3, &["--sentinel", "yes", "--raft-election-timeout", "3000"]);
+    let mut answered = 0;
+    for _ in 0..2 {
+        let leader = cluster.leader();
+        // Never the last master, which still holds back writes.
+        let (old, next) = (&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]);
+        let mut subscriber = next.client();
+        subscriber.line("PSUBSCRIBE *");
+        let count = || next.client().line("INCRBY n 0").int();
+        let is_switched = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            let clients = (0..8).map(|_| (old.client(), &is_switched));
+            let writers: Vec<_> = clients
+                .map(|(client, flag)| scope.spawn(move || write_until_switched(client, flag)))
+                .collect();
+            wait_until("the clients write", || count() > answered + 50);
+            let id = next.number("raft_node_id").to_string();
+            let transfer = scope.spawn(move || old.client().cmd(&["RAFT.TRANSFER_LEADER", &id]));
+            let message = subscriber.receive(Duration::from_secs(30));
+            is_switched.store(true, Relaxed);
+            assert!(matches!(message, Received::Reply(_)), "{:?}", transfer.join());
+            answered += writers.into_iter().map(|writer| writer.join().unwrap()).sum::<i64>();
+        });
+        wait_until("the writers are gone", || {
+            old.client().info("clients", "connected_clients") == "1"
+        });
+        assert_eq!(count(), answered);
+    }
+}
+
+#[test]
+fn on_its_own_port_a_node_says_that_it_is_a_sentinel() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let ports = [free_port(), free_port()];
+    let nodes = ports.map(|port| {
+        let mode = ["--raft-client-mode", "standalone", "--raft-election-timeout", "2000"];
+        Node::new(&[&["--sentinel-port", &port.to_string()][..], &mode].concat())
+    });
+    let mut cluster = Cluster::form(nodes.into_iter());
+    let leader = cluster.leader();
+    let connect = |port| Client::connect(([127, 0, 0, 1], port).into()).unwrap();
+    let mut client = connect(ports[1]);
+    assert_eq!(client.info("server", "redis_mode"), "sentinel");
+    assert_eq!(cluster.nodes[1].client().info("server", "redis_mode"), "standalone");
+    assert_eq!(client.line("ROLE").elements()[0].text(), "sentinel");
+    // A Sentinel has no role there, and some clients take a server with one for no Sentinel.
+    assert_eq!(client.line("INFO replication").text(), "");
+    let master = cluster.nodes[leader].addr();
+    let expected = format!("name=mymaster,status=ok,address={master},slaves=0,sentinels=2");
+    wait_until("the master is shown", || client.info("sentinel", "master0") == expected);
+    wait_until("the other Sentinel is named by its own port", || {
+        client.line("SENTINEL SENTINELS mymaster").elements()[0].texts()[5] == ports[0].to_string()
+    });
+
+    let port = free_port();
+    let alone = Server::start(Kind::Ours, &["--sentinel-port", &port.to_string()]);
+    let named = connect(port).line("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").texts();
+    assert_eq!(named.join(":"), alone.addr().to_string());
 }

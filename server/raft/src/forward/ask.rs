@@ -366,6 +366,19 @@ impl RaftNode {
         })
     }
 
+    /// Asks one other member, once. `None` if it is no member, or does not answer in time.
+    pub fn ask_node<'a>(
+        &'a self,
+        id: NodeId,
+        request: &'a Request,
+        patience: Duration,
+    ) -> BoxFuture<'a, Option<Response>> {
+        Box::pin(async move {
+            let member = self.running()?.voters().1.remove(&id)?;
+            timeout(patience, self.ask_member(id, &member, request, patience)).await.ok()?.ok()
+        })
+    }
+
     /// Asks the leader, once, what it knows of the members, and tells it how this node is.
     pub(in super::super) async fn ask_for_reports(&self) -> Option<Vec<Report>> {
         let (id, member) = self.leadership().leader?;

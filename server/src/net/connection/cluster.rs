@@ -198,7 +198,9 @@ fn way_of(raft: &RaftNode, node: &Node, session: &Session, kind: Kind) -> Option
 impl Lane for ThroughLog {
     type Wait = Wait;
 
-    fn begin(&mut self, _connection: &mut Connection) {}
+    fn begin(&mut self, connection: &mut Connection) {
+        connection.session.client.shown.in_flight.store(true, Relaxed);
+    }
 
     fn submit(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Wait> {
         let (node, raft) = (parts.node, &*self.raft);
@@ -302,11 +304,12 @@ impl Lane for ThroughLog {
 
     async fn settle(&mut self, connection: &mut Connection) -> Result<bool, End> {
         let group = std::mem::take(&mut self.group);
-        if group.slots.is_empty() {
-            return Ok(false);
+        let has_commands = !group.slots.is_empty();
+        if has_commands {
+            connection.settle(&self.raft, group).await?;
         }
-        connection.settle(&self.raft, group).await?;
-        Ok(true)
+        connection.session.client.shown.in_flight.store(false, Relaxed);
+        Ok(has_commands)
     }
 
     async fn wait(

@@ -1,0 +1,93 @@
+//! What one member asks of another about that member's own clients and ports.
+//!
+//! These requests travel as commands ([`Request::Run`]). A member of a release that lacks one
+//! refuses it and keeps the connection, so they need no version of the protocol.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use holdfast_engine::Reply;
+use holdfast_raft::RaftNode;
+use holdfast_raft::forward::{Request, Response};
+use holdfast_raft::types::NodeId;
+use tokio::time::{Instant, sleep};
+
+use crate::node::Node;
+use crate::node::sentinel::Ports;
+
+/// Asks for [`Ports`]. No client can send it, because it is in no table.
+const PORTS: &[u8] = b"member.ports";
+/// Asks for [`hold_writes`].
+const HOLD_WRITES: &[u8] = b"member.hold-writes";
+/// The least of [`patience`]. A client of Sentinel on a busy machine reacts within this time.
+const PATIENCE_MIN: Duration = Duration::from_secs(1);
+/// How often to look whether commands are still in flight.
+const DRAIN_POLL: Duration = Duration::from_millis(2);
+
+/// How long to wait for another member, or for a client to follow a new master.
+#[must_use]
+pub fn patience(node: &Node) -> Duration {
+    PATIENCE_MIN.max(Duration::from_millis(2 * node.settings.raft_election_timeout_ms()))
+}
+
+/// Answers one of this module's requests; `None` if `args` are another command.
+pub(super) async fn serve(node: &Node, args: &[Vec<u8>]) -> Option<Response> {
+    match args.first()?.as_slice() {
+        PORTS => {
+            let Ports { tls, sentinel } = Ports::of(&node.settings);
+            Some(Response::Counts(vec![tls.into(), sentinel.into()]))
+        }
+        HOLD_WRITES => {
+            hold_writes(node).await;
+            Some(Response::Reply(Reply::Ok))
+        }
+        _ => None,
+    }
+}
+
+/// Asks a member for its ports; `None` if it does not tell them.
+pub async fn ask_for_ports(node: &Node, raft: &RaftNode, id: NodeId) -> Option<Ports> {
+    let request = Request::Run(vec![PORTS.to_vec()]);
+    let Response::Counts(ports) = raft.ask_node(id, &request, patience(node)).await? else {
+        return None;
+    };
+    let port = |place: usize| u16::try_from(*ports.get(place)?).ok();
+    Some(Ports { tls: port(0)?, sentinel: port(1)? })
+}
+
+/// Lets any member run [`hold_writes`]. Returns when it has, or does not answer.
+pub async fn ask_to_hold_writes(node: &Node, raft: &RaftNode, id: NodeId) {
+    if raft.running().is_some_and(|running| running.id == id) {
+        return hold_writes(node).await;
+    }
+    raft.ask_node(id, &Request::Run(vec![HOLD_WRITES.to_vec()]), patience(node)).await;
+}
+
+/// Holds back new writes of this node's clients for a while, and returns once the earlier ones are
+/// answered.
+///
+/// A client of Sentinel closes its connections when it hears of a new master, and sends its
+/// unanswered commands again. After this call none of those has run.
+pub async fn hold_writes(node: &Node) {
+    let patience = patience(node);
+    let pause = || {
+        let now_us = node.clock.monotonic_us();
+        let patience_us = u64::try_from(patience.as_micros()).unwrap_or(u64::MAX);
+        node.pause.begin(now_us, now_us.saturating_add(patience_us), true);
+    };
+    pause();
+    // Whoever asked must get the answer before its own patience ends.
+    let until = Instant::now() + patience / 2;
+    let mut busy = node.clients.all();
+    while !busy.is_empty() && Instant::now() < until {
+        sleep(DRAIN_POLL).await;
+        busy.retain(|client| {
+            client.shown.in_flight.load(Relaxed)
+                && !client.waits()
+                && node.clients.get(client.id).is_some()
+        });
+    }
+    // The last replies are on their way, and clients need a moment to read them.
+    sleep(patience / 10).await;
+    pause();
+}
