@@ -13,7 +13,7 @@ use holdfast_raft::batch::Items;
 use holdfast_raft::threads::run_long;
 
 use super::config::{proposed, shared_in_transaction};
-use crate::acl::{Entry, Selector, User, file};
+use crate::acl::{Entry, Selector, file};
 use crate::node::{Node, random_hex};
 use crate::route::{Answer, At, Call, ServerCommand, rights, shared};
 use crate::session::Kill;
@@ -85,11 +85,6 @@ fn share(call: &Call<'_>, raft: Arc<RaftNode>, items: Items, reply: Reply) -> An
     })
 }
 
-fn add_user(items: &mut Items, user: &User) {
-    let words = shared::words_of(user);
-    items.user(&words.iter().map(Vec::as_slice).collect::<Vec<_>>());
-}
-
 /// `ACL SETUSER username [rule [rule ...]]`: applies all of the rules or none. In a cluster it
 /// changes the user on all members.
 fn setuser(call: &mut Call<'_>) -> Answer {
@@ -97,7 +92,7 @@ fn setuser(call: &mut Call<'_>) -> Answer {
         return match call.node.acl.draft(call.args[2], &call.args[3..]) {
             Ok(user) => {
                 let mut items = Items::default();
-                add_user(&mut items, &user);
+                shared::add_user(&mut items, &user);
                 share(call, raft, items, Reply::Ok)
             }
             Err(error) => error.into(),
@@ -287,7 +282,7 @@ fn load(call: &mut Call<'_>) -> Answer {
         for user in before.iter().filter(|user| !user.is_default()) {
             items.user(&[user.name()]);
         }
-        read.iter().for_each(|user| add_user(&mut items, user));
+        read.iter().for_each(|user| shared::add_user(&mut items, user));
         return share(call, raft, items, Reply::Ok);
     }
     if let Err(errors) = run_long(|| file::load(&call.node.acl, &path(&name))) {

@@ -60,7 +60,7 @@ fn set(call: &mut Call<'_>) -> Answer {
     proposed(async move {
         let mut items = Items::default();
         let pairs: Vec<&[u8]> = split.shared.iter().map(Vec::as_slice).collect();
-        items.settings(&pairs);
+        shared::add_settings(&node, &mut items, &pairs);
         shared::propose(&raft, items).await?;
         if !split.own.is_empty() {
             let pairs: Vec<&[u8]> = split.own.iter().map(Vec::as_slice).collect();

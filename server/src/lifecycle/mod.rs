@@ -11,6 +11,7 @@ pub mod redis_aof;
 pub mod saves;
 mod start;
 pub mod tls;
+mod users;
 pub mod warnings;
 
 pub use start::node;

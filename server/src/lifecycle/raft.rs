@@ -22,10 +22,12 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use super::bind_error::advice;
-use crate::node::{Node, eviction};
+use super::users::Configured;
+use crate::node::{Node, eviction, sentinel};
 use crate::observe::elections::Election;
 use crate::route::groups::{Server, node_of};
 use crate::route::member::Member;
+use crate::route::peers;
 use crate::route::wake::timer;
 
 /// How often the leader asks the other members for the holders of locks.
@@ -125,6 +127,8 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
         databases: settings.databases(),
     };
     let listeners = bind(node, raft_port, &secret)?;
+    // Before the log is applied, which changes the users.
+    tokio::spawn(Configured::of(node).compare_when_caught_up(Arc::clone(node)));
     let here = Arc::new(Member::new(Arc::clone(node)));
     let raft = RaftNode::start(options, Arc::clone(applied), here).await?;
     node.replica.set_raft(Arc::clone(&raft));
@@ -263,7 +267,12 @@ fn bind_one(host: &str, port: u16) -> Result<TcpListener, StartError> {
 /// Hands leadership over, so that the process can end without an election.
 pub async fn hand_over_before_end(node: &Node) {
     let Some(groups) = node.groups.get() else { return };
+    let was_master = groups.home().leads();
     join_all(groups.replicas().iter().map(|raft| hand_over(node, raft))).await;
+    if was_master && sentinel::is_on(&node.settings) {
+        // Clients of Sentinel repeat the writes that the end of this node leaves unanswered.
+        peers::hold_writes(node).await;
+    }
 }
 
 async fn hand_over(node: &Node, raft: &RaftNode) {

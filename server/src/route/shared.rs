@@ -13,13 +13,43 @@ use crate::acl::User;
 use crate::node::Node;
 use crate::session::Kill;
 
+/// The setting that stands for the password of the user `default`.
+const REQUIREPASS: &[u8] = b"requirepass";
+
+/// Appends a change of shared settings. `pairs` holds names in lower case and values alternately.
+///
+/// Invariant: only changes of users decide who can log in. So a new `requirepass` is one, too.
+pub fn add_settings(node: &Node, items: &mut Items, pairs: &[&[u8]]) {
+    items.settings(pairs);
+    if let Some([_, password]) =
+        pairs.as_chunks::<2>().0.iter().find(|[name, _]| *name == REQUIREPASS)
+    {
+        add_user(items, &node.acl.default_with_password(password));
+    }
+}
+
+/// Appends a change of a user: its name and all its rules, with hashed passwords.
+pub fn add_user(items: &mut Items, user: &User) {
+    // `user name rule …`
+    let line = user.line();
+    items.user(&line.split(|byte| *byte == b' ').skip(1).collect::<Vec<_>>());
+}
+
 /// Applies settings on this node. `pairs` holds names and values alternately.
 ///
 /// # Errors
 /// As CONFIG SET.
 pub fn change_settings(node: &Node, pairs: &[&[u8]]) -> Result<(), CommandError> {
-    // The proposing node has checked that they may be changed.
-    commands::set(&node.config, pairs, Origin::Local).map(|_| ())
+    let (passwords, others): (Vec<[&[u8]; 2]>, Vec<_>) =
+        pairs.as_chunks::<2>().0.iter().partition(|[name, _]| *name == REQUIREPASS);
+    if passwords.is_empty() || !others.is_empty() {
+        // The proposing node has checked that they may be changed.
+        commands::set(&node.config, others.as_flattened(), Origin::Local)?;
+    }
+    if let Some([_, password]) = passwords.last() {
+        node.config.note_requirepass(password);
+    }
+    Ok(())
 }
 
 /// Replaces a user's rules by these. A name without rules removes the user.
@@ -38,6 +68,10 @@ pub fn change_user(node: &Node, name_and_rules: &[&[u8]]) -> Result<(), CommandE
         [name, rules @ ..] => {
             let rules: Vec<&[u8]> = std::iter::once(&b"reset"[..]).chain(rules.to_vec()).collect();
             let user = node.acl.set(name, &rules)?;
+            if user.is_default() && !user.has_password(&node.settings.requirepass()) {
+                // CONFIG GET must not show a password that does not work.
+                node.config.note_requirepass(b"");
+            }
             end_listeners(node, &user);
             Ok(())
         }
@@ -87,12 +121,4 @@ pub async fn propose(raft: &Arc<RaftNode>, items: Items) -> Result<(), CommandEr
         }
     }
     Ok(())
-}
-
-/// A user in the form that [`change_user`] takes: its name and all its rules, with hashed
-/// passwords.
-#[must_use]
-pub fn words_of(user: &User) -> Vec<Vec<u8>> {
-    // `user name rule …`
-    user.line().split(|byte| *byte == b' ').skip(1).map(<[u8]>::to_vec).collect()
 }

@@ -5,6 +5,7 @@
 
 mod backup;
 mod basics;
+mod client_mode;
 mod clock;
 mod disaster;
 mod disk;
@@ -23,6 +24,7 @@ mod progress;
 mod replicaof;
 mod reports;
 mod rolling;
+mod secrets;
 mod sentinel;
 mod sessions;
 mod snapshots;
