@@ -16,6 +16,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
 FROM alpine:3.22
 RUN apk add --no-cache ca-certificates valkey-cli \
     && ln -s valkey-cli /usr/bin/redis-cli \
+    && ln -s /usr/bin/entrypoint /usr/local/bin/holdfast-server \
     && addgroup -S -g 6379 holdfast \
     && adduser -S -D -H -u 6379 -G holdfast -h /data holdfast \
     && install -d -o holdfast -g holdfast -m 750 /data

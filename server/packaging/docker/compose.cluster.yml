@@ -15,7 +15,9 @@ x-member: &member
   environment:
     HOLDFAST_PASSWORD: ${HOLDFAST_PASSWORD:?set a password for the clients}
     HOLDFAST_RAFT_SECRET: ${HOLDFAST_RAFT_SECRET:?set a secret for the members}
-    HOLDFAST_ADMIN_TOKEN: ${HOLDFAST_ADMIN_TOKEN:?set a token for metrics and console}
+    HOLDFAST_ADMIN_TOKEN: ${HOLDFAST_ADMIN_TOKEN:?set a token for the console}
+    # For Prometheus. It can only read the metrics.
+    HOLDFAST_METRICS_TOKEN: ${HOLDFAST_METRICS_TOKEN:-}
     HOLDFAST_JOIN: a:6379 b:6379 c:6379
     # For redis-cli in the container.
     REDISCLI_AUTH: ${HOLDFAST_PASSWORD}
@@ -33,17 +35,17 @@ x-member: &member
 services:
   a:
     <<: *member
-    command: [--raft, "yes", --raft-announce, a, --admin-port, "9121"]
+    command: [--raft, "yes", --raft-client-mode, standalone, --raft-announce, a, --admin-port, "9121"]
     ports: ["127.0.0.1:7001:6379"]
     volumes: ["a:/data"]
   b:
     <<: *member
-    command: [--raft, "yes", --raft-announce, b, --admin-port, "9121"]
+    command: [--raft, "yes", --raft-client-mode, standalone, --raft-announce, b, --admin-port, "9121"]
     ports: ["127.0.0.1:7002:6379"]
     volumes: ["b:/data"]
   c:
     <<: *member
-    command: [--raft, "yes", --raft-announce, c, --admin-port, "9121"]
+    command: [--raft, "yes", --raft-client-mode, standalone, --raft-announce, c, --admin-port, "9121"]
     ports: ["127.0.0.1:7003:6379"]
     volumes: ["c:/data"]
 

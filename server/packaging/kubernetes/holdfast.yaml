@@ -1,7 +1,9 @@
 # A cluster of three members. Before the first `kubectl apply`, make the secret it reads:
 #
 #   kubectl create secret generic holdfast --from-literal=password=… --from-literal=raft-secret=… \
-#     --from-literal=admin-token=…
+#     --from-literal=admin-token=… --from-literal=metrics-token=…
+#
+# Give Prometheus the metrics-token. The admin-token can run every command.
 #
 # After it, found the cluster, once. The other members join by themselves:
 #
@@ -16,11 +18,13 @@ metadata:
 data:
   holdfast.conf: |
     port 6379
-    # For probes and Prometheus, which come from other machines. Metrics need the token.
+    # For probes and Prometheus, which come from other machines. Metrics need a token.
     admin-bind 0.0.0.0
     admin-port 9121
     raft yes
     raft-port 16379
+    # Clients reach any member through the service, so each says that it is one writable Redis.
+    raft-client-mode standalone
     # Below the container's limit: what is above it for snapshots and buffers.
     maxmemory 1536mb
 ---
@@ -137,6 +141,12 @@ spec:
                 secretKeyRef:
                   name: holdfast
                   key: admin-token
+            - name: HOLDFAST_METRICS_TOKEN
+              valueFrom:
+                secretKeyRef:
+                  name: holdfast
+                  key: metrics-token
+                  optional: true
             - name: HOLDFAST_JOIN
               value: >-
                 holdfast-0.holdfast-members:6379

@@ -4,6 +4,7 @@
 
 mod acl;
 mod admin_port;
+mod container;
 mod directories;
 mod eviction;
 mod expiry_storm;
@@ -30,4 +31,5 @@ mod runaway_scripts;
 mod streams;
 mod sync;
 mod tls;
+mod tls_openssl;
 mod tracking;
