@@ -365,6 +365,8 @@ settings! {
         raft_port: u16 = "raft-port",
         /// A follower that hears nothing from a leader for this long starts an election.
         raft_election_timeout_ms: u64 = "raft-election-timeout",
+        /// How long a command waits for the cluster, ms.
+        raft_wait_timeout_ms: u64 = "raft-wait-timeout",
         /// Bytes appended to the Raft log after which a new snapshot is made.
         raft_snapshot_log_size: u64 = "raft-snapshot-log-size",
         /// For how many microseconds a worker polls for the next entry of a series; 0 for never.

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use crate::context::Context;
-use crate::dump::packed::{pack, unpack};
+use crate::dump::packed::{Expiry, pack, unpack};
 use crate::effects::{Effects, EventClass};
 use crate::engine::Engine;
 use crate::error::CommandError;
@@ -24,8 +24,18 @@ pub struct Loan {
     pub db: DbIndex,
     /// The key.
     pub key: Bytes,
-    /// Its encoded record; empty if the key is absent, or has not been read yet.
+    /// Its encoded record, which is that of an absent key until the key has been read.
     pub record: Bytes,
+}
+
+impl Loan {
+    /// A key that has not been read yet, in a cluster that speaks this version of the protocol.
+    #[must_use]
+    pub fn of(db: DbIndex, key: &[u8], protocol: u8) -> Self {
+        let expiry = if protocol >= 2 { Expiry::Exact } else { Expiry::Remaining };
+        let record = pack(None, expiry, UnixMillis(0)).into();
+        Self { db, key: Bytes::copy_from_slice(key), record }
+    }
 }
 
 /// What one group does in a transaction.
@@ -133,7 +143,8 @@ fn records_of(loans: &[Loan], now: UnixMillis) -> Result<Vec<Option<Record>>, Co
 
 fn read(loan: &Loan, view: &mut View<'_>) -> Loan {
     view.select(loan.db);
-    Loan { record: pack(view.peek(&loan.key), view.now()).into(), ..loan.clone() }
+    let record = pack(view.peek(&loan.key), Expiry::of(&loan.record), view.now());
+    Loan { record: record.into(), ..loan.clone() }
 }
 
 fn store(loan: &Loan, record: Option<Record>, view: &mut View<'_>, effects: &mut Effects) {

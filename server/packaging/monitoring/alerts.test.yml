@@ -38,3 +38,17 @@ tests:
             exp_annotations:
               summary: a uses 95% of maxmemory
               description: Above maxmemory a cluster refuses commands that need memory. Nothing is evicted there.
+  - interval: 1m
+    input_series:
+      - series: holdfast_raft_clock_offset_seconds{instance="a"}
+        values: -39x3
+      - series: holdfast_raft_clock_offset_seconds{instance="b"}
+        values: 0.2x3
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: HoldfastClockOffset
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: The cluster's clock is 39 s from the wall clock of a
+              description: If only this node says so, set its clock. If all do, EXPIREAT and stream ids are off by as much, until the cluster's clock has slewed, at 1.8 s per hour.

@@ -63,6 +63,14 @@ groups:
           summary: "{{ $labels.instance }} knows of no leader"
           description: Its clients get CLUSTERDOWN. Bring back a majority of the members.
 
+      - alert: HoldfastClockOffset
+        expr: abs(holdfast_raft_clock_offset_seconds) > 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster's clock is {{ $value }} s from the wall clock of {{ $labels.instance }}"
+          description: If only this node says so, set its clock. If all do, EXPIREAT and stream ids are off by as much, until the cluster's clock has slewed, at 1.8 s per hour.
+
       - alert: HoldfastGroupDown
         expr: holdfast_raft_group_has_quorum == 0
         for: 10s

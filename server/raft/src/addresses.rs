@@ -10,13 +10,12 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 
-use super::cluster::expect;
 use super::identity::Identity;
 use super::node::RaftNode;
 use super::notices::warn;
 use super::transport::frame::{Connection, open_socket};
 use super::transport::handshake::{Hello, Purpose};
-use super::transport::message as msg;
+use super::transport::message::{self as msg, expect};
 use super::types::{Member, NodeId};
 use super::wire;
 
@@ -28,6 +27,12 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The address's host, if it is an IP address and not a name.
 fn ip_of(addr: &str) -> Option<IpAddr> {
     addr.rsplit_once(':')?.0.trim_matches(['[', ']']).parse().ok()
+}
+
+/// Whether only this machine can be reached at `host:port`.
+#[must_use]
+pub fn is_loopback(addr: &str) -> bool {
+    ip_of(addr).is_some_and(|ip| ip.is_loopback()) || addr.starts_with("localhost:")
 }
 
 impl RaftNode {
@@ -50,7 +55,9 @@ impl RaftNode {
             return;
         };
         let known = &other.member.raft_addr;
-        if ip_of(known).is_some_and(|known| known != ip) {
+        // A relay connects in the name of another node.
+        let is_relay = status.members.iter().any(|of| ip_of(&of.member.raft_addr) == Some(ip));
+        if ip_of(known).is_some() && !is_relay {
             warn(format!(
                 "node {id} connects from {ip}, but the members look for it at {known} and do not \
                  reach it: {}",

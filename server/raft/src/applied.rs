@@ -1,9 +1,7 @@
 //! How far this node has applied the Raft log, and the time of the log.
 //!
-//! Time in a cluster comes from the entries: the leader stamps each with its clock, and applying an
-//! entry sets the time to its stamp unless that is earlier. A new leader's clock continues from the
-//! last stamp it knows, advances by elapsed time and slews toward wall time by at most 500 ppm. An
-//! election can therefore lengthen a TTL, but never shorten one.
+//! The leader stamps each entry with the cluster's clock ([`super::clock`]). Applying an entry sets the
+//! log's time to its stamp, unless that is earlier.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
@@ -14,12 +12,10 @@ use holdfast_engine::time::UnixMillis;
 use tokio::sync::{oneshot, watch};
 
 use super::across::ledger::Ledger;
+use super::clock::Clock;
 use super::feed::Feed;
-use super::types::{LogId, StoredMembership};
+use super::types::{Leader, LogId, StoredMembership};
 use super::versions::OURS;
-
-/// Maximum slew of the leader's clock toward wall time: 1/2000, that is 500 ppm.
-const SLEW_PARTS: i64 = 2_000;
 
 /// The state that an applied entry changes, besides the data.
 #[derive(Debug, Clone, Default)]
@@ -37,20 +33,13 @@ pub struct Position {
     pub(crate) protocol: u8,
 }
 
-#[derive(Debug, Default)]
-struct Running {
-    /// Log time in microseconds at `read_us` of the monotonic clock.
-    log_us: i64,
-    read_us: u64,
-}
-
 /// The applied state. The state machine writes it; everything else reads it.
 #[derive(Debug)]
 pub struct Applied {
     now_ms: AtomicI64,
     index: AtomicU64,
-    leads: AtomicBool,
-    running: Mutex<Running>,
+    /// This replica's copy of the cluster's clock.
+    pub clock: Clock,
     position: Mutex<Position>,
     /// Readers that wait for an index to be applied.
     awaited: Mutex<BTreeMap<u64, Vec<oneshot::Sender<()>>>>,
@@ -77,8 +66,7 @@ impl Default for Applied {
         Self {
             now_ms: AtomicI64::default(),
             index: AtomicU64::default(),
-            leads: AtomicBool::default(),
-            running: Mutex::default(),
+            clock: Clock::default(),
             position: Mutex::default(),
             awaited: Mutex::default(),
             delivered: watch::Sender::new(0),
@@ -135,6 +123,11 @@ impl Applied {
         locked(&self.position).clone()
     }
 
+    /// The leader that has made the last applied entry.
+    pub(crate) fn last_leader(&self) -> Option<Leader> {
+        locked(&self.position).last.map(|last| last.leader_id)
+    }
+
     /// The sequence number and the id of the next new member.
     pub(crate) fn numbers(&self) -> (u64, u64) {
         let position = locked(&self.position);
@@ -144,12 +137,12 @@ impl Applied {
     /// Changes the position and publishes the new time and index.
     pub(crate) fn move_on<T>(&self, monotonic_us: u64, work: impl FnOnce(&mut Position) -> T) -> T {
         let mut position = locked(&self.position);
-        let before_ms = position.now_ms;
+        let before = (position.now_ms, position.sequence);
         let done = work(&mut position);
-        if position.now_ms != before_ms && !self.leads.load(Relaxed) {
-            let mut running = locked(&self.running);
-            running.log_us = position.now_ms.saturating_mul(1000);
-            running.read_us = monotonic_us;
+        // Otherwise the entry has no stamp, or has done nothing by it.
+        if let Some(last) = position.last.filter(|_| (position.now_ms, position.sequence) != before)
+        {
+            self.clock.note_entry(last.leader_id, UnixMillis(position.now_ms), monotonic_us);
         }
         self.now_ms.store(position.now_ms, Release);
         self.raise_protocol(position.protocol);
@@ -239,63 +232,11 @@ impl Applied {
         const RECENT_ENTRIES: u64 = 1000;
         self.next_index() < self.asked_at.load(Relaxed) + RECENT_ENTRIES
     }
-
-    /// Sets whether this node leads. A leader's clock advances by itself; a follower's follows the
-    /// stamps.
-    pub(crate) fn set_leads(&self, leads: bool) {
-        self.leads.store(leads, Relaxed);
-    }
-
-    /// The time of the leader's clock, which is never before the last applied stamp.
-    #[must_use]
-    pub fn clock(&self, monotonic_us: u64, wall_ms: i64) -> UnixMillis {
-        let applied_ms = self.now_ms.load(Acquire);
-        let mut running = locked(&self.running);
-        if applied_ms == 0 && running.log_us == 0 {
-            // This is the first entry of a new cluster: its time starts at wall time.
-            running.log_us = wall_ms.saturating_mul(1000);
-            running.read_us = monotonic_us;
-        }
-        let elapsed = monotonic_us.saturating_sub(running.read_us) as i64;
-        let offset = wall_ms.saturating_mul(1000).saturating_sub(running.log_us + elapsed);
-        let most = elapsed / SLEW_PARTS;
-        running.log_us += elapsed + offset.clamp(-most, most);
-        running.read_us = running.read_us.max(monotonic_us);
-        running.log_us = running.log_us.max(applied_ms.saturating_mul(1000));
-        UnixMillis(running.log_us / 1000)
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn stamp(applied: &Applied, monotonic_us: u64, now_ms: i64) {
-        applied.move_on(monotonic_us, |position| position.now_ms = now_ms);
-    }
-
-    #[test]
-    fn a_new_leaders_clock_goes_on_from_the_last_stamp() {
-        let applied = Applied::default();
-        stamp(&applied, 5_000_000, 1_000_000);
-        // Wall time is an hour ahead, which must not shorten any TTL.
-        applied.set_leads(true);
-        let now = applied.clock(5_300_000, 1_000_000 + 3_600_000);
-        assert!((1_000_300..=1_000_301).contains(&now.0), "{now:?}");
-        let later = applied.clock(15_300_000, 1_000_000 + 3_600_000);
-        assert!((1_010_300..=1_010_306).contains(&later.0), "{later:?}");
-    }
-
-    #[test]
-    fn applying_its_own_stamps_does_not_set_a_leader_back() {
-        let applied = Applied::default();
-        stamp(&applied, 0, 1_000);
-        applied.set_leads(true);
-        let before = applied.clock(10_000, 1_010);
-        stamp(&applied, 30_000, before.0);
-        let after = applied.clock(30_000, 1_030);
-        assert_eq!(after.0, before.0 + 20);
-    }
 
     fn apply(applied: &Applied, index: u64) {
         let leader_id = crate::types::Leader { term: 1, node_id: 1 };
@@ -321,14 +262,5 @@ mod tests {
         assert!(!second.is_finished());
         apply(&applied, 7);
         second.await.expect("reached");
-    }
-
-    #[test]
-    fn a_step_of_the_wall_clock_turns_nothing_back() {
-        let applied = Applied::default();
-        let first = applied.clock(1_000_000, 50_000_000);
-        assert_eq!(first.0, 50_000_000);
-        let second = applied.clock(2_000_000, 1);
-        assert!(second >= first && second.0 >= 50_000_999, "{second:?}");
     }
 }

@@ -303,9 +303,9 @@ impl Items {
         Self { bytes, count, ..Self::default() }
     }
 
-    /// The term in which the proposals may run; `None` for any.
-    pub(super) fn term(&self) -> Option<u64> {
-        self.ticket.map(|ticket| ticket.term)
+    /// The ticket that the proposals share, if they have one.
+    pub(super) fn ticket(&self) -> Option<Ticket> {
+        self.ticket
     }
 
     /// Sets the ticket that the proposals share.
@@ -389,6 +389,11 @@ pub fn encode<'a>(header: Header, items: impl Iterator<Item = &'a Items> + Clone
 #[must_use]
 pub fn protocol_of(entry: &[u8]) -> Option<u8> {
     entry.first().copied()
+}
+
+/// The seed of an entry; `None` if its header is cut.
+pub(crate) fn seed_of(entry: &[u8]) -> Option<u64> {
+    Decoder::new(entry).ok().map(|(header, _)| header.seed)
 }
 
 /// One proposal, read from an entry.

@@ -1,38 +1,25 @@
-//! Operators' commands: found or join a cluster, hand over leadership, show its status. For changes
-//! of the members see `members`.
+//! Operators' commands: found a cluster, and show its status. For changes of the members see `members`
+//! and `joining`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_engine::time::UnixMillis;
-use holdfast_store::files;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{RaftMetrics, ServerState};
-use tokio::time::Instant;
 
 use super::contacts::{Lag, Own};
 use super::disaster::new_cluster_id;
 use super::held::Held;
 use super::identity::Identity;
 use super::node::{RaftNode, Running};
-use super::transport::frame::{Connection, open_socket};
-use super::transport::handshake::{Hello, Purpose};
-use super::transport::message as msg;
 use super::types::{Member, NodeId, TypeConfig};
-use super::wire::{self, Malformed, Reader};
 
-/// Maximum time that a joining node waits until it has caught up. The leader continues after that.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3600);
-/// A joining node that hears nothing from the leader for this long gives up.
-const LEADER_SILENCE_MAX: Duration = Duration::from_secs(15);
-/// How often a joining node checks these limits.
-const JOINING_LOOK: Duration = Duration::from_millis(500);
-/// Maximum time until a new leader has taken over.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Maximum time until the founder of a cluster leads it.
+const FOUNDING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A member, as this node sees it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,6 +36,8 @@ pub struct MemberStatus {
     pub own: Own,
     /// Milliseconds since the leader last heard from it; `None` if this node does not know.
     pub silent_ms: Option<u64>,
+    /// The node through which this one reaches it, if their direct link has failed.
+    pub relay: Option<NodeId>,
     /// Whether it has been silent for too long and counts as lost.
     pub is_lost: bool,
 }
@@ -62,25 +51,6 @@ impl Running {
     /// Of a snapshot that this node is receiving: the bytes it has, and all. 0 without one.
     pub(super) fn receives(&self) -> (u64, u64) {
         (self.received.0.load(Relaxed), self.received.1.load(Relaxed))
-    }
-
-    /// What a member lacks of this leader's log. `None` on other nodes.
-    pub(super) fn lag_of(&self, id: NodeId, seen: &RaftMetrics<TypeConfig>) -> Option<Lag> {
-        if seen.state != ServerState::Leader {
-            return None;
-        }
-        if id == self.id {
-            return Some(Lag::default());
-        }
-        let matched = seen.replication.as_ref()?.get(&id)?.as_ref().map(|at| at.index);
-        // The first entry has the index 0.
-        let entries = match (seen.last_log_index, matched) {
-            (None, _) => 0,
-            (Some(last), None) => last + 1,
-            (Some(last), Some(matched)) => last.saturating_sub(matched),
-        };
-        let bytes = if entries == 0 { 0 } else { self.log.len_after(matched.unwrap_or(0)) };
-        Some(Lag { entries, bytes })
     }
 
     /// Writes a snapshot of all that is applied, and purges the log up to it.
@@ -128,6 +98,8 @@ pub struct Status {
     pub log: (usize, usize),
     /// The version of the protocol between members that new entries have.
     pub protocol: u8,
+    /// The cluster's clock less this node's wall clock.
+    pub clock_offset_ms: i64,
     /// The members.
     pub members: Vec<MemberStatus>,
     /// Whether there is a leader that reaches a majority now.
@@ -143,6 +115,36 @@ pub(super) fn refused(text: impl Into<String>) -> String {
 }
 
 impl RaftNode {
+    /// Whether a member may have forgotten what it has acknowledged, see [`super::rollback`].
+    fn is_in_doubt(&self, id: NodeId) -> bool {
+        self.reach.vitals(id, |vitals| vitals.is_in_doubt) == Some(true)
+    }
+
+    /// What a member lacks of this leader's log. `None` on other nodes.
+    pub(super) fn lag_of(
+        &self,
+        running: &Running,
+        id: NodeId,
+        seen: &RaftMetrics<TypeConfig>,
+    ) -> Option<Lag> {
+        if seen.state != ServerState::Leader {
+            return None;
+        }
+        if id == running.id {
+            return Some(Lag::default());
+        }
+        let matched = seen.replication.as_ref()?.get(&id)?.filter(|_| !self.is_in_doubt(id));
+        let matched = matched.map(|at| at.index);
+        // The first entry has the index 0.
+        let entries = match (seen.last_log_index, matched) {
+            (None, _) => 0,
+            (Some(last), None) => last + 1,
+            (Some(last), Some(matched)) => last.saturating_sub(matched),
+        };
+        let bytes = if entries == 0 { 0 } else { running.log.len_after(matched.unwrap_or(0)) };
+        Some(Lag { entries, bytes })
+    }
+
     /// What this node knows of the cluster.
     #[must_use]
     pub fn status(&self) -> Status {
@@ -157,7 +159,7 @@ impl RaftNode {
         let voters: BTreeSet<NodeId> = membership.voter_ids().collect();
         let members = membership.nodes().map(|(id, member)| {
             let report = self.contacts().report(*id);
-            let lag = running.lag_of(*id, &seen).or(report.as_ref().map(|report| report.lag));
+            let lag = self.lag_of(running, *id, &seen).or(report.as_ref().map(|report| report.lag));
             let own = match *id == running.id {
                 true => self.own(),
                 false => report.map(|report| report.own).unwrap_or_default(),
@@ -170,8 +172,8 @@ impl RaftNode {
             let voter = voters.contains(id);
             let is_lost = silent >= Some(self.lost_after())
                 && !self.contacts().has_news_within(*id, self.lost_after());
-            let member = member.clone();
-            MemberStatus { id: *id, member, voter, lag, own, silent_ms, is_lost }
+            let (member, relay) = (member.clone(), self.reach.relay_to(*id));
+            MemberStatus { id: *id, member, voter, lag, own, silent_ms, relay, is_lost }
         });
         Status {
             role: match seen.state {
@@ -192,6 +194,7 @@ impl RaftNode {
             snapshot_index: seen.snapshot.map_or(0, |id| id.index),
             log: running.log.sizes(),
             protocol: self.applied().protocol(),
+            clock_offset_ms: self.clock_offset_ms(),
             members: members.collect(),
             quorum,
             held: running.hold.get(),
@@ -222,7 +225,8 @@ impl RaftNode {
         let Some(running) = self.running() else { return 0 };
         let metrics = running.raft.metrics();
         let seen = metrics.borrow_watched();
-        let others = seen.replication.iter().flatten().filter(|(id, _)| **id != running.id);
+        let others = seen.replication.iter().flatten();
+        let others = others.filter(|(id, _)| **id != running.id && !self.is_in_doubt(**id));
         others.filter(|(_, at)| at.as_ref().is_some_and(|at| at.index >= index)).count()
     }
 
@@ -230,7 +234,9 @@ impl RaftNode {
         if !self.options.announce.is_empty() {
             return self.options.announce.clone();
         }
-        local.rsplit_once(':').map_or("127.0.0.1", |(host, _)| host).to_owned()
+        // The address of a Unix socket is a path.
+        let host = local.rsplit_once(':').map(|(host, _)| host).filter(|host| !host.contains('/'));
+        host.filter(|host| !host.is_empty()).unwrap_or("127.0.0.1").to_owned()
     }
 
     pub(super) fn member_at(&self, local: &str) -> Member {
@@ -274,8 +280,9 @@ impl RaftNode {
             self.run(&identity).await.map_err(|error| refused(error.to_string()))?;
             let Some(running) = self.running() else { return Err(refused("Raft did not start")) };
             let members = BTreeMap::from([(identity.id, member)]);
+            self.pulses.note_ballot();
             running.raft.initialize(members).await.map_err(|error| refused(error.to_string()))?;
-            self.wait_for_leader(HAND_OVER_TIMEOUT).await;
+            self.wait_for_leader(FOUNDING_TIMEOUT).await;
             if holds_data {
                 // No entry contains the earlier data, so other members must get it by a snapshot.
                 running.snapshot_now().await.map_err(refused)?;
@@ -287,172 +294,11 @@ impl RaftNode {
         })
     }
 
-    /// RAFT.CLUSTER JOIN: becomes a voter of the cluster whose leader listens at `leader_raft`.
-    ///
-    /// # Errors
-    /// A text for the operator.
-    pub fn join<'a>(
-        self: &'a Arc<Self>,
-        leader_raft: &'a str,
-    ) -> BoxFuture<'a, Result<NodeId, String>> {
-        Box::pin(async move {
-            let _founding = self.founding.lock().await;
-            let dir = &self.options.dir;
-            let known = Identity::load(dir).map_err(|error| refused(error.to_string()))?;
-            if known.as_ref().is_some_and(|known| known.member) {
-                return Err(refused("this node belongs to a cluster already"));
-            }
-            let failed =
-                |error: io::Error| refused(format!("joining by {leader_raft} failed: {error}"));
-            let known_id = known.as_ref().map_or(0, |known| known.id);
-            let cluster = known.as_ref().map_or(0, |known| known.cluster);
-            let (purpose, versions) = (Purpose::Join, self.versions());
-            let hello = Hello { purpose, cluster, group: 0, from: known_id, to: 0, versions };
-            let encryption = &self.options.encryption;
-            let opened = open_socket(leader_raft, &hello, self.secret(), encryption).await;
-            let (socket, version) = opened.map_err(failed)?;
-            let local = socket.local_addr().map(|addr| addr.to_string()).unwrap_or_default();
-            let member = self.member_at(&local);
-            let mut connection = Connection::new(socket, version);
-            let asked = connection.ask(msg::JOIN, |out| {
-                wire::put_u64(out, known_id);
-                wire::put_bytes(out, member.raft_addr.as_bytes());
-                wire::put_bytes(out, member.client_addr.as_bytes());
-                wire::put_u64(out, self.surroundings.wall_ms() as u64);
-            });
-            let welcome = expect(asked.await, msg::WELCOME).map_err(failed)?;
-            let mut from = Reader::new(&welcome);
-            let read = |from: &mut Reader<'_>| -> Result<_, Malformed> {
-                let numbers = (from.u64("cluster")?, from.u64("id")?, from.u64("seed")?);
-                Ok((numbers, from.u32("databases")?))
-            };
-            let ((cluster, id, seed), databases) =
-                read(&mut from).map_err(|error| failed(error.into()))?;
-            if databases != self.options.databases {
-                return Err(refused(format!(
-                    "the cluster has {databases} databases and this node {}: set 'databases'",
-                    self.options.databases
-                )));
-            }
-            if seed != self.options.seed {
-                let identity = self.options.dir.join("seed");
-                files::create_dir(dir).map_err(failed)?;
-                files::create(&identity)
-                    .and_then(|mut file| writeln!(file, "{seed}"))
-                    .map_err(failed)?;
-                return Err(refused(
-                    "this node has taken over the cluster's hash seed: restart it and let it join again",
-                ));
-            }
-            let mut identity = Identity {
-                cluster,
-                id,
-                seed,
-                databases,
-                member: false,
-                raft_addr: member.raft_addr,
-                client_addr: member.client_addr,
-            };
-            identity.save(dir).map_err(failed)?;
-            if self.running().is_none() {
-                self.run(&identity).await.map_err(|error| refused(error.to_string()))?;
-            }
-            connection.writer.send(msg::READY, |_| {}).await.map_err(failed)?;
-            let began = Instant::now();
-            let answer = loop {
-                if let Ok(answer) =
-                    tokio::time::timeout(JOINING_LOOK, connection.reader.next()).await
-                {
-                    break answer;
-                }
-                if self.contacts().leader_silent_for(began) > LEADER_SILENCE_MAX {
-                    return Err(refused(format!(
-                        "the leader at {leader_raft} does not answer any more: join again when there is \
-                     one"
-                    )));
-                }
-                if began.elapsed() > CATCH_UP_TIMEOUT {
-                    return Err(refused("still catching up; the leader goes on with it"));
-                }
-            };
-            let answer =
-                answer.and_then(|frame| frame.ok_or_else(|| io::ErrorKind::UnexpectedEof.into()));
-            expect(answer, msg::PROMOTED).map_err(failed)?;
-            identity.member = true;
-            identity.save(dir).map_err(failed)?;
-            tracing::info!("joined the cluster {cluster:016x} as node {id}");
-            Ok(id)
-        })
-    }
-
     pub(super) fn leading(&self) -> Result<&Running, String> {
         let running = self.running().ok_or_else(|| refused("this node belongs to no cluster"))?;
         if !self.leads() {
             return Err(refused("this node does not lead the cluster"));
         }
         Ok(running)
-    }
-
-    /// RAFT.TRANSFER_LEADER: hands leadership to `to`, or to the voter with most of the log.
-    ///
-    /// # Errors
-    /// A text for the operator.
-    pub fn hand_over<'a>(&'a self, to: Option<NodeId>) -> BoxFuture<'a, Result<NodeId, String>> {
-        Box::pin(async move {
-            let running = self.leading()?;
-            let target = {
-                let metrics = running.raft.metrics();
-                let seen = metrics.borrow_watched();
-                let voters: BTreeSet<NodeId> =
-                    seen.membership_config.membership().voter_ids().collect();
-                let others = seen.replication.iter().flatten();
-                let best = others
-                    .filter(|(id, _)| **id != running.id && voters.contains(id))
-                    .max_by_key(|(_, at)| at.as_ref().map_or(0, |at| at.index + 1))
-                    .map(|(id, _)| *id);
-                match to {
-                    Some(id) if id == running.id => {
-                        return Err(refused("this node leads already"));
-                    }
-                    Some(id) if !voters.contains(&id) => {
-                        return Err(refused(format!("node {id} is no voter of this cluster")));
-                    }
-                    Some(id) => id,
-                    None => best.ok_or_else(|| refused("there is no other voter"))?,
-                }
-            };
-            self.rest.note_hand_over(self.term());
-            let triggered = running.raft.trigger().transfer_leader(target).await;
-            triggered.map_err(|error| refused(error.to_string()))?;
-            let mut metrics = running.raft.metrics();
-            // Another voter may be faster than the target. Only an operator who has named one minds.
-            let is_wanted = |id: NodeId| id == target || (to.is_none() && id != running.id);
-            let moved = async {
-                loop {
-                    let leader = metrics.borrow_watched().current_leader;
-                    if let Some(id) = leader.filter(|id| is_wanted(*id)) {
-                        return Some(id);
-                    }
-                    metrics.changed().await.ok()?;
-                }
-            };
-            match tokio::time::timeout(HAND_OVER_TIMEOUT, moved).await {
-                Ok(Some(id)) => Ok(id),
-                _ => Err(refused(format!("node {target} has not taken over in time"))),
-            }
-        })
-    }
-}
-
-pub(super) fn expect(
-    answer: io::Result<(u8, bytes::BytesMut)>,
-    kind: u8,
-) -> io::Result<bytes::BytesMut> {
-    match answer? {
-        (got, bytes) if got == kind => Ok(bytes),
-        (msg::FAILED, bytes) => Err(io::Error::other(String::from_utf8_lossy(&bytes).into_owned())),
-        (got, _) => {
-            Err(io::Error::new(io::ErrorKind::InvalidData, format!("an answer of kind {got}")))
-        }
     }
 }

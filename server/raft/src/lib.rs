@@ -4,9 +4,10 @@
 //! many connections go into one log entry, which Raft replicates and every node applies.
 
 mod across;
-mod addresses;
+pub mod addresses;
 pub mod applied;
 pub mod batch;
+pub mod clock;
 pub mod cluster;
 mod confirmations;
 pub mod contacts;
@@ -15,9 +16,10 @@ pub mod disaster;
 pub mod feed;
 pub mod forward;
 pub mod groups;
-mod heartbeats;
 pub mod held;
 pub mod identity;
+mod joining;
+mod leadership;
 pub mod log;
 mod members;
 pub mod node;
@@ -29,8 +31,9 @@ mod pace;
 pub mod peers;
 pub mod polling;
 mod proposer;
+mod reach;
 mod reader;
-mod rest;
+mod rollback;
 mod shared;
 #[cfg(test)]
 mod sim;

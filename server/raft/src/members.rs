@@ -1,49 +1,34 @@
-//! Changes of the members, which only the leader makes: it admits new members and removes others.
+//! Changes of the members, which only the leader makes. New members come through `joining`.
 //!
 //! Invariant: a change is proposed only while a majority of the voters before it and a majority of
 //! the voters after it answer. A change takes effect as soon as it is in the log. If no majority
 //! can agree on it, every write stops until the silent members are back.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use holdfast_engine::Reply;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use tokio::time::Instant;
 
-use super::batch::Items;
-use super::cluster::{expect, refused};
+use super::cluster::refused;
 use super::node::{RaftNode, Running};
-use super::outcome::{Outcome, Refusal};
 use super::tasks;
-use super::transport::frame::Connection;
-use super::transport::message as msg;
 use super::types::{Member, NodeId, TypeConfig};
-use super::wire::{self, Reader};
 
 /// Members have this long to acknowledge a heartbeat before a change counts them as silent.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// A change is answered within this time, which is shorter than a follower waits for the leader.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Delay before retrying a change while another one is in progress.
-const CHANGE_RETRY: Duration = Duration::from_millis(100);
-/// The leader gives up on a joining node that answers nothing for this long.
-const JOINING_SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Maximum time that a joining node waits for a snapshot that covers a skipped entry.
-const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(30);
-/// How often these limits are checked.
-const JOINING_LOOK: Duration = Duration::from_millis(200);
-/// Maximum difference between the clocks of the leader and of a joining node.
-const CLOCK_OFFSET_MAX_MS: i64 = 10_000;
+pub(super) const CHANGE_RETRY: Duration = Duration::from_millis(100);
 
 const UNDER_WAY: &str = "another change of members is under way: try again in a moment";
 
-const NOT_LEADER: &str = "this node does not lead the cluster any longer";
+pub(super) const NOT_LEADER: &str = "this node does not lead the cluster any longer";
 
 /// A change of the members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,7 +113,7 @@ impl Running {
     }
 
     /// Members that have acknowledged a heartbeat sent since `began`.
-    fn answered_since(&self, began: Instant) -> BTreeSet<NodeId> {
+    pub(super) fn answered_since(&self, began: Instant) -> BTreeSet<NodeId> {
         let metrics = self.raft.metrics();
         let seen = metrics.borrow_watched();
         let heartbeats = seen.heartbeat.iter().flatten();
@@ -139,14 +124,18 @@ impl Running {
         answered.map(|(id, _)| *id).chain([self.id]).collect()
     }
 
-    /// The members that answer within [`PROBE_TIMEOUT`]. Returns early once they are `enough`.
-    async fn answering(&self, enough: impl Fn(&BTreeSet<NodeId>) -> bool) -> BTreeSet<NodeId> {
+    /// The members that answer within `limit`. Returns early once they are `enough`.
+    async fn answering(
+        &self,
+        limit: Duration,
+        enough: impl Fn(&BTreeSet<NodeId>) -> bool,
+    ) -> BTreeSet<NodeId> {
         let began = Instant::now();
         let mut metrics = self.raft.metrics();
         let look = async {
             while !enough(&self.answered_since(began)) && metrics.changed().await.is_ok() {}
         };
-        let _ = tokio::time::timeout(PROBE_TIMEOUT, look).await;
+        let _ = tokio::time::timeout(limit, look).await;
         self.answered_since(began)
     }
 }
@@ -253,8 +242,9 @@ impl RaftNode {
         let objects = |answering: &BTreeSet<NodeId>| {
             objection(&voters, &after, &(answering | heard_of), &members)
         };
-        self.rest.note_use();
-        let answering = running.answering(|answering| objects(answering).is_none()).await;
+        self.pulses.note_use();
+        let limit = PROBE_TIMEOUT + self.term_start_time();
+        let answering = running.answering(limit, |answering| objects(answering).is_none()).await;
         if let Some(text) = objects(&answering) {
             return Err(refused(text));
         }
@@ -283,61 +273,6 @@ impl RaftNode {
             ))),
         }
     }
-
-    /// Returns once it is pointless to wait for a joining node any longer, and says why.
-    async fn is_lost_while_joining(&self, running: &Running, id: NodeId, at: &Member) -> String {
-        let began = Instant::now();
-        loop {
-            tokio::time::sleep(JOINING_LOOK).await;
-            if !self.leads() {
-                return NOT_LEADER.to_owned();
-            }
-            if !self.has_quorum() {
-                return "no majority answers the leader any more".to_owned();
-            }
-            let since = Instant::now().checked_sub(JOINING_SILENCE_MAX).unwrap_or(began);
-            if since > began && !running.answered_since(since).contains(&id) {
-                return format!(
-                    "the leader has had no answer from this node for {} s; it looks for it at {}. Is \
-                     that address right (raft-announce, raft-port), and open to the leader?",
-                    JOINING_SILENCE_MAX.as_secs(),
-                    at.raft_addr
-                );
-            }
-        }
-    }
-
-    /// Adds a learner, and waits until it has nearly all of the log.
-    async fn add_learner(&self, running: &Running, id: NodeId, at: &Member) -> Result<(), String> {
-        let began = Instant::now();
-        let until = began + CHANGE_TIMEOUT;
-        loop {
-            let joined = async {
-                let added = running.raft.add_learner(id, at.clone(), true).await;
-                // openraft counts a short log as nearly replicated before anything has arrived.
-                while added.is_ok() && !running.answered_since(began).contains(&id) {
-                    tokio::time::sleep(JOINING_LOOK).await;
-                }
-                added
-            };
-            let added = tokio::select! {
-                biased;
-                added = joined => added,
-                why = self.is_lost_while_joining(running, id, at) => {
-                    // Otherwise it would count as a member that is down.
-                    let _ = self.change(Change::Remove(id)).await;
-                    return Err(refused(why));
-                }
-            };
-            match added {
-                Ok(_) => return Ok(()),
-                Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
-                    ChangeMembershipError::InProgress(_),
-                ))) if Instant::now() < until => tokio::time::sleep(CHANGE_RETRY).await,
-                Err(error) => return Err(refused(told(&error))),
-            }
-        }
-    }
 }
 
 type ChangeError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
@@ -346,105 +281,6 @@ pub(super) fn told(error: &ChangeError) -> String {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => NOT_LEADER.to_owned(),
         other => other.to_string(),
-    }
-}
-
-/// Why a joining node's clock is too far from the leader's; `None` if it is not. If such a node
-/// led, the time of the log would drift toward its clock.
-fn clocks_differ(ours_ms: i64, theirs_ms: i64) -> Option<String> {
-    let off_ms = theirs_ms.saturating_sub(ours_ms);
-    (off_ms.saturating_abs() > CLOCK_OFFSET_MAX_MS).then(|| {
-        let (by_s, way) =
-            (off_ms.unsigned_abs() / 1000, if off_ms > 0 { "ahead of" } else { "behind" });
-        format!(
-            "this node's clock is {by_s} s {way} the leader's, and {} s at most are allowed: set \
-             both (NTP), then join again",
-            CLOCK_OFFSET_MAX_MS / 1000
-        )
-    })
-}
-
-/// Handles, on the leader, a node that asks to join, or a member that has moved.
-pub(super) async fn admit(node: &Arc<RaftNode>, mut connection: Connection) -> io::Result<()> {
-    let Some((kind @ (msg::JOIN | msg::MOVED), bytes)) = connection.reader.next().await? else {
-        return Err(io::ErrorKind::InvalidData.into());
-    };
-    let mut from = Reader::new(&bytes);
-    let known = from.u64("id")?;
-    let member = Member { raft_addr: from.text("address")?, client_addr: from.text("address")? };
-    let wall_ms = from.u64("clock")? as i64;
-    let admitted = match clocks_differ(node.surroundings.wall_ms(), wall_ms) {
-        _ if kind == msg::MOVED => node.has_moved(known, member).await,
-        Some(text) => Err(refused(text)),
-        None => admit_member(node, &mut connection, known, member).await,
-    };
-    match admitted {
-        Ok(()) => connection.writer.send(msg::PROMOTED, |_| {}).await,
-        Err(text) => {
-            match kind {
-                msg::MOVED => tracing::warn!("node {known} could not change its address: {text}"),
-                _ => tracing::warn!("a node could not join: {text}"),
-            }
-            let text = text.strip_prefix("ERR ").unwrap_or(&text);
-            connection.writer.send(msg::FAILED, |out| out.extend_from_slice(text.as_bytes())).await
-        }
-    }
-}
-
-async fn admit_member(
-    node: &Arc<RaftNode>,
-    connection: &mut Connection,
-    known: NodeId,
-    member: Member,
-) -> Result<(), String> {
-    let running = node.leading()?;
-    let status = node.status();
-    if let Some(other) = status.members.iter().find(|other| {
-        other.id != known
-            && (other.member.raft_addr == member.raft_addr
-                || other.member.client_addr == member.client_addr)
-    }) {
-        return Err(refused(format!(
-            "node {} is at {} already; if it is gone for good, remove it first: RAFT.NODE REMOVE {}",
-            other.id, other.member.client_addr, other.id
-        )));
-    }
-    // A skipped entry stays in the log until a snapshot covers it. It would end the process of a
-    // new node, which reads it before the entry that skips it.
-    let until = Instant::now() + SNAPSHOT_PATIENCE;
-    while running.hold.snapshot_wanted() > 0 && Instant::now() < until {
-        tokio::time::sleep(JOINING_LOOK).await;
-    }
-    let id = if known == 0 { new_id(node).await? } else { known };
-    let talk = async {
-        let asked = connection.ask(msg::WELCOME, |out| {
-            wire::put_u64(out, running.cluster);
-            wire::put_u64(out, id);
-            wire::put_u64(out, node.options().seed);
-            wire::put_u32(out, node.options().databases);
-        });
-        expect(asked.await, msg::READY)
-    };
-    let talked = tokio::time::timeout(JOINING_SILENCE_MAX, talk).await;
-    talked.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(|error| {
-        refused(format!("this node did not get ready to follow the leader: {error}"))
-    })?;
-    tracing::info!("node {id} at {} joins as a learner", member.client_addr);
-    node.add_learner(running, id, &member).await?;
-    node.change(Change::Promote(id)).await?;
-    tracing::info!("node {id} is a voter now");
-    Ok(())
-}
-
-/// Gets an id that no member has had.
-async fn new_id(node: &RaftNode) -> Result<NodeId, String> {
-    let mut items = Items::default();
-    items.new_member();
-    let outcomes = node.submit(items).await.unwrap_or(Err(Refusal::Unknown));
-    match outcomes.as_deref() {
-        Ok([Outcome::Reply { reply: Reply::Integer(id), .. }]) => Ok(*id as u64),
-        Ok(_) => Err(refused("the new node could not get an id")),
-        Err(_) => Err(refused("the leader reaches no majority")),
     }
 }
 
@@ -476,17 +312,5 @@ mod tests {
         assert!(text.contains("1 of 2 voters do: bring back node 2 at h:2"), "{text}");
         assert!(judge(&[1, 2, 3], Change::Finish, &[1]).is_some());
         assert_eq!(judge(&[1], Change::Promote(2), &[1, 2]), None);
-    }
-
-    #[test]
-    fn a_clock_that_is_far_off_is_reported() {
-        let now_ms = 1_700_000_000_000;
-        assert_eq!(clocks_differ(now_ms, now_ms + CLOCK_OFFSET_MAX_MS), None);
-        assert_eq!(clocks_differ(now_ms, now_ms - CLOCK_OFFSET_MAX_MS), None);
-        let ahead = clocks_differ(now_ms, now_ms + 3_600_000).unwrap_or_default();
-        assert!(ahead.starts_with("this node's clock is 3600 s ahead of the leader's"), "{ahead}");
-        let behind = clocks_differ(now_ms, 0).unwrap_or_default();
-        assert!(behind.contains("s behind the leader's"), "{behind}");
-        assert!(clocks_differ(i64::MAX, i64::MIN).is_some());
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
+use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
@@ -14,26 +14,32 @@ use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::type_config::alias::WatchReceiverOf;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
 use super::applied::Applied;
 use super::batch::Items;
+use super::clock::Role;
 use super::contacts::Contacts;
 use super::forward::read_point::Reading as MemberReading;
 use super::forward::{Forwarded, Links};
 use super::groups::directory::Directory;
 use super::held::Hold;
+use super::leadership::pulses::Pulses;
 use super::log::{LogError, LogStore};
 use super::outcome::{Outcome, Refusal};
 use super::pace::Pace;
 use super::peers::{Addresses, RoundTrips};
-use super::proposer::Submission;
+use super::proposer::{Manner, Submission};
+use super::reach::Reach;
 use super::reader::Reading;
-use super::rest::Rest;
+use super::rollback::Doubt;
 use super::snapshot::Store;
 use super::state_machine::StateMachine;
 use super::surroundings::Surroundings;
-use super::tickets::Tickets;
+use super::tickets::{Ticket, Tickets};
+use super::transport::acknowledged::Acknowledged;
 use super::transport::handshake::Secret;
+use super::transport::peer::Network;
 use super::transport::socket::Encryption;
 use super::transport::trunks::Trunks;
 use super::types::{GroupId, LogId, Member, NodeId, TypeConfig};
@@ -41,6 +47,9 @@ use super::versions::Spoken;
 
 /// A node that has not heard of a leader for this long after its start may serve stale data.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
+
+/// Delay before a leader without a majority is looked at again.
+const QUORUM_RETRY: Duration = Duration::from_millis(10);
 
 /// The operator's settings.
 #[derive(Debug, Clone)]
@@ -57,9 +66,6 @@ pub struct Options {
     pub client_port: u16,
     /// The host that this node announces. If empty, the address of the connection is used.
     pub announce: String,
-    /// Election timeout in ms: a follower that hears nothing from the leader for 1.5 to 2 times
-    /// this long starts an election.
-    pub election_timeout_ms: u64,
     /// Seed of the keyspace's iteration order.
     pub seed: u64,
     /// A snapshot is made after this many bytes of new log entries.
@@ -124,6 +130,8 @@ pub struct Running {
     pub(super) raft: openraft::Raft<TypeConfig, StateMachine>,
     pub(super) metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     pub(super) log: LogStore,
+    pub(super) network: Network,
+    pub(super) acknowledged: Acknowledged,
     pub(super) snapshots: Arc<Store>,
     /// Whether this node has stopped applying the log.
     pub(super) hold: Arc<Hold>,
@@ -147,6 +155,15 @@ impl Running {
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.hold.get().is_some()
+    }
+
+    /// Whether Raft has not stopped.
+    pub(super) fn is_running(&self) -> bool {
+        self.metrics.borrow_watched().running_state.is_ok()
+    }
+
+    pub(super) fn voter_ids(&self) -> Vec<NodeId> {
+        self.metrics.borrow_watched().membership_config.membership().voter_ids().collect()
     }
 
     /// The index of the last entry in the snapshot; 0 if there is none.
@@ -197,7 +214,12 @@ pub struct RaftNode {
     pub(super) changed: watch::Sender<Option<NodeId>>,
     pub(super) links: Links,
     pub(super) trunks: Arc<Trunks>,
-    pub(super) rest: Rest,
+    pub(super) reach: Arc<Reach>,
+    pub(super) pulses: Pulses,
+    /// Whether this node may have forgotten votes and entries, see [`super::rollback`].
+    pub(super) doubt: Arc<Doubt>,
+    /// If so: the last entry that this replica may have had, once the others have told it.
+    pub(super) vouched: OnceLock<Option<LogId>>,
     pub(super) contacts: Contacts,
     pub(super) pace: Pace,
     /// The proposals of this node's clients that are not answered yet.
@@ -205,9 +227,9 @@ pub struct RaftNode {
     /// The term of the last known leader.
     pub(super) term: AtomicU64,
     /// When the process started.
-    pub(super) started: tokio::time::Instant,
+    pub(super) started: Instant,
     /// When this node became the leader, if it leads.
-    pub(super) led_since: RwLock<Option<tokio::time::Instant>>,
+    pub(super) led_since: RwLock<Option<Instant>>,
     /// The latest time that TIME has returned.
     pub(super) told_ms: AtomicI64,
 }
@@ -227,12 +249,13 @@ impl RaftNode {
         let lost = place.here && !now.here;
         // Stored before `leads`, because a thread that finds `leads` set then reads the term.
         self.term.store(now.term, Release);
-        if place.here != now.here {
-            self.rest.note_use();
-            self.applied.set_leads(now.here);
-            self.leads.store(now.here, Release);
+        if place.here != now.here || now.here && place.term != now.term {
+            self.pulses.note_use();
+            self.applied.clock.set_role(if now.here { Role::Prepares } else { Role::Follows });
             *self.led_since.write().unwrap_or_else(PoisonError::into_inner) =
-                now.here.then(tokio::time::Instant::now);
+                now.here.then(Instant::now);
+            self.quorum.store(true, Release);
+            self.leads.store(now.here, Release);
             let word = if now.here { "leads" } else { "follows" };
             match self.group {
                 0 => tracing::info!("this node {word} now"),
@@ -439,6 +462,21 @@ impl RaftNode {
         items: Items,
         may_wait: bool,
     ) -> oneshot::Receiver<Result<Vec<Outcome>, Refusal>> {
+        self.submit_as(items, if may_wait { Manner::Lingering } else { Manner::Prompt })
+    }
+
+    /// As the leader, makes sure that the proposals with this ticket are in no later entry. Returns the
+    /// index after one that was committed since.
+    pub(super) async fn revoke(&self, ticket: Ticket) -> Result<u64, Refusal> {
+        let told = self.submit_as(Items::default(), Manner::Revoking(ticket));
+        told.await.unwrap_or(Err(Refusal::Unknown)).map(|_| self.applied.next_index())
+    }
+
+    fn submit_as(
+        &self,
+        items: Items,
+        manner: Manner,
+    ) -> oneshot::Receiver<Result<Vec<Outcome>, Refusal>> {
         let (done, told) = oneshot::channel();
         if let Some(refusal) = self.held().or_else(|| self.full_disk()).filter(|_| self.leads()) {
             let _ = done.send(Err(refusal));
@@ -449,7 +487,7 @@ impl RaftNode {
                 let _ = done.send(Err(Refusal::NoQuorum));
             }
             Some(running) if self.leads() => {
-                let submission = Submission { items, may_wait, done };
+                let submission = Submission { items, manner, since: Instant::now(), done };
                 if let Err(back) = running.proposals.send(submission) {
                     let _ = back.0.done.send(Err(Refusal::NoQuorum));
                 }
@@ -464,39 +502,41 @@ impl RaftNode {
     /// Waits until a read of this node's data is linearizable. Returns the time at which to read.
     ///
     /// # Errors
-    /// When this node does not lead or reaches no majority.
+    /// When this node does not lead, or reaches no majority within `raft-wait-timeout`.
     pub fn read_barrier<'a>(&'a self) -> BoxFuture<'a, Result<UnixMillis, Refusal>> {
-        Box::pin(async move {
-            let running = self.running().ok_or(Refusal::NoQuorum)?;
-            if !self.leads() {
-                return Err(Refusal::NotLeader);
-            }
-            if let Some(refusal) = self.held() {
-                return Err(refusal);
-            }
-            if !self.has_quorum() {
-                return Err(Refusal::NoQuorum);
-            }
-            let (tell, told) = oneshot::channel();
-            running.readings.send(tell).map_err(|_| Refusal::NoQuorum)?;
-            told.await.unwrap_or(Err(Refusal::NoQuorum))
-        })
+        Box::pin(self.read_barrier_since(Instant::now()))
     }
 
-    /// The time that this node would stamp an entry with, if it led.
-    #[must_use]
-    pub fn clock(&self) -> UnixMillis {
-        self.applied.clock(self.surroundings.monotonic_us(), self.surroundings.wall_ms())
+    /// As [`Self::read_barrier`], for a read that has waited since then.
+    pub(super) async fn read_barrier_since(&self, since: Instant) -> Result<UnixMillis, Refusal> {
+        loop {
+            match self.confirm_leadership().await {
+                // A round that expires keys may have proposed an entry.
+                Err(Refusal::NoQuorum | Refusal::Unknown)
+                    if self.running().is_some() && !self.wait_left(since).is_zero() =>
+                {
+                    tokio::time::sleep(QUORUM_RETRY).await;
+                }
+                Err(Refusal::Unknown) => return Err(Refusal::NoQuorum),
+                end => return end,
+            }
+        }
     }
 
-    /// The time that TIME returns: the stamp that this node would give an entry, or wall time
-    /// outside a cluster. It never goes back.
-    #[must_use]
-    pub fn time(&self) -> UnixMillis {
-        let now_ms = match self.running() {
-            Some(_) => self.clock().0,
-            None => self.surroundings.wall_ms(),
-        };
-        UnixMillis(self.told_ms.fetch_max(now_ms, AcqRel).max(now_ms))
+    /// One attempt of [`Self::read_barrier`].
+    pub(super) async fn confirm_leadership(&self) -> Result<UnixMillis, Refusal> {
+        let running = self.running().ok_or(Refusal::NoQuorum)?;
+        if !self.leads() {
+            return Err(Refusal::NotLeader);
+        }
+        if let Some(refusal) = self.held() {
+            return Err(refusal);
+        }
+        if !self.has_quorum() {
+            return Err(Refusal::NoQuorum);
+        }
+        let (tell, told) = oneshot::channel();
+        running.readings.send(tell).map_err(|_| Refusal::NoQuorum)?;
+        told.await.unwrap_or(Err(Refusal::NoQuorum))
     }
 }

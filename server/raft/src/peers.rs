@@ -5,24 +5,37 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use holdfast_store::durations::Durations;
+use tokio::sync::watch;
 
 use super::types::{Membership, NodeId};
 
 /// The addresses for members, by id. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct Addresses(Arc<RwLock<BTreeMap<NodeId, String>>>);
+pub struct Addresses(watch::Sender<BTreeMap<NodeId, String>>);
 
 impl Addresses {
     /// The address of a member; `None` if it is not known yet.
     #[must_use]
     pub fn of(&self, id: NodeId) -> Option<String> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()
+        self.0.borrow().get(&id).cloned()
+    }
+
+    pub(crate) fn ids(&self) -> Vec<NodeId> {
+        self.0.borrow().keys().copied().collect()
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.0.borrow().len()
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<BTreeMap<NodeId, String>> {
+        self.0.subscribe()
     }
 
     /// Replaces the addresses by those of the current members.
     pub(super) fn learn(&self, membership: &Membership) {
         let members = membership.nodes().map(|(id, member)| (*id, member.raft_addr.clone()));
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = members.collect();
+        self.0.send_replace(members.collect());
     }
 }
 

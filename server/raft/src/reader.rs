@@ -13,6 +13,7 @@ use holdfast_engine::time::UnixMillis;
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
+use openraft::raft::linearizable_read::LinearizerOption;
 use tokio::sync::{mpsc, oneshot};
 
 use super::applied::Applied;
@@ -25,12 +26,12 @@ use super::surroundings::Surroundings;
 use super::tasks;
 use super::types::TypeConfig;
 
-/// A round that takes longer counts as one without a quorum.
+/// A round that takes longer ends, and its reads begin another one if they have time left.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of concurrent rounds.
 const ROUNDS_MAX: usize = 2;
 
-/// How a read verifies that this node leads. Not by a lease, because a restarted voter forgets it.
+/// How a read verifies that this node leads. Not by a lease, because voters keep none.
 pub(super) const READ_POLICY: ReadPolicy = ReadPolicy::ReadIndex;
 
 /// A read that waits. It receives the time at which to read.
@@ -70,14 +71,17 @@ impl Rounds {
     /// Waits until a majority has confirmed this leader, and what was committed before is applied.
     async fn confirm(&self) -> Result<(), Refusal> {
         let round = self.confirmations.begin_round();
-        let read =
-            self.raft.ensure_linearizable(READ_POLICY).await.map_err(|error| match error {
+        let option = LinearizerOption::from(READ_POLICY).with_wait_timeout(ROUND_TIMEOUT);
+        let linearizer =
+            self.raft.get_read_linearizer(option).await.map_err(|error| match error {
                 RaftError::APIError(LinearizableReadError::ForwardToLeader(_)) => {
                     Refusal::NotLeader
                 }
                 RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => Refusal::NoQuorum,
                 RaftError::Fatal(fatal) => Refusal::stopped(fatal),
             })?;
+        let ready = linearizer.await_ready(&self.raft).await.map_err(Refusal::stopped)?;
+        let read = ready.read_log_id();
         let leader = read.committed_leader_id();
         let since = Stamp { term: leader.term, round };
         let mut metrics = self.raft.metrics();
@@ -96,10 +100,11 @@ impl Rounds {
     }
 
     async fn round(&self) -> Result<UnixMillis, Refusal> {
-        let confirmed = tokio::time::timeout(ROUND_TIMEOUT, self.confirm()).await;
+        let limit = ROUND_TIMEOUT.min(self.node.wait_timeout());
+        let confirmed = tokio::time::timeout(limit, self.confirm()).await;
         confirmed.unwrap_or(Err(Refusal::NoQuorum))?;
-        let now = self.applied.clock(self.node.monotonic_us(), self.node.wall_ms());
         let applied = self.applied.now();
+        let now = self.applied.clock.now(self.node.monotonic_us()).unwrap_or(applied);
         if now > applied && self.node.engine().keyspace().has_due(now) {
             submit(&self.proposals, Items::default()).await?;
             return Ok(self.applied.now());
@@ -113,8 +118,7 @@ pub(super) async fn submit(
     proposals: &mpsc::UnboundedSender<Submission>,
     items: Items,
 ) -> Result<(), Refusal> {
-    let (done, told) = oneshot::channel();
-    let submission = Submission { items, may_wait: false, done };
+    let (submission, told) = Submission::of(items);
     proposals.send(submission).map_err(|_| Refusal::NoQuorum)?;
     told.await.unwrap_or(Err(Refusal::Unknown)).map(|_| ())
 }

@@ -11,26 +11,30 @@ use openraft::{Config, RaftMetrics, ServerState, SnapshotPolicy};
 use tokio::sync::{mpsc, watch as tokio_watch};
 
 use super::applied::Applied;
+use super::clock::keeper;
 use super::contacts::Contacts;
 use super::forward::{Forwarded, Links, reads};
 use super::groups::directory::Directory;
 use super::held::Guard;
 use super::identity::Identity;
+use super::leadership::election;
+use super::leadership::pulses::Pulses;
 use super::log::LogStore;
 use super::node::{Leadership, Options, RaftNode, Running, StartError};
 use super::pace::Pace;
 use super::peers::{Addresses, RoundTrips};
-use super::proposer;
+use super::proposer::Proposer;
+use super::reach::{Reach, probe};
 use super::reader::Rounds;
-use super::rest::Rest;
+use super::rollback::Doubt;
 use super::snapshot::{Loaded, Store};
 use super::state_machine::StateMachine;
 use super::surroundings::Surroundings;
 use super::tasks;
+use super::transport::appends::ACK_DEADLINE;
 use super::transport::peer::Network;
 use super::transport::trunks::Trunks;
 use super::types::{GroupId, TypeConfig};
-use super::versions::Spoken;
 use super::{upkeep, watch};
 
 impl RaftNode {
@@ -85,13 +89,18 @@ impl RaftNode {
     ) -> Arc<Self> {
         let (group, home) =
             beside.map_or((0, None), |(group, home)| (group, Some(Arc::clone(home))));
-        let (directory, addresses, trunks) = match &home {
+        let of_home = home.as_deref();
+        let reach: Arc<Reach> = of_home.map(|home| Arc::clone(&home.reach)).unwrap_or_default();
+        let addresses: Addresses = of_home.map(|home| home.addresses.clone()).unwrap_or_default();
+        let spoken = of_home.map(|home| home.spoken.clone()).unwrap_or_default();
+        let (directory, trunks, doubt) = match of_home {
             Some(home) => {
-                (Arc::clone(&home.directory), home.addresses.clone(), Arc::clone(&home.trunks))
+                (Arc::clone(&home.directory), Arc::clone(&home.trunks), Arc::clone(&home.doubt))
             }
             None => {
-                let trunks = Trunks::new(options.secret.clone(), options.encryption.clone());
-                (Arc::new(Directory::new(&options.dir)), Addresses::default(), Arc::new(trunks))
+                let (secret, encryption) = (options.secret.clone(), options.encryption.clone());
+                let trunks = Arc::new(Trunks::new(secret, encryption, Arc::clone(&reach)));
+                (Arc::new(Directory::new(&options.dir)), trunks, Arc::new(Doubt::new(&options.dir)))
             }
         };
         Arc::new(Self {
@@ -107,7 +116,7 @@ impl RaftNode {
             founding: tokio::sync::Mutex::new(()),
             changing: Arc::default(),
             addresses,
-            spoken: Spoken::default(),
+            spoken,
             round_trips: RoundTrips::default(),
             forwarded: Forwarded::default(),
             leads: AtomicBool::new(false),
@@ -119,7 +128,10 @@ impl RaftNode {
             changed: tokio_watch::channel(None).0,
             links: Links::default(),
             trunks,
-            rest: Rest::default(),
+            reach,
+            pulses: Pulses::default(),
+            doubt,
+            vouched: OnceLock::new(),
             tickets: Arc::default(),
             term: AtomicU64::new(0),
             contacts: Contacts::default(),
@@ -152,7 +164,9 @@ impl RaftNode {
             )));
         }
         let snapshots = Store::open(&self.options.dir.join("snapshot"))?;
+        self.doubt.open(log.activity().next_frame())?;
         self.run_on(identity, (log, snapshots), None).await?;
+        tasks::spawn(probe::run(Arc::clone(self)));
         if identity.member && self.member_now(identity) != identity.member_then() {
             tasks::spawn(Arc::clone(self).announce(identity.clone()));
         }
@@ -186,18 +200,13 @@ impl RaftNode {
             id: identity.id,
             addresses: self.addresses.clone(),
             spoken: self.spoken.clone(),
+            reach: Arc::clone(&self.reach),
             round_trips: self.round_trips.clone(),
             applied: Arc::clone(&self.applied),
         };
-        let mut config = config(self).map_err(StartError::Refused)?;
-        if self.group != 0 {
-            // A learner may discard a replica that an earlier membership has left on its node.
-            config.allow_log_reversion = Some(true);
-            // Until its log has reached the floor, see `groups::replicas`.
-            config.enable_elect = false;
-        }
+        let config = Arc::new(config().map_err(StartError::Refused)?);
         let raft =
-            openraft::Raft::new(identity.id, Arc::new(config), network, log.clone(), machine).await;
+            openraft::Raft::new(identity.id, config, network.clone(), log.clone(), machine).await;
         let raft = raft.map_err(|fatal| {
             StartError::Refused(format!(
                 "{fatal}. If {} cannot be mended: remove this node on another member (RAFT.NODE \
@@ -216,20 +225,15 @@ impl RaftNode {
             confirmations,
             proposals: proposals.clone(),
         };
+        let proposer = Proposer {
+            raft: raft.clone(),
+            node: Arc::clone(&self.surroundings),
+            applied: Arc::clone(&self.applied),
+            tickets: Arc::clone(&self.tickets),
+            log: log.clone(),
+        };
         let node = Arc::clone(self);
-        self.spawn(proposer::run(
-            raft.clone(),
-            Arc::clone(&self.surroundings),
-            Arc::clone(&self.applied),
-            submissions,
-            move |has_proposals| {
-                if has_proposals {
-                    node.rest.note_use();
-                }
-                let node = Arc::clone(&node);
-                async move { node.wake_group().await }
-            },
-        ));
+        self.spawn(proposer.run(submissions, move || node.pulses.note_use()));
         self.spawn(rounds.run(waiting));
         let running = Running {
             id: identity.id,
@@ -237,6 +241,8 @@ impl RaftNode {
             raft: raft.clone(),
             metrics: raft.metrics(),
             log: log.clone(),
+            network,
+            acknowledged: Default::default(),
             snapshots,
             hold,
             receiving: tokio::sync::Mutex::new(()),
@@ -258,6 +264,8 @@ impl RaftNode {
                 tracing::info!("this node has caught up with what it had before it started");
             }
         });
+        self.spawn(election::run(Arc::clone(self)));
+        self.spawn(keeper::run(Arc::clone(self)));
         self.spawn(watch::run(Arc::clone(self)));
         self.spawn(upkeep::run(Arc::clone(self)));
         Ok(())
@@ -284,21 +292,29 @@ impl RaftNode {
                     known = Some(*seen.membership_config.log_id());
                     self.addresses.learn(seen.membership_config.membership());
                 }
-                let here =
-                    seen.state == ServerState::Leader && seen.current_leader == Some(seen.id);
-                let leader = seen.current_leader.and_then(|id| {
+                // Raft waits for the disk before it tells of a new leader. Clients need not.
+                let heard = self.pulses.last().map(|(leader, _)| leader);
+                let heard = heard.filter(|leader| leader.term > seen.current_term);
+                let id = heard.map(|leader| leader.node_id).or(seen.current_leader);
+                let here = seen.state == ServerState::Leader && id == Some(seen.id);
+                let leader = id.and_then(|id| {
                     let member = seen.membership_config.membership().get_node(&id)?.clone();
                     Some((id, member))
                 });
-                (Leadership { leader, here, term: seen.current_term }, facts(&seen))
+                let term = heard.map_or(seen.current_term, |leader| leader.term);
+                (Leadership { leader, here, term }, facts(&seen))
             };
             self.lead(now);
             while facts(&metrics.borrow_watched()) == before {
                 // The full metrics change with each message, so waiting for them is expensive.
                 // openraft updates the server metrics first, and only if they have changed.
                 let is_same_role = facts_of_role(&roles.borrow_watched()) == before;
-                let changed =
-                    if is_same_role { roles.changed().await } else { metrics.changed().await };
+                let changed = tokio::select! {
+                    biased;
+                    changed = roles.changed(), if is_same_role => changed,
+                    changed = metrics.changed(), if !is_same_role => changed,
+                    () = self.pulses.new_leader.notified() => break,
+                };
                 if changed.is_err() {
                     return self.lead(Leadership::default());
                 }
@@ -307,16 +323,22 @@ impl RaftNode {
     }
 }
 
-fn config(node: &RaftNode) -> Result<Config, String> {
-    let election = node.options.election_timeout_ms;
+fn config() -> Result<Config, String> {
+    const DAY_MS: u64 = 24 * 3600 * 1000;
     Config {
         cluster_name: "holdfast".to_owned(),
-        heartbeat_interval: node.heartbeat_interval().as_millis() as u64,
-        // A follower waits for the duration of the leader's lease, which is the greater of these,
-        // then for a random time between them: in total 1.5 to 2 times the operator's setting.
-        election_timeout_min: election / 2,
-        election_timeout_max: election,
-        enable_pre_vote: Some(true),
+        // The timers are ours, see `leadership`. So these three only limit how long openraft waits for
+        // a heartbeat's answer, for a vote, and for a majority before it refuses entries.
+        enable_tick: false,
+        enable_elect: false,
+        heartbeat_interval: ACK_DEADLINE.as_millis() as u64,
+        election_timeout_min: 10_000,
+        election_timeout_max: DAY_MS,
+        // A member may have an older copy of its directory, see `rollback`. And a learner may discard a
+        // replica that an earlier membership has left on its node.
+        allow_log_reversion: Some(true),
+        // While the queue is full, Raft answers nothing. A long script or a snapshot must not fill it.
+        state_machine_channel_size: Some(1 << 24),
         enable_leader_restore: Some(false),
         // `upkeep` triggers snapshots, by the size of the log.
         snapshot_policy: SnapshotPolicy::Never,
@@ -325,7 +347,7 @@ fn config(node: &RaftNode) -> Result<Config, String> {
         max_payload_entries: 256,
         // For a whole snapshot. Each of its steps has its own limit.
         install_snapshot_timeout: 3_600_000,
-        backoff: "50ms 100ms 200ms ...500ms".to_owned(),
+        backoff: "50ms 100ms ...200ms".to_owned(),
         ..Config::default()
     }
     .validate()

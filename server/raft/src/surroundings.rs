@@ -68,6 +68,16 @@ pub trait Surroundings: Any + Send + Sync {
         Duration::ZERO
     }
 
+    /// `raft-election-timeout`, from which the timers of this node follow.
+    fn election_timeout(&self) -> Duration {
+        Duration::from_millis(150)
+    }
+
+    /// `raft-wait-timeout`: how long a client's command may wait for the cluster.
+    fn wait_timeout(&self) -> Duration {
+        Duration::from_secs(5)
+    }
+
     /// Called when this node has lost leadership.
     fn lost_leadership(&self);
 

@@ -6,7 +6,8 @@
 //! has committed an entry, no entry of an earlier term can be committed any more (Raft dissertation,
 //! section 3.6). So when this node has applied everything that the later leader had committed, it
 //! has either run the group itself and knows the outcomes, or the group will never run and can
-//! safely be proposed again.
+//! safely be proposed again. If only the connection was lost, the node has the leader revoke the
+//! ticket, and the same holds once it has applied the entry that this takes.
 //!
 //! This is no replicated state: a node remembers only its own tickets that are not answered yet.
 
@@ -34,7 +35,8 @@ pub(crate) enum Fate {
     /// This node has not run it.
     #[default]
     Open,
-    /// It ran. The outcomes are visible on members that have applied everything below this index.
+    /// It ran. The outcomes are visible on members that have applied everything below this index. For
+    /// a whole entry, the number is its term.
     Ran(u64, Vec<Outcome>),
     /// The outcomes are lost, whether it ran or not: a snapshot has replaced this node's data, or
     /// this node led, and nobody waited for its answer any more.
@@ -75,6 +77,19 @@ impl Tickets {
         fates.open.insert(number, Fate::Open);
         self.count.fetch_add(1, AcqRel);
         Open { tickets: self, number }
+    }
+
+    /// A new ticket for a whole entry, whose number is fit to be its seed.
+    pub(crate) fn open_random(&self) -> Open<'_> {
+        let number = random();
+        self.fates().open.insert(number, Fate::Open);
+        self.count.fetch_add(1, AcqRel);
+        Open { tickets: self, number }
+    }
+
+    /// Whether somebody waits for what has this number.
+    pub(crate) fn is_open(&self, number: u64) -> bool {
+        self.count.load(Acquire) > 0 && self.fates().open.contains_key(&number)
     }
 
     /// Notes that this node runs a group now. Returns whether the outcomes must be passed to

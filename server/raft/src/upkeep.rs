@@ -8,8 +8,8 @@ use holdfast_engine::time::UnixMillis;
 use tokio::time::Instant;
 
 use super::batch::Items;
+use super::leadership::pulses::RESTING_HEARTBEAT;
 use super::node::{RaftNode, Running};
-use super::rest::RESTING_HEARTBEAT;
 use super::tasks;
 
 /// How often the leader checks for expired keys.
@@ -47,7 +47,6 @@ pub(super) async fn run(node: Arc<RaftNode>) {
         }
         ticks.tick().await;
         let is_look = looked.elapsed() + TICK_EVERY > LOOK_EVERY;
-        node.look_for_quorum();
         running.log.flush_commit();
         if is_look {
             looked = Instant::now();

@@ -26,6 +26,9 @@ pub struct Versions {
 /// The versions that this release speaks: its own, and that of the last release.
 pub const OURS: Versions = Versions { oldest: 1, newest: PROTOCOL };
 
+/// From this version on, members probe one another, tell the time in pulses, and step the clock.
+pub(crate) const PROBES_SINCE: u8 = 2;
+
 impl fmt::Display for Versions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.oldest == self.newest {
@@ -68,6 +71,11 @@ impl Spoken {
     /// Notes the version of a new connection to a member.
     pub(super) fn note(&self, id: NodeId, version: u8) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).insert(id, version);
+    }
+
+    /// The version in which this node talks with a member; `None` if it has not been heard of.
+    pub(crate) fn with(&self, id: NodeId) -> Option<u8> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).get(&id).copied()
     }
 
     /// The newest version that all these members speak; `None` if one has not been heard of.

@@ -10,19 +10,12 @@ use openraft::async_runtime::watch::WatchReceiver;
 
 use super::VERSION;
 use super::contacts::{Own, Report};
+use super::leadership::pulses::RESTING_HEARTBEAT;
 use super::node::RaftNode;
-use super::rest::RESTING_HEARTBEAT;
 use super::types::NodeId;
 use super::versions::{OURS, Versions};
 
 impl RaftNode {
-    /// A member that has been silent for this long counts as lost. Heartbeats are sent three times
-    /// within an election timeout.
-    #[must_use]
-    pub fn lost_after(&self) -> Duration {
-        LOST_AFTER.max(Duration::from_millis(self.options().election_timeout_ms))
-    }
-
     /// Whether there is a leader that reaches a majority now. A node that does not lead relies on
     /// the leader's last report, but only briefly, because it may have been cut off since.
     #[must_use]
@@ -62,9 +55,8 @@ impl RaftNode {
                     let heard = heartbeats.get(id).and_then(Option::as_ref);
                     let silent = match heard {
                         _ if *id == running.id => Duration::ZERO,
-                        Some(at) => {
-                            openraft::Instant::elapsed(&**at).min(led_for.max(LOST_AFTER) * 1000)
-                        }
+                        Some(at) => openraft::Instant::elapsed(&**at)
+                            .min(led_for.max(self.lost_after()) * 1000),
                         // No answer since this node became the leader. A member that the last leader
                         // had lost stays lost.
                         None => {
@@ -75,15 +67,22 @@ impl RaftNode {
                     Report {
                         id: *id,
                         silent_ms: u64::try_from(silent.as_millis()).unwrap_or(u64::MAX),
-                        lag: running.lag_of(*id, &seen).unwrap_or_default(),
+                        lag: self.lag_of(running, *id, &seen).unwrap_or_default(),
                         own: match *id == running.id && self.group == 0 {
                             true => self.own(),
-                            false => self.contacts().own_of(*id),
+                            false => self.own_of(*id),
                         },
                     }
                 })
                 .collect(),
         )
+    }
+
+    /// What a member has told about itself. One that is joining tells only the progress of its snapshot.
+    fn own_of(&self, id: NodeId) -> Own {
+        let own = self.contacts().own_of(id);
+        let receives = self.reach.vitals(id, |vitals| vitals.receives).filter(|_| self.group == 0);
+        Own { receives: receives.unwrap_or(own.receives), ..own }
     }
 
     /// What this node tells the others about itself.
@@ -152,9 +151,15 @@ impl RaftNode {
             let Some(silent) = self.contacts().silent_for(other.id) else { continue };
             let addr = &other.member.client_addr;
             if silent >= self.lost_after() && lost.insert(other.id) {
+                let why = match self.answers_probes(other.id) {
+                    true => {
+                        "it is up, but its disk stalls, it is being repaired, or it is cut off \
+                             from the leader"
+                    }
+                    false => "it is down, hangs or is cut off",
+                };
                 tracing::warn!(
-                    "node {} at {addr} has not answered the leader for {} ms: it is down, hangs or \
-                     is cut off",
+                    "node {} at {addr} has not answered the leader for {} ms: {why}",
                     other.id,
                     silent.as_millis()
                 );
@@ -177,7 +182,7 @@ pub(super) async fn run(node: Arc<RaftNode>) {
             _ = ticks.tick() => {}
             changed = leader.changed() => if changed.is_err() { return },
         }
-        node.look_for_members().await;
+        tokio::join!(node.look_for_members(), node.ask_for_time());
     }
 }
 
@@ -187,6 +192,3 @@ const CAUGHT_UP_ENTRIES: u64 = 1000;
 
 /// How often `run` checks the members.
 const LOOK_EVERY: Duration = Duration::from_millis(400);
-
-/// A member that has been silent for this long counts as lost. Elections take less time.
-const LOST_AFTER: Duration = Duration::from_millis(1500);

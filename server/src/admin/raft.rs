@@ -13,6 +13,7 @@ use holdfast_engine::handler::options::is;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::RaftNode;
+use holdfast_raft::addresses::is_loopback;
 use holdfast_raft::cluster::Status;
 use holdfast_raft::groups::{GROUPS_MAX, Groups};
 use holdfast_raft::transport::socket::{Encryption, Mode};
@@ -28,7 +29,7 @@ const OFF: CommandError =
     CommandError::known("ERR Raft is off on this node: start it with --raft yes");
 const NOT_AN_ADDRESS: CommandError = CommandError::known("ERR not an address: give host:port");
 /// Limit on asking another node for its leader.
-const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 /// Limit on its answer, which has a few hundred bytes per member.
 const ANSWER_LEN_MAX: usize = 256 << 10;
 /// Attempts to join a cluster that is electing a leader.
@@ -199,6 +200,7 @@ async fn ask_for_leader(node: &Node, addr: &str) -> Result<String, String> {
         };
         let encryption = Encryption { mode, tls: Arc::clone(&node.tls) };
         let mut stream = encryption.open(addr).await?;
+        let is_remote = !stream.is_on_one_machine();
         let password = node.settings.requirepass();
         let mut request = Vec::new();
         if !password.is_empty() {
@@ -210,9 +212,9 @@ async fn ask_for_leader(node: &Node, addr: &str) -> Result<String, String> {
         stream.flush().await?;
         let mut answer = Vec::new();
         stream.take(ANSWER_LEN_MAX as u64).read_to_end(&mut answer).await?;
-        Ok::<_, std::io::Error>(answer)
+        Ok::<_, std::io::Error>((answer, is_remote))
     };
-    let answer = match tokio::time::timeout(ASK_TIMEOUT, talk).await {
+    let (answer, is_remote) = match tokio::time::timeout(ASK_TIMEOUT, talk).await {
         Ok(Ok(answer)) => answer,
         Ok(Err(error)) => return Err(failed(error.to_string())),
         Err(_) => return Err(failed("it does not answer".to_owned())),
@@ -226,6 +228,19 @@ async fn ask_for_leader(node: &Node, addr: &str) -> Result<String, String> {
     }
     match (field("raft_role"), field("raft_leader_raft")) {
         (Some("none"), _) => Err(format!("ERR the node at {addr} belongs to no cluster itself")),
+        (Some(_), Some(leader)) if is_remote && is_loopback(leader) => {
+            // The cluster was founded over loopback, so its leader is on the machine that was asked.
+            let (host, port) =
+                addr.rsplit_once(':').zip(leader.rsplit_once(':')).unwrap_or_default();
+            let leader = format!("{}:{}", host.0, port.1);
+            Encryption::default().open(&leader).await.map(|_| leader.clone()).map_err(|error| {
+                format!(
+                    "ERR the leader knows itself only by a loopback address, and cannot be reached at \
+                     {leader} ({error}): restart it with a raft-secret, with that address in 'bind', \
+                     and with raft-announce set to it"
+                )
+            })
+        }
         (Some(_), Some(leader)) if !leader.is_empty() => Ok(leader.to_owned()),
         (Some(_), _) => Err(format!("ERR the node at {addr} knows of no leader")),
         (None, _) => {
@@ -374,7 +389,8 @@ pub(super) fn info(node: &Node, raft: &RaftNode, out: &mut String) {
          raft_quorum:{}\r\nraft_caught_up:{}\r\nraft_last_index:{}\r\nraft_commit_index:{}\r\n\
          raft_applied_index:{}\r\nraft_snapshot_index:{}\r\nraft_log_entries:{entries}\r\n\
          raft_log_cached_bytes:{bytes}\r\nraft_held_entry:{}\r\nraft_held_command:{}\r\n\
-         raft_error:{}\r\nraft_protocol:{}\r\nraft_polled_usec:{}\r\nraft_members:{}\r\n",
+         raft_error:{}\r\nraft_protocol:{}\r\nraft_polled_usec:{}\r\n\
+         raft_clock_offset_ms:{}\r\nraft_members:{}\r\n",
         status.role,
         status.id,
         status.cluster,
@@ -391,6 +407,7 @@ pub(super) fn info(node: &Node, raft: &RaftNode, out: &mut String) {
         status.failed.as_deref().unwrap_or("").replace(['\r', '\n'], " "),
         status.protocol,
         holdfast_raft::polling::polled().as_micros(),
+        status.clock_offset_ms,
         status.members.len(),
     );
     for other in &status.members {

@@ -88,6 +88,7 @@ fn status(call: &Call<'_>) -> Result<Reply, CommandError> {
             pair("disk_free_bytes", number(other.own.disk_free)),
             pair("snapshot_received_bytes", number(other.own.receives.0)),
             pair("snapshot_bytes", number(other.own.receives.1)),
+            pair("relay", other.relay.map_or(Reply::Nil, number)),
             pair("groups_held", ids(&|route| route.view.has(other.id))),
             pair("groups_led", ids(&|route| route.view.leader == other.id && is_up(route))),
         ])
@@ -124,6 +125,7 @@ fn status(call: &Call<'_>) -> Result<Reply, CommandError> {
         pair("groups", Reply::count(map.routes().len())),
         pair("group", number(raft.group().into())),
         pair("groups_down", ids(&|route| !is_up(route))),
+        pair("clock_offset_ms", Reply::Integer(status.clock_offset_ms)),
     ]))
 }
 

@@ -121,7 +121,6 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
         raft_port,
         client_port: client_port(settings),
         announce,
-        election_timeout_ms: settings.raft_election_timeout_ms(),
         seed: seed(settings)?,
         snapshot_log_len: settings.raft_snapshot_log_size(),
         databases: settings.databases(),

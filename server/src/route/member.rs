@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -244,7 +244,17 @@ impl Surroundings for Member {
     }
 
     fn wall_ms(&self) -> i64 {
-        self.node.clock.now_ms() as i64
+        // Not the server's clock, which takes hours to follow a wall clock that was set.
+        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        since.as_millis() as i64
+    }
+
+    fn election_timeout(&self) -> Duration {
+        Duration::from_millis(self.node.settings.raft_election_timeout_ms())
+    }
+
+    fn wait_timeout(&self) -> Duration {
+        Duration::from_millis(self.node.settings.raft_wait_timeout_ms())
     }
 
     fn instruction_limit(&self) -> u64 {

@@ -104,9 +104,14 @@ pub(super) const RAFT: &[Directive] = &[
         "Host that other members are told to connect to. By default it is the address by \
              which this node was reached.",
     ),
-    Directive::int("raft-election-timeout", "150", 100, 60_000).immutable().about(
-        "Milliseconds without a leader after which a follower starts an election. Each wait \
-             is random, up to twice as long.",
+    Directive::int("raft-election-timeout", "150", 100, 60_000).about(
+        "Base of the timers between members, in milliseconds. A follower that misses its \
+             leader for 1.5 to 2 times this long, plus two measured round trips, starts an \
+             election. Set it to at least the round trip between members.",
+    ),
+    Directive::int("raft-wait-timeout", "5000", 100, 3_600_000).about(
+        "Milliseconds for which a command waits for a leader and a majority. It then gets \
+             CLUSTERDOWN, or UNKNOWN if it is in the log already.",
     ),
     Directive::size("raft-snapshot-log-size", "67108864", 65_536, ULONG)
         .immutable()

@@ -1,7 +1,5 @@
-//! One record on its way from one Raft group to another: the time of its group as i64 LE, then the
-//! record as in a snapshot.
-//!
-//! The groups' logs have different times. A key keeps its remaining time to live, not its expiry.
+//! One record on its way from one Raft group to another: an i64 LE that says how its expiry travels,
+//! then the record as in a snapshot.
 
 use super::decode::decode;
 use super::form::Fit;
@@ -11,24 +9,52 @@ use super::source::{DumpError, Source};
 use crate::record::Record;
 use crate::time::{DbIndex, UnixMillis};
 
-/// Encodes a record at the time `now`. An absent key has no bytes.
-pub(crate) fn pack(record: Option<&Record>, now: UnixMillis) -> Vec<u8> {
-    let Some(record) = record else { return Vec::new() };
+/// Stands instead of a time for [`Expiry::Exact`].
+const EXACT: [u8; 8] = i64::MIN.to_le_bytes();
+
+/// How the expiry of a key travels.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Expiry {
+    /// As it is, because all groups follow one clock.
+    Exact,
+    /// The bytes begin with the time of its group, and the key keeps its remaining time to live. In
+    /// version 1 of the protocol each group has a clock of its own.
+    Remaining,
+}
+
+impl Expiry {
+    /// That of the result of [`pack`].
+    pub(crate) fn of(bytes: &[u8]) -> Self {
+        if bytes.starts_with(&EXACT) { Self::Exact } else { Self::Remaining }
+    }
+}
+
+/// Encodes a record at the time `now`.
+pub(crate) fn pack(record: Option<&Record>, expiry: Expiry, now: UnixMillis) -> Vec<u8> {
+    let (record, head) = match (record, expiry) {
+        (None, Expiry::Exact) => return EXACT.to_vec(),
+        (None, Expiry::Remaining) => return Vec::new(),
+        (Some(record), Expiry::Exact) => (record, EXACT),
+        (Some(record), Expiry::Remaining) => (record, now.0.to_le_bytes()),
+    };
     let mut chunk = Chunk::new(DbIndex(0), Detail::Replica, Sink::plain());
     chunk.push(record);
     let mut out = Sink::plain();
-    out.raw(&now.0.to_le_bytes());
+    out.raw(&head);
     chunk.write(&mut out);
     out.bytes
 }
 
 /// Decodes the result of [`pack`] for a group whose time is `now`.
 pub(crate) fn unpack(bytes: &[u8], now: UnixMillis) -> Result<Option<Record>, DumpError> {
-    if bytes.is_empty() {
+    if bytes.is_empty() || bytes == EXACT {
         return Ok(None);
     }
     let mut source = Source::new(bytes);
-    let ahead_ms = now.0.saturating_sub(i64::from_le_bytes(source.array()?));
+    let ahead_ms = match source.array()? {
+        EXACT => 0,
+        then => now.0.saturating_sub(i64::from_le_bytes(then)),
+    };
     let shifted = |at: UnixMillis| UnixMillis(at.0.saturating_add(ahead_ms));
     let (mut form, mut expires_at, mut aside) = (None, None, Vec::new());
     let kind = loop {

@@ -1,11 +1,13 @@
-//! Whether any state depends on the passing of time, so that the clock must not jump.
+//! Jumps of the clock: whether any state forbids one, and what must be lengthened by one.
 
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::databases::Keyspace;
 use super::lock::Held;
 use super::place::{LockMode, Plan};
+use super::view::View;
 use crate::context::Context;
+use crate::effects::Effects;
 use crate::error::CommandError;
 use crate::host::Host;
 use crate::record::{Record, Value, is_lock, iterate};
@@ -37,6 +39,48 @@ impl Keyspace {
         }
         self.not_before_ms.store(step().0, Relaxed);
         Ok(true)
+    }
+
+    /// Lets every lock and lease that is held at `context.now` end later, because the clock of a cluster
+    /// is about to jump by as much. Its holder may have been cut off, and cannot tell. O(N) in all keys,
+    /// if there are locks.
+    ///
+    /// # Errors
+    /// `BUSY …` if a script holds shards for too long.
+    pub fn lengthen_locks(
+        &self,
+        by_ms: i64,
+        context: Context,
+        host: &dyn Host,
+        effects: &mut Effects,
+    ) -> Result<(), CommandError> {
+        let mut keys = Vec::new();
+        if lock::count() > 0 {
+            for shard in self.lock(&Plan::All, LockMode::Read, host)?.shards.iter() {
+                let locks = iterate(shard.guard.table()).filter(|record| is_lock(record));
+                keys.extend(locks.map(|record| (shard.place.db, Box::from(record.key()))));
+            }
+        }
+        let mut view = View::lock(self, &Plan::All, LockMode::Write, context, host)?;
+        // A string belongs to its lease as long as it has the lease's expiry.
+        for ((db, key), end) in self.locks.lengthen_leases(by_ms) {
+            view.select(db);
+            if view.peek(&key).is_some_and(|of| !is_lock(of) && of.expires_at() == Some(end)) {
+                keys.push((db, key));
+            }
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        for (db, key) in keys {
+            view.select(db);
+            let Some(record) = view.get_mut(&key, effects) else { continue };
+            if let Some(Object::Lock(full)) = record.object_mut() {
+                full.lengthen(by_ms);
+            }
+            let end = record.expires_at().map(|end| UnixMillis(end.0.saturating_add(by_ms)));
+            view.set_expiry(&key, end, effects);
+        }
+        Ok(())
     }
 
     fn depends_on_clock(&self, held: &Held<'_>) -> bool {

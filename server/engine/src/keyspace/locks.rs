@@ -165,6 +165,17 @@ impl Locks {
         leases.by_end.insert((expires_at, id));
     }
 
+    /// Lets all leases end later. Returns their keys, each with the expiry that its lease had.
+    pub(super) fn lengthen_leases(&self, by_ms: i64) -> Vec<(LeasedKey, UnixMillis)> {
+        let (mut leases, mut keys) = (self.leases(), Vec::new());
+        for lease in leases.by_id.values_mut() {
+            keys.extend(lease.keys.iter().map(|key| (key.clone(), lease.expires_at)));
+            lease.expires_at.0 = lease.expires_at.0.saturating_add(by_ms);
+        }
+        leases.by_end = leases.by_id.iter().map(|(id, lease)| (lease.expires_at, *id)).collect();
+        keys
+    }
+
     /// Removes a lease.
     pub fn remove_lease(&self, id: u64) {
         let mut leases = self.leases();

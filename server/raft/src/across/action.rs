@@ -65,6 +65,9 @@ pub(crate) enum Action {
     Versions,
     /// Return the arguments with which a blocking read waits. Only as a read.
     Arguments,
+    /// Lengthen locks and leases by as much as this entry advances the time. Also for a cluster of one
+    /// group, and only since version 2 of the protocol.
+    StepClock,
 }
 
 /// What the coordinator learns from the prepared groups and from the client.
@@ -135,6 +138,7 @@ wire_enum!(Action:
     9 => Versions {},
     10 => Arguments {},
     11 => Freeze { attempt, slots },
+    16 => StepClock {},
 );
 wire_enum!(Answer:
     1 => Prepared { loans, token },

@@ -10,6 +10,7 @@ use holdfast_engine::Reply;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::super::across::codec::Wire;
 use super::super::batch::Items;
 use super::super::contacts::Report;
 use super::super::extra_time;
@@ -17,16 +18,17 @@ use super::super::node::RaftNode;
 use super::super::outcome::{Outcome, Refusal};
 use super::super::threads::run_copy;
 use super::super::tickets::{Fate, Open, Ticket};
+use super::super::transport::message as msg;
 use super::super::types::{Member, NodeId};
+use super::super::versions::PROBES_SINCE;
 use super::link::{Link, Lost};
 use super::links::Target;
 use super::message::{Park, Request, Response};
 use super::parked::Parked;
 use super::read_point::ReadPoint;
 
-/// Maximum time for the answer of a leader that was reached. The leader itself gives up on a
-/// proposal a little earlier.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(6);
+/// A follower waits this much longer for the outcome of a proposal than the leader does.
+const ANSWER_MARGIN: Duration = Duration::from_secs(1);
 /// How long to wait for the answer of a leader that has lost leadership, if nobody else can tell.
 const OLD_LEADER_PATIENCE: Duration = Duration::from_millis(500);
 /// A request that changes nothing is sent again if there is no answer within this time.
@@ -37,8 +39,6 @@ const RETRY: Duration = Duration::from_millis(10);
 const PAUSED_RETRY: Duration = Duration::from_millis(20);
 /// If this node does not catch up within this time, the leader runs its reads.
 const BEHIND_PATIENCE: Duration = Duration::from_secs(1);
-/// Maximum time for the answer of a member that publishes a message or counts its subscribers.
-const MEMBER_PATIENCE: Duration = Duration::from_millis(500);
 
 /// What happens if the answer to a request is lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -108,9 +108,8 @@ impl RaftNode {
             return Err(refusal);
         }
         let (count, bytes) = (items.count(), Bytes::from(items.into_bytes()));
-        let mut until = Instant::now() + self.leader_patience();
-        let answer_by = Instant::now() + ANSWER_PATIENCE + extra_time(bytes.len());
-        let open = self.tickets.open();
+        let (mut since, extra) = (Instant::now(), ANSWER_MARGIN + extra_time(bytes.len()));
+        let mut open = self.tickets.open();
         loop {
             let ticket = Ticket { number: open.number, term: self.term() };
             let refusal = match self.propose_in_term(ticket, (&bytes, count), is_turn).await {
@@ -118,18 +117,20 @@ impl RaftNode {
                 Err(refusal) => refusal,
             };
             match refusal {
-                Refusal::NotLeader => {}
+                Refusal::NotLeader | Refusal::NoQuorum => {}
                 Refusal::Paused => {
-                    until = Instant::now() + self.leader_patience();
+                    since = Instant::now();
                     sleep(PAUSED_RETRY).await;
                 }
                 // In a box, as all that is rare here: each proposal would move its bytes.
                 Refusal::Unknown if self.running().is_some() => {
-                    match Box::pin(self.find_out(&open, ticket.term, answer_by)).await? {
+                    let by = since + self.wait_timeout() + extra;
+                    match Box::pin(self.find_out(&open, ticket, by)).await? {
                         Some(done) if done.1.len() == count => return Ok(done),
                         // The leader had refused some of them, and only its answer said which.
                         Some(_) => return Err(Refusal::Unknown),
-                        None => until = Instant::now() + self.leader_patience(),
+                        // The ticket may have been revoked.
+                        None => open = self.tickets.open(),
                     }
                 }
                 refusal => return Err(refusal),
@@ -137,7 +138,7 @@ impl RaftNode {
             if let Some(error) = self.failure() {
                 return Err(Refusal::stopped(error));
             }
-            let left = until.saturating_duration_since(Instant::now());
+            let left = self.wait_left(since);
             if left.is_zero() || Box::pin(self.wait_for_leader(left)).await.leader.is_none() {
                 // A node that cannot write its log cannot follow a new leader either.
                 return Err(self.full_disk().unwrap_or(Refusal::NoQuorum));
@@ -173,6 +174,10 @@ impl RaftNode {
                 let Some((id, member)) = known.leader.filter(|_| known.term == ticket.term) else {
                     return Err(Refusal::NotLeader);
                 };
+                if self.is_out_of_reach(id) {
+                    // Sent now, it would have an unknown outcome unless the leader comes back.
+                    return Err(Refusal::NotLeader);
+                }
                 Box::pin(self.ask_while_it_leads(id, &member, &request, if_lost)).await
             }
         };
@@ -184,7 +189,7 @@ impl RaftNode {
         }
     }
 
-    /// Finds out what became of proposals that were sent to the leader of `term`. Returns what
+    /// Finds out what became of proposals that were sent with this ticket. Returns what
     /// [`RaftNode::propose`] does, or `None` if they have not run and never will.
     ///
     /// # Errors
@@ -192,7 +197,7 @@ impl RaftNode {
     async fn find_out(
         &self,
         open: &Open<'_>,
-        term: u64,
+        ticket: Ticket,
         by: Instant,
     ) -> Result<Option<(u64, Vec<Outcome>)>, Refusal> {
         let mut has_all = false;
@@ -200,12 +205,11 @@ impl RaftNode {
             match open.fate() {
                 Fate::Ran(next, outcomes) => return Ok(Some((next, outcomes))),
                 Fate::Lost => return Err(Refusal::Unknown),
-                // Everything that a later leader had committed is applied here.
+                // Every entry that may hold them is applied here.
                 Fate::Open if has_all => return Ok(None),
                 Fate::Open => {}
             }
-            if self.term() > term
-                && let Ok(Ok(next)) = timeout_at(by, self.committed_by_leader()).await
+            if let Ok(Some(next)) = timeout_at(by, self.end_of(ticket)).await
                 && timeout_at(by, self.applied().reaches(next)).await.is_ok()
             {
                 has_all = true;
@@ -218,15 +222,29 @@ impl RaftNode {
         }
     }
 
-    /// Asks the leader for the index after the last entry that is committed.
-    async fn committed_by_leader(&self) -> Result<u64, Refusal> {
-        if self.leads() {
-            self.read_barrier().await?;
-            return Ok(self.applied().next_index());
+    /// Asks the leader for an index from which on no entry runs proposals with this ticket.
+    async fn end_of(&self, ticket: Ticket) -> Option<u64> {
+        let (known, running) = (self.leadership(), self.running()?);
+        let (id, member) = known.leader?;
+        if known.term > ticket.term {
+            if known.here {
+                return self.read_barrier().await.ok().map(|_| self.applied().next_index());
+            }
+            let answer = self.ask_leader(&Request::ReadAt, true).await;
+            return if let Ok(Response::ReadAt(next, _)) = answer { Some(next) } else { None };
         }
-        match self.ask_leader(&Request::ReadAt, true).await? {
-            Response::ReadAt(next, _) => Ok(next),
-            _ => Err(Refusal::NoQuorum),
+        if known.here || self.spoken.with(id) < Some(PROBES_SINCE) {
+            return None;
+        }
+        let (mut peer, mut leader) =
+            (running.network.peer(id, Some(&member)), self.follow_leader());
+        let put = |out: &mut Vec<u8>| (ticket.number, ticket.term).put(out);
+        tokio::select! {
+            biased;
+            next = peer.ask(msg::REVOKE, msg::REVOKED, self.wait_timeout(), put, u64::decoded) => {
+                next.ok()
+            }
+            _ = leader.wait_for(|known| *known != Some(id)) => None,
         }
     }
 
@@ -257,7 +275,9 @@ impl RaftNode {
         let Response::ReadAt(next, now) = self.ask_leader(&Request::ReadAt, true).await? else {
             return Err(Refusal::NoQuorum);
         };
-        match timeout(BEHIND_PATIENCE, self.applied().reaches(next)).await {
+        let is_stuck = self.has_stalled_disk() || self.assurance().is_none();
+        let patience = if is_stuck { Duration::ZERO } else { BEHIND_PATIENCE };
+        match timeout(patience, self.applied().reaches(next)).await {
             Ok(()) => Ok(ReadPoint::Here(now)),
             Err(_) => Ok(ReadPoint::AtLeader),
         }
@@ -311,7 +331,7 @@ impl RaftNode {
     /// [`Refusal::NotLeader`] if this node leads. Then the command must wait here.
     pub fn park<'a>(&'a self, park: Park) -> BoxFuture<'a, Result<Parked, Refusal>> {
         Box::pin(async move {
-            let until = Instant::now() + self.leader_patience();
+            let until = Instant::now() + self.wait_left(Instant::now());
             let request = Request::Park(park);
             loop {
                 if self.leads() {
@@ -348,11 +368,9 @@ impl RaftNode {
                     .map(|(id, member)| (*id, member.clone()))
                     .collect()
             };
+            let patience = self.answer_timeout();
             let asked = members.iter().map(|(id, member)| async move {
-                let answer = timeout(
-                    MEMBER_PATIENCE,
-                    self.ask_member(*id, member, request, MEMBER_PATIENCE),
-                );
+                let answer = timeout(patience, self.ask_member(*id, member, request, patience));
                 match answer.await {
                     Ok(Ok(answer)) => Some(answer),
                     Ok(Err(_)) => None,
@@ -384,7 +402,7 @@ impl RaftNode {
         let (id, member) = self.leadership().leader?;
         let request = Request::Members(self.running()?.id, self.own());
         let began = Instant::now();
-        match self.ask_member(id, &member, &request, MEMBER_PATIENCE).await.ok()? {
+        match self.ask_while_it_leads(id, &member, &request, IfLost::AskAgain).await.ok()? {
             Response::Members(reports) => {
                 self.round_trips.note(id, began.elapsed());
                 Some(reports)
@@ -425,8 +443,9 @@ impl RaftNode {
         match timeout(patience, link.ask(request.clone())).await {
             Ok(answered) => answered,
             Err(_) => {
-                if link.heard() == heard {
-                    // The member hangs or is cut off. The next request opens a new connection.
+                // Only this connection is lost. If the member hangs or is cut off, its connections are
+                // kept for the requests that wait on them, until the probes find a better one.
+                if link.heard() == heard && patience >= READ_PATIENCE && self.answers_probes(id) {
                     link.close();
                 }
                 Err(Lost::Sent)
@@ -441,8 +460,7 @@ impl RaftNode {
         request: &Request,
         again: bool,
     ) -> Result<Response, Refusal> {
-        let mut until = Instant::now() + self.leader_patience();
-        let mut reached = false;
+        let mut since = Instant::now();
         loop {
             if self.leads() {
                 // The caller handles the request here.
@@ -451,8 +469,8 @@ impl RaftNode {
             if let Some(error) = self.failure() {
                 return Err(Refusal::stopped(error));
             }
-            let left = until.saturating_duration_since(Instant::now());
-            let Some((id, member)) = self.wait_for_leader(left).await.leader else {
+            let Some((id, member)) = self.wait_for_leader(self.wait_left(since)).await.leader
+            else {
                 // A node that cannot write its log cannot follow a new leader either.
                 return Err(self.full_disk().unwrap_or(Refusal::NoQuorum));
             };
@@ -462,7 +480,7 @@ impl RaftNode {
             let if_lost = if again { IfLost::AskAgain } else { IfLost::Unknown };
             match self.ask_while_it_leads(id, &member, request, if_lost).await {
                 Ok(Response::Refused(Refusal::Paused)) => {
-                    until = Instant::now() + self.leader_patience();
+                    since = Instant::now();
                     sleep(PAUSED_RETRY).await;
                     continue;
                 }
@@ -470,16 +488,10 @@ impl RaftNode {
                 Ok(Response::Refused(Refusal::NoQuorum | Refusal::Unknown)) if again => {}
                 Ok(Response::Refused(refusal)) => return Err(refusal),
                 Ok(answer) => return Ok(answer),
-                Err(Lost::Sent) if again => {
-                    if !reached {
-                        // There was a leader, so wait for the next one.
-                        reached = true;
-                        until += ANSWER_PATIENCE;
-                    }
-                }
+                Err(Lost::Sent) if again => {}
                 Err(Lost::Sent) => return Err(Refusal::Unknown),
             }
-            if Instant::now() >= until {
+            if self.wait_left(since).is_zero() {
                 return Err(Refusal::NoQuorum);
             }
             sleep(RETRY).await;
@@ -495,7 +507,7 @@ impl RaftNode {
         if_lost: IfLost,
     ) -> Result<Response, Lost> {
         let again = if_lost == IfLost::AskAgain;
-        let patience = if again { READ_PATIENCE } else { ANSWER_PATIENCE };
+        let patience = if again { READ_PATIENCE } else { self.wait_timeout() + ANSWER_MARGIN };
         let patience = patience + extra_time(request.len_bytes());
         let mut leader = self.follow_leader();
         let deposed = async {

@@ -54,17 +54,19 @@ impl RaftNode {
             if let Some(refusal) = self.held() {
                 return Err(refusal);
             }
-            let until = Instant::now() + self.leader_patience();
+            let since = Instant::now();
             loop {
                 let found = if self.leads() {
-                    self.read_barrier().await.map(ReadPoint::Here)
+                    self.read_barrier_since(since).await.map(ReadPoint::Here)
                 } else {
                     let (tell, told) = oneshot::channel();
                     running.member_readings.send(tell).map_err(|_| Refusal::NoQuorum)?;
                     told.await.unwrap_or(Err(Refusal::NoQuorum))
                 };
                 match found {
-                    Err(Refusal::NotLeader) if Instant::now() < until => sleep(RETRY).await,
+                    Err(Refusal::NotLeader) if !self.wait_left(since).is_zero() => {
+                        sleep(RETRY).await
+                    }
                     Err(Refusal::NotLeader) => return Err(Refusal::NoQuorum),
                     found => return found,
                 }

@@ -64,7 +64,9 @@ impl Groups {
         }
         for (nth, part) in others.iter().enumerate() {
             let (group, slots) = (part.route.view.id, part.route.view.slots);
-            let prepare = Action::Prepare { attempt, slots, lends: part.lends() };
+            // Every node is a member of group 0, so all groups know its version.
+            let lends = part.lends(self.home.applied().protocol());
+            let prepare = Action::Prepare { attempt, slots, lends };
             let end = self.propose_part(job, part, &prepare, began).await;
             let Some(Answer::Prepared { loans, token }) = end.as_ref().ok().and_then(Answer::of)
             else {

@@ -45,7 +45,6 @@ impl Groups {
             let _ = changes.changed().await;
         }
         self.home.trunks.begin_use();
-        tasks::spawn(Arc::clone(&self).pulse());
         tasks::spawn(Arc::clone(&self).keep_replicas());
         tasks::spawn(Arc::clone(&self).measure());
         tasks::spawn(Arc::clone(&self).tend(Arc::clone(&self.home)));

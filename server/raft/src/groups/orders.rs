@@ -13,7 +13,6 @@ use tokio::time::timeout;
 use super::map::GroupView;
 use super::message::{Message, Order};
 use super::table::Groups;
-use crate::batch::Items;
 use crate::cluster::refused;
 use crate::forward::Response;
 use crate::members::{Change, told};
@@ -22,10 +21,6 @@ use crate::types::NodeId;
 
 /// How often a leader looks for work that others have left undone.
 const TEND_EVERY: Duration = Duration::from_millis(500);
-
-/// An idle group gets an empty entry this often. A restart loses the time since the last
-/// entry, and the times of the groups should stay close.
-const IDLE_MS_MAX: i64 = 5000;
 
 /// A learner is promoted once it lacks at most this many entries.
 const CAUGHT_UP_ENTRIES: u64 = 1000;
@@ -44,15 +39,9 @@ impl Groups {
     pub(super) async fn tend(self: Arc<Self>, raft: Arc<RaftNode>) {
         let mut ticks = raft.ticks(TEND_EVERY);
         loop {
-            let tick_ms = (ticks.tick().await - self.home.started).as_millis() as i64;
+            ticks.tick().await;
             if !raft.leads() || !raft.has_quorum() || raft.held().is_some() {
                 continue;
-            }
-            // In all groups at the same tick, so that the entries share a sync.
-            if tick_ms % IDLE_MS_MAX == 0
-                && raft.clock().ms_since(raft.applied().now()) > IDLE_MS_MAX / 2
-            {
-                drop(raft.submit(Items::default()));
             }
             tokio::join!(
                 self.resolve_overdue(&raft),
@@ -82,8 +71,7 @@ impl Groups {
         let (Some(running), Some(view)) = (raft.running(), GroupView::of(raft)) else {
             return Ok(NOT_YET);
         };
-        raft.rest.note_use();
-        raft.wake_group().await;
+        raft.pulses.note_use();
         let is_settled = {
             let members = Arc::clone(&running.raft.metrics().borrow_watched().membership_config);
             *members.log_id() == Some(view.members_at)
@@ -145,8 +133,9 @@ impl Groups {
             let metrics = running.raft.metrics();
             let seen = metrics.borrow_watched();
             let matched = seen.replication.as_ref().and_then(|all| *all.get(&node)?);
-            let is_near =
-                running.lag_of(node, &seen).is_some_and(|lag| lag.entries <= CAUGHT_UP_ENTRIES);
+            let is_near = raft
+                .lag_of(running, node, &seen)
+                .is_some_and(|lag| lag.entries <= CAUGHT_UP_ENTRIES);
             let at = Some(view.members_at);
             (*seen.membership_config.log_id() == at, is_near && matched >= at)
         };

@@ -7,7 +7,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use holdfast_engine::CommandError;
 use holdfast_engine::across::Loan;
 use holdfast_engine::command::{Group, Scope};
@@ -49,13 +48,9 @@ pub(super) struct Part<'a> {
 }
 
 impl Part<'_> {
-    /// The keys that it lends to the coordinator.
-    pub(super) fn lends(&self) -> Vec<Loan> {
-        let loan = |(db, key): &(DbIndex, &[u8])| Loan {
-            db: *db,
-            key: Bytes::copy_from_slice(key),
-            record: Bytes::new(),
-        };
+    /// The keys that it lends to the coordinator, in a cluster that speaks this version of the protocol.
+    pub(super) fn lends(&self, protocol: u8) -> Vec<Loan> {
+        let loan = |(db, key): &(DbIndex, &[u8])| Loan::of(*db, key, protocol);
         self.lends.iter().map(loan).collect()
     }
 }

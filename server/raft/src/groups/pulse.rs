@@ -1,100 +1,75 @@
-//! One timer for the heartbeats and elections of all groups of a node.
+//! One timer for the heartbeats of all groups of a node, and the pulses that keep their elections off.
 //!
-//! Three times per election timeout a node sends a *pulse* to each node that follows it: a list of the
-//! groups that it leads. While its leader is in the pulses, a replica has openraft's own timer
-//! switched off. The heartbeats of busy groups leave in the same frame as the pulse. A group that
-//! *rests* sends only two in a second, and one before its next entry.
+//! With each beat a node sends a *pulse* to each node that follows it: the groups that it leads with a
+//! majority, and their clocks. The heartbeats of busy groups leave in the same frame. A group that
+//! *rests* sends only two in a second. Heartbeats do not delay an election, so a leader that has lost
+//! its majority can go on looking for it without keeping its last followers from voting.
 //!
-//! Invariant: a pulse only delays elections. No read, vote or commit relies on it.
+//! Invariant: a pulse only delays elections and sets clocks. No read, vote or commit relies on it.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::table::{Groups, locked};
 use crate::across::codec::Wire;
+use crate::clock::{Reading, Role};
+use crate::leadership::pulses::RESTING_HEARTBEAT;
 use crate::node::{RaftNode, Running};
-use crate::rest::RESTING_HEARTBEAT;
 use crate::tasks;
 use crate::transport::frame::Connection;
 use crate::transport::handshake::{Hello, Purpose};
 use crate::transport::message as msg;
 use crate::transport::trunks::Traffic;
-use crate::types::{GroupId, NodeId};
+use crate::types::{GroupId, Leader, NodeId};
+use crate::versions::PROBES_SINCE;
+use crate::wire::Reader;
 
-/// The groups that a node leads, each with its term.
-type Pulse = Vec<(GroupId, u64)>;
-
-/// openraft's timer of a replica.
-struct Timer {
-    of: Weak<RaftNode>,
-    is_on: bool,
-    /// It is switched on after this time without a pulse. That differs from replica to replica, so
-    /// that the groups of a lost node get different leaders.
-    patience: Duration,
-}
-
-impl Timer {
-    fn new(raft: &Arc<RaftNode>) -> Self {
-        let percent = 110 + (tasks::random() % 40) as u32;
-        let patience = raft.election_timeout() * percent / 100;
-        Self { of: Arc::downgrade(raft), is_on: true, patience }
-    }
-
-    fn switch(&mut self, raft: &Arc<RaftNode>, running: &Running, now: Instant) {
-        if self.of.as_ptr() != Arc::as_ptr(raft) {
-            *self = Self::new(raft);
-        }
-        let is_needed =
-            !raft.leads() && raft.last_pulse().is_none_or(|at| now - at >= self.patience);
-        if std::mem::replace(&mut self.is_on, is_needed) != is_needed {
-            running.raft.runtime_config().tick(is_needed);
-        }
-    }
-}
+/// The groups that a node leads, each with its term, and then their clocks: 0 for one that the leader
+/// has not taken over yet. Version 1 of the protocol has no clocks.
+type Pulse = (Vec<(GroupId, u64)>, Vec<i64>);
 
 impl Groups {
     /// Runs until the process ends.
     pub(super) async fn pulse(self: Arc<Self>) {
-        let period = self.home.heartbeat_interval();
-        let resting_every = (RESTING_HEARTBEAT.as_millis() / period.as_millis()).max(1);
-        let mut ticks = self.home.ticks(period);
-        let (mut timers, mut senders) = (BTreeMap::new(), BTreeMap::new());
+        let (mut senders, mut last_resting) = (BTreeMap::new(), 0);
         loop {
-            let tick = (ticks.tick().await - self.home.started).as_millis() / period.as_millis();
+            // At the same moments as the node's other timers.
+            let period = self.home.heartbeat_interval();
+            let passed_us = self.home.started.elapsed().as_micros() % period.as_micros();
+            sleep(period - Duration::from_micros(passed_us as u64)).await;
+            let resting = self.home.started.elapsed().as_millis() / RESTING_HEARTBEAT.as_millis();
+            let is_for_all = std::mem::replace(&mut last_resting, resting) != resting;
             let (now, mut pulses) = (Instant::now(), BTreeMap::new());
             for raft in &self.replicas() {
-                let Some(running) = raft.running() else { continue };
-                timers
-                    .entry(raft.group)
-                    .or_insert_with(|| Timer::new(raft))
-                    .switch(raft, running, now);
-                if !raft.leads() {
-                    continue;
+                raft.look_for_quorum();
+                let Some(running) = raft.running().filter(|_| raft.leads()) else { continue };
+                raft.give_way(running);
+                if is_for_all {
+                    raft.aim_clock();
                 }
                 let may_rest = add_to_pulses(raft, running, &mut pulses, now);
-                if !may_rest || tick.is_multiple_of(resting_every) {
+                if !may_rest || is_for_all {
                     // Fails only if Raft has stopped.
                     let _ = running.raft.trigger().heartbeat().await;
                 }
             }
             senders.retain(|node, _| pulses.contains_key(node));
             for (node, pulse) in pulses {
-                let sender = senders.entry(node).or_insert_with(|| self.pulses_to(node));
-                sender.send_replace(pulse.encoded());
+                senders.entry(node).or_insert_with(|| self.pulses_to(node)).send_replace(pulse);
             }
         }
     }
 
     /// Starts the task that sends pulses to a node. It ends with the returned sender.
-    fn pulses_to(&self, node: NodeId) -> watch::Sender<Bytes> {
-        let (home, (sender, mut pulses)) = (Arc::clone(&self.home), watch::channel(Bytes::new()));
+    fn pulses_to(&self, node: NodeId) -> watch::Sender<Pulse> {
+        let (home, (sender, mut pulses)) =
+            (Arc::clone(&self.home), watch::channel(Pulse::default()));
         tasks::spawn(async move {
             while pulses.changed().await.is_ok() {
                 if let Err(error) = send_pulses(&home, node, &mut pulses).await {
@@ -112,10 +87,18 @@ impl Groups {
         mut connection: Connection,
     ) -> io::Result<()> {
         while let Some((msg::PULSE, body)) = connection.reader.next().await? {
+            let mut body = Reader::new(&body);
+            let terms = Vec::<(GroupId, u64)>::read(&mut body)?;
+            let clocks = if body.is_empty() { Vec::new() } else { Vec::<i64>::read(&mut body)? };
             let (now, replicas) = (Instant::now(), locked(&self.replicas));
-            for (group, term) in Pulse::decoded(&body)? {
-                if let Some(raft) = replicas.get(&group) {
-                    raft.rest.note_pulse((term, from), now);
+            for (nth, (group, term)) in terms.into_iter().enumerate() {
+                let Some(raft) = replicas.get(&group) else { continue };
+                let leader = Leader { term, node_id: from };
+                raft.pulses.note_pulse(leader, now);
+                raft.contacts().note_leader();
+                if let Some(&unix_us) = clocks.get(nth).filter(|unix_us| **unix_us != 0) {
+                    let monotonic_us = raft.surroundings.monotonic_us();
+                    raft.applied.clock.note_reading(Reading { leader, unix_us }, monotonic_us);
                 }
             }
         }
@@ -132,24 +115,30 @@ fn add_to_pulses(
     now: Instant,
 ) -> bool {
     let seen = running.metrics.borrow_watched();
-    let silent = running.majority_silent_for(&seen);
-    let term = seen.current_term;
-    if silent > RESTING_HEARTBEAT + 2 * raft.election_timeout() || raft.rest.has_handed_over(term) {
+    let leader = Leader { term: seen.current_term, node_id: running.id };
+    let is_given_up = raft.pulses.handed_over(leader.term).is_some();
+    if seen.current_leader != Some(running.id) || !raft.has_quorum() || is_given_up {
         return false;
     }
-    raft.rest.note_pulse((term, running.id), now);
+    raft.pulses.note_pulse(leader, now);
+    let is_own = |reading: &Reading| reading.leader == leader;
+    let reading = raft.reading().filter(|_| raft.applied.clock.role() == Role::Stamps);
+    let unix_us = reading.filter(is_own).map_or(0, |reading| reading.unix_us);
     for (id, _) in seen.membership_config.membership().nodes().filter(|(id, _)| **id != running.id)
     {
-        pulses.entry(*id).or_default().push((raft.group, term));
+        let (terms, clocks) = pulses.entry(*id).or_default();
+        terms.push((raft.group, leader.term));
+        clocks.push(unix_us);
     }
+    let silent = running.majority_silent_for(&seen);
     // Group 0 never rests: its heartbeats tell which nodes are up, and reach those that are joining.
-    raft.group != 0 && silent <= RESTING_HEARTBEAT && !raft.rest.is_busy(now)
+    raft.group != 0 && silent <= RESTING_HEARTBEAT && !raft.pulses.is_busy(now)
 }
 
 async fn send_pulses(
     home: &RaftNode,
     to: NodeId,
-    pulses: &mut watch::Receiver<Bytes>,
+    pulses: &mut watch::Receiver<Pulse>,
 ) -> io::Result<()> {
     let (Some(running), Some(addr)) = (home.running(), home.addresses.of(to)) else {
         return Ok(());
@@ -158,7 +147,10 @@ async fn send_pulses(
     let hello = Hello { purpose: Purpose::Pulse, cluster, group: 0, from, to, versions };
     let mut connection = home.trunks.open(&addr, &hello, Traffic::Urgent).await?;
     loop {
-        let pulse = pulses.borrow_and_update().clone();
+        let pulse = match connection.version >= PROBES_SINCE {
+            true => pulses.borrow_and_update().encoded(),
+            false => pulses.borrow_and_update().0.encoded(),
+        };
         connection.writer.send(msg::PULSE, |body| body.extend_from_slice(&pulse)).await?;
         if pulses.changed().await.is_err() {
             return Ok(());

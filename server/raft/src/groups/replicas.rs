@@ -18,6 +18,7 @@ use super::directory::{FIRST_ENTRY, Half, Place, Places, Stage};
 use super::map::{GroupView, Route};
 use super::table::{Groups, locked};
 use crate::across::ledger::Ledger;
+use crate::clock::Reading;
 use crate::cluster::refused;
 use crate::identity::Identity;
 use crate::node::{Options, RaftNode, StartError};
@@ -30,7 +31,7 @@ use crate::types::{GroupId, LogId, Vote};
 /// A removed replica stays this long, so that the commands on their way through it can end.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// How often a new replica checks whether its log has reached the floor, and an old one whether it may go.
+/// How often an old replica checks whether it may go.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 impl RaftNode {
@@ -174,19 +175,21 @@ impl Groups {
         let raft = self.new_raft(place.group, Options { dir, ..self.home.options.clone() });
         raft.set_floor(place.floor);
         self.home.trunks.begin_use();
+        let is_half = half.is_some();
         raft.run_on(&identity, (log, snapshots), half).await?;
+        let first = raft.slots().first;
+        let old = self.replicas().into_iter().find(|old| old.slots().end == first);
+        if let Some(reading) = old.as_ref().and_then(|old| old.reading()).filter(|_| is_half) {
+            // The new group's clock goes on from that of the old one.
+            raft.note_hearsay(Some(Reading { leader: FIRST_ENTRY.leader_id, ..reading }));
+        }
         locked(&self.replicas).insert(place.group, Arc::clone(&raft));
         if let Some(old) = old_snapshots {
             tasks::spawn(Arc::clone(self).unpin_once_saved(Arc::clone(&raft), old));
         }
         raft.spawn(Arc::clone(self).tend(Arc::clone(&raft)));
-        raft.spawn(allow_elections(Arc::clone(&raft)));
         self.machine.started(&raft);
-        let first = raft.slots().first;
-        let leads_old = |old: &Arc<RaftNode>| old.leads() && old.slots().end == first;
-        let is_alone = GroupView::of(&raft).is_some_and(|view| view.voters.len() == 1);
-        if place == Place::first(place.group) && (is_alone || self.replicas().iter().any(leads_old))
-        {
+        if place == Place::first(place.group) && old.is_some_and(|old| old.leads()) {
             raft.spawn(campaign(Arc::clone(&raft)));
         }
         self.look();
@@ -381,25 +384,17 @@ impl Groups {
     }
 }
 
-/// Lets a replica be a candidate once its log has reached the floor. Invariant: it is none before
-/// that, because older entries may name an earlier replica on this node as a voter.
-async fn allow_elections(raft: Arc<RaftNode>) {
-    let Some(running) = raft.running() else { return };
-    while running.log.end().1 < raft.floor() {
-        tokio::time::sleep(LOOK_EVERY).await;
-    }
-    running.raft.runtime_config().elect(true);
-}
-
 /// Begins the first election of a new group at once, because its clients wait. The other members
 /// may not have applied the split yet, so it tries a few times.
 async fn campaign(raft: Arc<RaftNode>) {
     const WAITS_MS: [u64; 3] = [0, 100, 120];
     let Some(running) = raft.running() else { return };
     for wait_ms in WAITS_MS {
-        if raft.wait_for_leader(Duration::from_millis(wait_ms)).await.leader.is_some() {
+        let extra = if wait_ms == 0 { Duration::ZERO } else { raft.term_start_time() };
+        let known = raft.wait_for_leader(Duration::from_millis(wait_ms) + extra).await;
+        if known.leader.is_some() || raft.doubt.is_raised() {
             return;
         }
-        let _ = running.raft.trigger().elect(false).await;
+        raft.stand_for_election(running).await;
     }
 }

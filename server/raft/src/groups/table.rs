@@ -24,6 +24,7 @@ use crate::batch::Decoder;
 use crate::forward::{Publication, Response};
 use crate::node::{Leadership, Options, RaftNode, StartError};
 use crate::outcome::{Outcome, Refusal};
+use crate::rollback::repair;
 use crate::surroundings::Surroundings;
 use crate::tasks;
 use crate::types::{GroupId, Member, NodeId};
@@ -126,6 +127,8 @@ impl Groups {
             });
             groups.open_replicas().await?;
             tasks::spawn(Arc::clone(&groups).follow());
+            tasks::spawn(Arc::clone(&groups).pulse());
+            tasks::spawn(repair::run(Arc::clone(&groups)));
             Ok(groups)
         })
     }
@@ -188,6 +191,14 @@ impl Groups {
         self.home.has_caught_up()
             && (!self.are_several()
                 || map.is_complete() && voting.all(|route| route.raft.has_caught_up()))
+    }
+
+    /// Whether this node has a replica of every group in which it votes, as far as it can know.
+    pub(crate) fn holds_all_replicas(&self) -> bool {
+        let map = self.map();
+        let mut voting = map.routes().iter().filter(|route| route.view.voters.contains(&self.id()));
+        !self.are_several()
+            || map.is_complete() && voting.all(|route| self.replica(route.view.id).is_some())
     }
 
     /// Why a replica has stopped or could not start, if one has.

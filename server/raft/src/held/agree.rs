@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::super::batch::Items;
@@ -136,8 +135,8 @@ impl RaftNode {
             }
             let mut items = Items::default();
             items.skip(index);
-            let (done, told) = oneshot::channel();
-            let sent = running.proposals.send(Submission { items, may_wait: false, done });
+            let (submission, told) = Submission::of(items);
+            let sent = running.proposals.send(submission);
             sent.map_err(|_| refused("Raft has stopped on this node"))?;
             match told.await.unwrap_or(Err(Refusal::Unknown)) {
                 Ok(_) => Ok(()),

@@ -8,6 +8,7 @@
 //! The newest entries stay in memory, where replication and the state machine read them; older ones
 //! are read from their segment.
 
+mod activity;
 mod error;
 mod index;
 mod queue;
@@ -31,6 +32,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::Duration;
 
+pub(crate) use activity::Activity;
 pub use error::LogError;
 use holdfast_store::durations::Durations;
 use holdfast_store::files;
@@ -83,6 +85,7 @@ pub struct LogStore {
     /// The error text while the disk has no room for the log.
     no_room: Arc<Mutex<Option<String>>>,
     syncs: Arc<Durations>,
+    activity: Arc<Activity>,
 }
 
 impl Debug for LogStore {
@@ -144,6 +147,8 @@ impl LogStore {
         let (orders, received) = mpsc::channel();
         let no_room = Arc::default();
         let syncs = Arc::<Durations>::default();
+        let activity = Arc::<Activity>::default();
+        activity.note_synced(found.next_frame);
         let writer = Writer {
             dir: dir.to_owned(),
             orders: received,
@@ -160,6 +165,7 @@ impl LogStore {
             failed: None,
             no_room: Arc::clone(&no_room),
             syncs: Arc::clone(&syncs),
+            activity: Arc::clone(&activity),
         };
         let orders = Queue::new(orders);
         match writer {
@@ -167,7 +173,8 @@ impl LogStore {
             writer if crate::tasks::is_simulated() => tests::simulate(writer, Arc::clone(&orders)),
             writer => writer.start().map_err(io)?,
         }
-        Ok(Self { number: 0, segments, index, orders, written: Arc::default(), no_room, syncs })
+        let written = Arc::default();
+        Ok(Self { number: 0, segments, index, orders, written, no_room, syncs, activity })
     }
 
     /// The number of entries in the log, and the bytes of those in memory.
@@ -201,6 +208,11 @@ impl LogStore {
     #[must_use]
     pub fn syncs(&self) -> &Durations {
         &self.syncs
+    }
+
+    /// What its writer is doing.
+    pub(crate) fn activity(&self) -> &Activity {
+        &self.activity
     }
 
     /// Bytes of the entries appended since the start.

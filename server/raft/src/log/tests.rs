@@ -57,6 +57,7 @@ pub(super) fn simulate(mut writer: Writer, queue: Arc<Queue>) {
             queue.sent.notified().await;
             let orders: Vec<_> = writer.orders.try_iter().flatten().collect();
             if !orders.is_empty() {
+                writer.activity.begin(0);
                 crate::sim::nodes::executor::sync().await;
                 writer.write(orders);
             }

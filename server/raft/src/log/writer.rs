@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use holdfast_store::durations::Durations;
 use holdfast_store::files;
 
+use super::activity::Activity;
 use super::index::{EntryPlace, Greatest, Segments, locked};
 use super::record::{self, LogNumber, Record, SEGMENT_HEADER_LEN, State};
 use super::recover;
@@ -73,6 +74,7 @@ pub(super) struct Writer {
     pub(super) no_room: Arc<Mutex<Option<String>>>,
     /// How long the syncs of frames took.
     pub(super) syncs: Arc<Durations>,
+    pub(super) activity: Arc<Activity>,
 }
 
 /// Why a frame was not written.
@@ -145,10 +147,12 @@ impl Writer {
     }
 
     pub(super) fn write(&mut self, group: Vec<Order>) {
+        self.activity.begin(group.iter().flat_map(|order| &order.records).map(len_of).sum());
         let written = match &self.failed {
             Some(error) => Err(copy_of(error)),
             None => self.write_once_there_is_room(&group),
         };
+        self.activity.end();
         if let Err(error) = &written
             && self.failed.is_none()
         {
@@ -233,6 +237,7 @@ impl Writer {
             self.file.sync_data()?;
             self.syncs.note(began.elapsed());
             recover::write_tail(&self.tail, self.next_frame)?;
+            self.activity.note_synced(self.next_frame + 1);
         }
         self.offset += buffer.len() as u64;
         self.next_frame += 1;

@@ -96,7 +96,6 @@ pub(super) async fn run(world: Arc<World>, number: u64) {
     while client.world.clients_go_on() {
         let pause = 1 + client.world.random.below(25);
         SimRuntime::sleep(Duration::from_millis(pause)).await;
-        client.world.note_leaders();
         match client.world.random.below(13) {
             0..=4 => client.push().await,
             5 => client.read().await,

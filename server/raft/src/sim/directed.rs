@@ -34,7 +34,6 @@ async fn push(world: &World, among: &[NodeId], within: Duration) -> Option<(Node
     let began = now_us();
     while now_us() - began < within.as_micros() as u64 {
         SimRuntime::sleep(Duration::from_millis(2)).await;
-        world.note_leaders();
         let leads = |id: &NodeId| Some((*id, world.raft_if_leader(*id)?));
         let Some((id, raft)) = among.iter().find_map(leads) else { continue };
         let number = 1 + now_us();

@@ -20,7 +20,6 @@ pub(super) async fn run(world: Arc<World>) {
     for _ in 0..STEPS {
         let pause = 30 + world.random.below(250);
         SimRuntime::sleep(Duration::from_millis(pause)).await;
-        world.note_leaders();
         let id = 1 + world.random.below(NODES);
         match world.random.below(16) {
             0 | 1 => isolate(&world, id),

@@ -315,20 +315,19 @@ impl World {
         *greatest = token.max(*greatest);
     }
 
-    /// The stamp that this node would give to an entry now.
+    /// The stamp that this node would give to an entry now, if it may.
     pub(super) fn stamp(&self, id: NodeId) -> Option<UnixMillis> {
         let nodes = self.nodes.lock().expect("the nodes");
-        let around = &nodes.get(&id)?.running.as_ref()?.around;
-        Some(around.applied.clock(now_us(), around.wall_ms()))
-    }
-
-    /// Updates whether each node leads, as `RaftNode::follow` does.
-    pub(super) fn note_leaders(&self) {
-        let nodes = self.nodes.lock().expect("the nodes");
-        for running in nodes.values().filter_map(|node| node.running.as_ref()) {
-            let leads = running.raft.metrics().borrow_watched().state == ServerState::Leader;
-            running.around.applied.set_leads(leads);
-        }
+        let Running { raft, around } = nodes.get(&id)?.running.as_ref()?;
+        let (applied, term) = (&around.applied, raft.metrics().borrow_watched().current_term);
+        // As `clock::keeper` does, without its pulses and its step after an outage.
+        let leader =
+            applied.last_leader().filter(|last| (last.term, last.node_id) == (term, id))?;
+        let is_new = applied.clock.now(now_us()).is_none();
+        let least = UnixMillis(if is_new { EPOCH_MS } else { 0 });
+        applied.clock.take_over(leader, least, now_us());
+        applied.clock.aim_at(Some(around.wall_ms() * 1000), now_us());
+        applied.clock.now(now_us())
     }
 
     /// Runs a read command on one node's data.
@@ -353,7 +352,6 @@ impl World {
         let began = now_us();
         loop {
             SimRuntime::sleep(Duration::from_millis(100)).await;
-            self.note_leaders();
             if self.is_settled().await {
                 return;
             }

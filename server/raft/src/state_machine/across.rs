@@ -64,7 +64,7 @@ impl Run<'_> {
     /// Applies an encoded action.
     ///
     /// # Errors
-    /// When a split cannot lock the shards.
+    /// When a split or a step of the clock cannot lock the shards.
     pub(super) fn across(
         &mut self,
         mut state: GroupState<'_>,
@@ -110,6 +110,15 @@ impl Run<'_> {
                 Ok(()) => Ok(self.split(&state, (at, group), context).map(|()| Answer::Done)?),
                 Err(outcome) => Err(outcome),
             },
+            Ok(Action::StepClock) => {
+                // The entry's time is published after it.
+                let (context, host) = (Context { now: applied.now(), ..context }, self.host(false));
+                let (keyspace, by_ms) =
+                    (self.node.engine().keyspace(), self.now.ms_since(context.now));
+                let lengthened = keyspace.lengthen_locks(by_ms, context, &host, self.effects);
+                lengthened.map_err(|error| io::Error::other(error.to_string()))?;
+                Ok(Answer::Done)
+            }
             Ok(Action::Versions | Action::Arguments) | Err(_) => Err(UNKNOWN.into()),
         };
         // Inside a transaction a blocking command does not wait.

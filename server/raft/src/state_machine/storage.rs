@@ -7,15 +7,15 @@ use std::time::Instant;
 use futures_util::{Stream, TryStreamExt};
 use holdfast_engine::context::Context;
 use holdfast_engine::time::UnixMillis;
-use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
+use openraft::{EntryPayload, OptionalSend};
 
 use super::StateMachine;
 use crate::across::ledger::Saved;
-use crate::polling;
 use crate::snapshot::{Builder, Loaded, SnapshotFile};
 use crate::threads::LongWork;
 use crate::types::{Leader, LogId, Member, SnapshotMeta, StoredMembership, Types};
+use crate::{batch, polling};
 
 impl StateMachine {
     /// Gives a new group what a split has cut off.
@@ -63,10 +63,21 @@ impl<C: Types> RaftStateMachine<C> for StateMachine {
         let (mut count, (sequence_before, _)) = (0, self.applied.numbers());
         while let Some((entry, responder)) = entries.try_next().await? {
             count += 1;
-            let outcomes = self.take(entry, responder.is_some())?;
+            // This node has made it as the leader, and it was removed from its log and has come back.
+            let awaited = match (&responder, &entry.payload) {
+                (None, EntryPayload::Normal(batch)) => batch::seed_of(&batch.0),
+                _ => None,
+            };
+            let awaited = awaited.filter(|seed| self.tickets.is_open(*seed));
+            let term = entry.log_id.leader_id.term;
+            let outcomes = self.take(entry, responder.is_some() || awaited.is_some())?;
             self.applied.note_delivered();
-            if let (Some(responder), Some(outcomes)) = (responder, outcomes) {
-                responder.send(outcomes);
+            match (outcomes, responder, awaited) {
+                (Some(outcomes), Some(responder), _) => responder.send(outcomes),
+                (Some(outcomes), None, Some(seed)) => self.tickets.note(seed, term, outcomes),
+                // This node is held, and may apply it later.
+                (None, _, Some(_)) => self.tickets.lose(),
+                _ => {}
             }
         }
         self.rest();

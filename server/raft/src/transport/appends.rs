@@ -20,12 +20,13 @@ use crate::threads::run_copy;
 use crate::transport::deferred::Deferred;
 use crate::transport::frame::Connection;
 use crate::transport::message as msg;
+use crate::transport::trunks::Traffic;
 use crate::types::TypeConfig;
 use crate::{extra_time, wire};
 
 /// An append without an answer for this long ends the stream. A slow disk answers within this time.
 /// Large entries have [`extra_time`].
-const ACK_DEADLINE: Duration = Duration::from_secs(2);
+pub(crate) const ACK_DEADLINE: Duration = Duration::from_secs(2);
 /// Maximum number of appends in flight.
 const WINDOW: usize = 32;
 
@@ -163,12 +164,20 @@ where
     /// Notes the answer to the oldest unanswered append.
     fn note_answer(&mut self, answer: &StreamAppendResult<TypeConfig>) {
         let Some(Pending { stamp, sent, .. }) = self.pending.pop_front() else { return };
-        let Peer { network, target, .. } = &*self.peer;
+        let Peer { network, target, traffic, .. } = &*self.peer;
         if let Some(sent) = sent {
             network.round_trips.note(*target, sent.elapsed());
         }
         match answer {
             Ok(acknowledged) => self.deferred.note_answer(*acknowledged),
+            // A heartbeat names an entry that the member has acknowledged. In other groups than 0 a
+            // learner may have discarded its replica since.
+            Err(StreamAppendError::Conflict(_))
+                if *traffic == Traffic::Urgent && network.group == 0 =>
+            {
+                network.reach.note_forgetful(*target);
+                return;
+            }
             // The member lacks entries, but accepts this leader.
             Err(StreamAppendError::Conflict(_)) => {}
             Err(StreamAppendError::HigherVote(_)) => return,

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
@@ -29,7 +28,7 @@ use super::trunks::Traffic;
 /// A snapshot is sent in parts of this many bytes.
 const SNAPSHOT_STEP: usize = 1 << 20;
 /// Timeout for each part, and for the answer to the announcement.
-const SNAPSHOT_STEP_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const SNAPSHOT_STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the other member to install a snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -39,14 +38,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, target: NodeId, node: &Member) -> Peer {
-        Peer {
-            network: Arc::new(self.clone()),
-            target,
-            addr: node.raft_addr.clone(),
-            traffic: Traffic::Entries,
-            append: None,
-            control: None,
-        }
+        self.peer(target, Some(node))
     }
 
     async fn new_heartbeat_client(&mut self, target: NodeId, node: &Member) -> Peer {
@@ -96,15 +88,6 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let put = |out: &mut Vec<u8>| msg::put_vote_request(out, &request);
         self.ask(msg::VOTE, msg::VOTED, option.hard_ttl(), put, msg::voted).await
-    }
-
-    async fn pre_vote(
-        &mut self,
-        request: VoteRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let put = |out: &mut Vec<u8>| msg::put_vote_request(out, &request);
-        self.ask(msg::PRE_VOTE, msg::VOTED, option.hard_ttl(), put, msg::voted).await
     }
 
     async fn transfer_leader(

@@ -10,7 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::super::notices;
+use super::super::reach::Breaker;
 use super::super::threads::{SHORT_COPY_MAX, run_copy};
+use super::super::types::NodeId;
 use super::channel::{Channel, Incoming, Outgoing};
 use super::handshake::{self, Hello, Purpose, Secret};
 use super::links::{self, Direction, Link};
@@ -40,6 +42,7 @@ enum Writing {
 pub struct FrameReader {
     half: Reading,
     buffer: BytesMut,
+    breaker: Arc<Breaker>,
 }
 
 /// The writing half.
@@ -49,6 +52,7 @@ pub struct FrameWriter {
     buffer: Vec<u8>,
     /// The connection as CLUSTER LINKS shows it.
     link: Option<Arc<Link>>,
+    breaker: Arc<Breaker>,
 }
 
 /// A connection after its handshake.
@@ -89,11 +93,22 @@ impl Connection {
     }
 
     fn of_halves(read: Reading, write: Writing, version: u8) -> Self {
+        let (buffer, breaker) = (BytesMut::new(), Arc::<Breaker>::default());
         Self {
-            reader: FrameReader { half: read, buffer: BytesMut::new() },
-            writer: FrameWriter { half: write, buffer: Vec::new(), link: None },
+            reader: FrameReader { half: read, buffer, breaker: Arc::clone(&breaker) },
+            writer: FrameWriter { half: write, buffer: Vec::new(), link: None, breaker },
             version,
         }
+    }
+
+    /// Lets `breaker` end it.
+    pub(super) fn end_with(&mut self, breaker: Arc<Breaker>) {
+        (self.reader.breaker, self.writer.breaker) = (Arc::clone(&breaker), breaker);
+    }
+
+    /// Has CLUSTER LINKS show it as one that this node has opened.
+    pub(crate) fn show_as_link_to(&mut self, node: NodeId) {
+        self.writer.link = Some(Link::enter(Direction::To, node));
     }
 
     /// A connection that another member has made.
@@ -116,7 +131,7 @@ impl Connection {
     ) -> io::Result<Self> {
         let (socket, version) = open_socket(addr, hello, secret, encryption).await?;
         let mut connection = Self::new(socket, version);
-        connection.writer.link = Some(Link::enter(Direction::To, hello.to));
+        connection.show_as_link_to(hello.to);
         Ok(connection)
     }
 
@@ -198,8 +213,8 @@ impl FrameReader {
             }
             let mut room = (&mut self.buffer).limit(SHORT_COPY_MAX);
             let received = match &mut self.half {
-                Reading::Plain(half) => half.read_buf(&mut room).await?,
-                Reading::Tls(half) => half.read_buf(&mut room).await?,
+                Reading::Plain(half) => self.breaker.read(half.read_buf(&mut room)).await?,
+                Reading::Tls(half) => self.breaker.read(half.read_buf(&mut room)).await?,
                 Reading::Channel(pieces) => match pieces.recv().await {
                     Some(piece) => {
                         self.buffer.extend_from_slice(&piece);
@@ -260,12 +275,14 @@ impl FrameWriter {
     pub async fn flush(&mut self) -> io::Result<()> {
         self.note_buffer();
         let sent = match &mut self.half {
-            Writing::Plain(half) => write_in_parts(half, &self.buffer).await,
-            Writing::Tls(half) => match write_in_parts(half, &self.buffer).await {
-                // What was encrypted may not have been sent yet.
-                Ok(()) => half.flush().await,
-                failed => failed,
-            },
+            Writing::Plain(half) => self.breaker.write(write_in_parts(half, &self.buffer)).await,
+            Writing::Tls(half) => {
+                match self.breaker.write(write_in_parts(half, &self.buffer)).await {
+                    // What was encrypted may not have been sent yet.
+                    Ok(()) => self.breaker.write(half.flush()).await,
+                    failed => failed,
+                }
+            }
             Writing::Channel(half) => half.write_all(&self.buffer).await,
         };
         // The bytes of a channel are counted by its trunk.

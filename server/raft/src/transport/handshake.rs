@@ -65,11 +65,11 @@ impl Purpose {
         Self::Pulse,
     ];
 
-    pub(super) fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+    pub(crate) fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
         Self::ALL.get(usize::from(from.u8("purpose")?)).copied().ok_or(Malformed("purpose"))
     }
 
-    pub(super) fn number(self) -> u8 {
+    pub(crate) fn number(self) -> u8 {
         self as u8
     }
 }

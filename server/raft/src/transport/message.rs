@@ -2,13 +2,19 @@
 //! release adds needs a new version of the protocol ([`versions`](super::super::versions)), and is
 //! not sent over a connection that has agreed on an earlier one.
 
+use std::io;
+
+use bytes::BytesMut;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
-use super::super::types::{SnapshotMeta, TypeConfig, Vote};
+use super::super::across::codec::Wire;
+use super::super::clock::Reading;
+use super::super::types::{LogId, SnapshotMeta, TypeConfig, Vote};
 use super::super::wire::{self, Malformed, Reader};
+use super::frame::FrameWriter;
 
 /// Kinds of frames.
 pub const APPEND: u8 = 1;
@@ -50,13 +56,50 @@ pub const REQUEST: u8 = 18;
 pub const ANSWER: u8 = 19;
 /// What the channels of a trunk have written.
 pub const PIECES: u8 = 20;
-/// The groups that the sender leads, each with its term. It gets no answer.
+/// The groups that the sender leads, each with its term, and since version 2 with its clock. It gets
+/// no answer.
 pub const PULSE: u8 = 21;
+/// How the sender is. This kind and the following ones exist since version 2.
+pub const PROBE: u8 = 22;
+/// Answers [`PROBE`] with how the receiver is.
+pub const PROBED: u8 = 23;
+/// Asks to pass the further frames of the connection on to another member.
+pub const RELAY: u8 = 24;
+/// Answers [`RELAY`] with the version that this other member speaks.
+pub const RELAYED: u8 = 25;
+/// A member that may have forgotten votes asks what the receiver knows. Answered by [`VOTED`].
+pub const VOUCH: u8 = 26;
+/// Asks the leader not to propose what has this ticket, unless it has done so.
+pub const REVOKE: u8 = 27;
+/// Answers [`REVOKE`] with an index. What has the ticket is in an entry before it, or in none.
+pub const REVOKED: u8 = 28;
+
+/// The body of an answer of this kind. An error has the text of [`FAILED`].
+pub(crate) fn expect(answer: io::Result<(u8, BytesMut)>, kind: u8) -> io::Result<BytesMut> {
+    match answer? {
+        (got, bytes) if got == kind => Ok(bytes),
+        (FAILED, bytes) => Err(io::Error::other(String::from_utf8_lossy(&bytes).into_owned())),
+        (got, _) => {
+            Err(io::Error::new(io::ErrorKind::InvalidData, format!("an answer of kind {got}")))
+        }
+    }
+}
+
+/// Answers with [`FAILED`].
+pub(crate) async fn fail(writer: &mut FrameWriter, text: &str) -> io::Result<()> {
+    writer.send(FAILED, |out| out.extend_from_slice(text.as_bytes())).await
+}
+
+/// The commit index of an append, unless it is that of a later leader. openraft can put one into a
+/// request of a term that has just ended. The follower would then apply entries that were replaced.
+fn own_commit(vote: Vote, commit: Option<LogId>) -> Option<LogId> {
+    commit.filter(|commit| commit.leader_id <= vote.leader_id)
+}
 
 pub(crate) fn put_append(out: &mut Vec<u8>, request: &AppendEntriesRequest<TypeConfig>) {
     wire::put_vote(out, request.vote);
     wire::put_option(out, request.prev_log_id, wire::put_log_id);
-    wire::put_option(out, request.leader_commit, wire::put_log_id);
+    wire::put_option(out, own_commit(request.vote, request.leader_commit), wire::put_log_id);
     wire::put_u32(out, request.entries.len() as u32);
     for entry in &request.entries {
         wire::put_entry(out, entry);
@@ -67,7 +110,7 @@ pub(crate) fn append(bytes: &[u8]) -> Result<AppendEntriesRequest<TypeConfig>, M
     let mut from = Reader::new(bytes);
     let vote = wire::vote(&mut from)?;
     let prev_log_id = wire::option(&mut from, wire::log_id)?;
-    let leader_commit = wire::option(&mut from, wire::log_id)?;
+    let leader_commit = own_commit(vote, wire::option(&mut from, wire::log_id)?);
     // The minimum length of an entry: a log id and a kind.
     let count = from.count(25, "entries")?;
     let entries = (0..count).map(|_| wire::entry(&mut from)).collect::<Result<Vec<_>, _>>()?;
@@ -133,10 +176,18 @@ pub(crate) fn put_voted(out: &mut Vec<u8>, response: &VoteResponse<TypeConfig>) 
 }
 
 pub(crate) fn voted(bytes: &[u8]) -> Result<VoteResponse<TypeConfig>, Malformed> {
+    Ok(pre_voted(bytes)?.0)
+}
+
+/// Since version 2 the voter's clock follows the answer to a pre-vote.
+pub(crate) fn pre_voted(
+    bytes: &[u8],
+) -> Result<(VoteResponse<TypeConfig>, Option<Reading>), Malformed> {
     let mut from = Reader::new(bytes);
     let vote = wire::vote(&mut from)?;
     let granted = from.u8("voted")? == 1;
-    Ok(VoteResponse::new(vote, wire::option(&mut from, wire::log_id)?, granted))
+    let response = VoteResponse::new(vote, wire::option(&mut from, wire::log_id)?, granted);
+    Ok((response, if from.is_empty() { None } else { Wire::read(&mut from)? }))
 }
 
 pub(crate) fn put_transfer(out: &mut Vec<u8>, request: &TransferLeaderRequest<TypeConfig>) {
@@ -218,11 +269,33 @@ pub(crate) fn announcement(bytes: &[u8]) -> Result<Announcement, Malformed> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Entry, Leader, LogId};
+    use crate::types::{Entry, Leader};
     use openraft::EntryPayload;
 
     fn id(index: u64) -> LogId {
         LogId { leader_id: Leader { term: 4, node_id: 1 }, index }
+    }
+
+    #[test]
+    fn the_commit_of_a_later_leader_is_neither_sent_nor_believed() {
+        let later = LogId { leader_id: Leader { term: 5, node_id: 1 }, index: 9 };
+        let (vote, prev_log_id) = (Vote::new_committed(4, 1), Some(id(3)));
+        let request = |leader_commit| {
+            let entries = Vec::new();
+            let mut bytes = Vec::new();
+            put_append(
+                &mut bytes,
+                &AppendEntriesRequest { vote, prev_log_id, leader_commit, entries },
+            );
+            bytes
+        };
+        assert_eq!(request(Some(later)), request(None));
+        let mut of_last_release = Vec::new();
+        wire::put_vote(&mut of_last_release, vote);
+        wire::put_option(&mut of_last_release, prev_log_id, wire::put_log_id);
+        wire::put_option(&mut of_last_release, Some(later), wire::put_log_id);
+        wire::put_u32(&mut of_last_release, 0);
+        assert_eq!(append(&of_last_release).expect("an append").leader_commit, None);
     }
 
     #[test]

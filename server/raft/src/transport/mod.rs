@@ -5,7 +5,9 @@
 //! follow ([`frame`]). Heartbeats, votes, replication and snapshots use separate connections, so
 //! that none waits for another (`client`, [`server`]). Several groups share theirs (`trunks`).
 
-mod appends;
+pub(crate) mod acknowledged;
+mod answers;
+pub(crate) mod appends;
 mod channel;
 pub(crate) mod client;
 mod deferred;
@@ -13,6 +15,7 @@ pub mod frame;
 pub mod handshake;
 pub mod links;
 pub mod message;
+mod names;
 pub(crate) mod peer;
 pub mod server;
 pub mod socket;

@@ -8,15 +8,17 @@ use openraft::errors::{NetworkError, RPCError, Unreachable};
 
 use super::frame::Connection;
 use super::handshake::{Hello, Purpose};
+use super::message as msg;
 use super::trunks::{Traffic, Trunks};
 use crate::applied::Applied;
 use crate::confirmations::Confirmations;
 use crate::peers::{Addresses, RoundTrips};
-use crate::types::{GroupId, NodeId, TypeConfig};
+use crate::reach::Reach;
+use crate::types::{GroupId, Member, NodeId, TypeConfig};
 use crate::versions::{OURS, Spoken};
 use crate::wire;
 
-pub(super) type RpcError = RPCError<TypeConfig>;
+pub(crate) type RpcError = RPCError<TypeConfig>;
 
 /// Creates the connections to members.
 #[derive(Debug, Clone)]
@@ -31,6 +33,8 @@ pub(crate) struct Network {
     pub id: NodeId,
     /// Where the members are now.
     pub addresses: Addresses,
+    /// Learns of members that have forgotten entries.
+    pub reach: Arc<Reach>,
     /// Counts how long answers of members take.
     pub round_trips: RoundTrips,
     /// Learns the version in which this node talks with each member.
@@ -39,6 +43,19 @@ pub(crate) struct Network {
     pub applied: Arc<Applied>,
     /// Learns which appends the members have answered.
     pub confirmations: Arc<Confirmations>,
+}
+
+impl Network {
+    /// A member, which is at `known` unless group 0 has another address for it.
+    pub(crate) fn peer(&self, target: NodeId, known: Option<&Member>) -> Peer {
+        Peer {
+            network: Arc::new(self.clone()),
+            target,
+            addr: known.map(|member| member.raft_addr.clone()).unwrap_or_default(),
+            traffic: Traffic::Entries,
+            append: None,
+        }
+    }
 }
 
 /// A member, as used by one of openraft's tasks.
@@ -50,7 +67,6 @@ pub(crate) struct Peer {
     /// What its appends are: entries, or heartbeats.
     pub(super) traffic: Traffic,
     pub(super) append: Option<Connection>,
-    pub(super) control: Option<Connection>,
 }
 
 pub(super) fn unreachable(error: &io::Error) -> RpcError {
@@ -94,8 +110,8 @@ impl Peer {
         }
     }
 
-    /// Sends a request over the persistent control connection and waits for the answer.
-    pub(super) async fn ask<T>(
+    /// Sends a request over a channel of its own and waits for the answer.
+    pub(crate) async fn ask<T>(
         &mut self,
         kind: u8,
         answer_kind: u8,
@@ -104,17 +120,9 @@ impl Peer {
         read: impl FnOnce(&[u8]) -> Result<T, wire::Malformed>,
     ) -> Result<T, RpcError> {
         let talk = async {
-            let mut connection = match self.control.take() {
-                Some(connection) => connection,
-                None => self.open(Purpose::Control).await?,
-            };
-            let (got, bytes) = connection.ask(kind, body).await?;
-            if got != answer_kind {
-                return Err(unexpected(got));
-            }
-            let answer = read(&bytes)?;
-            self.control = Some(connection);
-            Ok(answer)
+            let mut connection = self.open(Purpose::Control).await?;
+            let answer = msg::expect(connection.ask(kind, body).await, answer_kind)?;
+            Ok(read(&answer)?)
         };
         match tokio::time::timeout(within, talk).await {
             Ok(Ok(answer)) => Ok(answer),

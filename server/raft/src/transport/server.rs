@@ -6,22 +6,21 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
-use openraft::raft::VoteResponse;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::super::forward;
 use super::super::groups::Groups;
-use super::super::members;
+use super::super::joining;
 use super::super::node::{RaftNode, Running};
 use super::super::notices;
 use super::super::snapshot::SnapshotFile;
 use super::super::tasks;
-use super::super::threads::run_copy;
 use super::super::wire;
+use super::answers;
 use super::channel::{Channel, Trunk};
-use super::frame::{Connection, FrameReader};
+use super::client::SNAPSHOT_STEP_TIMEOUT;
+use super::frame::Connection;
 use super::handshake::{self, Hello, Purpose};
 use super::message as msg;
 use super::socket::Socket;
@@ -106,7 +105,7 @@ pub(crate) async fn serve_member(
     (socket, (hello, version)): Greeted,
 ) -> io::Result<()> {
     if hello.purpose == Purpose::Join {
-        return members::admit(groups.home(), Connection::new(socket, version)).await;
+        return joining::admit(groups.home(), socket, version).await;
     }
     let connection = Connection::accepted(socket, (&hello, version));
     if hello.purpose != Purpose::Trunk {
@@ -139,9 +138,9 @@ async fn serve_replica(groups: &Groups, hello: &Hello, connection: Connection) -
     let Some(running) = node.running() else { return Ok(()) };
     let served = async {
         match hello.purpose {
-            Purpose::Append => appends(node, running, connection).await,
-            Purpose::Control => control(node, running, connection).await,
-            Purpose::Snapshot => Box::pin(snapshot(running, connection, hello.from)).await,
+            Purpose::Append => answers::appends(node, running, connection).await,
+            Purpose::Control => answers::control(node, running, (connection, hello)).await,
+            Purpose::Snapshot => Box::pin(snapshot(node, running, connection, hello.from)).await,
             Purpose::Forward => forward::serve::serve(node, connection).await,
             Purpose::Pulse => groups.hear_pulses(hello.from, connection).await,
             Purpose::Join | Purpose::Trunk => Ok(()),
@@ -186,78 +185,6 @@ fn judge(groups: &Groups, hello: &Hello) -> Result<(), String> {
     Ok(())
 }
 
-/// Reads the next request. The stream ends with the connection, or with a malformed request.
-async fn next_append(
-    mut reader: FrameReader,
-) -> Option<(openraft::raft::AppendEntriesRequest<super::super::types::TypeConfig>, FrameReader)> {
-    match reader.next().await {
-        Ok(Some((msg::APPEND, bytes))) => match run_copy(bytes.len(), || msg::append(&bytes)) {
-            Ok(request) => Some((request, reader)),
-            Err(error) => {
-                tracing::warn!("closing the connection of a member that sent a {error}");
-                None
-            }
-        },
-        Ok(Some((kind, _))) => {
-            tracing::warn!("closing the connection of a member that sent a frame of kind {kind}");
-            None
-        }
-        Ok(None) | Err(_) => None,
-    }
-}
-
-async fn appends(node: &RaftNode, running: &Running, connection: Connection) -> io::Result<()> {
-    let Connection { reader, mut writer, .. } = connection;
-    let requests = futures_util::stream::unfold(reader, next_append);
-    let mut answers = std::pin::pin!(running.raft.stream_append(requests));
-    while let Some(answer) = answers.next().await {
-        let answer = answer.map_err(io::Error::other)?;
-        if answer.is_ok() {
-            node.contacts().note_leader();
-        }
-        writer.send(msg::APPENDED, |out| msg::put_appended(out, &answer)).await?;
-        if answer.is_err() {
-            // After this the other side opens a new connection.
-            break;
-        }
-    }
-    Ok(())
-}
-
-async fn control(node: &RaftNode, running: &Running, mut connection: Connection) -> io::Result<()> {
-    while let Some((kind, bytes)) = connection.reader.next().await? {
-        let raft = &running.raft;
-        match kind {
-            msg::VOTE | msg::PRE_VOTE => {
-                let request = msg::vote_request(&bytes)?;
-                if request.last_log_id < node.floor() {
-                    return Err(io::Error::other("the candidate has an outdated membership"));
-                }
-                let answer = match (kind, running.log.end()) {
-                    (msg::VOTE, _) => raft.vote(request).await,
-                    // openraft knows nothing of pulses, and may take the leader for gone.
-                    (_, (Some(vote), last)) if node.has_pulse() => {
-                        Ok(VoteResponse::new(vote, last, false))
-                    }
-                    _ => raft.pre_vote(request).await,
-                };
-                let answer = answer.map_err(io::Error::other)?;
-                connection.writer.send(msg::VOTED, |out| msg::put_voted(out, &answer)).await?;
-            }
-            msg::TRANSFER => {
-                let answer = raft.handle_transfer_leader(msg::transfer(&bytes)?).await;
-                let answer = answer.map_err(io::Error::other)?;
-                connection
-                    .writer
-                    .send(msg::TRANSFERRED, |out| msg::put_transferred(out, &answer))
-                    .await?;
-            }
-            _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "an unknown request")),
-        }
-    }
-    Ok(())
-}
-
 /// Shows how much of a snapshot has arrived, until it is dropped.
 struct Progress<'r>(&'r Running);
 
@@ -275,11 +202,17 @@ impl Drop for Progress<'_> {
 }
 
 /// Receives a snapshot into a file. An interrupted transfer continues where it stopped.
-async fn snapshot(running: &Running, mut connection: Connection, from: u64) -> io::Result<()> {
+async fn snapshot(
+    node: &RaftNode,
+    running: &Running,
+    mut connection: Connection,
+    from: u64,
+) -> io::Result<()> {
     let Some((msg::SNAPSHOT, bytes)) = connection.reader.next().await? else {
         return Err(io::ErrorKind::InvalidData.into());
     };
     let announced = msg::announcement(&bytes)?;
+    node.assurance().ok_or(io::ErrorKind::ConnectionRefused)?;
     // One at a time, because two could write to the same file.
     let _receiving = running.receiving.lock().await;
     let index = announced.meta.last_log_id.map_or(0, |id| id.index);
@@ -299,7 +232,9 @@ async fn snapshot(running: &Running, mut connection: Connection, from: u64) -> i
     let progress = Progress(running);
     while have < announced.len {
         progress.note(have, announced.len);
-        let Some((msg::SNAPSHOT_BYTES, bytes)) = connection.reader.next().await? else {
+        // With a limit, because a connection that was cut silently would keep out all later ones.
+        let part = tokio::time::timeout(SNAPSHOT_STEP_TIMEOUT, connection.reader.next()).await?;
+        let Some((msg::SNAPSHOT_BYTES, bytes)) = part? else {
             return Err(io::ErrorKind::UnexpectedEof.into());
         };
         have += bytes.len() as u64;
@@ -315,14 +250,16 @@ async fn snapshot(running: &Running, mut connection: Connection, from: u64) -> i
     if let Err(error) = verified {
         // No part of it can be trusted, so the next transfer starts from the beginning.
         let _ = std::fs::remove_file(&path);
-        let text = error.to_string();
-        return connection
-            .writer
-            .send(msg::FAILED, |out| out.extend_from_slice(text.as_bytes()))
-            .await;
+        return msg::fail(&mut connection.writer, &error.to_string()).await;
     }
     let snapshot = openraft::storage::Snapshot { meta: announced.meta, snapshot };
     let installed = running.raft.install_full_snapshot(announced.vote, snapshot).await;
     let answer = installed.map_err(io::Error::other)?;
+    if answer.vote == announced.vote && !running.is_held() {
+        // openraft answers at once if it knows that the snapshot's entries are committed. They may not
+        // be on this node's disk then, and the leader counts them for a majority.
+        node.applied.reaches(index + 1).await;
+        running.log.sync_commit().await?;
+    }
     connection.writer.send(msg::INSTALLED, |out| wire::put_vote(out, answer.vote)).await
 }

@@ -17,6 +17,7 @@ use tokio::net::TcpStream;
 
 use super::super::notices;
 use super::handshake::HANDSHAKE_TIMEOUT;
+use super::names;
 
 /// Maximum time for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -59,8 +60,10 @@ fn refused(text: String) -> io::Error {
 }
 
 async fn connect(addr: &str) -> io::Result<TcpStream> {
-    let connecting = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(addr));
-    let stream = connecting.await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))??;
+    let found = names::resolve(addr).await?;
+    let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&found[..])).await;
+    let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    let stream = connected.inspect_err(|_| names::distrust(addr))?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
@@ -138,9 +141,20 @@ impl Socket {
     /// # Errors
     /// If the socket is closed.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.tcp()?.local_addr()
+    }
+
+    /// Whether both sides are known to be on this machine.
+    #[must_use]
+    pub fn is_on_one_machine(&self) -> bool {
+        let ips = self.tcp().and_then(|tcp| Ok((tcp.local_addr()?.ip(), tcp.peer_addr()?.ip())));
+        ips.is_ok_and(|(local, peer)| local == peer || peer.is_loopback())
+    }
+
+    fn tcp(&self) -> io::Result<&TcpStream> {
         match self {
-            Self::Plain(stream) => stream.local_addr(),
-            Self::Tls(stream) => stream.get_ref().0.local_addr(),
+            Self::Plain(stream) => Ok(stream),
+            Self::Tls(stream) => Ok(stream.get_ref().0),
             #[cfg(test)]
             Self::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
         }

@@ -1,6 +1,6 @@
 //! The connections that all groups of a node share: three to each other node, however many groups
 //! there are. What would be a connection in a cluster of one group is a [`channel`](super::channel)
-//! in one of them.
+//! in one of them. Votes and pulses are always channels, so that an election finds its connections open.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
+use super::super::reach::{Reach, relay};
 use super::super::tasks;
 use super::super::types::{GroupId, NodeId};
 use super::channel::{Channel, Trunk};
@@ -52,6 +53,7 @@ type Place = Arc<tokio::sync::Mutex<Option<Arc<Trunk>>>>;
 pub(crate) struct Trunks {
     secret: Secret,
     encryption: Encryption,
+    reach: Arc<Reach>,
     are_used: AtomicBool,
     places: Mutex<BTreeMap<(NodeId, Traffic), Place>>,
     /// One permit for each snapshot that is being sent.
@@ -59,9 +61,10 @@ pub(crate) struct Trunks {
 }
 
 impl Trunks {
-    pub(crate) fn new(secret: Secret, encryption: Encryption) -> Self {
+    pub(crate) fn new(secret: Secret, encryption: Encryption, reach: Arc<Reach>) -> Self {
         let (are_used, places) = Default::default();
-        Self { secret, encryption, are_used, places, snapshots: Semaphore::new(SNAPSHOTS_MAX) }
+        let snapshots = Semaphore::new(SNAPSHOTS_MAX);
+        Self { secret, encryption, reach, are_used, places, snapshots }
     }
 
     /// Makes further connections channels, because the cluster has several groups.
@@ -81,8 +84,13 @@ impl Trunks {
         hello: &Hello,
         traffic: Traffic,
     ) -> io::Result<Connection> {
-        if !self.are_used() || hello.purpose == Purpose::Snapshot {
-            return Connection::open(addr, hello, &self.secret, &self.encryption).await;
+        let is_channel = match hello.purpose {
+            Purpose::Control | Purpose::Pulse => true,
+            Purpose::Snapshot => false,
+            _ => self.are_used(),
+        };
+        if !is_channel {
+            return self.connect(addr, hello).await;
         }
         // With a limit, because all groups take turns to try a node that does not answer.
         let trunk = self.trunk(addr, hello, traffic);
@@ -92,11 +100,38 @@ impl Trunks {
         Ok(Connection::over(channel.ok_or_else(|| io::Error::other(NO_GROUP))?, trunk.version))
     }
 
-    async fn trunk(&self, addr: &str, hello: &Hello, traffic: Traffic) -> io::Result<Arc<Trunk>> {
-        let place = {
-            let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
-            Arc::clone(places.entry((hello.to, traffic)).or_default())
+    /// Opens a connection on the way that reaches the node at present.
+    async fn connect(&self, addr: &str, hello: &Hello) -> io::Result<Connection> {
+        let (relay_addr, breaker) = self.reach.way_to(hello.to);
+        let (secret, encryption) = (&self.secret, &self.encryption);
+        let opening = async {
+            match relay_addr {
+                Some(relay_addr) => relay::open(&relay_addr, hello, (secret, encryption)).await,
+                None => Connection::open(addr, hello, secret, encryption).await,
+            }
         };
+        let mut connection = breaker.read(opening).await?;
+        connection.end_with(breaker);
+        Ok(connection)
+    }
+
+    /// Opens the trunk for votes in the background, unless it is open or being opened.
+    pub(crate) fn keep_urgent(self: &Arc<Self>, addr: String, hello: Hello) {
+        let place = self.place(hello.to, Traffic::Urgent);
+        let is_alive = |trunk: &Arc<Trunk>| trunk.is_alive(Traffic::Urgent.patience());
+        if place.try_lock().is_ok_and(|place| !place.as_ref().is_some_and(is_alive)) {
+            let trunks = Arc::clone(self);
+            tasks::spawn(async move { drop(trunks.trunk(&addr, &hello, Traffic::Urgent).await) });
+        }
+    }
+
+    fn place(&self, node: NodeId, traffic: Traffic) -> Place {
+        let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
+        Arc::clone(places.entry((node, traffic)).or_default())
+    }
+
+    async fn trunk(&self, addr: &str, hello: &Hello, traffic: Traffic) -> io::Result<Arc<Trunk>> {
+        let place = self.place(hello.to, traffic);
         let mut place = place.lock().await;
         match &*place {
             Some(trunk) if trunk.is_alive(traffic.patience()) => return Ok(Arc::clone(trunk)),
@@ -104,7 +139,7 @@ impl Trunks {
             None => {}
         }
         let hello = Hello { purpose: Purpose::Trunk, group: 0, ..*hello };
-        let connection = Connection::open(addr, &hello, &self.secret, &self.encryption).await?;
+        let connection = self.connect(addr, &hello).await?;
         let trunk = Trunk::new(connection.version);
         let carried = Arc::clone(&trunk);
         tasks::spawn(async move {

@@ -24,6 +24,11 @@ pub(super) fn collect(node: &Node, raft: &RaftNode, out: &mut Families) {
     out.gauge("holdfast_raft_is_leader", "Whether this node leads", is_leader);
     out.gauge("holdfast_raft_has_quorum", "Whether a majority answers", yes(status.quorum));
     out.gauge("holdfast_raft_is_held", "Whether it applies no entries", yes(status.held.is_some()));
+    out.gauge(
+        "holdfast_raft_clock_offset_seconds",
+        "The cluster's clock less this node's wall clock",
+        status.clock_offset_ms as f64 / 1000.0,
+    );
     out.gauge("holdfast_raft_term", "The term", status.term as f64);
     out.counter(
         "holdfast_raft_leader_changes_seen_total",

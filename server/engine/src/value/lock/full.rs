@@ -166,6 +166,14 @@ impl Full {
         }
     }
 
+    /// Lets all holds, and the lock-delay, end later.
+    pub fn lengthen(&mut self, by_ms: i64) {
+        let delay = Some(&mut self.delay_until).filter(|until| until.0 != 0);
+        for end in self.holds.iter_mut().map(|hold| &mut hold.expires_at).chain(delay) {
+            end.0 = end.0.saturating_add(by_ms);
+        }
+    }
+
     /// Removes all holds that depend on a lease.
     pub fn revoke(&mut self, lease: u64) {
         self.holds.retain(|hold| hold.lease != lease);

@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use super::cluster::Cluster;
 use super::executor::{OUTSIDE, below, on, sleep_below};
 use crate::batch::Items;
+use crate::types::NodeId;
 use crate::{Outcome, Refusal};
 
 const CLIENTS: usize = 3;
@@ -55,12 +56,17 @@ fn texts(reply: &Reply) -> Vec<String> {
     }
 }
 
-fn numbers(reply: &Reply) -> Vec<usize> {
+pub(super) fn numbers(reply: &Reply) -> Vec<usize> {
     texts(reply).iter().map(|text| text.parse().expect("a number")).collect()
 }
 
 /// Runs a command on a random node, or several that are separated by `;` as a transaction.
 pub(super) async fn send(cluster: &Cluster, lines: &str) -> Result<Reply, Failure> {
+    send_to(cluster, cluster.any_id(), lines).await
+}
+
+/// As [`send`], on this node.
+pub(super) async fn send_to(cluster: &Cluster, id: NodeId, lines: &str) -> Result<Reply, Failure> {
     let commands: Vec<Vec<&[u8]>> =
         lines.split(';').map(|line| line.split(' ').map(str::as_bytes).collect()).collect();
     let steps: Vec<_> = commands.iter().map(|args| (DbIndex(0), &args[..])).collect();
@@ -69,9 +75,20 @@ pub(super) async fn send(cluster: &Cluster, lines: &str) -> Result<Reply, Failur
         [(db, args)] => items.command(db, Touch::No, args),
         _ => items.transaction(DbIndex(0), Touch::No, &steps, &[]),
     }
-    let (id, node) = cluster.any().ok_or(Failure::Refused)?;
-    let end =
-        tokio::time::timeout(ANSWER_LIMIT, on(id, async move { node.run(items).await.remove(0) }));
+    let node = cluster.running().get(&id).map(Arc::clone).ok_or(Failure::Refused)?;
+    if !node.are_several() {
+        // Nothing else keeps the map of a single group up to date.
+        node.look();
+    }
+    // The router takes a command on leases for a transaction, which a single group never sees.
+    let is_routed = node.are_several() || !lines.starts_with("lease");
+    let end = on(id, async move {
+        match is_routed {
+            true => node.run(items).await.remove(0),
+            false => node.home().propose(items).await.map(|(_, mut all)| all.remove(0)),
+        }
+    });
+    let end = tokio::time::timeout(ANSWER_LIMIT, end);
     match end.await.unwrap_or_else(|_| panic!("node {id} does not answer {lines}")) {
         Err(_) | Ok(Err(Refusal::Unknown)) => Err(Failure::Unknown),
         Ok(Err(Refusal::NoQuorum | Refusal::NotLeader)) => Err(Failure::Refused),
@@ -86,7 +103,7 @@ pub(super) async fn send(cluster: &Cluster, lines: &str) -> Result<Reply, Failur
 }
 
 /// Sends commands that may run twice, until they are answered. A connection may still be broken.
-async fn insist(cluster: &Cluster, lines: &str) -> Reply {
+pub(super) async fn insist(cluster: &Cluster, lines: &str) -> Reply {
     for _ in 0..5 {
         if let Ok(reply) = send(cluster, lines).await {
             return reply;

@@ -1,6 +1,7 @@
 //! The nodes of a simulated cluster: starting and crashing them, and the state that they must reach.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -18,7 +19,7 @@ use crate::node::Options;
 use crate::transport::handshake::Secret;
 use crate::transport::server;
 use crate::transport::socket::Encryption;
-use crate::types::NodeId;
+use crate::types::{GroupId, NodeId};
 use crate::{RaftNode, tasks};
 
 const EPOCH_MS: i64 = 1_700_000_000_000;
@@ -32,6 +33,8 @@ pub(super) struct Cluster {
     began: Instant,
     /// The wall time of each node at `began`.
     clocks: BTreeMap<NodeId, Arc<AtomicI64>>,
+    /// How much too fast the monotonic clock of a node runs from its next start on, in ppm.
+    pub(super) drifts_ppm: Mutex<BTreeMap<NodeId, i64>>,
     running: Mutex<BTreeMap<NodeId, Arc<Groups>>>,
     states: Arc<States>,
     counts: Mutex<Counts>,
@@ -43,9 +46,9 @@ impl Cluster {
     pub(super) async fn form(nodes: u64, groups: usize) -> Arc<Self> {
         network::with(std::mem::take);
         let clocks = (1..=nodes).map(|id| (id, Arc::new(AtomicI64::new(EPOCH_MS)))).collect();
-        let (running, states, counts) = Default::default();
+        let (drifts_ppm, running, states, counts) = Default::default();
         let (began, dir) = (Instant::now(), TempDir::in_memory());
-        let cluster = Arc::new(Self { began, clocks, running, states, counts, dir });
+        let cluster = Arc::new(Self { began, clocks, drifts_ppm, running, states, counts, dir });
         for id in 1..=nodes {
             let node = cluster.start(id).await;
             let leader = cluster.running()[&1].home().leadership().leader;
@@ -65,20 +68,20 @@ impl Cluster {
     /// Starts a node from its files.
     pub(super) async fn start(&self, id: NodeId) -> Arc<Groups> {
         let options = Options {
-            dir: self.dir.path().join(id.to_string()),
+            dir: self.dir_of(id),
             secret: Secret::new(b""),
             encryption: Encryption::default(),
             raft_port: 2,
             client_port: 1,
             announce: id.to_string(),
-            election_timeout_ms: 150,
             seed: 1,
             snapshot_log_len: 4 << 10,
             databases: 1,
         };
         let (began, states) =
             ((self.began, Arc::clone(&self.clocks[&id])), Arc::clone(&self.states));
-        let process = Arc::new(Process { began, states, groups: OnceLock::new() });
+        let drift_ppm = self.drifts_ppm.lock().expect("the drifts").get(&id).copied().unwrap_or(0);
+        let process = Arc::new(Process { began, drift_ppm, states, groups: OnceLock::new() });
         let started = on(id, async move {
             let around = process.surroundings(Arc::default());
             let home = RaftNode::start(options, Arc::default(), around).await?;
@@ -110,6 +113,34 @@ impl Cluster {
         self.running.lock().expect("the nodes")
     }
 
+    pub(super) fn dir_of(&self, id: NodeId) -> PathBuf {
+        self.dir.path().join(id.to_string())
+    }
+
+    /// A node that runs.
+    pub(super) fn node(&self, id: NodeId) -> Arc<Groups> {
+        Arc::clone(&self.running()[&id])
+    }
+
+    /// The node that leads a group in the latest term, if any believes to.
+    pub(super) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
+        let term = |node: &Groups| node.replica(group).filter(|of| of.leads()).map(|of| of.term());
+        self.running().iter().filter_map(|(id, node)| Some((term(node)?, *id))).max().map(|of| of.1)
+    }
+
+    /// What a correct wall clock shows.
+    pub(super) fn wall_ms(&self) -> i64 {
+        EPOCH_MS + self.began.elapsed().as_millis() as i64
+    }
+
+    /// What each replica's Raft says of itself.
+    pub(super) fn describe(&self) -> String {
+        let replicas = self.running().values().flat_map(|node| node.replicas()).collect::<Vec<_>>();
+        let line =
+            |of: &Arc<RaftNode>| Some(format!("{} ({})", of.running()?.describe(), of.group()));
+        replicas.iter().filter_map(line).collect()
+    }
+
     pub(super) fn ids(&self) -> Vec<NodeId> {
         self.clocks.keys().copied().collect()
     }
@@ -138,8 +169,13 @@ impl Cluster {
 
     /// Removes all faults.
     pub(super) async fn heal(&self) {
-        network::with(|network| (network.cut, network.is_flaky) = Default::default());
-        self.ids().into_iter().for_each(executor::resume);
+        network::with(|network| {
+            (network.cut, network.is_flaky, network.delays, network.is_lossy) = Default::default();
+        });
+        for id in self.ids() {
+            executor::resume(id);
+            executor::slow_down_disk(id, Duration::ZERO);
+        }
         let down = self.ids().into_iter().filter(|id| !self.running().contains_key(id));
         futures_util::future::join_all(down.map(|id| self.start(id))).await;
     }
@@ -160,7 +196,7 @@ impl Cluster {
     fn settled(&self) -> Result<Vec<GroupView>, String> {
         let nodes = self.running();
         let views_of = |node: &Groups| -> Vec<GroupView> {
-            node.map().routes().iter().map(|route| route.view.clone()).collect()
+            node.look().routes().iter().map(|route| route.view.clone()).collect()
         };
         let views = nodes.values().next().map(|node| views_of(node)).unwrap_or_default();
         for (id, node) in nodes.iter() {

@@ -50,6 +50,8 @@ struct State {
     woken: Arc<Woken>,
     ready: Vec<Id>,
     hanging: BTreeSet<NodeId>,
+    /// How long the syncs of a node take, if its disk is slow.
+    syncs: BTreeMap<NodeId, Duration>,
     current: NodeId,
     spawned: u64,
     random: SmallRng,
@@ -82,7 +84,16 @@ pub(super) async fn sleep_below(ms: u64) {
 
 /// The time of a sync. Now and then the disk stalls.
 pub(crate) async fn sync() {
+    let began = Instant::now();
     sleep_below(if below(200) == 0 { 60 } else { 3 }).await;
+    while with(|state| state.syncs.get(&state.current).is_some_and(|of| began.elapsed() < *of)) {
+        time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Lets each sync of a node take this long, one that has begun too.
+pub(super) fn slow_down_disk(node: NodeId, sync: Duration) {
+    with(|state| state.syncs.insert(node, sync));
 }
 
 /// The time of writing or reading a snapshot.
@@ -175,9 +186,10 @@ pub(super) fn run<T: Send + 'static>(
 ) -> T {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build().expect("a runtime");
-    let (tasks, woken, ready, hanging) = Default::default();
+    let (tasks, woken, ready, hanging, syncs) = Default::default();
     let random = SmallRng::seed_from_u64(seed);
-    STATE.set(Some(State { tasks, woken, ready, hanging, current: OUTSIDE, spawned: 0, random }));
+    let (current, spawned) = (OUTSIDE, 0);
+    STATE.set(Some(State { tasks, woken, ready, hanging, syncs, current, spawned, random }));
     let (_end, mut result) = (End, on(OUTSIDE, main));
     let (mut at, mut turns) = (None, 0);
     runtime.block_on(tokio::task::unconstrained(std::future::poll_fn(|context| {

@@ -34,7 +34,7 @@ async fn reads_after_late_answers() -> bool {
     }
     let deposed = home(1);
     assert!(deposed.leads());
-    let read = on(1, async move { deposed.read_barrier().await });
+    let read = on(1, async move { deposed.confirm_leadership().await });
     // The first answer commits the entry. The second one arrives after that was announced.
     for follower in [2, 3] {
         pass(10).await;

@@ -12,7 +12,11 @@ mod faults;
 mod idle;
 mod late_answers;
 pub(crate) mod network;
+mod progress;
+mod rollback;
 mod server;
+mod time;
+mod weather;
 
 use std::sync::Mutex;
 

@@ -4,15 +4,19 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::executor::{self, OUTSIDE, below, sleep_below};
 use crate::transport::socket::Socket;
 use crate::types::NodeId;
 
 const BUFFER_LEN: usize = 64 << 10;
+/// The number of packets that can be on their way in one direction of a connection.
+const PACKETS_MAX: usize = 256;
 
 /// The network of this thread's simulation.
 #[derive(Default)]
@@ -22,6 +26,10 @@ pub(super) struct Network {
     pub(super) cut: BTreeSet<(NodeId, NodeId)>,
     /// Ways whose packets wait, and arrive as soon as they are no longer stalled.
     pub(super) stalled: BTreeSet<(NodeId, NodeId)>,
+    /// How long a packet takes to or from a node, if that is far away. The longer time counts.
+    pub(super) delays: BTreeMap<NodeId, Duration>,
+    /// Whether packets come at irregular times, and one in fifty must be sent again.
+    pub(super) is_lossy: bool,
     /// Whether a connection breaks now and then.
     pub(super) is_flaky: bool,
     /// The packets that each node has sent, and their bytes.
@@ -43,17 +51,32 @@ async fn travel(way: (NodeId, NodeId)) {
         retry_ms *= 2;
     }
     while with(|network| network.stalled.contains(&way)) {
-        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        sleep(Duration::from_millis(1)).await;
     }
     sleep_below(3).await;
+}
+
+/// What distance and loss add to the time of a packet.
+fn delay((from, to): (NodeId, NodeId)) -> Duration {
+    let (delay, is_lossy) = with(|network| {
+        (network.delays.get(&from).max(network.delays.get(&to)).copied(), network.is_lossy)
+    });
+    let delay = delay.unwrap_or_default();
+    match is_lossy {
+        true if below(50) == 0 => 3 * delay + Duration::from_millis(200),
+        true => delay + Duration::from_millis(below(10)),
+        false => delay,
+    }
 }
 
 pub(crate) async fn connect(addr: &str) -> io::Result<Socket> {
     let from = executor::current();
     let to = addr.split(':').next().and_then(|host| host.parse().ok());
     let to = to.ok_or(io::ErrorKind::InvalidInput)?;
-    travel((from, to)).await;
-    travel((to, from)).await;
+    for way in [(from, to), (to, from)] {
+        travel(way).await;
+        sleep(delay(way)).await;
+    }
     let ((near, near_end), (far, far_end)) =
         (tokio::io::duplex(BUFFER_LEN), tokio::io::duplex(BUFFER_LEN));
     with(|network| network.listeners.get(&to)?.send(Socket::Simulated(far)).ok())
@@ -70,21 +93,33 @@ async fn carry(
     mut to: WriteHalf<DuplexStream>,
     way: (NodeId, NodeId),
 ) -> io::Result<()> {
-    let mut packet = Vec::with_capacity(BUFFER_LEN / 8);
-    loop {
-        packet.clear();
-        let len = from.read_buf(&mut packet).await?;
-        with(|network| {
-            let sent = network.sent.entry(way.0).or_default();
-            *sent = (sent.0 + 1, sent.1 + len as u64);
-        });
-        travel(way).await;
-        if len == 0 {
-            return to.shutdown().await;
+    let (send, mut under_way) = mpsc::channel(PACKETS_MAX);
+    let read = async move {
+        loop {
+            let mut packet = Vec::with_capacity(BUFFER_LEN / 8);
+            let len = from.read_buf(&mut packet).await?;
+            with(|network| {
+                let sent = network.sent.entry(way.0).or_default();
+                *sent = (sent.0 + 1, sent.1 + len as u64);
+            });
+            travel(way).await;
+            if len == 0 {
+                return Ok(());
+            }
+            if with(|network| network.is_flaky) && below(300) == 0 {
+                return Err(io::Error::from(io::ErrorKind::ConnectionReset));
+            }
+            let _ = send.send((Instant::now() + delay(way), packet)).await;
         }
-        if with(|network| network.is_flaky) && below(300) == 0 {
-            return Err(io::ErrorKind::ConnectionReset.into());
+    };
+    let write = async {
+        while let Some((due, packet)) = under_way.recv().await {
+            if due > Instant::now() {
+                sleep_until(due).await;
+            }
+            to.write_all(&packet).await?;
         }
-        to.write_all(&packet).await?;
-    }
+        to.shutdown().await
+    };
+    futures_util::future::try_join(read, write).await.map(drop)
 }

@@ -36,6 +36,8 @@ pub(super) type States = Mutex<BTreeMap<(GroupId, u64), (SlotRange, u64, (usize,
 pub(super) struct Process {
     /// When the simulation began, and the node's wall time then.
     pub(super) began: (Instant, Arc<AtomicI64>),
+    /// How much faster than real time its monotonic clock runs, in parts per million.
+    pub(super) drift_ppm: i64,
     pub(super) states: Arc<States>,
     pub(super) groups: OnceLock<Weak<Groups>>,
 }
@@ -116,11 +118,12 @@ impl Surroundings for Around {
     }
 
     fn monotonic_us(&self) -> u64 {
-        self.process.began.0.elapsed().as_micros() as u64
+        let real_us = self.process.began.0.elapsed().as_micros() as i64;
+        (real_us + real_us * self.process.drift_ppm / 1_000_000) as u64
     }
 
     fn wall_ms(&self) -> i64 {
-        self.process.began.1.load(Relaxed) + self.monotonic_us() as i64 / 1000
+        self.process.began.1.load(Relaxed) + self.process.began.0.elapsed().as_millis() as i64
     }
 
     fn instruction_limit(&self) -> u64 {

@@ -70,7 +70,10 @@ impl Connection {
         items: Items,
         slots: Vec<Slot>,
     ) -> Result<(), End> {
-        let outcomes = if raft.leads() {
+        // Only single commands can be taken up again if nothing was proposed, see `refuse`.
+        let are_single = slots.iter().all(|slot| matches!(slot, Slot::One(..)));
+        let outcomes = if raft.leads() && raft.has_quorum() {
+            let kept = (!are_single).then(|| items.clone());
             let may_wait = matches!(&slots[..], [Slot::One(entry, command)]
                 if self.node.replica.blocked.only_queues(&self.node, self.session.db, entry.row, command));
             let told = raft.submit_or_linger(items, may_wait);
@@ -89,7 +92,13 @@ impl Connection {
                 let node = Arc::clone(&self.node);
                 self.waiting_for(async move { node.replica.blocked.served().await }).await?;
             }
-            outcomes.map(|outcomes| (raft.applied().next_index(), outcomes))
+            match (outcomes, kept) {
+                (Err(Refusal::NotLeader | Refusal::NoQuorum), Some(items)) => {
+                    self.waiting_for(raft.propose(items)).await?
+                }
+                (Err(Refusal::NoQuorum), None) if !raft.has_quorum() => Err(Refusal::NotLeader),
+                (outcomes, _) => outcomes.map(|outcomes| (raft.applied().next_index(), outcomes)),
+            }
         } else {
             let told = raft.propose(items);
             if self.may_message_itself() { told.await } else { self.waiting_for(told).await? }

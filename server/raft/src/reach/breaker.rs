@@ -1,0 +1,60 @@
+//! Ends a connection from outside, because the way that it takes has failed.
+//!
+//! TCP would notice that only after minutes, and after a link is back it waits for as long as the
+//! link was gone.
+
+use std::io;
+use std::pin::pin;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Acquire, Release};
+use std::task::Poll;
+
+use futures_util::task::AtomicWaker;
+
+/// Belongs to one connection.
+#[derive(Debug, Default)]
+pub(crate) struct Breaker {
+    is_tripped: AtomicBool,
+    reader: AtomicWaker,
+    writer: AtomicWaker,
+}
+
+impl Breaker {
+    /// Makes all reads and writes fail, those that wait too.
+    pub(super) fn trip(&self) {
+        self.is_tripped.store(true, Release);
+        self.reader.wake();
+        self.writer.wake();
+    }
+
+    /// Reads from the connection, or opens it.
+    pub(crate) async fn read<T>(&self, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        self.guard(&self.reader, work).await
+    }
+
+    /// Writes to the connection.
+    pub(crate) async fn write(&self, work: impl Future<Output = io::Result<()>>) -> io::Result<()> {
+        self.guard(&self.writer, work).await
+    }
+
+    async fn guard<T>(
+        &self,
+        waker: &AtomicWaker,
+        work: impl Future<Output = io::Result<T>>,
+    ) -> io::Result<T> {
+        let mut work = pin!(work);
+        std::future::poll_fn(|context| {
+            if !self.is_tripped.load(Acquire) {
+                if let Poll::Ready(done) = work.as_mut().poll(context) {
+                    return Poll::Ready(done);
+                }
+                waker.register(context.waker());
+            }
+            match self.is_tripped.load(Acquire) {
+                true => Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into())),
+                false => Poll::Pending,
+            }
+        })
+        .await
+    }
+}

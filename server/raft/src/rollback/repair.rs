@@ -1,0 +1,143 @@
+//! Finds out from the other members what a node may have forgotten, and waits until it has that again.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use openraft::raft::{VoteRequest, VoteResponse};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::doubt::Doubt;
+use crate::groups::Groups;
+use crate::node::{RaftNode, Running};
+use crate::notices;
+use crate::tasks;
+use crate::transport::message as msg;
+use crate::types::{LogId, NodeId, TypeConfig, Vote};
+use crate::versions::PROBES_SINCE;
+
+/// The time between two rounds of questions.
+const ASK_EVERY: Duration = Duration::from_millis(50);
+/// If nobody has vouched within this time, the operator is told what to do.
+const ADVICE_AFTER: Duration = Duration::from_secs(5);
+
+type Answer = VoteResponse<TypeConfig>;
+
+impl RaftNode {
+    /// The entry that candidates must have, in case this replica has forgotten it. `None` while it may
+    /// have forgotten anything, and must take no part in Raft.
+    pub(crate) fn assurance(&self) -> Option<Option<LogId>> {
+        if self.doubt.is_raised() { self.vouched.get().copied() } else { Some(None) }
+    }
+
+    /// Tells a member that is in doubt this replica's vote and last entry. They are marked as granted
+    /// if this node leads, and a majority has just confirmed it.
+    pub(crate) async fn vouch(&self, running: &Running) -> Answer {
+        let (before, limit) = (running.voted_for(), self.answer_timeout());
+        let is_confirmed = matches!(timeout(limit, self.confirm_leadership()).await, Ok(Ok(_)));
+        let (vote, last) = running.log.end();
+        let vote = vote.unwrap_or(Vote::new(0, 0));
+        VoteResponse::new(vote, last, is_confirmed && vote.leader_id == before)
+    }
+
+    async fn ask_to_vouch(&self, running: &Running, id: NodeId) -> Option<Answer> {
+        let (mut peer, limit) = (running.network.peer(id, None), 2 * self.answer_timeout());
+        if self.spoken.with(id)? >= PROBES_SINCE {
+            return peer.ask(msg::VOUCH, msg::VOTED, limit, |_| {}, msg::voted).await.ok();
+        }
+        // The last release tells its vote and its last entry to any candidate.
+        let request = VoteRequest::new(Vote::new(0, 0), running.log.end().1);
+        let put = |out: &mut Vec<u8>| msg::put_vote_request(out, &request);
+        let answer = peer.ask(msg::PRE_VOTE, msg::VOTED, limit, put, msg::voted).await.ok()?;
+        Some(VoteResponse { vote_granted: false, ..answer })
+    }
+
+    /// Asks the leader and the other `voters`, once.
+    async fn look_for_assurance(&self, running: &Running, mut voters: BTreeSet<NodeId>) {
+        if self.leads() && voters.len() > 1 {
+            running.step_down(self.term()).await;
+        }
+        let is_known = !voters.is_empty();
+        voters.extend(self.leadership().leader.map(|(id, _)| id));
+        voters.remove(&running.id);
+        let asked = voters.iter().map(|id| self.ask_to_vouch(running, *id));
+        let mut asked: FuturesUnordered<_> = asked.collect();
+        let (mut highest, mut floor) = (running.voted_for(), running.log.end().1);
+        let mut is_complete = is_known;
+        while let Some(answer) = asked.next().await {
+            match answer {
+                Some(leader) if leader.vote_granted => {
+                    (highest, floor, is_complete) =
+                        (leader.vote.leader_id, leader.last_log_id, true);
+                    break;
+                }
+                Some(voter) => {
+                    (highest, floor) =
+                        (highest.max(voter.vote.leader_id), floor.max(voter.last_log_id));
+                }
+                None => is_complete = false,
+            }
+        }
+        drop(asked);
+        if is_complete {
+            running.raise_vote(highest).await;
+            let _ = self.vouched.set(floor);
+        }
+    }
+
+    fn is_repaired(&self) -> bool {
+        let applied = self.applied.position().last;
+        self.vouched.get().is_some_and(|floor| applied >= *floor)
+    }
+}
+
+async fn save(doubt: &Arc<Doubt>, write: fn(&Doubt) -> std::io::Result<()>) {
+    let saved = Arc::clone(doubt);
+    if let Err(error) = tasks::blocking(move || write(&saved)).await {
+        tracing::warn!("{} cannot be written: {error}", doubt.path().display());
+    }
+}
+
+/// Repairs this node if it is ever in doubt.
+pub(crate) async fn run(groups: Arc<Groups>) {
+    let (home, doubt) = (groups.home(), &groups.home().doubt);
+    let why = doubt.raised().await;
+    tracing::warn!(
+        "this node may have been started with an older copy of its directory: {why}. It votes again \
+         once the other members have told it what it may have forgotten"
+    );
+    save(doubt, Doubt::save_doubt).await;
+    let began = Instant::now();
+    loop {
+        let (map, replicas) = (groups.look(), groups.replicas());
+        if replicas.iter().all(|raft| raft.is_repaired()) && groups.holds_all_replicas() {
+            break;
+        }
+        let unassured = replicas.iter().filter(|raft| raft.assurance().is_none());
+        let asked = unassured.filter_map(|raft| {
+            let running = raft.running()?;
+            let of_map = map.group(raft.group).map(|route| route.view.voters.clone());
+            let voters = of_map.unwrap_or_else(|| running.voter_ids().into_iter().collect());
+            Some(raft.look_for_assurance(running, voters))
+        });
+        let is_waiting = !futures_util::future::join_all(asked).await.is_empty();
+        if is_waiting && began.elapsed() > ADVICE_AFTER {
+            notices::warn(format!(
+                "this node may have an older copy of its directory, and waits for a leader or for all \
+                 other voters. If they cannot be started, and this directory is known to be the \
+                 latest: stop this node, delete {} and start it again",
+                doubt.path().display()
+            ));
+        }
+        sleep(ASK_EVERY).await;
+    }
+    // What was applied may not be on this node's disk yet. It fails only if Raft has stopped.
+    if let Some(running) = home.running()
+        && running.log.sync_commit().await.is_ok()
+    {
+        save(doubt, Doubt::settle).await;
+        tracing::warn!("this node has all that it may have forgotten, and is a full member again");
+    }
+}
