@@ -88,6 +88,11 @@ fn in_a_planned_hand_over_no_unanswered_write_runs() {
             is_switched.store(true, Relaxed);
             assert!(matches!(message, Received::Reply(_)), "{:?}", transfer.join());
             answered += writers.into_iter().map(|writer| writer.join().unwrap()).sum::<i64>();
+            // A client that hears of the new master late.
+            let mut late = old.client();
+            late.send(&["INCR", "n"]).unwrap();
+            let received = late.receive(Duration::from_millis(300));
+            assert!(!matches!(received, Received::Reply(_)), "the last master has run a write");
         });
         wait_until("the writers are gone", || {
             old.client().info("clients", "connected_clients") == "1"

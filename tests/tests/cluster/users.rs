@@ -120,4 +120,14 @@ fn lists_of_locks_have_only_the_users_own_keys() {
             }
         }
     }
+    assert!(client.line("RAFT.GROUP SPLIT 0").is_ok());
+    for mut alice in as_alice(&mut cluster) {
+        let (mut cursor, mut shown) = ("0".to_owned(), String::new());
+        while shown.is_empty() || cursor != "0" {
+            let reply = alice.line(&format!("LOCK.LIST {cursor} COUNT 1000"));
+            cursor = reply.elements()[0].text();
+            shown += &render_line(&reply);
+        }
+        assert!(shown.contains("app:mine") && !shown.contains("secret"), "{shown}");
+    }
 }

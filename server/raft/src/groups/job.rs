@@ -42,7 +42,7 @@ pub(super) struct Job<'a> {
     pub(super) needs: Needs,
     pub(super) touch: Touch,
     seen: Seen,
-    rules: Option<&'a [u8]>,
+    pub(super) rules: Option<&'a [u8]>,
     sender: Option<Sender>,
 }
 

@@ -156,6 +156,7 @@ impl Groups {
         }
         let after = try_join_all(parts.iter().map(|part| {
             let (mut items, call) = (Items::default(), &part.calls[0]);
+            items.bind(job.rules.map(<[u8]>::to_vec));
             items.command(call.db, job.touch, &call.args);
             if !job.needs.all {
                 versions(&mut items, call);
