@@ -95,9 +95,9 @@ fn a_changed_aclfile_is_reported_and_the_command_in_the_log_works() {
         }
     };
     restart_with(&mut cluster, "user ann on >a\nuser bob on >b\n");
+    assert!(cluster.nodes.iter().all(|node| !node.log().contains("not in effect")));
     assert!(cluster.client().line("ACL SETUSER bob +get").is_ok());
     cluster.catch_up();
-    assert!(cluster.nodes.iter().all(|node| !node.log().contains("not in effect")));
     restart_with(&mut cluster, "");
     for node in &cluster.nodes {
         node.wait_logged("the cluster still has, and the file lacks, the user 'bob'. Run ACL LOAD");
