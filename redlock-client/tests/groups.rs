@@ -4,7 +4,6 @@
 mod common;
 
 use std::collections::HashMap;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -22,13 +21,11 @@ const KEYS: [&str; 4] = ["b", "c", "d", "a"];
 
 async fn cluster(nodes: usize, groups: usize) -> Option<Vec<Server>> {
     let binary = our_binary()?;
-    // Neither a disk that stalls nor a busy machine should cause elections.
-    let memory = Some(PathBuf::from("/dev/shm")).filter(|path| path.is_dir());
-    let parent = memory.unwrap_or_else(std::env::temp_dir);
+    // A busy machine should not cause elections.
     let options = ["--raft", "yes", "--raft-election-timeout", "1000"];
     let mut servers = Vec::new();
     for _ in 0..nodes {
-        servers.push(Server::start_in(&parent, &binary, &options).await);
+        servers.push(Server::start(&binary, &options).await);
     }
     operate(&servers[0], &format!("RAFT.CLUSTER INIT GROUPS {groups}")).await;
     for server in &servers[1..] {

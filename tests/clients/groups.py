@@ -143,9 +143,6 @@ def all_work(programs, node, when):
 
 def main(binary, peers):
     os.environ["NODE_PATH"] = os.path.abspath(f"{peers}/node/node_modules")
-    if os.access("/dev/shm", os.W_OK):
-        # A disk that stalls must not cause an election either.
-        tempfile.tempdir = "/dev/shm"
     if not shutil.which("redis-cli"):
         print("!!! SKIPPED: redis-cli on several groups: not installed", file=sys.stderr)
     with ExitStack() as cleanup:

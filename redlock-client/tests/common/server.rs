@@ -124,14 +124,9 @@ pub fn signal(process: u32, name: &str) {
 
 impl Server {
     pub async fn start(binary: &Path, extra: &[&str]) -> Self {
-        Self::start_in(&std::env::temp_dir(), binary, extra).await
-    }
-
-    /// Starts a server whose directory is below `parent`.
-    pub async fn start_in(parent: &Path, binary: &Path, extra: &[&str]) -> Self {
         loop {
             let port = free_port();
-            let dir = parent.join(format!("redlock-test-{}-{port}", std::process::id()));
+            let dir = std::env::temp_dir().join(format!("redlock-test-{}-{port}", std::process::id()));
             std::fs::create_dir_all(&dir).unwrap();
             let mut server = Self {
                 port,
