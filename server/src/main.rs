@@ -128,11 +128,6 @@ async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode 
         }
     };
     let _pid_file = supervise::PidFile::create(&node.settings);
-    if let Err(error) = raft::start(&node).await {
-        tracing::error!("Raft could not be started: {error}");
-        return ExitCode::FAILURE;
-    }
-    lifecycle::groups::start(&node);
     let addresses = listeners.addresses();
     node.persist.loading.begin(node.clock.now_ms() / 1000);
     saves::follow_settings(&node);
@@ -141,10 +136,11 @@ async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode 
         tracing::error!("{error}");
         return ExitCode::FAILURE;
     }
-    holdfast::replicaof::follow_settings(&node);
     holdfast_alloc::note_start();
     let loader = Arc::clone(&node);
-    let mut loading = tokio::task::spawn_blocking(move || saves::load_at_start(&loader));
+    let mut loading = tokio::task::spawn_blocking(move || {
+        lifecycle::load(&loader, || holdfast::replicaof::follow_settings(&loader))
+    });
     let Some(mut ends) = Ends::new(&node) else {
         tracing::error!("signals cannot be handled");
         return ExitCode::FAILURE;
@@ -169,7 +165,7 @@ async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode 
     match loaded {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
-            tracing::error!("Fatal error loading the data set: {error}. Exiting.");
+            tracing::error!("{error}");
             return ExitCode::FAILURE;
         }
         Err(error) => {
@@ -220,6 +216,8 @@ async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode 
     supervise::notify(&node.settings, "STOPPING=1");
     raft::hand_over_before_end(&node).await;
     node.request_shutdown();
+    lifecycle::drain::close_clients(&node).await;
+    // For the answers to other members, and the last changes for replicas.
     tokio::time::sleep(Duration::from_millis(20)).await;
     node.quarantine.refuse();
     let whole = saves::at_end(&node);

@@ -221,14 +221,14 @@ impl Node {
     /// Whether this node tells its clients that it is a node of a Redis Cluster.
     #[must_use]
     pub fn shows_cluster(&self) -> bool {
-        self.replica.raft().is_some() && self.settings.raft_client_mode() == ClientMode::Cluster
+        self.replica.log_time().is_some() && self.settings.raft_client_mode() == ClientMode::Cluster
     }
 
     /// An id for a new client, which no client of another member has.
     #[must_use]
     pub fn next_client_id(&self) -> u64 {
         let owner = match self.replica.raft() {
-            None => 0,
+            None => self.replica.log_time().map_or(0, |_| self.provisional_id),
             Some(raft) => raft.running().map_or(self.provisional_id, |running| running.id),
         };
         client_id(owner, self.clients.next_id())

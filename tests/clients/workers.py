@@ -118,6 +118,7 @@ def bullmq(port):
     def add(numbers):
         subprocess.run(["node", script, "add", str(port), *map(str, numbers)], check=True, timeout=60)
 
+    subprocess.run(["node", script, "flow", str(port)], check=True, timeout=60)
     return ["node", script, "work", str(port)], add
 
 

@@ -21,6 +21,8 @@ use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::integer_text;
 
+use crate::keys::object::tells_use;
+
 /// As the host answers for a command that no table has.
 const UNKNOWN: CommandError = CommandError::known("ERR Unknown Redis command called from script");
 const OTHER_SLOT: CommandError = CommandError::known(
@@ -350,7 +352,9 @@ impl ScriptCaller<'_, '_> {
     }
 
     fn run(&mut self, row: &'static Command, args: Args<'_>) -> Reply {
-        self.unordered |= row.flags.has(Flags::UNORDERED);
+        // Members of the first version of the protocol let a script write after such a command.
+        self.unordered |=
+            row.flags.has(Flags::UNORDERED) || tells_use(row) && self.view.context().protocol > 1;
         self.published |= row.flags.has(Flags::PUBSUB);
         if self.followed {
             self.view.host().script_calls(self.view.db(), args);

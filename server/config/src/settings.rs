@@ -377,6 +377,8 @@ settings! {
         raft_replicas: u32 = "raft-replicas",
         /// Whether a command or transaction in a cluster may name keys of several slots.
         cross_slot: bool = "cross-slot",
+        /// Whether a pipeline takes effect in its order across Raft groups.
+        raft_ordered_pipelines: bool = "raft-ordered-pipelines",
         /// Whether this node answers SENTINEL.
         sentinel: bool = "sentinel",
         /// A further port, on which this node says that it is a Sentinel; 0 for none.

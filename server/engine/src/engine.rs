@@ -119,6 +119,26 @@ impl Engine {
         Ok(sha)
     }
 
+    /// The SHA-1 under which a script would be stored.
+    ///
+    /// # Errors
+    /// See [`Engine::load_script`].
+    pub fn check_script(&self, body: &[u8]) -> Result<Sha, CommandError> {
+        let sha = Sha::of(body);
+        if self.scripts.find(&sha).is_none() {
+            Shebang::parse(body)?;
+            script::compile(self.keyspace.limits(), &sha, body)?;
+        }
+        Ok(sha)
+    }
+
+    /// Stores a script as EVAL does, without running it. One that does not compile is not stored.
+    pub fn remember_script(&self, body: &[u8]) {
+        if let (Ok(sha), Ok(shebang)) = (self.check_script(body), Shebang::parse(body)) {
+            self.scripts.remember(sha, body, shebang.flags);
+        }
+    }
+
     /// Loads a script from a snapshot. `loaded` says whether SCRIPT LOAD had stored it.
     ///
     /// # Errors

@@ -13,6 +13,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::across::ledger::Ledger;
 use super::clock::Clock;
+use super::disturbances::Disturbances;
 use super::feed::Feed;
 use super::types::{Leader, LogId, StoredMembership};
 use super::versions::OURS;
@@ -59,6 +60,8 @@ pub struct Applied {
     pub(crate) is_proposer: AtomicBool,
     /// The changed keys, for nodes without a replica.
     pub feed: Feed,
+    /// What invalidates reads that are running.
+    pub disturbances: Disturbances,
 }
 
 impl Default for Applied {
@@ -77,6 +80,7 @@ impl Default for Applied {
             ledger: Mutex::default(),
             is_proposer: AtomicBool::default(),
             feed: Feed::default(),
+            disturbances: Disturbances::default(),
         }
     }
 }

@@ -13,6 +13,7 @@ mod confirmations;
 pub mod contacts;
 mod data;
 pub mod disaster;
+pub mod disturbances;
 pub mod feed;
 pub mod forward;
 pub mod groups;

@@ -38,9 +38,15 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Records changed settings. `pairs` alternates names and values.
-    pub(crate) fn note_settings(&mut self, pairs: &[&[u8]]) {
+    /// Records changed settings. `pairs` alternates names and values. `is_same` says whether two
+    /// names are those of one setting, of which only the last value must stay.
+    pub(crate) fn note_settings(
+        &mut self,
+        pairs: &[&[u8]],
+        is_same: impl Fn(&[u8], &[u8]) -> bool,
+    ) {
         for [name, value] in pairs.as_chunks::<2>().0 {
+            self.settings.retain(|other, _| !is_same(name, other));
             self.settings.insert(name.to_vec(), value.to_vec());
         }
     }
@@ -131,8 +137,8 @@ mod tests {
     #[test]
     fn what_is_shared_is_read_as_written() {
         let mut shared = Shared::default();
-        shared.note_settings(&[b"a", b"1", b"b", b""]);
-        shared.note_settings(&[b"a", b"2"]);
+        shared.note_settings(&[b"a", b"1", b"b", b""], <[u8]>::eq);
+        shared.note_settings(&[b"a", b"2"], <[u8]>::eq);
         shared.note_user(&[b"alice", b"on", b"~*"]);
         shared.note_user(&[b"bob"]);
         let mut bytes = Vec::new();

@@ -422,8 +422,9 @@ impl Store {
         SnapshotFile::at(&name).inspect(|kept| self.len.store(kept.len, Relaxed))
     }
 
-    /// Checks a snapshot, loads it beside the engine's data, and keeps it as the current one. The
-    /// caller must then replace the engine's data.
+    /// Checks a snapshot, loads it into a new engine, and keeps it as the current one. The caller
+    /// must then replace the engine's data. `make_room` is called once the file is known to be whole.
+    /// If loading fails after that, the earlier snapshot and the log still hold the old data.
     ///
     /// Runs on a separate thread, because it takes seconds for millions of keys.
     pub(crate) async fn load(
@@ -431,9 +432,10 @@ impl Store {
         meta: &SnapshotMeta,
         snapshot: SnapshotFile,
         node: Arc<dyn Surroundings>,
+        make_room: impl FnOnce() + Send + 'static,
     ) -> io::Result<Loaded> {
         let (store, expected) = (Arc::clone(self), meta.last_log_id);
-        tasks::blocking(move || store.read(expected, &snapshot, node.engine())).await
+        tasks::blocking(move || store.read(expected, &snapshot, node.engine(), make_room)).await
     }
 
     fn read(
@@ -441,6 +443,7 @@ impl Store {
         expected: Option<LogId>,
         snapshot: &SnapshotFile,
         engine: &Engine,
+        make_room: impl FnOnce(),
     ) -> io::Result<Loaded> {
         let mut file = snapshot.open()?;
         verify(&mut file, &snapshot.path)?;
@@ -450,6 +453,7 @@ impl Store {
             return Err(bad(&snapshot.path, "it is not the one that was announced"));
         }
         let (once, shared) = read_tables(&mut from, &snapshot.path, (version, &position))?;
+        make_room();
         let data = data::load(engine, UnixMillis(position.now_ms), &mut from)?;
         self.keep(&snapshot.path, &position)?;
         Ok(Loaded { position, once, shared, data })

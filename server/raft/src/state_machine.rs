@@ -298,7 +298,9 @@ impl StateMachine {
                 Proposal::Settings => {
                     let changed = run.node.change_settings(&decoder.args);
                     match &changed {
-                        Ok(()) => self.shared.note_settings(&decoder.args),
+                        Ok(()) => self.shared.note_settings(&decoder.args, |one, other| {
+                            node.is_same_setting(one, other)
+                        }),
                         Err(error) => shared::warn_of_setting(decoder.args[0], error),
                     }
                     Some(reply(changed.map_or_else(Reply::error, |()| Reply::Ok)))

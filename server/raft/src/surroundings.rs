@@ -142,6 +142,15 @@ pub trait Surroundings: Any + Send + Sync {
         false
     }
 
+    /// Whether two names are those of one setting.
+    fn is_same_setting(&self, one: &[u8], other: &[u8]) -> bool {
+        one == other
+    }
+
+    /// Disconnects the subscribers that were connected `ago`, because they may have missed a message
+    /// that was published until then.
+    fn missed_messages(&self, _ago: Duration) {}
+
     /// Replaces a user by one with these rules. Without rules the user is removed.
     ///
     /// # Errors

@@ -11,6 +11,7 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::batch::Items;
 
+use crate::lifecycle::shared_settings;
 use crate::route::waiting::Later;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, lazyfree, shared};
 use holdfast_raft::threads::run_long;
@@ -44,7 +45,7 @@ fn set(call: &mut Call<'_>) -> Answer {
     }
     let raft = match call.node.replica.raft() {
         Some(raft) if raft.running().is_some() => Arc::clone(raft),
-        _ => return commands::set(&call.node.config, args, origin(call)).into(),
+        _ => return shared_settings::set(call.node, args, origin(call)).into(),
     };
     let split = match commands::split(&call.node.config, args, origin(call)) {
         Ok(split) => split,

@@ -20,6 +20,7 @@ use holdfast_raft::transport::socket::{Encryption, Mode};
 use holdfast_raft::types::Member;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use crate::lifecycle::shared_settings::{Entering, enter};
 use crate::node::Node;
 use crate::route::cluster::host_and_port;
 use crate::route::waiting::Later;
@@ -105,7 +106,7 @@ fn init(call: &mut Call<'_>) -> Answer {
     let local = call.session.client.local_addr.clone();
     let node = Arc::clone(call.node);
     later(async move {
-        let cluster = raft.init(&local).await?;
+        let cluster = enter(&node, Entering::Founds, raft.init(&local)).await?;
         if node.persist.journal.is_on() {
             // From here on the Raft log keeps the data set.
             node.persist.stop_journal(&node.replica.engine);
@@ -145,7 +146,7 @@ fn join(call: &mut Call<'_>) -> Answer {
         loop {
             tries += 1;
             let joined = match ask_for_leader(&node, &addr).await {
-                Ok(leader) => raft.join(&leader).await,
+                Ok(leader) => enter(&node, Entering::Joins, raft.join(&leader)).await,
                 Err(text) => Err(text),
             };
             match joined {

@@ -3,9 +3,9 @@
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::ScriptKind;
-use holdfast_engine::script::Sha;
 use holdfast_engine::{CommandError, Reply};
 
+use crate::route::exec::scripts::{Cache, SHOW, is_flush};
 use crate::route::{Answer, At, Call, ServerCommand};
 
 /// `SCRIPT LOAD script`: keeps a script and answers its SHA1.
@@ -15,28 +15,18 @@ fn load(call: &mut Call<'_>) -> Answer {
 
 /// `SCRIPT EXISTS sha1 [sha1 ...]`: 1 or 0 for each.
 fn exists(call: &mut Call<'_>) -> Answer {
-    let scripts = call.node.replica.engine.scripts();
-    let known = |name: &&[u8]| Sha::parse(name).is_some_and(|sha| scripts.find(&sha).is_some());
-    Reply::Array(call.args[2..].iter().map(|name| Reply::flag(known(name))).collect()).into()
+    Cache::of(&call.node.replica.engine).exists(&call.args[2..]).into()
 }
 
 /// `SCRIPT SHOW sha1`: the text of a script.
 fn show(call: &mut Call<'_>) -> Answer {
-    let scripts = call.node.replica.engine.scripts();
-    match Sha::parse(call.args[2]).and_then(|sha| scripts.find(&sha)) {
-        Some(script) => Reply::bulk(&script.body).into(),
-        None => CommandError::known("NOSCRIPT No matching script.").into(),
-    }
+    Cache::of(&call.node.replica.engine).show(call.args[2]).into()
 }
 
 /// `SCRIPT FLUSH [ASYNC | SYNC]`
 fn flush(call: &mut Call<'_>) -> Answer {
-    match call.args {
-        [_, _] => {}
-        [_, _, how] if how.eq_ignore_ascii_case(b"sync") || how.eq_ignore_ascii_case(b"async") => {}
-        _ => {
-            return CommandError::known("ERR SCRIPT FLUSH only support SYNC|ASYNC option").into();
-        }
+    if !is_flush(call.args) {
+        return CommandError::known("ERR SCRIPT FLUSH only support SYNC|ASYNC option").into();
     }
     call.node.replica.engine.scripts().flush();
     Reply::Ok.into()
@@ -154,8 +144,7 @@ const SCRIPT: &[ServerCommand] = &[
         load,
     ),
     ServerCommand::new(
-        Command::server("show", 3, Group::Scripting)
-            .of("script")
+        SHOW
             .flags(Flags::NOSCRIPT)
             .doc("8.0.0", "O(1)", "sha1", "Returns the text of a script in the script cache.")
             .differs("Not in Redis; as Valkey 8."),

@@ -78,6 +78,8 @@ async fn respond(
         }
         "/health/live" => health::live(),
         "/health/ready" => health::ready(node),
+        // The users that may see the other pages are not known yet.
+        _ if crate::lifecycle::is_starting(node) => health::ready(node),
         metrics::PATH | "/status" | events::PATH | commands::PATH => {
             return match access::of(node, peer, request.headers()) {
                 Err(denied) => refuse(denied),

@@ -19,6 +19,7 @@ const HOLDERS_EVERY: Duration = Duration::from_millis(500);
 pub fn start(home: &Arc<Node>) {
     if let Some(groups) = home.groups.get() {
         tokio::spawn(feeds::run(Arc::clone(home), Arc::clone(groups)));
+        tokio::spawn(Arc::clone(groups).watch_for_missed_messages());
         tokio::spawn(follow_holders(Arc::clone(home), Arc::clone(groups)));
     }
 }

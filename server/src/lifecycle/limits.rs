@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use holdfast_config::settings::Settings;
 use holdfast_engine::access;
+use holdfast_engine::limits::Limits;
 
 use crate::node::{Node, eviction};
 use crate::route::live::Live;
@@ -67,7 +68,9 @@ pub(crate) fn keep(node: &Arc<Node>) {
     let weak = Arc::downgrade(node);
     node.config.on_change(ENGINE_LIMITS, move |settings| {
         let Some(node) = weak.upgrade() else { return Ok(()) };
-        if !node.persist.journal.is_on() {
+        // A member must not fail to apply a setting of the log, and its journal records nothing.
+        let is_member = node.replica.raft().is_some_and(|raft| raft.running().is_some());
+        if is_member || !node.persist.journal.is_on() {
             hand_over(&node, settings);
             return Ok(());
         }
@@ -90,8 +93,15 @@ pub(crate) fn hand_over(node: &Node, settings: &Settings) {
         policy if policy.is_lrm() => access::LAST_CHANGE,
         _ => access::LAST_USE,
     };
+    // In a cluster these two are the same on all members, whatever a replayed journal has set.
+    let in_cluster = node.replica.log_time().is_some();
+    let string_len_max = match in_cluster {
+        true => Limits::default().proto_max_bulk_len(),
+        false => clamp(settings.proto_max_bulk_len()),
+    };
     for (name, value) in [
-        ("proto-max-bulk-len", clamp(settings.proto_max_bulk_len())),
+        ("proto-max-bulk-len", string_len_max),
+        ("lua-counts-allocations", in_cluster.into()),
         ("hash-max-listpack-entries", clamp(settings.hash_max_listpack_entries())),
         ("hash-max-listpack-value", clamp(settings.hash_max_listpack_value())),
         ("list-max-listpack-size", i64::from(settings.list_max_listpack_size())),
@@ -109,9 +119,6 @@ pub(crate) fn hand_over(node: &Node, settings: &Settings) {
         ("lfu-log-factor", i64::from(settings.lfu_log_factor())),
         ("lfu-decay-time", i64::from(settings.lfu_decay_time_min())),
     ] {
-        if node.replica.log_time().is_some() && name == "proto-max-bulk-len" {
-            continue;
-        }
         let known = limits.set(name, value);
         debug_assert!(known, "the engine has no limit {name}");
     }

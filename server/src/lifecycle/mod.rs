@@ -2,6 +2,7 @@
 
 pub mod bind_error;
 pub mod descriptors;
+pub mod drain;
 pub mod groups;
 pub mod limits;
 pub mod locks;
@@ -9,9 +10,10 @@ pub mod raft;
 pub mod recovery;
 pub mod redis_aof;
 pub mod saves;
+pub mod shared_settings;
 mod start;
 pub mod tls;
 mod users;
 pub mod warnings;
 
-pub use start::node;
+pub use start::{is_starting, load, node};

@@ -1,7 +1,7 @@
 //! One client's connection.
 //!
-//! [`state`] has its fields and [`serve`] its loop. `lane` and `cluster` run commands, `waits` has
-//! the commands that wait, `feed` serves replicas, and `io` reads and writes.
+//! [`state`] has its fields and [`serve`] its loop. `lane`, `cluster` and `starting` run commands,
+//! `waits` has the commands that wait, `feed` serves replicas, and `io` reads and writes.
 
 mod cluster;
 mod feed;
@@ -9,6 +9,7 @@ mod io;
 mod lane;
 mod prefetch;
 pub mod serve;
+mod starting;
 pub mod state;
 mod waits;
 

@@ -23,6 +23,9 @@ pub struct Replica {
     pub blocked: Blocked,
     /// Clients of this node that hold its locks.
     pub holders: Holders,
+    /// Names and values of the shared settings that CONFIG SET has changed before its log began.
+    /// Locked while the node founds or joins a cluster.
+    pub early_settings: tokio::sync::Mutex<Vec<(Vec<u8>, Vec<u8>)>>,
     /// The log's time, if it is replicated through Raft.
     log_time: Option<Arc<Applied>>,
     raft: OnceLock<Arc<RaftNode>>,
@@ -39,7 +42,8 @@ impl Replica {
     ) -> Self {
         let engine = Engine::new(table(), databases, hash_seed);
         engine.keyspace().limits().set("lua-counts-allocations", log_time.is_some().into());
-        Self { engine, blocked: Blocked::default(), holders, log_time, raft: OnceLock::new() }
+        let (blocked, early_settings) = Default::default();
+        Self { engine, blocked, holders, early_settings, log_time, raft: OnceLock::new() }
     }
 
     /// The log's time, if it is replicated through Raft.

@@ -20,6 +20,7 @@ use holdfast_raft::batch::{Items, Seen, Sender, Tag};
 use holdfast_raft::forward::Publication;
 
 use super::admit::IS_LOADING;
+use super::exec::scripts::{is_flush, manages_cache};
 use super::live::Live;
 use super::rights::Heard;
 use super::table::{At, CommandEntry, RunBy, table};
@@ -81,11 +82,11 @@ pub fn is_read(entry: &CommandEntry) -> bool {
     }
 }
 
-/// Whether a queue has commands for the engine, and EXEC will try to run them.
+/// Whether a queue has commands for the engine or the script cache, and EXEC will try to run them.
 fn has_steps(queue: &Queue) -> bool {
     let of_engine = |command: &Vec<Vec<u8>>| {
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-        table().resolve(&args).is_ok_and(CommandEntry::is_of_engine)
+        table().resolve(&args).is_ok_and(|entry| entry.is_of_engine() || manages_cache(entry))
     };
     !queue.failed && queue.commands.iter().any(of_engine)
 }
@@ -333,15 +334,6 @@ where
     Ok(((args[1], number), command))
 }
 
-/// Whether the arguments of SCRIPT FLUSH are valid.
-fn is_flush(args: Args<'_>) -> bool {
-    match args {
-        [_, _] => true,
-        [_, _, mode] => [&b"sync"[..], b"async"].iter().any(|word| mode.eq_ignore_ascii_case(word)),
-        _ => false,
-    }
-}
-
 /// Returns the ACL rules that limit what a script may call or a command may list, if there are any.
 /// They are part of the proposal, because every member runs it, and its users may differ from this
 /// node's.
@@ -377,7 +369,7 @@ pub fn propose_once(
 ///
 /// # Errors
 /// `NOSCRIPT …`
-pub fn with_body<'a>(
+fn with_body<'a>(
     node: &Node,
     entry: &CommandEntry,
     args: &[&'a [u8]],
@@ -402,9 +394,13 @@ pub fn names_unknown_script(
     args: Args<'_>,
 ) -> bool {
     let is_unknown = |entry: &CommandEntry, args: Args<'_>| {
-        matches!(entry.row.script, ScriptName::Sha { .. })
-            && Sha::parse(args[1])
-                .is_some_and(|sha| node.replica.engine.scripts().find(&sha).is_none())
+        let names = match entry.row.script {
+            ScriptName::Sha { .. } => &args[1..2],
+            _ if entry.at == At::Barrier => &args[2..],
+            _ => &[],
+        };
+        let mut names = names.iter().filter_map(|name| Sha::parse(name));
+        names.any(|sha| node.replica.engine.scripts().find(&sha).is_none())
     };
     match kind {
         Kind::Read | Kind::Write => is_unknown(entry, args),

@@ -17,8 +17,8 @@ use holdfast_raft::forward::Publication;
 
 use super::lazyfree;
 use crate::node::Node;
-use crate::session::Client;
 use crate::session::tracking::{Cause, Tracked};
+use crate::session::{Client, Kill};
 
 /// The classes of keyspace events that anyone listens to.
 #[inline]
@@ -79,6 +79,24 @@ fn relay(node: &Node, audience: Audience, (channel, payload): (&[u8], &[u8])) {
             channel: Bytes::copy_from_slice(channel),
             payload: Bytes::copy_from_slice(payload),
         });
+    }
+}
+
+/// Disconnects the subscribers that were connected `ago`, because they may have missed a message that
+/// was published until then. Their libraries subscribe again, and look at what they waited for.
+pub(super) fn end_subscribers(node: &Node, ago: Duration) {
+    let ago_us = u64::try_from(ago.as_micros()).unwrap_or(u64::MAX);
+    let missed_us = node.clock.monotonic_us().saturating_sub(ago_us);
+    let mut count = 0;
+    for id in node.pubsub.listeners(|_, _| true) {
+        if let Some(client) = node.clients.get(id).filter(|client| client.connected_us <= missed_us)
+        {
+            client.kill(Kill::Now);
+            count += 1;
+        }
+    }
+    if count > 0 {
+        tracing::warn!("disconnected {count} subscribers that may have missed a message");
     }
 }
 

@@ -5,14 +5,18 @@
 //! server's commands (SELECT, CLIENT, SUBSCRIBE, …) on the session, and puts all replies in the
 //! order of the queue.
 
+pub mod scripts;
+
 use std::sync::Arc;
 
-use holdfast_engine::command::Flags;
+use holdfast_engine::command::{Flags, Group};
+use holdfast_engine::handler::ScriptName;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::{Replies, Step, Watch};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::batch::Items;
 
+use self::scripts::{Cache, Change};
 use super::admit::{IS_LOADING, discarded};
 use super::live::Live;
 use super::measure;
@@ -40,9 +44,42 @@ struct Queued {
     db: DbIndex,
     /// The error if its user may no longer run it. The other commands still run.
     refused: Option<CommandError>,
+    /// The text of the script that it names by its SHA-1, if the engine must not look that up
+    /// itself. `Some(None)` if there is no such script at its place in the queue.
+    script: Option<Option<Vec<u8>>>,
+    /// The reply of a server command that must not run in [`finish`].
+    reply: Option<Reply>,
 }
 
 impl Queued {
+    fn args(&self) -> Vec<&[u8]> {
+        self.args.iter().map(Vec::as_slice).collect()
+    }
+
+    /// The command that the engine runs for it.
+    fn step(&self) -> (&'static CommandEntry, Vec<&[u8]>) {
+        let mut args = self.args();
+        match (&self.script, self.entry.row.script) {
+            (Some(Some(body)), ScriptName::Sha { with_text }) => {
+                (args[0], args[1]) = (with_text.as_bytes(), body);
+                (table().find(args[0]).unwrap_or(self.entry), args)
+            }
+            (Some(None), _) => {
+                // An unknown script stays in its place and fails there, as it does outside MULTI.
+                // It loses its name, because the engine may know the script.
+                args[1] = b"";
+                (self.entry, args)
+            }
+            _ => (self.entry, args),
+        }
+    }
+
+    /// What it does to the script cache.
+    fn change(&self) -> Option<Change<'_>> {
+        let may_change = self.refused.is_none() && self.entry.row.group == Group::Scripting;
+        may_change.then(|| Change::of(self.entry, &self.args())).flatten()
+    }
+
     /// Whether it runs in the engine.
     fn is_step(&self) -> bool {
         self.refused.is_none() && self.entry.is_of_engine()
@@ -54,6 +91,75 @@ impl Queued {
 pub struct Transaction {
     commands: Vec<Queued>,
     watches: Vec<Watch>,
+    /// Whether [`finish`] must add the scripts of its EVALs to this node's cache: because they ran in
+    /// another engine, or before a SCRIPT FLUSH that precedes them in the queue.
+    remembers_scripts: bool,
+}
+
+impl Transaction {
+    /// Decides what each command finds in the script cache.
+    fn look_up_scripts(&mut self, node: &Node) {
+        let mut cache = Cache::of(&node.replica.engine);
+        let mut found = Vec::new();
+        for (nth, queued) in self.commands.iter().enumerate() {
+            if let Some(change) = queued.change() {
+                cache.note(change);
+            } else if let ScriptName::Sha { .. } = queued.entry.row.script {
+                found.push((nth, Some(cache.find(&queued.args[1]).map(Vec::from)), None));
+            } else if queued.entry.at == At::Barrier {
+                found.push((nth, None, Some(cache.answer(queued.entry, &queued.args()))));
+            }
+        }
+        for (nth, script, reply) in found {
+            (self.commands[nth].script, self.commands[nth].reply) = (script, reply);
+        }
+    }
+
+    /// What its commands do to the script cache, in order.
+    #[must_use]
+    pub fn script_changes(&self) -> Vec<Change<'_>> {
+        self.commands.iter().filter_map(Queued::change).collect()
+    }
+
+    /// The proposals that change the script cache of every member as this transaction does. Their
+    /// outcomes go to [`Transaction::note_script_replies`].
+    #[must_use]
+    pub fn script_proposals(&self) -> Items {
+        let mut items = Items::default();
+        let mut evaluated = None;
+        for change in self.script_changes() {
+            match change {
+                Change::Load(body) => items.script_load(body),
+                Change::Flush => {
+                    items.script_flush();
+                    evaluated = Some(Vec::new());
+                }
+                Change::Evaluate(body) => evaluated.iter_mut().for_each(|all| all.push(body)),
+            }
+        }
+        // The members have run these before the flush.
+        evaluated.into_iter().flatten().for_each(|body| items.script_load(body));
+        items
+    }
+
+    /// Sets the replies of SCRIPT LOAD and SCRIPT FLUSH, in the order of the queue.
+    pub fn note_script_replies(&mut self, mut replies: impl Iterator<Item = Reply>) {
+        for queued in &mut self.commands {
+            if matches!(queued.change(), Some(Change::Load(_) | Change::Flush)) {
+                queued.reply = replies.next();
+            }
+        }
+    }
+
+    /// Adds the scripts of the EVALs after the last SCRIPT FLUSH to this node's cache.
+    fn remember_scripts(&self, node: &Node) {
+        let changes = self.commands.iter().rev().filter_map(Queued::change);
+        for change in changes.take_while(|change| *change != Change::Flush) {
+            if let Change::Evaluate(body) = change {
+                node.replica.engine.remember_script(body);
+            }
+        }
+    }
 }
 
 /// Takes the queue and the watches from the session and checks them.
@@ -80,7 +186,14 @@ pub fn prepare(node: &Arc<Node>, session: &mut Session) -> Result<Transaction, R
     for args in queue.commands {
         let borrowed: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
         let entry = table().resolve(&borrowed).map_err(Reply::error)?;
-        commands.push(Queued { entry, args, db: session.db, refused: None });
+        commands.push(Queued {
+            entry,
+            args,
+            db: session.db,
+            refused: None,
+            script: None,
+            reply: None,
+        });
     }
     if session.sender == Sender::Client {
         may_run_now(node, &commands).map_err(Reply::error)?;
@@ -100,7 +213,13 @@ pub fn prepare(node: &Arc<Node>, session: &mut Session) -> Result<Transaction, R
             db = selected;
         }
     }
-    Ok(Transaction { commands, watches })
+    let needs_order = node.replica.raft().is_some()
+        || commands.iter().any(|queued| scripts::manages_cache(queued.entry));
+    let mut transaction = Transaction { commands, watches, remembers_scripts: needs_order };
+    if needs_order {
+        transaction.look_up_scripts(node);
+    }
+    Ok(transaction)
 }
 
 /// Refuses the whole transaction if one of its commands could not run now: because memory is full,
@@ -130,17 +249,16 @@ pub fn run(
     tracked: Option<&Tracked>,
     scratch: &mut Scratch,
 ) -> Reply {
-    let Transaction { commands, watches } = transaction;
-    let args: Vec<Vec<&[u8]>> =
-        commands.iter().map(|queued| queued.args.iter().map(Vec::as_slice).collect()).collect();
+    let Transaction { commands, watches, .. } = transaction;
+    let calls: Vec<_> = commands.iter().map(Queued::step).collect();
     if let Some(tracked) = tracked.filter(|tracked| tracked.reads() == Reads::Tracked) {
-        for (queued, args) in commands.iter().zip(&args) {
-            track_reads(node, tracked, queued.entry.row, args);
+        for (entry, args) in &calls {
+            track_reads(node, tracked, entry.row, args);
         }
     }
-    let steps = commands.iter().zip(&args).filter(|(queued, _)| queued.is_step());
+    let steps = commands.iter().zip(&calls).filter(|(queued, _)| queued.is_step());
     let steps: Vec<Step<'_>> =
-        steps.map(|(queued, args)| Step { row: queued.entry.row, args, db: queued.db }).collect();
+        steps.map(|(queued, (entry, args))| Step { row: entry.row, args, db: queued.db }).collect();
     let now = session.at.unwrap_or_else(|| node.now());
     let context = context::new(session.db, now, session.touch);
     scratch.effects.want(deliver::wanted_events(node));
@@ -164,20 +282,9 @@ pub fn run(
 
 /// Appends a transaction to the proposals.
 pub fn propose(node: &Node, session: &Session, transaction: &Transaction, items: &mut Items) {
-    let Transaction { commands, watches } = transaction;
+    let Transaction { commands, watches, .. } = transaction;
     let steps: Vec<&Queued> = commands.iter().filter(|queued| queued.is_step()).collect();
-    let mut bodies: Vec<Vec<u8>> = vec![Vec::new(); steps.len()];
-    let args: Vec<Vec<&[u8]>> = steps
-        .iter()
-        .zip(&mut bodies)
-        .map(|(queued, body)| {
-            let args: Vec<&[u8]> = queued.args.iter().map(Vec::as_slice).collect();
-            // An unknown script stays in its place and fails there, as it does outside MULTI.
-            // It loses its name, because some members may know the script.
-            cluster::with_body(node, queued.entry, &args, body)
-                .unwrap_or_else(|_| [&[args[0], b""], &args[2..]].concat())
-        })
-        .collect();
+    let args: Vec<Vec<&[u8]>> = steps.iter().map(|queued| queued.step().1).collect();
     let proposed: Vec<_> =
         steps.iter().zip(&args).map(|(queued, args)| (queued.db, args.as_slice())).collect();
     items.bind(commands.iter().find_map(|queued| cluster::bounds(session, queued.entry)));
@@ -202,7 +309,7 @@ pub fn finish(
     let share_ns = took_ns / done.replies.len().max(1) as u64;
     let mut done = done.replies.into_iter();
     let mut replies = Vec::with_capacity(transaction.commands.len());
-    for Queued { entry, args, refused, .. } in &transaction.commands {
+    for Queued { entry, args, refused, reply, .. } in &transaction.commands {
         if let Some(error) = refused {
             replies.push(Reply::error(error.clone()));
             continue;
@@ -221,8 +328,12 @@ pub fn finish(
             }
             RunBy::Server(run) => {
                 let began_ns = scratch.tally.now_ns(node);
-                let answer =
-                    run(&mut Call { node, session, args: &args, in_transaction: true, tracked });
+                let answer = match reply {
+                    Some(reply) => Answer::Reply(reply.clone()),
+                    None => {
+                        run(&mut Call { node, session, args: &args, in_transaction: true, tracked })
+                    }
+                };
                 let before = replies.len();
                 match answer {
                     Answer::Reply(reply) | Answer::Attributed(_, reply) => replies.push(reply),
@@ -240,6 +351,9 @@ pub fn finish(
         if node.monitors.any() {
             node.monitors.show_client(node.now(), session, entry.row, &args);
         }
+    }
+    if transaction.remembers_scripts {
+        transaction.remember_scripts(node);
     }
     for reply in &replies {
         if let Reply::Error(error) = reply {

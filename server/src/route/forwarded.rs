@@ -53,10 +53,17 @@ pub async fn serve(
     match request {
         Request::Submit(ticket, items) => submit(node, &raft, (ticket, &items), false).await,
         Request::SubmitTurn(ticket, items) => submit(node, &raft, (ticket, &items), true).await,
-        Request::Read(items) => match raft.read_barrier().await {
-            Ok(_) => read(node, &raft, &items, user_of),
-            Err(refusal) => Response::Refused(refusal),
-        },
+        Request::Read(items) => {
+            let mark = raft.applied().disturbances.mark();
+            match raft.read_barrier().await.map(|_| read(node, &raft, &items, user_of)) {
+                // A later leader's snapshot has replaced the data meanwhile.
+                Ok(_) if mark.is_none() || raft.applied().disturbances.mark() != mark => {
+                    Response::Refused(Refusal::NotLeader)
+                }
+                Ok(answer) => answer,
+                Err(refusal) => Response::Refused(refusal),
+            }
+        }
         Request::Groups(bytes) => match node.groups.get() {
             Some(groups) => groups.serve(&raft, &bytes).await,
             None => Response::Refused(Refusal::NotLeader),
@@ -296,7 +303,7 @@ async fn run(node: &Arc<Node>, raft: &RaftNode, args: &[Vec<u8>]) -> Response {
 /// Sends messages to this node's subscribers and returns the number of receivers of each. First
 /// waits until all entries below the index `behind` are applied, because messages that the client
 /// published through the log come before these. After 1 s it sends them anyway.
-pub async fn publish_behind(
+async fn publish_behind(
     node: &Node,
     raft: &RaftNode,
     behind: u64,

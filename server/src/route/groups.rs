@@ -9,19 +9,19 @@ use holdfast_commands::would_wait;
 use holdfast_engine::CommandError;
 use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::effects::Effects;
-use holdfast_engine::handler::{Command, Handler, ScriptName};
+use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::keyspace::DbSize;
 use holdfast_engine::keyspace::locks::LockCounts;
 use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_raft::applied::Applied;
 use holdfast_raft::batch::Decoder;
-use holdfast_raft::groups::Machine;
+use holdfast_raft::groups::{Machine, PipelineOrder};
 use holdfast_raft::{Outcome, RaftNode, Refusal, Surroundings};
 
 use super::live::Live;
 use super::member::Member;
-use super::table::{CommandEntry, table};
+use super::table::table;
 use super::{deliver, forwarded};
 use crate::context;
 use crate::node::Node;
@@ -119,16 +119,6 @@ pub fn raft_of_keys(node: &Node, row: &Command, args: Args<'_>) -> Option<Arc<Ra
     slots.iter().all(|slot| route.view.slots.contains(*slot)).then(|| Arc::clone(&route.raft))
 }
 
-/// Lets EVALSHA on this node find a script that EVAL has run in any group.
-pub fn remember_script(home: &Node, entry: &CommandEntry, args: Args<'_>) {
-    if matches!((entry.row.handler, entry.row.script), (Handler::Script(_), ScriptName::Text))
-        && home.several_groups().is_some()
-    {
-        // Cannot fail: the script has run.
-        let _ = home.replica.engine.restore_script(args[1], false);
-    }
-}
-
 /// This process, as its groups see it.
 #[derive(Debug)]
 pub struct Server {
@@ -197,5 +187,13 @@ impl Machine for Server {
 
     fn replicas(&self) -> usize {
         self.home.settings.raft_replicas() as usize
+    }
+
+    fn order(&self) -> PipelineOrder {
+        if self.home.settings.raft_ordered_pipelines() {
+            PipelineOrder::Total
+        } else {
+            PipelineOrder::PerGroup
+        }
     }
 }

@@ -290,6 +290,15 @@ impl Surroundings for Member {
         find(setting).is_some_and(|index| rows()[index].decides_results)
     }
 
+    fn is_same_setting(&self, one: &[u8], other: &[u8]) -> bool {
+        use holdfast_config::table::{find, rows};
+        find(one).is_some_and(|index| rows()[index].is_named(other))
+    }
+
+    fn missed_messages(&self, ago: Duration) {
+        deliver::end_subscribers(&self.node, ago);
+    }
+
     fn change_user(&self, name_and_rules: &[&[u8]]) -> Result<(), CommandError> {
         shared::change_user(&self.node, name_and_rules)
     }

@@ -49,6 +49,10 @@ pub fn change_settings(node: &Node, pairs: &[&[u8]]) -> Result<(), CommandError>
     if let Some([_, password]) = passwords.last() {
         node.config.note_requirepass(password);
     }
+    // Not left to a hook: one runs only if the value differs from this node's own.
+    if pairs.iter().step_by(2).any(|name| name.eq_ignore_ascii_case(b"lock-token-floor")) {
+        node.replica.engine.keyspace().locks().raise_token(node.settings.lock_token_floor());
+    }
     Ok(())
 }
 

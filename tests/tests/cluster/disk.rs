@@ -233,6 +233,38 @@ fn a_cluster_whose_disks_are_full_answers_and_goes_on_once_there_is_room() {
 }
 
 #[test]
+fn a_split_on_a_full_disk_waits_for_room_also_after_a_start() {
+    with_server(|| {
+        let disk = match Mount::new("300m") {
+            Ok(disk) => disk,
+            Err(why) => return skip_loudly(&format!("a full disk: {why}")),
+        };
+        let dir = disk.0.display().to_string();
+        let mut cluster = Cluster::new(1, &["--dir", &dir]);
+        let node = &mut cluster.nodes[0];
+        assert!(node.client().line("MSET a 1 b 2").is_ok());
+        // The log has its file already, and so takes the entry of the split.
+        let ballast = disk.0.join("ballast");
+        let mut file = fs::File::create(&ballast).unwrap();
+        std::io::copy(&mut std::io::repeat(0), &mut file).unwrap_err();
+        drop(file);
+        let mut operator = node.client();
+        operator.send(&["RAFT.GROUP", "SPLIT", "0"]).unwrap();
+        for _ in 0..2 {
+            node.wait_logged("waits for room on this node's disk");
+            // `b` is in the lower half, which stays in group 0.
+            wait_until("the old group serves", || node.client().line("GET b").text() == "2");
+            node.kill();
+            node.start();
+        }
+        fs::remove_file(ballast).unwrap();
+        wait_until("the new group serves", || node.client().line("GET a").text() == "1");
+        assert_eq!(cluster.groups().len(), 2);
+        drop(cluster);
+    });
+}
+
+#[test]
 fn messages_from_another_cluster_are_ignored() {
     with_server(|| {
         let mut cluster = Cluster::new(3, &[]);

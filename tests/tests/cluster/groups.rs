@@ -5,6 +5,7 @@ mod bad_input;
 mod clients;
 mod faults;
 mod operations;
+mod order;
 mod tracking;
 
 use std::net::SocketAddr;

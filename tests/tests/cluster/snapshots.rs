@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::server::{Kind, is_available};
+use holdfast_tests::wait::wait_until;
 
 const KEYS: i64 = 100_000;
 
@@ -21,8 +22,8 @@ fn fill(client: &mut Client, value: &str) {
     }
 }
 
-/// A member that installs a snapshot answers reads from its old data until the new data is
-/// complete; never from an empty or half-filled database.
+/// A member that installs a snapshot answers reads from its old data, from the leader's or from the
+/// new data; never from an empty or half-filled database.
 #[test]
 fn reads_see_whole_data_while_a_snapshot_is_installed() {
     if !is_available(Kind::Ours) {
@@ -66,6 +67,46 @@ fn reads_see_whole_data_while_a_snapshot_is_installed() {
     }
     println!("{reads} reads while it caught up");
     cluster.assert_alike();
+}
+
+/// The greatest resident memory of a node so far, in bytes.
+fn peak_bytes(node: &Node) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+    line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024
+}
+
+#[test]
+fn a_member_does_not_hold_its_old_data_beside_a_snapshot() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let mut cluster = Cluster::new(3, &["--raft-election-timeout", "1500"]);
+    let leader = cluster.leader();
+    let mut client = cluster.nodes[leader].client();
+    // Short entries that write much, so that the log takes no memory.
+    let script = "for i = 1, 1000 do redis.call('setrange', ARGV[1] .. ':' .. i, 899, 'x') end";
+    for part in 0..300 {
+        assert!(client.cmd(&["EVAL", script, "0", &part.to_string()]).is_nil());
+    }
+    cluster.settle();
+    let memory = |node: &Node| node.client().info("memory", "used_memory").parse::<u64>().unwrap();
+    let (data, lagging) =
+        (memory(&cluster.nodes[(leader + 1) % 3]), &cluster.nodes[(leader + 1) % 3]);
+    lagging.signal("STOP");
+    // More entries than the leader keeps behind a snapshot, and than sockets hold.
+    let padding = "x".repeat(500);
+    (0..4_000).for_each(|_| assert!(client.cmd(&["SET", "padding", &padding]).is_ok()));
+    assert!(!client.line("BGREWRITEAOF").is_any_error());
+    wait_until("the leader has purged its log", || {
+        (1..2_000).contains(&cluster.nodes[leader].number("raft_log_entries"))
+    });
+    lagging.signal("CONT");
+    wait_until("it has the snapshot", || lagging.number("raft_snapshot_index") > 4_000);
+    assert_eq!(lagging.client().line("DBSIZE").int(), 300_001);
+    let peak = peak_bytes(lagging);
+    println!("a peak of {} MiB for {} MiB of data", peak >> 20, data >> 20);
+    assert!(peak * 10 <= data * 13, "a peak of {peak} bytes for {data}");
 }
 
 /// DEBUG RELOAD on members changes nothing and loses no write that goes on meanwhile.

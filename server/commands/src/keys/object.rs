@@ -78,6 +78,15 @@ fn help(_view: &View<'_>, _args: Args<'_>) -> CommandResult {
 
 const KEY: &[KeySpec] = &[KeySpec::one(2, Access::Look)];
 
+const FREQ: Command = Command::read("freq", 3, Group::Generic, freq).of("object");
+const IDLETIME: Command = Command::read("idletime", 3, Group::Generic, idletime).of("object");
+
+/// Whether a command tells how a key was used. In a cluster that depends on the reads and on the
+/// `maxmemory-policy` of each member.
+pub(crate) fn tells_use(row: &Command) -> bool {
+    row.is(&FREQ) || row.is(&IDLETIME)
+}
+
 const SUBCOMMANDS: &[Command] = &[
     Command::read("encoding", 3, Group::Generic, encoding).of("object").keys(KEY).doc(
         "2.2.3",
@@ -85,7 +94,7 @@ const SUBCOMMANDS: &[Command] = &[
         "key",
         "Returns the internal encoding of a Redis object.",
     ),
-    Command::read("freq", 3, Group::Generic, freq).of("object").keys(KEY).doc(
+    FREQ.keys(KEY).doc(
         "4.0.0",
         "O(1)",
         "key",
@@ -97,7 +106,7 @@ const SUBCOMMANDS: &[Command] = &[
         .without_key_flags()
         .flags(Flags::LOADING.with(Flags::STALE).with(Flags::KEYSPACE))
         .doc("6.2.0", "O(1)", "", "Returns helpful text about the different subcommands."),
-    Command::read("idletime", 3, Group::Generic, idletime).of("object").keys(KEY).doc(
+    IDLETIME.keys(KEY).doc(
         "2.2.3",
         "O(1)",
         "key",

@@ -1,4 +1,4 @@
-//! What nodes tell one another outside of Raft: their maps, and messages for subscribers.
+//! What nodes tell one another outside of Raft: how they are, and their maps.
 //!
 //! Each node sends news to each other node periodically, and after a change in the groups that it
 //! leads. News have a checksum of the map, and the map follows only if the other node's differs. A node
@@ -6,18 +6,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_engine::Reply;
 use holdfast_engine::keyspace::DbSize;
 use holdfast_engine::time::DbIndex;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{oneshot, watch};
 
 use super::map::{GroupView, Route};
 use super::message::{Message, News, Size};
 use super::table::{Groups, locked};
-use crate::forward::{Publication, Request, Response};
+use crate::forward::{Request, Response};
 use crate::node::RaftNode;
 use crate::tasks;
 use crate::types::{Member, NodeId};
@@ -30,12 +29,6 @@ const MEASURE_EVERY: Duration = Duration::from_secs(1);
 
 /// Maximum time for the answer of a node.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
-
-/// Maximum number of messages that wait for one node. Further ones are dropped.
-const RELAYED_MAX: usize = 1 << 16;
-
-/// Maximum number of messages in one request.
-const RELAYED_AT_ONCE: usize = 1024;
 
 impl Groups {
     /// Keeps the map up to date, and starts the tasks of several groups once there are several.
@@ -67,20 +60,20 @@ impl Groups {
 
     /// Starts a task for each new node, and ends those of removed nodes.
     fn meet_nodes(self: &Arc<Self>, led: &watch::Sender<Vec<GroupView>>) {
-        let (nodes, mut relays) = (self.nodes(), locked(&self.relays));
-        relays.retain(|id, _| nodes.contains_key(id));
+        let (nodes, mut met) = (self.nodes(), locked(&self.met));
+        met.retain(|id, _| nodes.contains_key(id));
         for id in nodes.into_keys().filter(|id| *id != self.id()) {
-            relays.entry(id).or_insert_with(|| {
-                let (relay, messages) = mpsc::channel(RELAYED_MAX);
+            met.entry(id).or_insert_with(|| {
+                let (member, removed) = oneshot::channel();
                 let (groups, led) = (Arc::clone(self), led.subscribe());
                 tasks::spawn(async move {
                     tokio::select! {
                         biased;
                         () = groups.tell(id, led) => {}
-                        () = groups.pass_on(id, messages) => {}
+                        _ = removed => {}
                     }
                 });
-                relay
+                member
             });
         }
     }
@@ -112,26 +105,6 @@ impl Groups {
         let serves =
             served.map(|raft| (raft.group, sizes.get(&raft.group).cloned().unwrap_or_default()));
         News { from: self.id(), map_sum: self.map().sum, serves: serves.collect() }
-    }
-
-    async fn pass_on(&self, id: NodeId, mut messages: mpsc::Receiver<Publication>) {
-        let mut some = Vec::new();
-        while messages.recv_many(&mut some, RELAYED_AT_ONCE).await > 0 {
-            self.ask_node(id, &Request::Publish(0, std::mem::take(&mut some))).await;
-        }
-    }
-
-    /// Sends a message of the entry that `raft` is applying to the nodes without a replica. Only
-    /// the node that proposed the entry does so, so that no subscriber gets it twice.
-    pub fn relay(&self, raft: &RaftNode, message: impl Fn() -> Publication) {
-        if raft.group == 0 || !raft.applied().is_proposer.load(Relaxed) {
-            return;
-        }
-        let map = self.map();
-        let Some(route) = map.group(raft.group) else { return };
-        for (_, relay) in locked(&self.relays).iter().filter(|(id, _)| !route.view.has(**id)) {
-            let _ = relay.try_send(message());
-        }
     }
 
     /// The time since a node has sent news, or since this node was started.

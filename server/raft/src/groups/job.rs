@@ -1,7 +1,7 @@
 //! A client's proposal or read, decoded so that it can be routed.
 
 use holdfast_engine::context::Touch;
-use holdfast_engine::handler::{Command, CommandTable};
+use holdfast_engine::handler::{Command, CommandTable, Handler};
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::Watch;
 
@@ -10,6 +10,15 @@ use crate::across::codec::Wire;
 use crate::across::ledger::Needs;
 use crate::batch::{Decoder, Items, Proposal, Seen, Sender, Tag};
 use crate::wire::Malformed;
+
+/// Which commands of a pipeline take effect in the order in which they were sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PipelineOrder {
+    /// All of them.
+    Total,
+    /// Those of one group. The groups work side by side.
+    PerGroup,
+}
 
 /// One command.
 #[derive(Debug, Clone)]
@@ -91,6 +100,11 @@ impl<'a> Job<'a> {
             Form::Question(_) => true,
             Form::Once(_) | Form::Transaction | Form::Other => false,
         }
+    }
+
+    /// Whether it is one script or function.
+    pub(super) fn is_script(&self) -> bool {
+        self.form == Form::Command && matches!(self.calls[0].row.handler, Handler::Script(_))
     }
 
     /// The proposal of an action for a part of this job.

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use holdfast_engine::effects::Audience;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::DbIndex;
 
 use super::map::GroupView;
 use crate::across::codec::{Wire, wire_enum, wire_struct};
-use crate::forward::Request;
+use crate::forward::{Publication, Request};
 use crate::types::{GroupId, LogId, NodeId};
 
 /// A request of another node.
@@ -32,6 +33,28 @@ pub(super) enum Message {
     Cancel { id: u64 },
     /// For the node that leads a group: the next changes of a subscription. Nil if it begins now.
     Changes { id: u64, group: GroupId },
+    /// For any node: messages for its subscribers. Answered with the number of receivers of each. The
+    /// first version of the protocol lacks this and the following ones, and answers with an error.
+    Publish { delivery: Delivery },
+    /// For any node: tell `node` that it has missed messages, the last one `ms` ago.
+    Missed { node: NodeId, ms: u64 },
+    /// For any node: for how many milliseconds it has been running.
+    Uptime {},
+}
+
+/// Messages from one node for the subscribers of another.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Delivery {
+    pub(super) from: NodeId,
+    /// Differs after a restart of the sender.
+    pub(super) run: u64,
+    /// Grows with each delivery of a run.
+    pub(super) number: u64,
+    /// Set if earlier messages were missed: how long ago the last of them was published.
+    pub(super) missed_ms: Option<u64>,
+    /// The messages of the entries below these indices come first.
+    pub(super) behind: Vec<(GroupId, u64)>,
+    pub(super) messages: Vec<Publication>,
 }
 
 /// What an operator wants of a group. An order can be repeated.
@@ -65,6 +88,9 @@ pub(super) struct Size {
     pub(super) avg_ttl_ms: i64,
 }
 
+wire_enum!(Audience: 0 => Channel {}, 1 => Shard {},);
+wire_struct!(Publication: audience, channel, payload);
+wire_struct!(Delivery: from, run, number, missed_ms, behind, messages);
 wire_struct!(Size: db, keys, expires, avg_ttl_ms);
 wire_struct!(News: from, map_sum, serves);
 wire_enum!(Order:
@@ -83,6 +109,9 @@ wire_enum!(Message:
     7 => Cancel { id },
     8 => Changes { id, group },
     9 => Map { views },
+    10 => Publish { delivery },
+    11 => Missed { node, ms },
+    12 => Uptime {},
 );
 
 impl Message {

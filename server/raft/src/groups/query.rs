@@ -2,6 +2,8 @@
 //!
 //! A read runs on this node's replica if it has one, and otherwise on the leader. It is bounced if
 //! a transaction has locked one of its slots, because that transaction may be committed already.
+//! A read of several slots is also bounced if one of them is locked while it runs: it may then see
+//! a write that follows the transaction, and not the transaction itself.
 
 use std::sync::Arc;
 
@@ -15,7 +17,7 @@ use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::{Replies, Watch};
 use holdfast_engine::{CommandError, Reply};
 
-use super::job::{Call, Form, Job};
+use super::job::{Call, Form, Job, PipelineOrder};
 use super::map::Route;
 use super::merge;
 use super::message::Message;
@@ -44,7 +46,9 @@ impl Groups {
             for watch in watches.chunks(1) {
                 items.across(Touch::No, &Action::Versions.encoded(), &[], watch);
             }
-            for (watch, end) in watches.iter_mut().zip(self.run(items).await) {
+            for (watch, end) in
+                watches.iter_mut().zip(self.run_in(PipelineOrder::PerGroup, items).await)
+            {
                 match answer_of(end)? {
                     Answer::Numbers { numbers } if numbers.len() == 1 => watch.version = numbers[0],
                     _ => return Err(Refusal::NoQuorum.into()),
@@ -107,8 +111,12 @@ impl Groups {
         let mut work = LongWork::new(raft.surroundings.monotonic_us());
         while let Ok(Some(job)) = Job::next(&mut decoder, raft.surroundings.engine().table()) {
             work.go_on(raft.surroundings.monotonic_us());
+            let disturbances = &raft.applied().disturbances;
+            // Taken before the locks are looked at, so that no lock falls between the two.
+            let mark = disturbances.mark_of(&job.needs);
             // A later read of a pipeline must not see older data than one that is tried again.
-            let is_held_up = matches!(outcomes.last(), Some(Outcome::Bounced(_)))
+            let is_held_up = mark.is_none()
+                || matches!(outcomes.last(), Some(Outcome::Bounced(_)))
                 || raft.applied().ledger().holds_up(&job.needs);
             let now = now.max(raft.applied().now());
             let outcome = match job.form {
@@ -119,10 +127,10 @@ impl Groups {
                 _ if job.is_read() => self.machine.read(raft, &decoder, now),
                 _ => NO_READ.into(),
             };
-            outcomes.push(if raft.slots() == slots {
-                outcome
-            } else {
-                Outcome::Bounced(Bounce::Moved)
+            outcomes.push(match outcome {
+                _ if raft.slots() != slots => Outcome::Bounced(Bounce::Moved),
+                _ if disturbances.mark_of(&job.needs) != mark => Outcome::Bounced(Bounce::Locked),
+                outcome => outcome,
             });
         }
         outcomes

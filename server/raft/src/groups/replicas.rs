@@ -20,8 +20,10 @@ use super::table::{Groups, locked};
 use crate::across::ledger::Ledger;
 use crate::clock::Reading;
 use crate::cluster::refused;
+use crate::held::Guard;
 use crate::identity::Identity;
 use crate::node::{Options, RaftNode, StartError};
+use crate::notices;
 use crate::snapshot::Store;
 use crate::surroundings::Surroundings;
 use crate::tasks;
@@ -33,6 +35,25 @@ const LINGER: Duration = Duration::from_secs(2);
 
 /// How often an old replica checks whether it may go.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// How often the files of a replica are tried again while the disk is full.
+const FULL_DISK_RETRY: Duration = Duration::from_millis(200);
+
+/// Repeats `write` until the disk has room for it. A restart would only meet the same error.
+async fn with_room<T>(mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    use io::ErrorKind::{QuotaExceeded, StorageFull};
+    loop {
+        match write() {
+            Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => {
+                notices::warn(format!(
+                    "a Raft group waits for room on this node's disk: {error}. It goes on by itself"
+                ));
+                tokio::time::sleep(FULL_DISK_RETRY).await;
+            }
+            written => return written,
+        }
+    }
+}
 
 impl RaftNode {
     /// Its group.
@@ -158,7 +179,9 @@ impl Groups {
             _ => return Err(self.incomplete(&format!("the Raft log lacks group {}", place.group))),
         }
         let dir = self.with_places(|places| places.dir(&place));
-        let snapshots = Store::open(&dir.join("snapshot"))?;
+        let snapshots = with_room(|| Store::open(&dir.join("snapshot"))).await?;
+        // Its file is created now, because a half that was taken cannot be given back.
+        with_room(|| Guard::open(&dir, log.clone()).map(drop)).await?;
         // A split that is applied again after a restart is needed only if its snapshot was not written.
         let needs_half = place.generation == 0 && snapshots.current_len() == 0;
         let half = needs_half.then(|| self.home.directory.halves().remove(&place.group)).flatten();
@@ -167,7 +190,7 @@ impl Groups {
             return Err(self.incomplete(&format!("the snapshot of group {} is gone", place.group)));
         }
         if half.is_none() {
-            self.mark_started(place.group)?;
+            with_room(|| self.mark_started(place.group)).await?;
         } else if place.floor != FIRST_ENTRY {
             // A leader has made this place, just before this node got to the split.
             self.sync_splits().await?;
@@ -236,7 +259,7 @@ impl Groups {
         while let Some(group) = next() {
             if self.with_places(|places| places.read(group))?.is_none() {
                 self.sync_splits().await?;
-                self.with_places(|places| places.begin(&Place::first(group)))?;
+                with_room(|| self.with_places(|places| places.begin(&Place::first(group)))).await?;
                 self.start_replica(Place::first(group)).await?;
             }
             let unused = self.home.directory.halves().remove(&group);
@@ -252,7 +275,7 @@ impl Groups {
     pub(super) async fn keep_replicas(self: Arc<Self>) {
         let mut changes = self.home.directory.changes();
         let mut removed_at = BTreeMap::new();
-        if let Err(error) = self.with_places(Places::create) {
+        if let Err(error) = with_room(|| self.with_places(Places::create)).await {
             return drop(self.failed.set(error.to_string()));
         }
         loop {
@@ -277,6 +300,7 @@ impl Groups {
         let is_missing = |route: &Route| self.lacks(&route.view);
         if self.map().routes().iter().any(is_missing) {
             for place in self.with_places(|places| self.missed_splits(places))? {
+                with_room(|| self.with_places(|places| places.begin(&place))).await?;
                 self.start_replica(place).await?;
             }
         }
@@ -309,7 +333,6 @@ impl Groups {
         for view in self.map().routes().iter().map(|route| &route.view) {
             let will_split = replicas.iter().any(|old| old.slots().contains(view.slots.first));
             if self.lacks(view) && !will_split && places.read(view.id)?.is_none() {
-                places.begin(&Place::first(view.id))?;
                 new.push(Place::first(view.id));
             }
         }
@@ -366,7 +389,8 @@ impl Groups {
             }
         }
         running.end();
-        self.with_places(|places| places.write(&Place { stage: Stage::Gone, floor, ..place }))?;
+        let gone = Place { stage: Stage::Gone, floor, ..place };
+        with_room(|| self.with_places(|places| places.write(&gone))).await?;
         locked(&self.replicas).remove(&replica.group);
         running.log.discard()?;
         self.remove_files(&place);

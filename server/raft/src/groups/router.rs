@@ -1,20 +1,21 @@
 //! Sends the commands of a pipeline to the groups that own their keys.
 //!
-//! Commands of one group keep their order. Commands of different groups run side by side. A command
-//! on several groups runs alone, after all before it. What a group bounces has not run, and is
-//! routed again.
+//! Consecutive commands of one group go together. By default the next group gets its commands only
+//! once those have run, so that a pipeline takes effect in its order; see [`PipelineOrder`]. A command on
+//! several groups runs alone, after all before it. What a group bounces has not run, and is routed
+//! again.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use holdfast_engine::CommandError;
 use holdfast_engine::handler::Spread;
+use holdfast_engine::{CommandError, Reply};
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
-use super::job::{Form, Job};
+use super::job::{Form, Job, PipelineOrder};
 use super::map::{Map, Route};
 use super::plan::{self, ONE_GROUP_ONLY};
 use super::table::Groups;
@@ -22,6 +23,7 @@ use crate::across::ledger::Needs;
 use crate::batch::Items;
 use crate::outcome::{Bounce, Outcome, Refusal};
 use crate::tasks::{self, random};
+use crate::types::GroupId;
 
 /// Maximum time for which a command is routed again.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
@@ -33,8 +35,22 @@ pub(super) const STAYS_LOCKED: CommandError = CommandError::known(
     "TRYAGAIN A transaction across Raft groups keeps a slot locked; nothing was done",
 );
 
+const FOLLOWS_UNKNOWN: CommandError = CommandError::known(
+    "TRYAGAIN An earlier command of the pipeline may still be executed; nothing was done",
+);
+
 /// How a job has ended.
 pub(super) type End = Result<Outcome, Refusal>;
+
+fn is_unknown(end: &End) -> bool {
+    matches!(end, Err(Refusal::Unknown))
+}
+
+/// Whether a script was stopped at the limit on instructions, which is lower in the log.
+fn exceeds_instructions(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Reply { reply: Reply::Error(error), .. }
+        if error.text().contains("exceeded lua-instruction-limit"))
+}
 
 /// Where a job runs.
 enum Target {
@@ -77,6 +93,15 @@ pub(super) async fn pause(tries: u32) {
 impl Groups {
     /// Runs a client's proposals and reads. Returns one result for each; none is a bounce.
     pub fn run(self: &Arc<Self>, items: Items) -> BoxFuture<'_, Vec<Result<Outcome, Refusal>>> {
+        self.run_in(self.machine.order(), items)
+    }
+
+    /// As [`Groups::run`], in a given order.
+    pub(super) fn run_in(
+        self: &Arc<Self>,
+        order: PipelineOrder,
+        items: Items,
+    ) -> BoxFuture<'_, Vec<End>> {
         Box::pin(async move {
             let mut ends = vec![Err(Refusal::NoQuorum); items.count()];
             let bytes = items.into_bytes();
@@ -84,37 +109,60 @@ impl Groups {
                 return ends;
             };
             let mut left: VecDeque<usize> = (0..jobs.len()).collect();
-            while !left.is_empty() {
-                self.run_side_by_side(&jobs, &mut left, &mut ends).await;
-                if let Some(nth) = left.pop_front() {
+            // Without this, each of their batches would wait for a leader again.
+            let mut down = BTreeSet::new();
+            while let Some(&first) = left.front() {
+                let is_held_up =
+                    self.run_batches(order, &jobs, &mut left, &mut ends, &mut down).await;
+                let after = left.front().copied().unwrap_or(jobs.len());
+                let mut is_known = !ends[first..after].iter().any(is_unknown);
+                if is_held_up && let Some(nth) = left.pop_front() {
                     // In a task, so that a transaction ends although its client disconnects.
                     let alone = tasks::detach(Arc::clone(self).run_alone(jobs[nth].bytes.to_vec()));
                     ends[nth] = alone.await.unwrap_or(Err(Refusal::Unknown));
+                    is_known &= !is_unknown(&ends[nth]);
+                }
+                if order == PipelineOrder::Total && !is_known {
+                    left.drain(..).for_each(|nth| ends[nth] = Ok(FOLLOWS_UNKNOWN.into()));
                 }
             }
             ends
         })
     }
 
-    /// Runs the first jobs of `left`, as long as each has one group. Bounced ones stay in `left`.
-    async fn run_side_by_side(
+    /// Runs the first jobs of `left` that have one group each and may run side by side. Bounced ones
+    /// stay in `left`. Returns whether its first job must now run alone.
+    async fn run_batches(
         &self,
+        order: PipelineOrder,
         jobs: &[Job<'_>],
         left: &mut VecDeque<usize>,
         ends: &mut [End],
-    ) {
+        down: &mut BTreeSet<GroupId>,
+    ) -> bool {
         // One map for all, so that two jobs on one key cannot take different ways.
         let map = self.map();
         let mut batches: BTreeMap<usize, SmallVec<[usize; 4]>> = BTreeMap::new();
+        let mut changes_group = false;
         while let Some(nth) = left.front()
             && let Target::One(place) = target(&jobs[*nth].needs, &map)
         {
-            batches.entry(place).or_default().extend(left.pop_front());
+            if down.contains(&map.routes()[place].view.id) {
+                ends[*nth] = Err(Refusal::NoQuorum);
+                left.pop_front();
+            } else if order == PipelineOrder::PerGroup
+                || batches.keys().all(|other| *other == place)
+            {
+                batches.entry(place).or_default().extend(left.pop_front());
+            } else {
+                changes_group = true;
+                break;
+            }
         }
         let sent =
             batches.iter().map(|(place, batch)| self.send(&map.routes()[*place], jobs, batch));
         let mut bounced = Vec::new();
-        for (batch, outcomes) in batches.values().zip(join_all(sent).await) {
+        for ((place, batch), outcomes) in batches.iter().zip(join_all(sent).await) {
             match outcomes {
                 Ok(outcomes) => {
                     for (nth, outcome) in batch.iter().zip(outcomes) {
@@ -124,11 +172,17 @@ impl Groups {
                         }
                     }
                 }
-                Err(refusal) => batch.iter().for_each(|nth| ends[*nth] = Err(refusal.clone())),
+                Err(refusal) => {
+                    down.extend(
+                        (refusal == Refusal::NoQuorum).then(|| map.routes()[*place].view.id),
+                    );
+                    batch.iter().for_each(|nth| ends[*nth] = Err(refusal.clone()));
+                }
             }
         }
         bounced.sort_unstable();
-        bounced.into_iter().rev().for_each(|nth| left.push_front(nth));
+        bounced.iter().rev().for_each(|nth| left.push_front(*nth));
+        !bounced.is_empty() || !changes_group
     }
 
     /// Sends some jobs to one group.
@@ -183,13 +237,25 @@ impl Groups {
         let jobs = Job::all(&bytes, self.home.surroundings.engine().table());
         let Ok(jobs @ [job]) = jobs.as_deref() else { return Err(Refusal::NoQuorum) };
         let (began, mut tries) = (Instant::now(), 0);
+        let mut fits_log = job.is_read() && job.is_script();
         loop {
             let map = self.map();
             let outcome = match target(&job.needs, &map) {
                 Target::One(place) => {
                     let route = &map.routes()[place];
                     self.wait_for_slots(route, &job.needs).await;
-                    self.send(route, jobs, &[0]).await?.pop().ok_or(Refusal::Unknown)?
+                    // Transactions could disturb a slow read for ever, but not one in the log.
+                    let by_log = fits_log && tries >= UNLOCKED_READS_MAX;
+                    let sent = match by_log {
+                        true => self.propose(route, Items::from_parts(bytes.clone(), 1)).await,
+                        false => self.send(route, jobs, &[0]).await,
+                    };
+                    let outcome = sent?.pop().ok_or(Refusal::Unknown)?;
+                    if by_log && exceeds_instructions(&outcome) {
+                        fits_log = false;
+                        continue;
+                    }
+                    outcome
                 }
                 Target::Several => self.run_across(job, &map, (began, tries)).await?,
                 Target::Unknown => Outcome::Bounced(Bounce::Moved),

@@ -13,15 +13,17 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::{CommandError, Reply};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
+use super::job::PipelineOrder;
 use super::map::{GroupView, Map, Route};
 use super::message::{Message, Size};
+use super::queues::Queues;
 use crate::across::codec::Wire;
 use crate::applied::Applied;
 use crate::batch::Decoder;
-use crate::forward::{Publication, Response};
+use crate::forward::Response;
 use crate::node::{Leadership, Options, RaftNode, StartError};
 use crate::outcome::{Outcome, Refusal};
 use crate::rollback::repair;
@@ -51,6 +53,11 @@ pub trait Machine: Send + Sync {
 
     /// How many nodes should hold each group.
     fn replicas(&self) -> usize;
+
+    /// In which order the commands of a client's pipeline take effect.
+    fn order(&self) -> PipelineOrder {
+        PipelineOrder::Total
+    }
 }
 
 /// The pieces of a snapshot, and when its backup last showed a sign of life.
@@ -77,8 +84,10 @@ pub struct Groups {
     pub(super) heard: Mutex<BTreeMap<NodeId, Heard>>,
     /// The sizes of the groups that this node leads, measured periodically.
     pub(super) sizes: Mutex<BTreeMap<GroupId, Vec<Size>>>,
-    /// Messages on their way to the subscribers of each other node.
-    pub(super) relays: Mutex<BTreeMap<NodeId, mpsc::Sender<Publication>>>,
+    /// The other nodes that get news. Removing one ends its task.
+    pub(super) met: Mutex<BTreeMap<NodeId, oneshot::Sender<()>>>,
+    /// Messages on their way to subscribers.
+    pub(super) queues: Queues,
     /// The last known epoch of each coordinator.
     pub(super) epochs: Mutex<BTreeMap<GroupId, u64>>,
     /// The snapshots that backups are fetching from this node.
@@ -118,7 +127,8 @@ impl Groups {
                 balancing: Arc::default(),
                 heard: Mutex::default(),
                 sizes: Mutex::default(),
-                relays: Mutex::default(),
+                met: Mutex::default(),
+                queues: Queues::default(),
                 epochs: Mutex::default(),
                 captures: Mutex::default(),
                 failed: OnceLock::new(),
@@ -322,6 +332,16 @@ impl Groups {
                 Ok(Message::Map { views }) => {
                     self.learn(views);
                     Ok(Reply::Ok)
+                }
+                Ok(Message::Publish { delivery }) => {
+                    return Response::Counts(self.receive(delivery).await);
+                }
+                Ok(Message::Missed { node, ms }) => {
+                    self.tell_missed(node, ms);
+                    Ok(Reply::Ok)
+                }
+                Ok(Message::Uptime {}) => {
+                    Ok(Reply::Integer(self.home.started.elapsed().as_millis() as i64))
                 }
                 Err(error) => Err(format!("ERR {error}")),
             };

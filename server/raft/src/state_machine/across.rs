@@ -176,7 +176,10 @@ impl Run<'_> {
         items.transaction(context.db, context.touch, &steps, &[]);
         items.note(self.seen);
         let (proposal, pieces) = (items.into_bytes().into(), Vec::new());
-        state.applied.ledger().lock(Prepared { attempt, at: self.now, locks, proposal, pieces });
+        let mut ledger = state.applied.ledger();
+        state.applied.disturbances.note_locks(&locks);
+        ledger.lock(Prepared { attempt, at: self.now, locks, proposal, pieces });
+        drop(ledger);
         Ok(Answer::Prepared { loans, token: engine.keyspace().locks().token() })
     }
 

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_util::{Stream, TryStreamExt};
 use holdfast_engine::context::Context;
@@ -12,7 +12,9 @@ use openraft::{EntryPayload, OptionalSend};
 
 use super::StateMachine;
 use crate::across::ledger::Saved;
+use crate::applied::Applied;
 use crate::snapshot::{Builder, Loaded, SnapshotFile};
+use crate::surroundings::Surroundings;
 use crate::threads::LongWork;
 use crate::types::{Leader, LogId, Member, SnapshotMeta, StoredMembership, Types};
 use crate::{batch, polling};
@@ -37,6 +39,7 @@ impl StateMachine {
         *self.applied.ledger() = ledger.unwrap_or_default();
         self.shared.apply_to(&*self.node);
         self.applied.move_on(self.node.monotonic_us(), |place| *place = position);
+        self.applied.disturbances.end_replacement();
         // Any key may have changed: caches are invalidated, and blocked clients look again.
         self.node.deliver(&mut effects);
         self.applied.note_delivered();
@@ -44,6 +47,16 @@ impl StateMachine {
         self.announce();
         Ok(())
     }
+}
+
+/// Frees a replica's keys, so that memory need not hold them beside those of a snapshot. Until the
+/// snapshot is installed, no read of this replica counts, and the leader answers its clients.
+fn drop_data(node: &dyn Surroundings, applied: &Applied) {
+    applied.disturbances.begin_replacement();
+    let keyspace = node.engine().keyspace();
+    let context = Context::at(applied.now(), applied.numbers().0);
+    // The effects hold the old tables. Nobody is told of them, because the data will be back.
+    drop(keyspace.take_over(&keyspace.stage(), context));
 }
 
 impl<C: Types> RaftStateMachine<C> for StateMachine {
@@ -101,8 +114,21 @@ impl<C: Types> RaftStateMachine<C> for StateMachine {
         snapshot: SnapshotFile,
     ) -> io::Result<()> {
         self.snapshots.wait_until_unpinned().await;
-        // Until the new data is complete, commands on this node see all of the old data.
-        let loaded = self.snapshots.load(meta, snapshot, Arc::clone(&self.node)).await?;
+        let (node, applied) = (Arc::clone(&self.node), Arc::clone(&self.applied));
+        let make_room = move || drop_data(&*node, &applied);
+        let loaded = self.snapshots.load(meta, snapshot, Arc::clone(&self.node), make_room).await?;
+        let engine = self.node.engine();
+        if engine.keyspace().is_partial() {
+            // With several groups, only this node knows what its clients have sent with EVAL.
+            for (script, _) in engine.scripts().all().iter().filter(|(_, loaded)| !loaded) {
+                loaded.data.remember_script(&script.body);
+            }
+        }
+        // The messages of entries before this node was a member were relayed to it.
+        let members = loaded.position.membership.membership();
+        if self.directory.as_ref().is_some_and(|(_, id)| members.get_node(id).is_some()) {
+            self.node.missed_messages(Duration::ZERO);
+        }
         self.install(loaded)
     }
 

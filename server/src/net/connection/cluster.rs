@@ -6,6 +6,7 @@
 //! leader, and reads run on this node's data once it has applied the index that the leader names.
 
 mod groups;
+mod scripts;
 mod settle;
 mod waits;
 
@@ -281,8 +282,8 @@ impl Lane for ThroughLog {
             Kind::OnLeader => return Submitted::Wait(Wait::Leader),
             _ => {}
         }
-        if !leads
-            && !self.caught_up
+        // A leader asks too, because it may not have applied its predecessor's entries yet.
+        if !self.caught_up
             && cluster::names_unknown_script(node, parts.session, (kind, entry), args)
         {
             return match self.group.slots.is_empty() {
@@ -330,9 +331,19 @@ impl Lane for ThroughLog {
             Wait::Barrier(kind) => connection.after_barrier(raft, kind, command).await,
             Wait::Leader => connection.run_at_leader(raft, command).await,
             Wait::Scripts => {
-                connection.aside.push_front(command);
-                self.caught_up = true;
-                connection.learn_scripts(raft).await
+                match connection.learn_scripts(raft).await? {
+                    // The other commands of the transaction must not run without its scripts.
+                    Some(refusal) if connection.session.queue.is_some() => {
+                        let Connection { node, session, scratch, output, .. } = connection;
+                        let parts = Parts { node, session, scratch, output };
+                        refuse_and_keep_transaction_state(parts, Kind::Exec, refusal.into());
+                    }
+                    _ => {
+                        connection.aside.push_front(command);
+                        self.caught_up = true;
+                    }
+                }
+                Ok(())
             }
             Wait::Feeds => {
                 connection.aside.push_front(command);

@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use holdfast_config::settings::ClientClass;
 use holdfast_resp::{ArgRoom, Batch, Output};
-use tokio::io::AsyncWrite;
-use tokio::time::{Instant, Sleep};
+use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::{Instant, Sleep, timeout};
 
 use super::state::{Connection, End, Event, LARGE_LEN_MIN, READ_LEN};
 use crate::net::Stream;
@@ -32,6 +32,36 @@ impl Connection {
     pub(super) async fn event(&mut self, until: Option<Instant>, read: bool) -> Result<Event, End> {
         let mut sleep = until.map(|until| Box::pin(tokio::time::sleep_until(until)));
         poll_fn(|context| self.poll_event(context, sleep.as_mut(), read)).await
+    }
+
+    /// As [`Self::event`], for a wait that may last for ever: its deadline comes early if the
+    /// connection is to end.
+    pub(super) async fn event_or_end(&mut self, until: Option<Instant>) -> Result<Event, End> {
+        let mut sleep = until.map(|until| Box::pin(tokio::time::sleep_until(until)));
+        poll_fn(|context| match self.poll_event(context, sleep.as_mut(), true) {
+            Poll::Pending if self.is_ending() => Poll::Ready(Ok(Event::Deadline)),
+            polled => polled,
+        })
+        .await
+    }
+
+    /// Whether it takes no further command, and closes once those that have run are answered.
+    #[inline]
+    pub(super) fn is_ending(&self) -> bool {
+        self.session.client.killed() == Kill::AfterReply
+    }
+
+    /// Ends the output, and discards input until the client pauses or closes. Closing a socket with
+    /// unread input resets the connection, and the client may then lose the last replies.
+    pub(super) async fn linger(&mut self) {
+        const PAUSE: Duration = Duration::from_millis(50);
+        const LINGER_MAX: Duration = Duration::from_secs(1);
+        let discard = async {
+            let _ = self.stream.shutdown().await;
+            let mut buffer = vec![0; READ_LEN];
+            while let Ok(Ok(1..)) = timeout(PAUSE, self.stream.read(&mut buffer)).await {}
+        };
+        let _ = timeout(LINGER_MAX, discard).await;
     }
 
     fn poll_event(

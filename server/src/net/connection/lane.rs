@@ -40,6 +40,11 @@ pub(super) trait Lane: Send {
     /// What a command may have to wait for.
     type Wait: Send;
 
+    /// Whether the connection must go on in another lane.
+    fn has_ended(&self, _connection: &Connection) -> bool {
+        false
+    }
+
     /// Begins a round of commands.
     fn begin(&mut self, connection: &mut Connection);
 

@@ -17,12 +17,14 @@ use super::cluster::ThroughLog;
 use super::io::bound_output;
 use super::lane::{AtOnce, Lane, Parts, Submitted};
 use super::prefetch::prefetch;
+use super::starting::Starting;
 use super::state::{
     COMMANDS_PER_TURN, Connection, End, Event, INPUT_KEPT_MAX, LARGE_LEN_MIN, OwnedCommand,
-    READ_LEN, limits, owned,
+    READ_LEN, limits, log_in_by_certificate, owned,
 };
+use crate::lifecycle::is_starting;
 use crate::net::gather;
-use crate::session::Kill;
+use crate::node::Shutdown;
 
 /// Why the connection stopped running commands, though more may be there.
 enum Stop<W> {
@@ -32,19 +34,40 @@ enum Stop<W> {
     Wait(W, OwnedCommand),
 }
 
+/// What follows when a lane returns.
+enum Next {
+    /// Another lane.
+    Lane,
+    /// The same lane on this worker.
+    Worker(usize),
+    /// Nothing: all replies are sent.
+    Close,
+}
+
 impl Connection {
     /// Serves the client until it disconnects, or is to be served by another worker. Returns the
     /// connection and that worker then.
     pub async fn run(mut self) -> Option<(Self, usize)> {
-        let end = match self.node.replica.raft().map(Arc::clone) {
-            Some(raft) => self.serve(ThroughLog::new(raft)).await,
-            None => self.serve(AtOnce::default()).await,
-        };
-        if let Ok(Some(worker)) = end {
-            return Some((self, worker));
+        let mut end = Ok(Next::Lane);
+        if is_starting(&self.node) {
+            end = self.serve(Starting).await;
+            // It came in by the users of this node's own files, which the log may have changed.
+            self.session.log_out(&self.node.acl);
+            log_in_by_certificate(&self.node, &self.stream, &mut self.session);
         }
-        if let Err(End::Failed(error)) = &end {
-            tracing::debug!(client = self.session.client.id, %error, "connection failed");
+        if matches!(end, Ok(Next::Lane)) {
+            end = match self.node.replica.raft().map(Arc::clone) {
+                Some(raft) => self.serve(ThroughLog::new(raft)).await,
+                None => self.serve(AtOnce::default()).await,
+            };
+        }
+        match end {
+            Ok(Next::Worker(worker)) => return Some((self, worker)),
+            Ok(_) if *self.node.shutdown_signal().borrow() != Shutdown::No => self.linger().await,
+            Err(End::Failed(error)) => {
+                tracing::debug!(client = self.session.client.id, %error, "connection failed");
+            }
+            Ok(_) | Err(End::Gone) => {}
         }
         self.stream.say_goodbye();
         self.session.client.close_outbox();
@@ -59,12 +82,14 @@ impl Connection {
         None
     }
 
-    /// Runs what the client sends, lets the lane settle it, and waits for more. Returns the worker
-    /// to move to; `None` if the connection is closed.
-    async fn serve<L: Lane>(&mut self, mut lane: L) -> Result<Option<usize>, End> {
+    /// Runs what the client sends, lets the lane settle it, and waits for more.
+    async fn serve<L: Lane>(&mut self, mut lane: L) -> Result<Next, End> {
         loop {
+            if lane.has_ended(self) {
+                return Ok(Next::Lane);
+            }
             lane.begin(self);
-            let stop = self.run_commands(&mut lane);
+            let stop = if self.is_ending() { None } else { self.run_commands(&mut lane) };
             let has_read = lane.settle(self).await?;
             self.scratch.tally.flush(&self.node);
             if let Some(Stop::Wait(wait, command)) = stop {
@@ -76,11 +101,11 @@ impl Connection {
                 self.tell_failure();
             }
             self.show();
-            if self.session.closing || self.session.client.killed() == Kill::AfterReply {
+            if self.session.closing || self.is_ending() {
                 while !self.is_flushed() {
                     self.event(None, false).await?;
                 }
-                return Ok(None);
+                return Ok(Next::Close);
             }
             if !self.aside.is_empty() {
                 // This connection has used up its turn, so other tasks run first.
@@ -90,13 +115,13 @@ impl Connection {
             // If input arrived while the lane settled, no later event announces it.
             if !has_read {
                 if let Some(worker) = self.session.client.next_worker() {
-                    return Ok(Some(worker));
+                    return Ok(Next::Worker(worker));
                 }
                 if self.input.len() >= SHORT_COPY_MAX {
                     // A large argument is on its way, and its next part may always be there.
                     tokio::task::yield_now().await;
                 }
-                while !matches!(self.event(None, true).await?, Event::Read) {}
+                while !matches!(self.event_or_end(None).await?, Event::Read | Event::Deadline) {}
             }
         }
     }

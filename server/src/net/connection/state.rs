@@ -83,6 +83,8 @@ pub struct Connection {
     pub(super) must_be_durable: u64,
     /// Where in the output the replies begin that may acknowledge changes which are not on disk.
     pub(super) held_from: Option<usize>,
+    /// Whether it has written in one of several Raft groups since it last published.
+    pub(super) wrote_in_groups: bool,
     /// For `gather`: in which window of its worker it was last served.
     pub(super) served_in: u32,
 }
@@ -92,12 +94,7 @@ impl Connection {
     #[must_use]
     pub fn new(node: Arc<Node>, stream: Stream, client: Arc<Client>) -> Self {
         let mut session = Session::new(&node.pubsub, Arc::clone(&client), &node.acl);
-        if node.settings.tls_auth_clients_user()
-            && let Some(name) = stream.certificate_name()
-            && let Some(user) = node.acl.get(name.as_bytes()).filter(|user| user.is_enabled())
-        {
-            session.log_in(user, &node.acl);
-        }
+        log_in_by_certificate(&node, &stream, &mut session);
         let limits = limits(&node, session.authenticated);
         let limit = node.settings.output_buffer_limit(ClientClass::PubSub).hard_bytes;
         client.push_limit_bytes.store(usize::try_from(limit).unwrap_or(usize::MAX), Relaxed);
@@ -118,6 +115,7 @@ impl Connection {
             overflowed: false,
             must_be_durable: 0,
             held_from: None,
+            wrote_in_groups: false,
             served_in: u32::MAX,
         }
     }
@@ -138,6 +136,16 @@ impl Connection {
         self.session.protocol = Protocol::Resp3;
         self.session.client.set_protocol(Protocol::Resp3);
         self
+    }
+}
+
+/// Logs a client in as the user that its certificate names, if the settings say so.
+pub(super) fn log_in_by_certificate(node: &Node, stream: &Stream, session: &mut Session) {
+    if node.settings.tls_auth_clients_user()
+        && let Some(name) = stream.certificate_name()
+        && let Some(user) = node.acl.get(name.as_bytes()).filter(|user| user.is_enabled())
+    {
+        session.log_in(user, &node.acl);
     }
 }
 

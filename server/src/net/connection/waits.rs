@@ -106,6 +106,10 @@ impl Connection {
                     self.node.replica.blocked.give_back(&self.node, entry.row, &args, *db, reply);
                 }
                 outcome?;
+                if ended.is_none() && self.is_ending() {
+                    // It has not run, and its time is not up.
+                    return Ok(());
+                }
                 self.must_be_durable = self.node.persist.journal.appended();
                 let failed = ended.as_ref().is_some_and(Unblock::is_error);
                 self.scratch.tally.record(&self.node, entry.id, 0, failed);
@@ -175,7 +179,7 @@ impl Connection {
     /// Waits until the deadline, or until another task ends the block. Reads and writes meanwhile.
     pub(super) async fn wait_until(&mut self, until: Option<Instant>) -> Result<(), End> {
         loop {
-            match self.event(until, true).await? {
+            match self.event_or_end(until).await? {
                 Event::Unblocked | Event::Deadline => return Ok(()),
                 Event::Read | Event::Flushed => {}
             }
@@ -253,7 +257,7 @@ impl Connection {
         const STEP: Duration = Duration::from_millis(20);
         while let Some(until_us) = self.node.pause.until_us() {
             let now_us = self.node.clock.monotonic_us();
-            if until_us <= now_us {
+            if until_us <= now_us || self.is_ending() {
                 break;
             }
             let left = Duration::from_micros(until_us - now_us).min(STEP);

@@ -66,7 +66,7 @@ impl Connection {
         Ok(self.run_in_groups(items, std::slice::from_ref(slot)).await?.pop())
     }
 
-    /// Remembers the lock that a command was granted, or the script that it ran.
+    /// Remembers the lock that a command was granted.
     pub(super) fn note_reply(&self, entry: &CommandEntry, args: Args<'_>, reply: &Reply) {
         if matches!(reply, Reply::Record(_))
             && let Some(raft) = groups::raft_of_keys(&self.node, entry.row, args)
@@ -75,8 +75,6 @@ impl Connection {
             // Without a replica of the group, its leader finds the holder in group 0.
             let node = raft.running().map_or(&self.node, |_| groups::node_of(&raft));
             deliver::note_grant(node, client, (entry.row, args), db, reply);
-        } else if !reply.is_error() {
-            groups::remember_script(&self.node, entry, args);
         }
     }
 

@@ -4,17 +4,19 @@ use holdfast_commands::lock::hold::RELEASE;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_engine::command::Group;
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::batch::Items;
-use holdfast_raft::forward::{Publication, ReadPoint, Request, Response};
+use holdfast_raft::forward::{Publication, ReadPoint};
+use holdfast_raft::groups::Route;
 use holdfast_raft::threads::LongWork;
 use holdfast_raft::{Bounce, Outcome, RaftNode, Refusal};
 
 use super::super::state::{Connection, End};
 use super::{Gathered, Slot, Way};
 use crate::route::run::waiting_for_keys;
-use crate::route::{self, CommandEntry, Waiting, admit, cluster, exec, forwarded};
+use crate::route::{self, At, CommandEntry, Waiting, admit, cluster, exec};
 
 /// Delay before retrying commands that reached a node which has just lost leadership.
 const RETRY: Duration = Duration::from_millis(2);
@@ -30,6 +32,7 @@ impl Connection {
     ) -> Result<(), End> {
         let Gathered { items, slots, publications, way } = group;
         if way != Way::Publish && self.node.several_groups().is_some() {
+            self.wrote_in_groups |= way == Way::Log;
             let outcomes = self.run_in_groups(items, &slots).await?;
             return self.answer(slots, outcomes).await;
         }
@@ -44,7 +47,7 @@ impl Connection {
                     return self.read_at_leader(raft, items, slots).await;
                 }
                 let left = self.read_here(raft, raft.applied().now(), slots);
-                self.read_after_split(left).await
+                self.read_elsewhere(raft, left).await
             }
             Way::Read => {
                 let point = raft.read();
@@ -55,7 +58,7 @@ impl Connection {
                 match point {
                     Ok(ReadPoint::Here(now)) => {
                         let left = self.read_here(raft, now, slots);
-                        self.read_after_split(left).await
+                        self.read_elsewhere(raft, left).await
                     }
                     Ok(ReadPoint::AtLeader) => self.read_at_leader(raft, items, slots).await,
                     Err(refusal) => self.refuse(slots, refusal).await,
@@ -116,16 +119,30 @@ impl Connection {
         }
     }
 
-    /// Answers the reads that the first split of the cluster has overtaken.
-    async fn read_after_split(&mut self, slots: Vec<Slot>) -> Result<(), End> {
+    /// Answers the reads that [`Self::read_here`] has left.
+    async fn read_elsewhere(&mut self, raft: &Arc<RaftNode>, slots: Vec<Slot>) -> Result<(), End> {
         if slots.is_empty() {
             return Ok(());
         }
-        let outcomes = vec![Outcome::Bounced(Bounce::Moved); slots.len()];
-        Box::pin(self.answer(slots, outcomes)).await
+        if self.node.several_groups().is_some() {
+            let outcomes = vec![Outcome::Bounced(Bounce::Moved); slots.len()];
+            return Box::pin(self.answer(slots, outcomes)).await;
+        }
+        let mut items = Items::default();
+        let encode = |slot| match &slot {
+            Slot::One(entry, command) => {
+                let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+                let encoded = cluster::propose(&self.node, &self.session, entry, &args, &mut items);
+                encoded.map_or_else(|error| Slot::Known(Reply::error(error)), |()| slot)
+            }
+            Slot::Known(_) | Slot::Transaction(..) => slot,
+        };
+        let slots = slots.into_iter().map(encode).collect();
+        Box::pin(self.read_at_leader(raft, items, slots)).await
     }
 
-    /// Runs reads on this node's data. Returns those that are left, because the group was split.
+    /// Runs reads on this node's data. Returns those that are left, because the group was split or
+    /// the data was dropped for a snapshot.
     fn read_here(&mut self, raft: &RaftNode, now: UnixMillis, slots: Vec<Slot>) -> Vec<Slot> {
         let mut slots = slots.into_iter();
         let mut work = LongWork::new(self.node.clock.monotonic_us());
@@ -135,12 +152,15 @@ impl Connection {
                 Slot::One(entry, command) => {
                     let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
                     let now = now.max(raft.applied().now());
-                    let scratch = &mut self.scratch;
-                    let reply =
-                        cluster::read(&self.node, &self.session, entry, &args, now, scratch);
-                    if self.node.replica.engine.keyspace().is_partial() {
+                    let (node, scratch) = (&self.node, &mut self.scratch);
+                    let mark = raft.applied().disturbances.mark();
+                    let read = |_| cluster::read(node, &self.session, entry, &args, now, scratch);
+                    let Some(reply) = mark.map(read).filter(|_| {
+                        raft.applied().disturbances.mark() == mark
+                            && !node.replica.engine.keyspace().is_partial()
+                    }) else {
                         return std::iter::once(slot).chain(slots).collect();
-                    }
+                    };
                     self.answer_in_order(entry, &args, &reply);
                     work.go_on(self.node.clock.monotonic_us());
                 }
@@ -162,7 +182,7 @@ impl Connection {
                 Ok(_) => self.read_here(raft, raft.applied().now(), slots),
                 Err(refusal) => return self.refuse(slots, refusal).await,
             };
-            return self.read_after_split(left).await;
+            return self.read_elsewhere(raft, left).await;
         }
         match self.waiting_for(raft.read_at_leader(items)).await? {
             Ok(outcomes) => self.answer(slots, outcomes).await,
@@ -179,17 +199,17 @@ impl Connection {
         slots: Vec<Slot>,
     ) -> Result<(), End> {
         let began_ns = self.scratch.tally.now_ns(&self.node);
-        let behind = self.session.seen_index;
-        let request = Request::Publish(behind, messages.clone());
-        let others = self.waiting_for(raft.ask_others(&request)).await?;
-        // This node comes last, so that a client that receives its own message gets the reply
-        // first.
-        let mut counts = forwarded::publish_behind(&self.node, raft, behind, &messages).await;
-        for answer in others {
-            if let Response::Counts(more) = answer {
-                counts.iter_mut().zip(more).for_each(|(count, more)| *count += more);
-            }
+        let Some(groups) = self.node.groups.get().map(Arc::clone) else { return Err(End::Gone) };
+        let mut behind = vec![(raft.group(), self.session.seen_index)];
+        if std::mem::take(&mut self.wrote_in_groups) {
+            let answered = |route: &Route| (route.view.id, route.raft.applied().answered());
+            behind = groups.map().routes().iter().map(answered).collect();
         }
+        let elsewhere = self.waiting_for(groups.publish_elsewhere(&behind, &messages)).await;
+        // This node comes last, so that a client that receives its own message gets the reply
+        // first. Its subscribers get the messages even if the publisher has gone.
+        let mut counts = groups.publish_here(&behind, messages).await;
+        counts.iter_mut().zip(elsewhere?).for_each(|(count, more)| *count += more);
         let took_ns = self.scratch.tally.elapsed_ns(&self.node, began_ns);
         let share_ns = took_ns / counts.len().max(1) as u64;
         for (slot, count) in slots.into_iter().zip(counts) {
@@ -246,7 +266,10 @@ impl Connection {
                     self.reply_in_order(&reply);
                     continue;
                 }
-                Slot::Transaction(entry, command, transaction) => {
+                Slot::Transaction(entry, command, mut transaction) => {
+                    if matches!(outcome, Some(Outcome::Transaction(Some(_)))) {
+                        Box::pin(self.share_scripts(&mut transaction)).await?;
+                    }
                     let (node, session) = (&self.node, &mut self.session);
                     let (reply, took_ns) = match outcome {
                         Some(Outcome::Transaction(Some((done, took_us)))) => {
@@ -281,6 +304,9 @@ impl Connection {
                     let (took_ns, failed) = (took_us * 1000, reply.is_error());
                     self.scratch.tally.note(node, client, (entry, &args), took_ns, failed);
                     self.note_reply(entry, &args, &reply);
+                    if entry.row.group == Group::Scripting || entry.at == At::Once {
+                        self.follow_script_change(entry, &args, &reply).await?;
+                    }
                     self.answer_in_order(entry, &args, &reply);
                 }
                 Some(Outcome::Wait(wait)) => {

@@ -95,6 +95,8 @@ impl Connection {
             };
             match waited {
                 Waited::Served(reply) => break reply,
+                // It has not run, and its time may not be up.
+                _ if self.is_ending() => return Ok(()),
                 Waited::TimedOut => break timeout_reply.clone(),
                 Waited::Again => self.session.client.hold_pushes(false),
             }
@@ -154,9 +156,17 @@ impl Connection {
         if reads && raft.group() == 0 {
             // If this node were behind the leader, `$` would stand for an older id, and XREAD BLOCK
             // would return entries that were there before it.
-            let caught_up = raft.applied().reaches(self.session.seen_index);
-            let caught_up = tokio::time::timeout(CATCH_UP_PATIENCE, caught_up);
-            let _ = self.waiting_for(caught_up).await?;
+            let next = self.session.seen_index;
+            let caught_up =
+                || tokio::time::timeout(CATCH_UP_PATIENCE, raft.applied().reaches(next));
+            // While a snapshot is loaded there is no stream at all, and `$` would be its beginning.
+            while self.waiting_for(caught_up()).await?.is_err()
+                && raft.applied().disturbances.mark().is_none()
+            {
+                if until.is_some_and(|until| Instant::now() >= until) || self.is_ending() {
+                    return Ok(Waited::TimedOut);
+                }
+            }
         }
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         let (client, db) = (Arc::clone(&self.session.client), self.session.db);
@@ -169,7 +179,7 @@ impl Connection {
             while !node.replica.blocked.leave_unless_claimed(self.session.client.id)
                 && !self.session.client.is_unblocked()
             {
-                self.wait_until(Some(Instant::now() + step)).await?;
+                self.event(Some(Instant::now() + step), true).await?;
             }
         }
         node.replica.blocked.leave(self.session.client.id);
@@ -213,7 +223,7 @@ impl Connection {
             let standing = tokio::select! {
                 biased;
                 standing = parked.next() => standing,
-                event = self.event(until, true) => match event {
+                event = self.event_or_end(until) => match event {
                     Ok(Event::Unblocked | Event::Deadline) => {
                         let ended = self.session.client.end_block();
                         return Ok(match ended {
@@ -331,7 +341,7 @@ impl Connection {
         let ended = loop {
             found = self.least_acked(&mut rafts).await?;
             let now = Instant::now();
-            if found >= wanted || until.is_some_and(|until| now >= until) {
+            if found >= wanted || self.is_ending() || until.is_some_and(|until| now >= until) {
                 break self.session.client.end_block();
             }
             let step = now + WAIT_STEP;
@@ -404,13 +414,6 @@ impl Connection {
             self.node.several_groups().map_or_else(|| vec![Arc::clone(raft)], |all| all.voting());
         let caught_up = join_all(rafts.iter().map(|raft| raft.applied().delivers_answered()));
         let _ = self.waiting_for(tokio::time::timeout(CATCH_UP_PATIENCE, caught_up)).await?;
-        Ok(())
-    }
-
-    /// Waits until this node has all scripts that had been loaded when this was called.
-    pub(super) async fn learn_scripts(&mut self, raft: &Arc<RaftNode>) -> Result<(), End> {
-        // Without a leader the command itself fails and says so.
-        let _ = self.waiting_for(raft.read()).await?;
         Ok(())
     }
 }

@@ -1,0 +1,97 @@
+//! Shared settings that a node is given before it founds or joins a cluster.
+//!
+//! Invariant: from the first entry on, a setting that decides what entries do has its default or a
+//! value from the log. Otherwise members that apply the same log would hold different data. So a
+//! node drops its own values before its Raft starts, and a founder then proposes them.
+
+use holdfast_config::commands;
+use holdfast_config::settings::Origin;
+use holdfast_engine::command::Args;
+use holdfast_engine::{CommandError, CommandResult};
+use holdfast_raft::batch::Items;
+
+use super::limits;
+use crate::node::Node;
+use crate::route::shared;
+
+const ENTERING: CommandError = CommandError::known(
+    "TRYAGAIN This node is founding or joining a cluster, whose members share this setting",
+);
+
+/// How a node becomes a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Entering {
+    /// RAFT.CLUSTER INIT: its settings become the cluster's.
+    Founds,
+    /// RAFT.CLUSTER JOIN: it takes the cluster's.
+    Joins,
+}
+
+fn is_member(node: &Node) -> bool {
+    node.replica.raft().is_some_and(|raft| raft.running().is_some())
+}
+
+/// CONFIG SET on a node that belongs to no cluster.
+///
+/// # Errors
+/// As CONFIG SET, and `TRYAGAIN …` while the node becomes a member.
+pub fn set(node: &Node, args: Args<'_>, origin: Origin) -> CommandResult {
+    let shared = match node.replica.log_time() {
+        Some(_) => commands::split(&node.config, args, origin)?.shared,
+        None => Vec::new(),
+    };
+    if shared.is_empty() {
+        return commands::set(&node.config, args, origin);
+    }
+    let early = node.replica.early_settings.try_lock().ok().filter(|_| !is_member(node));
+    let mut early = early.ok_or(ENTERING)?;
+    let reply = commands::set(&node.config, args, origin)?;
+    // A password belongs to the users, which stay this node's own until the log changes them.
+    for [name, value] in shared.as_chunks::<2>().0.iter().filter(|[name, _]| name != b"requirepass")
+    {
+        early.retain(|(other, _)| other != name);
+        early.push((name.clone(), value.clone()));
+    }
+    Ok(reply)
+}
+
+/// Runs `start_raft`, which founds or joins a cluster, with the defaults in force.
+///
+/// # Errors
+/// Those of `start_raft`, and if a founder's settings cannot be proposed.
+pub async fn enter<T>(
+    node: &Node,
+    how: Entering,
+    start_raft: impl Future<Output = Result<T, String>>,
+) -> Result<T, String> {
+    let mut early = node.replica.early_settings.lock().await;
+    let Some(raft) = node.replica.raft().filter(|_| !is_member(node)) else {
+        return start_raft.await;
+    };
+    let dropped = node.config.use_defaults(|row| row.is_reset_on_members);
+    limits::hand_over(node, &node.settings);
+    let started = start_raft.await;
+    if !is_member(node) {
+        for (name, value) in early.iter() {
+            // Cannot fail: the value was in force before.
+            let _ = commands::set(&node.config, &[name, value], Origin::Local);
+        }
+        return started;
+    }
+    let early = std::mem::take(&mut *early);
+    if how == Entering::Joins || started.is_err() {
+        for name in dropped {
+            tracing::warn!(
+                "CONFIG SET of '{name}' is undone: the members of a cluster share it. Send it again \
+                 to change it on all of them"
+            );
+        }
+    } else if !early.is_empty() {
+        let mut items = Items::default();
+        early.iter().for_each(|(name, value)| items.settings(&[name, value]));
+        shared::propose(raft, items).await.map_err(|error| {
+            format!("UNKNOWN the cluster exists, but may lack what CONFIG SET had set: {error}")
+        })?;
+    }
+    started
+}

@@ -1,0 +1,125 @@
+//! The script cache of a cluster, as a client's connection needs it.
+//!
+//! EVALSHA looks its script up on the client's node. Client libraries send it without a fallback, also
+//! inside MULTI, once their connection has sent the script's text. Invariant: after the reply to EVAL
+//! or SCRIPT LOAD, this node knows the script.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_engine::command::Args;
+use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::forward::{ReadPoint, Request};
+use holdfast_raft::{Outcome, RaftNode, Refusal};
+use tokio::time::{Instant, timeout};
+
+use super::super::state::{Connection, End};
+use crate::route::exec::Transaction;
+use crate::route::exec::scripts::Change;
+use crate::route::{self, At, CommandEntry, cluster};
+
+/// Limit on the wait until this node has applied the leader's changes of the cache.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay before a node that is behind is looked at again.
+const RETRY: Duration = Duration::from_millis(20);
+
+impl Connection {
+    /// Waits until this node has all scripts that had been loaded when this was called. Returns why
+    /// it may still lack some.
+    pub(super) async fn learn_scripts(
+        &mut self,
+        raft: &Arc<RaftNode>,
+    ) -> Result<Option<Refusal>, End> {
+        let until = Instant::now() + CATCH_UP_TIMEOUT;
+        loop {
+            match self.waiting_for(raft.read()).await? {
+                Ok(ReadPoint::Here(_)) => return Ok(None),
+                // Outside a transaction NOSCRIPT does no harm, because nothing else has run.
+                Ok(ReadPoint::AtLeader)
+                    if self.session.queue.is_some() && Instant::now() < until =>
+                {
+                    self.waiting_for(tokio::time::sleep(RETRY)).await?;
+                }
+                Ok(ReadPoint::AtLeader) => return Ok(Some(Refusal::NoQuorum)),
+                Err(refusal) => return Ok(Some(refusal)),
+            }
+        }
+    }
+
+    /// Makes the change of a command that has run in another engine visible on this node.
+    pub(super) async fn follow_script_change(
+        &mut self,
+        entry: &CommandEntry,
+        args: Args<'_>,
+        reply: &Reply,
+    ) -> Result<(), End> {
+        let once = (entry.at == At::Once).then(|| cluster::tagged(args).ok()).flatten();
+        let once = once.and_then(|(_, args)| Some((route::table().resolve(args).ok()?, args)));
+        let (entry, args) = once.unwrap_or((entry, args));
+        match Change::of(entry, args) {
+            // A script that fails is cached, too.
+            Some(Change::Evaluate(body)) => self.node.replica.engine.remember_script(body),
+            Some(change) if !reply.is_error() => return self.wait_for_caches(&[change]).await,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Proposes SCRIPT LOAD and SCRIPT FLUSH of a transaction that has run.
+    pub(super) async fn share_scripts(&mut self, transaction: &mut Transaction) -> Result<(), End> {
+        let items = transaction.script_proposals();
+        let Some(raft) = self.node.replica.raft().filter(|_| items.count() > 0).map(Arc::clone)
+        else {
+            return Ok(());
+        };
+        let replies: Vec<Reply> = match (items.count(), raft.propose(items).await) {
+            (_, Ok((next, outcomes))) => {
+                raft.applied().note_answered(next);
+                self.wait_for_caches(&transaction.script_changes()).await?;
+                outcomes.into_iter().map(reply_of).collect()
+            }
+            (count, Err(refusal)) => vec![Reply::error(CommandError::from(refusal)); count],
+        };
+        transaction.note_script_replies(replies.into_iter());
+        Ok(())
+    }
+
+    /// Waits until this node has applied changes that the leader has acknowledged. After a flush all
+    /// nodes must have, because a node asks the leader only about scripts that it does not know.
+    async fn wait_for_caches(&mut self, changes: &[Change<'_>]) -> Result<(), End> {
+        let Some(raft) = self.node.replica.raft().map(Arc::clone) else { return Ok(()) };
+        let next = raft.applied().answered();
+        if changes.contains(&Change::Flush) {
+            let _ = self.waiting_for(timeout(CATCH_UP_TIMEOUT, others_reach(&raft, next))).await?;
+        }
+        let applied = timeout(CATCH_UP_TIMEOUT, raft.applied().reaches(next));
+        if self.waiting_for(applied).await?.is_err() {
+            let engine = &self.node.replica.engine;
+            for change in changes {
+                match change {
+                    Change::Load(body) => drop(engine.load_script(body)),
+                    Change::Evaluate(body) => engine.remember_script(body),
+                    Change::Flush => engine.scripts().flush(),
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Waits until the other members have applied the entries below `next`, unless they are lost.
+async fn others_reach(raft: &RaftNode, next: u64) {
+    // Without messages, this request only waits for the index.
+    let request = Request::Publish(next, Vec::new());
+    let alive = || raft.status().members.iter().filter(|member| !member.is_lost).count();
+    while raft.ask_others(&request).await.len() + 1 < alive() {
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+fn reply_of(outcome: Outcome) -> Reply {
+    match outcome {
+        Outcome::Reply { reply, .. } => reply,
+        _ => Reply::error(CommandError::from(Refusal::Unknown)),
+    }
+}
