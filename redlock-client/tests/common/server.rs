@@ -126,7 +126,8 @@ impl Server {
     pub async fn start(binary: &Path, extra: &[&str]) -> Self {
         loop {
             let port = free_port();
-            let dir = std::env::temp_dir().join(format!("redlock-test-{}-{port}", std::process::id()));
+            let dir =
+                std::env::temp_dir().join(format!("redlock-test-{}-{port}", std::process::id()));
             std::fs::create_dir_all(&dir).unwrap();
             let mut server = Self {
                 port,

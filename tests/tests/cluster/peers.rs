@@ -134,6 +134,8 @@ async fn a_peer_of_another_release_is_served_in_the_shared_version_or_refused() 
     let before = Before::new(&mut cluster);
     let node = &cluster.nodes[before.leader];
     let newer = OURS.newest + 1;
+    // A cluster whose entries have the newest version admits no older one.
+    let ours = Versions { oldest: OURS.newest, ..OURS };
     let known = hello(node, Purpose::Forward);
     for versions in [OURS, Versions { newest: newer, ..OURS }] {
         let mut connection = open(&raft_addr(node), &Hello { versions, ..known }).await;
@@ -155,7 +157,7 @@ async fn a_peer_of_another_release_is_served_in_the_shared_version_or_refused() 
             assert_eq!(error.kind(), io::ErrorKind::PermissionDenied, "{error}");
             let told = format!("the connecting node speaks {versions} of the protocol");
             assert!(error.to_string().contains(&told), "{error}");
-            let advice = format!("the other one {OURS}: install a newer release on the {older}");
+            let advice = format!("the other one {ours}: install a newer release on the {older}");
             assert!(error.to_string().contains(&advice), "{error}");
         }
     }

@@ -129,12 +129,16 @@ pub(super) const RAFT: &[Directive] = &[
     Directive::int("raft-replicas", "3", 1, 9)
         .shared()
         .about("Number of nodes that hold each Raft group. Group 0 is on every node."),
+    Directive::yes_no("raft-ordered-pipelines", "yes").about(
+        "Let a pipeline take effect in its order across Raft groups. With 'no' the groups work \
+             side by side, which is faster, and only the commands of one group keep their order.",
+    ),
     Directive::yes_no("cross-slot", "yes").shared().about(
         "Allow commands and transactions on keys of several hash slots. With 'no' a cluster \
              answers CROSSSLOT, as Redis Cluster does.",
     ),
     // Which server the cluster replicates, and how far: the members write it themselves.
-    Directive::text("replicaof-state", "").hidden().decides_results().about(
+    Directive::text("replicaof-state", "").hidden().set_by_log().about(
         "Source that a cluster replicates, and its position there. Only the members set it.",
     ),
     Directive::text("replicaof-link", "")

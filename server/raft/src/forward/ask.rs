@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::super::across::codec::Wire;
 use super::super::batch::Items;
 use super::super::contacts::Report;
-use super::super::extra_time;
 use super::super::node::RaftNode;
 use super::super::outcome::{Outcome, Refusal};
 use super::super::threads::run_copy;
@@ -108,7 +107,7 @@ impl RaftNode {
             return Err(refusal);
         }
         let (count, bytes) = (items.count(), Bytes::from(items.into_bytes()));
-        let (mut since, extra) = (Instant::now(), ANSWER_MARGIN + extra_time(bytes.len()));
+        let (mut since, extra) = (Instant::now(), ANSWER_MARGIN + self.extra_wait(bytes.len()));
         let mut open = self.tickets.open();
         loop {
             let ticket = Ticket { number: open.number, term: self.term() };
@@ -508,7 +507,7 @@ impl RaftNode {
     ) -> Result<Response, Lost> {
         let again = if_lost == IfLost::AskAgain;
         let patience = if again { READ_PATIENCE } else { self.wait_timeout() + ANSWER_MARGIN };
-        let patience = patience + extra_time(request.len_bytes());
+        let patience = patience + self.extra_wait(request.len_bytes());
         let mut leader = self.follow_leader();
         let deposed = async {
             let _ = leader.wait_for(|known| *known != Some(id)).await;

@@ -3,7 +3,7 @@
 //! Each time is the operator's `raft-election-timeout`, plus the round trips and syncs that the awaited
 //! answer needs, as the probes measure them.
 
-use std::sync::atomic::Ordering::Release;
+use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
@@ -98,6 +98,14 @@ impl RaftNode {
     /// `raft-wait-timeout`: how long a client's command may wait for the cluster.
     pub(crate) fn wait_timeout(&self) -> Duration {
         self.surroundings.wait_timeout()
+    }
+
+    /// How much longer a request of `len` bytes may take. It may have to wait behind a large one that
+    /// this node has sent before.
+    pub(crate) fn extra_wait(&self, len: usize) -> Duration {
+        let now_us = self.started.elapsed().as_micros() as u64;
+        let own_us = now_us + extra_time(len).as_micros() as u64;
+        Duration::from_micros(self.sent_by_us.fetch_max(own_us, Relaxed).max(own_us) - now_us)
     }
 
     /// How long a command that has waited since `since` goes on waiting for a leader.

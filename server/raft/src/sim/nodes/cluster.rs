@@ -39,16 +39,36 @@ pub(super) struct Cluster {
     states: Arc<States>,
     counts: Mutex<Counts>,
     dir: TempDir,
+    snapshot_log_len: u64,
 }
 
 impl Cluster {
     /// Founds a cluster as an operator does. The first three nodes hold all groups.
     pub(super) async fn form(nodes: u64, groups: usize) -> Arc<Self> {
+        // So short that a member that lags a little needs a snapshot.
+        Self::form_with_logs(nodes, groups, 4 << 10).await
+    }
+
+    /// As [`Cluster::form`]. A replica makes a snapshot whenever its log has this many bytes.
+    pub(super) async fn form_with_logs(
+        nodes: u64,
+        groups: usize,
+        snapshot_log_len: u64,
+    ) -> Arc<Self> {
         network::with(std::mem::take);
         let clocks = (1..=nodes).map(|id| (id, Arc::new(AtomicI64::new(EPOCH_MS)))).collect();
         let (drifts_ppm, running, states, counts) = Default::default();
         let (began, dir) = (Instant::now(), TempDir::in_memory());
-        let cluster = Arc::new(Self { began, clocks, drifts_ppm, running, states, counts, dir });
+        let cluster = Arc::new(Self {
+            began,
+            clocks,
+            drifts_ppm,
+            running,
+            states,
+            counts,
+            dir,
+            snapshot_log_len,
+        });
         for id in 1..=nodes {
             let node = cluster.start(id).await;
             let leader = cluster.running()[&1].home().leadership().leader;
@@ -75,7 +95,7 @@ impl Cluster {
             client_port: 1,
             announce: id.to_string(),
             seed: 1,
-            snapshot_log_len: 4 << 10,
+            snapshot_log_len: self.snapshot_log_len,
             databases: 1,
         };
         let (began, states) =

@@ -122,10 +122,17 @@ pub(super) fn with_one_and_several<F>(nodes: u64, play: fn(Arc<Cluster>, Vec<Gro
 where
     F: Future<Output = ()> + Send + 'static,
 {
+    with_logs(nodes, 4 << 10, play);
+}
+
+fn with_logs<F>(nodes: u64, log_len: u64, play: fn(Arc<Cluster>, Vec<GroupView>) -> F)
+where
+    F: Future<Output = ()> + Send + 'static,
+{
     for (seed, groups) in [(1, 1), (2, 1), (3, 3), (4, 3)] {
         println!("seed {seed}, {groups} groups");
         executor::run(seed, async move {
-            let cluster = Cluster::form(nodes, groups).await;
+            let cluster = Cluster::form_with_logs(nodes, groups, log_len).await;
             sleep(SECOND).await;
             let views = cluster.settle().await;
             play(cluster, views).await;
@@ -264,7 +271,8 @@ fn a_hand_over_to_a_node_that_is_down_ends_in_an_election() {
 
 #[test]
 fn writes_that_are_under_way_when_a_link_fails_run_once_and_are_answered() {
-    with_one_and_several(3, |cluster, views| async move {
+    // A member that gets a snapshot cannot tell what became of its proposals.
+    with_logs(3, 64 << 20, |cluster, views| async move {
         let faults = async {
             for _ in 0..4 {
                 let leader = cluster.leader_of(0).expect("a leader");
