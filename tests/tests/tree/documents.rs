@@ -1,4 +1,4 @@
-//! Runs the commands in the `sh` blocks of README.md and OPERATIONS.md, as a reader would.
+//! Runs the commands in the `sh` blocks of README.md and `docs/`, as a reader would.
 //!
 //! `redis-cli` reaches a server that holds nothing yet; with `-h` one of the machines in [`hosts`],
 //! where the procedures for clusters run for real while clients write. The server's TLS port, 6380
@@ -27,6 +27,25 @@ use hosts::{Hosts, PASSWORD, write_program};
 /// follows makes clusters without the writes of this one.
 const LOAD: [&str; 2] = ["RAFT.CLUSTER INIT", "--restore"];
 
+/// The pages in the order in which they run: each finds the machines as the one before left them.
+const PAGES: [&str; 13] = [
+    "README.md",
+    "docs/modes.md",
+    "docs/locks.md",
+    "docs/queues.md",
+    "docs/cluster.md",
+    "docs/install.md",
+    "docs/migration.md",
+    "docs/monitoring.md",
+    "docs/members.md",
+    "docs/upgrade.md",
+    "docs/backup.md",
+    "docs/recovery.md",
+    "docs/tls-and-users.md",
+];
+/// This page needs a cluster of its own.
+const GROUPS_PAGE: &str = "docs/groups.md";
+
 /// The text of every `sh` block, in order.
 fn blocks(document: &str) -> Vec<String> {
     let mut found = Vec::new();
@@ -50,9 +69,9 @@ fn write_programs(dir: &Path) {
         write_program(&dir.join("scripts").join(script.unwrap().file_name()), "#!/bin/sh\n");
     }
     symlink(root().join("server"), dir.join("server")).unwrap();
-    for installer in ["docker", "kubectl"] {
+    for installer in ["cargo", "docker", "kubectl"] {
         let program = "#!/bin/sh\nfor arg; do\ncase \"$arg\" in\n\
-                       server/*) [ -e \"$arg\" ] || { echo \"no file $arg\"; exit 1; } ;;\nesac\ndone\n";
+                       server|server/*) [ -e \"$arg\" ] || { echo \"no file $arg\"; exit 1; } ;;\nesac\ndone\n";
         write_program(&dir.join(installer), program);
     }
 }
@@ -61,17 +80,56 @@ fn write_programs(dir: &Path) {
 fn turn() -> Option<MutexGuard<'static, ()>> {
     static ALONE: Mutex<()> = Mutex::new(());
     if Command::new("redis-cli").arg("--version").stdout(Stdio::null()).status().is_err() {
-        skip_loudly("the commands in README.md and OPERATIONS.md: redis-cli is missing");
+        skip_loudly("the commands in the documents: redis-cli is missing");
         return None;
     }
     is_available(Kind::Ours).then(|| ALONE.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
-/// The section of OPERATIONS.md that needs a cluster of its own.
-fn section_on_groups() -> String {
-    let document = fs::read_to_string(root().join("OPERATIONS.md")).unwrap();
-    let mut sections = document.split("\n## ");
-    sections.find(|text| text.starts_with("Several Raft groups")).unwrap().to_owned()
+fn page(name: &str) -> String {
+    fs::read_to_string(root().join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
+}
+
+#[test]
+fn every_page_with_commands_is_run_and_the_readme_links_to_all() {
+    let readme = page("README.md");
+    for dir in ["docs", "docs/reference", "docs/internals"] {
+        for entry in fs::read_dir(root().join(dir)).unwrap() {
+            let name = format!("{dir}/{}", entry.unwrap().file_name().display());
+            if !name.ends_with(".md") {
+                continue;
+            }
+            assert!(readme.contains(&format!("]({name})")), "README.md does not link to {name}");
+            // The commands for contributors build and test the project.
+            let is_run = PAGES.contains(&name.as_str()) || name == GROUPS_PAGE;
+            let needs_run = dir != "docs/internals" && !blocks(&page(&name)).is_empty();
+            assert!(is_run || !needs_run, "no test runs the commands of {name}");
+        }
+    }
+}
+
+#[test]
+fn every_error_code_in_the_transcripts_is_documented() {
+    let reference = page("docs/reference/errors.md");
+    let codes: Vec<&str> = reference
+        .lines()
+        .filter_map(|line| line.strip_prefix("| `")?.split(" |").next())
+        .flat_map(|cell| cell.split(['`', ',', ' ']))
+        .collect();
+    for entry in fs::read_dir(root().join("tests/transcripts")).unwrap() {
+        let path = entry.unwrap().path();
+        let transcript = fs::read_to_string(&path).unwrap();
+        for exchange in transcript.split("\n> ") {
+            // Scripts make up codes of their own.
+            if ["EVAL", "FCALL"].iter().any(|name| exchange.to_uppercase().starts_with(name)) {
+                continue;
+            }
+            for error in exchange.lines().filter_map(|line| line.strip_prefix('-')) {
+                let code = error.split(' ').next().unwrap();
+                assert!(codes.contains(&code), "errors.md lacks {code} of {}", path.display());
+            }
+        }
+    }
 }
 
 #[test]
@@ -80,7 +138,7 @@ fn procedures_for_several_groups_work() {
     let server = Server::start(Kind::Ours, &[]);
     let mut hosts =
         Hosts::new(&server.dir().join("reader"), (server.addr().port(), 0), groups::ARGS);
-    groups::run(&section_on_groups(), &mut hosts);
+    groups::run(&page(GROUPS_PAGE), &mut hosts);
 }
 
 #[test]
@@ -97,9 +155,8 @@ fn commands_in_documents_work() {
         Hosts::new(&dir, (server.addr().port(), tls_port), &["--requirepass", PASSWORD]);
     let addrs: Vec<_> = hosts.cluster.nodes.iter().map(|node| node.addr()).collect();
     let (mut ran, mut written, mut load) = (0, 0, None::<Load>);
-    for name in ["README.md", "OPERATIONS.md"] {
-        let document = fs::read_to_string(root().join(name)).unwrap();
-        for block in blocks(&document.replace(&section_on_groups(), "")) {
+    for name in PAGES {
+        for block in blocks(&page(name)) {
             if block.contains(LOAD[1])
                 && let Some(load) = load.take()
             {
@@ -118,7 +175,7 @@ fn commands_in_documents_work() {
             }
         }
     }
-    assert!(ran >= 15, "only {ran} blocks were found");
+    assert!(ran >= 30, "only {ran} blocks were found");
     assert!(written > 0, "no clients wrote while the members changed");
     println!("{written} writes, and none was lost");
 }

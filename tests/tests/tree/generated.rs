@@ -7,6 +7,7 @@ mod commands;
 mod completions;
 mod directives;
 mod manual_page;
+pub(crate) mod metrics;
 
 use std::fs;
 use std::path::Path;
@@ -51,6 +52,11 @@ fn the_reference_of_directives_is_current() {
 #[test]
 fn the_reference_of_commands_is_current() {
     assert_current("docs/reference/commands.md", &commands::reference());
+}
+
+#[test]
+fn the_reference_of_metrics_is_current() {
+    assert_current("docs/reference/metrics.md", &metrics::reference());
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Checks the order of the modules: there are no circular imports, and every module imports only
-//! from lower floors (layers).
+//! from lower layers.
 //!
-//! The floors are read from the table in ARCHITECTURE.md, so there is no second list. An import of
-//! a re-exported name (`pub use`) counts as one from the file that defines the name.
+//! The layers are read from the table in `docs/internals/architecture.md`, so there is no second
+//! list. An import of a re-exported name (`pub use`) counts as one from the file that defines it.
 #![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -274,34 +274,34 @@ fn no_files_import_one_another_in_a_circle() {
     assert!(found.is_empty(), "these are in a circle, or lead to one:\n{}", found.join("\n"));
 }
 
-/// The floors of a package, lowest first, as ARCHITECTURE.md has them:
+/// The layers of a package, lowest first, as architecture.md has them:
 /// ``| `server/engine` | `command`, `error` · `reply` · … |``
-fn floors_of(package: &str) -> Vec<BTreeSet<String>> {
-    let text = fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
+fn layers_of(package: &str) -> Vec<BTreeSet<String>> {
+    let text = fs::read_to_string(root().join("docs/internals/architecture.md")).unwrap();
     let start = format!("| `{package}` | `");
     let row = text.lines().find(|line| line.starts_with(&start) && line.contains('·'));
-    let row = row.unwrap_or_else(|| panic!("ARCHITECTURE.md has no floors of {package}"));
-    let rooms = row.split('|').nth(2).unwrap().split('·');
-    rooms.map(|floor| floor.split('`').skip(1).step_by(2).map(str::to_owned).collect()).collect()
+    let row = row.unwrap_or_else(|| panic!("architecture.md has no layers of {package}"));
+    let modules = row.split('|').nth(2).unwrap().split('·');
+    modules.map(|layer| layer.split('`').skip(1).step_by(2).map(str::to_owned).collect()).collect()
 }
 
 #[test]
 fn imports_point_down() {
     let mut found = Vec::new();
     for package in ["server/engine", "server"] {
-        let floors = floors_of(package);
-        let floor = |module: &Module| {
-            let room = module.first()?;
-            let floor = floors.iter().position(|rooms| rooms.contains(room));
-            Some(floor.unwrap_or_else(|| panic!("{package}: `{room}` is on no floor")))
+        let layers = layers_of(package);
+        let layer = |module: &Module| {
+            let top = module.first()?;
+            let layer = layers.iter().position(|modules| modules.contains(top));
+            Some(layer.unwrap_or_else(|| panic!("{package}: `{top}` is in no layer")))
         };
         for (module, targets) in imports_of(package) {
             for target in targets.iter().filter(|target| target.first() != module.first()) {
-                if floor(target) >= floor(&module) && !module.is_empty() && !target.is_empty() {
+                if layer(target) >= layer(&module) && !module.is_empty() && !target.is_empty() {
                     found.push(format!("{package}: {} -> {}", shown(&module), shown(target)));
                 }
             }
         }
     }
-    assert!(found.is_empty(), "imports from the same floor or one above:\n{}", found.join("\n"));
+    assert!(found.is_empty(), "imports from the same layer or one above:\n{}", found.join("\n"));
 }

@@ -33,7 +33,8 @@ pub(super) fn write_program(path: &Path, text: &str) {
 
 impl Hosts {
     /// Starts the servers, and writes the programs that reach them into the reader's directory.
-    /// Port 6379 on the reader's own machine is `port`, and 6380 is `tls_port`.
+    /// Port 6379 on the reader's own machine is `port`, and 6380 is `tls_port`. `port` also stands in
+    /// for the node of `scripts/cluster` at 7002.
     pub(super) fn new(
         reader: &Path,
         (port, tls_port): (u16, u16),
@@ -58,7 +59,7 @@ impl Hosts {
     fn write_redis_cli(&self, (port, tls_port): (u16, u16)) {
         let old = self.old.addr().port();
         let mut hosts = format!("old) port={old} ;;\n");
-        let mut addresses = format!("6380) arg={tls_port} ;;\n");
+        let mut addresses = format!("6380) arg={tls_port} ;;\n7002) arg={port} ;;\n");
         for (host, node) in HOSTS.iter().zip(&self.cluster.nodes) {
             hosts.push_str(&format!("{host}) port={} ;;\n", node.port));
             addresses.push_str(&format!("{host}:6379) arg={} ;;\n", node.addr()));
