@@ -28,12 +28,12 @@ _holdfast_server_options() {
         --aof-load-truncated --replicaof --rdb-skip-modules --masteruser --masterauth \
         --replica-read-only --repl-ping-replica-period --repl-timeout --repl-backlog-size \
         --repl-backlog-ttl --min-replicas-to-write --raft --raft-port --raft-secret \
-        --raft-client-mode --raft-tls --raft-announce --raft-election-timeout \
-        --raft-snapshot-log-size --raft-poll-time --raft-stale-reads --raft-replicas --cross-slot \
-        --sentinel --sentinel-port --sentinel-master-name --tls-port --tls-replication \
-        --tls-cluster --tls-auth-clients --tls-auth-clients-user --tls-cert-file --tls-key-file \
-        --tls-client-cert-file --tls-client-key-file --tls-ca-cert-file --tls-ca-cert-dir \
-        --tls-protocols --tls-ciphersuites
+        --raft-client-mode --raft-tls --raft-announce --raft-election-timeout --raft-wait-timeout \
+        --raft-snapshot-log-size --raft-poll-time --raft-stale-reads --raft-replicas \
+        --raft-ordered-pipelines --cross-slot --sentinel --sentinel-port --sentinel-master-name \
+        --tls-port --tls-replication --tls-cluster --tls-auth-clients --tls-auth-clients-user \
+        --tls-cert-file --tls-key-file --tls-client-cert-file --tls-client-key-file \
+        --tls-ca-cert-file --tls-ca-cert-dir --tls-protocols --tls-ciphersuites
 }
 
 _holdfast_server_values() {
@@ -68,6 +68,7 @@ _holdfast_server_values() {
         --raft-client-mode) echo cluster standalone ;;
         --raft-tls) echo no yes optional ;;
         --raft-stale-reads) echo yes no ;;
+        --raft-ordered-pipelines) echo yes no ;;
         --cross-slot) echo yes no ;;
         --sentinel) echo yes no ;;
         --tls-replication) echo yes no ;;
