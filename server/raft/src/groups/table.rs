@@ -26,7 +26,6 @@ use crate::batch::Decoder;
 use crate::forward::Response;
 use crate::node::{Leadership, Options, RaftNode, StartError};
 use crate::outcome::{Outcome, Refusal};
-use crate::rollback::repair;
 use crate::surroundings::Surroundings;
 use crate::tasks;
 use crate::types::{GroupId, Member, NodeId};
@@ -138,7 +137,7 @@ impl Groups {
             groups.open_replicas().await?;
             tasks::spawn(Arc::clone(&groups).follow());
             tasks::spawn(Arc::clone(&groups).pulse());
-            tasks::spawn(repair::run(Arc::clone(&groups)));
+            tasks::spawn(Arc::clone(&groups).repair());
             Ok(groups)
         })
     }

@@ -11,6 +11,6 @@
 //! The doubt is kept on disk until every replica has that entry itself.
 
 mod doubt;
-pub(crate) mod repair;
+mod repair;
 
 pub(crate) use doubt::Doubt;

@@ -100,44 +100,48 @@ async fn save(doubt: &Arc<Doubt>, write: fn(&Doubt) -> std::io::Result<()>) {
     }
 }
 
-/// Repairs this node if it is ever in doubt.
-pub(crate) async fn run(groups: Arc<Groups>) {
-    let (home, doubt) = (groups.home(), &groups.home().doubt);
-    let why = doubt.raised().await;
-    tracing::warn!(
-        "this node may have been started with an older copy of its directory: {why}. It votes again \
-         once the other members have told it what it may have forgotten"
-    );
-    save(doubt, Doubt::save_doubt).await;
-    let began = Instant::now();
-    loop {
-        let (map, replicas) = (groups.look(), groups.replicas());
-        if replicas.iter().all(|raft| raft.is_repaired()) && groups.holds_all_replicas() {
-            break;
+impl Groups {
+    /// Repairs this node if it is ever in doubt.
+    pub(crate) async fn repair(self: Arc<Self>) {
+        let (home, doubt) = (self.home(), &self.home().doubt);
+        let why = doubt.raised().await;
+        tracing::warn!(
+            "this node may have been started with an older copy of its directory: {why}. It votes \
+             again once the other members have told it what it may have forgotten"
+        );
+        save(doubt, Doubt::save_doubt).await;
+        let began = Instant::now();
+        loop {
+            let (map, replicas) = (self.look(), self.replicas());
+            if replicas.iter().all(|raft| raft.is_repaired()) && self.holds_all_replicas() {
+                break;
+            }
+            let unassured = replicas.iter().filter(|raft| raft.assurance().is_none());
+            let asked = unassured.filter_map(|raft| {
+                let running = raft.running()?;
+                let of_map = map.group(raft.group).map(|route| route.view.voters.clone());
+                let voters = of_map.unwrap_or_else(|| running.voter_ids().into_iter().collect());
+                Some(raft.look_for_assurance(running, voters))
+            });
+            let is_waiting = !futures_util::future::join_all(asked).await.is_empty();
+            if is_waiting && began.elapsed() > ADVICE_AFTER {
+                notices::warn(format!(
+                    "this node may have an older copy of its directory, and waits for a leader or for \
+                     all other voters. If they cannot be started, and this directory is known to be \
+                     the latest: stop this node, delete {} and start it again",
+                    doubt.path().display()
+                ));
+            }
+            sleep(ASK_EVERY).await;
         }
-        let unassured = replicas.iter().filter(|raft| raft.assurance().is_none());
-        let asked = unassured.filter_map(|raft| {
-            let running = raft.running()?;
-            let of_map = map.group(raft.group).map(|route| route.view.voters.clone());
-            let voters = of_map.unwrap_or_else(|| running.voter_ids().into_iter().collect());
-            Some(raft.look_for_assurance(running, voters))
-        });
-        let is_waiting = !futures_util::future::join_all(asked).await.is_empty();
-        if is_waiting && began.elapsed() > ADVICE_AFTER {
-            notices::warn(format!(
-                "this node may have an older copy of its directory, and waits for a leader or for all \
-                 other voters. If they cannot be started, and this directory is known to be the \
-                 latest: stop this node, delete {} and start it again",
-                doubt.path().display()
-            ));
+        // What was applied may not be on this node's disk yet. It fails only if Raft has stopped.
+        if let Some(running) = home.running()
+            && running.log.sync_commit().await.is_ok()
+        {
+            save(doubt, Doubt::settle).await;
+            tracing::warn!(
+                "this node has all that it may have forgotten, and is a full member again"
+            );
         }
-        sleep(ASK_EVERY).await;
-    }
-    // What was applied may not be on this node's disk yet. It fails only if Raft has stopped.
-    if let Some(running) = home.running()
-        && running.log.sync_commit().await.is_ok()
-    {
-        save(doubt, Doubt::settle).await;
-        tracing::warn!("this node has all that it may have forgotten, and is a full member again");
     }
 }
