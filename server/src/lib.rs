@@ -2,7 +2,7 @@
 //!
 //! The path of a command: `net::connection` reads it, `holdfast_resp` parses it, `route` finds its
 //! table row and runs it on the engine, or sends it through the log of `holdfast_raft`, and
-//! `holdfast_resp` encodes the reply. Start at [`node`], then [`route`]. ARCHITECTURE.md has the
+//! `holdfast_resp` encodes the reply. Start at [`node`], then [`route`]. `docs/internals` has the
 //! packages, and the order in which modules may import one another.
 
 pub mod acl;

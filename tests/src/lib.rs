@@ -5,7 +5,7 @@
 //! states. The corpus under `tests/transcripts/` has a format of its own: [`transcript`]. Nothing
 //! here links the server: it is a process behind a port.
 //!
-//! Read next: `TESTING.md`.
+//! Read next: `docs/internals/testing.md`.
 
 pub mod appends;
 pub mod certificates;

@@ -1,5 +1,5 @@
 # Alerts for Prometheus. `critical` means that clients are refused or will be soon, `warning` that
-# somebody should look today. OPERATIONS.md has the procedures.
+# somebody should look today. docs/recovery.md has the procedures.
 groups:
   - name: holdfast
     rules:
@@ -115,7 +115,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} applies no entries, because one of them crashes it"
-          description: See "An entry that ends every member" in OPERATIONS.md.
+          description: See "An entry that crashes every node" in docs/recovery.md.
 
   - name: holdfast-locks
     rules:

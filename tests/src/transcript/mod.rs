@@ -1,6 +1,6 @@
 //! The transcript format: commands and the replies they must get.
 //!
-//! `TESTING.md` explains it with examples. This module parses it into [`Step`]s. [`run`] plays
+//! `docs/internals/testing.md` has examples. This module parses it into [`Step`]s. [`run`] plays
 //! the steps to any [`run::Endpoint`], so the same transcripts can test a server over a socket, the
 //! engine alone and a cluster.
 
@@ -214,7 +214,7 @@ fn parse_only(rest: &str) -> Result<Only, String> {
         "alone" => Only::Alone,
         "ours-alone" => Only::OursAlone,
         "cluster" => Only::Cluster,
-        _ => return Err(format!("@only knows no `{who}`; TESTING.md lists its words")),
+        _ => return Err(format!("@only knows no `{who}`; see docs/internals/testing.md")),
     };
     match reason.trim().is_empty() {
         true => Err(format!("`@only {who}` wants a reason")),

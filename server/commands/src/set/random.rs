@@ -45,7 +45,7 @@ pub(crate) fn positive_count(text: &[u8]) -> Result<usize, CommandError> {
 const REPETITIONS_MAX: u64 = 4 << 20;
 /// Most bytes of elements that a negative count may request.
 const REPEATED_LEN_MAX: usize = 512 << 20;
-/// The difference from Redis for COMPATIBILITY.md.
+/// The difference from Redis for the command reference.
 pub(crate) const REPETITIONS_DIFFER: &str = "a negative count asks for at most 4,194,304 elements";
 
 /// Calls `push` with random indices below `len`, as many as a negative `count` requests. `push`

@@ -2,7 +2,7 @@
 //!
 //! The notation is that of Redis's documentation: `[optional]`, `<one | of | these>`, `name`,
 //! `[name ...]` for repetition, upper-case words for tokens. So one line in the row serves the
-//! documentation, redis-cli's hints and COMPATIBILITY.md.
+//! documentation, redis-cli's hints and the command reference.
 
 /// The kind of an argument.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

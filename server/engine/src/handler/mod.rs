@@ -1,7 +1,7 @@
 //! The command table: what a row says about its command, and the function that runs it.
 //!
 //! A row is in the same file as its handler. COMMAND, ACL categories, key extraction, shard
-//! locking, routing and COMPATIBILITY.md are all derived from the rows; there is no other list of
+//! locking, routing and the command reference are all derived from the rows; there is no other list of
 //! commands. The *type* of the handler is the class of the command: a [`Handler::Read`] cannot
 //! write, because its view is shared.
 

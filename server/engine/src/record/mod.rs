@@ -2,7 +2,7 @@
 //!
 //! This module and `script::bridge` are the only ones of this crate with `unsafe` code. Every block
 //! states the invariant that it relies on, and the module's interface is safe. The benefits,
-//! described in ARCHITECTURE.md: one allocation and one pointer per key, and cache misses that
+//! described in `docs/internals`: one allocation and one pointer per key, and cache misses that
 //! overlap when commands are pipelined.
 
 mod garbage;

@@ -122,7 +122,7 @@ fn a_resting_group_takes_a_write_at_once_and_only_a_lost_leader_is_replaced() {
 }
 
 #[test]
-#[ignore = "takes minutes; prints the counts for ARCHITECTURE.md"]
+#[ignore = "takes minutes; prints the counts for docs/internals/architecture.md"]
 fn a_hundred_nodes() {
     for groups in [64, 8] {
         executor::run(3, async move {
