@@ -232,6 +232,8 @@ pub struct RaftNode {
     pub(super) led_since: RwLock<Option<Instant>>,
     /// The latest time that TIME has returned.
     pub(super) told_ms: AtomicI64,
+    /// What TIME has last returned before the cluster's clock was known here; 0 afterwards.
+    pub(super) guessed_ms: AtomicI64,
     /// When the requests to the leader have had the time that their size needs, counted from `started`.
     pub(super) sent_by_us: AtomicU64,
 }

@@ -139,6 +139,7 @@ impl RaftNode {
             started: tokio::time::Instant::now(),
             led_since: RwLock::new(None),
             told_ms: AtomicI64::new(0),
+            guessed_ms: AtomicI64::new(0),
             sent_by_us: AtomicU64::new(0),
         })
     }

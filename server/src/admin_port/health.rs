@@ -31,7 +31,7 @@ pub(super) fn unready(node: &Node) -> Option<&'static str> {
     let Some(raft) = node.replica.raft() else { return Some("Raft has not started") };
     let Some(running) = raft.running() else { return Some("it belongs to no cluster") };
     if running.is_held() {
-        return Some("it is held at an entry of the log; see OPERATIONS.md");
+        return Some("it is held at an entry of the log; see docs/recovery.md");
     }
     if raft.failure().is_some() {
         return Some("Raft has stopped; see the log");

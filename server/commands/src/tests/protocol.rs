@@ -10,7 +10,7 @@ use crate::table;
 const FIRST: &str = include_str!("protocol-1.txt");
 
 /// Members of two releases apply one log. So a command that the last release lacks needs
-/// `since_protocol`, and none may go: see "Releases" in ARCHITECTURE.md.
+/// `since_protocol`, and none may go: see "Protocol versions" in docs/internals/formats.md.
 #[test]
 fn a_new_command_begins_with_a_new_version() {
     let rows = table().rows().iter().flat_map(|row| match row.subcommands {

@@ -1,7 +1,7 @@
 //! Keeps the cluster's clock running through elections and outages, and close to wall time.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::AcqRel;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
 use std::time::Duration;
 
 use holdfast_engine::time::UnixMillis;
@@ -50,12 +50,22 @@ impl RaftNode {
     /// is the wall time to which that clock will be set.
     #[must_use]
     pub fn time(&self) -> UnixMillis {
-        if self.reading().is_none() {
+        let (mut now_ms, guessed_ms) = (self.clock().0, self.guessed_ms.load(Acquire));
+        // Between two leaders there is no reading either, but the clock runs on.
+        let is_guess = self.told_ms.load(Acquire) == 0 && self.reading().is_none();
+        if is_guess {
             let wall_ms = self.wall_us(agreed).map_or(self.surroundings.wall_ms(), |us| us / 1000);
-            return self.clock().max(UnixMillis(wall_ms));
+            now_ms = now_ms.max(wall_ms);
         }
-        let now_ms = self.clock().0;
-        UnixMillis(self.told_ms.fetch_max(now_ms, AcqRel).max(now_ms))
+        // A guess that is further ahead came from a wrong wall clock, and must not stop the time.
+        if guessed_ms.saturating_sub(now_ms) <= AGREEMENT_US / 1000 {
+            now_ms = now_ms.max(guessed_ms);
+        }
+        if !is_guess {
+            now_ms = self.told_ms.fetch_max(now_ms, AcqRel).max(now_ms);
+        }
+        self.guessed_ms.store(if is_guess { now_ms } else { 0 }, Release);
+        UnixMillis(now_ms)
     }
 
     /// The cluster's clock less this node's wall clock.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_engine::Reply;
@@ -15,7 +16,7 @@ use super::cluster::Cluster;
 use super::executor::{self, OUTSIDE, below, on, sleep_below};
 use super::progress::{key_in, with_one_and_several};
 use super::{faults, network};
-use crate::groups::GroupView;
+use crate::groups::{GroupView, Groups};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR_MS: i64 = 3_600_000;
@@ -62,9 +63,9 @@ async fn watch_time(cluster: Arc<Cluster>) {
     let mut told = BTreeMap::new();
     loop {
         sleep(Duration::from_millis(37)).await;
-        for (id, node) in
-            cluster.running().iter().filter(|(_, node)| node.home().reading().is_some())
-        {
+        let has_told = |node: &Groups| node.home().told_ms.load(Relaxed) != 0;
+        let knows = |node: &Groups| has_told(node) || node.home().reading().is_some();
+        for (id, node) in cluster.running().iter().filter(|(_, node)| knows(node)) {
             let (time, wall_ms) = (node.home().time(), cluster.wall_ms());
             assert!((time.0 - wall_ms).abs() < 1000, "node {id} is off by {} ms", time.0 - wall_ms);
             assert!(told.insert(*id, time) <= Some(time), "the time of node {id} has gone back");
