@@ -21,6 +21,9 @@ const AGREEMENT_US: i64 = 1_000_000;
 /// How long a leader after an outage waits for wall clocks that agree. Members start at about the
 /// same time, and one of those that have elected it may be the one whose clock is wrong.
 const AGREEMENT_PATIENCE: Duration = Duration::from_secs(1);
+/// The first reading after a start may have waited for its connection, so TIME stays at the wall time
+/// until the clock has reached it. A wall clock that is further ahead is wrong.
+const GUESS_AHEAD_MAX_MS: i64 = 10_000;
 /// How often a new leader looks whether it may stamp entries, if no entry tells it.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
@@ -50,15 +53,19 @@ impl RaftNode {
     /// is the wall time to which that clock will be set.
     #[must_use]
     pub fn time(&self) -> UnixMillis {
-        let (mut now_ms, guessed_ms) = (self.clock().0, self.guessed_ms.load(Acquire));
-        // Between two leaders there is no reading either, but the clock runs on.
-        let is_guess = self.told_ms.load(Acquire) == 0 && self.reading().is_none();
-        if is_guess {
+        let (mut now_ms, mut guessed_ms) = (self.clock().0, self.guessed_ms.load(Acquire));
+        let mut is_guess = false;
+        // Not whenever there is no reading: between two leaders the clock runs on without one.
+        if self.told_ms.load(Acquire) == 0 {
             let wall_ms = self.wall_us(agreed).map_or(self.surroundings.wall_ms(), |us| us / 1000);
-            now_ms = now_ms.max(wall_ms);
+            is_guess = self.reading().is_none();
+            if is_guess {
+                now_ms = now_ms.max(wall_ms);
+            } else if guessed_ms == 0 {
+                guessed_ms = wall_ms;
+            }
         }
-        // A guess that is further ahead came from a wrong wall clock, and must not stop the time.
-        if guessed_ms.saturating_sub(now_ms) <= AGREEMENT_US / 1000 {
+        if guessed_ms.saturating_sub(now_ms) <= GUESS_AHEAD_MAX_MS {
             now_ms = now_ms.max(guessed_ms);
         }
         if !is_guess {
