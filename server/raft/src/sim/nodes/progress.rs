@@ -101,6 +101,8 @@ fn keep_only(cluster: &Cluster, links: &[(NodeId, NodeId)]) {
 async fn work_without_errors(cluster: &Cluster, id: NodeId, views: &[GroupView], time: Duration) {
     let (began, mut count) = (Instant::now(), 0);
     while began.elapsed() < time {
+        // Without a pause a test would take minutes of real time.
+        sleep(SECOND / 50).await;
         count += 1;
         for view in views {
             let key = key_in(view, &format!("count{id}:"));
