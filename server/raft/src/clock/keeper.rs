@@ -121,7 +121,9 @@ impl RaftNode {
     pub(crate) async fn ask_for_time(&self) {
         let known = self.leadership();
         let Some((node_id, member)) = known.leader.filter(|_| !known.here) else { return };
-        if self.reading().is_some() || self.spoken.with(node_id) >= Some(PROBES_SINCE) {
+        // A newer leader may not have set its clock forward yet. Its answer would pass for the time.
+        let is_old = self.spoken.with(node_id).is_some_and(|version| version < PROBES_SINCE);
+        if self.reading().is_some() || !is_old {
             return;
         }
         let asked = self.ask_member(node_id, &member, &Request::ReadAt, self.answer_timeout());
