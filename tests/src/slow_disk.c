@@ -1,6 +1,6 @@
 /* Preloaded into a server: makes every sync slower, or lets it fail. The file named by
- * HOLDFAST_SLOW_DISK holds the delay in milliseconds, or a negative number for a failure. Without the file there is no delay. Removing it also ends the delay of a
- * sync in progress. */
+ * HOLDFAST_SLOW_DISK holds the delay in milliseconds, or a negative number for a failure. Without
+ * the file there is no delay. A change of the file also applies to a sync in progress. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -11,18 +11,23 @@
 
 #define LOOK_MS 50
 
-static int dawdle(void) {
+static long delay_ms(void) {
     const char *path = getenv("HOLDFAST_SLOW_DISK");
     FILE *file = path ? fopen(path, "r") : NULL;
     long ms = 0;
     if (!file) return 0;
     if (fscanf(file, "%ld", &ms) != 1) ms = 0;
     fclose(file);
-    while (ms > 0 && access(path, F_OK) == 0) {
-        long part = ms < LOOK_MS ? ms : LOOK_MS;
+    return ms;
+}
+
+static int dawdle(void) {
+    long ms, waited = 0;
+    while ((ms = delay_ms()) > waited) {
+        long part = ms - waited < LOOK_MS ? ms - waited : LOOK_MS;
         struct timespec pause = {0, part * 1000000};
         nanosleep(&pause, NULL);
-        ms -= part;
+        waited += part;
     }
     if (ms >= 0) return 0;
     errno = EIO;
