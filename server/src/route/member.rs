@@ -1,9 +1,9 @@
 //! This node as its Raft state machine and other members see it.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::sync::{Arc, LazyLock};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -240,7 +240,10 @@ impl Surroundings for Member {
     }
 
     fn monotonic_us(&self) -> u64 {
-        self.node.clock.monotonic_us()
+        // Locks expire by this. The server's own is the CPU's counter, whose rate is measured once at
+        // the start, and can be far off if the machine was busy then.
+        static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+        u64::try_from(ORIGIN.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
     fn wall_ms(&self) -> i64 {
