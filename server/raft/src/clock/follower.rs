@@ -11,9 +11,9 @@ use crate::types::Leader;
 /// A leader's clock slews by at most 1/2000, that is 500 ppm, as NTP does.
 const SLEW_PARTS: i64 = 2_000;
 
-/// A reading sets a follower back by at most 1/2 of the leader's time since the one before. That
+/// A reading sets a follower back by at most 1/3 of the leader's time since the one before. That
 /// corrects a monotonic clock that runs too fast, and a reading that was delayed does little harm.
-const SET_BACK_PARTS: i64 = 2;
+const SET_BACK_PARTS: i64 = 3;
 
 /// What a leader's clock has shown, at the latest when this was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -220,7 +220,7 @@ mod tests {
         }
         assert_eq!(clock.now(99 * SECOND_US * 11 / 10), Some(UnixMillis(199_000)));
         clock.note_reading(reading(1, 200), 99 * SECOND_US * 11 / 10 + 10 * SECOND_US);
-        assert_eq!(clock.now(0), Some(UnixMillis(208_500)));
+        assert_eq!(clock.now(0), Some(UnixMillis(208_666)));
     }
 
     #[test]
