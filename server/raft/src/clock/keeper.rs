@@ -121,13 +121,16 @@ impl RaftNode {
     pub(crate) async fn ask_for_time(&self) {
         let known = self.leadership();
         let Some((node_id, member)) = known.leader.filter(|_| !known.here) else { return };
-        // A newer leader may not have set its clock forward yet. Its answer would pass for the time.
-        let is_old = self.spoken.with(node_id).is_some_and(|version| version < PROBES_SINCE);
-        if self.reading().is_some() || !is_old {
+        let is_new = || self.spoken.with(node_id) >= Some(PROBES_SINCE);
+        if self.reading().is_some() || is_new() {
             return;
         }
         let asked = self.ask_member(node_id, &member, &Request::ReadAt, self.answer_timeout());
-        if let Ok(Response::ReadAt(_, now)) = asked.await {
+        // A newer leader may not have set its clock forward yet. Its answer would pass for the time.
+        let is_old = || self.spoken.with(node_id).is_some() && !is_new();
+        if let Ok(Response::ReadAt(_, now)) = asked.await
+            && is_old()
+        {
             let leader = Leader { term: known.term, node_id };
             self.note_hearsay(Some(Reading { leader, unix_us: now.0.saturating_mul(1000) }));
         }
