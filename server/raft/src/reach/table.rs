@@ -29,7 +29,7 @@ struct Peer {
     /// Its wall time, and when that arrived.
     wall: Option<(i64, Instant)>,
     vitals: Option<Vitals>,
-    /// What it had synced in an earlier run, until it has been told so.
+    /// The mark of its previous process, kept until the current one knows it.
     earlier: Option<Mark>,
     breakers: Vec<Weak<Breaker>>,
 }

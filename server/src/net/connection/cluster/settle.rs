@@ -141,8 +141,8 @@ impl Connection {
         Box::pin(self.read_at_leader(raft, items, slots)).await
     }
 
-    /// Runs reads on this node's data. Returns those that are left, because the group was split or
-    /// the data was dropped for a snapshot.
+    /// Runs reads on this node's data. Returns those that it cannot answer: after a split, or while
+    /// a snapshot replaces the data.
     fn read_here(&mut self, raft: &RaftNode, now: UnixMillis, slots: Vec<Slot>) -> Vec<Slot> {
         let mut slots = slots.into_iter();
         let mut work = LongWork::new(self.node.clock.monotonic_us());
