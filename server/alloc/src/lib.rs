@@ -181,13 +181,11 @@ pub fn settle() {
     flush(BALANCE.replace(0));
 }
 
-/// Resident memory of the process in bytes; 0 if `/proc` cannot be read. Too slow for each command,
-/// because it reads a file.
+/// Resident memory of the process in bytes; 0 if it is unknown. Too slow for each command, because
+/// it reads a file.
 #[must_use]
 pub fn rss() -> u64 {
-    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages = statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok());
-    pages.unwrap_or(0) * rustix::param::page_size() as u64
+    holdfast_os::resident_memory().unwrap_or(0)
 }
 
 /// mimalloc's `mi_option_purge_delay`, for which its crate has no name.

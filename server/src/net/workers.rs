@@ -72,16 +72,6 @@ fn runtime(threads: usize) -> Builder {
     builder
 }
 
-/// How many processors the server may run on. A container's limit on processor time does not count,
-/// because it leaves the processors free.
-fn processors() -> usize {
-    #[cfg(target_os = "linux")]
-    if let Ok(allowed) = rustix::thread::sched_getaffinity(None) {
-        return allowed.count() as usize;
-    }
-    std::thread::available_parallelism().map_or(1, usize::from)
-}
-
 impl Runtimes {
     /// Starts `count` threads. With `together` they share one runtime, and clients do not gather.
     ///
@@ -99,7 +89,7 @@ impl Runtimes {
             }
             return Ok(Self { all: vec![builder.build()?], used, standby });
         }
-        let processors = processors();
+        let processors = holdfast_os::processors();
         let one = |_| {
             let (mut builder, used) = (runtime(1), Arc::clone(&used));
             builder.on_thread_park(move || gather::before_sleep(used.load(Relaxed) < processors));

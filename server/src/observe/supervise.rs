@@ -1,8 +1,7 @@
 //! Notifies systemd (`Type=notify`), and writes a file with the process id.
 
 use std::io;
-use std::os::linux::net::SocketAddrExt;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::os::unix::net::UnixDatagram;
 use std::path::PathBuf;
 
 use holdfast_config::settings::{Settings, Supervisor, path};
@@ -40,11 +39,7 @@ pub fn manager(settings: &Settings) -> &'static str {
 }
 
 fn send(path: &str, state: &str) -> io::Result<()> {
-    // A leading @ is systemd's spelling of an abstract socket.
-    let address = match path.strip_prefix('@') {
-        Some(name) => SocketAddr::from_abstract_name(name)?,
-        None => SocketAddr::from_pathname(path)?,
-    };
+    let address = holdfast_os::socket_address(path)?;
     UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address).map(drop)
 }
 
@@ -88,9 +83,10 @@ mod tests {
     use holdfast_config::{Config, Request};
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn the_manager_hears_what_is_said() {
         let name = format!("holdfast-notify-{}", std::process::id());
-        let address = SocketAddr::from_abstract_name(&name).expect("a name");
+        let address = holdfast_os::socket_address(&format!("@{name}")).expect("a name");
         let manager = UnixDatagram::bind_addr(&address).expect("free");
         send(&format!("@{name}"), "READY=1").expect("heard");
         let mut heard = [0; 64];

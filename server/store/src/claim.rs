@@ -56,7 +56,7 @@ fn lock(dir: &Path, name: &str) -> io::Result<File> {
         }
         Err(error) => return Err(named(error.into())),
     }
-    let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let host = holdfast_os::host_name();
     let host = match host.trim() {
         "" => String::new(),
         host => format!(" on {host}"),

@@ -20,9 +20,9 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use holdfast_os::boot_time_ns as boot_ns;
 use kept::Moment;
 use parking_lot::Mutex;
-use rustix::time::{ClockId, clock_gettime};
 
 /// Greatest difference between the clock's rate and the boot clock's, in parts per million. NTP
 /// allows the same, and the safety margin of a lock covers far more drift.
@@ -267,11 +267,6 @@ fn readings(counted_ns: impl Fn() -> u64) -> (u64, i64, i64) {
         (boot, wall) = (boot_ns(), wall_ns());
     }
     (counted, boot, wall)
-}
-
-fn boot_ns() -> i64 {
-    let time = clock_gettime(ClockId::Boottime);
-    time.tv_sec * SECOND_NS + time.tv_nsec
 }
 
 /// Read through the C library rather than rustix, because tests replace the wall clock of a process

@@ -15,6 +15,7 @@ type Module = Vec<String>;
 type Imports = BTreeMap<Module, BTreeSet<Module>>;
 
 const PACKAGES: &[&str] = &[
+    "server/os",
     "server/alloc",
     "server/engine",
     "server/config",

@@ -54,12 +54,6 @@ impl Moment {
     }
 }
 
-/// The kernel's id of this boot; `None` if the system has none.
-fn boot() -> Option<String> {
-    let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    Some(id.trim().to_owned()).filter(|id| !id.is_empty())
-}
-
 fn path(dir: &Path) -> PathBuf {
     dir.join(NAME)
 }
@@ -67,7 +61,7 @@ fn path(dir: &Path) -> PathBuf {
 /// The clock of the last process, if it ran in this boot. A damaged file counts as absent.
 #[must_use]
 pub fn read(dir: &Path) -> Option<Moment> {
-    Moment::parse(&fs::read_to_string(path(dir)).ok()?, &boot()?)
+    Moment::parse(&fs::read_to_string(path(dir)).ok()?, &holdfast_os::boot_id()?)
 }
 
 /// Writes the clock's position, unless the file still describes it.
@@ -76,7 +70,7 @@ pub fn read(dir: &Path) -> Option<Moment> {
 /// I/O errors of the system.
 pub fn keep(dir: &Path, moment: Moment) -> io::Result<()> {
     let moved = |kept: Moment| (kept.ahead_ns() - moment.ahead_ns()).abs() >= MOVED_NS_MIN;
-    match boot() {
+    match holdfast_os::boot_id() {
         Some(boot) if read(dir).is_none_or(moved) => {
             let beside = dir.join(format!("{NAME}.tmp"));
             let mut file = File::options()
@@ -122,7 +116,7 @@ mod tests {
         fs::create_dir_all(&dir).unwrap();
         assert_eq!(read(&dir), None);
         keep(&dir, MOMENT).unwrap();
-        if boot().is_some() {
+        if holdfast_os::boot_id().is_some() {
             assert_eq!(read(&dir), Some(MOMENT));
             let later = Moment { boot_ns: MOMENT.boot_ns + 9, clock_ns: MOMENT.clock_ns + 9 };
             keep(&dir, later).unwrap();

@@ -1,0 +1,50 @@
+//! What only Linux offers, with a fallback for other Unix systems such as macOS.
+//!
+//! `linux` and `portable` have the same functions. A fallback never invents a figure: what it cannot
+//! find out is `None`. No other package of the server may use an interface of Linux alone.
+
+mod cpu;
+#[cfg(target_os = "linux")]
+mod linux;
+#[cfg(any(test, not(target_os = "linux")))]
+#[cfg_attr(target_os = "linux", allow(unreachable_pub))]
+mod portable;
+
+pub use cpu::{Cpu, CpuTimes};
+#[cfg(target_os = "linux")]
+pub use linux::*;
+#[cfg(not(target_os = "linux"))]
+pub use portable::*;
+
+/// The name of this machine.
+#[must_use]
+pub fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    #![cfg(target_os = "linux")]
+
+    use super::{linux, portable};
+
+    #[test]
+    fn linux_reports_what_the_fallback_leaves_open() {
+        assert!(linux::total_memory() > Some(0) && portable::total_memory().is_none());
+        assert!(linux::resident_memory() > Some(0) && portable::resident_memory().is_none());
+        assert!(linux::cpu_times().is_some() && portable::cpu_times().is_none());
+        assert!(linux::boot_id().is_some() && portable::boot_id().is_none());
+        assert_eq!(portable::memory_limit(), None);
+        assert!(portable::disable_huge_pages().is_ok());
+    }
+
+    #[test]
+    fn the_fallback_has_a_clock_processors_and_socket_paths() {
+        let earlier = portable::boot_time_ns();
+        assert!(earlier > 0 && earlier <= portable::boot_time_ns());
+        assert!((1..=linux::processors()).contains(&portable::processors()));
+        assert!(portable::socket_address("/run/notify").is_ok());
+        assert!(portable::socket_address("@notify").is_err());
+        assert!(linux::socket_address("@notify").is_ok_and(|it| it.as_pathname().is_none()));
+    }
+}

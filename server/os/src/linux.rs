@@ -1,0 +1,103 @@
+//! Linux: `/proc`, control groups, the boot clock and abstract sockets.
+
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::SocketAddr;
+use std::{fs, io};
+
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::cpu::{Cpu, CpuTimes};
+
+/// Nanoseconds since the boot, including the time for which the machine was suspended.
+#[must_use]
+pub fn boot_time_ns() -> i64 {
+    let time = clock_gettime(ClockId::Boottime);
+    time.tv_sec * 1_000_000_000 + time.tv_nsec
+}
+
+/// The kernel's id of this boot.
+#[must_use]
+pub fn boot_id() -> Option<String> {
+    let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    Some(id.trim().to_owned()).filter(|id| !id.is_empty())
+}
+
+/// The machine's memory in bytes.
+#[must_use]
+pub fn total_memory() -> Option<u64> {
+    let info = rustix::system::sysinfo();
+    Some(u64::from(info.mem_unit) * info.totalram)
+}
+
+/// Resident memory of the process in bytes. Too slow for each command, because it reads a file.
+#[must_use]
+pub fn resident_memory() -> Option<u64> {
+    let statm = fs::read_to_string("/proc/self/statm").ok()?;
+    let pages: u64 = statm.split(' ').nth(1)?.parse().ok()?;
+    Some(pages * rustix::param::page_size() as u64)
+}
+
+/// How many bytes of memory this process's control group may use. `None` without a limit.
+#[must_use]
+pub fn memory_limit() -> Option<u64> {
+    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let own = groups.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or("/");
+    // In a container, the group's own directory is usually mounted as the root.
+    let files = [
+        format!("/sys/fs/cgroup{own}/memory.max"),
+        "/sys/fs/cgroup/memory.max".to_owned(),
+        "/sys/fs/cgroup/memory/memory.limit_in_bytes".to_owned(),
+    ];
+    // Without a limit, version 2 says `max`, and version 1 a number beyond any machine's memory.
+    let limits = files.iter().filter_map(|file| fs::read_to_string(file).ok());
+    limits.filter_map(|text| text.trim().parse().ok()).min()
+}
+
+/// The processor time that this process has used.
+#[must_use]
+pub fn cpu_times() -> Option<CpuTimes> {
+    let [own, children] = read_stat("/proc/self/stat")?;
+    let [main_thread, _] = read_stat(&format!("/proc/self/task/{}/stat", std::process::id()))?;
+    Some(CpuTimes { own, children, main_thread })
+}
+
+/// Reads a `stat` file of `/proc`: the time of the process or thread itself, and of its children.
+fn read_stat(path: &str) -> Option<[Cpu; 2]> {
+    /// The unit of the file.
+    const TICKS_PER_S: f64 = 100.0;
+    let stat = fs::read_to_string(path).ok()?;
+    // The name in parentheses may hold anything; the fields follow its last parenthesis.
+    let (_, fields) = stat.rsplit_once(')')?;
+    let mut fields = fields.split_ascii_whitespace().skip(11).map(str::parse::<f64>);
+    let mut next = || fields.next().and_then(Result::ok).unwrap_or(0.0) / TICKS_PER_S;
+    Some([(); 2].map(|()| Cpu { user_s: next(), kernel_s: next() }))
+}
+
+/// How many processors the process may run on. A container's limit on processor time does not count,
+/// because it leaves the processors free.
+#[must_use]
+pub fn processors() -> usize {
+    match rustix::thread::sched_getaffinity(None) {
+        Ok(allowed) => allowed.count() as usize,
+        Err(_) => std::thread::available_parallelism().map_or(1, usize::from),
+    }
+}
+
+/// Disables transparent huge pages for the process.
+///
+/// # Errors
+/// If the kernel refuses.
+pub fn disable_huge_pages() -> io::Result<()> {
+    Ok(rustix::thread::disable_transparent_huge_pages(true)?)
+}
+
+/// The address of a Unix socket. A leading `@` is systemd's spelling of an abstract one.
+///
+/// # Errors
+/// If the name is too long.
+pub fn socket_address(name: &str) -> io::Result<SocketAddr> {
+    match name.strip_prefix('@') {
+        Some(name) => SocketAddr::from_abstract_name(name),
+        None => SocketAddr::from_pathname(name),
+    }
+}

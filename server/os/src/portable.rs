@@ -1,0 +1,71 @@
+//! Other Unix systems: what POSIX and the standard library offer.
+
+use std::io;
+use std::os::unix::net::SocketAddr;
+
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::cpu::CpuTimes;
+
+/// Nanoseconds of the monotonic clock. On a system where it stops during a suspend, keys and locks
+/// last longer, never shorter.
+#[must_use]
+pub fn boot_time_ns() -> i64 {
+    let time = clock_gettime(ClockId::Monotonic);
+    time.tv_sec * 1_000_000_000 + time.tv_nsec
+}
+
+/// The id of this boot is unknown, so every start of the server counts as a new boot.
+#[must_use]
+pub fn boot_id() -> Option<String> {
+    None
+}
+
+/// The machine's memory is unknown.
+#[must_use]
+pub fn total_memory() -> Option<u64> {
+    None
+}
+
+/// The resident memory of the process is unknown.
+#[must_use]
+pub fn resident_memory() -> Option<u64> {
+    None
+}
+
+/// There are no control groups.
+#[must_use]
+pub fn memory_limit() -> Option<u64> {
+    None
+}
+
+/// The processor time of the process is unknown.
+#[must_use]
+pub fn cpu_times() -> Option<CpuTimes> {
+    None
+}
+
+/// How many processors the process may run on.
+#[must_use]
+pub fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
+
+/// There are no transparent huge pages to disable.
+///
+/// # Errors
+/// None.
+pub fn disable_huge_pages() -> io::Result<()> {
+    Ok(())
+}
+
+/// The address of a Unix socket.
+///
+/// # Errors
+/// If the name is too long, or begins with `@` as that of an abstract socket does.
+pub fn socket_address(name: &str) -> io::Result<SocketAddr> {
+    if name.starts_with('@') {
+        return Err(io::Error::new(io::ErrorKind::Unsupported, "only Linux has abstract sockets"));
+    }
+    SocketAddr::from_pathname(name)
+}
