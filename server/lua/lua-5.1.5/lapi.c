@@ -863,10 +863,24 @@ static void f_Ccall (lua_State *L, void *ud) {
 LUA_API int lua_cpcall (lua_State *L, lua_CFunction func, void *ud) {
   struct CCallS c;
   int status;
+  global_State *g = G(L);
+  lua_Interrupt interrupt = g->interrupt;
+  size_t allowance = g->allowance;
+  /* Holdfast: mlua keeps its references on an idle thread, and grows that stack by this call.
+     When it does so depends on earlier scripts, so the running one is not charged. */
+  int idle = (L != g->mainthread && L->ci == L->base_ci);
   lua_lock(L);
   c.func = func;
   c.ud = ud;
+  if (idle) {
+    g->interrupt = NULL;
+    g->allowance = 0;
+  }
   status = luaD_pcall(L, f_Ccall, &c, savestack(L, L->top), 0);
+  if (idle) {
+    g->interrupt = interrupt;
+    g->allowance = allowance;
+  }
   lua_unlock(L);
   return status;
 }

@@ -185,6 +185,16 @@ fn calls_nest_equally_deep_whatever_ran_before() {
     }
 }
 
+/// Nested values make mlua grow its stack of references, which it does once per interpreter.
+#[test]
+fn the_first_deep_value_costs_as_much_as_later_ones() {
+    const BODY: &str = "cjson.decode(('['):rep(200) .. (']'):rep(200)) return tostring({})";
+    let vm = of_a_member();
+    let first = run(&vm, BODY, u64::MAX);
+    assert!(first.1.contains("table"), "{first:?}");
+    assert_eq!(run(&vm, BODY, u64::MAX), first);
+}
+
 #[test]
 fn a_finalizer_does_not_overflow_the_stack_of_a_script() {
     const BODY: &str = "local made = 0 local function f()

@@ -12,6 +12,8 @@ use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::ptr;
 
+// Links the interpreter.
+use holdfast_lua as _;
 use mlua::ffi::{self, lua_State};
 
 use super::shared::{KILL_MARK, Shared};

@@ -1,0 +1,30 @@
+//! Compiles the interpreter in `lua-5.1.5`, with a stack protector and checked string functions.
+
+use std::{env, fs, io};
+
+const SOURCE: &str = "lua-5.1.5";
+
+fn main() -> io::Result<()> {
+    println!("cargo:rerun-if-changed={SOURCE}");
+    let mut files =
+        fs::read_dir(SOURCE)?.map(|file| Ok(file?.path())).collect::<io::Result<Vec<_>>>()?;
+    files.retain(|file| file.extension().is_some_and(|extension| extension == "c"));
+    files.sort();
+    let is_linux = env::var("CARGO_CFG_TARGET_OS").is_ok_and(|system| system == "linux");
+    let mut build = cc::Build::new();
+    build
+        .files(files)
+        .include(SOURCE)
+        .warnings(false)
+        .define(if is_linux { "LUA_USE_LINUX" } else { "LUA_USE_POSIX" }, None)
+        .flag_if_supported("-fno-common")
+        .flag_if_supported("-fstack-protector-strong")
+        // mlua calls into it without depending on this package, so it may be linked after it.
+        .link_lib_modifier("+whole-archive");
+    // Checked string functions need an optimising compiler.
+    if env::var("OPT_LEVEL").is_ok_and(|level| level != "0") {
+        build.define("_FORTIFY_SOURCE", "2");
+    }
+    build.compile("lua5.1");
+    Ok(())
+}
