@@ -4,6 +4,8 @@
 //! in for it, and only the procedure is tested.
 #![allow(clippy::unwrap_used)]
 
+use std::io::Write;
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::PathBuf;
 
 use holdfast_tests::appends::Appends;
@@ -16,6 +18,8 @@ use holdfast_tests::wire::Reply;
 
 /// A long timeout, so that no leader loses its leadership on a busy machine.
 const ARGS: &[&str] = &["--raft-election-timeout", "1000"];
+/// What a member logs about one of the first release.
+const FIRST_RELEASE: &str = "it runs release 8a8cce52";
 
 fn places(program: Option<PathBuf>) -> Vec<Place> {
     vec![Place { program, ..Place::default() }; 3]
@@ -118,4 +122,51 @@ fn members_of_eight_groups_are_upgraded_under_transactions() {
     }
     println!("{:?}", appends.end(addrs[0]));
     cluster.assert_groups_alike();
+}
+
+#[test]
+fn a_member_of_the_first_release_is_named_in_the_log() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let cluster = Cluster::new(1, &[]);
+    let node = &cluster.nodes[0];
+    let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, node.raft_port)).unwrap();
+    // Its hello: the magic, then purpose, cluster, group, two ids and a nonce.
+    stream.write_all(&[&b"HFR\x01"[..], &[0; 1 + 8 + 4 + 8 + 8 + 32]].concat()).unwrap();
+    node.wait_logged(FIRST_RELEASE);
+    assert!(node.log().contains("docs/upgrade.md"), "{}", node.log());
+}
+
+/// The procedure of `docs/upgrade.md`, after a rolling upgrade that was begun by mistake.
+#[test]
+#[ignore = "needs HOLDFAST_FIRST_SERVER_BIN=$(scripts/previous-release 8a8cce52)"]
+fn a_cluster_of_the_first_release_is_upgraded_all_at_once() {
+    let first = std::env::var_os("HOLDFAST_FIRST_SERVER_BIN").expect("HOLDFAST_FIRST_SERVER_BIN");
+    let mut nodes = places(Some(first.into())).into_iter().map(|place| Node::at(&place, ARGS));
+    let mut cluster = Cluster { nodes: vec![nodes.next().unwrap()] };
+    assert!(!cluster.nodes[0].operate("RAFT.CLUSTER INIT").is_any_error());
+    for node in nodes {
+        let join = format!("RAFT.CLUSTER JOIN {}", cluster.nodes[0].addr());
+        assert!(!node.operate(&join).is_any_error());
+        cluster.nodes.push(node);
+    }
+    let token = cluster.nodes[0].operate("LOCK.ACQUIRE lock owner 1000000").elements()[0].int();
+
+    assert_eq!(cluster.nodes[2].stop(), Some(0));
+    cluster.nodes[2].use_program(None);
+    cluster.nodes[2].start();
+    cluster.nodes[2].wait_logged(FIRST_RELEASE);
+    assert!(cluster.nodes[0].operate("SET among-the-old 1").is_ok());
+
+    for node in &mut cluster.nodes {
+        assert_eq!(node.stop(), Some(0));
+        node.use_program(None);
+    }
+    cluster.start_all();
+    write_everywhere(&cluster, &mut 0);
+    assert_eq!(cluster.client().line("GET among-the-old").int(), 1);
+    assert_eq!(cluster.client().line("LOCK.RENEW lock owner 1000000").int(), token);
+    assert!(cluster.client().line("LOCK.ACQUIRE other owner 1000").elements()[0].int() > token);
+    cluster.assert_alike();
 }

@@ -6,4 +6,5 @@ mod documents;
 mod generated;
 mod imports;
 mod packages;
+mod releases;
 mod tidy;

@@ -1,0 +1,285 @@
+//! Directories that a release wrote open to the same data.
+//!
+//! A fixture is an archive of the directory, and a text of queries with the replies that the release
+//! itself gave after it had opened that directory.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use holdfast_tests::client::Client;
+use holdfast_tests::cluster::{Node, Place};
+use holdfast_tests::process::Process;
+use holdfast_tests::server::{Kind, Server, is_available};
+use holdfast_tests::wait::wait_until;
+use holdfast_tests::wall_clock;
+use holdfast_tests::wire::Reply;
+
+use super::folders;
+
+/// What a directory holds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fixture {
+    Rdb,
+    Journal,
+    RaftLog,
+    RaftSnapshot,
+    EightGroups,
+}
+
+impl Fixture {
+    const ALL: [Self; 5] =
+        [Self::Rdb, Self::Journal, Self::RaftLog, Self::RaftSnapshot, Self::EightGroups];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Rdb => "rdb",
+            Self::Journal => "journal",
+            Self::RaftLog => "raft-log",
+            Self::RaftSnapshot => "raft-snapshot",
+            Self::EightGroups => "eight-groups",
+        }
+    }
+
+    fn is_raft(self) -> bool {
+        !matches!(self, Self::Rdb | Self::Journal)
+    }
+
+    fn args(self) -> &'static [&'static str] {
+        match self {
+            Self::Journal => &["--appendonly", "yes", "--appendfsync", "always"],
+            // The least size, so that `FILLER_LEN` bytes cause a snapshot.
+            Self::RaftSnapshot => &["--raft-snapshot-log-size", "65536"],
+            Self::Rdb | Self::RaftLog | Self::EightGroups => &[],
+        }
+    }
+}
+
+/// More than the least `raft-snapshot-log-size`.
+const FILLER_LEN: usize = 100_000;
+/// Not archived: the server's log, and the claims, which name a process and its machine.
+const NOT_DATA: [&str; 3] = ["./log", "./holdfast.lock", "./raft/lock"];
+
+/// A reply on one line.
+fn show(reply: &Reply) -> String {
+    match reply {
+        Reply::Array(elements) => {
+            format!("[{}]", elements.iter().map(show).collect::<Vec<_>>().join(" "))
+        }
+        Reply::Bulk(bytes) => format!("\"{}\"", bytes.escape_ascii()),
+        other => other.text(),
+    }
+}
+
+/// Sends a line whose arguments may be quoted, as in a configuration file.
+fn send(client: &mut Client, line: &str) -> Reply {
+    client.cmd(&holdfast_config::words::split(line.as_bytes()).unwrap())
+}
+
+/// The reply to a query. After `sorted` the order of its elements does not count.
+fn ask(client: &mut Client, query: &str) -> String {
+    let Some(query) = query.strip_prefix("sorted ") else { return show(&send(client, query)) };
+    let mut elements: Vec<_> = send(client, query).elements().iter().map(show).collect();
+    elements.sort();
+    elements.join(" ")
+}
+
+fn now_s() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() as i64
+}
+
+fn tar(dir: &Path, args: &[&str], archive: &Path) {
+    let mut tar = Command::new("tar");
+    tar.arg("--directory").arg(dir).arg("--gzip").arg("--file").arg(archive).args(args);
+    assert!(tar.status().unwrap().success(), "{tar:?}");
+}
+
+fn wait_until_serving(node: &Node) {
+    wait_until("all groups serve", || !node.operate("DBSIZE").is_any_error());
+}
+
+/// Runs the writes of `seed.txt`. Returns the queries of the paragraphs that the release has run.
+fn write_seed(client: &mut Client, fixture: Fixture) -> Vec<String> {
+    let mut queries = Vec::new();
+    let mut saved = vec![("$long".to_owned(), "long".repeat(20))];
+    let seed = Path::new(env!("CARGO_MANIFEST_DIR")).join("releases/seed.txt");
+    for paragraph in fs::read_to_string(seed).unwrap().split("\n\n") {
+        let is_optional = paragraph.contains("# optional");
+        if paragraph.contains("# cluster") && !fixture.is_raft() {
+            continue;
+        }
+        for line in paragraph.lines().filter(|line| !line.starts_with('#')) {
+            let (variable, line) = match line.split_once(" = ") {
+                Some((variable, line)) if variable.starts_with('$') => (Some(variable), line),
+                _ => (None, line),
+            };
+            let line =
+                saved.iter().fold(line.to_owned(), |line, (from, to)| line.replace(from, to));
+            if let Some(query) = line.strip_prefix("> ") {
+                queries.push(query.to_owned());
+            } else if line == "snapshot" {
+                snapshot(client, fixture);
+            } else {
+                let reply = send(client, &line);
+                if reply.is_any_error() {
+                    assert!(is_optional, "{fixture:?}: {line}: {reply:?}");
+                    break;
+                }
+                let first = if let Reply::Array(all) = &reply { all.first() } else { Some(&reply) };
+                saved.extend(variable.map(|name| (name.to_owned(), first.unwrap().text())));
+            }
+        }
+    }
+    queries
+}
+
+/// Puts what was written so far into a snapshot, so that the rest is in the log behind it.
+fn snapshot(client: &mut Client, fixture: Fixture) {
+    match fixture {
+        Fixture::Journal => {
+            assert!(!client.line("BGREWRITEAOF").is_any_error());
+            wait_until("the journal is rewritten", || {
+                ["aof_rewrite_scheduled", "aof_rewrite_in_progress"]
+                    .iter()
+                    .all(|field| client.info("persistence", field) == "0")
+            });
+        }
+        Fixture::RaftSnapshot => {
+            assert!(client.cmd(&["SET", "filler", &"x".repeat(FILLER_LEN)]).is_ok());
+            wait_until("there is a snapshot", || client.info("raft", "raft_snapshot_index") != "0");
+        }
+        Fixture::Rdb | Fixture::RaftLog | Fixture::EightGroups => {}
+    }
+}
+
+fn pack(process: &Process, archive: &Path) {
+    let mut args = vec!["--create", "--sparse", "--owner=0", "--group=0", "--numeric-owner"];
+    args.extend(NOT_DATA.into_iter().flat_map(|name| ["--exclude", name]));
+    args.push(".");
+    tar(process.dir(), &args, archive);
+}
+
+/// Writes all fixtures that the release can make.
+pub(super) fn record(program: &Path, folder: &Path) {
+    for fixture in Fixture::ALL {
+        let archive = folder.join(format!("{}.tar.gz", fixture.name()));
+        let transcript = |client: &mut Client, queries: Vec<String>| -> String {
+            queries.iter().map(|query| format!("> {query}\n{}\n", ask(client, query))).collect()
+        };
+        let replies = if fixture.is_raft() {
+            let place = Place { program: Some(program.to_owned()), ..Place::default() };
+            let mut node = Node::at(&place, fixture.args());
+            let groups = if fixture == Fixture::EightGroups { " GROUPS 8" } else { "" };
+            if node.operate(&format!("RAFT.CLUSTER INIT{groups}")).is_any_error() {
+                assert_eq!(
+                    fixture,
+                    Fixture::EightGroups,
+                    "only groups came after the first release"
+                );
+                continue;
+            }
+            wait_until_serving(&node);
+            let queries = write_seed(&mut node.client(), fixture);
+            node.kill();
+            pack(&node, &archive);
+            node.start();
+            wait_until_serving(&node);
+            transcript(&mut node.client(), queries)
+        } else {
+            let mut server = Server::start_release(program, fixture.args());
+            let queries = write_seed(&mut server.client(), fixture);
+            assert!(fixture != Fixture::Rdb || server.client().line("SAVE").is_ok());
+            server.crash();
+            pack(&server, &archive);
+            server.start_again(fixture.args()).unwrap();
+            transcript(&mut server.client(), queries)
+        };
+        let text = format!("{}\n{replies}", now_s());
+        fs::write(folder.join(format!("{}.txt", fixture.name())), text).unwrap();
+    }
+}
+
+/// Replaces the data in the directory of a process that does not run.
+fn unpack(process: &Process, archive: &Path) {
+    fs::remove_dir_all(process.dir()).unwrap();
+    fs::create_dir(process.dir()).unwrap();
+    tar(process.dir(), &["--extract", "--no-same-owner"], archive);
+}
+
+fn assert_replies(client: &mut Client, transcript: &str, archive: &Path) {
+    let lines: Vec<&str> = transcript.lines().collect();
+    assert!(lines.len() > 100, "{} has too few queries", archive.display());
+    for pair in lines.chunks(2) {
+        let query = pair[0].strip_prefix("> ").unwrap();
+        assert_eq!(ask(client, query), pair[1], "{}: {query}", archive.display());
+    }
+    assert!(client.line("SET written later").is_ok(), "{} takes no writes", archive.display());
+}
+
+fn assert_opens(fixture: Fixture) {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let file = |folder: &Path, ending| folder.join(format!("data/{}.{ending}", fixture.name()));
+    // The first release had no groups.
+    let first = usize::from(fixture == Fixture::EightGroups);
+    for folder in &folders()[first..] {
+        let archive = file(folder, "tar.gz");
+        let text = fs::read_to_string(file(folder, "txt")).unwrap();
+        let (recorded_s, transcript) = text.split_once('\n').unwrap();
+        // RAFT.ONCE forgets after an hour, so the server believes that no time has passed.
+        let clock = Process::new("wall clock");
+        let environment = wall_clock::environment(clock.dir()).unwrap();
+        wall_clock::set(clock.dir(), recorded_s.parse::<i64>().unwrap() - now_s());
+        if fixture.is_raft() {
+            let mut node = Node::within(&environment, fixture.args());
+            node.kill();
+            unpack(&node, &archive);
+            // The second start reads what this build has made of the directory.
+            for _ in 0..2 {
+                node.start();
+                wait_until_serving(&node);
+                assert!(!node.operate("DEL written").is_any_error());
+                assert_replies(&mut node.client(), transcript, &archive);
+                node.kill();
+            }
+        } else {
+            let mut server = Server::start_in(Kind::Ours, fixture.args(), &environment);
+            server.crash();
+            unpack(&server, &archive);
+            for _ in 0..2 {
+                server.start_again(fixture.args()).unwrap();
+                assert!(!server.client().line("DEL written").is_any_error());
+                assert_replies(&mut server.client(), transcript, &archive);
+                assert!(fixture != Fixture::Rdb || server.client().line("SAVE").is_ok());
+                server.crash();
+            }
+        }
+    }
+}
+
+#[test]
+fn released_rdb_files_open() {
+    assert_opens(Fixture::Rdb);
+}
+
+#[test]
+fn released_journals_open() {
+    assert_opens(Fixture::Journal);
+}
+
+#[test]
+fn released_raft_logs_open() {
+    assert_opens(Fixture::RaftLog);
+}
+
+#[test]
+fn released_raft_snapshots_open() {
+    assert_opens(Fixture::RaftSnapshot);
+}
+
+#[test]
+fn released_directories_of_eight_groups_open() {
+    assert_opens(Fixture::EightGroups);
+}
