@@ -36,6 +36,24 @@ async function tabTo(page, label) {
   assert.fail(`the keyboard does not reach '${label}'`);
 }
 
+/** A long key leaves the columns as they are, and keys that cannot be typed can be broken. */
+async function awkwardKeys(page, r) {
+  const widths = () => page.locator("#lock-table th").evaluateAll((all) => all.map((one) => one.offsetWidth));
+  const before = await widths();
+  await r.call("LOCK.ACQUIRE", `odd:${"long".repeat(500)}`, "owner", 600000);
+  await page.fill("#search", "odd:");
+  await page.locator("#lock-rows tr", { hasText: "odd:long" }).waitFor();
+  assert.deepEqual(await widths(), before);
+  for (const [key, shown] of [["odd:two\nlines", "odd:two\\nlines"], ["odd:space ", "odd:space\\u{20}"]]) {
+    await r.call("LOCK.ACQUIRE", key, "owner", 600000);
+    await page.getByRole("button", { name: `Break ${shown}` }).click();
+    await page.keyboard.type(await page.locator("#confirm-word").innerText());
+    await page.keyboard.press("Enter");
+    await page.locator("#notice", { hasText: `${shown} was broken` }).waitFor();
+    assert.equal(await r.exists(key), 0);
+  }
+}
+
 async function main() {
   const r = connect("holder");
   const waiters = await crowd(r);
@@ -48,6 +66,10 @@ async function main() {
   const text = await first.innerText();
   // Who holds it: the owner, the client's address and its name.
   for (const part of ["owner-0", "127.0.0.1:", "holder"]) assert.ok(text.includes(part), `${part} in ${text}`);
+  await page.locator("#verdict", { hasText: "Healthy: a single server" }).waitFor();
+  // The summary and the plot count the waiters of the table.
+  await page.locator("#locks-summary", { hasText: `${WAITERS} waiting` }).waitFor();
+  await page.locator("#plot-waiters b", { hasText: String(WAITERS) }).waitFor();
   assert.equal(await isWiderThanWindow(page), false, "a wide window scrolls sideways");
   if (screenshots) await page.screenshot({ path: `${screenshots}/console-1280.png` });
 
@@ -60,6 +82,7 @@ async function main() {
   await r.config("SET", "maxmemory", "1");
   await assert.rejects(r.set("refused", "1"), /OOM/);
   await r.config("SET", "maxmemory", "0");
+  await page.locator("#facts-section summary").click();
   await page.locator("#facts div", { hasText: "Last refused write" }).filter({ hasText: "OOM" }).waitFor();
 
   await page.fill("#search", "lock:9999");
@@ -81,6 +104,8 @@ async function main() {
   await page.locator("#notice", { hasText: "hot was broken" }).waitFor();
   await first.filter({ hasText: "waiter-" }).waitFor();
   await page.locator("#events", { hasText: "broken: hot" }).waitFor();
+
+  await awkwardKeys(page, r);
 
   await page.setViewportSize({ width: 400, height: 900 });
   assert.equal(await isWiderThanWindow(page), false, "a narrow window scrolls sideways");

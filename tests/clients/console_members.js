@@ -12,6 +12,7 @@ const { openConsole, isWiderThanWindow } = require("./console_page");
 
 const [binary, browser, screenshots] = process.argv.slice(2);
 const TOKEN = "token";
+const LOCKS_TOP_MAX = 300; // Pixels.
 const nodes = [];
 
 /** Three ports that are free now. */
@@ -47,6 +48,9 @@ async function main() {
   for (const node of nodes.slice(1)) await node.client.call("RAFT.CLUSTER", "JOIN", `127.0.0.1:${nodes[0].port}`);
 
   const { page, complaints, close } = await openConsole(browser, nodes[0].adminPort, TOKEN);
+  await page.locator("#verdict", { hasText: "Healthy: all 3 nodes answer, and node 1 leads" }).waitFor();
+  assert.equal(await page.locator("#members").isVisible(), false, "the table is not folded");
+  await page.locator("#members-section summary").click();
   const row = (id) => page.locator("#members tr").filter({ has: page.locator(`td:first-child:text-is("${id}")`) });
   const addr = (id) => `127.0.0.1:${nodes[id - 1].port}`;
   for (const [id, role] of [[1, "leader"], [2, "follower"], [3, "follower"]]) {
@@ -64,6 +68,13 @@ async function main() {
   await page.locator("#notice", { hasText: "node 2 at" }).waitFor();
   await row(2).filter({ hasText: "leader" }).waitFor();
   await page.locator("#elections li", { hasText: "node 2 leads" }).first().waitFor();
+  await page.locator("#nodes .leads .id", { hasText: "2" }).waitFor();
+
+  nodes[2].child.kill("SIGSTOP");
+  await page.locator("#verdict", { hasText: "Degraded: no answer from node 3" }).waitFor();
+  await page.locator("#nodes .lost .id", { hasText: "3" }).waitFor();
+  nodes[2].child.kill("SIGCONT");
+  await page.locator("#verdict", { hasText: "Healthy" }).waitFor();
 
   // Node 3 is removed only after its address has been typed.
   const remove = row(3).getByRole("button", { name: /^Remove/ });
@@ -82,6 +93,12 @@ async function main() {
   assert.equal(await page.locator("#members tr").count(), 2);
   const info = await nodes[1].client.info("raft");
   assert.ok(/raft_members:2\r/.test(info), info);
+
+  // With eight groups the locks still begin on the first screen.
+  for (const group of [0, 0, 1, 0, 1, 2, 3]) await nodes[1].client.call("RAFT.GROUP", "SPLIT", group);
+  await page.locator("#verdict", { hasText: "all 8 groups have a leader" }).waitFor();
+  const top = await page.locator("#lock-table").evaluate((table) => table.getBoundingClientRect().top + scrollY);
+  assert.ok(top < LOCKS_TOP_MAX, `the locks begin ${top} px down`);
 
   await page.setViewportSize({ width: 400, height: 900 });
   assert.equal(await isWiderThanWindow(page), false, "a narrow window scrolls sideways");

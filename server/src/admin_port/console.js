@@ -1,7 +1,10 @@
 // The console: shows what /events sends, and runs commands through /command.
-"use strict";
+import { plot, severalGroups, showOverview, showVerdict } from "./console-overview.js";
 
-const ROWS_STEP = 100; // Rows of locks to show at a time.
+const ROWS_FIRST = 10; // Rows of locks to begin with, so that the rest of the page stays in reach.
+const ROWS_STEP = 100; // Rows that "Show more" adds.
+const CELL_LEN_MAX = 80; // Characters that a cell shows. Its tooltip has the rest.
+const TYPED_LEN_MAX = 60; // A longer key need not be typed to confirm.
 const LIST_COUNT = 1000; // Keys that one LOCK.LIST visits.
 const LEASES_MAX = 64; // Leases to show: as many commands as one request may have.
 const LEASE_KEYS_MAX = 20; // Keys to show of one lease.
@@ -12,7 +15,8 @@ const sleep = (ms) => new Promise((done) => setTimeout(done, ms));
 const KEY = "holdfast-authorization";
 let authorization = sessionStorage.getItem(KEY) || "";
 let locks = new Map(); // By key, as read last.
-let shown = ROWS_STEP;
+let shown = ROWS_FIRST;
+let serverAheadMs = 0; // The server's clock minus the browser's.
 const opened = new Set(); // Locks whose queue is shown.
 
 // ---- Talking to the server ----
@@ -58,8 +62,17 @@ async function follow() {
 
 // ---- Text ----
 
-/** A key or owner as text. What is no text comes as hex digits. */
-const plain = (value) => (value === null || value === undefined ? "" : typeof value === "object" ? `0x${value.hex}` : String(value));
+const ESCAPES = { "\n": "\\n", "\r": "\\r", "\t": "\\t", "\\": "\\\\" };
+
+/** A key or owner as text that can be seen and typed. Different keys give different texts. */
+function plain(value) {
+  if (value === null || value === undefined) return "";
+  if (typeof value === "object") return value.hex.replace(/../g, "\\x$&");
+  // Also what HTML would hide: control characters, and spaces at the ends or in a row.
+  return String(value).replace(/[\\\p{Cc}\p{Cf}]|[^\S ]|^ | $| (?= )/gu, (one) => ESCAPES[one] ?? `\\u{${one.codePointAt(0).toString(16)}}`);
+}
+
+const shortened = (text) => (text.length > CELL_LEN_MAX ? `${text.slice(0, CELL_LEN_MAX - 21)}…${text.slice(-20)}` : text);
 const number = (value) => (value === null || value === undefined ? "?" : Number(value).toLocaleString("en"));
 const time = (ms) => new Date(ms).toLocaleString("sv");
 
@@ -132,7 +145,10 @@ function rowOf(body, id, labels) {
 }
 
 function fill(row, texts) {
-  texts.forEach((text, at) => setText(row.children[at], text));
+  texts.forEach((text, at) => {
+    setText(row.children[at], shortened(text));
+    row.children[at].title = text.length > CELL_LEN_MAX ? text : "";
+  });
 }
 
 function button(row, text, act, kind) {
@@ -182,8 +198,10 @@ async function act(done, ...commands) {
 function showStatus(now) {
   const { raft, memory, locks: held, disk, refused } = now;
   setText($("node"), `${raft ? `node ${raft.id}, ` : ""}port ${now.port}, version ${now.version}`);
+  serverAheadMs = now.time_ms - Date.now();
+  showOverview(now);
   const facts = [["Ready", now.ready ? "yes" : `no: ${now.reason}`, now.ready]];
-  const groups = raft?.groups?.length > 1 ? raft.groups : [];
+  const groups = severalGroups(raft);
   if (groups.length) {
     const up = groups.filter((group) => group.quorum).length;
     facts.push(["Groups with a quorum", `${up} of ${groups.length}`, up === groups.length]);
@@ -212,8 +230,7 @@ function showStatus(now) {
     ["Clients", number(now.clients)],
     ["Commands per second", number(now.ops_per_s)],
     ["Up for", duration(now.uptime_s * 1000)],
-    ["Locks held / waiting", `${number(held.held)} / ${number(held.waiting)}`],
-    ["Granted / expired / broken", `${number(held.granted)} / ${number(held.expired)} / ${number(held.broken)}`],
+    ["Locks granted / expired / broken", `${number(held.granted)} / ${number(held.expired)} / ${number(held.broken)}`],
   );
   const list = $("facts");
   while (list.children.length > facts.length) list.lastElementChild.remove();
@@ -227,6 +244,8 @@ function showStatus(now) {
   $("members-section").hidden = $("elections-section").hidden = !raft;
   $("groups-section").hidden = $("member-groups").hidden = !groups.length;
   if (raft) {
+    setText($("members-count"), String(raft.members.length));
+    setText($("groups-count"), String(groups.length));
     showMembers(raft, groups);
     arrange($("groups"), groups.map((group) => groupRow(group, raft.members)));
     showList($("elections"), raft.elections.map((one) =>
@@ -334,6 +353,7 @@ async function readLocks() {
         if (cursor !== "0") showLocks();
       } while (cursor !== "0");
       locks = seen;
+      plot("plot-waiters", waitersOf([...locks]));
       showLocks();
       await readLeases(db);
     } catch (error) {
@@ -343,6 +363,9 @@ async function readLocks() {
     await sleep(Math.max(PASS_PAUSE_MS, 4 * (performance.now() - began)));
   }
 }
+
+/** Counted from the list, which every node gets from the leaders. A node's own count covers only the groups that it leads. */
+const waitersOf = (entries) => entries.reduce((sum, [, lock]) => sum + lock.waiters.length, 0);
 
 function showLocks() {
   const wanted = $("search").value.toLowerCase();
@@ -355,12 +378,12 @@ function showLocks() {
   arrange(body, rows);
   const kept = new Set(rows);
   for (const [id, row] of body.rowsById || []) if (!kept.has(row)) body.rowsById.delete(id);
-  setText($("locks-summary"), `${number(found.length)} ${found.length === 1 ? "lock" : "locks"}${found.length > shown ? `, the first ${shown} are shown` : ""}, those with the longest queue first`);
+  setText($("locks-summary"), `${number(found.length)} ${found.length === 1 ? "lock" : "locks"}, ${number(waitersOf(found))} waiting. Longest queue first${found.length > shown ? `; the first ${shown} are shown` : ""}.`);
   $("more").hidden = found.length <= shown;
 }
 
 function lockRows(body, key, lock) {
-  const row = rowOf(body, key, ["Key", "Waiting", "Owner", "Client", "Held since", "Time left", "Token", ""]);
+  const row = rowOf(body, key, ["Key", "Waiting", "Owner", "Client", "Held for", "Time left", "Token", ""]);
   row.lock = lock;
   const { holders, waiters } = lock;
   const all = (of) => holders.map(of).join(", ");
@@ -370,7 +393,7 @@ function lockRows(body, key, lock) {
     number(waiters.length),
     holders.length ? all((one) => plain(one.owner) + (one.data ? ` [${plain(one.data)}]` : "")) : "nobody: lock-delay",
     all((one) => (one.addr ? `${plain(one.addr)}${one.name ? ` ${plain(one.name)}` : ""}` : "?")),
-    all((one) => (one.since ? time(one.since) : "?")),
+    all((one) => (one.since ? duration(Math.max(0, Date.now() + serverAheadMs - one.since)) : "?")),
     duration(lock.remaining),
     all((one) => String(one.token)),
   ]);
@@ -401,7 +424,7 @@ function lockRows(body, key, lock) {
 
 async function breakLock(key, lock) {
   const owners = lock.holders.map((holder) => plain(holder.owner)).join(", ");
-  const word = key.length <= 60 ? key : "break";
+  const word = key && key.length <= TYPED_LEN_MAX ? key : "break";
   const text = `${owners || "Nobody"} holds ${key}. The next client gets the lock although the holder may still work: only its token protects the data.`;
   if (!await confirmed("Break a lock", text, word)) return;
   const holder = lock.holders[0];
@@ -450,7 +473,7 @@ function showEvents(more) {
   events.unshift(...more.reverse());
   events.length = Math.min(events.length, 100);
   showList($("events"), events.map((one) =>
-    `${time(one.unix_ms)} ${one.event.replace("lock.", "")}: ${plain(one.key)}${one.db ? ` (database ${one.db})` : ""}`));
+    `${time(one.unix_ms)} ${one.event.replace("lock.", "")}: ${shortened(plain(one.key))}${one.db ? ` (database ${one.db})` : ""}`));
 }
 
 async function readSlowLog() {
@@ -510,6 +533,7 @@ async function start() {
       await follow();
     } catch (error) {
       connection(`no connection: ${error.message}`, "bad");
+      showVerdict({ level: "bad", text: "Unknown: this node does not answer. The page shows its last state." });
       await sleep(2000);
     }
   }
@@ -520,7 +544,7 @@ $("sign-out").addEventListener("click", () => {
   location.reload();
 });
 $("filter").addEventListener("submit", (event) => event.preventDefault());
-$("search").addEventListener("input", () => { shown = ROWS_STEP; showLocks(); });
+$("search").addEventListener("input", () => { shown = ROWS_FIRST; showLocks(); });
 $("db").addEventListener("change", () => { locks = new Map(); opened.clear(); showLocks(); });
 $("more").addEventListener("click", () => { shown += ROWS_STEP; showLocks(); });
 start();

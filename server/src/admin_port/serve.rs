@@ -70,6 +70,9 @@ async fn respond(
     let open = match path.as_str() {
         "/" | "/console" => file("text/html; charset=utf-8", include_str!("console.html")),
         "/console.css" => file("text/css; charset=utf-8", include_str!("console.css")),
+        "/console-overview.js" => {
+            file("text/javascript; charset=utf-8", include_str!("console-overview.js"))
+        }
         "/console.js" => file("text/javascript; charset=utf-8", include_str!("console.js")),
         // Tells the console whether to ask for a secret, which is no error.
         "/access" => {

@@ -85,7 +85,20 @@ fn syncs(durations: &Durations) -> Value {
     let counts = durations.counts();
     // Infinity is no number in JSON.
     let ms = |percent| counts.percentile_s(percent).filter(|s| s.is_finite()).map(|s| s * 1000.0);
-    json!({ "syncs": counts.count(), "sync_p50_ms": ms(50.0), "sync_p99_ms": ms(99.0) })
+    json!({
+        "syncs": counts.count(),
+        "sync_p50_ms": ms(50.0),
+        "sync_p99_ms": ms(99.0),
+        "timings": timings([durations]),
+    })
+}
+
+/// The number and the sum of durations since the start, from which the console plots their mean.
+fn timings<'a>(all: impl IntoIterator<Item = &'a Durations>) -> Value {
+    let counts = all.into_iter().map(Durations::counts);
+    let (count, sum_s) =
+        counts.fold((0, 0.0), |(count, sum_s), more| (count + more.count(), sum_s + more.sum_s));
+    json!({ "count": count, "sum_ms": sum_s * 1000.0 })
 }
 
 fn raft(node: &Node, raft: &RaftNode) -> Value {
@@ -141,6 +154,7 @@ fn raft(node: &Node, raft: &RaftNode) -> Value {
         "leader_changes_24h": elections.len(),
         "elections": shown,
         "log": raft.log_syncs().map(syncs),
+        "forwards": timings([&raft.forwarded().took]),
         "groups": node.groups.get().map(|all| raft_groups(all)),
     })
 }

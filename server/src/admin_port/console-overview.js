@@ -1,0 +1,222 @@
+// The console's overview: the verdict on the cluster's health, the drawing of its nodes, and the plots.
+// It only shows what it is given, and sends no request.
+
+/**
+ * @typedef {{id: number, addr: string, role: string, lost: boolean}} Member
+ * @typedef {{error: ?string, held_entry: ?number}} Replica
+ * @typedef {{id: number, leader: ?number, quorum: boolean, replica: ?Replica}} Group
+ * @typedef {{count: number, sum_ms: number}} Timings
+ * @typedef {object} Raft
+ * @property {number} id
+ * @property {?number} leader
+ * @property {boolean} quorum
+ * @property {?string} error
+ * @property {Member[]} members
+ * @property {?Group[]} groups
+ * @property {?{timings: Timings}} log
+ * @property {Timings} forwards
+ * @typedef {object} Status What `/status` answers, as far as it is used here.
+ * @property {boolean} ready
+ * @property {?string} reason
+ * @property {number} ops_per_s
+ * @property {{used: number, max: number}} memory
+ * @property {?{free: number, total: number}} disk
+ * @property {{quarantine_left_ms: number}} locks
+ * @property {?{timings: Timings}} journal
+ * @property {?Raft} raft
+ * @typedef {{level: "good" | "warn" | "bad", text: string}} Verdict
+ */
+
+const SVG = "http://www.w3.org/2000/svg";
+/** How far back the plots reach. */
+const WINDOW_MS = 5 * 60 * 1000;
+/** While the page has less history than this, the plots show this much. */
+const WINDOW_MIN_MS = 30 * 1000;
+/** Two samples further apart than this are not joined by a line. */
+const GAP_MS = 10 * 1000;
+/** The verdict warns if less than this share of the disk or of maxmemory is free. */
+const FREE_MIN = 0.05;
+/** The coordinates of a plot. */
+const PLOT = { width: 300, height: 40 };
+
+/**
+ * @param {string} id
+ * @returns {HTMLElement}
+ */
+const byId = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
+
+/**
+ * "node 2", or "nodes 2, 3".
+ * @param {string} noun
+ * @param {{id: number}[]} items
+ * @returns {string}
+ */
+const named = (noun, items) => `${noun}${items.length > 1 ? "s" : ""} ${items.map((item) => item.id).join(", ")}`;
+
+/**
+ * The groups of a cluster that has several; otherwise none.
+ * @param {?Raft} raft
+ * @returns {Group[]}
+ */
+export const severalGroups = (raft) => (raft?.groups && raft.groups.length > 1 ? raft.groups : []);
+
+// ---- Verdict ----
+
+/**
+ * @param {Status} status
+ * @returns {Verdict}
+ */
+function judge({ ready, reason, raft, memory, disk, locks }) {
+  const groups = severalGroups(raft);
+  const down = groups.filter((group) => !group.quorum);
+  const stopped = groups.filter((group) => group.replica?.error || group.replica?.held_entry);
+  const lost = raft?.members.filter((member) => member.lost) ?? [];
+  const outages = [
+    !ready && `this node is not ready: ${reason}`,
+    down.length && `no leader with a majority in ${named("group", down)}`,
+    raft?.error,
+    stopped.length && `this node has stopped applying ${named("group", stopped)}`,
+  ].filter(Boolean);
+  const risks = [
+    lost.length && `no answer from ${named("node", lost)}`,
+    locks.quarantine_left_ms && `no locks are granted for another ${Math.ceil(locks.quarantine_left_ms / 1000)} s (quarantine)`,
+    memory.max && memory.used > (1 - FREE_MIN) * memory.max && "memory is at maxmemory",
+    disk && disk.free < FREE_MIN * disk.total && "the disk is nearly full",
+  ].filter(Boolean);
+  if (outages.length) return { level: "bad", text: `Failing: ${[...outages, ...risks].join("; ")}.` };
+  if (risks.length) return { level: "warn", text: `Degraded: ${risks.join("; ")}.` };
+  if (!raft) return { level: "good", text: "Healthy: a single server, ready for clients." };
+  const nodes = raft.members.length > 1 ? `all ${raft.members.length} nodes answer` : "a cluster of one node";
+  const leaders = groups.length ? `all ${groups.length} groups have a leader` : `node ${raft.leader} leads`;
+  return { level: "good", text: `Healthy: ${nodes}, and ${leaders}.` };
+}
+
+/** @param {Verdict} verdict */
+export function showVerdict({ level, text }) {
+  const place = byId("verdict");
+  place.className = level;
+  // Screen readers announce every change.
+  if (place.textContent !== text) place.textContent = text;
+}
+
+// ---- Nodes ----
+
+/**
+ * Appends an SVG element to `parent`.
+ * @param {Element} parent
+ * @param {string} name
+ * @param {Record<string, string | number>} attributes
+ * @param {string} [text]
+ * @returns {SVGElement}
+ */
+function draw(parent, name, attributes, text) {
+  const made = parent.appendChild(document.createElementNS(SVG, name));
+  for (const [key, value] of Object.entries(attributes)) made.setAttribute(key, String(value));
+  if (text) made.textContent = text;
+  return made;
+}
+
+/**
+ * Draws the nodes on a ring, with a line from each leader to the others.
+ * @param {Raft} raft
+ */
+function drawNodes(raft) {
+  const groups = severalGroups(raft);
+  const nodes = raft.members.map((member, at, all) => {
+    const angle = (2 * Math.PI * at) / all.length;
+    const led = groups.filter((group) => group.quorum && group.leader === member.id).length;
+    const leads = groups.length ? led > 0 : raft.quorum && raft.leader === member.id;
+    let role = member.role === "leader" && !leads ? "no majority" : member.role;
+    if (groups.length) role = `leads ${led} of ${groups.length}`;
+    if (member.lost) role = "lost";
+    return { ...member, role, leads, x: Math.round(150 + 115 * Math.sin(angle)), y: Math.round(90 - 56 * Math.cos(angle)) };
+  });
+  const picture = byId("nodes");
+  const description = nodes.map(({ id, addr, role }) => `node ${id} at ${addr}: ${role}`).join("; ");
+  if (picture.getAttribute("aria-label") === description) return;
+  picture.setAttribute("aria-label", description);
+  picture.setAttribute("viewBox", `0 0 300 ${Math.max(...nodes.map((node) => node.y), 0) + 38}`);
+  picture.replaceChildren();
+  for (const leader of nodes.filter((node) => node.leads)) {
+    for (const other of nodes.filter((node) => node !== leader)) {
+      draw(picture, "line", { x1: leader.x, y1: leader.y, x2: other.x, y2: other.y, class: other.lost ? "lost" : "" });
+    }
+  }
+  const radius = nodes.length > 8 ? 11 : 17;
+  for (const { id, addr, role, leads, lost, x, y } of nodes) {
+    const node = draw(picture, "g", { class: lost ? "lost" : leads ? "leads" : "" });
+    draw(node, "title", {}, addr);
+    draw(node, "circle", { cx: x, cy: y, r: radius });
+    draw(node, "text", { x, y: y + 5, class: "id" }, String(id));
+    draw(node, "text", { x, y: y < 60 ? y - radius - 5 : y + radius + 13, class: "role" }, role);
+  }
+}
+
+// ---- Plots ----
+
+/** @type {Map<string, {at: number, value: number}[]>} */
+const series = new Map();
+
+/**
+ * Adds a sample to the plot in the figure `id`, and redraws it.
+ * @param {string} id
+ * @param {?number} value `null` if there was nothing to measure.
+ * @param {string} [unit]
+ */
+export function plot(id, value, unit = "") {
+  const now = performance.now();
+  const samples = (series.get(id) ?? []).filter(({ at }) => now - at <= WINDOW_MS);
+  if (value !== null) samples.push({ at: now, value });
+  series.set(id, samples);
+  const span = Math.max(WINDOW_MIN_MS, now - (samples[0]?.at ?? now));
+  const peak = Math.max(0, ...samples.map((sample) => sample.value));
+  const path = samples.map(({ at, value: height }, index) => {
+    const x = (PLOT.width * (1 - (now - at) / span)).toFixed(1);
+    const y = (PLOT.height - 2 - (peak && (PLOT.height - 4) * (height / peak))).toFixed(1);
+    // A line of no length shows a lone sample as a dot.
+    return index && at - samples[index - 1].at <= GAP_MS ? `L${x} ${y}` : `M${x} ${y}h0`;
+  });
+  /** @type {(amount: number) => string} */
+  const shown = (amount) => amount.toLocaleString("en", amount < 100 ? { maximumSignificantDigits: 2 } : { maximumFractionDigits: 0 }) + unit;
+  const figure = byId(id);
+  /** @type {(selector: string) => Element} */
+  const part = (selector) => /** @type {Element} */ (figure.querySelector(selector));
+  part("path").setAttribute("d", path.join(""));
+  part("b").textContent = value === null ? "idle" : shown(value);
+  const reach = span < 90000 ? `${Math.round(span / 1000)} s` : `${Math.round(span / 60000)} min`;
+  part("small").textContent = `peak ${shown(peak)} in ${reach}`;
+}
+
+/** @type {{title: string, timings: Timings} | undefined} */
+let lastCommits;
+
+/**
+ * Plots the mean, since the last status, of what this node measures of a commit: its syncs, or on
+ * a follower the whole wait for the leader.
+ * @param {Status} status
+ */
+function plotCommits({ raft, journal }) {
+  let now = journal ? { title: "Journal sync time", timings: journal.timings } : undefined;
+  if (raft) {
+    const leads = [raft, ...severalGroups(raft)].some((group) => group.leader === raft.id);
+    now = leads && raft.log ? { title: "Log sync time", timings: raft.log.timings } : { title: "Wait for the leader", timings: raft.forwards };
+  }
+  byId("plot-commits").hidden = !now;
+  if (now && now.title === lastCommits?.title) {
+    const count = now.timings.count - lastCommits.timings.count;
+    plot("plot-commits", count > 0 ? (now.timings.sum_ms - lastCommits.timings.sum_ms) / count : null, "\u00a0ms");
+  } else if (now) {
+    series.delete("plot-commits");
+    byId("commits-title").textContent = now.title;
+  }
+  lastCommits = now;
+}
+
+/** @param {Status} status */
+export function showOverview(status) {
+  showVerdict(judge(status));
+  byId("nodes-section").hidden = !status.raft?.members.length;
+  if (status.raft) drawNodes(status.raft);
+  plot("plot-commands", status.ops_per_s);
+  plotCommits(status);
+}
