@@ -3,13 +3,13 @@
 //! Holdfast and Redis take the same directives on the command line, and the tests rely on that.
 //! Each server has its own port (23000–31999, below the ephemeral range), directory and log.
 
+use std::collections::VecDeque;
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
-use std::ops::{Deref, DerefMut};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::ops::{Deref, DerefMut, Range};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Once;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, Once, PoisonError};
 use std::time::SystemTime;
 
 use crate::client::Client;
@@ -17,8 +17,12 @@ use crate::preload::Environment;
 use crate::process::Process;
 use crate::skip_loudly;
 
-const PORT_MIN: u32 = 23_000;
-const PORT_COUNT: u32 = 9_000;
+const PORT_MIN: u16 = 23_000;
+/// Ports that a test process claims at once.
+const BLOCK_LEN: u16 = 20;
+const BLOCKS: u16 = 450;
+/// A process that runs many tests gives its oldest blocks back.
+const CLAIMS_MAX: usize = 50;
 const START_ATTEMPTS: usize = 5;
 
 /// Which server to test.
@@ -245,23 +249,36 @@ pub(crate) fn with_free_ports<T>(
     started
 }
 
-/// Returns a port at which nobody listens.
+/// Returns a port at which nobody listens, and which no other test process takes while its server
+/// is down.
+///
+/// A process claims a block of ports by binding the first one for UDP, which no server uses.
 ///
 /// # Panics
 /// If there is none.
 #[must_use]
 pub fn free_port() -> u16 {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    // Test binaries may run at the same time, so each starts its search at another port.
-    let base = std::process::id().wrapping_mul(131);
-    for _ in 0..PORT_COUNT {
-        let n = base.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % PORT_COUNT;
-        let port = u16::try_from(PORT_MIN + n).expect("ports fit");
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok() {
+    static CLAIMED: Mutex<(VecDeque<UdpSocket>, Range<u16>)> = Mutex::new((VecDeque::new(), 0..0));
+    let (claims, unused) = &mut *CLAIMED.lock().unwrap_or_else(PoisonError::into_inner);
+    // Each process begins its search at another block, and goes on behind its last one.
+    let start = match unused.end.checked_sub(PORT_MIN) {
+        Some(offset) => offset / BLOCK_LEN,
+        None => (std::process::id() % u32::from(BLOCKS)) as u16,
+    };
+    let mut firsts = (start..start + BLOCKS).map(|block| PORT_MIN + block % BLOCKS * BLOCK_LEN);
+    loop {
+        if let Some(port) =
+            unused.find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
+        {
             return port;
         }
+        let first = firsts.next().unwrap_or_else(|| panic!("no free port from {PORT_MIN} on"));
+        if let Ok(claim) = UdpSocket::bind((Ipv4Addr::LOCALHOST, first)) {
+            *unused = first..first + BLOCK_LEN;
+            claims.push_front(claim);
+            claims.truncate(CLAIMS_MAX);
+        }
     }
-    panic!("no free port from {PORT_MIN} on");
 }
 
 fn ours() -> Option<PathBuf> {

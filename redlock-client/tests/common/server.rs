@@ -2,16 +2,19 @@
 //! names it.
 
 use std::io::Write as _;
+use std::net::UdpSocket;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// The next port to try. Each test process starts at a different one.
-static NEXT_PORT: AtomicU16 = AtomicU16::new(0);
+/// Ports that a test process claims at once.
+const BLOCK_LEN: u16 = 20;
+const BLOCKS: u16 = 400;
 
 pub struct Server {
     pub port: u16,
@@ -86,18 +89,23 @@ pub fn find(name: &str) -> Option<PathBuf> {
 
 /// Finds a port that is free together with the one 10,000 above it, which a cluster node uses for
 /// Raft. Both are below the ports that systems use for outgoing connections.
+///
+/// A process claims a block of ports by binding the first one for UDP, so that no other test takes
+/// the port of a server that is down.
 fn free_port() -> u16 {
-    let _ = NEXT_PORT.compare_exchange(
-        0,
-        12_000 + u16::try_from(std::process::id() % 400).unwrap() * 20,
-        Ordering::SeqCst,
-        Ordering::SeqCst,
-    );
+    static CLAIMED: Mutex<(Vec<UdpSocket>, Range<u16>)> = Mutex::new((Vec::new(), 0..0));
+    let (claims, unused) = &mut *CLAIMED.lock().unwrap();
+    let start = u16::try_from(std::process::id() % u32::from(BLOCKS)).unwrap();
+    let mut firsts = (start..start + BLOCKS).map(|block| 12_000 + block % BLOCKS * BLOCK_LEN);
+    let is_free = |port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
     loop {
-        let port = NEXT_PORT.fetch_add(1, Ordering::SeqCst);
-        let is_free = |port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
-        if is_free(port) && is_free(port + 10_000) {
+        if let Some(port) = unused.find(|port| is_free(*port) && is_free(port + 10_000)) {
             return port;
+        }
+        let first = firsts.next().expect("a free port");
+        if let Ok(claim) = UdpSocket::bind(("127.0.0.1", first)) {
+            *unused = first..first + BLOCK_LEN;
+            claims.push(claim);
         }
     }
 }
