@@ -200,6 +200,7 @@ pub struct RaftNode {
     pub(super) round_trips: RoundTrips,
     /// The commands that this node has passed on to a leader.
     pub(super) forwarded: Forwarded,
+    pub(super) commits: Arc<Durations>,
     pub(super) leads: AtomicBool,
     /// Whether this node has caught up with what it had before it was restarted.
     pub(super) recovered: AtomicBool,
@@ -381,6 +382,12 @@ impl RaftNode {
     #[must_use]
     pub fn log_syncs(&self) -> Option<&Durations> {
         self.running().map(|running| running.log.syncs())
+    }
+
+    /// How long the entries that this replica has proposed took until their outcomes.
+    #[must_use]
+    pub fn commits(&self) -> &Durations {
+        &self.commits
     }
 
     /// How long snapshots of Raft have held up changes, once this node belongs to a cluster.

@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use holdfast_engine::time::UnixMillis;
+use holdfast_store::durations::Durations;
 use openraft::errors::ClientWriteError;
 use openraft::impls::OneshotResponder;
 use openraft::raft::ClientWriteResult;
@@ -169,6 +170,8 @@ pub(super) struct Proposer {
     pub(super) applied: Arc<Applied>,
     pub(super) tickets: Arc<Tickets>,
     pub(super) log: LogStore,
+    /// From the proposal of each entry to its outcome.
+    pub(super) commits: Arc<Durations>,
 }
 
 impl Proposer {
@@ -230,6 +233,7 @@ impl Proposer {
                     let limit = this.node.wait_timeout();
                     let due = |since| (sent + limit / LAST_WAIT_PARTS).max(since + limit) + extra;
                     tell(this.outcomes(answer, &open), askers, due).await;
+                    this.commits.note(sent.elapsed());
                     Size { count, len }
                 });
                 continue;

@@ -119,6 +119,7 @@ impl RaftNode {
             spoken,
             round_trips: RoundTrips::default(),
             forwarded: Forwarded::default(),
+            commits: Arc::default(),
             leads: AtomicBool::new(false),
             recovered: AtomicBool::new(false),
             caught_up: AtomicBool::new(false),
@@ -233,6 +234,7 @@ impl RaftNode {
             applied: Arc::clone(&self.applied),
             tickets: Arc::clone(&self.tickets),
             log: log.clone(),
+            commits: Arc::clone(&self.commits),
         };
         let node = Arc::clone(self);
         self.spawn(proposer.run(submissions, move || node.pulses.note_use()));

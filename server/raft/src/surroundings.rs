@@ -90,6 +90,11 @@ pub trait Surroundings: Any + Send + Sync {
     /// Whether clients of this node wait for locks. Decides only whether it looks for them.
     fn has_lock_waiters(&self) -> bool;
 
+    /// How many clients wait in the lock queues of this node, in all its groups. Only for statistics.
+    fn queued_for_locks(&self) -> usize {
+        0
+    }
+
     /// Runs `work`, which takes long, without holding up other tasks of this thread.
     fn run_long(&self, work: &mut dyn FnMut());
 

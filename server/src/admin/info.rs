@@ -384,7 +384,7 @@ fn locks(node: &Node, out: &mut String) {
     let waited_us = groups::sum(node, |replica| replica.blocked.locks().totals().1);
     lines!(out,
         "locks_held": holdfast_engine::value::lock::count(),
-        "locks_waiting": groups::sum(node, |replica| replica.blocked.waiting_for_locks()),
+        "locks_waiting": groups::lock_waiters(node),
         "locks_granted": counts.granted.load(Relaxed),
         "locks_released": counts.released.load(Relaxed),
         "locks_expired": counts.expired.load(Relaxed),

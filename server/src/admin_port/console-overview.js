@@ -13,7 +13,7 @@
  * @property {?string} error
  * @property {Member[]} members
  * @property {?Group[]} groups
- * @property {?{timings: Timings}} log
+ * @property {Timings} commits
  * @property {Timings} forwards
  * @typedef {object} Status What `/status` answers, as far as it is used here.
  * @property {boolean} ready
@@ -191,15 +191,15 @@ export function plot(id, value, unit = "") {
 let lastCommits;
 
 /**
- * Plots the mean, since the last status, of what this node measures of a commit: its syncs, or on
- * a follower the whole wait for the leader.
+ * Plots the mean, since the last status, of what this node measures of a commit: on a leader the time
+ * from proposal to outcome, on a follower the wait for the leader, on a single server the journal's sync.
  * @param {Status} status
  */
 function plotCommits({ raft, journal }) {
   let now = journal ? { title: "Journal sync time", timings: journal.timings } : undefined;
   if (raft) {
     const leads = [raft, ...severalGroups(raft)].some((group) => group.leader === raft.id);
-    now = leads && raft.log ? { title: "Log sync time", timings: raft.log.timings } : { title: "Wait for the leader", timings: raft.forwards };
+    now = leads ? { title: "Commit time", timings: raft.commits } : { title: "Wait for the leader", timings: raft.forwards };
   }
   byId("plot-commits").hidden = !now;
   if (now && now.title === lastCommits?.title) {

@@ -364,7 +364,7 @@ async function readLocks() {
   }
 }
 
-/** Counted from the list, which every node gets from the leaders. A node's own count covers only the groups that it leads. */
+/** Counted from the list, so that the sum always agrees with the table. */
 const waitersOf = (entries) => entries.reduce((sum, [, lock]) => sum + lock.waiters.length, 0);
 
 function showLocks() {

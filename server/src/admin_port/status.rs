@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_raft::RaftNode;
 use holdfast_raft::groups::{Groups, Route};
-use holdfast_store::durations::Durations;
+use holdfast_store::durations::{Counts, Durations};
 use serde_json::{Value, json};
 
 use super::health;
@@ -69,7 +69,7 @@ fn locks(node: &Node) -> Value {
     let (locks, counts) = (node.replica.engine.keyspace().locks(), groups::lock_counts(node));
     json!({
         "held": holdfast_engine::value::lock::count(),
-        "waiting": groups::sum(node, |replica| replica.blocked.waiting_for_locks()),
+        "waiting": groups::lock_waiters(node),
         "granted": counts.granted.load(Relaxed),
         "released": counts.released.load(Relaxed),
         "expired": counts.expired.load(Relaxed),
@@ -89,19 +89,23 @@ fn syncs(durations: &Durations) -> Value {
         "syncs": counts.count(),
         "sync_p50_ms": ms(50.0),
         "sync_p99_ms": ms(99.0),
-        "timings": timings([durations]),
+        "timings": timings([durations.counts()]),
     })
 }
 
 /// The number and the sum of durations since the start, from which the console plots their mean.
-fn timings<'a>(all: impl IntoIterator<Item = &'a Durations>) -> Value {
-    let counts = all.into_iter().map(Durations::counts);
+fn timings(all: impl IntoIterator<Item = Counts>) -> Value {
+    let counts = all.into_iter();
     let (count, sum_s) =
         counts.fold((0, 0.0), |(count, sum_s), more| (count + more.count(), sum_s + more.sum_s));
     json!({ "count": count, "sum_ms": sum_s * 1000.0 })
 }
 
 fn raft(node: &Node, raft: &RaftNode) -> Value {
+    let mut commits = Vec::new();
+    groups::each(node, |group| {
+        commits.extend(group.replica.raft().map(|raft| raft.commits().counts()));
+    });
     let status = raft.status();
     let members = status.members.iter().map(|other| {
         let leads = status.leader.as_ref().is_some_and(|(id, _)| *id == other.id);
@@ -154,7 +158,8 @@ fn raft(node: &Node, raft: &RaftNode) -> Value {
         "leader_changes_24h": elections.len(),
         "elections": shown,
         "log": raft.log_syncs().map(syncs),
-        "forwards": timings([&raft.forwarded().took]),
+        "commits": timings(commits),
+        "forwards": timings([raft.forwarded().took.counts()]),
         "groups": node.groups.get().map(|all| raft_groups(all)),
     })
 }

@@ -142,11 +142,10 @@ impl Blocked {
         Away { blocked: self, for_lock }
     }
 
-    /// Number of clients that wait for locks: those in this node's queues, and clients of this node
-    /// in the leader's queues.
+    /// How many clients of this node wait for locks in the leader's queues.
     #[must_use]
-    pub fn waiting_for_locks(&self) -> usize {
-        self.locks.len() + self.away_for_locks.load(SeqCst)
+    pub fn away_for_locks(&self) -> usize {
+        self.away_for_locks.load(SeqCst)
     }
 
     /// How many clients of other members wait in this node's queues.

@@ -1,6 +1,5 @@
 //! The server's side of several Raft groups: one [`Node`] for each, and how to find it.
 
-use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -20,20 +19,13 @@ use holdfast_raft::groups::{Machine, PipelineOrder};
 use holdfast_raft::{Outcome, RaftNode, Refusal, Surroundings};
 
 use super::live::Live;
-use super::member::Member;
+use super::member::{Member, member_of};
 use super::table::table;
 use super::{deliver, forwarded};
 use crate::context;
 use crate::node::Node;
 use crate::node::holders::Holders;
 use crate::node::replica::Replica;
-
-fn member_of(raft: &RaftNode) -> &Member {
-    let surroundings: &dyn Any = raft.surroundings();
-    surroundings
-        .downcast_ref()
-        .expect("Invariant: a server's Raft has a member as its surroundings")
-}
 
 /// The node with the data of a Raft's group.
 #[must_use]
@@ -54,6 +46,18 @@ pub fn sum<T: Default + std::ops::AddAssign>(home: &Node, number: impl Fn(&Repli
     let mut sum = T::default();
     each(home, |node| sum += number(&node.replica));
     sum
+}
+
+/// How many clients wait for locks in the whole cluster. Other nodes' queues count as of their last
+/// probes.
+#[must_use]
+pub fn lock_waiters(home: &Node) -> usize {
+    let has_all_queues = |raft: &RaftNode| raft.leads() && home.several_groups().is_none();
+    let raft = home.replica.raft().filter(|raft| !has_all_queues(raft));
+    let elsewhere = raft.map_or(0, |raft| raft.queued_for_locks_elsewhere());
+    // This node's own clients count at once, also at a leader whose release does not report its queues.
+    let own_elsewhere = sum(home, |replica| replica.blocked.away_for_locks());
+    sum(home, |replica| replica.blocked.locks().len()).saturating_add(elsewhere.max(own_elsewhere))
 }
 
 /// The statistics of locks in the groups that this process holds.

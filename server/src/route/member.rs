@@ -1,5 +1,6 @@
 //! This node as its Raft state machine and other members see it.
 
+use std::any::Any;
 use std::collections::HashMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, LazyLock};
@@ -19,7 +20,7 @@ use holdfast_raft::feed::{Changes, Feed};
 use holdfast_raft::forward::turns::Turns;
 use holdfast_raft::forward::{Park, Request, Response};
 use holdfast_raft::threads::hold_thread;
-use holdfast_raft::{Surroundings, TrackedClient};
+use holdfast_raft::{RaftNode, Surroundings, TrackedClient};
 use parking_lot::Mutex;
 
 use super::live::Live;
@@ -150,6 +151,14 @@ impl TrackedClient for RemoteProposer<'_> {
     }
 }
 
+/// The member that a Raft belongs to.
+pub(super) fn member_of(raft: &RaftNode) -> &Member {
+    let surroundings: &dyn Any = raft.surroundings();
+    surroundings
+        .downcast_ref()
+        .expect("Invariant: a server's Raft has a member as its surroundings")
+}
+
 impl Surroundings for Member {
     fn receivers(&self, audience: Audience, channel: &[u8]) -> i64 {
         self.live().receivers(audience, channel)
@@ -161,6 +170,14 @@ impl Surroundings for Member {
 
     fn has_lock_waiters(&self) -> bool {
         self.live().has_lock_waiters()
+    }
+
+    fn queued_for_locks(&self) -> usize {
+        let queued = |member: &Self| member.node.replica.blocked.locks().len();
+        match self.node.several_groups() {
+            Some(groups) => groups.replicas().iter().map(|raft| queued(member_of(raft))).sum(),
+            None => queued(self),
+        }
     }
 
     fn follows_scripts(&self) -> bool {

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::{Client, Received};
-use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wait::{TIME_LIMIT, wait_until, wait_until_blocked};
 use holdfast_tests::wire::Reply;
@@ -48,6 +48,36 @@ fn waiters_of(cluster: &mut Cluster, key: &str) -> usize {
 
 fn says_nothing(client: &mut Client) {
     assert!(matches!(client.receive(Duration::from_millis(150)), Received::Nothing));
+}
+
+#[test]
+fn every_node_counts_the_waiters_of_the_whole_cluster() {
+    for groups in [1, 4] {
+        with_server(|| {
+            let args = ["--raft-election-timeout", "1000"];
+            let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], groups, &args);
+            cluster.rebalance();
+            let all_count = |count: usize| {
+                for node in &cluster.nodes {
+                    wait_until(
+                        &format!("a node counts {count} waiters in {groups} groups"),
+                        || node.client().info("locks", "locks_waiting") == count.to_string(),
+                    );
+                }
+            };
+            // With four groups each key is in another one. The last node has no client.
+            let waiters = ["a", "b", "c", "d"].into_iter().enumerate().map(|(at, key)| {
+                token(&cluster.nodes[0].operate(&format!("LOCK.ACQUIRE {key} holder 600000")));
+                let mut client = cluster.nodes[at % 2].client();
+                client.send(&["LOCK.ACQUIRE", key, "waiter", "1000", "BLOCK", "600000"]).unwrap();
+                client
+            });
+            let waiters: Vec<Client> = waiters.collect();
+            all_count(waiters.len());
+            drop(waiters);
+            all_count(0);
+        });
+    }
 }
 
 #[test]

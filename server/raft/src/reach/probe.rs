@@ -54,6 +54,14 @@ impl RaftNode {
         silent.is_some_and(|silent| silent > RENEW_AFTER && silent > self.probe_timeout(id))
     }
 
+    /// How many clients wait in the lock queues of the other nodes that answer, as of their last probes.
+    #[must_use]
+    pub fn queued_for_locks_elsewhere(&self) -> usize {
+        let answering = self.addresses.ids().into_iter().filter(|id| self.answers_probes(*id));
+        let told = answering.filter_map(|id| self.reach.vitals(id, |vitals| vitals.lock_waiters));
+        told.fold(0, u64::saturating_add) as usize
+    }
+
     fn vitals_for(&self, id: NodeId) -> Vitals {
         let Some(running) = self.running() else { return Vitals::default() };
         let others = self.addresses.ids().into_iter().filter(|other| *other != running.id);
@@ -67,6 +75,7 @@ impl RaftNode {
             unreached: self.reach.unreached(others.collect(), self.probe_timeout(id)),
             next_index: self.applied.next_index(),
             receives: running.receives(),
+            lock_waiters: self.surroundings.queued_for_locks() as u64,
         }
     }
 

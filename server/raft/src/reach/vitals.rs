@@ -34,11 +34,14 @@ pub(crate) struct Vitals {
     pub(crate) next_index: u64,
     /// Of a snapshot of group 0 that it is receiving: the bytes it has, and all.
     pub(crate) receives: (u64, u64),
+    /// How many clients wait in the lock queues of the groups that it leads. Only for statistics.
+    pub(crate) lock_waiters: u64,
 }
 
 wire_struct!(Mark: run, frame);
 wire_struct!(
-    Vitals: mark, remembered, is_in_doubt, wall_ms, clock, sync_us, unreached, next_index, receives
+    Vitals: mark, remembered, is_in_doubt, wall_ms, clock, sync_us, unreached, next_index, receives,
+    lock_waiters
 );
 
 #[cfg(test)]
@@ -58,6 +61,7 @@ mod tests {
             unreached: [10].into(),
             next_index: 11,
             receives: (12, 13),
+            lock_waiters: 14,
         };
         let words = |all: &[u64]| all.iter().flat_map(|one| one.to_le_bytes()).collect::<Vec<_>>();
         let parts = [
@@ -69,7 +73,7 @@ mod tests {
             vec![1],
             words(&[6, 7, 8, 9]),
             vec![1, 0, 0, 0],
-            words(&[10, 11, 12, 13]),
+            words(&[10, 11, 12, 13, 14]),
         ];
         let bytes = parts.concat();
         assert_eq!(vitals.encoded(), bytes);

@@ -108,8 +108,8 @@ fn locks(node: &Node, out: &mut Families) {
     let blocked = &node.replica.blocked;
     let held = holdfast_engine::value::lock::count() as f64;
     out.gauge("holdfast_locks_held", "Locks that are held", held);
-    let waiting = groups::sum(node, |replica| replica.blocked.waiting_for_locks()) as f64;
-    out.gauge("holdfast_locks_waiting", "Clients that wait for a lock", waiting);
+    let waiting = groups::lock_waiters(node) as f64;
+    out.gauge("holdfast_locks_waiting", "Clients that wait for a lock, on all nodes", waiting);
     out.gauge("holdfast_leases", "Leases on which locks depend", locks.lease_count() as f64);
     for (name, help, count) in [
         ("holdfast_locks_granted_total", "Locks that were granted", &counts.granted),
