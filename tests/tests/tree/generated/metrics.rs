@@ -1,7 +1,7 @@
 //! `docs/reference/metrics.md`, from the sources of the admin port.
 //!
 //! A running server shows only the metrics that its state calls for, so the names and descriptions
-//! are read from the string literals.
+//! are read from the string literals. `releases` checks that none is missed.
 
 use std::fs;
 use std::path::Path;
