@@ -9,6 +9,7 @@
 //! unknown client must begin with number 1. So if a client's first command only reads, no change is
 //! ever made twice, however late the client retries.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use holdfast_engine::reply::BulkList;
@@ -27,6 +28,8 @@ const REPLY_LEN_MAX: usize = 64 << 10;
 const LEN_MAX: usize = 64 << 20;
 /// Maximum nesting of replies.
 const DEPTH_MAX: u32 = 128;
+/// How the names of the default user's clients begin.
+const DEFAULT_USER: &[u8] = b"default\0";
 
 #[derive(Debug, Clone)]
 struct Answered {
@@ -62,10 +65,17 @@ fn refused(text: String) -> Seen {
     Seen::Answered(Reply::error(CommandError::new(text)))
 }
 
+/// The name of a client in the table. Log entries of release 8a8cce52 name no user, and their clients
+/// belong to the default user, as those of its snapshots do.
+fn with_user(client: &[u8]) -> Cow<'_, [u8]> {
+    if client.contains(&0) { client.into() } else { [DEFAULT_USER, client].concat().into() }
+}
+
 impl Once {
     /// Whether a client's command may run. `used` is the sequence number of the proposal, and `now`
     /// the time of the log.
     pub(crate) fn look(&mut self, client: &[u8], number: u64, used: u64, now: UnixMillis) -> Seen {
+        let client = &*with_user(client);
         self.forget_silent(now);
         let Some(found) = self.by_client.get_mut(client) else {
             if number != 1 && !self.is_partial {
@@ -107,6 +117,7 @@ impl Once {
         told: &Reply,
         (used, used_at): (u64, UnixMillis),
     ) {
+        let client = &*with_user(client);
         let mut reply = Vec::new();
         put_reply(&mut reply, told);
         self.forget(client);
@@ -165,12 +176,17 @@ impl Once {
             let used_at = match before {
                 None => UnixMillis(from.u64("time")? as i64),
                 Some(before) => {
-                    client = [b"default\0", &client[..]].concat();
+                    client = [DEFAULT_USER, &client[..]].concat();
                     before
                 }
             };
             let reply = from.bytes("reply")?.to_vec();
-            once.insert(client, Answered { number, reply, used, used_at });
+            // Release 9840ad2b remembers a client of such an entry under both names. The later use counts.
+            let client = with_user(&client);
+            if once.by_client.get(&*client).is_none_or(|other| other.used < used) {
+                once.forget(&client);
+                once.insert(client.into_owned(), Answered { number, reply, used, used_at });
+            }
         }
         Ok(once)
     }
@@ -374,6 +390,23 @@ mod tests {
         assert!(matches!(again.look(b"c", 2, 12, now), Seen::New));
         assert!(matches!(again.look(b"c", 0, 13, now), Seen::Answered(Reply::Error(_))));
         assert!(matches!(again.look(b"d", 1, 14, now), Seen::New));
+    }
+
+    #[test]
+    fn a_client_without_a_user_is_the_default_users() {
+        let (mut once, now) = (Once::default(), UnixMillis(1_000));
+        once.note(b"c", 1, &Reply::Ok, (1, now));
+        assert!(matches!(once.look(b"default\0c", 1, 2, now), Seen::Answered(Reply::Ok)));
+        assert!(matches!(once.look(b"other\0c", 1, 3, now), Seen::New));
+
+        // As release 9840ad2b stores it.
+        let earlier = Answered { number: 7, reply: vec![OK], used: 0, used_at: now };
+        once.insert(b"c".to_vec(), earlier);
+        let mut bytes = Vec::new();
+        once.put(&mut bytes);
+        let again = Once::read(&mut Reader::new(&bytes), None).expect("what was written");
+        assert_eq!((again.by_client.len(), again.by_use.len()), (1, 1));
+        assert_eq!(again.by_client[&b"default\0c"[..]].number, 1);
     }
 
     fn is_refused(seen: &Seen) -> bool {
