@@ -58,8 +58,14 @@ impl Fixture {
 
 /// More than the least `raft-snapshot-log-size`.
 const FILLER_LEN: usize = 100_000;
-/// Not archived: the server's log, and the claims, which name a process and its machine.
-const NOT_DATA: [&str; 3] = ["./log", "./holdfast.lock", "./raft/lock"];
+/// Not archived: the server's log, and the claims and the clock, which name a process, its machine
+/// and its boot.
+const NOT_DATA: [&str; 5] =
+    ["./log", "./holdfast.lock", "./raft/lock", "./appendonlydir/lock", "./holdfast-clock"];
+/// Where a single server keeps its users.
+const ACL_FILE: &str = "users.acl";
+/// Fewer than any release answers, to notice a fixture that was cut short.
+const QUERIES_MIN: usize = 40;
 
 /// A reply on one line.
 fn show(reply: &Reply) -> String {
@@ -68,6 +74,8 @@ fn show(reply: &Reply) -> String {
             format!("[{}]", elements.iter().map(show).collect::<Vec<_>>().join(" "))
         }
         Reply::Bulk(bytes) => format!("\"{}\"", bytes.escape_ascii()),
+        // The rest of it says how many milliseconds are left.
+        other if other.text().starts_with("-QUARANTINE ") => "-QUARANTINE".to_owned(),
         other => other.text(),
     }
 }
@@ -153,7 +161,17 @@ fn snapshot(client: &mut Client, fixture: Fixture) {
     }
 }
 
+/// Starts a single server again, with the users in its directory.
+fn start_again(server: &mut Server, fixture: Fixture) {
+    let users = server.dir().join(ACL_FILE).display().to_string();
+    server.start_again(&[fixture.args(), &["--aclfile", &users]].concat()).unwrap();
+}
+
 fn pack(process: &Process, archive: &Path) {
+    // Segments of the Raft log are 64 MiB, nearly all zeros.
+    let mut find = Command::new("find");
+    find.arg(process.dir()).args(["-size", "+1M", "-exec", "fallocate", "--dig-holes", "{}", ";"]);
+    assert!(find.status().unwrap().success(), "{find:?}");
     let mut args = vec!["--create", "--sparse", "--owner=0", "--group=0", "--numeric-owner"];
     args.extend(NOT_DATA.into_iter().flat_map(|name| ["--exclude", name]));
     args.push(".");
@@ -188,11 +206,15 @@ pub(super) fn record(program: &Path, folder: &Path) {
             transcript(&mut node.client(), queries)
         } else {
             let mut server = Server::start_release(program, fixture.args());
+            server.crash();
+            fs::write(server.dir().join(ACL_FILE), "").unwrap();
+            start_again(&mut server, fixture);
             let queries = write_seed(&mut server.client(), fixture);
+            assert!(server.client().line("ACL SAVE").is_ok());
             assert!(fixture != Fixture::Rdb || server.client().line("SAVE").is_ok());
             server.crash();
             pack(&server, &archive);
-            server.start_again(fixture.args()).unwrap();
+            start_again(&mut server, fixture);
             transcript(&mut server.client(), queries)
         };
         let text = format!("{}\n{replies}", now_s());
@@ -209,7 +231,7 @@ fn unpack(process: &Process, archive: &Path) {
 
 fn assert_replies(client: &mut Client, transcript: &str, archive: &Path) {
     let lines: Vec<&str> = transcript.lines().collect();
-    assert!(lines.len() > 100, "{} has too few queries", archive.display());
+    assert!(lines.len() >= 2 * QUERIES_MIN, "{} has too few queries", archive.display());
     for pair in lines.chunks(2) {
         let query = pair[0].strip_prefix("> ").unwrap();
         assert_eq!(ask(client, query), pair[1], "{}: {query}", archive.display());
@@ -249,7 +271,7 @@ fn assert_opens(fixture: Fixture) {
             server.crash();
             unpack(&server, &archive);
             for _ in 0..2 {
-                server.start_again(fixture.args()).unwrap();
+                start_again(&mut server, fixture);
                 assert!(!server.client().line("DEL written").is_any_error());
                 assert_replies(&mut server.client(), transcript, &archive);
                 assert!(fixture != Fixture::Rdb || server.client().line("SAVE").is_ok());
