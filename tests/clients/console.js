@@ -67,7 +67,7 @@ async function main() {
   // Who holds it: the owner, the client's address and its name.
   for (const part of ["owner-0", "127.0.0.1:", "holder"]) assert.ok(text.includes(part), `${part} in ${text}`);
   await page.locator("#verdict", { hasText: "Healthy: a single server" }).waitFor();
-  // The summary and the plot count the waiters of the table.
+  // The summary, from the list, and the plot, from the status, agree with the table.
   await page.locator("#locks-summary", { hasText: `${WAITERS} waiting` }).waitFor();
   await page.locator("#plot-waiters b", { hasText: String(WAITERS) }).waitFor();
   assert.equal(await isWiderThanWindow(page), false, "a wide window scrolls sideways");

@@ -21,7 +21,7 @@
  * @property {number} ops_per_s
  * @property {{used: number, max: number}} memory
  * @property {?{free: number, total: number}} disk
- * @property {{quarantine_left_ms: number}} locks
+ * @property {{quarantine_left_ms: number, waiting: number}} locks
  * @property {?{timings: Timings}} journal
  * @property {?Raft} raft
  * @typedef {{level: "good" | "warn" | "bad", text: string}} Verdict
@@ -163,7 +163,7 @@ const series = new Map();
  * @param {?number} value `null` if there was nothing to measure.
  * @param {string} [unit]
  */
-export function plot(id, value, unit = "") {
+function plot(id, value, unit = "") {
   const now = performance.now();
   const samples = (series.get(id) ?? []).filter(({ at }) => now - at <= WINDOW_MS);
   if (value !== null) samples.push({ at: now, value });
@@ -219,4 +219,5 @@ export function showOverview(status) {
   if (status.raft) drawNodes(status.raft);
   plot("plot-commands", status.ops_per_s);
   plotCommits(status);
+  plot("plot-waiters", status.locks.waiting);
 }

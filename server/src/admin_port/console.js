@@ -1,5 +1,5 @@
 // The console: shows what /events sends, and runs commands through /command.
-import { plot, severalGroups, showOverview, showVerdict } from "./console-overview.js";
+import { severalGroups, showOverview, showVerdict } from "./console-overview.js";
 
 const ROWS_FIRST = 10; // Rows of locks to begin with, so that the rest of the page stays in reach.
 const ROWS_STEP = 100; // Rows that "Show more" adds.
@@ -353,7 +353,6 @@ async function readLocks() {
         if (cursor !== "0") showLocks();
       } while (cursor !== "0");
       locks = seen;
-      plot("plot-waiters", waitersOf([...locks]));
       showLocks();
       await readLeases(db);
     } catch (error) {
