@@ -67,6 +67,7 @@ pub fn run(data: &[u8]) {
             counts_allocations,
             instructions_per_interrupt,
             compiled_scripts_max: 100,
+            ..Limits::default()
         })
     }
     thread_local! {

@@ -30,7 +30,13 @@ fn load(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
     }
     let mut libraries = (*view.libraries()).clone();
     let code = args[args.len() - 1];
-    let name = add_library(view.limits(), &mut libraries, code, collision, view.host())?;
+    let name = add_library(
+        (view.limits(), view.context().protocol),
+        &mut libraries,
+        code,
+        collision,
+        view.host(),
+    )?;
     change(view, libraries, effects);
     Ok(Reply::bulk(name.as_bytes()))
 }
@@ -96,7 +102,13 @@ fn restore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
         .ok_or(CommandError::known("ERR DUMP payload version or checksum are wrong"))?;
     let mut restored = Libraries::default();
     for code in payload::restore_libraries(body)? {
-        add_library(view.limits(), &mut restored, &code, Collision::Refused, view.host())?;
+        add_library(
+            (view.limits(), view.context().protocol),
+            &mut restored,
+            &code,
+            Collision::Refused,
+            view.host(),
+        )?;
     }
     for library in restored.iter() {
         if libraries.get(library.name.as_bytes()).is_some() {

@@ -2,6 +2,7 @@
 //! end of each file, after their handlers.
 
 mod families;
+pub mod foreign;
 pub mod functions;
 pub mod geo;
 pub mod hash;
@@ -15,6 +16,7 @@ pub mod members;
 mod model;
 #[cfg(test)]
 mod oracle_tests;
+mod overwrite;
 pub mod scripting;
 pub mod server;
 pub mod set;
@@ -25,6 +27,7 @@ pub mod string;
 mod testing;
 #[cfg(test)]
 mod tests;
+pub mod translation;
 
 pub use families::{FAMILIES, rename, renamed, table};
 pub use stream::read::would_wait;

@@ -1,6 +1,6 @@
 //! An engine with an adjustable clock, for the tests of the command families.
 
-use holdfast_engine::context::Context;
+use holdfast_engine::context::{Context, PROTOCOL};
 use holdfast_engine::effects::{Effects, EventClass, Notice};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::error::CommandError;
@@ -18,7 +18,8 @@ use crate::table;
 pub(crate) const START: i64 = 1_700_000_000_000;
 
 /// Every class of keyspace events.
-const EVERYTHING: EventClass = EventClass(u32::MAX);
+const EVERYTHING: EventClass =
+    EventClass(!(EventClass::OVERWRITTEN.0 | EventClass::TYPE_CHANGED.0));
 
 /// An engine, the context of its next proposal, and the effects of the last one.
 pub(crate) struct Bench {
@@ -26,6 +27,8 @@ pub(crate) struct Bench {
     pub(crate) now: UnixMillis,
     pub(crate) db: DbIndex,
     pub(crate) effects: Effects,
+    /// The version of the protocol between members by which commands run.
+    pub(crate) protocol: u8,
     sequence: u64,
 }
 
@@ -37,6 +40,7 @@ impl Bench {
             now: UnixMillis(START),
             db: DbIndex(0),
             effects: Effects::new(EVERYTHING),
+            protocol: PROTOCOL,
             sequence: 0,
         }
     }
@@ -54,7 +58,7 @@ impl Bench {
     /// The context of the next proposal.
     pub(crate) fn next_context(&mut self) -> Context {
         self.sequence += 1;
-        Context { db: self.db, ..Context::at(self.now, self.sequence) }
+        Context { db: self.db, protocol: self.protocol, ..Context::at(self.now, self.sequence) }
     }
 
     /// Runs a command as the server does. The arguments are bytes or text. Afterwards `effects` has

@@ -44,6 +44,10 @@ impl EventClass {
     pub const NEW: Self = Self(1 << 13);
     /// `k`: lock events; Holdfast's own, not part of `A`.
     pub const LOCK: Self = Self(1 << 14);
+    /// `o`: the value of a key was replaced as a whole; not part of `A`.
+    pub const OVERWRITTEN: Self = Self(1 << 15);
+    /// `c`: the value of a key was replaced by one of another type; not part of `A`.
+    pub const TYPE_CHANGED: Self = Self(1 << 16);
     /// No class.
     pub const NONE: Self = Self(0);
 
@@ -207,6 +211,23 @@ impl Effects {
     ) {
         if self.wanted.intersects(class) {
             self.push_event(class, name, (db, key), Change::Bookkeeping);
+        }
+    }
+
+    /// Whether [`Effects::overwritten`] would record anything.
+    #[inline]
+    #[must_use]
+    pub fn wants_overwrites(&self) -> bool {
+        self.wanted.intersects(EventClass::OVERWRITTEN.with(EventClass::TYPE_CHANGED))
+    }
+
+    /// Records that a value of the type `before` was replaced by one of the type `after`. The
+    /// command's own event invalidates client-side caches.
+    #[cold]
+    pub fn overwritten(&mut self, db: DbIndex, key: &[u8], (before, after): (&str, &str)) {
+        self.bookkeeping_event(EventClass::OVERWRITTEN, "overwritten", db, key);
+        if before != after {
+            self.bookkeeping_event(EventClass::TYPE_CHANGED, "type_changed", db, key);
         }
     }
 

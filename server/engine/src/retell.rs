@@ -24,6 +24,7 @@ pub(crate) fn is_repeatable(row: &Command, args: Args<'_>, view: &View<'_>) -> b
             repeatable &= record.is_none_or(|record| match record.value() {
                 Value::Object(Object::Set(set)) => set.mortal().is_none(),
                 Value::Object(Object::SortedSet(set)) => set.mortal().is_none(),
+                Value::Object(Object::Stream(_)) => true,
                 _ => record.first_field_expiry().is_none(),
             });
         });

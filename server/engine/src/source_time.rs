@@ -5,9 +5,12 @@
 //! Invariant: a command of the source never finds one of its keys expired.
 
 use crate::command::Group;
+use crate::context::Context;
 use crate::engine::Engine;
+use crate::handler::options::ExpiryForm;
 use crate::time::UnixMillis;
 use crate::transaction::Step;
+use crate::value::integer_text;
 
 /// How a source sends the times at which keys expire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,23 +22,58 @@ pub enum SourceTime {
 }
 
 impl Engine {
-    /// The time at which to run a command or transaction of the source: `now`, or earlier.
+    /// The time at which to run a command or transaction of the source: that of `context`, or an
+    /// earlier one.
     #[must_use]
-    pub fn time_for(&self, steps: &[Step<'_>], source: SourceTime, now: UnixMillis) -> UnixMillis {
-        // Commands on streams set no expiry, and store when entries were delivered.
-        let stores_times = steps.iter().all(|step| step.row.group == Group::Stream);
+    pub fn time_for(&self, steps: &[Step<'_>], source: SourceTime, context: Context) -> UnixMillis {
+        let now = context.now;
+        // Commands on streams store when entries were delivered, so they must not run too early.
+        // They set no expiry.
+        let is_of_stream = |step: &Step<'_>| step.row.group == Group::Stream;
         let mut at = match source {
-            SourceTime::After(earliest) if !stores_times => earliest.min(now),
-            _ => now,
+            SourceTime::Relative => now,
+            SourceTime::After(_) if steps.iter().all(is_of_stream) => now,
+            SourceTime::After(earliest)
+                if context.protocol >= 2 && steps.iter().any(is_of_stream) =>
+            {
+                let others = steps.iter().filter(|step| !is_of_stream(step));
+                others.filter_map(|step| self.latest_for(step, earliest)).fold(now, UnixMillis::min)
+            }
+            SourceTime::After(earliest) => earliest.min(now),
         };
         for Step { row, args, db } in steps {
             // A command whose keys cannot be found fails when it runs.
             let _ = row.each_key(args, |index, _| {
                 if let Some(expiry) = self.keyspace().stored_expiry(*db, args[index]) {
-                    at = at.min(UnixMillis(expiry.0.saturating_sub(1)));
+                    at = at.min(just_before(expiry));
                 }
             });
         }
         at
     }
+
+    /// The latest time at which no expiry has passed that a step sets, or that the fields of its
+    /// keys have. The source ran it after `earliest`, so expiries up to then had passed there, too.
+    fn latest_for(&self, step: &Step<'_>, earliest: UnixMillis) -> Option<UnixMillis> {
+        let Step { row, args, db } = step;
+        if (row.reads_unnamed)(args).is_some() {
+            return Some(earliest);
+        }
+        let after_key = row.deadline.zip(args.get(2));
+        let options = args.windows(2).filter_map(|pair| {
+            ExpiryForm::of_option(pair[0]).filter(|form| form.is_absolute()).zip(pair.get(1))
+        });
+        let given = after_key.into_iter().chain(options);
+        let mut expiries: Vec<UnixMillis> =
+            given.filter_map(|(form, text)| form.instant(integer_text(text)?, earliest)).collect();
+        expiries.retain(|at| *at > earliest);
+        let _ = row.each_key(args, |index, _| {
+            expiries.extend(self.keyspace().stored_field_expiry(*db, args[index]));
+        });
+        expiries.into_iter().min().map(|first| just_before(first).max(earliest))
+    }
+}
+
+fn just_before(at: UnixMillis) -> UnixMillis {
+    UnixMillis(at.0.saturating_sub(1))
 }

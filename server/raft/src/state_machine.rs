@@ -416,7 +416,7 @@ impl<'a> Run<'a> {
     /// The context in which these commands run: that of the entry, unless they are the source's.
     fn context_for(&self, steps: &[Step<'_>], context: Context) -> Context {
         let Some(source) = self.source else { return context };
-        Context { now: self.node.engine().time_for(steps, source, context.now), ..context }
+        Context { now: self.node.engine().time_for(steps, source, context), ..context }
     }
 
     fn host(&self, counts_receivers: bool) -> Replica<'a> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use holdfast_config::Settings;
 use holdfast_config::settings::ClientClass;
-use holdfast_engine::keyspace::{Feed, Told};
+use holdfast_engine::keyspace::{Feed, Told, Walk};
 use holdfast_engine::time::DbIndex;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -70,6 +70,8 @@ struct Ring {
     replicas: BTreeMap<u64, Replica>,
     /// Since when there has been no replica, in monotonic µs.
     idle_since_us: Option<u64>,
+    /// How far replicas were told what their snapshot lacks; `None` if they were told all.
+    walk: Option<Walk>,
     syncs: Syncs,
 }
 
@@ -159,6 +161,7 @@ impl Backlog {
         }
         // The replica begins in database 0, whatever the others have selected.
         ring.db = None;
+        ring.walk = Some(Walk::default());
         ring.syncs.full += 1;
         let place = Place { history: ring.history.clone(), offset: ring.end };
         ring.add(client, named, place.offset);
@@ -184,6 +187,25 @@ impl Backlog {
         ring.syncs.partial += 1;
         ring.add(client, named, sent);
         Some(ring.history.clone())
+    }
+
+    /// Takes the turn to tell replicas more of what their snapshot lacks; `None` if there is
+    /// nothing, or if a replica must catch up first. The caller must then call [`Backlog::walked`].
+    pub fn take_walk(&self) -> Option<Walk> {
+        /// How far a replica may be behind, in bytes. Far below the usual limit on its output.
+        const BEHIND_MAX: u64 = 1 << 20;
+        let mut ring = self.ring.lock();
+        ring.walk?;
+        let is_behind = ring.replicas.values().any(|replica| ring.end - replica.sent > BEHIND_MAX);
+        ring.walk.take_if(|_| !is_behind)
+    }
+
+    /// Notes where the walk goes on, unless a new replica has made it begin again.
+    pub fn walked(&self, next: Option<Walk>) {
+        let mut ring = self.ring.lock();
+        ring.walk = ring.walk.or(next);
+        drop(ring);
+        self.grown.notify_waiters();
     }
 
     /// Ends when there is more to read, or a replica has to go.

@@ -6,10 +6,12 @@
 
 use std::sync::Arc;
 
-use holdfast_commands::stream::recorded::split_marked;
+use holdfast_commands::foreign::translate;
 use holdfast_engine::command::{Args, Flags, Group};
+use holdfast_engine::context::Context;
+use holdfast_engine::handler::options::is;
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Step;
 
 use super::run::{Scratch, run_of_source};
@@ -52,6 +54,11 @@ impl Replay {
         Self { session, scratch: Scratch::default(), time: SourceTime::Relative }
     }
 
+    /// Selects the database of the next commands.
+    pub fn select(&mut self, db: DbIndex) {
+        self.session.db = db;
+    }
+
     /// Sets what is known of the time at which the other server ran the next commands.
     pub fn set_time(&mut self, time: SourceTime) {
         self.time = time;
@@ -83,8 +90,8 @@ impl Replay {
     /// # Errors
     /// The reason why it did not run. Nothing may be run after it.
     pub fn run(&mut self, node: &Arc<Node>, args: Args<'_>) -> Result<(), NotReplayed> {
-        let entry = resolve(args)?;
-        if let Some(parts) = split_marked(entry.row, args) {
+        let Some(entry) = resolve(args)? else { return Ok(()) };
+        if let Some(parts) = translate(entry.row, args) {
             return parts.each(|args| self.run(node, args));
         }
         self.session.at = Some(self.time_for(node, entry, args));
@@ -96,22 +103,23 @@ impl Replay {
 
     /// The time at which a command runs, or the transaction that it completes.
     fn time_for(&self, node: &Node, entry: &CommandEntry, args: Args<'_>) -> UnixMillis {
-        let (engine, now, mut db) = (&node.replica.engine, node.now(), self.session.db);
+        let (engine, mut db) = (&node.replica.engine, self.session.db);
+        let context = Context::in_db(db, node.now());
         let Some(queue) = self.session.queue.as_ref().filter(|_| entry.at == At::Exec) else {
-            return engine.time_for(&[Step { row: entry.row, args, db }], self.time, now);
+            return engine.time_for(&[Step { row: entry.row, args, db }], self.time, context);
         };
-        let mut earliest = now;
-        for command in &queue.commands {
-            let args: &[&[u8]] = &command.iter().map(Vec::as_slice).collect::<Vec<_>>();
+        let commands: Vec<Vec<&[u8]>> =
+            queue.commands.iter().map(|words| words.iter().map(Vec::as_slice).collect()).collect();
+        let mut steps = Vec::with_capacity(commands.len());
+        for args in &commands {
             let Ok(entry) = table().resolve(args) else { continue };
             if entry.at == At::Select {
                 db = node.database(args[1]).unwrap_or(db);
             } else {
-                earliest =
-                    engine.time_for(&[Step { row: entry.row, args, db }], self.time, earliest);
+                steps.push(Step { row: entry.row, args, db });
             }
         }
-        earliest
+        engine.time_for(&steps, self.time, context)
     }
 }
 
@@ -122,13 +130,26 @@ pub(super) fn named(args: Args<'_>) -> String {
     args[0][..args[0].len().min(LEN_MAX)].escape_ascii().to_string()
 }
 
-/// Returns the table entry of a command that another server may send.
+/// Returns the table entry of a command that another server may send; `None` if the command is
+/// about that server's cluster, and means nothing here.
 ///
 /// # Errors
-/// [`NotReplayed::Unsupported`]
-pub(super) fn resolve(args: Args<'_>) -> Result<&'static CommandEntry, NotReplayed> {
+/// If it cannot run here.
+pub(super) fn resolve(args: Args<'_>) -> Result<Option<&'static CommandEntry>, NotReplayed> {
+    let of_cluster = |name| matches!(args, [one, two, ..] if is(one, "CLUSTER") && is(two, name));
+    if of_cluster("SYNCSLOTS") {
+        // The progress of a migration of slots, whose keys come as ordinary commands.
+        return Ok(None);
+    }
+    if of_cluster("FLUSHSLOT") || is(args[0], "TRIMSLOTS") {
+        return Err(NotReplayed::Failed(format!(
+            "the command '{}' has removed whole slots, which takes a new snapshot here (for an \
+             append-only file: send BGREWRITEAOF to its server)",
+            named(args)
+        )));
+    }
     let what = match table().resolve(args) {
-        Ok(entry) if is_of_data(entry) => return Ok(entry),
+        Ok(entry) if is_of_data(entry) => return Ok(Some(entry)),
         Ok(_) => "does not change data".to_owned(),
         Err(error) => format!("is not supported: {error}"),
     };

@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use holdfast_commands::stream::recorded::split_marked;
+use holdfast_commands::foreign::translate;
 use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::DbIndex;
@@ -76,8 +76,8 @@ impl Repropose {
     /// # Errors
     /// The reason why it cannot be proposed.
     pub fn add(&mut self, node: &Arc<Node>, args: Args<'_>) -> Result<(), NotReplayed> {
-        let entry = resolve(args)?;
-        if let Some(parts) = split_marked(entry.row, args) {
+        let Some(entry) = resolve(args)? else { return Ok(()) };
+        if let Some(parts) = translate(entry.row, args) {
             return parts.each(|args| self.add(node, args));
         }
         let failed = |error: &CommandError| {

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use holdfast_tests::client::{Client, Received};
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::server::{self, Kind, Server};
-use holdfast_tests::wait::wait_until_blocked;
+use holdfast_tests::wait::{wait_until, wait_until_blocked};
 use holdfast_tests::wire::Reply;
 
 const PRODUCERS: usize = 3;
@@ -176,4 +177,20 @@ fn a_waiting_reader_leaves_without_a_trace() {
     let id = blocked.split(' ').next().unwrap().trim_start_matches("id=").to_owned();
     assert_eq!(c.line(&format!("CLIENT UNBLOCK {id} ERROR")).int(), 1);
     assert!(reader.read().is_error("UNBLOCKED"));
+}
+
+#[test]
+fn what_producers_have_sent_is_freed_after_its_time() {
+    if !server::is_available(Kind::Ours) {
+        return;
+    }
+    let (alone, mut cluster) = (Server::start(Kind::Ours, &[]), Cluster::new(1, &[]));
+    for mut client in [alone.client(), cluster.client()] {
+        client.line("XADD s 1-1 f v");
+        assert!(client.line("XCFGSET s IDMP-DURATION 1").is_ok());
+        let script = "for p=1,6000 do redis.call('XADD','s','MAXLEN',1,'IDMP',p,1,'*','f','v') end \
+                      return redis.call('MEMORY','USAGE','s')";
+        assert!(client.cmd(&["EVAL", script, "1", "s"]).int() > 1_000_000);
+        wait_until("the memory is free", || client.line("MEMORY USAGE s").int() < 20_000);
+    }
 }

@@ -10,16 +10,12 @@ use holdfast_engine::record::{Record, Value};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::Object;
-use holdfast_engine::value::hash::Hash;
+use holdfast_engine::value::hash::{FIELD_EXPIRY_MAX, Hash};
 use holdfast_engine::value::set::Set;
 use holdfast_engine::value::sorted_set::SortedSet;
 
 use super::{change, find};
 use crate::living::sweep;
-use crate::stream::release_due;
-
-/// The latest possible expiry of a field: 46 bits, as in Redis.
-pub(super) const EXPIRY_MAX: UnixMillis = UnixMillis((1 << 46) - 1);
 
 /// The field does not exist.
 const NO_FIELD: i64 = -2;
@@ -154,7 +150,7 @@ pub(crate) fn parse_instant(
         return Err(CommandError::known("ERR invalid expire time, must be >= 0"));
     }
     form.instant(number, view.now())
-        .filter(|at| *at <= EXPIRY_MAX)
+        .filter(|at| *at <= FIELD_EXPIRY_MAX)
         .ok_or_else(|| CommandError::invalid_expire(command))
 }
 
@@ -260,13 +256,16 @@ fn hpersist(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comma
 const SWEPT_AT_ONCE: usize = 1_000;
 
 /// `HSWEEP key`: the number of removed fields. Removes at most 1,000 fields that have expired. From
-/// a set it removes expired members; to a stream it adds delayed messages that are due. O(N).
+/// a set it removes expired members; to a stream it adds delayed messages that are due, and it
+/// forgets what producers sent too long ago. O(N).
 ///
 /// Expired fields are absent for every command. This frees their memory and reports `hexpired`. The
 /// server runs it for hashes that nobody writes to.
 fn hsweep(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     match view.peek(args[1]).map(|record| record.value()) {
-        Some(Value::Object(Object::Stream(_))) => return release_due(view, args[1], effects),
+        Some(Value::Object(Object::Stream(_))) => {
+            return crate::stream::sweep(view, args[1], effects);
+        }
         Some(Value::Object(Object::Set(_))) => return sweep::<Set>(view, args[1], effects),
         Some(Value::Object(Object::SortedSet(_))) => {
             return sweep::<SortedSet>(view, args[1], effects);
@@ -365,18 +364,26 @@ pub const ROWS: &[Command] = &[
         "key milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
         "Set expiry for hash field using relative time to expire (milliseconds)",
     ),
-    Command::write("hexpireat", -6, Group::Hash, hexpireat).keys(UPDATE).flags(SET_FLAGS).doc(
-        "7.4.0",
-        COMPLEXITY,
-        "key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
-        "Set expiry for hash field using an absolute Unix timestamp (seconds)",
-    ),
-    Command::write("hpexpireat", -6, Group::Hash, hpexpireat).keys(UPDATE).flags(SET_FLAGS).doc(
-        "7.4.0",
-        COMPLEXITY,
-        "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
-        "Set expiry for hash field using an absolute Unix timestamp (milliseconds)",
-    ),
+    Command::write("hexpireat", -6, Group::Hash, hexpireat)
+        .deadline(ExpiryForm::AtSecond)
+        .keys(UPDATE)
+        .flags(SET_FLAGS)
+        .doc(
+            "7.4.0",
+            COMPLEXITY,
+            "key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
+            "Set expiry for hash field using an absolute Unix timestamp (seconds)",
+        ),
+    Command::write("hpexpireat", -6, Group::Hash, hpexpireat)
+        .deadline(ExpiryForm::AtMilli)
+        .keys(UPDATE)
+        .flags(SET_FLAGS)
+        .doc(
+            "7.4.0",
+            COMPLEXITY,
+            "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
+            "Set expiry for hash field using an absolute Unix timestamp (milliseconds)",
+        ),
     Command::write("hpersist", -5, Group::Hash, hpersist).keys(UPDATE).flags(Flags::FAST).doc(
         "7.4.0",
         COMPLEXITY,

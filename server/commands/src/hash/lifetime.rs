@@ -16,7 +16,7 @@ use super::expire::{
     NO_FIELDS, REPEATED_FIELDS, parse_fields, parse_instant, split_fields, type_first,
     unknown_argument,
 };
-use super::{change, change_or_create, find};
+use super::{change, change_or_create, find, hash_in};
 
 fn values_of(hash: Option<&Hash>, fields: Args<'_>, now: UnixMillis) -> BulkList {
     let mut values = BulkList::with_capacity(fields.len(), 16);
@@ -112,7 +112,7 @@ fn hgetex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
     Ok(Reply::Bulks(values))
 }
 
-/// HSETEX's `FNX` and `FXX`.
+/// A condition of HSETEX.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Condition {
     Always,
@@ -120,24 +120,55 @@ enum Condition {
     AllThere,
 }
 
-/// `HSETEX key [FNX | FXX] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL] FIELDS numfields field value
-/// [field value …]`: 1, or 0 if the condition is false. O(N).
-fn hsetex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
-    let (condition, lifetime, pairs) = parse_options(view, args, Form::Hsetex)?;
-    let now = view.now();
-    let passed = matches!(lifetime, Lifetime::Until(at) if at <= now);
-    if passed && view.peek(args[1]).is_none() {
-        // All fields would expire at once, so no key is created.
-        return Ok(Reply::flag(condition != Condition::AllThere));
-    }
-    let expiry = if lifetime == Lifetime::Kept { FieldExpiry::Kept } else { FieldExpiry::Dropped };
-    let set = change_or_create(view, args[1], "hset", effects, |draft| {
-        let there = |pair: &[&[u8]]| draft.hash.get(pair[0], now).is_some();
-        let allowed = match condition {
+/// What HSETEX requires: of the key with Valkey's `NX` and `XX`, of the fields with `FNX` and `FXX`.
+#[derive(Debug, Clone, Copy)]
+struct Conditions {
+    key: Condition,
+    fields: Condition,
+}
+
+impl Conditions {
+    fn hold(self, hash: Option<&Hash>, pairs: Args<'_>, now: UnixMillis) -> bool {
+        let there = |pair: &[&[u8]]| hash.is_some_and(|hash| hash.get(pair[0], now).is_some());
+        let of_key = match self.key {
+            Condition::Always => true,
+            Condition::NoneThere => hash.is_none(),
+            Condition::AllThere => hash.is_some(),
+        };
+        let of_fields = match self.fields {
             Condition::Always => true,
             Condition::NoneThere => !pairs.chunks_exact(2).any(there),
             Condition::AllThere => pairs.chunks_exact(2).all(there),
         };
+        of_key && of_fields
+    }
+}
+
+/// `HSETEX key [NX | XX] [FNX | FXX] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL] FIELDS numfields
+/// field value [field value …]`: 1, or 0 if a condition is false. O(N).
+fn hsetex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
+    let (conditions, lifetime, pairs) = parse_options(view, args, Form::Hsetex)?;
+    let (key, db, now) = (args[1], view.db(), view.now());
+    let passed = matches!(lifetime, Lifetime::Until(at) if at <= now);
+    let hash = view.peek(key).map(hash_in).transpose()?;
+    let allowed = conditions.hold(hash, pairs, now);
+    if passed && hash.is_none() {
+        // All fields would expire at once, so no key is created. Redis reports one that comes and
+        // goes.
+        if allowed {
+            effects.event(EventClass::NEW, "new", db, key);
+            effects.event(EventClass::HASH, "hset", db, key);
+            effects.event(EventClass::HASH, "hdel", db, key);
+            effects.event(EventClass::GENERIC, "del", db, key);
+        }
+        return Ok(Reply::flag(allowed));
+    }
+    if passed && allowed {
+        effects.event(EventClass::HASH, "hset", db, key);
+    }
+    let expiry = if lifetime == Lifetime::Kept { FieldExpiry::Kept } else { FieldExpiry::Dropped };
+    let event = if passed { "hdel" } else { "hset" };
+    let set = change_or_create(view, key, event, effects, |draft| {
         if !allowed {
             return Ok(Edit::Declined(false));
         }
@@ -158,9 +189,8 @@ fn hsetex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
     })?;
     if set {
         effects.changed(pairs.len() as u64 / 2);
-        if matches!(lifetime, Lifetime::Until(_)) {
-            let event = if passed { "hdel" } else { "hexpire" };
-            effects.event(EventClass::HASH, event, view.db(), args[1]);
+        if matches!(lifetime, Lifetime::Until(_)) && !passed {
+            effects.event(EventClass::HASH, "hexpire", db, key);
         }
     }
     Ok(Reply::flag(set))
@@ -178,7 +208,7 @@ fn parse_options<'a>(
     view: &View<'_>,
     args: Args<'a>,
     form: Form,
-) -> Result<(Condition, Lifetime, Args<'a>), CommandError> {
+) -> Result<(Conditions, Lifetime, Args<'a>), CommandError> {
     let (command, per_field, own_word, own_lifetime) = match form {
         Form::Hgetex => ("hgetex", 1, "PERSIST", Lifetime::Forever),
         Form::Hsetex => ("hsetex", 2, "KEEPTTL", Lifetime::Kept),
@@ -186,6 +216,8 @@ fn parse_options<'a>(
     let only_one =
         |of: &str| CommandError::new(format!("ERR Only one of {of} arguments can be specified"));
     let (mut condition, mut lifetime, mut fields) = (Condition::Always, Lifetime::Unsaid, None);
+    let mut of_key = Condition::Always;
+    let has_key_conditions = form == Form::Hsetex && view.context().protocol >= 2;
     let mut rest = &args[2..];
     while let [word, after @ ..] = rest {
         let expiry = ExpiryForm::of_option(word);
@@ -215,11 +247,17 @@ fn parse_options<'a>(
             }
             condition = if is(word, "FNX") { Condition::NoneThere } else { Condition::AllThere };
             rest = after;
+        } else if has_key_conditions && (is(word, "NX") || is(word, "XX")) {
+            if of_key != Condition::Always {
+                return Err(CommandError::SYNTAX);
+            }
+            of_key = if is(word, "NX") { Condition::NoneThere } else { Condition::AllThere };
+            rest = after;
         } else {
             return Err(unknown_argument(word));
         }
     }
-    Ok((condition, lifetime, fields.ok_or(NO_FIELDS)?))
+    Ok((Conditions { key: of_key, fields: condition }, lifetime, fields.ok_or(NO_FIELDS)?))
 }
 
 const COMPLEXITY: &str = "O(N) where N is the number of specified fields";
@@ -251,7 +289,8 @@ pub const ROWS: &[Command] = &[
         .doc(
             "8.0.0",
             COMPLEXITY,
-            "key [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL] FIELDS numfields field value [field value ...]",
+            "key [NX | XX] [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL] FIELDS numfields field value [field value ...]",
             "Set the value of one or more fields of a given hash key, and optionally set their expiration.",
-        ),
+        )
+        .differs("Has NX and XX, as Valkey 9.1."),
 ];

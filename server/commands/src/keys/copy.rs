@@ -11,6 +11,7 @@ use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::integer_text;
 
 use crate::lock::spare_lock;
+use crate::overwrite::OldType;
 
 /// Runs `work` with another database selected.
 fn in_db<T>(view: &mut View<'_>, db: DbIndex, work: impl FnOnce(&mut View<'_>) -> T) -> T {
@@ -50,6 +51,7 @@ fn copy(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
         in_db(view, db, |view| spare_lock(view, new_key))?;
     }
     let done = in_db(view, db, |view| {
+        let old = OldType::of(view, new_key, effects);
         if view.peek(new_key).is_some() {
             if !replace {
                 return false;
@@ -58,6 +60,7 @@ fn copy(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
         }
         view.put(copied, effects);
         effects.event(EventClass::GENERIC, "copy_to", db, new_key);
+        old.report(view, new_key, effects);
         true
     });
     effects.changed(u64::from(done));

@@ -5,13 +5,14 @@ use holdfast_engine::dump::payload;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::Command;
-use holdfast_engine::handler::options::{Options, integer, is};
+use holdfast_engine::handler::options::{ExpiryForm, Options, integer, is};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::record::is_lock;
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
 
 use crate::lock::spare_lock;
+use crate::overwrite::OldType;
 
 /// `DUMP key`: the value in Redis's serialization, or nil. O(N).
 fn dump(view: &View<'_>, args: Args<'_>) -> CommandResult {
@@ -100,6 +101,7 @@ fn restore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
         }
         return Ok(Reply::Ok);
     }
+    let old = OldType::of(view, key, effects);
     // Remove an old value first, so that the new one does not inherit its access time or frequency.
     view.remove(key, effects);
     view.put(value.into_record(key, expires_at), effects);
@@ -118,6 +120,7 @@ fn restore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
     }
     effects.changed(1);
     effects.event(EventClass::GENERIC, "restore", view.db(), key);
+    old.report(view, key, effects);
     Ok(Reply::Ok)
 }
 
@@ -128,6 +131,7 @@ const RESTORE_SYNTAX: &str =
 const fn restoring(name: &'static str) -> Command {
     const KEYS: &[KeySpec] = &[KeySpec::one(1, Access::Overwrite)];
     Command::write(name, -4, Group::Generic, restore)
+        .deadline(ExpiryForm::AtMilli)
         .keys(KEYS)
         .flags(Flags::DENYOOM.with(Flags::DANGEROUS))
 }

@@ -151,6 +151,7 @@ pub const ROWS: &[Command] = &[
             "Sets the expiration time of a key in milliseconds.",
         ),
     Command::write("expireat", -3, Group::Generic, expireat)
+        .deadline(ExpiryForm::AtSecond)
         .retold(Retold::Expiry)
         .keys(KEY)
         .flags(Flags::FAST)
@@ -161,6 +162,7 @@ pub const ROWS: &[Command] = &[
             "Sets the expiration time of a key to a Unix timestamp.",
         ),
     Command::write("pexpireat", -3, Group::Generic, pexpireat)
+        .deadline(ExpiryForm::AtMilli)
         .retold(Retold::Expiry)
         .keys(KEY)
         .flags(Flags::FAST)

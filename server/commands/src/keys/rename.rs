@@ -8,9 +8,11 @@ use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{CommandResult, Reply};
 
 use crate::lock::spare_lock;
+use crate::overwrite::OldType;
 
 /// Moves the value and its expiry from one key to another, whose old value is deleted.
 fn rename_to(view: &mut View<'_>, key: &[u8], new_key: &[u8], effects: &mut Effects) {
+    let old = OldType::of(view, new_key, effects);
     // The old value is removed, not replaced, so that a `new` event is reported, as in Redis.
     view.remove(new_key, effects);
     let Some(mut record) = view.take(key, effects) else {
@@ -21,6 +23,7 @@ fn rename_to(view: &mut View<'_>, key: &[u8], new_key: &[u8], effects: &mut Effe
     effects.changed(1);
     effects.event(EventClass::GENERIC, "rename_from", view.db(), key);
     effects.event(EventClass::GENERIC, "rename_to", view.db(), new_key);
+    old.report(view, new_key, effects);
 }
 
 /// `RENAME key newkey`: OK; an error if the key does not exist. O(1).

@@ -21,6 +21,7 @@ use holdfast_engine::value::number::parse_f64;
 
 use crate::living::living_object;
 use crate::lock::spare_lock;
+use crate::overwrite::OldType;
 use crate::string::basic::string_bytes;
 
 /// A pattern of BY or GET.
@@ -317,7 +318,9 @@ fn sort(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
     for element in &elements {
         list.push(End::Right, element, limit);
     }
+    let old = OldType::of(view, destination, effects);
     view.set_object(destination, Object::List(list), None, effects);
+    old.report(view, destination, effects);
     effects.changed(elements.len() as u64);
     effects.event(EventClass::LIST, "sortstore", view.db(), destination);
     Ok(Reply::count(elements.len()))

@@ -14,6 +14,7 @@ use holdfast_engine::value::set::Set;
 
 use super::{remove_emptied, set_at};
 use crate::lock::spare_lock;
+use crate::overwrite::OldType;
 
 /// The sets at `keys`; `None` for a missing key.
 fn sets_at<'v>(view: &'v View<'_>, keys: Args<'_>) -> Result<Vec<Option<&'v Set>>, CommandError> {
@@ -221,7 +222,9 @@ fn store(
     let len = result.len();
     spare_lock(view, key)?;
     if len > 0 {
+        let old = OldType::of(view, key, effects);
         view.set_object(key, Object::Set(result), None, effects);
+        old.report(view, key, effects);
         effects.event(EventClass::SET, event, view.db(), key);
         effects.changed(1);
     } else if view.peek(key).is_some() {

@@ -22,6 +22,7 @@ use holdfast_engine::value::listpack::Entry;
 use holdfast_engine::value::sorted_set::{Direction, SortedSet};
 
 use crate::living;
+use crate::overwrite::OldType;
 
 /// The sorted set at `key`, if the key exists. Members that have expired are missing, unless the
 /// set is large.
@@ -75,7 +76,9 @@ pub(crate) fn store_counted(
     crate::lock::spare_lock(view, key)?;
     if len > 0 {
         let was_there = view.peek(key).is_some();
+        let old = OldType::of(view, key, effects);
         view.set_object(key, Object::SortedSet(result), None, effects);
+        old.report(view, key, effects);
         // A new key wakes blocked clients by itself. They may also wait for a key of another type.
         if was_there && view.host().has_blocked_clients() {
             effects.ready(view.db(), key);

@@ -14,6 +14,7 @@ use holdfast_engine::value::stream::entries::BLOCK_LEN_MAX;
 use holdfast_engine::value::stream::{BlockLimits, Keep, Stream, StreamId, Trim};
 
 use super::producers::Mark;
+use super::recorded::tell_remembered;
 use super::references::References;
 use super::trim::Trimmed;
 use super::{bookkeeping_event, edit_stream, event, id_reply, peek_stream, strict_id};
@@ -298,12 +299,16 @@ fn xadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
     let chosen = if due_ms.is_some() { new_id.chosen()? } else { None };
     let now = view.now();
     let now_ms = u64::try_from(now.0).unwrap_or(0);
-    let sent = options.mark.map(|mark| (mark.producer, mark.message_id(fields)));
+    let protocol = view.context().protocol;
+    let sent = options.mark.map(|mark| (mark.producer, mark.message_id(fields, protocol)));
+    let first_id = options.mark.and_then(|mark| mark.first_message_id(fields, protocol));
     // Returns the id, and what was trimmed; `None` if the message is not new.
     let add = |stream: &mut Stream| -> Result<(StreamId, Option<Trimmed>), CommandError> {
         if let Some((producer, message)) = &sent
             && let Some(known) = &mut stream.producers
-            && let Some(id) = known.find(producer, message, now)
+            && let Some(id) = known
+                .find(producer, message, now)
+                .or_else(|| known.find(producer, first_id.as_ref()?, now))
         {
             return Ok((id, None));
         }
@@ -345,6 +350,9 @@ fn xadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
     let Some(trimmed) = trimmed else { return Ok(id_reply(id)) };
     let added = due_ms.is_none().then_some(id);
     tell_added(view, key, (added, fields));
+    if let (Some(id), Some((producer, message))) = (added, &sent) {
+        tell_remembered(view, key, (producer, message), id);
+    }
     trimmed.tell(view, key);
     match due_ms {
         Some(_) => bookkeeping_event(view, "xdelay", key, effects),

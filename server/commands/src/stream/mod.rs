@@ -26,12 +26,13 @@ mod trim;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::integer;
-use holdfast_engine::keyspace::{Edit, Told, View};
+use holdfast_engine::keyspace::{Edit, Newer, Told, View};
 use holdfast_engine::record::{Record, Value};
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
-use holdfast_engine::time::DbIndex;
+use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::value::Object;
 use holdfast_engine::value::stream::block::Item;
+use holdfast_engine::value::stream::group::NOBODY;
 use holdfast_engine::value::stream::{BlockLimits, Entries, Group, Stream, StreamId};
 
 const INVALID_ID: CommandError =
@@ -95,13 +96,14 @@ fn edit_stream<T>(
     work: impl FnOnce(&mut Stream) -> Result<Edit<T>, CommandError>,
 ) -> Result<Option<T>, CommandError> {
     let (now, limits) = (view.now(), BlockLimits::from(view.limits()));
-    let (mut released, mut has_new_due) = (0, false);
+    let (mut released, mut has_new_due, mut has_new_sweep) = (0, false, false);
     let (tells, db, mut told) = (view.tells(), view.db(), Told::default());
     let edited = view.edit(key, effects, |record| {
         let Some(Object::Stream(stream)) = record.object_mut() else {
             return Edit::Declined(Err(CommandError::WRONG_TYPE));
         };
-        let due = stream.first_due();
+        let (due, sweep) = (stream.first_due(), stream.first_sweep());
+        let had_given_back = if tells { groups_with_nobody(stream) } else { Vec::new() };
         let last_id = stream.entries.last_id;
         released = stream.release_due(now, RELEASED_AT_ONCE, limits);
         if released > 0 && tells {
@@ -112,13 +114,20 @@ fn edit_stream<T>(
             Err(error) => Edit::Declined(Err(error)),
         };
         has_new_due = stream.first_due() != due;
+        has_new_sweep = stream.first_sweep() != sweep;
+        for name in had_given_back {
+            if stream.groups.get(&name).is_some_and(|of| !of.consumers().contains_key(NOBODY)) {
+                // On a replica before Redis 8.8 it is a consumer, which would stay.
+                told.push(db, &[b"XGROUP", b"DELCONSUMER", key, &name, NOBODY]);
+            }
+        }
         if released > 0 { Edit::Made(edit.into_result()) } else { edit }
     });
-    if has_new_due {
+    if has_new_due || has_new_sweep {
         view.note_due(key);
     }
+    view.tell(&told);
     if released > 0 {
-        view.tell(&told);
         event(view, "xadd", key, effects);
         effects.changed(released as u64);
     }
@@ -129,10 +138,32 @@ fn edit_stream<T>(
     edited.transpose()
 }
 
-/// Adds the delayed messages of the stream at `key` that are due. Replies with their number.
-pub(crate) fn release_due(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> CommandResult {
-    let before = effects.changes;
-    edit_stream(view, key, effects, |_| Ok(Edit::Declined(())))?;
+/// The names of the groups that have entries which were given back.
+fn groups_with_nobody(stream: &Stream) -> Vec<Box<[u8]>> {
+    let groups = stream.groups.iter().filter(|(_, group)| group.given_back_len() > 0);
+    groups.map(|(name, _)| name.clone()).collect()
+}
+
+/// Adds the delayed messages of the stream at `key` that are due, and replies with their number.
+/// Forgets the producers whose messages are all too old.
+pub(crate) fn sweep(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> CommandResult {
+    /// About the most messages to forget, which takes a millisecond.
+    const FORGOTTEN_AT_ONCE: usize = 5_000;
+    /// How soon to try again while the members of a cluster cannot all forget producers.
+    const RETRY_MS: i64 = 10_000;
+    let (before, now, forgets) = (effects.changes, view.now(), view.context().protocol >= 2);
+    edit_stream(view, key, effects, |stream| {
+        let producers = stream.producers.as_mut().filter(|_| forgets);
+        let forgotten = producers.map_or(0, |producers| producers.sweep(now, FORGOTTEN_AT_ONCE));
+        Ok(if forgotten > 0 { Edit::Bookkeeping(()) } else { Edit::Declined(()) })
+    })?;
+    if !forgets
+        && let Some(stream) = peek_stream(view, key)?
+        && stream.first_sweep().is_some_and(|at| at <= now)
+    {
+        let retry_at = UnixMillis(now.0.saturating_add(RETRY_MS));
+        view.defer_due(key, stream.first_due().map_or(retry_at, |due| due.min(retry_at)));
+    }
     Ok(Reply::Integer((effects.changes - before) as i64))
 }
 
@@ -272,12 +303,17 @@ fn tell_group(
     if ids.is_empty() {
         told.push(db, &[b"XGROUP", b"CREATECONSUMER", key, name, consumer]);
     }
+    let mut given_back = Newer::new(key);
     for id in ids {
         let text = id.text();
         let Some(pending) = group.pending().get(id) else {
             told.push(db, &[b"XACK", key, name, &text]);
             continue;
         };
+        if group.is_given_back(pending) {
+            given_back.give_back(name, *id, pending.deliveries);
+            continue;
+        }
         let at = pending.delivered_at.0.to_string();
         let count = pending.deliveries.to_string();
         let owner = &pending.consumer[..];
@@ -297,6 +333,7 @@ fn tell_group(
         ];
         told.push(db, &claim);
     }
+    given_back.tell(db, told);
     let last = group.last_id.text();
     let read = group.entries_read.unwrap_or(-1).to_string();
     told.push(db, &[b"XGROUP", b"SETID", key, name, &last, b"ENTRIESREAD", read.as_bytes()]);

@@ -5,13 +5,13 @@ use std::borrow::Cow;
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{Options, integer, is};
-use holdfast_engine::keyspace::{Edit, View};
+use holdfast_engine::handler::{Command, Retold};
+use holdfast_engine::keyspace::{Edit, Newer, Told, View};
 use holdfast_engine::reply::{CommandResult, Reply};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_64, xxh3_128_with_seed};
 
-use super::{edit_stream, stream_at};
+use super::{edit_stream, peek_stream, stream_at};
 
 /// Longest id of a producer or a message, in bytes. The stream keeps them.
 const ID_LEN_MAX: usize = 1 << 16;
@@ -59,18 +59,46 @@ impl<'a> Mark<'a> {
         Err(CommandError::known(error))
     }
 
-    /// The id of a message with these fields and values. With IDMPAUTO, their order does not
-    /// matter.
-    pub(super) fn message_id(&self, fields: &[&[u8]]) -> Cow<'a, [u8]> {
+    /// The id of a message with these fields and values, by a version of the protocol between
+    /// members. With IDMPAUTO, their order does not matter.
+    pub(super) fn message_id(&self, fields: &[&[u8]], protocol: u8) -> Cow<'a, [u8]> {
         if let Some(message) = self.message {
             return Cow::Borrowed(message);
         }
         let (pairs, _) = fields.as_chunks::<2>();
-        let hash = pairs.iter().fold(0u128, |sum, [field, value]| {
-            sum.wrapping_add(xxh3_128_with_seed(value, xxh3_64(field)))
-        });
+        let hash = if protocol >= 2 { content_hash(pairs) } else { first_content_hash(pairs) };
         Cow::Owned(hash.to_le_bytes().to_vec())
     }
+
+    /// The id under which version 1 of the protocol has stored this message, if that is another.
+    pub(super) fn first_message_id(&self, fields: &[&[u8]], protocol: u8) -> Option<Cow<'a, [u8]>> {
+        (self.message.is_none() && protocol >= 2).then(|| self.message_id(fields, 1))
+    }
+}
+
+/// The id that Redis 8.6 gives a message for its content. It is in snapshots and goes to replicas,
+/// so each server must know the messages of the other again.
+fn content_hash(pairs: &[[&[u8]; 2]]) -> u128 {
+    let (mut sums, mut xors) = ([0u64; 2], [0u64; 2]);
+    for [field, value] in pairs {
+        let mut hasher = Xxh3Default::new();
+        hasher.update(field);
+        hasher.update(&(field.len() as u64).to_le_bytes());
+        hasher.update(value);
+        let hash = hasher.digest128();
+        for (nth, half) in [hash as u64, (hash >> 64) as u64].into_iter().enumerate() {
+            sums[nth] = sums[nth].wrapping_add(half);
+            xors[nth] ^= half;
+        }
+    }
+    let (low, high) = (sums[0] ^ xors[1].rotate_left(1), sums[1] ^ xors[0].rotate_left(1));
+    u128::from(high) << 64 | u128::from(low)
+}
+
+/// The id that version 1 of the protocol gives a message for its content.
+fn first_content_hash(pairs: &[[&[u8]; 2]]) -> u128 {
+    let hash_of = |[field, value]: &[&[u8]; 2]| xxh3_128_with_seed(value, xxh3_64(field));
+    pairs.iter().map(hash_of).fold(0, u128::wrapping_add)
 }
 
 /// `XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE count]`: OK. Sets for how long the stream
@@ -124,8 +152,18 @@ fn xcfgset(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
     Ok(Reply::Ok)
 }
 
+fn tell_configured(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
+    let stream = peek_stream(view, args[1]).ok().flatten();
+    if let Some(producers) = stream.and_then(|stream| stream.producers.as_ref()) {
+        let mut newer = Newer::new(args[1]);
+        newer.configure_producers(producers.duration_s, producers.messages_max);
+        newer.tell(view.db(), told);
+    }
+}
+
 /// The rows of this file.
 pub const ROWS: &[Command] = &[Command::write("xcfgset", -2, Group::Stream, xcfgset)
+    .retold(Retold::With(tell_configured))
     .keys(&[KeySpec::one(1, Access::Modify)])
     .flags(Flags::FAST)
     .doc(

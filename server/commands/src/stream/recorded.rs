@@ -1,62 +1,76 @@
-//! How Redis 8.6 tells replicas and its append-only file what producers have sent: XIDMPRECORD, and
-//! an XADD that has both IDMP and an id, which clients may not send.
+//! How Redis tells replicas and its append-only file of entries: XIDMPRECORD, and the forms of XADD
+//! and XTRIM that clients may not send.
 
 use std::borrow::Cow;
 
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
+use holdfast_engine::context::PROTOCOL;
 use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::is;
 use holdfast_engine::handler::{Command, Retold};
-use holdfast_engine::keyspace::{Edit, View};
+use holdfast_engine::keyspace::{Edit, Newer, Told, View};
 use holdfast_engine::reply::{CommandResult, Reply};
+use holdfast_engine::value::stream::StreamId;
 
 use super::producers::Mark;
 use super::{edit_stream, strict_id};
+use crate::translation::Translation;
 
-/// An XADD with IDMP and an id, as two commands that clients may send.
-#[derive(Debug)]
-pub struct Marked<'a> {
-    add: Vec<&'a [u8]>,
-    producer: &'a [u8],
-    message: Cow<'a, [u8]>,
-    id: &'a [u8],
-}
-
-impl Marked<'_> {
-    /// Calls `run` with the XADD, and then with the XIDMPRECORD.
-    ///
-    /// # Errors
-    /// The first error of `run`.
-    pub fn each<E>(&self, mut run: impl FnMut(Args<'_>) -> Result<(), E>) -> Result<(), E> {
-        run(&self.add)?;
-        run(&[ROWS[0].name.as_bytes(), self.add[1], self.producer, &self.message, self.id])
-    }
-}
-
-/// Splits an XADD of another server that has IDMP or IDMPAUTO; `None` for any other command.
-#[must_use]
-pub fn split_marked<'a>(row: &Command, args: Args<'a>) -> Option<Marked<'a>> {
-    if row.name != super::add::ROWS[0].name {
-        return None;
-    }
-    let (mut at, mut found) = (2, None);
-    // The id is the first argument that is no option, no value of one, and begins with a digit.
-    while let Some(word) = args.get(at).filter(|word| !word.first().is_some_and(u8::is_ascii_digit))
-    {
-        if let Some((mark, count)) = Mark::read(word, &args[at + 1..], found.is_none()).ok()? {
-            found = Some((mark, at..at + 1 + count));
+/// Translates an XADD or XTRIM of another server; `None` if clients may send it as it is.
+///
+/// A master turns `~` into `=` and leaves LIMIT, which then means nothing. It adds the id to an
+/// XADD with IDMP, unless it has found the message to be a duplicate.
+pub(crate) fn translate(args: Args<'_>) -> Option<Translation<'_>> {
+    let (mut at, mut is_exact, mut marked, mut limit) = (2, true, None, None);
+    // The id of XADD is the first argument that is no option and no value of one.
+    let is_id = |word: &[u8]| word == b"*" || word.first().is_some_and(u8::is_ascii_digit);
+    while let Some(word) = args.get(at).filter(|word| !is_id(word)) {
+        if let Some((mark, count)) = Mark::read(word, &args[at + 1..], marked.is_none()).ok()? {
+            marked = Some((mark, at..=at + count));
             at += count;
-        } else if is(word, "MAXLEN") || is(word, "MINID") || is(word, "LIMIT") {
-            at += 1 + usize::from(matches!(*args.get(at + 1)?, b"=" | b"~"));
-        } else if *word == b"*" {
-            return None;
+        } else if is(word, "LIMIT") {
+            limit = Some(at..=at + 1);
+            at += 1;
+        } else if is(word, "MAXLEN") || is(word, "MINID") {
+            let next = *args.get(at + 1)?;
+            is_exact = next != b"~";
+            at += 1 + usize::from(matches!(next, b"=" | b"~"));
         }
         at += 1;
     }
-    let ((mark, place), (id, fields)) = (found?, args.get(at..)?.split_first()?);
-    let add = [&args[..place.start], &args[place.end..]].concat();
-    Some(Marked { add, producer: mark.producer, message: mark.message_id(fields), id })
+    let places = marked.iter().map(|(_, place)| place.clone());
+    let dropped: Vec<usize> = places.chain(limit.filter(|_| is_exact)).flatten().collect();
+    if dropped.is_empty() {
+        return None;
+    }
+    let kept = args.iter().enumerate().filter(|(nth, _)| !dropped.contains(nth));
+    let mut commands = vec![kept.map(|(_, word)| Cow::Borrowed(*word)).collect()];
+    if let Some((mark, _)) = marked {
+        let (id, fields) = args.get(at..)?.split_first()?;
+        if *id == b"*" {
+            return Some(Translation(Vec::new()));
+        }
+        let [name, key, producer] =
+            [ROWS[0].name.as_bytes(), args[1], mark.producer].map(Cow::from);
+        commands.push(vec![name, key, producer, mark.message_id(fields, PROTOCOL), Cow::from(*id)]);
+    }
+    Some(Translation(commands))
+}
+
+/// Tells replicas which entry a message of a producer has become.
+pub(super) fn tell_remembered(
+    view: &mut View<'_>,
+    key: &[u8],
+    (producer, message): (&[u8], &[u8]),
+    id: StreamId,
+) {
+    if view.tells() {
+        let (mut newer, mut told) = (Newer::new(key), Told::default());
+        newer.remember(producer, message, id);
+        newer.tell(view.db(), &mut told);
+        view.tell(&told);
+    }
 }
 
 /// `XIDMPRECORD key producer message id`: OK. The stream then knows that this message of the
@@ -65,17 +79,21 @@ fn xidmprecord(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Co
     // Checks the lengths.
     Mark::read(b"IDMP", &args[2..], true)?;
     let (producer, message, id, now) = (args[2], args[3], strict_id(args[4], 0)?, view.now());
+    let protocol = view.context().protocol;
     let recorded = edit_stream(view, args[1], effects, |stream| {
         if id > stream.entries.last_id {
             return Err(CommandError::known("ERR No such message in stream"));
         }
         let producers = stream.producers.get_or_insert_default();
-        if producers.find(producer, message, now).is_none() {
+        // Being told the same again is no duplicate.
+        let is_known = protocol >= 2 && producers.knows(producer, message, id);
+        if !is_known && producers.find(producer, message, now).is_none() {
             producers.remember(producer, message, id, now);
         }
         Ok(Edit::Bookkeeping(()))
     })?;
     recorded.ok_or(CommandError::NO_SUCH_KEY)?;
+    tell_remembered(view, args[1], (producer, message), id);
     effects.changed(1);
     Ok(Reply::Ok)
 }

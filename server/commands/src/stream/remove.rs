@@ -5,7 +5,7 @@ use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{integer, is};
 use holdfast_engine::handler::{Command, Retold};
-use holdfast_engine::keyspace::{Edit, View};
+use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::value::stream::StreamId;
 
@@ -102,15 +102,24 @@ fn xsetid(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
                  length",
             ));
         }
+        let goes_back = id < entries.last_id;
         entries.last_id = id;
         entries.added = added.unwrap_or(entries.added);
         if max_deleted != StreamId::MIN {
             entries.max_deleted_id = max_deleted;
         }
-        Ok(Edit::Bookkeeping(()))
+        Ok(Edit::Bookkeeping(goes_back))
     })?;
-    if set.is_none() {
-        return Err(CommandError::NO_SUCH_KEY);
+    let goes_back = set.ok_or(CommandError::NO_SUCH_KEY)?;
+    if view.tells() {
+        let mut told = Told::default();
+        if goes_back {
+            // A replica may count other ids as deleted, and would refuse to go back before them.
+            told.value(view.db(), key, view.peek(key));
+        } else {
+            told.push(view.db(), &[&[&b"XSETID"[..]], &args[1..]].concat());
+        }
+        view.tell(&told);
     }
     bookkeeping_event(view, "xsetid", key, effects);
     effects.changed(1);
@@ -137,7 +146,7 @@ pub const ROWS: &[Command] = &[
             "Deletes messages from the beginning of a stream.",
         )
         .differs("Has KEEPREF, DELREF and ACKED, as Redis 8.2."),
-    Command::write("xsetid", -3, Group::Stream, xsetid).retold(Retold::Same)
+    Command::write("xsetid", -3, Group::Stream, xsetid).retold(Retold::Never)
         .keys(&[KeySpec::one(1, Access::Modify)])
         .flags(Flags::DENYOOM.with(Flags::FAST))
         .doc(

@@ -1,6 +1,6 @@
 //! Trims a stream for XADD and XTRIM, with regard to what its groups still need.
 
-use holdfast_engine::keyspace::{Told, View};
+use holdfast_engine::keyspace::{Newer, Told, View};
 use holdfast_engine::value::stream::{Stream, StreamId, Trim};
 
 use super::references::References;
@@ -43,23 +43,26 @@ impl Trimmed {
         }
     }
 
-    /// Tells replicas the trim, in commands that Redis 7.0 has.
+    /// Tells replicas the trim. Unlike XDEL, a trim leaves no mark, which would make a replica
+    /// refuse ids that are allowed here.
     pub(super) fn tell(&self, view: &mut View<'_>, key: &[u8]) {
         if !view.tells() || self.count() == 0 {
             return;
         }
         let mut told = Told::default();
-        match (self, peek_stream(view, key)) {
-            (Self::These(ids), Ok(Some(stream))) => {
-                for id in ids.iter().map(|id| id.text()) {
-                    for group in stream.groups.keys() {
-                        told.push(view.db(), &[b"XACK", key, group, &id]);
-                    }
-                    told.push(view.db(), &[b"XDEL", key, &id]);
+        if let (Self::These(ids), Ok(Some(stream))) = (self, peek_stream(view, key)) {
+            for id in ids.iter().map(|id| id.text()) {
+                for group in stream.groups.keys() {
+                    told.push(view.db(), &[b"XACK", key, group, &id]);
                 }
             }
-            _ => tell_length(view, key, &mut told),
+            let entries = &stream.entries;
+            let oldest = ids.partition_point(|id| entries.is_empty() || *id < entries.first_id());
+            let mut behind = Newer::new(key);
+            behind.trim_behind(&ids[oldest..], entries);
+            behind.tell(view.db(), &mut told);
         }
+        tell_length(view, key, &mut told);
         view.tell(&told);
     }
 }

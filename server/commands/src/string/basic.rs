@@ -13,6 +13,7 @@ use holdfast_engine::reply::{Blob, BulkList, CommandResult, Reply};
 use holdfast_engine::value::Object;
 
 use crate::lock::spare_lock;
+use crate::overwrite::OldType;
 
 /// Strings from this length on are shared with the reply. Copying a shorter one is cheaper than
 /// sharing it, and APPEND can then still change it in place.
@@ -106,7 +107,9 @@ pub(super) fn read_for_reply(view: &View<'_>, key: &[u8], effects: &mut Effects)
 /// Sets a key to a string and reports the change.
 #[inline]
 fn assign(view: &mut View<'_>, key: &[u8], value: &[u8], effects: &mut Effects) {
+    let old = OldType::of(view, key, effects);
     view.set_string(key, StringValue::Bytes(value), None, effects);
+    old.report(view, key, effects);
     effects.changed(1);
     effects.event(EventClass::STRING, "set", view.db(), key);
 }

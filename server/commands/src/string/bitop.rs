@@ -15,6 +15,7 @@ use holdfast_engine::value::Object;
 use super::basic::string_bytes;
 use super::bits::{BYTES_PER_STEP, len_of};
 use crate::lock::spare_lock;
+use crate::overwrite::OldType;
 
 /// The operation on each byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -164,11 +165,13 @@ fn bitop(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
         }
         return Ok(Reply::Integer(0));
     }
+    let old = OldType::of(view, destination, effects);
     if len <= INLINE_VALUE_LEN_MAX {
         view.set_string(destination, StringValue::Raw(&result), None, effects);
     } else {
         view.set_object(destination, Object::String(Arc::new(result)), None, effects);
     }
+    old.report(view, destination, effects);
     effects.changed(1);
     effects.event(EventClass::STRING, "set", view.db(), destination);
     Ok(Reply::count(len))

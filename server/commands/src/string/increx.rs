@@ -228,6 +228,7 @@ fn count_float(
     request: &Request<'_>,
     by: LongDouble,
     before: Option<&Record>,
+    protocol: u8,
 ) -> Result<Counted<LongDouble>, CommandError> {
     let errors = ["ERR LBOUND is not a valid float", "ERR UBOUND is not a valid float"];
     let step = Step::new(by, request, LongDouble::parse, errors)?;
@@ -239,7 +240,12 @@ fn count_float(
     if before.is_infinite() {
         return Err(CommandError::known("ERR value cannot be Infinity"));
     }
-    step.take(before)
+    let mut counted = step.take(before)?;
+    // The sum was rounded. Scripts may store the reply, so earlier versions keep theirs.
+    if protocol >= 2 {
+        counted.applied = counted.value.minus(before).unwrap_or(counted.applied);
+    }
+    Ok(counted)
 }
 
 /// `INCREX key [BYINT increment | BYFLOAT increment] [LBOUND bound] [UBOUND bound] [SATURATE] [EX s
@@ -266,7 +272,7 @@ fn increx(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
     let is_past = expires_at.is_some_and(|at| at <= view.now());
     let (stores, event, reply) = match request.increment.unwrap_or(Increment::Integer(1)) {
         Increment::Float(by) => {
-            let counted = count_float(&request, by, before)?;
+            let counted = count_float(&request, by, before, view.context().protocol)?;
             let value = counted.value.to_text();
             if counted.stores && !is_past {
                 view.set_string(key, StringValue::Text(value.as_bytes()), expires_at, effects);

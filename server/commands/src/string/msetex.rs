@@ -12,6 +12,7 @@ use holdfast_engine::reply::{CommandResult, Reply};
 
 use super::set::Lifetime;
 use crate::lock::spare_lock;
+use crate::overwrite::OldType;
 
 /// What must be true of all keys.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,7 +80,9 @@ fn msetex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
             Lifetime::Kept => view.peek(key).and_then(|record| record.expires_at()),
             _ => until,
         };
+        let old = OldType::of(view, key, effects);
         view.set_string(key, StringValue::Bytes(value), expires_at, effects);
+        old.report(view, key, effects);
         effects.changed(1);
         // Redis reports the two events in this order, unlike for SET.
         if until.is_some() {

@@ -15,6 +15,7 @@ use super::basic::{read_for_reply, string_bytes};
 use super::digest::Comparison;
 use crate::lock::lease::tie_string;
 use crate::lock::spare_lock;
+use crate::overwrite::OldType;
 
 /// The condition under which SET sets the key.
 #[derive(Debug, Clone, Copy)]
@@ -128,18 +129,40 @@ fn holds(condition: Condition<'_>, view: &View<'_>, key: &[u8]) -> Result<bool, 
     }
 }
 
-/// Sets a string with an expiry and reports both changes.
+/// Sets a string and reports that.
+#[inline(always)]
+fn assign(
+    view: &mut View<'_>,
+    (key, value): (&[u8], &[u8]),
+    expires_at: Option<UnixMillis>,
+    effects: &mut Effects,
+) -> Result<(), CommandError> {
+    let old = OldType::of(view, key, effects);
+    if !view.try_set_string(key, StringValue::Bytes(value), expires_at, effects) {
+        return Err(CommandError::WRONG_TYPE);
+    }
+    old.report(view, key, effects);
+    effects.changed(1);
+    effects.event(EventClass::STRING, "set", view.db(), key);
+    Ok(())
+}
+
+/// Sets a string with an expiry and reports both changes. An expiry in the past deletes the key.
 fn assign_until(
     view: &mut View<'_>,
     (key, value): (&[u8], &[u8]),
     expires_at: UnixMillis,
     effects: &mut Effects,
 ) -> Result<(), CommandError> {
-    if !view.try_set_string(key, StringValue::Bytes(value), Some(expires_at), effects) {
-        return Err(CommandError::WRONG_TYPE);
+    if expires_at <= view.now() && view.context().protocol >= 2 {
+        spare_lock(view, key)?;
+        if view.remove(key, effects) {
+            effects.changed(1);
+            effects.event(EventClass::GENERIC, "del", view.db(), key);
+        }
+        return Ok(());
     }
-    effects.changed(1);
-    effects.event(EventClass::STRING, "set", view.db(), key);
+    assign(view, (key, value), Some(expires_at), effects)?;
     effects.event(EventClass::GENERIC, "expire", view.db(), key);
     Ok(())
 }
@@ -155,11 +178,7 @@ fn set(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRes
     if args.len() > 3 {
         return set_with_options(view, args, effects);
     }
-    if !view.try_set_string(args[1], StringValue::Bytes(args[2]), None, effects) {
-        return Err(CommandError::WRONG_TYPE);
-    }
-    effects.changed(1);
-    effects.event(EventClass::STRING, "set", view.db(), args[1]);
+    assign(view, (args[1], args[2]), None, effects)?;
     Ok(Reply::Ok)
 }
 
@@ -196,11 +215,7 @@ fn set_with_options(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) 
                 Lifetime::Kept => view.peek(key).and_then(|record| record.expires_at()),
                 _ => None,
             };
-            if !view.try_set_string(key, StringValue::Bytes(value), kept, effects) {
-                return Err(CommandError::WRONG_TYPE);
-            }
-            effects.changed(1);
-            effects.event(EventClass::STRING, "set", view.db(), key);
+            assign(view, (key, value), kept, effects)?;
         }
     }
     Ok(before.unwrap_or(Reply::Ok))

@@ -2,9 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use holdfast_engine::Reply;
 use holdfast_engine::context::PROTOCOL;
+use holdfast_engine::source_time::SourceTime;
+use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::transaction::Step;
 
 use crate::table;
+use crate::testing::{Bench, START};
 
 /// What the members of the first release know.
 const FIRST: &str = include_str!("protocol-1.txt");
@@ -25,4 +30,88 @@ fn a_new_command_begins_with_a_new_version() {
     let (new, gone) = (first.difference(&frozen), frozen.difference(&first));
     let (new, gone): (Vec<_>, Vec<_>) = (new.collect(), gone.collect());
     assert!(new.is_empty() && gone.is_empty(), "new: {new:?}, gone: {gone:?}");
+}
+
+fn bench_of(protocol: u8) -> Bench {
+    let mut bench = Bench::new();
+    bench.protocol = protocol;
+    bench
+}
+
+/// An entry of version 1 must do what the first release does with it.
+#[test]
+fn version_1_keeps_what_its_commands_write() {
+    for (line, first, second) in [
+        ("EVAL return(pcall(function()return(server)end)) 0", "nil", "1"),
+        ("HSETEX h NX FIELDS 1 f v", "-ERR unknown argument: NX", "1"),
+        ("INCREX n BYFLOAT -2.25", "\"-2.25\"]", "\"-2\"]"),
+    ] {
+        for (protocol, expected) in [(1, first), (2, second)] {
+            let mut bench = bench_of(protocol);
+            bench.line("SET n 9223372036854775807");
+            let reply = bench.show(line);
+            assert!(reply.ends_with(expected), "{line} in version {protocol}: {reply}");
+        }
+    }
+    let library = "#!lua name=l\nserver.register_function('f', function() end)";
+    for (protocol, loads, events) in [(1, false, "0:set k, 0:expire k"), (2, true, "0:del k")] {
+        let mut bench = bench_of(protocol);
+        assert_eq!(bench.run(&["FUNCTION", "LOAD", library]) == Reply::bulk(b"l"), loads);
+        bench.line("SET k v");
+        bench.check_events(&[("SET k v EXAT 1", events, 1)]);
+    }
+}
+
+#[test]
+fn a_message_that_version_1_has_stored_is_known_in_version_2() {
+    let mut bench = bench_of(1);
+    let id = bench.show("XADD s IDMPAUTO p * f v");
+    bench.protocol = 2;
+    assert_eq!(bench.show("XADD s IDMPAUTO p * f v"), id);
+}
+
+#[test]
+fn version_1_forgets_no_producer_in_a_sweep_and_is_not_asked_again_at_once() {
+    let mut bench = bench_of(1);
+    bench.line("XADD s IDMP p 1 * f v");
+    let is_due = |bench: &Bench| bench.engine.keyspace().has_due_fields(bench.now);
+    assert!(!is_due(&bench));
+    bench.pass_ms(100_000);
+    assert!(is_due(&bench));
+    let stored = bench.show("DUMP s");
+    bench.line("HSWEEP s");
+    assert_eq!((bench.show("DUMP s"), is_due(&bench)), (stored.clone(), false));
+    bench.pass_ms(10_000);
+    assert!(is_due(&bench));
+    bench.protocol = 2;
+    bench.line("HSWEEP s");
+    assert!(bench.show("DUMP s").len() < stored.len() && !is_due(&bench));
+}
+
+#[test]
+fn a_transaction_of_a_source_with_a_stream_runs_as_late_as_its_expiries_allow() {
+    let earliest = START - 60_000;
+    let time_of = |protocol, other: &str| {
+        let mut bench = bench_of(protocol);
+        bench.pass_ms(-1000);
+        bench.line("HSET h f v g v");
+        bench.line("HPEXPIRE h 500 FIELDS 1 f");
+        bench.pass_ms(1000);
+        let lines = ["XCLAIM s g c 0 1-1", other];
+        let args = lines.map(|line| line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+        let steps = [&args[0], &args[1]].map(|args| Step {
+            row: table().row_of(args).unwrap(),
+            args,
+            db: DbIndex(0),
+        });
+        let (source, context) = (SourceTime::After(UnixMillis(earliest)), bench.next_context());
+        bench.engine.time_for(&steps, source, context).0
+    };
+    assert_eq!(time_of(1, "INCR n"), earliest);
+    assert_eq!(time_of(2, "INCR n"), START);
+    assert_eq!(time_of(2, &format!("ZADD z {0} {0}", START - 7)), START);
+    assert_eq!(time_of(2, &format!("PEXPIREAT k {}", START - 7)), START - 8);
+    assert_eq!(time_of(2, &format!("SET k v PXAT {}", START - 7)), START - 8);
+    assert_eq!(time_of(2, "SET k v PXAT 5"), START);
+    assert_eq!(time_of(2, "HINCRBY h f 1"), START - 501);
 }

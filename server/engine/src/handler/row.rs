@@ -3,6 +3,7 @@
 use super::arguments::{
     Channels, KeyUse, Passwords, ReadsUnnamed, Retold, ScriptName, Spread, UseOfKey, Waits,
 };
+use super::options::ExpiryForm;
 use crate::command::Flags;
 use crate::command::{Args, Group};
 use crate::command::{KeySpec, Scope, legacy_triple};
@@ -130,6 +131,8 @@ pub struct Command {
     pub waits_with: Option<Waits>,
     /// How replicas that speak Redis's protocol learn what it has changed.
     pub retold: Retold,
+    /// The form of the argument after its key, if that is an expiry as a point in time.
+    pub deadline: Option<ExpiryForm>,
     /// How it runs in a cluster of several Raft groups.
     pub spread: Spread,
     /// The version of Redis (or `holdfast 0.1`) that introduced it.
@@ -168,6 +171,7 @@ impl Command {
             databases: |_| NamedDatabases::None,
             waits_with: None,
             retold: Retold::Values,
+            deadline: None,
             spread: Spread::Together,
             since: "1.0.0",
             protocol: 1,
@@ -314,6 +318,13 @@ impl Command {
     #[must_use]
     pub const fn retold(mut self, retold: Retold) -> Self {
         self.retold = retold;
+        self
+    }
+
+    /// Says that the argument after its key is an expiry as a point in time.
+    #[must_use]
+    pub const fn deadline(mut self, form: ExpiryForm) -> Self {
+        self.deadline = Some(form);
         self
     }
 

@@ -8,6 +8,7 @@ use super::databases::Keyspace;
 use super::scan_index::SCAN_INDEX_IDLE_MS;
 use super::view::drop_expired;
 use crate::effects::Effects;
+use crate::record::is_stream;
 use crate::time::{DbIndex, UnixMillis};
 
 /// Maximum number of keys removed from one shard per lock, which takes a few microseconds.
@@ -114,6 +115,16 @@ impl Keyspace {
         let db = self.dbs.get(db.index())?.get()?;
         let table = db.read(usize::from(Self::shard_of(hash)));
         table.get(hash, |(record, _)| record.key() == key)?.0.expires_at()
+    }
+
+    /// The first expiry of a field or member of a key that is still stored, even if it has passed.
+    #[must_use]
+    pub fn stored_field_expiry(&self, db: DbIndex, key: &[u8]) -> Option<UnixMillis> {
+        let hash = self.hash(key);
+        let db = self.dbs.get(db.index())?.get()?;
+        let table = db.read(usize::from(Self::shard_of(hash)));
+        let (record, _) = table.get(hash, |(record, _)| record.key() == key)?;
+        record.first_field_expiry().filter(|_| !is_stream(record))
     }
 
     /// Whether any key that has expired at `now` is not removed yet.

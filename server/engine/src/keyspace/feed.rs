@@ -4,6 +4,7 @@
 //! appends it to the feed before it unlocks its shards. So the commands about a key have the order
 //! of its changes.
 
+use super::newer::Newer;
 use crate::command::Args;
 use crate::dump::payload::dump_value;
 use crate::record::{Record, Value, is_lock};
@@ -68,6 +69,7 @@ impl Told {
                 let at = at.as_deref().unwrap_or("0").as_bytes();
                 let payload = dump_value(record);
                 self.push(db, &[b"RESTORE", key, at, &payload, b"REPLACE", b"ABSTTL"]);
+                Newer::of(record).tell(db, self);
             }
         }
     }

@@ -324,13 +324,13 @@ impl Record {
     }
 
     /// When the server must look into the value: when the first field of a hash or member of a set
-    /// expires, or the first delayed message of a stream is due.
+    /// expires, or a stream has a delayed message to add or a producer to forget.
     #[inline]
     #[must_use]
     pub fn first_field_expiry(&self) -> Option<UnixMillis> {
         match self.value() {
             Value::Object(Object::Hash(hash)) => hash.expiries()?.first(),
-            Value::Object(Object::Stream(stream)) => stream.first_due(),
+            Value::Object(Object::Stream(stream)) => stream.first_sweep(),
             Value::Object(Object::Set(set)) => set.first_expiry(),
             Value::Object(Object::SortedSet(set)) => set.first_expiry(),
             _ => None,

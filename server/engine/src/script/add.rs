@@ -1,7 +1,7 @@
 //! Adds a library of functions to the data.
 
 use super::library::{LOAD_INSTRUCTIONS_MAX, Metadata};
-use super::{Caller, Interrupt, with_vm};
+use super::{Caller, Interrupt, with_vm_of};
 use crate::error::CommandError;
 use crate::host::Host;
 use crate::keyspace::{Function, Libraries, Library};
@@ -43,12 +43,13 @@ impl Caller for Loader<'_> {
     }
 }
 
-/// Compiles this code, adds its library to `libraries` and returns the library's name.
+/// Compiles this code, adds its library to `libraries` and returns the library's name. `protocol`
+/// is the version of the protocol between members by which the code runs.
 ///
 /// # Errors
 /// Redis's errors. `libraries` is then unchanged.
 pub fn add_library(
-    limits: &Limits,
+    (limits, protocol): (&Limits, u8),
     libraries: &mut Libraries,
     code: &[u8],
     collision: Collision,
@@ -59,7 +60,8 @@ pub fn add_library(
     if collision == Collision::Refused && libraries.get(name.as_bytes()).is_some() {
         return Err(CommandError::new(format!("ERR Library '{name}' already exists")));
     }
-    let functions: Vec<Function> = with_vm(limits, |vm| vm.load(&metadata, &mut Loader { host }))?;
+    let functions: Vec<Function> =
+        with_vm_of(limits, protocol, |vm| vm.load(&metadata, &mut Loader { host }))?;
     if functions.is_empty() {
         return Err(CommandError::known("ERR No functions registered"));
     }

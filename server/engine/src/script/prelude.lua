@@ -5,7 +5,8 @@
 --   standard  Lua's own globals
 --   ours      libraries written in Rust, whose functions answer (true, ...) or (false, error)
 --   new_cjson a fresh cjson library
-local raw, globals, standard, ours, new_cjson = ...
+--   aliases   the names besides `redis` that its table has
+local raw, globals, standard, ours, new_cjson, aliases = ...
 local error, type, next, setmetatable = standard.error, standard.type, standard.next, standard.setmetatable
 local loadstring, tostring, byte = standard.loadstring, standard.tostring, standard.string.byte
 local concat, select = standard.table.concat, standard.select
@@ -259,6 +260,10 @@ local call_redis = {}
 for name, value in next, redis do call_redis[name] = value end
 for _, name in next, { 'replicate_commands', 'breakpoint', 'debug' } do call_redis[name] = nil end
 local call_globals = setmetatable({ redis = readonly(call_redis) }, { __index = globals })
+
+for _, name in next, aliases do
+    for _, names in next, { globals, load_globals, call_globals } do names[name] = names.redis end
+end
 
 local library_meta = { __index = load_globals, __newindex = raw.readonly, __metatable = false }
 local library_env = setmetatable({}, library_meta)

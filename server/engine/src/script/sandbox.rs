@@ -15,8 +15,9 @@ use crate::script::bridge::shared::Shared;
 /// The part of the sandbox written in Lua: wrappers that raise errors, and the proxies.
 const PRELUDE: &str = include_str!("prelude.lua");
 
-/// Creates an interpreter with its sandbox, and the bridge to it.
-pub(crate) fn build(shared: &Rc<Shared>) -> mlua::Result<(Lua, Bridge)> {
+/// Creates an interpreter with its sandbox, and the bridge to it. `protocol` is the version of the
+/// protocol between members by which scripts run.
+pub(crate) fn build(shared: &Rc<Shared>, protocol: u8) -> mlua::Result<(Lua, Bridge)> {
     // Coroutines come with the base functions. No io, os, package or debug library exists in the
     // interpreter.
     let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
@@ -37,9 +38,11 @@ pub(crate) fn build(shared: &Rc<Shared>) -> mlua::Result<(Lua, Bridge)> {
     let this = Rc::clone(shared);
     let new_cjson = lua.create_function(move |lua, ()| Ok((true, cjson::table(lua, &this)?)))?;
 
+    // Valkey's name for `redis`.
+    let aliases = if protocol >= 2 { vec!["server"] } else { Vec::new() };
     let prelude: Function = lua.load(PRELUDE).set_name("=prelude").into_function()?;
     let (visible, library_env, load, call): (Table, Table, Function, Function) =
-        prelude.call((raw, globals, standard, ours, new_cjson))?;
+        prelude.call((raw, globals, standard, ours, new_cjson, aliases))?;
     lua.set_globals(visible)?;
     bridge.set_library_entries(&load, &call, &library_env)?;
     Ok((lua, bridge))

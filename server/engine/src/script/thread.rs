@@ -4,6 +4,7 @@ use std::cell::RefCell;
 
 use super::vm::UNLIMITED;
 use super::{Limits as VmLimits, Sha, Vm};
+use crate::context::PROTOCOL;
 use crate::error::CommandError;
 use crate::limits::Limits;
 
@@ -13,19 +14,28 @@ const INSTRUCTIONS_PER_INTERRUPT: u32 = 10_000;
 thread_local! {
     /// One interpreter per thread. It is replaced when its limits change.
     static VM: RefCell<Option<Vm>> = const { RefCell::new(None) };
+    /// The one for log entries of an earlier version of the protocol, which alternate with reads.
+    static EARLIER_VM: RefCell<Option<Vm>> = const { RefCell::new(None) };
 }
 
 /// Runs `work` with this thread's interpreter.
 pub fn with_vm<T>(limits: &Limits, work: impl FnOnce(&Vm) -> T) -> T {
+    with_vm_of(limits, PROTOCOL, work)
+}
+
+/// Runs `work` with this thread's interpreter for a version of the protocol between members.
+pub fn with_vm_of<T>(limits: &Limits, protocol: u8, work: impl FnOnce(&Vm) -> T) -> T {
     let limit = limits.lua_memory_limit();
     let memory_bytes_max = usize::try_from(limit).ok().filter(|limit| *limit > 0);
     let limits = VmLimits {
         memory_bytes_max: memory_bytes_max.unwrap_or(UNLIMITED),
         counts_allocations: limits.lua_counts_allocations() != 0,
         instructions_per_interrupt: INSTRUCTIONS_PER_INTERRUPT,
+        protocol,
         ..VmLimits::default()
     };
-    VM.with_borrow_mut(|place| {
+    let vm = if protocol == PROTOCOL { &VM } else { &EARLIER_VM };
+    vm.with_borrow_mut(|place| {
         place.take_if(|vm| vm.limits() != limits);
         work(place.get_or_insert_with(|| Vm::new(limits)))
     })

@@ -9,6 +9,7 @@ use mlua::Lua;
 
 use super::library::{self, Metadata};
 use super::{Caller, Sha, Shebang, sandbox};
+use crate::context::PROTOCOL;
 use crate::keyspace::{Function, Library};
 use crate::script::bridge::lua::{Bridge, ChunkKind, ChunkRef, Entry, Failure};
 use crate::script::bridge::shared::Shared;
@@ -31,6 +32,8 @@ pub struct Limits {
     pub instructions_per_interrupt: u32,
     /// Most compiled scripts to keep. Beyond that, all are dropped and compiled again when needed.
     pub compiled_scripts_max: usize,
+    /// The version of the protocol between members, which decides the names that scripts see.
+    pub protocol: u8,
 }
 
 impl Default for Limits {
@@ -42,6 +45,7 @@ impl Default for Limits {
             counts_allocations: false,
             instructions_per_interrupt: 10_000,
             compiled_scripts_max: 10_000,
+            protocol: PROTOCOL,
         }
     }
 }
@@ -101,7 +105,7 @@ impl Vm {
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         let shared = Rc::new(Shared::default());
-        let (lua, bridge) = match sandbox::build(&shared) {
+        let (lua, bridge) = match sandbox::build(&shared, limits.protocol) {
             Ok(built) => built,
             // All inputs are constants of this module, so only a lack of memory can cause this.
             Err(error) => panic!("the Lua sandbox cannot be built: {error}"),

@@ -67,6 +67,14 @@ impl Connection {
             self.hear_replica()?;
             // Before the look, so that nothing is missed between the two.
             let grown = node.backlog.grown();
+            if let Some(walk) = node.backlog.take_walk() {
+                let node = Arc::clone(&node);
+                // It waits for a shard.
+                let step = tokio::task::spawn_blocking(move || {
+                    node.backlog.walked(node.replica.engine.keyspace().tell_newer(walk));
+                });
+                step.await.map_err(|_| End::Gone)?;
+            }
             part.clear();
             if !node.backlog.read(client, PART_LEN, &mut part) {
                 tracing::warn!(

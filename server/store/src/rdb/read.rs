@@ -2,6 +2,7 @@
 
 use std::io::Read;
 
+use holdfast_engine::context::PROTOCOL;
 use holdfast_engine::dump::record::{
     AUX_ACTIVE_TIMES, AUX_FIELD_EXPIRIES, AUX_KEYS, AUX_LOCK, AUX_MEMBER_EXPIRIES, AUX_STREAM,
     Beside, complete, opcode, read_lock, skip_module_data,
@@ -296,7 +297,7 @@ impl<R: Read> Reader<'_, R> {
         let collision = if self.options.merge { Collision::Replaces } else { Collision::Refused };
         let mut libraries = (*self.keyspace.libraries()).clone();
         let limits = self.keyspace.limits();
-        match add_library(limits, &mut libraries, code, collision, &Alone) {
+        match add_library((limits, PROTOCOL), &mut libraries, code, collision, &Alone) {
             Ok(_) => {
                 self.keyspace.set_libraries(libraries);
                 Ok(())

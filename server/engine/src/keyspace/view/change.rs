@@ -93,6 +93,13 @@ impl View<'_> {
         shard.db.sides[usize::from(shard.place.shard)].set_fields(hash, at);
     }
 
+    /// Makes the server look into the value at `key` at this time, whatever is due in it before.
+    pub fn defer_due(&mut self, key: &[u8], until: UnixMillis) {
+        let hash = self.hash(key);
+        let shard = self.shard_mut(hash);
+        shard.db.sides[usize::from(shard.place.shard)].set_fields(hash, Some(until));
+    }
+
     /// Removes the key if it has expired, and reports that. Returns whether it did.
     #[inline]
     pub(super) fn remove_if_expired(

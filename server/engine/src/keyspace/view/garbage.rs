@@ -18,8 +18,14 @@ pub(in crate::keyspace) fn drop_expired(
     effects: &mut Effects,
 ) {
     keyspace.tell_expired(db, &record);
-    effects.expired_keys += 1;
-    effects.event(EventClass::EXPIRED, "expired", db, record.key());
+    if record.own_expiry() == record.expires_at() {
+        effects.expired_keys += 1;
+        effects.event(EventClass::EXPIRED, "expired", db, record.key());
+    } else {
+        // A hash has lost its last field, before the key's own expiry.
+        effects.event(EventClass::HASH, "hexpired", db, record.key());
+        effects.event(EventClass::GENERIC, "del", db, record.key());
+    }
     if is_stream(&record) {
         effects.notices.push(Notice::StreamExpired(db, Blob::copy_from(record.key())));
     }

@@ -26,6 +26,14 @@ impl Stream {
         can_add.then(|| UnixMillis(i64::try_from(*due_ms).unwrap_or(i64::MAX)))
     }
 
+    /// When the server must look into the stream: to add a delayed message, or to forget producers.
+    #[inline]
+    #[must_use]
+    pub fn first_sweep(&self) -> Option<UnixMillis> {
+        let forgets_at = self.producers.as_ref().and_then(|producers| producers.first_sweep());
+        self.first_due().into_iter().chain(forgets_at).min()
+    }
+
     /// Stores a message until it is due. Returns its id: `chosen`, or one whose `ms` is the time at
     /// which it is due. `None` if the id is taken, or if there is none left.
     pub fn delay(

@@ -65,9 +65,44 @@ impl Producers {
         Some(entry)
     }
 
+    /// Whether a message is known, however old it is.
+    #[must_use]
+    pub fn knows(&self, producer: &[u8], message: &[u8], entry: StreamId) -> bool {
+        self.by_name.get(producer).and_then(|known| known.entries.get(message)) == Some(&entry)
+    }
+
+    /// When the first producer has only old messages. Rounded up to a second, so that a busy stream
+    /// is swept once a second at most.
+    #[must_use]
+    pub fn first_sweep(&self) -> Option<UnixMillis> {
+        let (last_at, _) = self.by_time.first()?;
+        let at_s = last_at.0.saturating_add(999) / 1000 + i64::from(self.duration_s);
+        Some(UnixMillis(at_s.saturating_mul(1000)))
+    }
+
+    /// Forgets producers that have only old messages, until about `most` messages are gone. Returns
+    /// the number of these producers.
+    pub fn sweep(&mut self, now: UnixMillis, most: usize) -> usize {
+        let oldest = self.forgets_until(now);
+        let (mut producers, mut messages) = (0, 0);
+        while messages < most
+            && self.by_time.first().is_some_and(|(last_at, _)| *last_at <= oldest)
+            && let Some((_, name)) = self.by_time.pop_first()
+        {
+            producers += 1;
+            messages += self.by_name.remove(&name).map_or(0, |gone| gone.order.len()).max(1);
+        }
+        producers
+    }
+
+    /// The time up to which messages are old at `now`.
+    fn forgets_until(&self, now: UnixMillis) -> UnixMillis {
+        UnixMillis(now.0.saturating_sub(i64::from(self.duration_s) * 1000))
+    }
+
     /// Forgets the old messages of a producer, and producers that have only such.
     fn forget_old(&mut self, producer: &[u8], now: UnixMillis) {
-        let oldest = UnixMillis(now.0.saturating_sub(i64::from(self.duration_s) * 1000));
+        let oldest = self.forgets_until(now);
         for _ in 0..FORGOTTEN_AT_ONCE {
             if self.by_time.first().is_none_or(|(last_at, _)| *last_at > oldest) {
                 break;
