@@ -283,10 +283,14 @@ fn check(config: &Config, text: &str) -> ExitCode {
         .and_then(|()| {
             let catalogue = Catalogue::new(holdfast::route::table().rows());
             let users = Users::new(catalogue, Arc::clone(settings));
-            holdfast::acl::file::begin(&users, config.users(), &settings.aclfile())
+            holdfast::acl::file::begin(&users, config.users(), &settings.aclfile())?;
+            Ok(warnings::of_start(settings, &users))
         });
     match checked {
-        Ok(()) => {
+        Ok(warnings) => {
+            for warning in warnings {
+                let _ = writeln!(std::io::stdout(), "warning: {warning}");
+            }
             let _ = write!(std::io::stdout(), "{text}");
             ExitCode::SUCCESS
         }

@@ -26,6 +26,16 @@ pub(super) struct Line {
 }
 
 impl Line {
+    /// The line with only its first word, because a line that is not understood may hold a
+    /// password.
+    fn without_values(&self) -> Self {
+        let text = match self.text.split_once(|c: char| c.is_whitespace() || "=:\"'".contains(c)) {
+            Some((name, _)) => format!("{name} (hidden)"),
+            None => self.text.clone(),
+        };
+        Self { place: self.place.clone(), text }
+    }
+
     pub(super) fn error(&self, reason: impl Into<String>) -> ConfigError {
         ConfigError::Line {
             place: self.place.clone(),
@@ -71,25 +81,33 @@ impl Draft {
         } else {
             content = std::fs::read(path).map_err(cannot)?;
         }
+        let content = words::text_of(&content)
+            .map_err(|reason| ConfigError::Open { path: path.to_owned(), reason: reason.into() })?;
         for (index, line) in content.split(|b| *b == b'\n').enumerate() {
             let line = line.trim_ascii();
             if line.is_empty() || line[0] == b'#' {
                 continue;
             }
             let place = Origin::File(path.to_owned(), index + 1);
-            let Some(words) = words::split(line) else {
-                let name = line.split(u8::is_ascii_whitespace).next().unwrap_or_default();
-                let text = match is_sensitive(name) {
-                    true => b"(hidden)",
-                    false => line,
-                };
-                return Err(ConfigError::Line {
-                    place,
-                    text: String::from_utf8_lossy(text).into_owned(),
-                    reason: "Unbalanced quotes in configuration line".into(),
-                });
+            let text = String::from_utf8_lossy(line).into_owned();
+            let read = match words::split(line) {
+                Some(words) => self.read_line(&words, text, place.clone(), depth),
+                None => {
+                    let name = line.split(u8::is_ascii_whitespace).next().unwrap_or_default();
+                    let mut line = Line { place: place.clone(), text };
+                    if find(name).is_none() || is_sensitive(name) {
+                        line = line.without_values();
+                    }
+                    Err(line.error("Unbalanced quotes in configuration line"))
+                }
             };
-            self.read_line(&words, String::from_utf8_lossy(line).into_owned(), place, depth)?;
+            read.map_err(|error| match (error, words::hidden_cause(line)) {
+                // Not an error in a file that this line includes.
+                (ConfigError::Line { place: at, text, reason }, Some(cause)) if at == place => {
+                    ConfigError::Line { place, text, reason: format!("{reason}\n{cause}") }
+                }
+                (error, _) => error,
+            })?;
         }
         Ok(())
     }
@@ -121,6 +139,9 @@ impl Draft {
             }
             _ => rest,
         };
+        if row.name == "bind" && split.iter().any(|word| word.starts_with(b"#")) {
+            return Err(line.error("Invalid bind address"));
+        }
         let lines = match self.lines[index] {
             Some(_) => Lines::AddUp,
             None => Lines::Replace,
@@ -145,7 +166,7 @@ impl Draft {
                 if depth == INCLUDE_DEPTH_MAX {
                     return Err(line.error("Includes are nested too deep"));
                 }
-                for path in matching_files(&super::settings::path(pattern)) {
+                for path in self.included(&super::settings::path(pattern)) {
                     self.read_nested(&path, depth + 1).map_err(|error| match error {
                         ConfigError::Open { path, reason } => {
                             line.error(format!("Can't open '{}': {reason}", path.display()))
@@ -174,7 +195,9 @@ impl Draft {
             (b"loadmodule", [_, ..]) => {
                 Err(line.error("modules cannot be loaded here: remove the line"))
             }
-            (b"sentinel", _) => Err(line.error("sentinel directive while not in sentinel mode")),
+            (b"sentinel", _) => {
+                Err(line.without_values().error("sentinel directive while not in sentinel mode"))
+            }
             // Obsolete directives that Redis accepts and ignores.
             (
                 b"list-max-ziplist-entries" | b"list-max-ziplist-value" | b"lua-replicate-commands",
@@ -183,9 +206,20 @@ impl Draft {
             _ => {
                 let hint = nearest(name).map(|row| format!(" (did you mean '{}'?)", row.name));
                 let hint = hint.unwrap_or_default();
-                Err(line.error(format!("Bad directive or wrong number of arguments{hint}")))
+                Err(line
+                    .without_values()
+                    .error(format!("Bad directive or wrong number of arguments{hint}")))
             }
         }
+    }
+
+    /// The files that an `include` names. As in Redis, a relative path begins at the `dir` of an
+    /// earlier line. If nothing is there, it begins at the working directory.
+    fn included(&self, pattern: &Path) -> Vec<PathBuf> {
+        let dir = find(b"dir").filter(|index| self.lines[*index].is_some());
+        let dir = dir.map(|index| super::settings::path(self.values[index].as_text()));
+        let in_dir = dir.map(|dir| matching_files(&dir.join(pattern))).unwrap_or_default();
+        if in_dir.iter().any(|path| path.exists()) { in_dir } else { matching_files(pattern) }
     }
 
     /// Checks the configuration as a whole. Returns warnings.

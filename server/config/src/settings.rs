@@ -100,6 +100,8 @@ pub enum LogLevel {
     Notice,
     /// Only what needs attention.
     Warning,
+    /// Nothing at all.
+    Nothing,
 }
 
 /// The form of a log line.
@@ -244,7 +246,8 @@ from_bits! {
         0 => Self::Debug,
         1 => Self::Verbose,
         2 => Self::Notice,
-        _ => Self::Warning,
+        3 => Self::Warning,
+        _ => Self::Nothing,
     };
     LogFormat: |bits| match bits {
         1 => Self::Json,
@@ -516,6 +519,10 @@ settings! {
         min_replicas_to_write: u32 = "min-replicas-to-write",
         /// Whether clients may not write while this server is a replica.
         replica_read_only: bool = "replica-read-only",
+        /// The rank of this replica when Sentinel chooses a master; 0 for never.
+        replica_priority: u32 = "replica-priority",
+        /// Whether Sentinel names this replica to its clients.
+        replica_announced: bool = "replica-announced",
         /// Whether files and snapshots of Redis are loaded without the keys of modules.
         rdb_skip_modules: bool = "rdb-skip-modules",
         /// Seconds of silence after which the connection to the source is given up.

@@ -57,11 +57,17 @@ impl EventFlags {
     pub const NEW: Self = Self(1 << 13);
     /// `k`: locks, an extension of Holdfast.
     pub const LOCK: Self = Self(1 << 14);
-    /// `A`: every class but `k`, `m` and `n`.
+    /// `o`: the value of a key was replaced as a whole.
+    pub const OVERWRITTEN: Self = Self(1 << 15);
+    /// `c`: the value of a key was replaced by one of another type.
+    pub const TYPE_CHANGED: Self = Self(1 << 16);
+    /// `a`: events of the arrays of Redis 8.8, which do not exist here.
+    pub const ARRAY: Self = Self(1 << 17);
+    /// `A`: every class but `a`, `c`, `k`, `m`, `n` and `o`.
     pub const ALL: Self = Self(0b1111_1111_1100);
 
     /// In Redis's printing order.
-    const LETTERS: [(char, Self); 15] = [
+    const LETTERS: [(char, Self); 18] = [
         ('g', Self::GENERIC),
         ('$', Self::STRING),
         ('l', Self::LIST),
@@ -73,7 +79,10 @@ impl EventFlags {
         ('t', Self::STREAM),
         ('k', Self::LOCK),
         ('d', Self::MODULE),
+        ('a', Self::ARRAY),
         ('n', Self::NEW),
+        ('o', Self::OVERWRITTEN),
+        ('c', Self::TYPE_CHANGED),
         ('K', Self::KEYSPACE),
         ('E', Self::KEYEVENT),
         ('m', Self::KEY_MISS),

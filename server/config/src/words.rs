@@ -1,5 +1,33 @@
 //! Splits lines of a configuration file into words and quotes them, by Redis's rules.
 
+/// The text of a file, without the byte order mark that some editors put before UTF-8.
+///
+/// # Errors
+/// What to do about a file in UTF-16.
+pub fn text_of(content: &[u8]) -> Result<&[u8], &'static str> {
+    match content {
+        [0xef, 0xbb, 0xbf, text @ ..] => Ok(text),
+        [0xff, 0xfe, ..]
+        | [0xfe, 0xff, ..]
+        | [1..=0xff, 0, 1..=0xff, 0, ..]
+        | [0, 1..=0xff, 0, 1..=0xff, ..] => Err("it is in UTF-16: save it as UTF-8"),
+        text => Ok(text),
+    }
+}
+
+/// A likely cause of an error in this line that is hard to see, as the end of a message.
+#[must_use]
+pub fn hidden_cause(line: &[u8]) -> Option<&'static str> {
+    if line.windows(2).any(|pair| pair == "\u{a0}".as_bytes()) {
+        return Some("The line has a no-break space (U+00A0): replace it with an ordinary space");
+    }
+    // In the rules of a user, `#` begins the hash of a password.
+    let is_hash = |word: &[u8]| word.len() > 32 && word[1..].iter().all(u8::is_ascii_hexdigit);
+    let mut words = line.split(u8::is_ascii_whitespace);
+    let has_comment = words.any(|word| word.starts_with(b"#") && !is_hash(word));
+    has_comment.then_some("A comment cannot follow a value: put it on a line of its own")
+}
+
 /// Splits a line at white space. `"…"` understands the escapes `\n \r \t \b \a \xHH \" \\`, `'…'`
 /// only `\'`. Returns `None` if quotes are unbalanced, or a closing quote is not followed by white
 /// space.

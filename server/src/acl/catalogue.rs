@@ -13,7 +13,31 @@ pub struct Catalogue {
     children: HashMap<u16, Vec<u16>>,
 }
 
+/// The commands and categories of Redis 8.8, with its modules, and of Valkey 9.1 that this server
+/// lacks. They are listed, so that a misspelt ban remains an error.
+const ONLY_ELSEWHERE: &str = "arcount ardel ardelrange arget argetrange argrep arinfo arinsert \
+    arlastitems arlen armget armset arnext arop arring arscan arseek arset trimslots sflush vadd \
+    vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim \
+    client|import-source cluster|cancelslotmigrations cluster|flushslot cluster|getslotmigrations \
+    cluster|migrateslots cluster|migration cluster|syncslots @array @bloom @cms @cuckoo @json \
+    @search @tdigest @timeseries @topk";
+/// The names of the commands of those modules begin with one of these and a dot.
+const MODULES: [&str; 11] =
+    ["bf", "cf", "cms", "ft", "_ft", "json", "search", "tdigest", "timeseries", "topk", "ts"];
+
 impl Catalogue {
+    /// Whether Redis or Valkey has this command or `@category`, and this server does not.
+    #[must_use]
+    pub fn is_only_elsewhere(&self, name: &[u8]) -> bool {
+        let text = String::from_utf8_lossy(name).to_ascii_lowercase();
+        let is_word = |word: &str| word.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_');
+        let is_theirs = match text.split_once('.') {
+            Some((module, command)) => MODULES.contains(&module) && is_word(command),
+            None => ONLY_ELSEWHERE.split(' ').any(|known| known == text),
+        };
+        is_theirs && self.find(name).is_none()
+    }
+
     /// The catalogue of these rows. A command's number is its index in `rows`.
     #[must_use]
     pub fn new(rows: &[&'static Command]) -> Self {

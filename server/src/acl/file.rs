@@ -31,16 +31,21 @@ pub fn read(users: &Users, path: &Path) -> Result<Vec<Arc<User>>, String> {
     let content = std::fs::read(path).map_err(|error| {
         format!("Error loading ACLs, opening file '{shown}': {}", reason_of(&error))
     })?;
+    let content = words::text_of(&content)
+        .map_err(|reason| format!("Error loading ACLs, opening file '{shown}': {reason}"))?;
     let mut errors = String::new();
     let mut by_name = ByName::new();
     for (number, line) in content.split(|byte| *byte == b'\n').enumerate() {
         let line = line.trim_ascii();
-        if line.is_empty() {
+        if line.is_empty() || line.starts_with(b"#") {
             continue;
         }
         match read_line(users, line, &by_name, (&shown, number + 1)) {
             Ok(user) => drop(by_name.insert(user.name().to_vec(), Arc::new(user))),
-            Err(error) => errors.push_str(&error),
+            Err(error) => {
+                errors.push_str(&error);
+                errors.extend(words::hidden_cause(line).map(|cause| format!("{cause}. ")));
+            }
         }
     }
     if !errors.is_empty() {

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use holdfast_config::Settings;
 
+use crate::acl::Users;
 use crate::node::Node;
 
 /// What the settings are compared with.
@@ -21,16 +22,22 @@ struct Surroundings {
 
 /// Logs the warnings. Call it once, after the data is loaded.
 pub fn log_all(node: &Node) {
+    for text in of_start(&node.settings, &node.acl) {
+        tracing::warn!("WARNING {text}");
+    }
+}
+
+/// The warnings of a start on this machine with these settings and users.
+#[must_use]
+pub fn of_start(settings: &Settings, users: &Users) -> Vec<String> {
     let info = rustix::system::sysinfo();
     let around = Surroundings {
         machine: u64::from(info.mem_unit) * info.totalram,
         group: group_limit(),
-        is_open: node.acl.default_takes_any_password(),
+        is_open: users.default_takes_any_password(),
         is_clock_unset: is_clock_unset(Path::new("/run/systemd/timesync")),
     };
-    for text in warnings(&node.settings, around) {
-        tracing::warn!("WARNING {text}");
-    }
+    warnings(settings, around)
 }
 
 fn warnings(settings: &Settings, around: Surroundings) -> Vec<String> {

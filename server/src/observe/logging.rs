@@ -102,6 +102,7 @@ fn filter_of(settings: &Settings) -> Targets {
         LogLevel::Verbose => (LevelFilter::DEBUG, LevelFilter::WARN),
         LogLevel::Notice => (LevelFilter::INFO, LevelFilter::ERROR),
         LogLevel::Warning => (LevelFilter::WARN, LevelFilter::ERROR),
+        LogLevel::Nothing => (LevelFilter::OFF, LevelFilter::OFF),
     };
     Targets::new().with_default(level).with_target("openraft", library)
 }

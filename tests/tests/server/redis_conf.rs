@@ -6,7 +6,7 @@ use std::process::Command;
 
 use holdfast_tests::client::Client;
 use holdfast_tests::process::Process;
-use holdfast_tests::server::{Kind, free_port, is_available};
+use holdfast_tests::server::{Kind, Server, free_port, is_available};
 use holdfast_tests::skip_loudly;
 use holdfast_tests::wait::wait_until;
 
@@ -43,5 +43,86 @@ fn the_files_of_debians_packages_start_the_server() {
         let databases = text.lines().find_map(|line| line.strip_prefix("databases ")).unwrap();
         assert_eq!(client.line("CONFIG GET databases").texts()[1], databases.trim());
         assert!(client.line("SET k v").is_ok());
+    }
+}
+
+/// Runs `--check` on a file in a directory that has these files. Returns whether it is valid, and
+/// the output. `{dir}` stands for the directory.
+fn check(conf: &[u8], files: &[(&str, &[u8])]) -> (bool, String) {
+    let place = Process::new("a check of a configuration");
+    let dir = place.dir().to_str().unwrap();
+    let conf = match std::str::from_utf8(conf) {
+        Ok(text) => text.replace("{dir}", dir).into_bytes(),
+        Err(_) => conf.to_vec(),
+    };
+    for (name, content) in files.iter().chain(&[("redis.conf", &conf[..])]) {
+        std::fs::write(place.dir().join(name), content).unwrap();
+    }
+    let mut server = Command::new(Kind::Ours.binary().unwrap());
+    let ran = server.arg("--check").arg(place.dir().join("redis.conf")).output().unwrap();
+    (ran.status.success(), String::from_utf8_lossy(&[ran.stdout, ran.stderr].concat()).into_owned())
+}
+
+#[test]
+fn what_redis_8_starts_with_is_valid() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let files: [(&str, &[u8]); 2] = [
+        ("more.conf", b"maxmemory 1gb"),
+        ("users.acl", b"\xef\xbb\xbf# The workers\nuser w on nopass +@all -vadd\n  # more\n"),
+    ];
+    for conf in [
+        "loglevel nothing",
+        "dir {dir}\ninclude more.conf",
+        "dir {dir}\naclfile users.acl",
+        "notify-keyspace-events KEAoc",
+        "user w on nopass +@all -vadd -@array -json.set +VSIM -cluster|syncslots",
+        "\u{feff}port 1",
+    ] {
+        let (is_valid, text) = check(conf.as_bytes(), &files);
+        assert!(is_valid, "{conf}: {text}");
+    }
+}
+
+#[test]
+fn an_error_names_its_cause_and_no_password() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let cases: [(&[u8], &str); 9] = [
+        (b"\xff\xfep\0o\0r\0t\0", "UTF-16"),
+        (b"p\0o\0r\0t\0", "UTF-16"),
+        ("requirepass\u{a0}hunter2".as_bytes(), "no-break space"),
+        (b"maxmemory 1gb # half of it", "A comment cannot follow a value"),
+        (b"bind 127.0.0.1 # here", "A comment cannot follow a value"),
+        (b"requirpass hunter2", "did you mean 'requirepass'?"),
+        (b"requirpass \"hunter2", "Unbalanced quotes"),
+        (b"requirepass=hunter2", "Bad directive"),
+        (b"user w +@all -flushal", "Unknown command"),
+    ];
+    for (conf, cause) in cases {
+        let (is_valid, text) = check(conf, &[]);
+        assert!(!is_valid && text.contains(cause) && !text.contains("hunter2"), "{cause}: {text}");
+    }
+}
+
+#[test]
+fn the_check_gives_the_warnings_of_a_start() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let (is_valid, text) = check(b"port 1", &[]);
+    assert!(is_valid && text.contains("warning: the data is lost when this server ends"), "{text}");
+    let (_, text) = check(b"appendonly yes\nbind *\nprotected-mode no", &[]);
+    assert!(text.contains("warning: anybody who reaches") && !text.contains("is lost"), "{text}");
+}
+
+#[test]
+fn the_level_nothing_logs_nothing() {
+    if is_available(Kind::Ours) {
+        let server = Server::start(Kind::Ours, &["--loglevel", "nothing"]);
+        assert_eq!(server.client().line("CONFIG GET loglevel").texts()[1], "nothing");
+        assert_eq!(server.log(), "");
     }
 }

@@ -45,12 +45,16 @@ pub(super) const REPLICATION: &[Directive] = &[
         .alias("slave-ignore-maxmemory")
         .inert(NO_REPLICAS),
     Directive::yes_no("replica-ignore-disk-write-errors", "no").inert(NO_REPLICAS),
-    Directive::yes_no("replica-announced", "yes").inert(NO_REPLICAS),
+    Directive::yes_no("replica-announced", "yes")
+        .about("Let the source's Sentinel name this replica to its clients."),
     Directive::text("replica-announce-ip", "").alias("slave-announce-ip").inert(NO_REPLICAS),
     Directive::int("replica-announce-port", "0", 0, PORT)
         .alias("slave-announce-port")
         .inert(NO_REPLICAS),
-    Directive::int("replica-priority", "100", 0, INT).alias("slave-priority").inert(NO_REPLICAS),
+    Directive::int("replica-priority", "100", 0, INT).alias("slave-priority").about(
+        "The source's Sentinel promotes the replica with the lowest number. With 0, neither \
+         Sentinel nor FAILOVER promotes this one. A cluster is never promoted by them.",
+    ),
     Directive::yes_no("repl-diskless-sync", "yes").inert(NO_REPLICAS),
     Directive::int("repl-diskless-sync-delay", "5", 0, INT).inert(NO_REPLICAS),
     Directive::int("repl-diskless-sync-max-replicas", "0", 0, INT).inert(NO_REPLICAS),

@@ -11,7 +11,8 @@ const NO_MODULES: &str = "modules cannot be loaded";
 const NO_PINNING: &str = "threads are not pinned to cores; use taskset or systemd's CPUAffinity";
 const NO_TITLE: &str = "the process title is left as the command line";
 
-const LOG_LEVELS: Words = &[("debug", 0), ("verbose", 1), ("notice", 2), ("warning", 3)];
+const LOG_LEVELS: Words =
+    &[("debug", 0), ("verbose", 1), ("notice", 2), ("warning", 3), ("nothing", 4)];
 const LOG_FORMATS: Words = &[("text", 0), ("legacy", 0), ("json", 1), ("logfmt", 2)];
 const SUPERVISORS: Words = &[("upstart", 1), ("systemd", 2), ("auto", 3), ("no", 0)];
 const EXPOSURE: Words = &[("no", 0), ("yes", 1), ("local", 2)];
@@ -202,7 +203,8 @@ pub(super) const CLIENTS: &[Directive] = &[
     Directive::special("notify-keyspace-events", Kind::Events, "").shared().common().about(
         "Keyspace events to publish, such as KEA. K (by key) or E (by event), with classes: \
              g generic, $ strings, l lists, s sets, h hashes, z sorted sets, t streams, x \
-             expired, e evicted, A all of these, m misses, n new keys, k locks. Each event \
+             expired, e evicted, A all of these, m misses, n new keys, o overwritten keys, c \
+             changed types, k locks. Each event \
              costs a little on every write.",
     ),
     Directive::int("tracking-table-max-keys", "1000000", 0, LONG)
