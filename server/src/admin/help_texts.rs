@@ -251,3 +251,25 @@ pub(super) const MODULE: &[&str] = &[
     "HELP",
     "    Print this help.",
 ];
+
+/// `RAFT.NODE HELP`
+pub(super) const RAFT_NODE: &[&str] = &[
+    "RAFT.NODE <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "REMOVE <id>",
+    "    Remove a member from the cluster. INFO raft lists the members with their ids.",
+    "UPDATE <id> <address> [<raft-address>]",
+    "    Tell all members at which host:port a member is now.",
+    "HELP",
+    "    Print this help.",
+];
+
+/// `RAFT.ENTRY HELP`
+pub(super) const RAFT_ENTRY: &[&str] = &[
+    "RAFT.ENTRY <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "SKIP <index>",
+    "    Make all members skip the log entry at which they have stopped.",
+    "RETRY <index>",
+    "    Make this node apply the log entry at which it has stopped again.",
+    "HELP",
+    "    Print this help.",
+];

@@ -124,6 +124,14 @@ fn help(_: &mut Call<'_>) -> Answer {
     super::help_reply(super::help_texts::RAFT_CLUSTER)
 }
 
+fn node_help(_: &mut Call<'_>) -> Answer {
+    super::help_reply(super::help_texts::RAFT_NODE)
+}
+
+fn entry_help(_: &mut Call<'_>) -> Answer {
+    super::help_reply(super::help_texts::RAFT_ENTRY)
+}
+
 /// `RAFT.CLUSTER JOIN host:port`
 fn join(call: &mut Call<'_>) -> Answer {
     let raft = match raft_of(call) {
@@ -460,7 +468,7 @@ pub(super) fn replication(node: &Node, status: &Status, out: &mut String) {
             "role:slave\r\nmaster_host:{host}\r\nmaster_port:{port}\r\n\
              master_link_status:{link}\r\nmaster_last_io_seconds_ago:{silent_s}\r\n\
              master_sync_in_progress:0\r\nslave_read_repl_offset:{}\r\n\
-             slave_repl_offset:{}\r\nslave_priority:100\r\nslave_read_only:1\r\n\
+             slave_repl_offset:{}\r\nslave_priority:0\r\nslave_read_only:1\r\n\
              replica_announced:1\r\nconnected_slaves:0\r\n",
             status.last_index, status.applied_index
         );
@@ -480,6 +488,15 @@ pub(super) fn replication(node: &Node, status: &Status, out: &mut String) {
 
 pub(super) const OPERATOR: Flags = Flags::ADMIN.with(Flags::NOSCRIPT).with(Flags::NO_MULTI);
 
+/// The row of the subcommand HELP of a container.
+const fn help_of(container: &'static str) -> Command {
+    Command::server("help", 2, Group::Cluster)
+        .of(container)
+        .flags(Flags::LOADING.with(Flags::STALE))
+        .doc("7.2.4", "O(1)", "", "Returns helpful text about the different subcommands.")
+        .differs("ours")
+}
+
 /// The rows of this file.
 pub const ROWS: &[ServerCommand] = &[
     ServerCommand::container(
@@ -490,20 +507,7 @@ pub const ROWS: &[ServerCommand] = &[
             "A container for commands that make a cluster.",
         ),
         &[
-            ServerCommand::new(
-                Command::server("help", 2, Group::Cluster)
-                    .of("raft.cluster")
-                    .flags(Flags::LOADING.with(Flags::STALE))
-                    .doc(
-                        "7.2.4",
-                        "O(1)",
-                        "",
-                        "Returns helpful text about the different subcommands.",
-                    )
-                    .differs("ours"),
-                At::Here,
-                help,
-            ),
+            ServerCommand::new(help_of("raft.cluster"), At::Here, help),
             ServerCommand::new(
                 Command::server("init", -2, Group::Cluster)
                     .of("raft.cluster")
@@ -551,6 +555,7 @@ pub const ROWS: &[ServerCommand] = &[
             "A container for commands about members of the cluster.",
         ),
         &[
+            ServerCommand::new(help_of("raft.node"), At::Here, node_help),
             ServerCommand::new(
                 Command::server("remove", 3, Group::Cluster)
                     .of("raft.node")
@@ -584,6 +589,7 @@ pub const ROWS: &[ServerCommand] = &[
             "A container for commands about an entry of the log that ends the server.",
         ),
         &[
+            ServerCommand::new(help_of("raft.entry"), At::Here, entry_help),
             ServerCommand::new(
                 Command::server("skip", 3, Group::Cluster)
                     .of("raft.entry")

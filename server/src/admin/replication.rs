@@ -167,9 +167,9 @@ pub(super) fn info(node: &Node, link: &Link, out: &mut String) {
         lines!(out, "holdfast_master_link_failure": failure);
     }
     lines!(out,
-        "slave_priority": 100,
+        "slave_priority": replicaof::promotion::priority(node, link),
         "slave_read_only": u8::from(node.settings.replica_read_only()),
-        "replica_announced": 1,
+        "replica_announced": u8::from(node.settings.replica_announced()),
     );
     let fed = node.backlog.status().map_or(Vec::new(), |status| status.replicas);
     replicas(&fed, now_us, out);

@@ -13,6 +13,7 @@ use crate::lifecycle::saves::snapshot_for_client;
 use crate::node::backlog::{Named, Place};
 use crate::node::source::Stage;
 use crate::node::{Node, random_hex};
+use crate::replicaof::promotion;
 use crate::route::waiting::{Feeding, LaterFile};
 use crate::route::{Answer, At, Call, ServerCommand, Waiting};
 
@@ -74,14 +75,19 @@ fn sync(call: &mut Call<'_>) -> Answer {
     refusal(call.node).map_or_else(|| begin(call, false), Answer::from)
 }
 
-/// `PSYNC replicationid offset`: all changes from this byte on; before them a snapshot, if this
-/// server has not kept them so long.
+/// `PSYNC replicationid offset [FAILOVER]`: all changes from this byte on; before them a snapshot,
+/// if this server has not kept them so long. With FAILOVER, this replica becomes the master first.
 fn psync(call: &mut Call<'_>) -> Answer {
+    let (history, next) = (call.args[1], integer_text(call.args[2]));
+    let Some(next) = next else { return CommandError::NOT_AN_INTEGER.into() };
+    if call.args.get(3).is_some_and(|word| word.eq_ignore_ascii_case(b"failover"))
+        && let Err(error) = promotion::take_over(call.node, history)
+    {
+        return error.into();
+    }
     if let Some(error) = refusal(call.node) {
         return error.into();
     }
-    let (history, next) = (call.args[1], integer_text(call.args[2]));
-    let Some(next) = next else { return CommandError::NOT_AN_INTEGER.into() };
     if history != b"?"
         && let Some(history) =
             call.node.backlog.resume(call.session.client.id, named(call), (history, next))
@@ -119,8 +125,8 @@ fn replconf(call: &mut Call<'_>) -> Answer {
 }
 
 const ADMIN: Flags = Flags::ADMIN.with(Flags::NOSCRIPT);
-const DIFFERS: &str = "for replicas of version 7 and later, which get no locks and no expiries of \
-                       hash fields";
+const DIFFERS: &str = "for replicas of version 7 and later, which get no locks, and of the rest \
+                       what their release can store";
 
 /// The rows of this file.
 pub const ROWS: &[ServerCommand] = &[

@@ -23,6 +23,9 @@ pub(super) fn unready(node: &Node) -> Option<&'static str> {
     if node.persist.loading.is_active() {
         return Some("it is loading its data");
     }
+    if node.source.is_loading() {
+        return Some("its cluster is loading the snapshot of a source");
+    }
     if *node.shutdown_signal().borrow() != Shutdown::No {
         return Some("it is shutting down");
     }

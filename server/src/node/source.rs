@@ -64,6 +64,8 @@ pub struct Link {
     pub down_since_us: u64,
     /// Why the last attempt failed.
     pub failure: Option<String>,
+    /// Whether this server has all that the source had at `offset`, and could give it back to it.
+    pub may_take_over: bool,
 }
 
 /// One REPLICAOF. Its link may change things only until the next one.
@@ -135,6 +137,7 @@ impl Source {
             last_io_us: None,
             down_since_us: now_us,
             failure: None,
+            may_take_over: false,
         });
         turn
     }

@@ -50,7 +50,11 @@ impl Applier {
     pub(super) fn new(node: &Node, address: &Address, db: DbIndex) -> Self {
         match node.replica.log_time() {
             Some(_) => Self::Log(address.clone(), Repropose::new(node, db)),
-            None => Self::Here(Replay::new(node)),
+            None => {
+                let mut replay = Replay::new(node);
+                replay.select(db);
+                Self::Here(replay)
+            }
         }
     }
 

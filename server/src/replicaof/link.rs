@@ -49,6 +49,7 @@ fn note_down(link: &mut Link, stage: Stage, reason: String, now_us: u64) {
         link.down_since_us = now_us;
     }
     link.last_io_us = None;
+    link.may_take_over &= stage != Stage::Stopped;
     link.stage = stage;
     link.failure = Some(reason);
 }
@@ -65,7 +66,7 @@ fn run(node: &Arc<Node>, turn: Turn, address: &Address) {
             Failure::Unsupported(reason) => return stop(node, turn, reason),
             Failure::Lost(reason) => reason,
             Failure::Differs(reason) => {
-                stream.forget_position();
+                stream.forget_position(node);
                 reason
             }
         };
@@ -112,9 +113,9 @@ fn connect(
         }
         Begin::Snapshot(position) => {
             // What is loaded from here on belongs to no earlier position.
-            stream.forget_position();
-            let time = snapshot::sync(node, turn, &mut wire, (address, &position), asked)?;
-            stream.start(node, position, time);
+            stream.forget_position(node);
+            let sequel = snapshot::sync(node, turn, &mut wire, (address, &position), asked)?;
+            stream.start(node, position, sequel);
         }
     }
     Ok(wire)

@@ -14,7 +14,6 @@ use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::batch::Items;
 
-use super::handshake::Position;
 use super::kept::{Kept, Progress, SETTING};
 use super::wire::Failure;
 use crate::node::Node;
@@ -24,14 +23,14 @@ use crate::route::repropose::{is_full, submit};
 /// Keys that have expired are copied too: a change that extends their life may be on its way.
 const BEFORE_ALL_EXPIRIES: UnixMillis = UnixMillis(0);
 
-/// Replaces the data of the cluster by that of `staged`, which is the source's at `position`.
+/// Replaces the data of the cluster by that of `staged`, after which it has `reached` a position.
 /// The source made its snapshot after `asked`.
 pub(super) fn push(
     node: &Arc<Node>,
     turn: Turn,
     address: &Address,
     staged: &Engine,
-    (position, time): (&Position, SourceTime),
+    reached: Progress,
     asked: UnixMillis,
 ) -> Result<(), Failure> {
     let state = |progress| Kept { address: address.clone(), progress }.text();
@@ -67,8 +66,7 @@ pub(super) fn push(
             }
         }
     }
-    let done = state(Progress::At(position.clone(), DbIndex(0), time));
-    items.settings(&[SETTING, done.as_bytes()]);
+    items.settings(&[SETTING, state(reached).as_bytes()]);
     propose(items)
 }
 

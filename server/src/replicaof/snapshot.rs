@@ -13,12 +13,13 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_store::rdb::{self, Expired, Loaded, ReadOptions};
 use tokio::runtime::Handle;
 
 use super::bounds::Bounds;
 use super::handshake::Position;
+use super::kept::Progress;
 use super::push::push;
 use super::wire::{Failure, Wire};
 use crate::lifecycle::saves::replace_data;
@@ -37,6 +38,30 @@ fn time_of(aux: &[(Vec<u8>, Vec<u8>)], asked: UnixMillis) -> SourceTime {
     }
 }
 
+/// The database in which the changes after a snapshot with these fields begin. A source that is a
+/// replica itself passes on its master's commands, and does not send SELECT first.
+fn database_of(node: &Node, aux: &[(Vec<u8>, Vec<u8>)]) -> Result<DbIndex, Failure> {
+    match aux.iter().find(|(name, _)| name == b"repl-stream-db") {
+        // -1 stands for none.
+        Some((_, text)) if !text.starts_with(b"-") => node.database(text).ok_or_else(|| {
+            let db = text.escape_ascii();
+            Failure::Lost(format!("its changes go to the database {db}: raise 'databases' here"))
+        }),
+        _ => Ok(DbIndex(0)),
+    }
+}
+
+/// What a snapshot says about the changes that follow it.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Sequel {
+    /// The database in which they begin.
+    pub(super) db: DbIndex,
+    /// When they were made.
+    pub(super) time: SourceTime,
+    /// Whether the source could become a replica of this server without losing anything.
+    pub(super) is_reversible: bool,
+}
+
 /// Receives a snapshot, which the source made at `position` after `asked`, and loads it.
 pub(super) fn sync(
     node: &Arc<Node>,
@@ -44,7 +69,7 @@ pub(super) fn sync(
     wire: &mut Wire,
     (address, position): (&Address, &Position),
     asked: UnixMillis,
-) -> Result<SourceTime, Failure> {
+) -> Result<Sequel, Failure> {
     let line = wire.line()?;
     let bounds = Bounds::announced(&line)
         .ok_or_else(|| Failure::Lost(format!("it sent '{line}' in place of a snapshot")))?;
@@ -53,10 +78,19 @@ pub(super) fn sync(
     let loaded = load(&staged, arriving)?;
     tracing::info!("MASTER <-> REPLICA sync: {} keys received", loaded.keys);
     node.source.update(turn, |link| link.stage = Stage::Loading);
-    let time = time_of(&loaded.aux, asked);
+    let (db, time) = (database_of(node, &loaded.aux)?, time_of(&loaded.aux, asked));
+    // Redis 5 and 6 cannot read this server's snapshots.
+    let is_reversible = time != SourceTime::Relative && loaded.lost.is_empty();
     with_signs_of_life(wire, move || {
         if node.replica.log_time().is_some() {
-            return push(node, turn, address, &staged, (position, time), asked);
+            return push(
+                node,
+                turn,
+                address,
+                &staged,
+                Progress::At(position.clone(), db, time),
+                asked,
+            );
         }
         let replaced = node.source.apply(turn, || replace_data(node, staged.keyspace()));
         Ok(replaced.ok_or(Failure::Replaced)??)
@@ -65,7 +99,7 @@ pub(super) fn sync(
     node.changes.fetch_add(loaded.keys, Relaxed);
     wire.excuse_silence();
     tracing::info!("MASTER <-> REPLICA sync: Finished with success");
-    Ok(time)
+    Ok(Sequel { db, time, is_reversible })
 }
 
 /// The bytes of a snapshot, as they arrive.

@@ -15,6 +15,7 @@ use holdfast_resp::CommandReader;
 use super::apply::Applier;
 use super::handshake::{Position, REPLCONF};
 use super::kept::{Kept, Progress};
+use super::snapshot::Sequel;
 use super::wire::{Arrived, Failure, Wire};
 use crate::node::Node;
 use crate::node::source::{Address, Stage, Turn};
@@ -95,17 +96,19 @@ impl Stream {
     }
 
     /// Makes the next connection begin with a snapshot.
-    pub(super) fn forget_position(&mut self) {
+    pub(super) fn forget_position(&mut self, node: &Node) {
+        node.source.update(self.turn, |link| link.may_take_over = false);
         self.position = None;
         self.differs = true;
     }
 
     /// Begins after a snapshot.
-    pub(super) fn start(&mut self, node: &Node, position: Position, time: SourceTime) {
-        self.applier = Applier::new(node, &self.address, DbIndex(0));
+    pub(super) fn start(&mut self, node: &Node, position: Position, sequel: Sequel) {
+        self.applier = Applier::new(node, &self.address, sequel.db);
         self.position = Some(position);
         self.differs = false;
-        self.time = time;
+        self.time = sequel.time;
+        node.source.update(self.turn, |link| link.may_take_over = sequel.is_reversible);
     }
 
     /// Continues on a new connection. `history` is the new id of the source's history, if that has

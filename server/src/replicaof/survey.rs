@@ -1,7 +1,8 @@
 //! `--check-migration`: looks at a running Redis or Valkey server and says what would not work
 //! here.
 //!
-//! It only reads: INFO, CONFIG GET, MODULE LIST, and for a moment MONITOR if scripts are in use.
+//! It only reads: INFO, CONFIG GET, MODULE LIST, FUNCTION LIST, ACL USERS, PUBSUB NUMSUB, and for a
+//! moment MONITOR if scripts are in use.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -10,7 +11,12 @@ use std::time::{Duration, Instant};
 use holdfast_config::directive::Class;
 use holdfast_config::table::{find, rows};
 use holdfast_config::words;
+use holdfast_engine::context::PROTOCOL;
 use holdfast_engine::handler::Handler;
+use holdfast_engine::host::Alone;
+use holdfast_engine::keyspace::Libraries;
+use holdfast_engine::limits::Limits;
+use holdfast_engine::script::{Collision, add_library};
 
 use crate::route::table;
 
@@ -188,10 +194,38 @@ pub fn survey(address: &str, password: Option<&str>) -> io::Result<Survey> {
         }
         answer => judge_config(answer.items(), &mut found),
     }
+    judge_libraries(server.ask(&["FUNCTION", "LIST", "WITHCODE"])?.items(), &mut found);
+    let users = server.ask(&["ACL", "USERS"])?;
+    let users = users.items().iter().map(Answer::text).filter(|name| *name != "default");
+    found.differences.extend(users.map(|name| format!("the ACL user {name} is not carried over")));
+    let sentinels = server.ask(&["PUBSUB", "NUMSUB", "__sentinel__:hello"])?;
+    if sentinels.items().get(1).is_some_and(|count| count.text() != "0") {
+        found.differences.push(
+            "Sentinel watches it, and makes a former replica a replica again: send it SENTINEL \
+             REMOVE before the cut-over"
+                .to_owned(),
+        );
+    }
     if found.uses_scripts {
         watch_scripts(server, &mut found)?;
     }
     Ok(found)
+}
+
+/// Loads each library of FUNCTION LIST. One that fails would keep the replication from beginning.
+fn judge_libraries(listed: &[Answer], found: &mut Survey) {
+    let (limits, mut loaded) = (Limits::default(), Libraries::default());
+    for library in listed {
+        let (pairs, _) = library.items().as_chunks::<2>();
+        let field = |name| {
+            pairs.iter().find(|[key, _]| key.text() == name).map_or("", |[_, value]| value.text())
+        };
+        let (name, code) = (field("library_name"), field("library_code").as_bytes());
+        let added = add_library((&limits, PROTOCOL), &mut loaded, code, Collision::Refused, &Alone);
+        if let Err(error) = added {
+            found.problems.push(format!("the library {name}: {error}"));
+        }
+    }
 }
 
 /// Looks for a script that uses a key which it has not declared.
@@ -274,6 +308,10 @@ fn judge_config(pairs: &[Answer], found: &mut Survey) {
             continue;
         }
         match row.class {
+            Class::Active if name == "proto-max-bulk-len" => found.differences.push(format!(
+                "{name} limits the changes of a source here, too: set it to {}",
+                value.text()
+            )),
             Class::Active => {}
             Class::Inert(why) => found.differences.push(format!("{name} has no effect: {why}")),
             Class::Refused(instead) => found.problems.push(format!("{name}: {instead}")),
