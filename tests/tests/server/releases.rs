@@ -1,8 +1,12 @@
 //! Older and newer releases of Redis and Valkey: as sources, as replicas, and their files.
 #![allow(clippy::unwrap_used)]
 
+mod differential;
+mod replicas;
+mod sources;
+
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use holdfast_tests::client::Client;
 use holdfast_tests::samples::{catch_up, renew_while_the_link_is_down};
@@ -32,6 +36,7 @@ const WRITES: &[&str] = &[
     "XCFGSET stream IDMP-DURATION 2000",
     "XADD stream IDMP 7 8 MAXLEN ~ 100 * f v",
     "XADD stream MAXLEN 100 IDMPAUTO producer * f v",
+    "XADD limited MAXLEN ~ 100 LIMIT 1000 1-1 f v",
     "XGROUP CREATE stream group 0",
     "XREADGROUP GROUP group one STREAMS stream >",
     "XNACK stream group FAIL IDS 1 2-1",
@@ -46,6 +51,7 @@ const READS: &[&str] = &[
     "HMGET hash plain f g h",
     "HPEXPIRETIME hash FIELDS 2 f g",
     "XRANGE stream - +",
+    "XRANGE limited - +",
     "XPENDING stream group",
     "DBSIZE",
 ];
@@ -63,6 +69,31 @@ fn assert_alike(theirs: &mut Client, ours: &mut Client, reads: &[&str]) {
             assert_eq!(ours.line(line), expected, "{line}");
         }
     }
+}
+
+/// The programs of all releases, Debian's too.
+fn all_releases() -> Vec<PathBuf> {
+    let all = Kind::Oracle.binary().into_iter().chain(other_releases());
+    all.filter(|_| is_available(Kind::Ours)).collect()
+}
+
+/// Starts a release that sends snapshots at once.
+fn start(program: &Path) -> Server {
+    eprintln!("{}", program.display());
+    Server::start_release(program, &["--save", "", "--repl-diskless-sync-delay", "0"])
+}
+
+/// The major and minor version of Redis that a server says it is.
+fn version(client: &mut Client) -> (u32, u32) {
+    let text = client.info("server", "redis_version");
+    let mut numbers = text.split('.').map(|number| number.parse().unwrap());
+    (numbers.next().unwrap(), numbers.next().unwrap())
+}
+
+/// Makes a server a replica of another, and waits until it has caught up.
+fn attach(replica: &mut Client, source: &Server) {
+    assert!(replica.line(&format!("REPLICAOF 127.0.0.1 {}", source.addr().port())).is_ok());
+    catch_up(&mut source.client(), replica);
 }
 
 /// Runs a check with each release and a server of ours.
@@ -100,7 +131,7 @@ fn they_can_be_replicas_of_ours_from_version_7_on() {
         }
         write(&mut ours);
         theirs.line(&format!("REPLICAOF 127.0.0.1 {}", source.addr().port()));
-        // They get no expiries of fields, and what was given back has a consumer there.
+        // Not all have a form for these: see `replicas`.
         let is_told = |line: &&str| !line.starts_with("HPEXP") && !line.starts_with("XPEND");
         let reads: Vec<&str> = READS.iter().copied().filter(is_told).collect();
         for _ in 0..2 {
@@ -153,12 +184,15 @@ fn their_append_only_files_load() {
                 theirs.info("persistence", "aof_rewrite_in_progress") == "0"
             });
             theirs.line("XADD stream IDMP 7 9 * f v");
+            theirs.line("XADD stream IDMP 7 9 * f v");
+            theirs.line("XADD limited MINID ~ 1 LIMIT 1000 2-1 f v");
             theirs.line("INCR count");
             target.crash();
             copy_append_only(source.dir(), target.dir());
             target.start_again(&["--appendonly", "yes"]).unwrap();
             assert_alike(&mut theirs, &mut target.client(), READS);
-            assert_alike(&mut theirs, &mut target.client(), &["XADD stream IDMP 7 8 * f v"]);
+            let again = ["XADD stream IDMP 7 8 * f v", "XADD stream IDMPAUTO producer * f v"];
+            assert_alike(&mut theirs, &mut target.client(), &again);
         });
     }
 }

@@ -1,0 +1,147 @@
+//! Random commands since Redis 7.4 get the replies and keyspace events that Redis 8.8 gives.
+//!
+//! `tests/differential.txt` has the commands. `HOLDFAST_DIFFERENTIAL_SEEDS=500` runs more seeds, and
+//! `HOLDFAST_DIFFERENTIAL_SEED=7` only that one.
+
+use std::collections::BTreeMap;
+
+use holdfast_tests::client::Client;
+use holdfast_tests::server::{Kind, Server};
+use holdfast_tests::skip_loudly;
+use holdfast_tests::wire::Reply;
+
+use super::{all_releases, start, version};
+
+const SEEDS: u64 = 12;
+const COMMANDS_PER_SEED: usize = 400;
+
+/// SplitMix64.
+struct Dice(u64);
+
+impl Dice {
+    fn pick<'a, T>(&mut self, among: &'a [T]) -> &'a T {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+        &among[((mixed ^ mixed >> 31) % among.len() as u64) as usize]
+    }
+}
+
+/// The alternatives of each `$name`.
+struct Grammar(BTreeMap<String, Vec<String>>);
+
+impl Grammar {
+    fn read() -> Self {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/differential.txt");
+        let mut rules = BTreeMap::<_, Vec<_>>::new();
+        for line in std::fs::read_to_string(path).unwrap().lines() {
+            if let Some((name, choices)) = line.split_once(" = ").filter(|_| line.starts_with('$'))
+            {
+                let choices = choices.split('|').map(|choice| choice.trim().to_owned());
+                rules.entry(name.to_owned()).or_default().extend(choices);
+            }
+        }
+        Self(rules)
+    }
+
+    fn expand(&self, word: &str, dice: &mut Dice, out: &mut Vec<String>) {
+        let Some(choices) = self.0.get(word) else { return out.push(word.to_owned()) };
+        for word in dice.pick(choices).split_whitespace() {
+            self.expand(word, dice, out);
+        }
+    }
+}
+
+/// One of the two servers.
+struct Side {
+    client: Client,
+    listener: Client,
+    /// The ids that it has made from its clock, in the order in which they were first seen.
+    ids: Vec<Vec<u8>>,
+}
+
+impl Side {
+    fn new(server: &Server) -> Self {
+        let (mut client, mut listener) = (server.client(), server.client());
+        assert!(client.line("FLUSHALL").is_ok());
+        assert!(client.line("CONFIG SET notify-keyspace-events EAnoc").is_ok());
+        listener.line("PSUBSCRIBE *");
+        Self { client, listener, ids: Vec::new() }
+    }
+
+    /// The reply to a command, and its events.
+    fn run(&mut self, command: &[String]) -> (Reply, Vec<String>) {
+        let mut reply = self.client.cmd(command);
+        self.number_ids(&mut reply);
+        self.client.line("PUBLISH end end");
+        let messages = std::iter::repeat_with(|| self.listener.read().texts());
+        let events = messages.take_while(|message| message[2] != "end");
+        (reply, events.map(|message| message[2..].join(" ")).collect())
+    }
+
+    /// Replaces the ids that depend on the clock by their numbers.
+    fn number_ids(&mut self, reply: &mut Reply) {
+        match reply {
+            Reply::Array(parts) => parts.iter_mut().for_each(|part| self.number_ids(part)),
+            Reply::Bulk(id) if id.get(13) == Some(&b'-') => {
+                if !self.ids.contains(id) {
+                    self.ids.push(id.clone());
+                }
+                let nth = self.ids.iter().position(|known| known == id).unwrap();
+                *id = format!("id {nth}").into_bytes();
+            }
+            _ => {}
+        }
+    }
+}
+
+fn seeds() -> std::ops::Range<u64> {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
+    match number("HOLDFAST_DIFFERENTIAL_SEED") {
+        Some(seed) => seed..seed + 1,
+        None => 0..number("HOLDFAST_DIFFERENTIAL_SEEDS").unwrap_or(SEEDS),
+    }
+}
+
+#[test]
+fn replies_and_events_are_those_of_redis_8_8() {
+    let mut releases = all_releases().into_iter().map(|program| start(&program));
+    let Some(redis) = releases.find(|server| version(&mut server.client()) == (8, 8)) else {
+        return skip_loudly("the comparison with Redis 8.8: HOLDFAST_OTHER_RELEASES lacks it");
+    };
+    let holdfast = Server::start(Kind::Ours, &["--compat-version", "8"]);
+    let grammar = Grammar::read();
+    let mut differences = Vec::new();
+    for seed in seeds() {
+        let (mut theirs, mut ours) = (Side::new(&redis), Side::new(&holdfast));
+        let (mut dice, mut history) = (Dice(seed), Vec::new());
+        // One family for a whole seed, so that its commands meet one another.
+        let family = &grammar.0["$family"][seed as usize % grammar.0["$family"].len()];
+        for _ in 0..COMMANDS_PER_SEED {
+            let mut command = Vec::new();
+            grammar.expand(family, &mut dice, &mut command);
+            history.push(command.join(" "));
+            let (expected, found) = (theirs.run(&command), ours.run(&command));
+            if found != expected {
+                let last = history[history.len().saturating_sub(8)..].join("\n  ");
+                let (expected, found) = (shown(&expected), shown(&found));
+                differences
+                    .push(format!("seed {seed}:\n  {last}\nRedis: {expected}\nours:  {found}"));
+                break;
+            }
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n\n"));
+}
+
+fn shown((reply, events): &(Reply, Vec<String>)) -> String {
+    fn text(reply: &Reply) -> String {
+        match reply {
+            Reply::Array(parts) => format!("{:?}", parts.iter().map(text).collect::<Vec<_>>()),
+            Reply::Bulk(_) => reply.text(),
+            _ if reply.is_any_error() => reply.text(),
+            _ => format!("{reply:?}"),
+        }
+    }
+    format!("{} {events:?}", text(reply).replace(['"', '\\'], ""))
+}
