@@ -193,6 +193,17 @@ impl Block {
         self.deleted += 1;
     }
 
+    /// Forgets the entries after `last`, all of which must be removed ones.
+    pub fn truncate(&mut self, first: StreamId, last: StreamId) {
+        let after = self.items(first).rev().take_while(|item| item.id > last);
+        let (count, end) = after.fold((0, self.bytes.len()), |(count, _), item| {
+            debug_assert!(item.deleted, "Invariant: no entry is after the last id");
+            (count + 1, item.at)
+        });
+        self.bytes.truncate(end);
+        self.deleted -= count;
+    }
+
     /// The entries in order, from either end, including removed ones.
     #[must_use]
     pub fn items(&self, first: StreamId) -> Items<'_> {

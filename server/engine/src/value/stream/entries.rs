@@ -181,6 +181,15 @@ impl Entries {
         }
     }
 
+    /// Forgets the removed entries after the last id, which XSETID has set back. Otherwise the ids
+    /// of new entries would not ascend from theirs.
+    pub fn forget_after_last_id(&mut self) {
+        if let Some(mut entry) = self.blocks.last_entry() {
+            let first = *entry.key();
+            entry.get_mut().truncate(first, self.last_id);
+        }
+    }
+
     /// The entries between two ids, inclusive, in order.
     pub fn range(&self, from: StreamId, to: StreamId) -> impl Iterator<Item = Item<'_>> {
         let first = self.block_of(from);
