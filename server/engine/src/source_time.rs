@@ -4,7 +4,7 @@
 //! still stores was alive when the source ran the command, however late the command arrives.
 //! Invariant: a command of the source never finds one of its keys expired.
 
-use crate::command::Group;
+use crate::command::{Args, Group};
 use crate::context::Context;
 use crate::engine::Engine;
 use crate::handler::options::ExpiryForm;
@@ -31,7 +31,14 @@ impl Engine {
         // They set no expiry.
         let is_of_stream = |step: &Step<'_>| step.row.group == Group::Stream;
         let mut at = match source {
-            SourceTime::Relative => now,
+            // SET would delete its key if its expiry had passed, though a renewal may follow.
+            SourceTime::Relative => match steps {
+                [Step { row, args, .. }] if context.protocol >= 2 && row.name == "set" => {
+                    let options = args.get(3..).unwrap_or_default();
+                    instants(absolute_options(options)).map(just_before).fold(now, UnixMillis::min)
+                }
+                _ => now,
+            },
             SourceTime::After(_) if steps.iter().all(is_of_stream) => now,
             SourceTime::After(earliest)
                 if context.protocol >= 2 && steps.iter().any(is_of_stream) =>
@@ -59,19 +66,31 @@ impl Engine {
         if (row.reads_unnamed)(args).is_some() {
             return Some(earliest);
         }
-        let after_key = row.deadline.zip(args.get(2));
-        let options = args.windows(2).filter_map(|pair| {
-            ExpiryForm::of_option(pair[0]).filter(|form| form.is_absolute()).zip(pair.get(1))
-        });
-        let given = after_key.into_iter().chain(options);
-        let mut expiries: Vec<UnixMillis> =
-            given.filter_map(|(form, text)| form.instant(integer_text(text)?, earliest)).collect();
-        expiries.retain(|at| *at > earliest);
+        let after_key = row.deadline.zip(args.get(2).copied());
+        let given = instants(after_key.into_iter().chain(absolute_options(args)));
+        let mut expiries: Vec<UnixMillis> = given.filter(|at| *at > earliest).collect();
         let _ = row.each_key(args, |index, _| {
             expiries.extend(self.keyspace().stored_field_expiry(*db, args[index]));
         });
         expiries.into_iter().min().map(|first| just_before(first).max(earliest))
     }
+}
+
+/// The values that follow EXAT or PXAT.
+fn absolute_options<'a>(args: Args<'a>) -> impl Iterator<Item = (ExpiryForm, &'a [u8])> {
+    args.windows(2).filter_map(|pair| {
+        Some((ExpiryForm::of_option(pair[0]).filter(|form| form.is_absolute())?, pair[1]))
+    })
+}
+
+/// The points in time that are valid among these.
+fn instants<'a>(
+    given: impl Iterator<Item = (ExpiryForm, &'a [u8])>,
+) -> impl Iterator<Item = UnixMillis> {
+    let epoch = UnixMillis(0);
+    given
+        .filter_map(move |(form, text)| form.instant(integer_text(text)?, epoch))
+        .filter(move |at| *at > epoch)
 }
 
 fn just_before(at: UnixMillis) -> UnixMillis {

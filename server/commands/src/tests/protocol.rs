@@ -115,3 +115,39 @@ fn a_transaction_of_a_source_with_a_stream_runs_as_late_as_its_expiries_allow() 
     assert_eq!(time_of(2, "SET k v PXAT 5"), START);
     assert_eq!(time_of(2, "HINCRBY h f 1"), START - 501);
 }
+
+#[test]
+fn a_set_of_a_source_with_relative_times_runs_before_its_expiry() {
+    let time_of = |protocol, line: &str| {
+        let mut bench = bench_of(protocol);
+        let args: Vec<_> = line.split(' ').map(str::as_bytes).collect();
+        let steps = [Step { row: table().row_of(&args).unwrap(), args: &args, db: DbIndex(0) }];
+        let context = bench.next_context();
+        bench.engine.time_for(&steps, SourceTime::Relative, context).0
+    };
+    assert_eq!(time_of(1, "SET k v PXAT 5000"), START);
+    assert_eq!(time_of(2, "SET k v PXAT 5000"), 4999);
+    assert_eq!(time_of(2, "SET PXAT 5000 PX 100"), START);
+}
+
+#[test]
+fn a_stream_whose_last_id_goes_back_before_trimmed_entries_can_be_dumped_and_restored() {
+    let mut bench = bench_of(2);
+    for line in [
+        "XADD s 1 f v",
+        "XADD s 5 f v",
+        "XADD s 6 f v",
+        "XGROUP CREATE s g 0",
+        "XREADGROUP GROUP g c STREAMS s >",
+        "XACK s g 5 6",
+        "XTRIM s MAXLEN 0 ACKED",
+        "XSETID s 2",
+        "XADD s 3 f v",
+    ] {
+        assert!(!bench.line(line).is_error(), "{line}");
+    }
+    assert!(bench.show("XRANGE s 3 3").contains("3-0"));
+    let Reply::Bulk(payload) = bench.line("DUMP s") else { panic!("no payload") };
+    assert_eq!(bench.run(&[&b"RESTORE"[..], b"copy", b"0", &payload]), Reply::Ok);
+    assert_eq!(bench.show("XRANGE copy - +"), bench.show("XRANGE s - +"));
+}

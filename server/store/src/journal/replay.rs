@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::PathBuf;
 
-use holdfast_engine::context::Context;
+use holdfast_engine::context::{Context, PROTOCOL};
 use holdfast_engine::dump::journal::{Facts, Reader};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
@@ -289,7 +289,10 @@ impl<'e> Player<'e> {
             self.sequence += 1;
             self.calls += 1;
             let seed = seed.unwrap_or(0);
-            let context = Context { db, seed, touch, ..Context::at(now, self.sequence) };
+            // Version 1 of SET stores a key whose expiry has passed. Clients cannot see that key, but
+            // in a replica's journal a renewal may follow, with an earlier time.
+            let protocol = if row.name == "set" { 1 } else { PROTOCOL };
+            let context = Context { db, seed, touch, protocol, ..Context::at(now, self.sequence) };
             self.engine.keyspace().locks().replay_token(token);
             let outcome = self.engine.run(row, &args, context, &Alone, &mut effects);
             self.engine.keyspace().locks().replay_token(None);
@@ -350,6 +353,21 @@ mod tests {
         let mut bytes = Vec::new();
         changes.write(now, &mut bytes);
         bytes
+    }
+
+    #[test]
+    fn a_key_that_a_source_has_renewed_after_its_expiry_here_stays() {
+        const NOW: UnixMillis = UnixMillis(1_700_000_000_000);
+        let engine = Engine::new(table(), 16, 7);
+        let mut player = Player::new(&engine);
+        let mut play = |now, args: &[&[u8]]| player.play(&record(now, args)).expect("a record");
+        play(NOW, &[b"SET", b"k", b"v", b"PXAT", b"1000"]);
+        play(UnixMillis(999), &[b"PERSIST", b"k"]);
+        play(NOW, &[b"SET", b"gone", b"v"]);
+        play(NOW, &[b"SET", b"gone", b"v", b"PXAT", b"1000"]);
+        play(NOW, &[b"RENAMENX", b"k", b"gone"]);
+        let size = engine.keyspace().sizes(NOW)[0].1;
+        assert_eq!((size.keys, size.expires), (1, 0));
     }
 
     #[test]
