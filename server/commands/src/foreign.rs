@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use holdfast_engine::command::{Args, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{ExpiryForm, is};
+use holdfast_engine::keyspace::Newer;
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::hash::FIELD_EXPIRY_MAX;
 use holdfast_engine::value::integer_text;
@@ -21,6 +22,11 @@ use crate::translation::Translation;
 pub fn translate<'a>(row: &Command, args: Args<'a>) -> Option<Translation<'a>> {
     let words = match (row.name, row.deadline) {
         ("xadd" | "xtrim", _) => return recorded::translate(args),
+        // Another Holdfast's. Unlike a script, its commands run at the time that suits each.
+        ("eval", _) => {
+            let borrow = |words: Vec<&'a [u8]>| words.into_iter().map(Cow::from).collect();
+            return Some(Translation(Newer::attempted(args)?.into_iter().map(borrow).collect()));
+        }
         ("hsetex", _) => of_hsetex(args)?,
         (_, Some(form)) if row.group == Group::Hash => {
             let latest = latest_instead(form, args[2])?;
@@ -104,6 +110,7 @@ mod tests {
         for same in [
             "xadd x maxlen ~ 1 limit 9 5-0 f v",
             "xadd x 5-0 limit 9",
+            "eval return 1 k 1 0 del",
             "hsetex h fields 9 nx xx",
             "hsetex h fields 1 f v pxat",
             "hpexpireat h 70368744177663 fields 1 f",

@@ -1,5 +1,6 @@
-//! Tells replicas what only newer releases of Redis can store: expiries of fields (7.4),
-//! trims that regard groups (8.2), messages that producers may send again (8.6), and entries that were given back (8.8).
+//! Tells replicas what only newer releases of Redis can store: expiries of fields (7.4), trims that
+//! regard groups (8.2), messages that producers may send again (8.6), and entries that were given
+//! back (8.8).
 //!
 //! Replicas do not say which release they are, and all get the same bytes. A command that one of
 //! them lacks would abort its whole transaction there. So these commands run in a script, which
@@ -9,11 +10,11 @@ use super::databases::Keyspace;
 use super::feed::Told;
 use crate::command::Args;
 use crate::record::{Record, Value, iterate};
-use crate::time::DbIndex;
-use crate::value::Object;
+use crate::time::{DbIndex, UnixMillis};
 use crate::value::hash::FIELD_EXPIRY_MAX;
 use crate::value::stream::group::NOBODY;
 use crate::value::stream::{Entries, Stream, StreamId};
+use crate::value::{Object, integer_text};
 
 /// Runs commands on its key. Each attempt is two lengths, a command and its substitute, both
 /// without the key. After a failure without a substitute, the rest would fail, too.
@@ -125,6 +126,21 @@ impl<'a> Newer<'a> {
         self.attempts.push(lengths.into_iter().chain(words).collect());
     }
 
+    /// The commands that an EVAL from [`Newer::tell`] attempts; `None` for any other EVAL.
+    #[must_use]
+    pub fn attempted(eval: Args<'a>) -> Option<Vec<Vec<&'a [u8]>>> {
+        let [_, SCRIPT, b"1", key, attempts @ ..] = eval else { return None };
+        let number = |text: &[u8]| usize::try_from(integer_text(text)?).ok();
+        let (mut rest, mut commands) = (attempts, Vec::new());
+        while let [command_len, substitute_len, words @ ..] = rest {
+            let (command, after) = words.split_at_checked(number(command_len)?)?;
+            let (name, args) = command.split_first()?;
+            commands.push([&[*name, *key], args].concat());
+            rest = after.get(number(substitute_len)?..)?;
+        }
+        Some(commands)
+    }
+
     /// Appends the commands to `told`.
     pub fn tell(&self, db: DbIndex, told: &mut Told) {
         for group in &self.renewed_groups {
@@ -146,16 +162,16 @@ pub struct Walk {
 }
 
 impl Keyspace {
-    /// Tells the feed what a snapshot for replicas lacks of the keys of one shard. Returns where to
-    /// go on; `None` after the last shard.
+    /// Tells the feed what a snapshot for replicas lacks of the keys of one shard that live at `now`.
+    /// Returns where to go on; `None` after the last shard.
     #[must_use]
-    pub fn tell_newer(&self, Walk { db: index, shard }: Walk) -> Option<Walk> {
+    pub fn tell_newer(&self, Walk { db: index, shard }: Walk, now: UnixMillis) -> Option<Walk> {
         let db = self.dbs.get(index)?.get();
         let Some(db) = db.filter(|db| shard < db.sides.len()) else {
             return Some(Walk { db: index + 1, shard: 0 });
         };
         let table = db.read(shard);
-        for record in iterate(&table) {
+        for record in iterate(&table).filter(|record| !record.is_expired(now)) {
             let mut told = Told::default();
             Newer::of(record).tell(DbIndex(index as u16), &mut told);
             if !told.is_empty() {

@@ -71,7 +71,8 @@ impl Connection {
                 let node = Arc::clone(&node);
                 // It waits for a shard.
                 let step = tokio::task::spawn_blocking(move || {
-                    node.backlog.walked(node.replica.engine.keyspace().tell_newer(walk));
+                    node.backlog
+                        .walked(node.replica.engine.keyspace().tell_newer(walk, node.now()));
                 });
                 step.await.map_err(|_| End::Gone)?;
             }
