@@ -124,10 +124,19 @@ fn choose(call: &Call<'_>, address: Option<Address>) -> Answer {
     if let Some(error) = call.node.needs_one_group("REPLICAOF") {
         return error.into();
     }
-    if call.in_transaction {
-        return super::config::shared_in_transaction("REPLICAOF in a cluster");
+    let node = Arc::clone(call.node);
+    match address {
+        _ if !call.in_transaction => {
+            super::config::proposed(replicaof::cluster::choose(node, address))
+        }
+        // Sentinel names a new master inside MULTI, and its failover waits until every replica
+        // follows. It must neither promote a cluster nor make one a replica again.
+        Some(address) if node.source.is_set() => {
+            tokio::spawn(replicaof::cluster::change_source(node, address));
+            Reply::simple("OK The change of the master is being proposed").into()
+        }
+        _ => super::config::shared_in_transaction("REPLICAOF in a cluster"),
     }
-    super::config::proposed(replicaof::cluster::choose(Arc::clone(call.node), address))
 }
 
 /// INFO's section `replication` on a replica.

@@ -60,6 +60,20 @@ pub async fn choose(node: Arc<Node>, address: Option<Address>) -> Result<Reply, 
     }
 }
 
+/// REPLICAOF on any member, for a client that cannot wait for the outcome. A failure is logged.
+pub async fn change_source(node: Arc<Node>, address: Address) {
+    let Some(raft) = node.replica.raft().map(Arc::clone) else { return };
+    let outcome = if raft.leads() {
+        choose(node, Some(address.clone())).await
+    } else {
+        let words = ["REPLICAOF".to_owned(), address.host.clone(), address.port.to_string()];
+        raft.run_at_leader(words.map(String::into_bytes).into()).await.map_err(CommandError::from)
+    };
+    if let Reply::Error(error) = outcome.unwrap_or_else(Reply::error) {
+        tracing::warn!("REPLICAOF {address} inside MULTI has failed: {error}");
+    }
+}
+
 /// Brings this node in line with the source that the log names. Called when that setting changes,
 /// also while an entry is applied: it must not wait.
 pub(super) fn follow_log(node: &Node) {

@@ -5,6 +5,7 @@ use holdfast_tests::cluster::Cluster;
 use holdfast_tests::samples::{assert_alike, catch_up, renew_while_the_link_is_down, write_all};
 use holdfast_tests::server::{Kind, Server, available, is_available};
 use holdfast_tests::wait::wait_until;
+use holdfast_tests::wire::Reply;
 
 #[test]
 fn the_next_leader_goes_on_where_the_last_one_was() {
@@ -43,6 +44,33 @@ fn the_next_leader_goes_on_where_the_last_one_was() {
     assert!(ours.line("REPLICAOF NO ONE").is_ok());
     assert!(ours.line("SET k v").is_ok());
     cluster.assert_alike();
+}
+
+/// Sentinel sends its REPLICAOF inside MULTI, to every node that has ever led.
+#[test]
+fn a_transaction_may_change_the_source_but_neither_begin_nor_end_the_replication() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let [first, second] = [(); 2].map(|()| Server::start(Kind::Ours, &[]));
+    second.client().line("SET k second");
+    let mut cluster = Cluster::new(2, &[]);
+    let follower = (cluster.leader() + 1) % 2;
+    let mut ours = cluster.nodes[follower].client();
+    let follow = |source: &Server| format!("REPLICAOF 127.0.0.1 {}", source.addr().port());
+    let in_transaction = |line: &str| {
+        let mut client = cluster.nodes[follower].client();
+        assert!(client.line("MULTI").is_ok() && !client.line(line).is_any_error());
+        client.line("EXEC").elements()[0].clone()
+    };
+    assert!(in_transaction(&follow(&first)).is_error("ERR REPLICAOF in a cluster is not allowed"));
+    assert!(ours.line(&follow(&first)).is_ok());
+    catch_up(&mut first.client(), &mut ours);
+    assert!(in_transaction("REPLICAOF NO ONE").is_error("ERR REPLICAOF in a cluster is not"));
+    assert!(in_transaction(&follow(&second)).text().starts_with("OK"));
+    wait_until("the cluster has the data of the second", || {
+        ours.line("GET k") == Reply::Bulk("second".into())
+    });
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 mod differential;
 mod replicas;
+mod sentinels;
 mod sources;
 
 use std::fs;
