@@ -263,11 +263,10 @@ fn increx(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
     };
     let before = view.uncounted(|view| view.get(key));
     let expired_at = before.and_then(Record::expires_at);
+    let until = until.filter(|_| !request.only_without_expiry || expired_at.is_none());
     let expires_at = match request.lifetime {
         Lifetime::Cleared => None,
-        Lifetime::Until(_) if request.only_without_expiry && expired_at.is_some() => expired_at,
-        Lifetime::Until(_) => until,
-        _ => expired_at,
+        _ => until.or(expired_at),
     };
     let is_past = expires_at.is_some_and(|at| at <= view.now());
     let (stores, event, reply) = match request.increment.unwrap_or(Increment::Integer(1)) {
@@ -299,7 +298,7 @@ fn increx(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
     } else if stores {
         effects.changed(1);
         effects.event(EventClass::STRING, event, db, key);
-        if until.is_some() && expires_at == until {
+        if until.is_some() {
             effects.event(EventClass::GENERIC, "expire", db, key);
         } else if expires_at.is_none() && expired_at.is_some() {
             effects.event(EventClass::GENERIC, "persist", db, key);

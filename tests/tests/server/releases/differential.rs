@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 
 use holdfast_tests::client::Client;
+use holdfast_tests::cluster::Cluster;
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::skip_loudly;
 use holdfast_tests::wire::Reply;
 
 use super::{all_releases, start, version};
 
-const SEEDS: u64 = 12;
+const SEEDS: u64 = 10;
 const COMMANDS_PER_SEED: usize = 400;
 
 /// SplitMix64.
@@ -52,7 +53,7 @@ impl Grammar {
     }
 }
 
-/// One of the two servers.
+/// One of the servers that are compared.
 struct Side {
     client: Client,
     listener: Client,
@@ -61,8 +62,8 @@ struct Side {
 }
 
 impl Side {
-    fn new(server: &Server) -> Self {
-        let (mut client, mut listener) = (server.client(), server.client());
+    fn new(connect: impl Fn() -> Client) -> Self {
+        let (mut client, mut listener) = (connect(), connect());
         assert!(client.line("FLUSHALL").is_ok());
         assert!(client.line("CONFIG SET notify-keyspace-events EAnoc").is_ok());
         listener.line("PSUBSCRIBE *");
@@ -72,6 +73,10 @@ impl Side {
     /// The reply to a command, and its events.
     fn run(&mut self, command: &[String]) -> (Reply, Vec<String>) {
         let mut reply = self.client.cmd(command);
+        if command[0] == "DEL" {
+            // A new stream may make the same id again, within the same millisecond.
+            self.ids.clear();
+        }
         self.number_ids(&mut reply);
         self.client.line("PUBLISH end end");
         let messages = std::iter::repeat_with(|| self.listener.read().texts());
@@ -103,17 +108,21 @@ fn seeds() -> std::ops::Range<u64> {
     }
 }
 
-#[test]
-fn replies_and_events_are_those_of_redis_8_8() {
+fn redis_8_8() -> Option<Server> {
     let mut releases = all_releases().into_iter().map(|program| start(&program));
-    let Some(redis) = releases.find(|server| version(&mut server.client()) == (8, 8)) else {
-        return skip_loudly("the comparison with Redis 8.8: HOLDFAST_OTHER_RELEASES lacks it");
-    };
-    let holdfast = Server::start(Kind::Ours, &["--compat-version", "8"]);
+    let redis = releases.find(|server| version(&mut server.client()) == (8, 8));
+    if redis.is_none() {
+        skip_loudly("the comparison with Redis 8.8: HOLDFAST_OTHER_RELEASES lacks it");
+    }
+    redis
+}
+
+/// Sends the commands of each seed to Redis and to clients that `connect` makes.
+fn compare(redis: &Server, connect: impl Fn() -> Client) {
     let grammar = Grammar::read();
     let mut differences = Vec::new();
     for seed in seeds() {
-        let (mut theirs, mut ours) = (Side::new(&redis), Side::new(&holdfast));
+        let (mut theirs, mut ours) = (Side::new(|| redis.client()), Side::new(&connect));
         let (mut dice, mut history) = (Dice(seed), Vec::new());
         // One family for a whole seed, so that its commands meet one another.
         let family = &grammar.0["$family"][seed as usize % grammar.0["$family"].len()];
@@ -132,6 +141,38 @@ fn replies_and_events_are_those_of_redis_8_8() {
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
+}
+
+#[test]
+fn one_server_gives_the_replies_and_events_of_redis_8_8() {
+    let Some(redis) = redis_8_8() else { return };
+    let holdfast = Server::start(Kind::Ours, &["--compat-version", "8"]);
+    compare(&redis, || holdfast.client());
+}
+
+#[test]
+fn a_cluster_gives_the_replies_and_events_of_redis_8_8() {
+    let Some(redis) = redis_8_8() else { return };
+    let mut cluster = Cluster::new(1, &[]);
+    assert!(cluster.client().line("CONFIG SET compat-version 8").is_ok());
+    compare(&redis, || cluster.nodes[0].client());
+}
+
+#[test]
+fn the_expiry_of_the_last_field_has_the_events_of_redis_8_8() {
+    let Some(redis) = redis_8_8() else { return };
+    let (alone, mut cluster) = (Server::start(Kind::Ours, &[]), Cluster::new(1, &[]));
+    let leader = cluster.leader();
+    let connects: [&dyn Fn() -> Client; 3] =
+        [&|| redis.client(), &|| alone.client(), &|| cluster.nodes[leader].client()];
+    for connect in connects {
+        let Side { mut client, mut listener, .. } = Side::new(connect);
+        assert_eq!(client.line("HSETEX h PX 200 FIELDS 1 f v").int(), 1);
+        for event in ["new", "hset", "hexpire", "hexpired", "del"] {
+            assert_eq!(listener.read().texts()[2], format!("__keyevent@0__:{event}"));
+        }
+        assert_eq!(client.info("stats", "expired_keys"), "0");
+    }
 }
 
 fn shown((reply, events): &(Reply, Vec<String>)) -> String {

@@ -165,15 +165,17 @@ fn the_check_of_a_migration_loads_the_libraries_and_names_the_users() {
     let Some(program) = all_releases().into_iter().next() else { return };
     let source = start(&program);
     let mut theirs = source.client();
-    // Redis limits the time of a load, and this server its instructions.
-    let slow =
-        "#!lua name=slow\nfor i=1,21000000 do end redis.register_function('f', function() end)";
-    wait_until("the library is loaded", || !theirs.cmd(&["FUNCTION", "LOAD", slow]).is_any_error());
+    let picky = format!(
+        "#!lua name=picky\nif redis.REDIS_VERSION == '{}' then \
+         redis.register_function('f', function() end) end",
+        theirs.info("server", "redis_version")
+    );
+    assert_eq!(theirs.cmd(&["FUNCTION", "LOAD", &picky]).text(), "picky");
     theirs.line("ACL SETUSER worker on nopass");
     let mut check = Command::new(Kind::Ours.binary().unwrap());
     let checked = check.args(["--check-migration", &source.addr().to_string()]).output().unwrap();
     let text = String::from_utf8_lossy(&checked.stdout);
-    assert!(text.contains("the library slow: ") && text.contains("ACL user worker"), "{text}");
+    assert!(text.contains("the library picky: ") && text.contains("ACL user worker"), "{text}");
     assert!(!checked.status.success());
 }
 
