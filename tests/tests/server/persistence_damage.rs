@@ -90,6 +90,8 @@ fn a_write_into_the_room_ahead_may_be_torn_anywhere() {
     wait_until("the preallocated room is cut off", || {
         !fs::metadata(&path).unwrap().len().is_multiple_of(512 << 10)
     });
+    // The room is cut off before the record is written.
+    assert_eq!(c.line("WAITAOF 1 0 0").elements()[0].int(), 1);
     server.crash();
     server.start_again(ALWAYS).unwrap();
     assert_eq!(server.client().line("GET counter").text(), "101");
