@@ -26,14 +26,15 @@ _holdfast_server_options() {
         --rdbcompression --rdbchecksum --stop-writes-on-bgsave-error --appendonly --appendfsync \
         --appendfilename --appenddirname --auto-aof-rewrite-percentage --auto-aof-rewrite-min-size \
         --aof-load-truncated --replicaof --rdb-skip-modules --masteruser --masterauth \
-        --replica-read-only --repl-ping-replica-period --repl-timeout --repl-backlog-size \
-        --repl-backlog-ttl --min-replicas-to-write --raft --raft-port --raft-secret \
-        --raft-client-mode --raft-tls --raft-announce --raft-election-timeout --raft-wait-timeout \
-        --raft-snapshot-log-size --raft-poll-time --raft-stale-reads --raft-replicas \
-        --raft-ordered-pipelines --cross-slot --sentinel --sentinel-port --sentinel-master-name \
-        --tls-port --tls-replication --tls-cluster --tls-auth-clients --tls-auth-clients-user \
-        --tls-cert-file --tls-key-file --tls-client-cert-file --tls-client-key-file \
-        --tls-ca-cert-file --tls-ca-cert-dir --tls-protocols --tls-ciphersuites
+        --replica-read-only --replica-announced --replica-priority --repl-ping-replica-period \
+        --repl-timeout --repl-backlog-size --repl-backlog-ttl --min-replicas-to-write --raft \
+        --raft-port --raft-secret --raft-client-mode --raft-tls --raft-announce \
+        --raft-election-timeout --raft-wait-timeout --raft-snapshot-log-size --raft-poll-time \
+        --raft-stale-reads --raft-replicas --raft-ordered-pipelines --cross-slot --sentinel \
+        --sentinel-port --sentinel-master-name --tls-port --tls-replication --tls-cluster \
+        --tls-auth-clients --tls-auth-clients-user --tls-cert-file --tls-key-file \
+        --tls-client-cert-file --tls-client-key-file --tls-ca-cert-file --tls-ca-cert-dir \
+        --tls-protocols --tls-ciphersuites
 }
 
 _holdfast_server_values() {
@@ -41,7 +42,7 @@ _holdfast_server_values() {
         --protected-mode) echo yes no ;;
         --daemonize) echo yes no ;;
         --supervised) echo upstart systemd auto no ;;
-        --loglevel) echo debug verbose notice warning ;;
+        --loglevel) echo debug verbose notice warning nothing ;;
         --log-format) echo text legacy json logfmt ;;
         --syslog-enabled) echo yes no ;;
         --syslog-facility) echo user local0 local1 local2 local3 local4 local5 local6 local7 ;;
@@ -64,6 +65,7 @@ _holdfast_server_values() {
         --aof-load-truncated) echo yes no ;;
         --rdb-skip-modules) echo yes no ;;
         --replica-read-only) echo yes no ;;
+        --replica-announced) echo yes no ;;
         --raft) echo yes no ;;
         --raft-client-mode) echo cluster standalone ;;
         --raft-tls) echo no yes optional ;;
