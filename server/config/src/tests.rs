@@ -154,7 +154,7 @@ fn bad_lines_are_named_as_redis_names_them() {
         assert!(error.ends_with(reason), "{error}");
     }
     let error = request(&["--foo", "bar"]).expect_err("unknown").to_string();
-    assert!(error.contains("options of the command line\n>>> '--foo bar'\nBad dir"), "{error}");
+    assert!(error.contains("options of the command line\n>>> '--foo (hidden)'\nBad"), "{error}");
     let error = request(&["/no/such.conf"]).expect_err("missing").to_string();
     assert_eq!(
         error,
