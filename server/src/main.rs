@@ -85,8 +85,7 @@ fn main() -> ExitCode {
 /// for each size of allocation, and hardly use it. The allocator requests none either (its feature
 /// `no_thp`), so that pages from before this call are small, too.
 fn small_pages() {
-    #[cfg(target_os = "linux")]
-    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
+    if let Err(error) = holdfast_os::disable_huge_pages() {
         tracing::debug!(%error, "transparent huge pages could not be disabled");
     }
 }

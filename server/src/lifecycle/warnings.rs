@@ -10,7 +10,7 @@ use crate::node::Node;
 /// What the settings are compared with.
 #[derive(Debug, Clone, Copy, Default)]
 struct Surroundings {
-    /// The machine's memory in bytes.
+    /// The machine's memory in bytes; 0 if it is unknown.
     machine: u64,
     /// The limit of the process's control group in bytes, as a container or a systemd unit has one.
     group: Option<u64>,
@@ -30,10 +30,9 @@ pub fn log_all(node: &Node) {
 /// The warnings of a start on this machine with these settings and users.
 #[must_use]
 pub fn of_start(settings: &Settings, users: &Users) -> Vec<String> {
-    let info = rustix::system::sysinfo();
     let around = Surroundings {
-        machine: u64::from(info.mem_unit) * info.totalram,
-        group: group_limit(),
+        machine: holdfast_os::total_memory().unwrap_or(0),
+        group: holdfast_os::memory_limit(),
         is_open: users.default_takes_any_password(),
         is_clock_unset: is_clock_unset(Path::new("/run/systemd/timesync")),
     };
@@ -95,22 +94,6 @@ fn is_remote(address: &str) -> bool {
     let address = address.strip_prefix('-').unwrap_or(address);
     let ip = address.parse::<std::net::IpAddr>();
     address != "localhost" && !ip.is_ok_and(|ip| ip.is_loopback())
-}
-
-/// How many bytes of memory the kernel lets this process's control group use. `None` without a
-/// limit.
-fn group_limit() -> Option<u64> {
-    let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let own = groups.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or("/");
-    // In a container, the group's own directory is usually mounted as the root.
-    let files = [
-        format!("/sys/fs/cgroup{own}/memory.max"),
-        "/sys/fs/cgroup/memory.max".to_owned(),
-        "/sys/fs/cgroup/memory/memory.limit_in_bytes".to_owned(),
-    ];
-    // Without a limit, version 2 says `max`, and version 1 a number beyond any machine's memory.
-    let limits = files.iter().filter_map(|file| std::fs::read_to_string(file).ok());
-    limits.filter_map(|text| text.trim().parse().ok()).min()
 }
 
 /// Whether systemd's time service runs and has not set the clock since the machine booted. `dir` is

@@ -146,7 +146,7 @@ pub struct Command {
     pub summary: &'static str,
     /// Its arguments in the notation of Redis's documentation, without the name.
     pub syntax: &'static str,
-    /// The difference from Redis for COMPATIBILITY.md; empty if there is none.
+    /// The difference from Redis for the command reference; empty if there is none.
     pub difference: &'static str,
     /// The subcommands of a container.
     pub subcommands: &'static [Command],
