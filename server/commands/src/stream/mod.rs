@@ -300,7 +300,9 @@ fn tell_group(
     let Ok(Some(stream)) = peek_stream(view, key) else { return };
     let Some(group) = stream.groups.get(name) else { return };
     let db = view.db();
-    if ids.is_empty() {
+    // No XCLAIM below makes a consumer that has nothing pending, as after NOACK.
+    let is_idle = group.consumers().get(consumer).is_some_and(|of| of.pending().is_empty());
+    if ids.is_empty() || is_idle {
         told.push(db, &[b"XGROUP", b"CREATECONSUMER", key, name, consumer]);
     }
     let mut given_back = Newer::new(key);

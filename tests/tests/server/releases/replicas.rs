@@ -52,6 +52,18 @@ fn a_trim_that_regards_groups_leaves_no_mark() {
     });
 }
 
+#[test]
+fn a_consumer_that_reads_without_acknowledgements_exists() {
+    each_replica(|source, theirs| {
+        let mut ours = source.client();
+        run(&mut ours, &["XADD s 1 f v", "XGROUP CREATE s g 0"]);
+        attach(theirs, source);
+        run(&mut ours, &["XREADGROUP GROUP g c NOACK STREAMS s >"]);
+        catch_up(&mut ours, theirs);
+        assert_eq!(theirs.line("XINFO CONSUMERS s g").elements().len(), 1);
+    });
+}
+
 /// Writes what Redis 7.0 has no form for, to keys with this prefix.
 fn write_newer(ours: &mut Client, prefix: &str) {
     for line in [
