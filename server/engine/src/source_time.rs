@@ -33,7 +33,7 @@ impl Engine {
         let mut at = match source {
             // SET would delete its key if its expiry had passed, though a renewal may follow.
             SourceTime::Relative => match steps {
-                [Step { row, args, .. }] if context.protocol >= 2 && row.name == "set" => {
+                [Step { row, args, .. }] if context.protocol >= 2 && row.group == Group::String => {
                     let options = args.get(3..).unwrap_or_default();
                     instants(absolute_options(options)).map(just_before).fold(now, UnixMillis::min)
                 }

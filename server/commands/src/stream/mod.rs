@@ -335,7 +335,7 @@ fn tell_group(
         ];
         told.push(db, &claim);
     }
-    given_back.tell(db, told);
+    told.newer(db, &given_back);
     let last = group.last_id.text();
     let read = group.entries_read.unwrap_or(-1).to_string();
     told.push(db, &[b"XGROUP", b"SETID", key, name, &last, b"ENTRIESREAD", read.as_bytes()]);

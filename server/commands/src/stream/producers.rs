@@ -157,7 +157,7 @@ fn tell_configured(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) 
     if let Some(producers) = stream.and_then(|stream| stream.producers.as_ref()) {
         let mut newer = Newer::new(args[1]);
         newer.configure_producers(producers.duration_s, producers.messages_max);
-        newer.tell(view.db(), told);
+        told.newer(view.db(), &newer);
     }
 }
 

@@ -68,7 +68,7 @@ pub(super) fn tell_remembered(
     if view.tells() {
         let (mut newer, mut told) = (Newer::new(key), Told::default());
         newer.remember(producer, message, id);
-        newer.tell(view.db(), &mut told);
+        told.newer(view.db(), &newer);
         view.tell(&told);
     }
 }

@@ -60,7 +60,7 @@ impl Trimmed {
             let oldest = ids.partition_point(|id| entries.is_empty() || *id < entries.first_id());
             let mut behind = Newer::new(key);
             behind.trim_behind(&ids[oldest..], entries);
-            behind.tell(view.db(), &mut told);
+            told.newer(view.db(), &behind);
         }
         tell_length(view, key, &mut told);
         view.tell(&told);

@@ -69,9 +69,14 @@ impl Told {
                 let at = at.as_deref().unwrap_or("0").as_bytes();
                 let payload = dump_value(record);
                 self.push(db, &[b"RESTORE", key, at, &payload, b"REPLACE", b"ABSTTL"]);
-                Newer::of(record).tell(db, self);
+                self.newer(db, &Newer::of(record));
             }
         }
+    }
+
+    /// Appends commands that a replica may lack.
+    pub fn newer(&mut self, db: DbIndex, newer: &Newer<'_>) {
+        newer.each(|args| self.push(db, args));
     }
 
     /// Appends the commands of `other`.

@@ -27,6 +27,7 @@ mod snapshot;
 mod split;
 mod turns;
 mod view;
+mod walk;
 
 pub(crate) use databases::value_digest;
 pub use databases::{DbSize, Keyspace};
@@ -34,8 +35,9 @@ pub use evict::{Among, Candidate, First, Pool};
 pub use feed::{Feed, Told};
 pub use libraries::{Function, Libraries, Library};
 pub use locks::Locks;
-pub use newer::{Newer, Walk};
+pub use newer::Newer;
 pub use place::{LockMode, Plan, ShardId};
 pub use scan_index::{SCAN_CURSOR_BITS, ScanCursor};
 pub use snapshot::{Marks, SizeAtCut, Snapshot, SnapshotError};
 pub use view::{Edit, LONG_STEPS, Lookups, View};
+pub use walk::Walk;

@@ -6,11 +6,8 @@
 //! them lacks would abort its whole transaction there. So these commands run in a script, which
 //! catches the error.
 
-use super::databases::Keyspace;
-use super::feed::Told;
 use crate::command::Args;
-use crate::record::{Record, Value, iterate};
-use crate::time::{DbIndex, UnixMillis};
+use crate::record::{Record, Value};
 use crate::value::hash::FIELD_EXPIRY_MAX;
 use crate::value::stream::group::NOBODY;
 use crate::value::stream::{Entries, Stream, StreamId};
@@ -126,7 +123,7 @@ impl<'a> Newer<'a> {
         self.attempts.push(lengths.into_iter().chain(words).collect());
     }
 
-    /// The commands that an EVAL from [`Newer::tell`] attempts; `None` for any other EVAL.
+    /// The commands that an EVAL of this module attempts; `None` for any other EVAL.
     #[must_use]
     pub fn attempted(eval: Args<'a>) -> Option<Vec<Vec<&'a [u8]>>> {
         let [_, SCRIPT, b"1", key, attempts @ ..] = eval else { return None };
@@ -141,43 +138,15 @@ impl<'a> Newer<'a> {
         Some(commands)
     }
 
-    /// Appends the commands to `told`.
-    pub fn tell(&self, db: DbIndex, told: &mut Told) {
+    /// Calls `tell` with each command for replicas.
+    pub(super) fn each(&self, mut tell: impl FnMut(Args<'_>)) {
         for group in &self.renewed_groups {
-            told.push(db, &[b"XGROUP", b"DELCONSUMER", self.key, group, NOBODY]);
+            tell(&[b"XGROUP", b"DELCONSUMER", self.key, group, NOBODY]);
         }
         for attempts in self.attempts.chunks(ATTEMPTS_MAX) {
             let mut eval: Vec<&[u8]> = vec![b"EVAL", SCRIPT, b"1", self.key];
             eval.extend(attempts.iter().flatten().map(Vec::as_slice));
-            told.push(db, &eval);
+            tell(&eval);
         }
-    }
-}
-
-/// How far [`Keyspace::tell_newer`] has come. The default is the beginning.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Walk {
-    db: usize,
-    shard: usize,
-}
-
-impl Keyspace {
-    /// Tells the feed what a snapshot for replicas lacks of the keys of one shard that live at `now`.
-    /// Returns where to go on; `None` after the last shard.
-    #[must_use]
-    pub fn tell_newer(&self, Walk { db: index, shard }: Walk, now: UnixMillis) -> Option<Walk> {
-        let db = self.dbs.get(index)?.get();
-        let Some(db) = db.filter(|db| shard < db.sides.len()) else {
-            return Some(Walk { db: index + 1, shard: 0 });
-        };
-        let table = db.read(shard);
-        for record in iterate(&table).filter(|record| !record.is_expired(now)) {
-            let mut told = Told::default();
-            Newer::of(record).tell(DbIndex(index as u16), &mut told);
-            if !told.is_empty() {
-                self.tell(&told);
-            }
-        }
-        Some(Walk { db: index, shard: shard + 1 })
     }
 }

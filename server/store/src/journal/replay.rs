@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::PathBuf;
 
+use holdfast_engine::command::Group;
 use holdfast_engine::context::{Context, PROTOCOL};
 use holdfast_engine::dump::journal::{Facts, Reader};
 use holdfast_engine::effects::{Effects, EventClass};
@@ -291,7 +292,8 @@ impl<'e> Player<'e> {
             let seed = seed.unwrap_or(0);
             // Version 1 of SET stores a key whose expiry has passed. Clients cannot see that key, but
             // in a replica's journal a renewal may follow, with an earlier time.
-            let protocol = if row.name == "set" { 1 } else { PROTOCOL };
+            const { assert!(PROTOCOL == 2, "do commands on strings still store the same otherwise?") };
+            let protocol = if row.group == Group::String { 1 } else { PROTOCOL };
             let context = Context { db, seed, touch, protocol, ..Context::at(now, self.sequence) };
             self.engine.keyspace().locks().replay_token(token);
             let outcome = self.engine.run(row, &args, context, &Alone, &mut effects);
