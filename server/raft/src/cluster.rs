@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -48,11 +47,6 @@ const SEQUENCE_START_WITH_DATA: u64 = 1 << 62;
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl Running {
-    /// Of a snapshot that this node is receiving: the bytes it has, and all. 0 without one.
-    pub(super) fn receives(&self) -> (u64, u64) {
-        (self.received.0.load(Relaxed), self.received.1.load(Relaxed))
-    }
-
     /// Writes a snapshot of all that is applied, and purges the log up to it.
     async fn snapshot_now(&self) -> Result<(), String> {
         let told = |error: &dyn std::fmt::Display| error.to_string();

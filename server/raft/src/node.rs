@@ -40,6 +40,7 @@ use super::tickets::{Ticket, Tickets};
 use super::transport::acknowledged::Acknowledged;
 use super::transport::handshake::Secret;
 use super::transport::peer::Network;
+use super::transport::receiving::Receiving;
 use super::transport::socket::Encryption;
 use super::transport::trunks::Trunks;
 use super::types::{GroupId, LogId, Member, NodeId, TypeConfig};
@@ -135,10 +136,7 @@ pub struct Running {
     pub(super) snapshots: Arc<Store>,
     /// Whether this node has stopped applying the log.
     pub(super) hold: Arc<Hold>,
-    /// Held while a snapshot is being received.
-    pub(super) receiving: tokio::sync::Mutex<()>,
-    /// The bytes that have arrived of it, and its length.
-    pub(super) received: (AtomicU64, AtomicU64),
+    pub(super) receiving: Receiving,
     pub(super) proposals: mpsc::UnboundedSender<Submission>,
     pub(super) readings: mpsc::UnboundedSender<Reading>,
     /// Reads of this node's data while another node leads.
@@ -233,8 +231,6 @@ pub struct RaftNode {
     pub(super) led_since: RwLock<Option<Instant>>,
     /// The latest time that TIME has returned.
     pub(super) told_ms: AtomicI64,
-    /// What TIME has last returned before the cluster's clock was known here; 0 afterwards.
-    pub(super) guessed_ms: AtomicI64,
     /// When the requests to the leader have had the time that their size needs, counted from `started`.
     pub(super) sent_by_us: AtomicU64,
 }

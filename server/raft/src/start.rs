@@ -140,7 +140,6 @@ impl RaftNode {
             started: tokio::time::Instant::now(),
             led_since: RwLock::new(None),
             told_ms: AtomicI64::new(0),
-            guessed_ms: AtomicI64::new(0),
             sent_by_us: AtomicU64::new(0),
         })
     }
@@ -206,6 +205,7 @@ impl RaftNode {
             reach: Arc::clone(&self.reach),
             round_trips: self.round_trips.clone(),
             applied: Arc::clone(&self.applied),
+            log: log.clone(),
         };
         let config = Arc::new(config().map_err(StartError::Refused)?);
         let raft =
@@ -249,8 +249,7 @@ impl RaftNode {
             acknowledged: Default::default(),
             snapshots,
             hold,
-            receiving: tokio::sync::Mutex::new(()),
-            received: Default::default(),
+            receiving: Default::default(),
             proposals,
             readings,
             member_readings,

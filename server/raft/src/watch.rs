@@ -93,7 +93,7 @@ impl RaftNode {
             let syncs = running.log.syncs().counts();
             let sync_us = |percent| (syncs.percentile_s(percent).unwrap_or(0.0) * 1e6) as u64;
             own.sync_us = (sync_us(50.0), sync_us(99.0));
-            own.receives = running.receives();
+            own.receives = running.receiving.progress();
         }
         if let Ok(disk) = rustix::fs::statvfs(&self.options().dir) {
             own.disk_free = disk.f_bavail * disk.f_frsize;

@@ -204,8 +204,15 @@ fn the_clock_steps_forward_after_an_outage_and_locks_stay_held() {
         let before: Vec<i64> = rig.cluster.nodes.iter().map(time_ms).collect();
         rig.cluster.nodes.iter_mut().for_each(|node| node.kill());
         sleep(GAP);
-        for (node, before) in rig.cluster.nodes.iter_mut().zip(before) {
-            node.start();
+        // One node alone cannot know the time.
+        rig.cluster.nodes[0].start();
+        let mut client = rig.cluster.nodes[0].client();
+        assert!(client.line("CONFIG SET raft-wait-timeout 500").is_ok());
+        assert!(client.line("TIME").is_error("CLUSTERDOWN"));
+        assert_eq!(client.line("PING").text(), "PONG");
+        assert!(client.line("CONFIG SET raft-wait-timeout 5000").is_ok());
+        rig.cluster.start_all();
+        for (node, before) in rig.cluster.nodes.iter().zip(before) {
             let after = time_ms(node);
             assert!(after >= before, "TIME went back by {} ms", before - after);
         }

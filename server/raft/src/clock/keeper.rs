@@ -1,7 +1,7 @@
 //! Keeps the cluster's clock running through elections and outages, and close to wall time.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
+use std::sync::atomic::Ordering::{AcqRel, Acquire};
 use std::time::Duration;
 
 use holdfast_engine::time::UnixMillis;
@@ -13,6 +13,7 @@ use crate::across::action::Action;
 use crate::batch::{self, Header};
 use crate::forward::{Request, Response};
 use crate::node::{RaftNode, Running};
+use crate::outcome::Refusal;
 use crate::types::{Batch, Leader, NodeId};
 use crate::versions::PROBES_SINCE;
 
@@ -21,10 +22,7 @@ const AGREEMENT_US: i64 = 1_000_000;
 /// How long a leader after an outage waits for wall clocks that agree. Members start at about the
 /// same time, and one of those that have elected it may be the one whose clock is wrong.
 const AGREEMENT_PATIENCE: Duration = Duration::from_secs(1);
-/// The first reading after a start may have waited for its connection, so TIME stays at the wall time
-/// until the clock has reached it. A wall clock that is further ahead is wrong.
-const GUESS_AHEAD_MAX_MS: i64 = 10_000;
-/// How often a new leader looks whether it may stamp entries, if no entry tells it.
+/// How often a new leader looks whether it may stamp entries, and a client whether there is a time.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// The time on which a majority of `count` nodes agree, given the wall clocks of some of them.
@@ -49,30 +47,34 @@ impl RaftNode {
         now.unwrap_or_else(|| UnixMillis(self.surroundings.wall_ms())).max(self.applied.now())
     }
 
-    /// The time that TIME returns. It never goes back while the cluster's clock runs. Before that it
-    /// is the wall time to which that clock will be set.
+    /// The time that TIME returns, which never goes back. `None` at a member that has not heard the
+    /// cluster's clock since its start: its log's time is old, and its wall clock may be wrong.
     #[must_use]
-    pub fn time(&self) -> UnixMillis {
-        let (mut now_ms, mut guessed_ms) = (self.clock().0, self.guessed_ms.load(Acquire));
-        let mut is_guess = false;
-        // Not whenever there is no reading: between two leaders the clock runs on without one.
+    pub fn time(&self) -> Option<UnixMillis> {
+        if self.running().is_none() {
+            return Some(self.clock());
+        }
+        // Between two leaders the clock runs on without a reading.
         if self.told_ms.load(Acquire) == 0 {
-            let wall_ms = self.wall_us(agreed).map_or(self.surroundings.wall_ms(), |us| us / 1000);
-            is_guess = self.reading().is_none();
-            if is_guess {
-                now_ms = now_ms.max(wall_ms);
-            } else if guessed_ms == 0 {
-                guessed_ms = wall_ms;
+            self.reading()?;
+        }
+        let now_ms = self.clock().0;
+        Some(UnixMillis(self.told_ms.fetch_max(now_ms, AcqRel).max(now_ms)))
+    }
+
+    /// Waits until [`RaftNode::time`] has a value, for as long as a command waits for a leader.
+    ///
+    /// # Errors
+    /// If no member has told the time by then.
+    pub async fn learn_time(&self) -> Result<(), Refusal> {
+        let since = Instant::now();
+        while self.time().is_none() {
+            if self.wait_left(since).is_zero() {
+                return Err(Refusal::NoQuorum);
             }
+            sleep(LOOK_EVERY).await;
         }
-        if guessed_ms.saturating_sub(now_ms) <= GUESS_AHEAD_MAX_MS {
-            now_ms = now_ms.max(guessed_ms);
-        }
-        if !is_guess {
-            now_ms = self.told_ms.fetch_max(now_ms, AcqRel).max(now_ms);
-        }
-        self.guessed_ms.store(if is_guess { now_ms } else { 0 }, Release);
-        UnixMillis(now_ms)
+        Ok(())
     }
 
     /// The cluster's clock less this node's wall clock.

@@ -16,7 +16,7 @@ use crate::types::NodeId;
 /// Maximum time until a new leader has taken over, besides what the network and the disks need.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// A disk stalls if a write to it has taken this long.
-const STALLED_AFTER: Duration = Duration::from_millis(500);
+pub(super) const STALLED_AFTER: Duration = Duration::from_millis(500);
 /// The syncs of the members that take over from a stalled disk are this many times as fast.
 const FASTER_BY: u32 = 4;
 

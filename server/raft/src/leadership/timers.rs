@@ -10,6 +10,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics, ServerState};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 
+use super::hand_over::STALLED_AFTER;
 use super::pulses::RESTING_HEARTBEAT;
 use crate::extra_time;
 use crate::node::{RaftNode, Running};
@@ -69,30 +70,60 @@ impl RaftNode {
         self.reach.round_trip(id).min(self.election_timeout() * ROUND_TRIP_TIMEOUTS_MAX)
     }
 
-    /// The longest round trip to a node that answers, and the longest sync of those and this one.
-    pub(crate) fn slowest(&self) -> (Duration, Duration) {
+    /// A node that has answered no probe for this long says nothing about the timers.
+    fn measured_for(&self) -> Duration {
+        LOST_AFTER.max(2 * self.election_timeout() * ROUND_TRIP_TIMEOUTS_MAX)
+    }
+
+    /// The longest round trip to a node that answers.
+    pub(crate) fn longest_round_trip(&self) -> Duration {
         let round_trip_max = self.election_timeout() * ROUND_TRIP_TIMEOUTS_MAX;
-        let (round_trip, sync) = self.reach.slowest(LOST_AFTER.max(2 * round_trip_max));
-        let own = self.home().running().map(|running| running.log.activity().sync_time());
-        (round_trip.min(round_trip_max), sync.max(own.unwrap_or_default()).min(SYNC_MAX))
+        self.reach.longest_round_trip(self.measured_for()).min(round_trip_max)
     }
 
     /// How long the winner of an election may take until its first pulse or heartbeat is answered: it
     /// connects, and both sides sync its vote twice. Syncs of other groups may come between.
+    ///
+    /// Only the fastest majority and the last candidate count. Otherwise one stalled disk would make
+    /// every failed election last seconds.
     pub(crate) fn term_start_time(&self) -> Duration {
-        let (round_trip, sync) = self.slowest();
-        CONNECT_ROUND_TRIPS * round_trip + 5 * sync
+        let Some(running) = self.running() else { return Duration::ZERO };
+        let own = self.home().running().map(|home| home.log.activity().sync_time());
+        let time = |round_trip: Duration, sync: Duration| {
+            CONNECT_ROUND_TRIPS * round_trip + 5 * sync.max(own.unwrap_or_default()).min(SYNC_MAX)
+        };
+        let (voters, candidate) = (running.voter_ids(), running.voted_for().node_id);
+        let sync_of = |id: NodeId| {
+            let sync_us = self.reach.vitals(id, |of| (!of.is_in_doubt).then_some(of.sync_us));
+            // The last release tells no vitals.
+            let sync = Duration::from_micros(sync_us.unwrap_or(Some(0))?);
+            self.reach.answers(id, self.measured_for()).then_some(sync)
+        };
+        let others = voters.iter().filter(|id| **id != running.id);
+        let mut others: Vec<_> = others
+            .filter_map(|id| {
+                sync_of(*id).map(|sync| (time(self.round_trip_to(*id), sync), sync, *id))
+            })
+            .collect();
+        others.sort_unstable();
+        let (needed, has_majority) = (voters.len() / 2, others.len() >= voters.len() / 2);
+        let counts = |nth: usize, sync: Duration, id: NodeId| match sync < STALLED_AFTER {
+            true => nth < needed || id == candidate,
+            false => nth < needed && has_majority,
+        };
+        let counted = others.into_iter().enumerate().filter(|(nth, of)| counts(*nth, of.1, of.2));
+        counted.map(|(_, of)| of.0).fold(time(Duration::ZERO, Duration::ZERO), Duration::max)
     }
 
     /// Maximum time for a member's answer that needs no disk, including a new connection.
     pub(crate) fn answer_timeout(&self) -> Duration {
-        ANSWER_TIMEOUT + CONNECT_ROUND_TRIPS * self.slowest().0
+        ANSWER_TIMEOUT + CONNECT_ROUND_TRIPS * self.longest_round_trip()
     }
 
     /// A member that has been silent for this long counts as lost.
     #[must_use]
     pub fn lost_after(&self) -> Duration {
-        LOST_AFTER.max(self.election_timeout()) + 2 * self.slowest().0
+        LOST_AFTER.max(self.election_timeout()) + 2 * self.longest_round_trip()
     }
 
     /// `raft-wait-timeout`: how long a client's command may wait for the cluster.
@@ -145,12 +176,14 @@ impl RaftNode {
             let seen = running.metrics.borrow_watched();
             // No answer yet: count from the election, in which a majority voted for this node.
             let silent = running.majority_silent_for(&seen).min(self.led_for());
+            let (state, committed) = (seen.state, seen.local_committed.map_or(0, |id| id.index));
+            // `term_start_time` borrows the metrics too.
+            drop(seen);
             // A member that is busy with a large entry answers later.
             let extra = || {
-                let committed = seen.local_committed.map_or(0, |id| id.index);
                 extra_time(usize::try_from(running.log.len_after(committed)).unwrap_or(usize::MAX))
             };
-            seen.state == ServerState::Leader
+            state == ServerState::Leader
                 && silent > patience
                 && silent > patience + self.term_start_time() + extra()
         };

@@ -300,6 +300,11 @@ impl LogStore {
         locked(&self.index).last().map_or(0, |last| last.index)
     }
 
+    /// The index of the first entry that is not purged.
+    pub(crate) fn first_index(&self) -> u64 {
+        locked(&self.index).first()
+    }
+
     /// Returns the entries from `from` to before `to`, or the first few MiB of them.
     ///
     /// # Errors
@@ -359,7 +364,13 @@ impl<C: Types> RaftLogReader<C> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.entries(start, end, APPEND_LEN_MAX)
+        let mut entries = self.entries(start, end, APPEND_LEN_MAX)?;
+        // openraft may purge what a stream of appends has yet to read, once it has given that stream up.
+        // It would send the later entries as if they began at `start`.
+        if entries.first().is_some_and(|first| first.log_id.index != start) {
+            entries.clear();
+        }
+        Ok(entries)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {

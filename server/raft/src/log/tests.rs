@@ -292,3 +292,15 @@ async fn logs_share_segments_until_all_have_purged_or_left() {
     assert_eq!(indexes(&mut home).await, [0, 1]);
     assert_eq!(indexes(&mut home.beside(1)).await, [8]);
 }
+
+#[tokio::test]
+async fn entries_for_an_append_begin_where_they_were_asked_for() {
+    let dir = TempDir::new();
+    let mut log = LogStore::open(dir.path()).expect("opens");
+    append(&mut log, (0..10).map(|at| entry(at, 10)).collect()).await;
+    RaftLogStorage::<TypeConfig>::purge(&mut log, id(1, 4)).await.expect("purged");
+    for (start, count) in [(4, 0), (5, 5)] {
+        let read = RaftLogReader::<TypeConfig>::limited_get_log_entries(&mut log, start, 10).await;
+        assert_eq!(read.expect("entries").len(), count);
+    }
+}

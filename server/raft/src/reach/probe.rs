@@ -74,7 +74,7 @@ impl RaftNode {
             sync_us: running.log.activity().sync_time().as_micros() as u64,
             unreached: self.reach.unreached(others.collect(), self.probe_timeout(id)),
             next_index: self.applied.next_index(),
-            receives: running.receives(),
+            receives: running.receiving.progress(),
             lock_waiters: self.surroundings.queued_for_locks() as u64,
         }
     }
@@ -249,7 +249,7 @@ impl Prober {
     async fn probe_through(&self, relay: NodeId) -> io::Result<()> {
         let (home, id, addr) = (&self.home, self.id, self.addr_of(relay)?);
         // Two connections and a probe take eight round trips.
-        let setup = self.timeout() + 10 * home.slowest().0;
+        let setup = self.timeout() + 10 * home.longest_round_trip();
         let mut connection = timeout(setup, self.open(Some(&addr))).await??;
         // The node may have just started, and the relay has merely noticed it first.
         sleep(home.probe_period() * 3 / 2).await;

@@ -208,13 +208,11 @@ impl Reach {
         all.filter(|all| all.len() >= ROUND_TRIPS_MAX / 4)?.iter().min().copied()
     }
 
-    /// The longest round trip and the longest sync of the nodes that answer within this time.
-    pub(crate) fn slowest(&self, within: Duration) -> (Duration, Duration) {
+    /// The longest round trip to the nodes that answer within this time.
+    pub(crate) fn longest_round_trip(&self, within: Duration) -> Duration {
         let peers = self.peers();
-        let answering = || peers.values().filter(|peer| peer.answers(within));
-        let syncs_us = answering().filter_map(|peer| Some(peer.vitals.as_ref()?.sync_us));
-        let round_trip = answering().map(Peer::round_trip).max().unwrap_or_default();
-        (round_trip, Duration::from_micros(syncs_us.max().unwrap_or(0)))
+        let answering = peers.values().filter(|peer| peer.answers(within));
+        answering.map(Peer::round_trip).max().unwrap_or_default()
     }
 
     /// Forgets a node that is no member any more.

@@ -134,6 +134,7 @@ fn play_seeds(usual: u64, run: impl Fn(u64) + Sync) -> u64 {
                     }
                     ran.fetch_add(1, Relaxed);
                     if catch_unwind(AssertUnwindSafe(|| run(seed))).is_err() {
+                        eprintln!("seed {seed} has failed");
                         failed.lock().expect("the list").push(seed);
                     }
                 }

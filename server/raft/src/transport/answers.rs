@@ -89,7 +89,10 @@ fn read_append((kind, bytes): (u8, bytes::BytesMut)) -> Option<Append> {
     }
     let request = run_copy(bytes.len(), || msg::append(&bytes));
     let warn = |error| tracing::warn!("closing the connection of a member that sent a {error}");
-    request.map_err(warn).ok()
+    let request = request.map_err(warn).ok()?;
+    // A leader of protocol 1 may skip entries that it has purged. It starts anew on another connection.
+    let next_index = request.prev_log_id.map_or(0, |prev| prev.index + 1);
+    request.entries.first().is_none_or(|first| first.log_id.index == next_index).then_some(request)
 }
 
 impl Running {

@@ -134,12 +134,19 @@ where
         !self.input_ended && self.pending.len() < WINDOW
     }
 
+    /// Whether the entries that should follow this request are purged. Its stream would go on with empty
+    /// requests for ever. Once it has ended, openraft decides anew what the member needs.
+    fn is_outdated(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+        let next_index = request.prev_log_id.map_or(0, |prev| prev.index + 1);
+        request.entries.is_empty() && next_index < self.peer.network.log.first_index()
+    }
+
     /// Sends or defers the next request. `None` is the end of the requests.
     async fn take(
         &mut self,
         request: Option<AppendEntriesRequest<TypeConfig>>,
     ) -> Result<(), RpcError> {
-        self.input_ended = request.is_none();
+        self.input_ended = request.as_ref().is_none_or(|request| self.is_outdated(request));
         let is_awaited = self.peer.network.applied.are_followers_awaited();
         match request.and_then(|request| self.deferred.add(request, is_awaited, Instant::now())) {
             Some(request) => self.send_next(&request).await,

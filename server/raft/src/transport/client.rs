@@ -14,6 +14,7 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
+use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
 use super::super::snapshot::SnapshotFile;
@@ -29,6 +30,8 @@ use super::trunks::Traffic;
 const SNAPSHOT_STEP: usize = 1 << 20;
 /// Timeout for each part, and for the answer to the announcement.
 pub(super) const SNAPSHOT_STEP_TIMEOUT: Duration = Duration::from_secs(10);
+/// A transfer whose step takes longer than this lets another one begin, because its receiver may hang.
+const TURN_PATIENCE: Duration = Duration::from_millis(500);
 /// Timeout for the other member to install a snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -122,6 +125,19 @@ async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -
     tokio::time::timeout(limit, work).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
 }
 
+/// Waits for a step of a transfer, and gives up the transfer's turn if that takes long.
+async fn step_of<T>(
+    turn: &mut Option<SemaphorePermit<'_>>,
+    step: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    let mut step = pin!(within(SNAPSHOT_STEP_TIMEOUT, step));
+    if let Ok(done) = tokio::time::timeout(TURN_PATIENCE, &mut step).await {
+        return done;
+    }
+    *turn = None;
+    step.await
+}
+
 impl Peer {
     async fn send_snapshot(
         &self,
@@ -138,9 +154,9 @@ impl Peer {
         let mut connection = self.open(Purpose::Snapshot).await?;
         // Only now, so that a node which is down takes no turn.
         let trunks = &self.network.trunks;
-        let turn = if trunks.are_used() { trunks.snapshots.acquire().await.ok() } else { None };
+        let mut turn = if trunks.are_used() { trunks.snapshots.acquire().await.ok() } else { None };
         let asked = connection.ask(msg::SNAPSHOT, |out| msg::put_announcement(out, &announcement));
-        let (kind, bytes) = within(SNAPSHOT_STEP_TIMEOUT, asked).await?;
+        let (kind, bytes) = step_of(&mut turn, asked).await?;
         if kind != msg::SNAPSHOT_FROM {
             return Err(failure(kind, &bytes));
         }
@@ -154,7 +170,7 @@ impl Peer {
             let sent = connection
                 .writer
                 .send(msg::SNAPSHOT_BYTES, |out| out.extend_from_slice(&buffer[..step]));
-            within(SNAPSHOT_STEP_TIMEOUT, sent).await?;
+            step_of(&mut turn, sent).await?;
             at += step as u64;
             if told.elapsed() > Duration::from_secs(5) {
                 told = Instant::now();

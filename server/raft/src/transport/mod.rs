@@ -17,6 +17,7 @@ pub mod links;
 pub mod message;
 mod names;
 pub(crate) mod peer;
+pub(crate) mod receiving;
 pub mod server;
 pub mod socket;
 pub(crate) mod trunks;

@@ -12,6 +12,7 @@ use super::message as msg;
 use super::trunks::{Traffic, Trunks};
 use crate::applied::Applied;
 use crate::confirmations::Confirmations;
+use crate::log::LogStore;
 use crate::peers::{Addresses, RoundTrips};
 use crate::reach::Reach;
 use crate::types::{GroupId, Member, NodeId, TypeConfig};
@@ -41,6 +42,8 @@ pub(crate) struct Network {
     pub spoken: Spoken,
     /// Knows the version of the log's entries.
     pub applied: Arc<Applied>,
+    /// The group's log.
+    pub log: LogStore,
     /// Learns which appends the members have answered.
     pub confirmations: Arc<Confirmations>,
 }

@@ -1,6 +1,6 @@
 //! Accepts and serves connections of other members.
 
-use std::io::{self, Write};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -12,17 +12,13 @@ use tokio::net::{TcpListener, TcpStream};
 use super::super::forward;
 use super::super::groups::Groups;
 use super::super::joining;
-use super::super::node::{RaftNode, Running};
 use super::super::notices;
-use super::super::snapshot::SnapshotFile;
 use super::super::tasks;
-use super::super::wire;
 use super::answers;
 use super::channel::{Channel, Trunk};
-use super::client::SNAPSHOT_STEP_TIMEOUT;
 use super::frame::Connection;
 use super::handshake::{self, Hello, Purpose};
-use super::message as msg;
+use super::receiving;
 use super::socket::Socket;
 use super::trunks;
 
@@ -140,7 +136,9 @@ async fn serve_replica(groups: &Groups, hello: &Hello, connection: Connection) -
         match hello.purpose {
             Purpose::Append => answers::appends(node, running, connection).await,
             Purpose::Control => answers::control(node, running, (connection, hello)).await,
-            Purpose::Snapshot => Box::pin(snapshot(node, running, connection, hello.from)).await,
+            Purpose::Snapshot => {
+                Box::pin(receiving::snapshot(node, running, connection, hello.from)).await
+            }
             Purpose::Forward => forward::serve::serve(node, connection).await,
             Purpose::Pulse => groups.hear_pulses(hello.from, connection).await,
             Purpose::Join | Purpose::Trunk => Ok(()),
@@ -183,83 +181,4 @@ fn judge(groups: &Groups, hello: &Hello) -> Result<(), String> {
         return Err(handshake::NO_GROUP.to_owned());
     }
     Ok(())
-}
-
-/// Shows how much of a snapshot has arrived, until it is dropped.
-struct Progress<'r>(&'r Running);
-
-impl Progress<'_> {
-    fn note(&self, have: u64, len: u64) {
-        self.0.received.0.store(have, Relaxed);
-        self.0.received.1.store(len, Relaxed);
-    }
-}
-
-impl Drop for Progress<'_> {
-    fn drop(&mut self) {
-        self.note(0, 0);
-    }
-}
-
-/// Receives a snapshot into a file. An interrupted transfer continues where it stopped.
-async fn snapshot(
-    node: &RaftNode,
-    running: &Running,
-    mut connection: Connection,
-    from: u64,
-) -> io::Result<()> {
-    let Some((msg::SNAPSHOT, bytes)) = connection.reader.next().await? else {
-        return Err(io::ErrorKind::InvalidData.into());
-    };
-    let announced = msg::announcement(&bytes)?;
-    node.assurance().ok_or(io::ErrorKind::ConnectionRefused)?;
-    // One at a time, because two could write to the same file.
-    let _receiving = running.receiving.lock().await;
-    let index = announced.meta.last_log_id.map_or(0, |id| id.index);
-    let name = format!("receive-{index}-{}-{:08x}", announced.len, announced.sum);
-    let path = running.snapshots.part(&name);
-    let mut file = holdfast_store::files::private().create(true).append(true).open(&path)?;
-    let mut have = file.metadata()?.len();
-    if have > announced.len {
-        file.set_len(0)?;
-        have = 0;
-    }
-    connection.writer.send(msg::SNAPSHOT_FROM, |out| wire::put_u64(out, have)).await?;
-    tracing::info!(
-        "receiving a snapshot of {} bytes from node {from}, from {have} on",
-        announced.len
-    );
-    let progress = Progress(running);
-    while have < announced.len {
-        progress.note(have, announced.len);
-        // With a limit, because a connection that was cut silently would keep out all later ones.
-        let part = tokio::time::timeout(SNAPSHOT_STEP_TIMEOUT, connection.reader.next()).await?;
-        let Some((msg::SNAPSHOT_BYTES, bytes)) = part? else {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        };
-        have += bytes.len() as u64;
-        if have > announced.len {
-            return Err(io::ErrorKind::InvalidData.into());
-        }
-        file = tasks::blocking(move || file.write_all(&bytes).map(|()| file)).await?;
-    }
-    let snapshot = SnapshotFile::at(&path)?;
-    let received = snapshot.clone();
-    let verified = tasks::blocking(move || file.sync_all().map(|()| received.verify())).await?;
-    drop(progress);
-    if let Err(error) = verified {
-        // No part of it can be trusted, so the next transfer starts from the beginning.
-        let _ = std::fs::remove_file(&path);
-        return msg::fail(&mut connection.writer, &error.to_string()).await;
-    }
-    let snapshot = openraft::storage::Snapshot { meta: announced.meta, snapshot };
-    let installed = running.raft.install_full_snapshot(announced.vote, snapshot).await;
-    let answer = installed.map_err(io::Error::other)?;
-    if answer.vote == announced.vote && !running.is_held() {
-        // openraft answers at once if it knows that the snapshot's entries are committed. They may not
-        // be on this node's disk then, and the leader counts them for a majority.
-        node.applied.reaches(index + 1).await;
-        running.log.sync_commit().await?;
-    }
-    connection.writer.send(msg::INSTALLED, |out| wire::put_vote(out, answer.vote)).await
 }

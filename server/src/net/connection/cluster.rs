@@ -159,6 +159,8 @@ pub(super) enum Wait {
     OwnWrites,
     /// As `OwnWrites`, and until the changes of groups on other nodes arrive here.
     Feeds,
+    /// Until this node has heard the cluster's clock. Then the command is submitted again.
+    Clock,
 }
 
 /// Sends commands through the log of a cluster.
@@ -244,7 +246,13 @@ impl Lane for ThroughLog {
             }
             self.caught_up = false;
             if cluster::reads_no_data(entry) {
-                parts.scratch.tally.set_now(raft.time());
+                match raft.time() {
+                    Some(now) => parts.scratch.tally.set_now(now),
+                    None if entry.row.name == "time" && parts.session.queue.is_none() => {
+                        return Submitted::Wait(Wait::Clock);
+                    }
+                    None => {}
+                }
             }
             return run_here(parts, entry, args);
         }
@@ -350,6 +358,13 @@ impl Lane for ThroughLog {
                 self.caught_up = true;
                 connection.waiting_for(route::feeds::begin(Arc::clone(&connection.node))).await?;
                 connection.catch_up(raft).await
+            }
+            Wait::Clock => {
+                match connection.waiting_for(raft.learn_time()).await? {
+                    Ok(()) => connection.aside.push_front(command),
+                    Err(refusal) => connection.reply_in_order(&Reply::error(refusal.into())),
+                }
+                Ok(())
             }
             Wait::OwnWrites => {
                 connection.aside.push_front(command);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use holdfast_engine::slots::slot_of;
+use openraft::raft::VoteRequest;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::clients::{numbers, send_to};
@@ -15,7 +16,7 @@ use super::cluster::Cluster;
 use super::executor::{self, below, on};
 use super::network;
 use crate::groups::GroupView;
-use crate::types::NodeId;
+use crate::types::{NodeId, Vote};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -250,6 +251,53 @@ fn a_leader_whose_disk_stalls_is_replaced_within_a_second() {
             cluster.heal().await;
         };
         tokio::join!(all_work_without_errors(&cluster, &views, 4 * SECOND), replaced);
+    });
+}
+
+#[test]
+fn one_stalled_disk_does_not_delay_the_election_after_one_that_has_failed() {
+    with_one_and_several(5, |cluster, views| async move {
+        let (leader, ids) = (views[0].leader, cluster.ids());
+        let others: Vec<NodeId> = ids.into_iter().filter(|id| *id != leader).collect();
+        executor::slow_down_disk(others[0], Duration::MAX);
+        work_without_errors(&cluster, leader, &views[..1], 2 * SECOND).await;
+        // It stands for another term, gets the votes, and dies.
+        let vote = Vote::new(cluster.node(leader).home().term() + 1, leader);
+        cluster.crash(leader);
+        for id in &others[1..] {
+            let home = Arc::clone(cluster.node(*id).home());
+            let voted = on(*id, async move {
+                let running = home.running().expect("a member");
+                home.vote(running, VoteRequest::new(vote, running.log.end().1)).await
+            });
+            assert!(voted.await.expect("no crash").expect("an answer").vote_granted);
+        }
+        assert_serves(&cluster, others[1], &views[0], 2 * SECOND).await;
+    });
+}
+
+#[test]
+fn a_snapshot_from_a_leader_that_hangs_does_not_keep_out_the_next() {
+    with_one_and_several(3, |cluster, views| async move {
+        let leader = views[0].leader;
+        let (behind, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+        cluster.crash(behind);
+        let write = format!("incr {}", key_in(&views[0], "count"));
+        // More entries than a log keeps from before its snapshot.
+        for _ in 0..2000 {
+            assert!(send_to(&cluster, leader, &write).await.is_ok());
+        }
+        sleep(SECOND).await;
+        network::with(|network| network.delays.insert(behind, Duration::from_millis(5)));
+        let home = Arc::clone(cluster.start(behind).await.home());
+        let begun = async {
+            while home.running().is_none_or(|running| running.receiving.progress().1 == 0) {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        timeout(10 * SECOND, begun).await.expect("a snapshot");
+        executor::hang(leader);
+        assert_serves(&cluster, third, &views[0], 3 * SECOND).await;
     });
 }
 

@@ -5,18 +5,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_engine::Reply;
 use tokio::time::{Instant, sleep};
 
-use super::clients::{insist, numbers, send};
+use super::clients::{insist, numbers, send, send_to};
 use super::cluster::Cluster;
 use super::executor::{self, OUTSIDE, below, on, sleep_below};
 use super::progress::{key_in, with_one_and_several};
 use super::{faults, network};
-use crate::groups::{GroupView, Groups};
+use crate::groups::GroupView;
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR_MS: i64 = 3_600_000;
@@ -63,10 +62,8 @@ async fn watch_time(cluster: Arc<Cluster>) {
     let mut told = BTreeMap::new();
     loop {
         sleep(Duration::from_millis(37)).await;
-        let has_told = |node: &Groups| node.home().told_ms.load(Relaxed) != 0;
-        let knows = |node: &Groups| has_told(node) || node.home().reading().is_some();
-        for (id, node) in cluster.running().iter().filter(|(_, node)| knows(node)) {
-            let (time, wall_ms) = (node.home().time(), cluster.wall_ms());
+        for (id, node) in cluster.running().iter() {
+            let (Some(time), wall_ms) = (node.home().time(), cluster.wall_ms()) else { continue };
             assert!((time.0 - wall_ms).abs() < 1000, "node {id} is off by {} ms", time.0 - wall_ms);
             assert!(told.insert(*id, time) <= Some(time), "the time of node {id} has gone back");
         }
@@ -121,6 +118,62 @@ fn many_seeds() {
     let outlived = outlived.into_inner().expect("the count");
     println!("{played} seeds: {outlived} locks outlived");
     assert!(outlived >= played * 3);
+}
+
+#[test]
+fn a_node_whose_clock_has_run_ahead_takes_the_time_of_a_later_leader() {
+    const DRIFT_PPM: u64 = 20_000;
+    with_one_and_several(3, |cluster, views| async move {
+        let group = views[0].id;
+        let hand_over = async |to: u64| {
+            while let Some(leader) = cluster.leader_of(group).filter(|leader| *leader != to) {
+                let raft = cluster.node(leader).replica(group).expect("a replica");
+                let _ = on(leader, async move { raft.hand_over(Some(to)).await }).await;
+            }
+        };
+        let [first, second, fast] = [0, 1, 2].map(|step| (views[0].leader + step - 1) % 3 + 1);
+        cluster.drifts_ppm.lock().expect("the drifts").insert(fast, DRIFT_PPM as i64);
+        restart(&cluster, fast).await;
+        cluster.settle().await;
+        let cut = [first, second].into_iter().flat_map(|id| [(id, fast), (fast, id)]);
+        network::with(|network| network.cut = cut.collect());
+        sleep(60 * SECOND).await;
+        hand_over(second).await;
+        let key = key_in(&views[0], "k");
+        let acquire = async |at: u64, owner: &str| {
+            let line = format!("lock.acquire {key} {owner} 5000");
+            matches!(send_to(&cluster, at, &line).await, Ok(Reply::Record(_)))
+        };
+        let asked = Instant::now();
+        assert!(acquire(second, "first").await);
+        cluster.heal().await;
+        let applied =
+            |id| cluster.node(id).replica(group).expect("a replica").applied().next_index();
+        while applied(fast) < applied(second) {
+            sleep(SECOND / 100).await;
+        }
+        hand_over(fast).await;
+        while !acquire(fast, "second").await {
+            sleep(SECOND / 100).await;
+        }
+        assert!(asked.elapsed() > SECOND * 48 / 10, "it has lasted {:?}", asked.elapsed());
+    });
+}
+
+#[test]
+fn a_node_that_starts_alone_does_not_guess_the_time() {
+    with_one_and_several(3, |cluster, _| async move {
+        sleep(10 * SECOND).await;
+        let before = cluster.node(1).home().time().expect("a time");
+        cluster.ids().into_iter().for_each(|id| cluster.crash(id));
+        cluster.set_clock(1, -HOUR_MS);
+        let home = Arc::clone(cluster.start(1).await.home());
+        sleep(2 * SECOND).await;
+        assert_eq!(home.time(), None);
+        cluster.heal().await;
+        let time = on(1, async move { home.learn_time().await.map(|()| home.time()) }).await;
+        assert!(time.expect("no crash").expect("a time") > Some(before));
+    });
 }
 
 #[test]
