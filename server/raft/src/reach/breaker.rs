@@ -6,7 +6,7 @@
 use std::io;
 use std::pin::pin;
 use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::task::Poll;
 
 use futures_util::task::AtomicWaker;
@@ -15,6 +15,10 @@ use futures_util::task::AtomicWaker;
 #[derive(Debug, Default)]
 pub(crate) struct Breaker {
     is_tripped: AtomicBool,
+    /// Whether it has been written to since it was last read.
+    is_unanswered: AtomicBool,
+    /// Whether it was unanswered when its link came back, and has not been read since.
+    is_suspect: AtomicBool,
     reader: AtomicWaker,
     writer: AtomicWaker,
 }
@@ -27,13 +31,29 @@ impl Breaker {
         self.writer.wake();
     }
 
+    /// Notes that the link is back after a gap.
+    pub(super) fn suspect(&self) {
+        self.is_suspect.store(self.is_unanswered.load(Relaxed), Relaxed);
+    }
+
+    /// Trips if the answer that was due at [`Breaker::suspect`] has still not come.
+    pub(super) fn trip_if_suspect(&self) {
+        if self.is_suspect.load(Relaxed) {
+            self.trip();
+        }
+    }
+
     /// Reads from the connection, or opens it.
     pub(crate) async fn read<T>(&self, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-        self.guard(&self.reader, work).await
+        let read = self.guard(&self.reader, work).await;
+        self.is_unanswered.store(false, Relaxed);
+        self.is_suspect.store(false, Relaxed);
+        read
     }
 
     /// Writes to the connection.
     pub(crate) async fn write(&self, work: impl Future<Output = io::Result<()>>) -> io::Result<()> {
+        self.is_unanswered.store(true, Relaxed);
         self.guard(&self.writer, work).await
     }
 

@@ -190,6 +190,10 @@ impl Prober {
             let new = tokio::select! {
                 biased;
                 probed = self.probe(&mut connection) => match probed {
+                    Ok(()) if began.elapsed() > RENEW_AFTER => {
+                        self.renew_silent_connections();
+                        continue;
+                    }
                     Ok(()) => continue,
                     Err(_) => None,
                 },
@@ -203,6 +207,17 @@ impl Prober {
                 None => self.open_direct().await,
             };
         }
+    }
+
+    /// Ends the connections that stay silent after a gap. A node that was paused answers on all at once.
+    /// After a link was down, each waits for its own next retransmission, which may be seconds away.
+    fn renew_silent_connections(&self) {
+        let (breakers, patience) = (self.home.reach.direct_breakers(self.id), self.timeout());
+        breakers.iter().for_each(|breaker| breaker.suspect());
+        tasks::spawn(async move {
+            sleep(patience).await;
+            breakers.iter().for_each(|breaker| breaker.trip_if_suspect());
+        });
     }
 
     /// Has the connection for votes open before an election needs it.

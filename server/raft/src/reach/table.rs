@@ -100,6 +100,14 @@ impl Reach {
         self.change(id, |peer| peer.relay.is_none().then(|| peer.break_connections()));
     }
 
+    /// The breakers of the direct connections to a node.
+    pub(super) fn direct_breakers(&self, id: NodeId) -> Vec<Arc<Breaker>> {
+        self.change(id, |peer| match peer.relay {
+            Some(_) => Vec::new(),
+            None => peer.breakers.iter().filter_map(Weak::upgrade).collect(),
+        })
+    }
+
     /// Notes an answer on the direct link. One that comes `gap` after the last begins anew.
     pub(super) fn note_direct(&self, id: NodeId, gap: Duration) {
         let now = Instant::now();

@@ -302,6 +302,22 @@ fn a_snapshot_from_a_leader_that_hangs_does_not_keep_out_the_next() {
 }
 
 #[test]
+fn a_node_serves_soon_after_its_links_are_back() {
+    with_logs(3, 64 << 20, |cluster, views| async move {
+        let view = views.last().expect("a group");
+        let (id, write) = (view.leader % 3 + 1, format!("incr {}", key_in(view, "count")));
+        for _ in 0..20 {
+            let cut = cluster.ids().into_iter().flat_map(|other| [(id, other), (other, id)]);
+            network::with(|network| network.cut = cut.collect());
+            let time = SECOND + Duration::from_millis(below(2000));
+            let _ = tokio::join!(timeout(time, send_to(&cluster, id, &write)), sleep(time));
+            cluster.heal().await;
+            assert_serves(&cluster, id, view, 2 * SECOND).await;
+        }
+    });
+}
+
+#[test]
 fn a_hand_over_to_a_node_that_is_down_ends_in_an_election() {
     with_one_and_several(3, |cluster, views| async move {
         let (leader, ids) = (views[0].leader, cluster.ids());
