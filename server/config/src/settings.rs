@@ -571,6 +571,8 @@ settings! {
         tls_ciphersuites = "tls-ciphersuites",
         /// The secret that members of a cluster authenticate with.
         raft_secret = "raft-secret",
+        /// A second secret that other members may have, empty for none.
+        raft_secret_alternate = "raft-secret-alternate",
         /// The host announced to other members; empty to use the connection's address.
         raft_announce = "raft-announce",
         /// The source of a cluster, and the position up to which its changes are applied.

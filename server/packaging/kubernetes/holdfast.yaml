@@ -147,6 +147,13 @@ spec:
                   name: holdfast
                   key: metrics-token
                   optional: true
+            # Only while raft-secret is being replaced.
+            - name: HOLDFAST_RAFT_SECRET_ALTERNATE
+              valueFrom:
+                secretKeyRef:
+                  name: holdfast
+                  key: raft-secret-alternate
+                  optional: true
             - name: HOLDFAST_JOIN
               value: >-
                 holdfast-0.holdfast-members:6379

@@ -222,6 +222,8 @@ pub(super) const RAFT_CLUSTER: &[&str] = &[
     "    Found a cluster of this node alone, with one Raft group or with <count>.",
     "JOIN <host:port>",
     "    Join the cluster of which a member serves clients at this address.",
+    "LOCATE <proof> [<proof>]",
+    "    Tell a joining node that knows raft-secret where the leader is. JOIN sends it.",
     "REBALANCE [DRYRUN]",
     "    Spread the replicas and leaders of the Raft groups evenly, or only list the steps.",
     "HELP",

@@ -3,6 +3,8 @@
 //! The names are those of RedisRaft. Commands that take time answer later; their connection waits
 //! without holding a thread.
 
+mod locate;
+
 use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,12 +15,9 @@ use holdfast_engine::handler::options::is;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::RaftNode;
-use holdfast_raft::addresses::is_loopback;
 use holdfast_raft::cluster::Status;
 use holdfast_raft::groups::{GROUPS_MAX, Groups};
-use holdfast_raft::transport::socket::{Encryption, Mode};
 use holdfast_raft::types::Member;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::lifecycle::shared_settings::{Entering, enter};
 use crate::node::Node;
@@ -29,10 +28,6 @@ use crate::route::{Answer, At, Call, ServerCommand, Waiting};
 const OFF: CommandError =
     CommandError::known("ERR Raft is off on this node: start it with --raft yes");
 const NOT_AN_ADDRESS: CommandError = CommandError::known("ERR not an address: give host:port");
-/// Limit on asking another node for its leader.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Limit on its answer, which has a few hundred bytes per member.
-const ANSWER_LEN_MAX: usize = 256 << 10;
 /// Attempts to join a cluster that is electing a leader.
 const JOIN_TRIES: usize = 20;
 const JOIN_RETRY: Duration = Duration::from_millis(150);
@@ -153,7 +148,7 @@ fn join(call: &mut Call<'_>) -> Answer {
         let mut tries = 0;
         loop {
             tries += 1;
-            let joined = match ask_for_leader(&node, &addr).await {
+            let joined = match locate::ask_for_leader(&node, &raft, &addr).await {
                 Ok(leader) => enter(&node, Entering::Joins, raft.join(&leader)).await,
                 Err(text) => Err(text),
             };
@@ -195,77 +190,6 @@ fn address(text: &[u8]) -> Option<String> {
     let (host, port) = text.rsplit_once(':')?;
     let fits = !host.is_empty() && host.len() <= 255 && port.parse::<u16>().is_ok_and(|p| p != 0);
     fits.then(|| text.to_owned())
-}
-
-/// Asks the node whose clients connect to `addr` where the leader listens for members.
-async fn ask_for_leader(node: &Node, addr: &str) -> Result<String, String> {
-    let failed = |what: String| format!("ERR {addr} cannot be asked where the leader is: {what}");
-    let talk = async {
-        // The other node is configured like this one.
-        let has_only_tls = node.settings.port() == 0 && node.settings.tls_port() != 0;
-        let mode = match node.settings.tls_cluster() || has_only_tls {
-            true => Mode::Required,
-            false => Mode::Off,
-        };
-        let encryption = Encryption { mode, tls: Arc::clone(&node.tls) };
-        let mut stream = encryption.open(addr).await?;
-        let is_remote = !stream.is_on_one_machine();
-        let password = node.settings.requirepass();
-        let mut request = Vec::new();
-        if !password.is_empty() {
-            put_command(&mut request, &[b"AUTH", &password]);
-        }
-        put_command(&mut request, &[b"INFO", b"server", b"raft"]);
-        put_command(&mut request, &[b"QUIT"]);
-        stream.write_all(&request).await?;
-        stream.flush().await?;
-        let mut answer = Vec::new();
-        stream.take(ANSWER_LEN_MAX as u64).read_to_end(&mut answer).await?;
-        Ok::<_, std::io::Error>((answer, is_remote))
-    };
-    let (answer, is_remote) = match tokio::time::timeout(ASK_TIMEOUT, talk).await {
-        Ok(Ok(answer)) => answer,
-        Ok(Err(error)) => return Err(failed(error.to_string())),
-        Err(_) => return Err(failed("it does not answer".to_owned())),
-    };
-    let answer = String::from_utf8_lossy(&answer);
-    let field = |name: &str| {
-        answer.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
-    };
-    if field("run_id") == Some(node.run_id.as_str()) {
-        return Err("ERR a node cannot join itself: RAFT.CLUSTER INIT makes it a cluster".into());
-    }
-    match (field("raft_role"), field("raft_leader_raft")) {
-        (Some("none"), _) => Err(format!("ERR the node at {addr} belongs to no cluster itself")),
-        (Some(_), Some(leader)) if is_remote && is_loopback(leader) => {
-            // The cluster was founded over loopback, so its leader is on the machine that was asked.
-            let (host, port) =
-                addr.rsplit_once(':').zip(leader.rsplit_once(':')).unwrap_or_default();
-            let leader = format!("{}:{}", host.0, port.1);
-            Encryption::default().open(&leader).await.map(|_| leader.clone()).map_err(|error| {
-                format!(
-                    "ERR the leader knows itself only by a loopback address, and cannot be reached at \
-                     {leader} ({error}): restart it with a raft-secret, with that address in 'bind', \
-                     and with raft-announce set to it"
-                )
-            })
-        }
-        (Some(_), Some(leader)) if !leader.is_empty() => Ok(leader.to_owned()),
-        (Some(_), _) => Err(format!("ERR the node at {addr} knows of no leader")),
-        (None, _) => {
-            let told = answer.lines().find(|line| line.starts_with('-')).unwrap_or("");
-            Err(failed(format!("it does not run Raft, or does not let us in {told}")))
-        }
-    }
-}
-
-fn put_command(out: &mut Vec<u8>, args: &[&[u8]]) {
-    out.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
-    for arg in args {
-        out.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-        out.extend_from_slice(arg);
-        out.extend_from_slice(b"\r\n");
-    }
 }
 
 pub(super) fn node_id(text: &[u8]) -> Result<u64, CommandError> {
@@ -531,6 +455,7 @@ pub const ROWS: &[ServerCommand] = &[
                 At::Here,
                 join,
             ),
+            locate::ROW,
             ServerCommand::new(
                 Command::server("rebalance", -2, Group::Cluster)
                     .of("raft.cluster")

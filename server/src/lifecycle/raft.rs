@@ -105,7 +105,8 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
     let settings = &node.settings;
     let Some(applied) = node.replica.log_time() else { return Ok(()) };
     let raft_port = acceptable(&node.config).map_err(StartError::Refused)?;
-    let secret = Secret::new(&settings.raft_secret());
+    let secret =
+        Secret::new(&settings.raft_secret()).with_alternate(&settings.raft_secret_alternate());
     let announce = String::from_utf8_lossy(&settings.raft_announce()).into_owned();
     let options = Options {
         dir: raft_dir(settings),

@@ -4,7 +4,7 @@
 use std::fs;
 
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::cluster::{Cluster, Node, SECRET};
 use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wait::wait_until;
 
@@ -106,4 +106,52 @@ fn a_changed_aclfile_is_reported_and_the_command_in_the_log_works() {
     assert!(cluster.nodes[0].client().line("ACL LOAD").is_ok());
     cluster.catch_up();
     assert!(cluster.nodes.iter().all(|node| !admits(node, "bob", "b")));
+}
+
+#[test]
+fn a_node_joins_by_raft_secret_alone() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let hardened = ["--user", "default", "off", "--user", "operator", "on", ">pw", "+@all", "~*"];
+    let (first, second) = (Node::new(&hardened), Node::new(&hardened));
+    assert!(log_in(&first, "operator", "pw").line("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    let join = format!("RAFT.CLUSTER JOIN {}", first.addr());
+    let stranger = Node::new(&["--raft-secret", "another one"]).client().line(&join).text();
+    assert!(stranger.contains("does not know this node's raft-secret"), "{stranger}");
+    assert!(first.client().line("RAFT.CLUSTER LOCATE 0").is_error("WRONGPASS"));
+    let mut operator = log_in(&second, "operator", "pw");
+    assert_eq!(operator.line(&join).text(), "OK 2");
+    assert!(operator.line("SET k v").is_ok());
+}
+
+#[test]
+fn raft_secret_is_replaced_one_member_at_a_time() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let mut cluster = Cluster::new(3, &[]);
+    let rounds: [&[&str]; 3] = [
+        &["--raft-secret-alternate", "new"],
+        &["--raft-secret", "new", "--raft-secret-alternate", SECRET],
+        &["--raft-secret", "new"],
+    ];
+    for args in rounds {
+        for place in 0..3 {
+            restart(&mut cluster.nodes[place], args, ("default", ""));
+            // Each member serves, so each reaches the leader.
+            for node in &cluster.nodes {
+                wait_until("a write succeeds", || node.client().line("SET k v").is_ok());
+            }
+            assert!(cluster.nodes.iter().all(|node| !node.log().contains("does not know")));
+        }
+    }
+    let refused = cluster.join(&Node::new(&[])).text();
+    assert!(refused.contains("raft-secret"), "{refused}");
+    // The order of keys follows from the first secret, so a new node must start again with it.
+    let mut new = Node::new(rounds[2]);
+    wait_until("it is told", || cluster.join(&new).text().contains("restart it and let it join"));
+    assert_eq!(new.stop(), Some(0));
+    new.start();
+    wait_until("it joins", || cluster.join(&new).text().starts_with("OK"));
 }

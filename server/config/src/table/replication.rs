@@ -95,6 +95,11 @@ pub(super) const RAFT: &[Directive] = &[
         "Secret with which members authenticate each other. Without it they listen on \
              127.0.0.1 only.",
     ),
+    Directive::text("raft-secret-alternate", "").immutable().sensitive().about(
+        "A second secret that other members may have while raft-secret is replaced. Restart the \
+             members one at a time, three times: with the new secret here, with the two exchanged, \
+             and without this line.",
+    ),
     Directive::one_of("raft-client-mode", CLIENT_MODES, "cluster").common().example("standalone").about(
         "What a member tells its clients that it is. With 'standalone' it is one writable Redis, \
              which suits ordinary clients and load balancers. With 'cluster' it is a node of a \

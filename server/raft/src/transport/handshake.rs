@@ -93,9 +93,12 @@ pub struct Hello {
     pub versions: Versions,
 }
 
-/// The cluster's secret.
+/// The cluster's secret, and a second one while it is being replaced.
+///
+/// A node that accepts a connection proves and demands only its own secret. The connecting node
+/// answers with whichever of its two the other has proved.
 #[derive(Clone)]
-pub struct Secret(Vec<u8>);
+pub struct Secret(Vec<u8>, Option<Box<Self>>);
 
 impl std::fmt::Debug for Secret {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -107,7 +110,18 @@ impl Secret {
     /// Creates a secret. An empty one proves nothing, see [`Secret::is_empty`].
     #[must_use]
     pub fn new(text: &[u8]) -> Self {
-        Self(text.to_vec())
+        Self(text.to_vec(), None)
+    }
+
+    /// Also connects to nodes whose secret is `text`, unless that is empty.
+    #[must_use]
+    pub fn with_alternate(self, text: &[u8]) -> Self {
+        Self(self.0, (!text.is_empty()).then(|| Box::new(Self::new(text))))
+    }
+
+    /// This secret, and the alternate one.
+    pub fn each(&self) -> impl Iterator<Item = &Self> {
+        std::iter::once(self).chain(self.1.as_deref())
     }
 
     /// Whether there is no secret. Then only nodes on this machine may connect.
@@ -227,13 +241,14 @@ pub async fn connect(
         let mut theirs = [0; GREETING_LEN + PROOF_LEN];
         stream.read_exact(&mut theirs).await?;
         let (greeting, proof) = theirs.split_at(GREETING_LEN);
-        if !secret.holds(&[b"server", &hello, greeting], proof) {
+        let proved = secret.each().find(|one| one.holds(&[b"server", &hello, greeting], proof));
+        let Some(secret) = proved else {
             return Err(refused(
                 "the node at the other end does not know this node's raft-secret: it must be the \
                  same on all members"
                     .to_owned(),
             ));
-        }
+        };
         stream.write_all(&secret.prove(&[b"client", &hello, greeting])).await?;
         stream.flush().await?;
         // Without a shared version the other side refuses, and its text says so.
