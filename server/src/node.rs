@@ -18,7 +18,8 @@ pub mod waiters;
 
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
+use std::time::Instant;
 
 use holdfast_config::settings::{ClientMode, EvictionPolicy};
 use holdfast_config::{Config, Settings};
@@ -49,6 +50,15 @@ use crate::pubsub::Registry as PubSub;
 use crate::session::ids::{client_id, provisional_owner};
 use crate::session::tracking::Tracking;
 use crate::session::{Registry, Sender};
+
+/// Microseconds on the system's monotonic clock, for the times on which locks depend.
+/// [`Clock::monotonic_us`] is the CPU's counter, whose rate is measured once at the start, and can be
+/// far off if the machine was busy then.
+#[must_use]
+pub fn steady_us() -> u64 {
+    static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    u64::try_from(ORIGIN.elapsed().as_micros()).unwrap_or(u64::MAX)
+}
 
 /// All classes of changes. Without `m` and `n`: misses change nothing, and a new key also has the
 /// event of the command that created it.

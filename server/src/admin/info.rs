@@ -11,7 +11,7 @@ use holdfast_store::clock::Clock;
 
 use super::sentinel::is_on_own_port;
 use crate::acl::User;
-use crate::node::Node;
+use crate::node::{Node, steady_us};
 use crate::observe::{CommandId, Counter, supervise};
 use crate::route::client_line::Kind;
 use crate::route::{Answer, At, Call, ServerCommand, groups, table};
@@ -393,7 +393,7 @@ fn locks(node: &Node, out: &mut String) {
         "locks_average_wait_ms": format_args!("{:.3}", waited_us as f64 / 1000.0 / served.max(1) as f64),
         "locks_last_token": groups::last_token(node),
         "leases": locks.lease_count(),
-        "locks_quarantine_left_ms": node.quarantine.left_ms(node.clock.monotonic_us()),
+        "locks_quarantine_left_ms": node.quarantine.left_ms(steady_us()),
     );
 }
 

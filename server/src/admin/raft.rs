@@ -20,7 +20,7 @@ use holdfast_raft::groups::{GROUPS_MAX, Groups};
 use holdfast_raft::types::Member;
 
 use crate::lifecycle::shared_settings::{Entering, enter};
-use crate::node::Node;
+use crate::node::{Node, steady_us};
 use crate::route::cluster::host_and_port;
 use crate::route::waiting::Later;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting};
@@ -90,7 +90,7 @@ fn init(call: &mut Call<'_>) -> Answer {
         Ok(count) => count,
         Err(error) => return error.into(),
     };
-    let left_ms = call.node.quarantine.left_ms(call.node.clock.monotonic_us());
+    let left_ms = call.node.quarantine.left_ms(steady_us());
     if left_ms > 0 && raft.running().is_none() {
         return CommandError::new(format!(
             "QUARANTINE {left_ms} locks granted before the restart may still be held, and a \

@@ -9,7 +9,7 @@ use holdfast_store::durations::{Counts, Durations};
 use serde_json::{Value, json};
 
 use super::health;
-use crate::node::Node;
+use crate::node::{Node, steady_us};
 use crate::route::groups;
 
 /// Seconds of a day: the console shows the elections of the last one.
@@ -76,7 +76,7 @@ fn locks(node: &Node) -> Value {
         "broken": counts.broken.load(Relaxed),
         "leases": locks.lease_count(),
         "last_token": groups::last_token(node),
-        "quarantine_left_ms": node.quarantine.left_ms(node.clock.monotonic_us()),
+        "quarantine_left_ms": node.quarantine.left_ms(steady_us()),
     })
 }
 

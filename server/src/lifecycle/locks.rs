@@ -11,7 +11,7 @@ use holdfast_store::clock::{Clock, kept};
 use holdfast_store::journal::Policy as Sync;
 use holdfast_store::quarantine::{Policy, Recovery};
 
-use crate::node::Node;
+use crate::node::{Node, steady_us};
 use crate::route::live::Live;
 
 /// From this offset from wall time on, the clock is set, or a warning is logged.
@@ -38,7 +38,7 @@ pub fn open(node: &Arc<Node>) -> std::io::Result<()> {
         }
     });
     let policy = Policy::parse(&node.settings.lock_quarantine()).unwrap_or(Policy::Auto);
-    let (dir, now_us) = (node.settings.dir(), node.clock.monotonic_us());
+    let (dir, now_us) = (node.settings.dir(), steady_us());
     let keyspace = node.replica.engine.keyspace();
     let held_ms = keyspace.longest_lock_ms(node.now(), node.settings.lock_quarantine_all());
     let (left_ms, tokens) = node.quarantine.open(&dir, policy, recovery, held_ms, now_us)?;
@@ -149,5 +149,5 @@ pub fn close(node: &Node, kept: bool) {
         keep_clock_for_the_next(node);
     }
     let left_ms = if kept { 0 } else { keyspace.longest_lock_ms(node.now(), plain) };
-    node.quarantine.close(left_ms, keyspace.locks().token(), node.clock.monotonic_us());
+    node.quarantine.close(left_ms, keyspace.locks().token(), steady_us());
 }

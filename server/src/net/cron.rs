@@ -21,7 +21,7 @@ use super::workers::Workers;
 use crate::admin::sentinel;
 use crate::context;
 use crate::lifecycle::locks;
-use crate::node::{Node, Shutdown};
+use crate::node::{Node, Shutdown, steady_us};
 use crate::observe::stats::Totals;
 use crate::observe::{Counter, logging};
 use crate::route::deliver;
@@ -167,7 +167,7 @@ fn note_pauses(node: &Node) {
 fn lower_mark(node: &Arc<Node>) {
     let node = Arc::clone(node);
     tokio::task::spawn_blocking(move || {
-        node.quarantine.lower(node.clock.monotonic_us());
+        node.quarantine.lower(steady_us());
         locks::keep_clock(&node);
         groups::each(&node, forget_holders);
     });

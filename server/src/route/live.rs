@@ -15,8 +15,8 @@ use parking_lot::Mutex;
 use super::table::table;
 use super::track::track_reads;
 use super::{from_script, rights, tally};
-use crate::node::Node;
 use crate::node::scripts;
+use crate::node::{Node, steady_us};
 use crate::session::tracking::{Reads, Tracked};
 use crate::session::{Caller, Sender};
 
@@ -123,7 +123,7 @@ impl Host for Live<'_> {
         if grant.kind == GrantKind::Plain && !self.node.settings.lock_quarantine_all() {
             return Ok(());
         }
-        self.node.quarantine.may_grant(grant, || self.node.clock.monotonic_us())
+        self.node.quarantine.may_grant(grant, steady_us)
     }
 
     fn is_out_of_memory(&self) -> bool {

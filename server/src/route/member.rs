@@ -2,9 +2,9 @@
 
 use std::any::Any;
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, LazyLock};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -28,7 +28,7 @@ use super::table::{Runner, table};
 use super::track::{each_use, track_reads};
 use super::{deliver, forwarded, from_script, rights, shared};
 use crate::acl::{User, Users};
-use crate::node::{CHANGES, Node};
+use crate::node::{CHANGES, Node, steady_us};
 use crate::observe::Counter;
 use crate::session::tracking::{Reads, Tracked};
 
@@ -257,10 +257,7 @@ impl Surroundings for Member {
     }
 
     fn monotonic_us(&self) -> u64 {
-        // Locks expire by this. The server's own is the CPU's counter, whose rate is measured once at
-        // the start, and can be far off if the machine was busy then.
-        static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
-        u64::try_from(ORIGIN.elapsed().as_micros()).unwrap_or(u64::MAX)
+        steady_us()
     }
 
     fn wall_ms(&self) -> i64 {

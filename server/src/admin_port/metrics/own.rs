@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use holdfast_engine::Reply;
 
 use super::family::{Families, Sample};
-use crate::node::Node;
+use crate::node::{Node, steady_us};
 use crate::observe::CommandId;
 use crate::observe::histogram::Histogram;
 use crate::route::groups;
@@ -137,7 +137,7 @@ fn locks(node: &Node, out: &mut Families) {
     out.gauge(
         "holdfast_lock_quarantine_left_seconds",
         "Time until locks are granted again after a restart",
-        node.quarantine.left_ms(node.clock.monotonic_us()) as f64 / 1000.0,
+        node.quarantine.left_ms(steady_us()) as f64 / 1000.0,
     );
 }
 
