@@ -112,6 +112,7 @@ complete --command holdfast-server --long-option min-replicas-to-write --require
 complete --command holdfast-server --long-option raft --exclusive --arguments 'yes no' --description 'Replicate through Raft'
 complete --command holdfast-server --long-option raft-port --require-parameter --description 'Port for other members, 0 for the client port plus 10,000'
 complete --command holdfast-server --long-option raft-secret --require-parameter --description 'Secret with which members authenticate each other'
+complete --command holdfast-server --long-option raft-secret-alternate --require-parameter --description 'A second secret that other members may have while raft-secret is replaced'
 complete --command holdfast-server --long-option raft-client-mode --exclusive --arguments 'cluster standalone' --description 'What a member tells its clients that it is'
 complete --command holdfast-server --long-option raft-tls --exclusive --arguments 'no yes optional' --description 'Use TLS between members'
 complete --command holdfast-server --long-option raft-announce --require-parameter --description 'Host that other members are told to connect to'
