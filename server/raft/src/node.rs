@@ -40,8 +40,8 @@ use super::tickets::{Ticket, Tickets};
 use super::transport::acknowledged::Acknowledged;
 use super::transport::handshake::Secret;
 use super::transport::peer::Network;
-use super::transport::receiving::Receiving;
 use super::transport::socket::Encryption;
+use super::transport::transfer::Transfer;
 use super::transport::trunks::Trunks;
 use super::types::{GroupId, LogId, Member, NodeId, TypeConfig};
 use super::versions::Spoken;
@@ -136,7 +136,7 @@ pub struct Running {
     pub(super) snapshots: Arc<Store>,
     /// Whether this node has stopped applying the log.
     pub(super) hold: Arc<Hold>,
-    pub(super) receiving: Receiving,
+    pub(super) receiving: Transfer,
     pub(super) proposals: mpsc::UnboundedSender<Submission>,
     pub(super) readings: mpsc::UnboundedSender<Reading>,
     /// Reads of this node's data while another node leads.

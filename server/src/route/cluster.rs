@@ -67,6 +67,12 @@ pub fn reads_no_data(entry: &CommandEntry) -> bool {
     entry.row.flags.has(Flags::NO_DATA)
 }
 
+/// Whether a command that reads no data answers with the clock. The others are about the connection.
+#[must_use]
+pub fn tells_time(entry: &CommandEntry) -> bool {
+    reads_no_data(entry) && entry.row.group == Group::Server
+}
+
 /// Whether a command sends a message and does nothing else.
 fn is_publication(entry: &CommandEntry) -> bool {
     entry.row.group == Group::PubSub

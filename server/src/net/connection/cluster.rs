@@ -248,7 +248,7 @@ impl Lane for ThroughLog {
             if cluster::reads_no_data(entry) {
                 match raft.time() {
                     Some(now) => parts.scratch.tally.set_now(now),
-                    None if entry.row.name == "time" && parts.session.queue.is_none() => {
+                    None if cluster::tells_time(entry) && parts.session.queue.is_none() => {
                         return Submitted::Wait(Wait::Clock);
                     }
                     None => {}
