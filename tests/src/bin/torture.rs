@@ -16,7 +16,7 @@ const START_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs Raft clusters of real processes under load and faults. Fails if a history is not
 /// linearizable, a connected majority does not serve while a fault lasts, a lock or a TTL ends early,
-/// or TIME goes back.
+/// or TIME goes back or leaves wall time.
 #[derive(Parser)]
 #[command(name = "scripts/torture")]
 struct Options {

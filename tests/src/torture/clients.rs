@@ -25,6 +25,8 @@ const LOCK_TTLS_MS: [u64; 2] = [300, 3_000];
 const LOCK_WAIT_MS: u64 = 500;
 /// How much faster than the fastest node's a cluster's clock may run while it approaches wall time.
 const SLEW_PPM_MAX: u64 = 500;
+/// How far TIME may be from wall time: a second, and what the clocks at different rates add up to.
+const TIME_OFFSET_MAX: Duration = Duration::from_secs(3);
 /// How long a client waits for a reply. Longer than `raft-wait-timeout`, so that it sees those errors.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
 /// How often each node is asked for the time, and how often idle clients look for work.
@@ -47,6 +49,8 @@ pub(super) struct Shared {
     pub(super) timeline: Timeline,
     pub(super) ends: AtomicBool,
     pub(super) is_idle: AtomicBool,
+    /// Set once a wall clock was behind during an outage. The cluster may have believed it.
+    pub(super) may_lag: AtomicBool,
     /// The last reply to TIME by each node.
     times: Vec<Mutex<Duration>>,
     seen: Mutex<Seen>,
@@ -77,8 +81,8 @@ pub(super) fn spawn<'a>(scope: &'a Scope<'a, '_>, plan: &Plan, shared: &'a Share
 impl Shared {
     pub(super) fn new(plan: &Plan, addrs: Vec<SocketAddr>) -> Self {
         let times = addrs.iter().map(|_| Mutex::default()).collect();
-        let (ends, is_idle, seen) = Default::default();
-        Self { addrs, timeline: Timeline::new(plan), ends, is_idle, times, seen }
+        let (ends, is_idle, may_lag, seen) = Default::default();
+        Self { addrs, timeline: Timeline::new(plan), ends, is_idle, may_lag, times, seen }
     }
 
     /// Forgets what a dead node has said about the time, because it loses its data.
@@ -107,7 +111,11 @@ impl Shared {
             let mut seen = locked(&self.seen);
             seen.time_readings += 1;
             if offset.as_secs() > seen.time_offset_max.as_secs() {
-                self.timeline.note(&format!("TIME is off by {offset:.2?} on host {}", node + 1));
+                let text = format!("TIME is off by {offset:.2?} on host {}", node + 1);
+                match offset > TIME_OFFSET_MAX && !self.may_lag.load(Relaxed) {
+                    true => self.timeline.fail(&text),
+                    false => self.timeline.note(&text),
+                }
             }
             seen.time_offset_max = seen.time_offset_max.max(offset);
         }

@@ -50,6 +50,8 @@ pub(super) struct Nemesis<'a> {
     random: Random,
     faults: Vec<Fault>,
     forgetful: Option<Forgetful>,
+    /// Whether a majority has been down, and the cluster has not served since.
+    is_in_outage: bool,
 }
 
 impl<'a> Nemesis<'a> {
@@ -69,6 +71,7 @@ impl<'a> Nemesis<'a> {
             random,
             faults: Vec::new(),
             forgetful: None,
+            is_in_outage: false,
         }
     }
 
@@ -131,6 +134,7 @@ impl<'a> Nemesis<'a> {
                     let faults = self.machines.conditions.describe(&self.machines.ids);
                     timeline.note(&format!("served after {wait:.2?} under [{faults}]"));
                 }
+                self.is_in_outage = false;
                 self.report.waits.push(wait);
                 self.report.windows_with_faults += usize::from(!self.faults.is_empty());
             }
@@ -143,6 +147,10 @@ impl<'a> Nemesis<'a> {
     fn impose(&mut self) {
         let mut all = Conditions::healthy(self.plan.nodes);
         self.faults.iter().for_each(|fault| all.overlay(&fault.conditions));
+        let down = all.nodes.iter().filter(|node| node.life >= Life::Terminated).count();
+        self.is_in_outage |= 2 * down > self.plan.nodes;
+        let is_behind = all.nodes.iter().any(|node| node.wall_offset_s < 0);
+        self.shared.may_lag.fetch_or(self.is_in_outage && is_behind, Relaxed);
         self.shared.is_idle.store(all.is_idle, Relaxed);
         if let Some(appends) = self.appends {
             appends.set_pause((!all.is_idle).then_some(self.plan.pause));

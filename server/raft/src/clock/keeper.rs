@@ -22,6 +22,9 @@ const AGREEMENT_US: i64 = 1_000_000;
 /// How long a leader after an outage waits for wall clocks that agree. Members start at about the
 /// same time, and one of those that have elected it may be the one whose clock is wrong.
 const AGREEMENT_PATIENCE: Duration = Duration::from_secs(1);
+/// How long it waits until it knows the wall clocks of a majority at all. Without them the time of the
+/// outage would be lost, and slewing needs half an hour for each second.
+const WALLS_PATIENCE: Duration = Duration::from_secs(10);
 /// How often a new leader looks whether it may stamp entries, and a client whether there is a time.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
@@ -33,10 +36,12 @@ fn agreed(mut walls_us: Vec<i64>, count: usize) -> Option<i64> {
     (spread(closest) <= AGREEMENT_US).then(|| closest[(closest.len() - 1) / 2])
 }
 
-/// The latest time that the wall clocks of a majority have reached.
-fn reached(mut walls_us: Vec<i64>, count: usize) -> Option<i64> {
+/// The latest time that the wall clocks of a majority have reached. Those that are well behind the
+/// log's time are wrong, and do not hold the others back.
+fn reached(mut walls_us: Vec<i64>, count: usize, log_us: i64) -> Option<i64> {
     walls_us.sort_unstable();
-    walls_us.into_iter().nth_back(count / 2)
+    let of_majority = &walls_us[walls_us.len().checked_sub(count / 2 + 1)?..];
+    of_majority.iter().find(|us| **us >= log_us - AGREEMENT_US).or(of_majority.first()).copied()
 }
 
 impl RaftNode {
@@ -95,7 +100,7 @@ impl RaftNode {
     }
 
     /// Chooses among the wall clocks of all nodes, or else among those of this group's voters.
-    fn wall_us(&self, choose: fn(Vec<i64>, usize) -> Option<i64>) -> Option<i64> {
+    fn wall_us(&self, choose: impl Fn(Vec<i64>, usize) -> Option<i64>) -> Option<i64> {
         let own_us = self.surroundings.wall_ms().saturating_mul(1000);
         [self.home(), self].into_iter().find_map(|raft| {
             let running = raft.running()?;
@@ -171,11 +176,17 @@ impl RaftNode {
             // A member of the last release could not lengthen the locks.
             return Some(UnixMillis(0));
         }
-        let until = Instant::now() + AGREEMENT_PATIENCE;
-        while self.aim_us().is_none() && Instant::now() < until {
+        let (since, log_us) = (Instant::now(), self.applied.now().0.saturating_mul(1000));
+        let aim_us = loop {
+            let reached = || self.wall_us(|walls_us, count| reached(walls_us, count, log_us));
+            let aim_us = self.aim_us();
+            let aim_us =
+                aim_us.or_else(|| reached().filter(|_| since.elapsed() > AGREEMENT_PATIENCE));
+            if aim_us.is_some() || since.elapsed() > WALLS_PATIENCE {
+                break aim_us;
+            }
             sleep(LOOK_EVERY).await;
-        }
-        let aim_us = self.aim_us().or_else(|| self.wall_us(reached));
+        };
         let (stamp, began) = (UnixMillis(aim_us.unwrap_or(0) / 1000), Instant::now());
         let step_ms = stamp.ms_since(self.applied.now());
         if stamp <= self.clock() {
@@ -230,9 +241,11 @@ mod tests {
             assert_eq!(agreed(vec![wrong, 20, 10], 3), Some(10));
             assert_eq!(agreed(vec![wrong, 30, wrong, 20, 10], 5), Some(20));
             assert_eq!(agreed(vec![wrong, 10], 3), None);
-            assert_eq!(reached(vec![wrong, 10], 3), Some(wrong.min(10)));
+            assert_eq!(reached(vec![wrong, 10], 3, 0), Some(10));
         }
-        assert_eq!((agreed(vec![10], 3), reached(vec![10], 3)), (None, None));
+        assert_eq!((agreed(vec![10], 3), reached(vec![10], 3, 0)), (None, None));
+        // Nothing tells which of these two is right.
+        assert_eq!(reached(vec![-HOUR_US, 10], 3, -2 * HOUR_US), Some(-HOUR_US));
         assert_eq!(agreed(vec![10], 1), Some(10));
     }
 }

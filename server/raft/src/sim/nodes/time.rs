@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::clients::{insist, numbers, send, send_to};
 use super::cluster::Cluster;
 use super::executor::{self, OUTSIDE, below, on, sleep_below};
-use super::progress::{key_in, with_one_and_several};
+use super::progress::{assert_serves, key_in, with_one_and_several};
 use super::{faults, network};
 use crate::groups::GroupView;
 
@@ -173,6 +173,21 @@ fn a_node_that_starts_alone_does_not_guess_the_time() {
         cluster.heal().await;
         let time = on(1, async move { home.learn_time().await.map(|()| home.time()) }).await;
         assert!(time.expect("no crash").expect("a time") > Some(before));
+    });
+}
+
+#[test]
+fn after_an_outage_a_wall_clock_behind_the_log_does_not_count() {
+    with_one_and_several(3, |cluster, views| async move {
+        cluster.ids().into_iter().for_each(|id| cluster.crash(id));
+        sleep(40 * SECOND).await;
+        cluster.set_clock(1, -HOUR_MS);
+        tokio::join!(cluster.start(1), cluster.start(2));
+        assert_serves(&cluster, 1, &views[0], 3 * SECOND).await;
+        sleep(SECOND).await;
+        for node in cluster.running().values() {
+            assert!((node.home().time().expect("a time").0 - cluster.wall_ms()).abs() < 100);
+        }
     });
 }
 
