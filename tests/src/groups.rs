@@ -16,6 +16,8 @@ pub struct Group {
     pub leader: i64,
     /// The ids of its voters.
     pub voters: Vec<i64>,
+    /// The ids of its learners.
+    pub learners: Vec<i64>,
     /// Whether it has a leader that reaches a majority, and no learner.
     pub is_steady: bool,
 }
@@ -34,6 +36,7 @@ impl Group {
             slots: (field("first_slot").int(), field("last_slot").int()),
             leader: field("leader_id").int(),
             voters: field("voters").elements().iter().map(Reply::int).collect(),
+            learners: field("learners").elements().iter().map(Reply::int).collect(),
             is_steady: field("quorum").text() == "yes" && field("learners").elements().is_empty(),
         }
     }

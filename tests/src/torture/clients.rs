@@ -25,8 +25,9 @@ const LOCK_TTLS_MS: [u64; 2] = [300, 3_000];
 const LOCK_WAIT_MS: u64 = 500;
 /// How much faster than the fastest node's a cluster's clock may run while it approaches wall time.
 const SLEW_PPM_MAX: u64 = 500;
-/// How far TIME may be from wall time: a second, and what the clocks at different rates add up to.
-const TIME_OFFSET_MAX: Duration = Duration::from_secs(3);
+/// How far TIME may be from wall time in two replies in a row. Clocks at different rates add up, and
+/// each election loses a message delay, faster than slewing makes up for.
+const TIME_OFFSET_MAX: Duration = Duration::from_secs(5);
 /// How long a client waits for a reply. Longer than `raft-wait-timeout`, so that it sees those errors.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
 /// How often each node is asked for the time, and how often idle clients look for work.
@@ -49,10 +50,11 @@ pub(super) struct Shared {
     pub(super) timeline: Timeline,
     pub(super) ends: AtomicBool,
     pub(super) is_idle: AtomicBool,
-    /// Set once a wall clock was behind during an outage. The cluster may have believed it.
+    /// Set once a wall clock was behind during an outage. The cluster may have believed it. Also
+    /// set by the first failure of that kind.
     pub(super) may_lag: AtomicBool,
-    /// The last reply to TIME by each node.
-    times: Vec<Mutex<Duration>>,
+    /// The last reply to TIME by each node; `None` while it is no member.
+    times: Vec<Mutex<Option<Duration>>>,
     seen: Mutex<Seen>,
 }
 
@@ -80,23 +82,28 @@ pub(super) fn spawn<'a>(scope: &'a Scope<'a, '_>, plan: &Plan, shared: &'a Share
 
 impl Shared {
     pub(super) fn new(plan: &Plan, addrs: Vec<SocketAddr>) -> Self {
-        let times = addrs.iter().map(|_| Mutex::default()).collect();
+        let times = addrs.iter().map(|_| Mutex::new(Some(Duration::ZERO))).collect();
         let (ends, is_idle, may_lag, seen) = Default::default();
         Self { addrs, timeline: Timeline::new(plan), ends, is_idle, may_lag, times, seen }
     }
 
     /// Forgets what a dead node has said about the time, because it loses its data.
     pub(super) fn forget_time(&self, node: usize) {
-        *locked(&self.times[node]) = Duration::ZERO;
+        *locked(&self.times[node]) = Some(Duration::ZERO);
+    }
+
+    /// Does not ask a node for the time until [`Shared::forget_time`]. Outside a cluster it has its own.
+    pub(super) fn ignore_time(&self, node: usize) {
+        *locked(&self.times[node]) = None;
     }
 
     fn watch_time(&self, node: usize) {
-        let mut client = None;
+        let (mut client, mut was_off) = (None, false);
         while !self.ends.load(Relaxed) {
             std::thread::sleep(POLL_INTERVAL);
             // Held while asking, so that a reply from before `forget_time` is not noted after it.
             let mut last = locked(&self.times[node]);
-            let asked = wall_time();
+            let (Some(last), asked) = (last.as_mut(), wall_time()) else { continue };
             client = client.or_else(|| Client::connect(self.addrs[node]).ok());
             let Some(time) = client.as_mut().and_then(ask_time) else {
                 client = None;
@@ -110,12 +117,15 @@ impl Shared {
             let offset = asked.saturating_sub(time).max(time.saturating_sub(wall_time()));
             let mut seen = locked(&self.seen);
             seen.time_readings += 1;
-            if offset.as_secs() > seen.time_offset_max.as_secs() {
-                let text = format!("TIME is off by {offset:.2?} on host {}", node + 1);
-                match offset > TIME_OFFSET_MAX && !self.may_lag.load(Relaxed) {
-                    true => self.timeline.fail(&text),
-                    false => self.timeline.note(&text),
-                }
+            let text = || format!("TIME is off by {offset:.2?} on host {}", node + 1);
+            let is_off = offset > TIME_OFFSET_MAX;
+            if std::mem::replace(&mut was_off, is_off)
+                && is_off
+                && !self.may_lag.swap(true, Relaxed)
+            {
+                self.timeline.fail(&text());
+            } else if offset.as_secs() > seen.time_offset_max.as_secs() {
+                self.timeline.note(&text());
             }
             seen.time_offset_max = seen.time_offset_max.max(offset);
         }

@@ -31,7 +31,10 @@ impl Views {
     fn hubs(&self, group: &Group, machines: &Machines, forgetful: Option<usize>) -> Vec<usize> {
         let overlaps =
             |other: &&Group| other.slots.0 <= group.slots.1 && group.slots.0 <= other.slots.1;
-        let opinions = self.0.values().flatten().filter(overlaps).map(|group| &group.voters);
+        // A learner may be a voter by an entry that is not committed, and that no view shows yet.
+        let opinions = self.0.values().flatten().filter(overlaps).flat_map(|group| {
+            [group.voters.clone(), [&group.voters[..], &group.learners[..]].concat()]
+        });
         let mut all = BTreeSet::new();
         for voters in opinions.collect::<BTreeSet<_>>() {
             let mut able = machines.working();

@@ -322,11 +322,12 @@ impl<'a> Nemesis<'a> {
         self.count("node removed and joined", &format!("node {id} on host {}", node + 1));
         self.insist(other, &format!("RAFT.NODE REMOVE {id}"), &format!("there is no node {id}"));
         self.machines.cluster.nodes[node].wipe();
-        self.shared.forget_time(node);
+        self.shared.ignore_time(node);
         self.machines.restart(node);
         self.require_all_loaded();
         let join = format!("RAFT.CLUSTER JOIN {}", self.machines.cluster.nodes[other].addr());
         self.insist(node, &join, "belongs to a cluster already");
+        self.shared.forget_time(node);
         self.machines.ids[node] = self.machines.cluster.nodes[node].id();
         self.machines.status[node].has_copy = false;
         self.shared.timeline.note(&format!(

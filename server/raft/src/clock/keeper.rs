@@ -1,7 +1,7 @@
 //! Keeps the cluster's clock running through elections and outages, and close to wall time.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{AcqRel, Acquire};
+use std::sync::atomic::Ordering::AcqRel;
 use std::time::Duration;
 
 use holdfast_engine::time::UnixMillis;
@@ -53,16 +53,13 @@ impl RaftNode {
     }
 
     /// The time that TIME returns, which never goes back. `None` at a member that has not heard the
-    /// cluster's clock since its start: its log's time is old, and its wall clock may be wrong.
+    /// clock of the latest leader: its log's time may be old, and its wall clock wrong.
     #[must_use]
     pub fn time(&self) -> Option<UnixMillis> {
         if self.running().is_none() {
             return Some(self.clock());
         }
-        // Between two leaders the clock runs on without a reading.
-        if self.told_ms.load(Acquire) == 0 {
-            self.reading()?;
-        }
+        self.reading()?;
         let now_ms = self.clock().0;
         Some(UnixMillis(self.told_ms.fetch_max(now_ms, AcqRel).max(now_ms)))
     }
