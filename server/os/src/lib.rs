@@ -23,9 +23,8 @@ pub fn host_name() -> String {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
-    #![cfg(target_os = "linux")]
-
     use super::{linux, portable};
 
     #[test]
