@@ -28,11 +28,11 @@ _holdfast_server_options() {
         --aof-load-truncated --replicaof --rdb-skip-modules --masteruser --masterauth \
         --replica-read-only --replica-announced --replica-priority --repl-ping-replica-period \
         --repl-timeout --repl-backlog-size --repl-backlog-ttl --min-replicas-to-write --raft \
-        --raft-port --raft-secret --raft-client-mode --raft-tls --raft-announce \
-        --raft-election-timeout --raft-wait-timeout --raft-snapshot-log-size --raft-poll-time \
-        --raft-stale-reads --raft-replicas --raft-ordered-pipelines --cross-slot --sentinel \
-        --sentinel-port --sentinel-master-name --tls-port --tls-replication --tls-cluster \
-        --tls-auth-clients --tls-auth-clients-user --tls-cert-file --tls-key-file \
+        --raft-port --raft-secret --raft-secret-alternate --raft-client-mode --raft-tls \
+        --raft-announce --raft-election-timeout --raft-wait-timeout --raft-snapshot-log-size \
+        --raft-poll-time --raft-stale-reads --raft-replicas --raft-ordered-pipelines --cross-slot \
+        --sentinel --sentinel-port --sentinel-master-name --tls-port --tls-replication \
+        --tls-cluster --tls-auth-clients --tls-auth-clients-user --tls-cert-file --tls-key-file \
         --tls-client-cert-file --tls-client-key-file --tls-ca-cert-file --tls-ca-cert-dir \
         --tls-protocols --tls-ciphersuites
 }
