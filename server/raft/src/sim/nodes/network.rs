@@ -17,6 +17,8 @@ use crate::types::NodeId;
 const BUFFER_LEN: usize = 64 << 10;
 /// The number of packets that can be on their way in one direction of a connection.
 const PACKETS_MAX: usize = 256;
+/// A packet is long from this many bytes on, which no probe has.
+const LONG_LEN: usize = 1000;
 
 /// The network of this thread's simulation.
 #[derive(Default)]
@@ -26,6 +28,9 @@ pub(super) struct Network {
     pub(super) cut: BTreeSet<(NodeId, NodeId)>,
     /// Ways whose packets wait, and arrive as soon as they are no longer stalled.
     pub(super) stalled: BTreeSet<(NodeId, NodeId)>,
+    /// How much longer a long packet waits after a stall. So one connection is still silent while the
+    /// others are back, as when TCP has backed off further on it.
+    pub(super) backoff: Duration,
     /// How long a packet takes to or from a node, if that is far away. The longer time counts.
     pub(super) delays: BTreeMap<NodeId, Duration>,
     /// Whether packets come at irregular times, and one in fifty must be sent again.
@@ -98,11 +103,15 @@ async fn carry(
         loop {
             let mut packet = Vec::with_capacity(BUFFER_LEN / 8);
             let len = from.read_buf(&mut packet).await?;
-            with(|network| {
+            let backoff = with(|network| {
                 let sent = network.sent.entry(way.0).or_default();
                 *sent = (sent.0 + 1, sent.1 + len as u64);
+                (len >= LONG_LEN && network.stalled.contains(&way)).then_some(network.backoff)
             });
             travel(way).await;
+            if let Some(backoff) = backoff.filter(|backoff| !backoff.is_zero()) {
+                sleep(backoff).await;
+            }
             if len == 0 {
                 return Ok(());
             }

@@ -302,18 +302,20 @@ fn a_snapshot_from_a_leader_that_hangs_does_not_keep_out_the_next() {
 }
 
 #[test]
-fn a_node_serves_soon_after_its_links_are_back() {
+fn a_connection_that_stays_silent_after_its_link_is_back_is_replaced() {
     with_logs(3, 64 << 20, |cluster, views| async move {
         let view = views.last().expect("a group");
-        let (id, write) = (view.leader % 3 + 1, format!("incr {}", key_in(view, "count")));
-        for _ in 0..20 {
-            let cut = cluster.ids().into_iter().flat_map(|other| [(id, other), (other, id)]);
-            network::with(|network| network.cut = cut.collect());
-            let time = SECOND + Duration::from_millis(below(2000));
-            let _ = tokio::join!(timeout(time, send_to(&cluster, id, &write)), sleep(time));
-            cluster.heal().await;
-            assert_serves(&cluster, id, view, 2 * SECOND).await;
-        }
+        let (id, key) = (view.leader % 3 + 1, key_in(view, "long"));
+        let write = format!("append {key} {}", "x".repeat(2000));
+        assert!(send_to(&cluster, id, &write).await.is_ok());
+        let ways = cluster.ids().into_iter().flat_map(|other| [(id, other), (other, id)]);
+        network::with(|network| (network.stalled, network.backoff) = (ways.collect(), 10 * SECOND));
+        let back = async {
+            sleep(SECOND * 3 / 2).await;
+            network::with(|network| network.stalled.clear());
+        };
+        let (reply, ()) = tokio::join!(timeout(3 * SECOND, send_to(&cluster, id, &write)), back);
+        assert_eq!(reply.expect("an answer in time").as_ref().map(numbers), Ok(vec![4000]));
     });
 }
 
