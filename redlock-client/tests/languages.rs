@@ -229,6 +229,7 @@ async fn languages_exclude_one_another_while_servers_fail() {
                 assert_eq!(program.ask("release").await, "released", "{command}");
                 rounds += 1;
             }
+            program
         });
     }
     // One server fails at a time. The clients need up to a second to connect again.
@@ -261,8 +262,7 @@ async fn languages_exclude_one_another_while_servers_fail() {
         sleep(recovery).await;
     }
     over.store(true, Ordering::SeqCst);
-    while let Some(program) = running.join_next().await {
-        program.unwrap();
-    }
+    // A release is answered once a majority has it. The programs must live on to tell the third server.
+    let _programs = running.join_all().await;
     nowhere(&servers, "k").await;
 }

@@ -306,9 +306,7 @@ fn settings_and_users_are_shared() {
         assert!(
             client.line("CONFIG SET notify-keyspace-events KEA hll-sparse-max-bytes 500").is_ok()
         );
-        assert!(
-            client.line("CONFIG SET notify-keyspace-events wrong").is_error("ERR CONFIG SET")
-        );
+        assert!(client.line("CONFIG SET notify-keyspace-events wrong").is_error("ERR CONFIG SET"));
         assert!(client.line("ACL SETUSER alice on >pw ~a:* resetchannels +@all -flushall").is_ok());
         assert!(client.line("ACL SETUSER bob on nopass ~* +@all").is_ok());
         assert_eq!(client.line("ACL DELUSER bob nobody").int(), 1);
