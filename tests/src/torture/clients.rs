@@ -25,9 +25,8 @@ const LOCK_TTLS_MS: [u64; 2] = [300, 3_000];
 const LOCK_WAIT_MS: u64 = 500;
 /// How much faster than the fastest node's a cluster's clock may run while it approaches wall time.
 const SLEW_PPM_MAX: u64 = 500;
-/// How far TIME may be from wall time in two replies in a row. Clocks at different rates add up, and
-/// each election loses a message delay, faster than slewing makes up for.
-const TIME_OFFSET_MAX: Duration = Duration::from_secs(5);
+/// How far TIME may be from wall time: a second, and what elections and clocks at different rates add.
+const TIME_OFFSET_MAX: Duration = Duration::from_secs(3);
 /// How long a client waits for a reply. Longer than `raft-wait-timeout`, so that it sees those errors.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
 /// How often each node is asked for the time, and how often idle clients look for work.
@@ -98,7 +97,7 @@ impl Shared {
     }
 
     fn watch_time(&self, node: usize) {
-        let (mut client, mut was_off) = (None, false);
+        let mut client = None;
         while !self.ends.load(Relaxed) {
             std::thread::sleep(POLL_INTERVAL);
             // Held while asking, so that a reply from before `forget_time` is not noted after it.
@@ -118,11 +117,7 @@ impl Shared {
             let mut seen = locked(&self.seen);
             seen.time_readings += 1;
             let text = || format!("TIME is off by {offset:.2?} on host {}", node + 1);
-            let is_off = offset > TIME_OFFSET_MAX;
-            if std::mem::replace(&mut was_off, is_off)
-                && is_off
-                && !self.may_lag.swap(true, Relaxed)
-            {
+            if offset > TIME_OFFSET_MAX && !self.may_lag.swap(true, Relaxed) {
                 self.timeline.fail(&text());
             } else if offset.as_secs() > seen.time_offset_max.as_secs() {
                 self.timeline.note(&text());
