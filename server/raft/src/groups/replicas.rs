@@ -299,7 +299,11 @@ impl Groups {
         self.start_halves().await?;
         let is_missing = |route: &Route| self.lacks(&route.view);
         if self.map().routes().iter().any(is_missing) {
-            for place in self.with_places(|places| self.missed_splits(places))? {
+            for place in self.with_places(|places| self.missing_places(places))? {
+                let doubt = &self.home.doubt;
+                if place.generation > 0 || doubt.was_raised() {
+                    with_room(|| run_long(|| doubt.raise_for(place.group))).await?;
+                }
                 with_room(|| self.with_places(|places| places.begin(&place))).await?;
                 self.start_replica(place).await?;
             }
@@ -323,17 +327,26 @@ impl Groups {
         view.voters.contains(&self.id()) && self.replica(view.id).is_none()
     }
 
-    /// Places for empty replicas of the groups whose splits this node has missed, because it got a
-    /// later snapshot of the old group.
-    fn missed_splits(&self, places: &Places) -> io::Result<Vec<Place>> {
+    /// Places for empty replicas of the groups in which this node votes. It has missed their splits,
+    /// because it got a later snapshot of the old group. Or its directory is an older copy, from
+    /// before a replica came back to it.
+    fn missing_places(&self, places: &Places) -> io::Result<Vec<Place>> {
         let (mut new, replicas) = (Vec::new(), self.replicas());
         if !self.home.directory.halves().is_empty() {
             return Ok(new);
         }
         for view in self.map().routes().iter().map(|route| &route.view) {
+            if !self.lacks(view) {
+                continue;
+            }
             let will_split = replicas.iter().any(|old| old.slots().contains(view.slots.first));
-            if self.lacks(view) && !will_split && places.read(view.id)?.is_none() {
-                new.push(Place::first(view.id));
+            match places.read(view.id)? {
+                None if !will_split => new.push(Place::first(view.id)),
+                Some(gone) if gone.stage == Stage::Gone && gone.floor < view.members_at => {
+                    let (generation, floor) = (gone.generation + 1, view.members_at);
+                    new.push(Place { group: view.id, generation, stage: Stage::New, floor });
+                }
+                _ => {}
             }
         }
         Ok(new)

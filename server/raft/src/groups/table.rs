@@ -77,7 +77,7 @@ pub struct Groups {
     /// The replicas whose Raft runs.
     pub(super) replicas: Mutex<BTreeMap<GroupId, Arc<RaftNode>>>,
     /// Locked while a replica is created or discarded.
-    pub(super) placing: tokio::sync::Mutex<()>,
+    pub(crate) placing: tokio::sync::Mutex<()>,
     /// Locked while this node rebalances the cluster or drains a node.
     pub(super) balancing: Arc<tokio::sync::Mutex<()>>,
     pub(super) heard: Mutex<BTreeMap<NodeId, Heard>>,

@@ -6,20 +6,20 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::{Acquire, Release};
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::UNIX_EPOCH;
 
 use holdfast_store::files;
 use tokio::sync::Notify;
 
 use crate::tasks;
-use crate::types::NodeId;
+use crate::types::{GroupId, NodeId};
 
 const VERSION: &str = "holdfast-origin 1";
 
-/// The state of a node. The doubt is raised at most once in a run of its process.
+/// The state of a node.
 #[derive(Debug)]
 pub(crate) struct Doubt {
     /// A random number that stands for this run.
@@ -27,8 +27,9 @@ pub(crate) struct Doubt {
     path: PathBuf,
     /// The first frame that the log did not have at the start.
     start_frame: OnceLock<u64>,
-    why: OnceLock<String>,
-    is_settled: AtomicBool,
+    /// Why it was last raised in this run.
+    why: Mutex<Option<String>>,
+    is_raised: AtomicBool,
     raised: Notify,
 }
 
@@ -42,9 +43,9 @@ fn text_of(file: &File) -> io::Result<String> {
 impl Doubt {
     /// For the node whose Raft files are in `dir`.
     pub(crate) fn new(dir: &Path) -> Self {
-        let (start_frame, why, is_settled, raised) = Default::default();
+        let (start_frame, why, is_raised, raised) = Default::default();
         let (run, path) = (tasks::random() | 1, dir.join("origin"));
-        Self { run, path, start_frame, why, is_settled, raised }
+        Self { run, path, start_frame, why, is_raised, raised }
     }
 
     /// Looks at the files, whose log lacks the frame `start_frame`.
@@ -64,26 +65,44 @@ impl Doubt {
 
     /// Compares the log with what node `by` remembers of the run `run`.
     pub(crate) fn compare(&self, by: NodeId, run: u64, frame: u64) {
-        if run != self.run && self.start_frame.get().is_some_and(|start| *start < frame) {
+        let is_older = self.start_frame.get().is_some_and(|start| *start < frame);
+        if run != self.run && is_older && !self.was_raised() {
             self.raise(format!("node {by} remembers that it had written more"));
         }
     }
 
+    fn why(&self) -> MutexGuard<'_, Option<String>> {
+        self.why.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn raise(&self, why: String) {
-        if self.why.set(why).is_ok() {
+        *self.why() = Some(why);
+        if !self.is_raised.swap(true, AcqRel) {
             self.raised.notify_one();
         }
     }
 
+    /// Raises the doubt, also for the next start, because the node votes in a group whose replica it
+    /// has forgotten. This must come before the new replica leaves anything on disk.
+    pub(crate) fn raise_for(&self, group: GroupId) -> io::Result<()> {
+        self.raise(format!("it is a voter of group {group}, and has no files of it"));
+        self.save_doubt()
+    }
+
     #[inline]
     pub(crate) fn is_raised(&self) -> bool {
-        self.why.get().is_some() && !self.is_settled.load(Acquire)
+        self.is_raised.load(Acquire)
+    }
+
+    /// Whether it has been raised in this run.
+    pub(crate) fn was_raised(&self) -> bool {
+        self.why().is_some()
     }
 
     /// Waits until the doubt is raised, and says why it was.
-    pub(super) async fn raised(&self) -> &str {
+    pub(super) async fn raised(&self) -> String {
         self.raised.notified().await;
-        self.why.get().map_or("", String::as_str)
+        self.why().clone().unwrap_or_default()
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -104,7 +123,7 @@ impl Doubt {
 
     /// Ends the doubt.
     pub(super) fn settle(&self) -> io::Result<()> {
-        self.is_settled.store(true, Release);
+        self.is_raised.store(false, Release);
         self.save_sure()
     }
 }

@@ -1,7 +1,8 @@
 //! A member that was started with an older copy of its directory.
 //!
 //! It has forgotten votes and entries that the others count on. It notices that because its files are
-//! copies, or because another node remembers that it had synced more (`doubt`). Until it is repaired:
+//! copies, because another node remembers that it had synced more, or because it is a voter of a group
+//! that it believes to have left (`doubt`). Until it is repaired:
 //!
 //! 1. Each replica takes no entry and gives no vote, until it knows a term and an entry that cover all
 //!    it may have forgotten. It learns them from a leader that a majority confirms without this node,

@@ -101,8 +101,14 @@ async fn save(doubt: &Arc<Doubt>, write: fn(&Doubt) -> std::io::Result<()>) {
 }
 
 impl Groups {
-    /// Repairs this node if it is ever in doubt.
+    /// Repairs this node whenever it is in doubt.
     pub(crate) async fn repair(self: Arc<Self>) {
+        loop {
+            self.repair_once().await;
+        }
+    }
+
+    async fn repair_once(&self) {
         let (home, doubt) = (self.home(), &self.home().doubt);
         let why = doubt.raised().await;
         tracing::warn!(
@@ -111,10 +117,14 @@ impl Groups {
         );
         save(doubt, Doubt::save_doubt).await;
         let began = Instant::now();
-        loop {
+        // No replica begins between the last look and the end of the doubt.
+        let _placing = loop {
+            let placing = self.placing.try_lock();
             let (map, replicas) = (self.look(), self.replicas());
-            if replicas.iter().all(|raft| raft.is_repaired()) && self.holds_all_replicas() {
-                break;
+            let is_whole =
+                replicas.iter().all(|raft| raft.is_repaired()) && self.holds_all_replicas();
+            if let Some(placing) = placing.ok().filter(|_| is_whole) {
+                break placing;
             }
             let unassured = replicas.iter().filter(|raft| raft.assurance().is_none());
             let asked = unassured.filter_map(|raft| {
@@ -133,7 +143,7 @@ impl Groups {
                 ));
             }
             sleep(ASK_EVERY).await;
-        }
+        };
         // What was applied may not be on this node's disk yet. It fails only if Raft has stopped.
         if let Some(running) = home.running()
             && running.log.sync_commit().await.is_ok()

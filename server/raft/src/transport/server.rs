@@ -83,7 +83,12 @@ async fn serve(groups: &Arc<Groups>, stream: TcpStream) -> io::Result<()> {
         io::ErrorKind::PermissionDenied if error.to_string() != handshake::NO_GROUP => {
             notices::warn(format!("refused a connection to the Raft port: {error} (from {ip})"));
         }
-        io::ErrorKind::InvalidData | io::ErrorKind::TimedOut => notices::warn(format!(
+        io::ErrorKind::TimedOut => notices::warn(format!(
+            "{ip} connects to the Raft port {} and does not greet in time: it is no member, or the \
+             link loses packets",
+            node.options().raft_port
+        )),
+        io::ErrorKind::InvalidData => notices::warn(format!(
             "{ip} connects to the Raft port {} and is no member: clients connect to port {}, and \
              only members should be able to reach this one",
             node.options().raft_port,

@@ -8,8 +8,9 @@ use tokio::time::{Instant, sleep};
 
 use super::clients::{insist, numbers, send_to};
 use super::cluster::Cluster;
+use super::executor::{self, on};
 use super::progress::{key_in, with_one_and_several};
-use crate::types::NodeId;
+use crate::types::{GroupId, NodeId};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -96,14 +97,14 @@ fn an_older_copy_elects_nobody_who_lacks_what_it_has_forgotten() {
             sleep(SECOND / 2).await;
             match restore {
                 Restore::Files => cluster.crash(behind),
-                Restore::Disk => super::executor::slow_down_disk(behind, Duration::MAX),
+                Restore::Disk => executor::slow_down_disk(behind, Duration::MAX),
             }
             assert!(send_to(&cluster, leader, &format!("incr {key}")).await.is_ok());
             cluster.crash(leader);
             roll_back(&cluster, forgetful, restore).await;
             match restore {
                 Restore::Files => drop(cluster.start(behind).await),
-                Restore::Disk => super::executor::slow_down_disk(behind, Duration::ZERO),
+                Restore::Disk => executor::slow_down_disk(behind, Duration::ZERO),
             }
             sleep(5 * SECOND).await;
             assert_eq!(cluster.leader_of(0), None, "after {restore:?}");
@@ -112,6 +113,39 @@ fn an_older_copy_elects_nobody_who_lacks_what_it_has_forgotten() {
             assert_eq!(numbers(&insist(&cluster, &format!("get {key}")).await), [nth + 1]);
         }
     });
+}
+
+async fn move_replica(cluster: &Cluster, group: GroupId, (from, to): (NodeId, NodeId)) {
+    let node = cluster.node(3);
+    let moved = on(3, async move { node.move_replica(group, (from, to)).await }).await;
+    moved.expect("no crash").expect("moved");
+    cluster.settle().await;
+}
+
+#[test]
+fn an_older_copy_gets_the_replicas_that_have_come_to_its_node_since() {
+    for (seed, restore) in (0..4).zip([Restore::Files, Restore::Disk].into_iter().cycle()) {
+        executor::run(seed, async move {
+            let cluster = Cluster::form(4, 3).await;
+            let views = cluster.settle().await;
+            let (back, gone) = (&views[1], &views[2]);
+            // Node 4 has never held a replica of these; node 1 remembers that one has left it.
+            back_up(&cluster, 4);
+            move_replica(&cluster, back.id, (1, 4)).await;
+            back_up(&cluster, 1);
+            move_replica(&cluster, back.id, (2, 1)).await;
+            move_replica(&cluster, gone.id, (1, 4)).await;
+            let key = key_in(back, "count");
+            insist(&cluster, &format!("incr {key}")).await;
+            for id in [1, 4] {
+                roll_back(&cluster, id, restore).await;
+                assert_repaired(&cluster, id).await;
+                cluster.settle().await;
+            }
+            cluster.crash(3);
+            assert_eq!(numbers(&insist(&cluster, &format!("incr {key}")).await), [2]);
+        });
+    }
 }
 
 #[test]
