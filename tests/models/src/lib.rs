@@ -5,7 +5,8 @@
 //! servers crash, and clients pause between any two steps. Its tokens must be unique and in
 //! real-time order. `timed` has clocks of equal speed. No two clients may rely on the lock at
 //! once, crashes included. Then each part of the protocol is left out in turn, and the search must
-//! find a counterexample. `groups` does the same for several Raft groups in one cluster.
+//! find a counterexample. `groups` does the same for several Raft groups in one cluster, and
+//! `tenure` for a leader that runs commands ahead of its log.
 //!
 //! [`serializable`] judges histories of real and of simulated clusters.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::print_stdout))]
@@ -14,7 +15,11 @@
 mod fenced;
 #[cfg(test)]
 mod groups;
+#[cfg(test)]
+mod search;
 pub mod serializable;
+#[cfg(test)]
+mod tenure;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
