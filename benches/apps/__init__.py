@@ -1,0 +1,1 @@
+"""scripts/bench --apps: real libraries on a cluster of three, beside Redis with two replicas."""

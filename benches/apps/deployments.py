@@ -1,0 +1,163 @@
+"""The servers that are measured, and what they consume."""
+
+from __future__ import annotations
+
+import csv
+import os
+import secrets
+import subprocess
+import tempfile
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+from measure.servers import Server
+
+from .network import Host, Network
+from .processes import TIMEOUT_S, Failure, output, started, wait_until
+
+SYNCED = ["--appendonly", "yes", "--appendfsync", "always"]
+# Replicas start at once, and one that lags is not dropped and sent everything again.
+REPLICATION = ["--repl-diskless-sync-delay", "0", "--client-output-buffer-limit", "replica 0 0 0"]
+# Servers are at rest when they use at most one tick of processor time within this time.
+REST_S = 0.1
+TICKS_PER_S = os.sysconf("SC_CLK_TCK")
+
+
+@dataclass(frozen=True)
+class Site:
+    """What the nodes of a benchmark share. They end when `stack` does."""
+
+    stack: ExitStack
+    directory: Path
+    network: Network
+
+
+class Node:
+    """A server process with a directory of its own."""
+
+    def __init__(self, site: Site, host: Host, command: Sequence[str]) -> None:
+        self.host, self.clients = host, site.network.clients
+        self.port = str(Server.free_port())
+        self.target = ["-h", host.address, "-p", self.port]
+        directory = tempfile.mkdtemp(prefix=f"{Path(command[0]).name}-", dir=site.directory)
+        self.log = Path(directory, "log")
+        with self.log.open("w") as log:
+            self.process = site.stack.enter_context(started(
+                [*host.prefix, *command, "--port", self.port, "--bind", host.address, "--dir", directory,
+                 "--save", "", "--protected-mode", "no"], stdout=log, stderr=subprocess.STDOUT))
+        wait_until(f"{command[0]} answers", lambda: self.process.poll() is not None or self.ask("PING"))
+        self.require_running()
+
+    def require_running(self) -> None:
+        if self.process.poll() is not None:
+            raise Failure(f"the server on port {self.port} has ended:\n{self.log.read_text()[-2000:]}")
+
+    def ask(self, *command: str) -> str:
+        return output([*self.clients.prefix, "redis-cli", *self.target, "-e", *command])
+
+    def info(self, section: str) -> dict[str, str]:
+        return dict(line.split(":", 1) for line in self.ask("INFO", section).splitlines() if ":" in line)
+
+    def benchmark(self, arguments: Sequence[str], source: Host, timeout_s: float = TIMEOUT_S) -> float:
+        """Returns the requests per second of redis-benchmark, which fails at the first error reply."""
+        said = output([*source.prefix, "redis-benchmark", *self.target, "--csv", *arguments], timeout_s=timeout_s)
+        return float(next(csv.DictReader(said.splitlines()))["rps"])
+
+    def ticks(self) -> int:
+        """Returns its processor time, with that of children that have ended: Redis forks to rewrite its journal."""
+        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
+        return sum(map(int, fields[11:15]))
+
+    def written_bytes(self) -> int:
+        """Returns what it and those children have sent to the disk. Sockets do not count."""
+        lines = Path(f"/proc/{self.process.pid}/io").read_text().splitlines()
+        return int(dict(line.split(": ") for line in lines)["write_bytes"])
+
+
+class Deployment:
+    """Nodes that hold the same data. The first one takes the writes."""
+
+    def __init__(self, nodes: Sequence[Node]) -> None:
+        self.nodes = nodes
+
+    def leader(self) -> Node:
+        return self.nodes[0]
+
+    def follower(self) -> Node:
+        leader = self.leader()
+        return next(node for node in self.nodes if node is not leader)
+
+    def term(self) -> int:
+        """Returns a number that grows with each election."""
+        return 0
+
+    def usage(self) -> tuple[float, int]:
+        """Returns the processor seconds and the bytes to disk of all nodes."""
+        for node in self.nodes:
+            node.require_running()
+        return (sum(node.ticks() for node in self.nodes) / TICKS_PER_S,
+                sum(node.written_bytes() for node in self.nodes))
+
+    def settle(self) -> None:
+        """Waits for the work that a load has left behind, so that it is charged to this load and slows no other."""
+        leader, mark = self.leader(), secrets.token_hex(8)
+        leader.ask("SET", "settled", mark)
+        wait_until("all nodes have the last write",
+                   lambda: all(node.ask("GET", "settled") == mark for node in self.nodes if node is not leader))
+        leader.ask("DEL", "settled")
+        wait_until("the servers come to rest", self.is_at_rest)
+
+    def is_at_rest(self) -> bool:
+        before = sum(node.ticks() for node in self.nodes)
+        time.sleep(REST_S)
+        return (sum(node.ticks() for node in self.nodes) - before <= 1
+                and all(node.info("persistence").get("aof_rewrite_in_progress") != "1" for node in self.nodes))
+
+    def round_trip_ms(self) -> float:
+        """Returns the time of a PING from the host of one node to another node."""
+        return 1000 / self.nodes[1].benchmark(["-c", "1", "-n", "200", "PING"], self.nodes[0].host)
+
+
+class Cluster(Deployment):
+    """Holdfast with one Raft group."""
+
+    def __init__(self, site: Site, command: Sequence[str]) -> None:
+        raft = [*command, *SYNCED, "--raft", "yes", "--raft-secret", secrets.token_hex(16)]
+        super().__init__([Node(site, host, [*raft, "--raft-port", str(Server.free_port())])
+                          for host in site.network.nodes])
+        first, *others = self.nodes
+        first.ask("RAFT.CLUSTER", "INIT")
+        for node in others:
+            node.ask("RAFT.CLUSTER", "JOIN", f"{first.host.address}:{first.port}")
+        wait_until("one node leads and the others vote", lambda: sorted(
+            node.info("raft")["raft_role"] for node in self.nodes) == ["follower"] * len(others) + ["leader"])
+
+    def leader(self) -> Node:
+        found: list[Node] = []
+
+        def look() -> list[Node]:
+            found.extend(node for node in self.nodes if node.info("raft")["raft_role"] == "leader")
+            return found
+
+        wait_until("a node leads", look)
+        return found[0]
+
+    def term(self) -> int:
+        return int(self.nodes[0].info("raft")["raft_term"])
+
+
+def primary_with_replicas(site: Site, command: Sequence[str]) -> Deployment:
+    first, *others = site.network.nodes
+    synced = [*command, *SYNCED, *REPLICATION]
+    primary = Node(site, first, synced)
+    replicas = [Node(site, host, [*synced, "--replicaof", first.address, primary.port]) for host in others]
+    wait_until("the replicas are in sync",
+               lambda: all(node.info("replication")["master_link_status"] == "up" for node in replicas))
+    return Deployment([primary, *replicas])
+
+
+def one_server(site: Site, command: Sequence[str]) -> Deployment:
+    return Deployment([Node(site, site.network.nodes[0], command)])

@@ -1,0 +1,65 @@
+"""Installs client libraries, in the versions and the places that scripts/clients uses.
+
+Each function returns the command that runs a program of `clients/` with them.
+"""
+
+from __future__ import annotations
+
+import filecmp
+import shutil
+import sys
+from pathlib import Path
+
+from .processes import ROOT, Failure, output
+
+PEERS = ROOT / ".peers"
+LISTS = ROOT / "tests/clients"
+PROGRAMS = Path(__file__).parent / "clients"
+INSTALL_TIMEOUT_S = 600
+
+
+def require(program: str) -> None:
+    if not shutil.which(program):
+        raise Failure(f"{program} is missing: install it, or choose other rows with --only")
+
+
+def install(what: str, *command: str) -> None:
+    require(command[0])
+    print(f"installing {what}", flush=True)
+    output(command, timeout_s=INSTALL_TIMEOUT_S)
+
+
+def is_copy(copy: Path, original: Path) -> bool:
+    return copy.exists() and filecmp.cmp(copy, original, shallow=False)
+
+
+def node(program: str, *arguments: str) -> list[str]:
+    require("node")
+    place, listed = PEERS / "node", LISTS / "package.json"
+    if not (is_copy(place / listed.name, listed) and (place / "node_modules/bullmq").exists()):
+        place.mkdir(parents=True, exist_ok=True)
+        shutil.copy(listed, place)
+        install("BullMQ", "npm", "install", "--no-audit", "--no-fund", "--prefix", str(place))
+    return ["env", f"NODE_PATH={place / 'node_modules'}", "node", str(PROGRAMS / program), *arguments]
+
+
+def python(program: str) -> list[str]:
+    place = PEERS / "venv"
+    if not (place / "bin/pip").exists():
+        install("a virtual environment", sys.executable, "-m", "venv", str(place))
+    if not all(any(place.glob(f"lib/*/site-packages/{name}")) for name in ("celery", "redis")):
+        install("Celery", str(place / "bin/pip"), "-q", "install",
+                "-r", str(LISTS / "requirements.txt"), "-r", str(LISTS / "workers.txt"))
+    return [str(place / "bin/python"), "-B", str(PROGRAMS / program)]
+
+
+def java(program: str) -> list[str]:
+    require("java")
+    place, listed = PEERS / "java", LISTS / "java/pom.xml"
+    if not is_copy(place / listed.name, listed):
+        shutil.rmtree(place, ignore_errors=True)
+        install("Redisson", "mvn", "-q", "-B", "-f", str(listed), "dependency:copy-dependencies",
+                f"-DoutputDirectory={place}")
+        shutil.copy(listed, place)
+    # The optimizing compiler would compete with the servers for longer than all rounds take.
+    return ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{place}/*", str(PROGRAMS / program)]

@@ -1,0 +1,64 @@
+"""Where the nodes and their clients run: on loopback, or in network namespaces with delayed links.
+
+The clients have a namespace too, so the machine's own addresses and routes never change.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+from .processes import ROOT, Failure, output, started
+
+NODES = 3
+
+
+@dataclass(frozen=True)
+class Host:
+    address: str = "127.0.0.1"
+    # The words that start a command line on this host.
+    prefix: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class Network:
+    clients: Host = Host()
+    nodes: tuple[Host, ...] = (Host(),) * NODES
+
+
+def ip(namespace: str, *lines: str) -> None:
+    output(["ip", "-n", namespace, "-batch", "-"], "\n".join(lines) + "\n")
+
+
+def delayed(stack: ExitStack, scratch: Path, delay_ms: int) -> Network:
+    """Makes a network whose frames take `delay_ms` from node to node, and no time to and from clients."""
+    if os.geteuid() != 0:
+        raise Failure("--delay makes network namespaces, which needs root")
+    hub, *spaces = names = [f"holdfast-apps-{os.getpid()}-{n}" for n in range(1 + NODES)]
+    for name in names:
+        output(["ip", "netns", "add", name])
+        stack.callback(output, ["ip", "netns", "delete", name])
+    clients, *nodes = (Host(f"10.200.0.{n + 1}", ("ip", "netns", "exec", name)) for n, name in enumerate(names))
+
+    # The relay of the tests also works on kernels without netem. It defines the hardware addresses below.
+    program = str(scratch / "relay")
+    output(["cc", "-O2", "-o", program, str(ROOT / "tests/src/relay.c")])
+    relay = stack.enter_context(
+        started([*clients.prefix, program, "relay"], stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+    assert relay.stdout
+    if (said := relay.stdout.readline().strip()) != "ready":
+        raise Failure(f"the relay did not start: {said}")
+
+    ip(hub, "link set lo up", "link add hub address 02:00:00:00:03:00 type bridge",
+       f"addr add {clients.address}/24 dev hub", "link set hub up", "link set relay master hub txqueuelen 10000 up")
+    high, low = divmod(delay_ms, 256)
+    for n, space in enumerate(spaces):
+        ip(hub, f"link add node{n} type veth peer name eth0 address 02:00:00:00:01:{n:02x} netns {space}",
+           f"link set node{n} master hub up")
+        ip(space, "link set lo up", f"addr add {nodes[n].address}/24 dev eth0", "link set eth0 up",
+           *(f"neigh replace {node.address} lladdr 06:{to:02x}:{high:02x}:{low:02x}:00:00 nud permanent dev eth0"
+             for to, node in enumerate(nodes) if to != n))
+    return Network(clients, tuple(nodes))
