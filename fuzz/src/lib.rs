@@ -18,5 +18,7 @@ pub mod lua;
 #[cfg(feature = "server")]
 pub mod parser;
 #[cfg(feature = "server")]
+pub mod records;
+#[cfg(feature = "server")]
 pub mod replication;
 pub mod restore;

@@ -14,6 +14,7 @@ pub mod lifecycle;
 pub mod net;
 pub mod node;
 pub mod observe;
+mod outbound;
 pub mod pubsub;
 pub mod replicaof;
 pub mod route;

@@ -297,7 +297,22 @@ impl Node {
     #[must_use]
     pub fn is_full(&self) -> bool {
         let max = self.settings.maxmemory();
-        max != 0 && holdfast_alloc::used_memory() > max
+        max != 0 && holdfast_alloc::used_memory() > max && self.is_full_without_log(max)
+    }
+
+    /// What has happened to the data of this node's replicas.
+    #[must_use]
+    pub fn data_counts(&self) -> holdfast_raft::cluster::DataCounts {
+        let replicas = self.groups.get().map(|groups| groups.replicas());
+        holdfast_raft::cluster::DataCounts::of(&replicas.unwrap_or_default())
+    }
+
+    /// Each eviction adds to the Raft log, so its entries in memory must not cause further ones.
+    #[cold]
+    fn is_full_without_log(&self, max: u64) -> bool {
+        let log =
+            if eviction::evicts(&self.settings) { holdfast_raft::log::cached_len() } else { 0 };
+        holdfast_alloc::used_memory().saturating_sub(log) > max
     }
 
     /// Whether memory is full and no key can be evicted. Scripts check this, because they evict

@@ -26,6 +26,9 @@ mod lua;
 #[path = "../../fuzz/src/parser.rs"]
 mod parser;
 #[allow(unreachable_pub, reason = "the fuzz package exports it")]
+#[path = "../../fuzz/src/records.rs"]
+mod records;
+#[allow(unreachable_pub, reason = "the fuzz package exports it")]
 #[path = "../../fuzz/src/replication.rs"]
 mod replication;
 #[allow(unreachable_pub, reason = "the fuzz package exports it")]
@@ -114,6 +117,19 @@ const CHANGES: &[&[u8]] = &[
     b"1",
 ];
 
+/// Calls of a record: database, flags, and arguments with their lengths.
+const CALLS: &[&[u8]] = &[
+    b"\0\0\x02\x04incr\x01k",
+    b"\0\x20\x03\x04spop\x01s\x06\0\x01\0\0\0a",
+    b"\0\x20\x03\x04spop\x01s\x03\x01\xff\xff",
+    b"\0\x20\x05\x05xtrim\x01x\x06maxlen\x010\x01\0",
+    b"\0\x08\x01\x01k",
+    b"\x01\x10\x01\x01l",
+    b"\x09\0\x02\x03del\x01k",
+    b"\0\0\x02\x03get\x01k",
+    b"\0\x20\x01\x04spop",
+];
+
 const GLOB: &[&[u8]] =
     &[b"*", b"?", b"[", b"]", b"^", b"-", b"\\", b"a", b"b", b"A", b"Z", b"[^]", b"[a-c]", b"\xff"];
 
@@ -140,7 +156,7 @@ proptest! {
     }
 
     #[test]
-    fn frames_body(choice in 0..2_u8, kind in 0..16_u8, body in prop::collection::vec(0..6_u8, 0..60)) {
+    fn frames_body(choice in 0..2_u8, kind in 0..26_u8, body in prop::collection::vec(0..6_u8, 0..60)) {
         frames::run(&[&[choice, kind][..], &body].concat());
     }
 
@@ -166,6 +182,19 @@ proptest! {
     #[test]
     fn execute_streams(input in prop::collection::vec(any::<u8>(), 0..600)) {
         execute::run_group(&input, Group::Stream);
+    }
+
+    #[test]
+    fn records_body(count in 0..4_u8, calls in tokens(CALLS), cut in 0..80_usize) {
+        let calls = [&1000_i64.to_le_bytes()[..], &[count], &calls].concat();
+        records::run(&calls);
+        let number = |len: usize| (len as u32).to_le_bytes();
+        let calls = &calls[..calls.len().min(60)];
+        let record = [&[1; 9][..], &number(calls.len()), calls].concat();
+        let all = [&[0; 24][..], &number(1), &number(record.len()), &record].concat();
+        let entry = [&[2; 25][..], &[11, all.len() as u8], &all].concat();
+        records::run(&entry);
+        records::run(&entry[..entry.len().saturating_sub(cut)]);
     }
 
     #[test]

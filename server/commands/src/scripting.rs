@@ -16,7 +16,7 @@ use holdfast_engine::host::{CallEnd, ScriptKind, ScriptProgress};
 use holdfast_engine::keyspace::{Plan, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::script::{
-    Caller, Interrupt, RespVersion, Sha, Shebang, Vm, compile, with_vm_of,
+    Caller, Interrupt, RespVersion, Sha, Shebang, Vm, compile, with_vm_for,
 };
 use holdfast_engine::scripts::Script;
 use holdfast_engine::slots::slot_of;
@@ -202,8 +202,9 @@ impl Run<'_> {
             starts_again: false,
             slots: Vec::new(),
         };
-        let result =
-            with_vm_of(limits, caller.view.context().protocol, |vm| start(vm, &mut caller));
+        let result = with_vm_for(limits, (host, caller.view.context().protocol), |vm| {
+            start(vm, &mut caller)
+        });
         let starts_again = caller.starts_again;
         // The host must learn that the script has ended, even if it failed.
         let ended = host.script_progress(ScriptProgress::End);

@@ -219,6 +219,14 @@ fn hooks_of<'a>(
 /// Puts the changed values into force, under one lock.
 fn store(config: &Config, values: &[Value], changed: &[&Pair]) {
     let mut current = config.values.write();
+    // Commands read each setting by itself. None may see a new limit or policy while all keys are
+    // evictable only for that moment: patterns come first, and their absence last.
+    let mut changed = changed.to_vec();
+    changed.sort_by_key(|pair| match &values[pair.index] {
+        Value::Patterns(list) if list.is_empty() => 2,
+        Value::Patterns(_) => 0,
+        _ => 1,
+    });
     for pair in changed {
         current[pair.index] = values[pair.index].clone();
         config.settings.store(rows()[pair.index].name, &values[pair.index]);

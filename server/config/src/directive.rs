@@ -44,6 +44,8 @@ pub enum Kind {
     Percentiles,
     /// `host port`, or `no one`.
     HostPort,
+    /// Glob patterns of keys.
+    Patterns,
 }
 
 /// How many addresses `bind` takes, as in Redis.
@@ -62,6 +64,7 @@ impl Kind {
                 | Self::Addresses
                 | Self::Percentiles
                 | Self::HostPort
+                | Self::Patterns
         )
     }
 }

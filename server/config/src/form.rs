@@ -25,6 +25,7 @@ impl Directive {
             Kind::Addresses => special::addresses(words)?,
             Kind::Percentiles => special::percentiles(words)?,
             Kind::HostPort => special::host_port(words)?,
+            Kind::Patterns => special::patterns(words, before, lines)?,
             _ => {
                 let &[word] = words else {
                     return Err("wrong number of arguments".into());
@@ -118,6 +119,7 @@ impl Directive {
             Value::Percentiles(list) => joined(list.iter().map(ToString::to_string)),
             Value::HostPort(None) => Vec::new(),
             Value::HostPort(Some((host, port))) => format!("{host} {port}").into(),
+            Value::Patterns(list) => list.join(&b' '),
         }
     }
 

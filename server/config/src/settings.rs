@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use holdfast_engine::keyspace::Evictable;
 use parking_lot::RwLock;
 
 use super::types::{BufferLimit, EventFlags, SavePoint};
@@ -370,10 +371,10 @@ settings! {
         raft_election_timeout_ms: u64 = "raft-election-timeout",
         /// How long a command waits for the cluster, ms.
         raft_wait_timeout_ms: u64 = "raft-wait-timeout",
+        /// The least time between two comparisons of the members' data, seconds; 0 for none.
+        raft_compare_interval_s: u64 = "raft-compare-interval",
         /// Bytes appended to the Raft log after which a new snapshot is made.
         raft_snapshot_log_size: u64 = "raft-snapshot-log-size",
-        /// For how many microseconds a worker polls for the next entry of a series; 0 for never.
-        raft_poll_us: u64 = "raft-poll-time",
         /// Whether READONLY clients of a follower read its own, perhaps stale, data.
         raft_stale_reads: bool = "raft-stale-reads",
         /// How many nodes hold each Raft group but group 0.
@@ -605,6 +606,7 @@ struct Lists {
     bind: RwLock<Arc<[String]>>,
     save: RwLock<Arc<[SavePoint]>>,
     percentiles: RwLock<Arc<[f64]>>,
+    evictable: RwLock<Arc<Evictable>>,
     /// Atomics instead of a lock, because every write to a socket may read them.
     limits: [[AtomicU64; 3]; 3],
 }
@@ -615,6 +617,7 @@ impl Lists {
             ("bind", Value::Addresses(list)) => *self.bind.write() = list.as_slice().into(),
             ("save", Value::SavePoints(points)) => *self.save.write() = points.as_slice().into(),
             (_, Value::Percentiles(list)) => *self.percentiles.write() = list.as_slice().into(),
+            (_, Value::Patterns(list)) => *self.evictable.write() = Arc::new(Evictable::new(list)),
             (_, Value::BufferLimits(limits)) => {
                 for (words, limit) in self.limits.iter().zip(limits) {
                     words[0].store(limit.hard_bytes, Relaxed);
@@ -656,6 +659,12 @@ impl Settings {
     #[must_use]
     pub fn latency_percentiles(&self) -> Arc<[f64]> {
         Arc::clone(&self.lists.percentiles.read())
+    }
+
+    /// The keys to which eviction is limited.
+    #[must_use]
+    pub fn evictable_keys(&self) -> Arc<Evictable> {
+        Arc::clone(&self.lists.evictable.read())
     }
 
     /// The output buffer limit of a class of clients.

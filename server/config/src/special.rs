@@ -10,6 +10,10 @@ use super::value::{Lines, Reason, Value, size};
 pub(super) const LIMIT_CLASSES: [&str; 3] = ["normal", "slave", "pubsub"];
 /// Their names in CONFIG REWRITE.
 pub(super) const LIMIT_NAMES: [&str; 3] = ["normal", "replica", "pubsub"];
+/// Maximum number of patterns of keys. Eviction may match a key against each.
+const PATTERNS_MAX: usize = 64;
+/// Maximum length of one, in bytes.
+const PATTERN_LEN_MAX: usize = 256;
 
 fn text(word: &[u8]) -> Option<&str> {
     std::str::from_utf8(word).ok()
@@ -121,6 +125,57 @@ pub(super) fn host_port(words: &[&[u8]]) -> Result<Value, Reason> {
             Ok(Value::HostPort(Some((String::from_utf8_lossy(host).into_owned(), port))))
         }
         _ => Err("wrong number of arguments".into()),
+    }
+}
+
+/// An empty list means all keys, so only `""` makes one, and never a line that was misread.
+pub(super) fn patterns(words: &[&[u8]], before: &Value, lines: Lines) -> Result<Value, Reason> {
+    let mut list = match (words, lines, before) {
+        ([], ..) => {
+            return Err("expected patterns without quotes in them, or \"\" for all keys".into());
+        }
+        ([b""], ..) => return Ok(Value::Patterns(Vec::new())),
+        (_, Lines::AddUp, Value::Patterns(list)) => list.clone(),
+        _ => Vec::new(),
+    };
+    for word in words {
+        check_pattern(word)?;
+        if !list.iter().any(|known| known == word) {
+            list.push(word.to_vec());
+        }
+        if list.len() > PATTERNS_MAX {
+            return Err(format!("there may be at most {PATTERNS_MAX} patterns").into());
+        }
+    }
+    Ok(Value::Patterns(list))
+}
+
+fn check_pattern(pattern: &[u8]) -> Result<(), Reason> {
+    if pattern.is_empty() || pattern.len() > PATTERN_LEN_MAX {
+        return Err(format!("a pattern must have 1 to {PATTERN_LEN_MAX} bytes").into());
+    }
+    if pattern.iter().any(|byte| byte.is_ascii_control() || b" \"'".contains(byte)) {
+        return Err(
+            "a pattern cannot contain spaces, quotes or control characters: write ? for one".into(),
+        );
+    }
+    if pattern.starts_with(b"#") {
+        return Err(
+            "a comment needs a line of its own; write [#] for a key that begins with #".into()
+        );
+    }
+    let (mut bytes, mut is_in_class) = (pattern.iter(), false);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'[' => is_in_class = true,
+            b']' => is_in_class = false,
+            _ => {}
+        }
+    }
+    match is_in_class {
+        true => Err("a pattern has a [ without a ]: write [[] for the character itself".into()),
+        false => Ok(()),
     }
 }
 

@@ -35,6 +35,8 @@ pub enum Value {
     Percentiles(Vec<f64>),
     /// Address of a primary, if any.
     HostPort(Option<(String, u16)>),
+    /// Glob patterns, none of which needs quotes.
+    Patterns(Vec<Vec<u8>>),
 }
 
 impl Value {

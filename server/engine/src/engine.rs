@@ -4,11 +4,15 @@
 //! the view and returns the reply. The caller delivers the effects. The same call serves clients,
 //! the replay of a journal and a replicated log.
 
+mod apply;
 mod plan;
+
+pub use apply::Unappliable;
 
 use crate::command::{Args, Flags};
 use crate::context::Context;
-use crate::effects::{Effects, EventClass};
+use crate::dump::journal::Act;
+use crate::effects::Effects;
 use crate::error::CommandError;
 use crate::handler::{Command, CommandTable, Handler, Runner, ScriptError, ScriptHandler};
 use crate::host::{Alone, Host};
@@ -220,6 +224,12 @@ impl Engine {
         view: &mut View<'_>,
         effects: &mut Effects,
     ) -> CommandResult {
+        if view.hooks() & hooks::LOG != 0 && !matches!(row.handler, Handler::Script(_)) {
+            let result = self.call_in_view(row, args, view, effects);
+            view.journal_calls();
+            view.feed();
+            return result;
+        }
         let result = match row.handler {
             Handler::Script(_) => self.call(row, args, view, effects),
             _ => match refusal(row, view) {
@@ -257,17 +267,16 @@ impl Engine {
             .look(key)
             .is_some_and(|record| record.access() == candidate.access && !is_lock(record));
         let refused = view.refusal().is_some();
-        if refused || !unused || !view.remove(key, effects) {
+        if refused || !unused || !apply::evict(&mut view, key, effects) {
             return false;
         }
-        effects.event(EventClass::EVICTED, "evicted", context.db, key);
-        if view.hooks() & hooks::JOURNAL != 0 {
+        if view.hooks() & hooks::LOG != 0 {
+            view.note_removal(Act::Eviction, key);
+            view.journal_calls();
+        } else if view.hooks() & hooks::JOURNAL != 0 {
             view.journal_command(&[b"UNLINK", key]);
         }
-        if view.hooks() & hooks::FEED != 0 {
-            view.retell_call(View::note_write, |view, (), told| told.value(view.db(), key, None));
-            view.feed();
-        }
+        view.feed();
         true
     }
 
@@ -391,7 +400,13 @@ impl Engine {
         } else if let Some(error) = refusal(row, view) {
             Err(error)
         } else if view.hooks() & hooks::JOURNAL != 0 {
-            view.note_call(args, |view| self.call_and_tell(row, args, view, effects))
+            view.note_call(args, |view| {
+                let result = self.call_and_tell(row, args, view, effects);
+                if row.flags.has(Flags::PUBSUB) && result.is_ok() {
+                    view.note_message();
+                }
+                result
+            })
         } else {
             self.call_and_tell(row, args, view, effects)
         };

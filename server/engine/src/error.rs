@@ -50,6 +50,11 @@ impl CommandError {
     /// `OOM …`
     pub const OUT_OF_MEMORY: Self =
         Self::known("OOM command not allowed when used memory > 'maxmemory'.");
+    /// The error of an EXEC that may need memory when memory is full.
+    pub const EXEC_OUT_OF_MEMORY: Self = Self::known(
+        "EXECABORT Transaction discarded because of: OOM command not allowed when used memory > \
+         'maxmemory'.",
+    );
     /// `NOREPLICAS …`
     pub const NOT_ENOUGH_REPLICAS: Self =
         Self::known("NOREPLICAS Not enough good replicas to write.");

@@ -1,12 +1,26 @@
 //! The interface through which a running command asks the server about the outside world.
 //!
-//! In a cluster every replica applies the same log entries. So an answer that affects what a write
-//! does must be the same on all replicas: it is constant or comes from the entry.
+//! At the leader of a cluster a command runs as on one server, and the host has a [`Log`] for what it
+//! changes. Where every member runs a command, an answer that affects a write must be the same on all.
 
+use crate::context::Context;
 use crate::effects::Audience;
 use crate::error::CommandError;
 use crate::reply::Reply;
 use crate::time::{DbIndex, UnixMillis};
+
+/// Orders the changes of a command that runs at the leader of a cluster. All calls come while the
+/// command holds its shards, so the records about a key have the order of its changes.
+pub trait Log: Sync {
+    /// Gives a command that has just locked its shards its time and its sequence number.
+    fn order(&self, context: &mut Context);
+
+    /// Appends the record that `write` encodes. Returns its number.
+    fn append(&self, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64;
+
+    /// Runs `work` once the last record is committed, and never otherwise.
+    fn at_commit(&self, work: Box<dyn FnOnce() + Send>);
+}
 
 /// The environment of the engine. [`Alone`] is the trivial one.
 pub trait Host: Sync {
@@ -82,6 +96,12 @@ pub trait Host: Sync {
     /// holds the shards of the change, so the records of a shard are in the order of its changes.
     fn journal(&self, write: &mut dyn FnMut(&mut Vec<u8>));
 
+    /// The log that takes the command's changes in place of the journal. The engine asks only after
+    /// [`Keyspace::use_log`](crate::keyspace::Keyspace::use_log).
+    fn log(&self) -> Option<&dyn Log> {
+        None
+    }
+
     /// The error for write commands while [`Keyspace::refuse_changes`] is in force.
     ///
     /// [`Keyspace::refuse_changes`]: crate::keyspace::Keyspace::refuse_changes
@@ -128,6 +148,11 @@ pub trait Host: Sync {
 /// A host with trivial default answers, for replay and for tests. A host that serves clients
 /// implements [`Host`] itself, so that the compiler reports a missing answer.
 pub trait SimpleHost: Sync {
+    /// See [`Host::log`].
+    fn log(&self) -> Option<&dyn Log> {
+        None
+    }
+
     /// See [`Host::receivers`].
     fn receivers(&self, audience: Audience, channel: &[u8]) -> i64 {
         let _ = (audience, channel);
@@ -271,6 +296,10 @@ pub trait SimpleHost: Sync {
 }
 
 impl<T: SimpleHost> Host for T {
+    fn log(&self) -> Option<&dyn Log> {
+        SimpleHost::log(self)
+    }
+
     fn receivers(&self, audience: Audience, channel: &[u8]) -> i64 {
         SimpleHost::receivers(self, audience, channel)
     }

@@ -75,7 +75,8 @@ limits! {
     hll_sparse_max_bytes: 3000;
     /// Maximum size of all values of a script together, in bytes; 0 for no limit.
     lua_memory_limit: 268_435_456;
-    /// 1 if `lua_memory_limit` limits what a script allocates instead of the heap, as in a cluster.
+    /// 1 if `lua_memory_limit` limits what a script allocates instead of the heap, where every member
+    /// of a cluster runs it.
     lua_counts_allocations: 0;
     /// What records store about their use: see `access`.
     use_recorded: 0;

@@ -12,29 +12,30 @@ _holdfast_server_options() {
         --enable-debug-command --requirepass --maxclients --client-query-buffer-limit \
         --client-output-buffer-limit --proto-max-bulk-len --notify-keyspace-events \
         --tracking-table-max-keys --aclfile --acl-pubsub-default --acllog-max-len --maxmemory \
-        --maxmemory-policy --maxmemory-samples --maxmemory-eviction-tenacity --lfu-log-factor \
-        --lfu-decay-time --active-expire-effort --hz --busy-reply-threshold --busy-reply-scope \
-        --lua-instruction-limit --lua-memory-limit --lock-quarantine --lock-quarantine-scope \
-        --lock-token-floor --hash-max-listpack-entries --hash-max-listpack-value \
-        --list-max-listpack-size --set-max-intset-entries --set-max-listpack-entries \
-        --set-max-listpack-value --zset-max-listpack-entries --zset-max-listpack-value \
-        --hll-sparse-max-bytes --stream-node-max-bytes --stream-node-max-entries \
-        --slowlog-log-slower-than --slowlog-max-len --latency-monitor-threshold --latency-tracking \
-        --latency-tracking-info-percentiles --cluster-slot-stats-enabled \
-        --commandlog-large-request-max-len --commandlog-large-reply-max-len \
-        --commandlog-request-larger-than --commandlog-reply-larger-than --save --dir --dbfilename \
-        --rdbcompression --rdbchecksum --stop-writes-on-bgsave-error --appendonly --appendfsync \
-        --appendfilename --appenddirname --auto-aof-rewrite-percentage --auto-aof-rewrite-min-size \
-        --aof-load-truncated --replicaof --rdb-skip-modules --masteruser --masterauth \
-        --replica-read-only --replica-announced --replica-priority --repl-ping-replica-period \
-        --repl-timeout --repl-backlog-size --repl-backlog-ttl --min-replicas-to-write --raft \
-        --raft-port --raft-secret --raft-secret-alternate --raft-client-mode --raft-tls \
-        --raft-announce --raft-election-timeout --raft-wait-timeout --raft-snapshot-log-size \
-        --raft-poll-time --raft-stale-reads --raft-replicas --raft-ordered-pipelines --cross-slot \
-        --sentinel --sentinel-port --sentinel-master-name --tls-port --tls-replication \
-        --tls-cluster --tls-auth-clients --tls-auth-clients-user --tls-cert-file --tls-key-file \
-        --tls-client-cert-file --tls-client-key-file --tls-ca-cert-file --tls-ca-cert-dir \
-        --tls-protocols --tls-ciphersuites
+        --maxmemory-policy --evictable-keys --maxmemory-samples --maxmemory-eviction-tenacity \
+        --lfu-log-factor --lfu-decay-time --active-expire-effort --hz --busy-reply-threshold \
+        --busy-reply-scope --lua-instruction-limit --lua-memory-limit --lock-quarantine \
+        --lock-quarantine-scope --lock-token-floor --hash-max-listpack-entries \
+        --hash-max-listpack-value --list-max-listpack-size --set-max-intset-entries \
+        --set-max-listpack-entries --set-max-listpack-value --zset-max-listpack-entries \
+        --zset-max-listpack-value --hll-sparse-max-bytes --stream-node-max-bytes \
+        --stream-node-max-entries --slowlog-log-slower-than --slowlog-max-len \
+        --latency-monitor-threshold --latency-tracking --latency-tracking-info-percentiles \
+        --cluster-slot-stats-enabled --commandlog-large-request-max-len \
+        --commandlog-large-reply-max-len --commandlog-request-larger-than \
+        --commandlog-reply-larger-than --save --dir --dbfilename --rdbcompression --rdbchecksum \
+        --stop-writes-on-bgsave-error --appendonly --appendfsync --appendfilename --appenddirname \
+        --auto-aof-rewrite-percentage --auto-aof-rewrite-min-size --aof-load-truncated --replicaof \
+        --rdb-skip-modules --masteruser --masterauth --replica-read-only --replica-announced \
+        --replica-priority --repl-ping-replica-period --repl-timeout --repl-backlog-size \
+        --repl-backlog-ttl --min-replicas-to-write --raft --raft-port --raft-secret \
+        --raft-secret-alternate --raft-client-mode --raft-tls --raft-announce \
+        --raft-election-timeout --raft-wait-timeout --raft-snapshot-log-size --raft-stale-reads \
+        --raft-replicas --raft-ordered-pipelines --cross-slot --sentinel --sentinel-port \
+        --sentinel-master-name --tls-port --tls-replication --tls-cluster --tls-auth-clients \
+        --tls-auth-clients-user --tls-cert-file --tls-key-file --tls-client-cert-file \
+        --tls-client-key-file --tls-ca-cert-file --tls-ca-cert-dir --tls-protocols \
+        --tls-ciphersuites
 }
 
 _holdfast_server_values() {

@@ -15,6 +15,8 @@ use super::across::ledger::Ledger;
 use super::clock::Clock;
 use super::disturbances::Disturbances;
 use super::feed::Feed;
+use super::lead::gate::Gate;
+use super::once::Once;
 use super::types::{Leader, LogId, StoredMembership};
 use super::versions::OURS;
 
@@ -32,6 +34,26 @@ pub struct Position {
     pub(crate) now_ms: i64,
     /// The newest version of an entry so far, see [`super::versions`].
     pub(crate) protocol: u8,
+    /// The number of records so far, see [`super::lead`].
+    pub(crate) records: u64,
+}
+
+/// What this replica has found when it compared its data with the leader's, see [`super::lead::digest`].
+#[derive(Debug, Default)]
+pub(crate) struct Comparisons {
+    /// How many shards were compared.
+    pub(crate) count: AtomicU64,
+    /// How often the data has differed.
+    pub(crate) differences: AtomicU64,
+    /// The index after the entry at which it has differed; 0 once it is repaired.
+    pub(crate) differs_before: AtomicU64,
+    pub(crate) found: tokio::sync::Notify,
+}
+
+impl Comparisons {
+    pub(crate) fn differs(&self) -> bool {
+        self.differs_before.load(SeqCst) > 0
+    }
 }
 
 /// The applied state. The state machine writes it; everything else reads it.
@@ -51,11 +73,17 @@ pub struct Applied {
     answered: AtomicU64,
     /// The least index in `awaited`, or `u64::MAX`. It saves `move_on` from taking the lock.
     least_awaited: AtomicU64,
-    /// `next_index` when a client last waited for followers of this leader.
-    asked_at: AtomicU64,
     /// The version of new entries.
     protocol: AtomicU8,
     ledger: Mutex<Ledger>,
+    once: Mutex<Once>,
+    /// No later change of the data has an earlier time.
+    floor_ms: AtomicI64,
+    /// Whether the data is ahead of all this.
+    pub(crate) gate: Gate,
+    pub(crate) comparisons: Comparisons,
+    /// How often this replica was deposed as the leader with changes that the log lacks.
+    pub(crate) reloads: AtomicU64,
     /// Whether this node has proposed the entry that is being applied.
     pub(crate) is_proposer: AtomicBool,
     /// The changed keys, for nodes without a replica.
@@ -74,10 +102,14 @@ impl Default for Applied {
             awaited: Mutex::default(),
             delivered: watch::Sender::new(0),
             answered: AtomicU64::default(),
-            asked_at: AtomicU64::default(),
             least_awaited: AtomicU64::new(u64::MAX),
             protocol: AtomicU8::new(OURS.oldest),
             ledger: Mutex::default(),
+            once: Mutex::default(),
+            floor_ms: AtomicI64::default(),
+            gate: Gate::default(),
+            comparisons: Comparisons::default(),
+            reloads: AtomicU64::default(),
             is_proposer: AtomicBool::default(),
             feed: Feed::default(),
             disturbances: Disturbances::default(),
@@ -119,6 +151,31 @@ impl Applied {
     /// The transactions across groups in which this group takes part.
     pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
         locked(&self.ledger)
+    }
+
+    /// The replies of tagged commands.
+    pub(crate) fn once(&self) -> MutexGuard<'_, Once> {
+        locked(&self.once)
+    }
+
+    pub(crate) fn try_once(&self) -> Option<MutexGuard<'_, Once>> {
+        self.once.try_lock().ok()
+    }
+
+    /// The time up to which expiry is final. A key that has expired later may still be renewed by a
+    /// command that is running at the leader.
+    #[must_use]
+    pub fn floor(&self) -> UnixMillis {
+        UnixMillis(self.floor_ms.load(Acquire))
+    }
+
+    /// Returns whether that is later than before.
+    pub(crate) fn raise_floor(&self, floor: UnixMillis) -> bool {
+        self.floor_ms.fetch_max(floor.0, SeqCst) < floor.0
+    }
+
+    pub(crate) fn records(&self) -> u64 {
+        locked(&self.position).records
     }
 
     /// A copy of the position.
@@ -224,17 +281,6 @@ impl Applied {
     /// Waits until this node has delivered all entries that its clients know of now.
     pub async fn delivers_answered(&self) {
         self.delivers(self.answered.load(Relaxed)).await;
-    }
-
-    /// Notes that a client waits for followers: it uses one of them, or has sent WAIT.
-    pub(crate) fn note_followers_awaited(&self) {
-        self.asked_at.store(self.next_index(), Relaxed);
-    }
-
-    /// Whether clients may be waiting for entries to reach the followers.
-    pub(crate) fn are_followers_awaited(&self) -> bool {
-        const RECENT_ENTRIES: u64 = 1000;
-        self.next_index() < self.asked_at.load(Relaxed) + RECENT_ENTRIES
     }
 }
 

@@ -1,6 +1,7 @@
 //! The proposals of one log entry, as bytes.
 //!
-//! `version u8 | stamp ms i64 | seed u64 | instruction limit u64 | item*`. An item is one proposal:
+//! `version u8 | stamp ms i64 | seed u64 | instruction limit u64 | records? | item*`. For the records see
+//! [`super::lead::record`]. An item is one proposal:
 //! `kind u8 | db u16 | flags u8 | …`, where `flags` holds flags. Lengths inside items are LEB128.
 //! Connections encode their items themselves, so that the proposer only concatenates them. Frozen:
 //! logs on disk contain these numbers. What a later release adds needs a new version of the
@@ -14,6 +15,7 @@ use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Watch;
 
+use super::lead::record::{Kind, Mark, Records};
 use super::tickets::Ticket;
 use super::wire::Malformed;
 
@@ -30,6 +32,7 @@ const USER: u8 = 7;
 const SKIP: u8 = 8;
 const TICKET: u8 = 9;
 const RAISE_TOKENS: u8 = 10;
+const RECORDS: u8 = 11;
 const ACROSS: u8 = 32;
 
 /// Values that all proposals of an entry share.
@@ -44,6 +47,13 @@ pub struct Header {
     /// Maximum number of instructions for a script; 0 for no limit. Part of the entry, because
     /// every replica must stop a script at the same instruction.
     pub instruction_limit: u64,
+}
+
+impl Header {
+    /// For work that needs only a time.
+    pub(crate) fn at(stamp: UnixMillis) -> Self {
+        Self { protocol: holdfast_engine::context::PROTOCOL, stamp, seed: 0, instruction_limit: 0 }
+    }
 }
 
 /// Upper limit on the length of an encoded ticket.
@@ -133,6 +143,11 @@ impl Items {
     #[must_use]
     pub fn count(&self) -> usize {
         self.count
+    }
+
+    /// The encoded proposals.
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.bytes
     }
 
     /// Their length in bytes.
@@ -367,12 +382,42 @@ impl Items {
 /// Encodes an entry that holds `items`. An entry without items only advances the log's time.
 #[must_use]
 pub fn encode<'a>(header: Header, items: impl Iterator<Item = &'a Items> + Clone) -> Bytes {
+    encode_with(header, None, items)
+}
+
+/// The calls of each record of an entry, for tools. Everything else in the records is checked too.
+///
+/// # Errors
+/// If any of it is malformed.
+pub fn calls_in(entry: &[u8]) -> Result<Vec<&[u8]>, Malformed> {
+    let Some(records) = Decoder::new(entry)?.1.records()? else { return Ok(Vec::new()) };
+    let records = Records::open(records)?.all()?;
+    records.iter().try_for_each(|record| record.notes().map(drop))?;
+    Ok(records
+        .iter()
+        .filter(|record| record.kind == Kind::Calls)
+        .map(|record| record.body)
+        .collect())
+}
+
+/// As [`encode`], with records before the items.
+pub(crate) fn encode_with<'a>(
+    header: Header,
+    records: Option<(Mark, &[Vec<u8>])>,
+    items: impl Iterator<Item = &'a Items> + Clone,
+) -> Bytes {
     let len: usize = items.clone().map(|items| items.len_bytes() + TICKET_LEN_MAX).sum();
-    let mut out = Vec::with_capacity(HEADER_LEN + len);
+    let records_len = records.map_or(0, |(_, records)| Records::len_of(records));
+    let mut out = Vec::with_capacity(HEADER_LEN + len + records_len + TICKET_LEN_MAX);
     out.push(header.protocol);
     out.extend_from_slice(&header.stamp.0.to_le_bytes());
     out.extend_from_slice(&header.seed.to_le_bytes());
     out.extend_from_slice(&header.instruction_limit.to_le_bytes());
+    if let Some((mark, records)) = records {
+        out.push(RECORDS);
+        put_len(&mut out, records_len);
+        Records::put(mark, records, &mut out);
+    }
     for items in items {
         if let Some(ticket) = items.ticket {
             out.extend_from_slice(&[TICKET, 0, 0, 0]);
@@ -483,6 +528,14 @@ impl<'a> Decoder<'a> {
     pub(crate) fn over(rest: &'a [u8]) -> Self {
         let (db, touch, seen) = (DbIndex(0), Touch::Counts, Seen::default());
         Self { rest, args: Vec::new(), db, touch, seen, rules: None, sender: None, source: None }
+    }
+
+    /// Reads the records of an entry, which come before its proposals.
+    pub(crate) fn records(&mut self) -> Result<Option<&'a [u8]>, Malformed> {
+        let Some(rest) = self.rest.strip_prefix(&[RECORDS]) else { return Ok(None) };
+        self.rest = rest;
+        let len = self.len()?;
+        self.take(len).map(Some)
     }
 
     /// The bytes of the proposals that have not been read.

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -106,6 +107,35 @@ pub struct Status {
 
 pub(super) fn refused(text: impl Into<String>) -> String {
     format!("ERR {}", text.into())
+}
+
+/// What has happened to the data of a node's replicas since it started.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct DataCounts {
+    /// How often a deposed leader has loaded its data again.
+    pub reloads: u64,
+    /// How many shards were compared with a leader's.
+    pub compared_shards: u64,
+    /// How often they have differed.
+    pub differences: u64,
+    /// The greatest part of the time in which a leader now holds writes back for a slow follower.
+    pub slowed_percent: u8,
+}
+
+impl DataCounts {
+    /// The counts of these replicas together.
+    #[must_use]
+    pub fn of(replicas: &[std::sync::Arc<RaftNode>]) -> Self {
+        let mut counts = Self::default();
+        for replica in replicas {
+            let applied = &replica.applied;
+            counts.reloads += applied.reloads.load(Relaxed);
+            counts.compared_shards += applied.comparisons.count.load(Relaxed);
+            counts.differences += applied.comparisons.differences.load(Relaxed);
+            counts.slowed_percent = counts.slowed_percent.max(applied.gate.brake.closed_percent());
+        }
+        counts
+    }
 }
 
 impl RaftNode {

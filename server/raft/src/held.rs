@@ -240,6 +240,9 @@ impl Guard {
 fn describe(entry: &Entry, item: u64) -> String {
     let EntryPayload::Normal(batch) = &entry.payload else { return entry.payload.to_string() };
     let Ok((_, mut decoder)) = Decoder::new(&batch.0) else { return "unreadable".to_owned() };
+    if decoder.records().is_ok_and(|records| records.is_some()) && decoder.rest().is_empty() {
+        return "records of the leader".to_owned();
+    }
     let mut number = 0;
     while let Ok(Some(proposal)) = decoder.next() {
         number += 1;

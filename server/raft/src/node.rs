@@ -17,7 +17,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use super::applied::Applied;
-use super::batch::Items;
 use super::clock::Role;
 use super::contacts::Contacts;
 use super::forward::read_point::Reading as MemberReading;
@@ -26,17 +25,17 @@ use super::groups::directory::Directory;
 use super::held::Hold;
 use super::leadership::pulses::Pulses;
 use super::log::{LogError, LogStore};
-use super::outcome::{Outcome, Refusal};
+use super::outcome::Refusal;
 use super::pace::Pace;
 use super::peers::{Addresses, RoundTrips};
-use super::proposer::{Manner, Submission};
+use super::proposer::Submission;
 use super::reach::Reach;
 use super::reader::Reading;
 use super::rollback::Doubt;
 use super::snapshot::Store;
 use super::state_machine::StateMachine;
 use super::surroundings::Surroundings;
-use super::tickets::{Ticket, Tickets};
+use super::tickets::Tickets;
 use super::transport::acknowledged::Acknowledged;
 use super::transport::handshake::Secret;
 use super::transport::peer::Network;
@@ -455,55 +454,6 @@ impl RaftNode {
     /// The connections for requests on behalf of clients.
     pub(super) fn links(&self) -> &Links {
         &self.links
-    }
-
-    /// Submits proposals. The returned channel receives one outcome per proposal.
-    pub fn submit(&self, items: Items) -> oneshot::Receiver<Result<Vec<Outcome>, Refusal>> {
-        self.submit_or_linger(items, false)
-    }
-
-    /// As [`Self::submit`]. With `may_wait`, the proposals wait to share the next submission's entry:
-    /// until no entry is in flight, and then up to 2 ms.
-    pub fn submit_or_linger(
-        &self,
-        items: Items,
-        may_wait: bool,
-    ) -> oneshot::Receiver<Result<Vec<Outcome>, Refusal>> {
-        self.submit_as(items, if may_wait { Manner::Lingering } else { Manner::Prompt })
-    }
-
-    /// As the leader, makes sure that the proposals with this ticket are in no later entry. Returns the
-    /// index after one that was committed since.
-    pub(super) async fn revoke(&self, ticket: Ticket) -> Result<u64, Refusal> {
-        let told = self.submit_as(Items::default(), Manner::Revoking(ticket));
-        told.await.unwrap_or(Err(Refusal::Unknown)).map(|_| self.applied.next_index())
-    }
-
-    fn submit_as(
-        &self,
-        items: Items,
-        manner: Manner,
-    ) -> oneshot::Receiver<Result<Vec<Outcome>, Refusal>> {
-        let (done, told) = oneshot::channel();
-        if let Some(refusal) = self.held().or_else(|| self.full_disk()).filter(|_| self.leads()) {
-            let _ = done.send(Err(refusal));
-            return told;
-        }
-        match self.running() {
-            Some(_) if self.leads() && !self.has_quorum() => {
-                let _ = done.send(Err(Refusal::NoQuorum));
-            }
-            Some(running) if self.leads() => {
-                let submission = Submission { items, manner, since: Instant::now(), done };
-                if let Err(back) = running.proposals.send(submission) {
-                    let _ = back.0.done.send(Err(Refusal::NoQuorum));
-                }
-            }
-            _ => {
-                let _ = done.send(Err(Refusal::NotLeader));
-            }
-        }
-        told
     }
 
     /// Waits until a read of this node's data is linearizable. Returns the time at which to read.

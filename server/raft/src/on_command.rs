@@ -15,6 +15,7 @@ use holdfast_engine::time::UnixMillis;
 use tokio::sync::oneshot;
 
 use super::data;
+use super::lead::gate::Quiet;
 use super::node::RaftNode;
 use super::state_machine::StateMachine;
 use super::types::NodeId;
@@ -33,7 +34,7 @@ pub struct Paused {
     pub term: u64,
     /// The index of the last applied entry.
     pub index: u64,
-    _until: oneshot::Sender<()>,
+    _until: (oneshot::Sender<()>, Quiet),
 }
 
 impl RaftNode {
@@ -45,14 +46,14 @@ impl RaftNode {
     pub fn pause<'a>(&'a self) -> BoxFuture<'a, Result<Paused, String>> {
         Box::pin(async move {
             let running = self.running().ok_or("ERR this node belongs to no cluster")?;
-            let (give, given) = oneshot::channel();
+            let (quiet, (give, given)) = (self.quiet().await?, oneshot::channel());
             let (cluster, node) = (running.cluster, running.id);
             let asked = running.raft.external_state_machine_request(move |machine| {
                 let (until, over) = oneshot::channel::<()>();
                 let last = machine.applied.position().last;
                 let (term, index) = last.map_or((0, 0), |last| (last.leader_id.term, last.index));
                 // If nobody waits for it any more, it is dropped here, and the log goes on.
-                let _ = give.send(Paused { cluster, node, term, index, _until: until });
+                let _ = give.send(Paused { cluster, node, term, index, _until: (until, quiet) });
                 Box::pin(async move {
                     let _ = over.await;
                 })
@@ -72,8 +73,10 @@ impl RaftNode {
         Box::pin(async move {
             let running = self.running().ok_or("ERR this node belongs to no cluster")?;
             loop {
+                let quiet = self.quiet().await?;
                 let reloaded = running.raft.with_state_machine(|machine| {
                     let reloaded = machine.reload();
+                    drop(quiet);
                     Box::pin(async move { reloaded })
                 });
                 match reloaded.await.map_err(|fatal| format!("ERR {fatal}"))? {
@@ -93,6 +96,14 @@ impl RaftNode {
     pub fn begin_snapshot<'a>(&'a self) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
             let running = self.running().ok_or("ERR this node belongs to no cluster")?;
+            if self.runs_ahead() {
+                let quiet = self.quiet().await?;
+                let prepared = running.raft.with_state_machine(|machine| {
+                    machine.prepare_snapshot();
+                    Box::pin(async move { drop(quiet) })
+                });
+                prepared.await.map_err(|fatal| format!("ERR {fatal}"))?;
+            }
             running.raft.trigger().snapshot().await.map_err(|fatal| format!("ERR {fatal}"))
         })
     }

@@ -1,14 +1,9 @@
-//! Turns submissions into log entries: collects what all connections have submitted, and proposes
-//! it as one entry.
+//! Turns the leader's records, and what every member must run, into log entries.
 //!
 //! A few entries are in flight at a time. Whatever queues up meanwhile makes up the next entry. So
 //! a busy cluster syncs once for hundreds of writes, and an idle one syncs each write at once.
-//!
-//! A submission that is in no hurry gets no entry of its own, which an urgent one would have to wait for.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
@@ -23,12 +18,14 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::applied::Applied;
 use super::batch::{self, Header, Items};
 use super::clock::Role;
+use super::lead::gate::Quiet;
+use super::lead::tenure::Size;
 use super::log::LogStore;
 use super::outcome::{Outcome, Refusal};
 use super::state_machine::StateMachine;
 use super::surroundings::Surroundings;
 use super::threads::run_copy;
-use super::tickets::{Fate, Open, Ticket, Tickets};
+use super::tickets::{Fate, Open, Tickets};
 use super::types::{self, Batch};
 use super::{ENTRY_LEN_MAX, extra_time};
 
@@ -42,27 +39,13 @@ const ENTRY_LEN_AIM: usize = 1 << 20;
 const IN_FLIGHT_MAX: usize = 4;
 /// A proposal that has used up its time before it got into an entry still waits for this part of it.
 const LAST_WAIT_PARTS: u32 = 5;
-/// How long a submission that may wait does so, once no entry is in flight. The timer may add as
-/// much again.
-const LINGER: Duration = Duration::from_millis(1);
-
-/// How a submission gets into an entry.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Manner {
-    /// As soon as possible.
-    Prompt,
-    /// It may wait for the next submission, to share its entry.
-    Lingering,
-    /// As soon as possible, and later submissions with this ticket are refused.
-    Revoking(Ticket),
-}
-
 /// What a connection submits, and the receiver of the outcomes, one per proposal.
 #[derive(Debug)]
 pub(super) struct Submission {
     /// The proposals.
     pub items: Items,
-    pub manner: Manner,
+    /// Held until they are applied.
+    pub quiet: Option<Quiet>,
     /// When it was submitted.
     pub since: Instant,
     /// Receives the outcomes, or why there are none.
@@ -73,7 +56,7 @@ impl Submission {
     /// A submission of this node itself, and the receiver of its outcomes.
     pub(super) fn of(items: Items) -> (Self, oneshot::Receiver<Result<Vec<Outcome>, Refusal>>) {
         let (done, told) = oneshot::channel();
-        (Self { items, manner: Manner::Prompt, since: Instant::now(), done }, told)
+        (Self { items, quiet: None, since: Instant::now(), done }, told)
     }
 }
 
@@ -86,7 +69,17 @@ struct Asker {
     /// The term in which the submission may run; `None` for any.
     term: Option<u64>,
     since: Instant,
+    quiet: Option<Quiet>,
     done: oneshot::Sender<Result<Vec<Outcome>, Refusal>>,
+}
+
+impl Asker {
+    fn tell(self, end: Result<Vec<Outcome>, Refusal>) {
+        if let Some(quiet) = self.quiet.filter(|_| !matches!(end, Err(Refusal::Unknown))) {
+            quiet.release();
+        }
+        let _ = self.done.send(end);
+    }
 }
 
 /// Submissions that wait for the next entry.
@@ -98,51 +91,7 @@ struct Gathered {
     len: usize,
 }
 
-/// The tickets that other members have given up, as term and number.
-#[derive(Default)]
-struct Revoked(BTreeSet<(u64, u64)>);
-
-impl Revoked {
-    /// Returns the submission, unless its ticket was revoked.
-    fn admit(&mut self, submission: Submission) -> Option<Submission> {
-        if let Manner::Revoking(Ticket { term, number }) = submission.manner {
-            // Those of earlier terms cannot run anyway.
-            self.0 = self.0.split_off(&(term, 0));
-            self.0.insert((term, number));
-        }
-        let ticket = submission.items.ticket();
-        if ticket.is_some_and(|ticket| self.0.contains(&(ticket.term, ticket.number))) {
-            let _ = submission.done.send(Err(Refusal::NotLeader));
-            return None;
-        }
-        Some(submission)
-    }
-}
-
-/// The size of one or several entries.
-#[derive(Clone, Copy, Default)]
-struct Size {
-    /// The number of proposals.
-    count: usize,
-    /// Bytes.
-    len: usize,
-}
-
 impl Gathered {
-    /// Adds a submission behind the one that lingers, or lets it linger. Two never linger together:
-    /// the clients of one entry are answered in any order, and join a lock's queue in that order.
-    fn take_or_keep(&mut self, submission: Submission, lingering: &mut Option<Submission>) {
-        let lingers = submission.manner == Manner::Lingering && self.items.is_empty();
-        if let Some(earlier) = lingering.take() {
-            self.take(earlier);
-        }
-        if lingers {
-            *lingering = Some(submission);
-        } else {
-            self.take(submission);
-        }
-    }
-
     /// Adds a submission, or refuses it if it is too large for any entry.
     fn take(&mut self, submission: Submission) {
         let len = submission.items.len_bytes();
@@ -152,9 +101,9 @@ impl Gathered {
         }
         self.count += submission.items.count();
         self.len += len;
-        let Submission { items, since, done, .. } = submission;
+        let Submission { items, since, quiet, done } = submission;
         let term = items.ticket().map(|ticket| ticket.term);
-        self.askers.push(Asker { count: items.count(), term, since, done });
+        self.askers.push(Asker { count: items.count(), term, since, quiet, done });
         self.items.push(items);
     }
 
@@ -182,60 +131,43 @@ impl Proposer {
         mut submissions: mpsc::UnboundedReceiver<Submission>,
         note_use: impl Fn(),
     ) {
-        let (this, mut in_flight) = (&self, FuturesOrdered::new());
-        let (mut group, mut under_way, mut ended) = (Gathered::default(), Size::default(), false);
-        let (mut lingering, mut revoked) = (None, Revoked::default());
+        let mut in_flight = FuturesOrdered::new();
+        let (mut group, mut under_way) = (Gathered::default(), Size::default());
+        let gate = &self.applied.gate;
+        let take = |group: &mut Gathered, next: Submission| match next.items.ticket() {
+            Some(ticket) if gate.is_revoked(ticket) => {
+                drop(next.done.send(Err(Refusal::NotLeader)))
+            }
+            _ => group.take(next),
+        };
         loop {
             while !group.is_full()
                 && let Ok(next) = submissions.try_recv()
             {
-                if let Some(next) = revoked.admit(next) {
-                    group.take_or_keep(next, &mut lingering);
-                }
+                take(&mut group, next);
             }
+            let ready = gate.tenure().map(|tenure| tenure.ready()).unwrap_or_default();
+            let is_full =
+                group.is_full() || ready.count >= ENTRY_COUNT_MAX || ready.len >= ENTRY_LEN_AIM;
             // Several groups keep disk and network busy together, and share the proposals of a node.
             let is_only_group = !self.node.engine().keyspace().is_partial();
             let is_due = in_flight.is_empty()
                 || in_flight.len() < IN_FLIGHT_MAX
-                    && (group.is_full() || is_only_group && group.count >= under_way.count);
-            if !group.items.is_empty() && is_due {
-                let Gathered { items, askers, count, len } = std::mem::take(&mut group);
-                let stamp = match self.stamp(askers[0].since).await {
-                    Ok(stamp) => stamp,
-                    Err(refusal) => {
-                        refuse(askers, &refusal);
-                        continue;
-                    }
-                };
-                if !is_only_group && count > 0 {
+                    && (is_full || is_only_group && group.count + ready.count >= under_way.count);
+            if (!group.items.is_empty() || ready.count > 0) && is_due {
+                if !is_only_group && group.count + ready.count > 0 {
                     note_use();
                 }
-                // The seed also identifies the entry, in case openraft loses track of it.
-                let open = self.tickets.open_random();
-                let header = Header {
-                    protocol: self.applied.protocol(),
-                    stamp,
-                    seed: open.number,
-                    instruction_limit: self.node.instruction_limit(),
-                };
-                let bytes = run_copy(len, || batch::encode(header, items.iter()));
-                drop(items);
-                let (responder, answer) = OneshotResponder::new_pair();
-                if let Err(fatal) = self.raft.client_write_ff(Batch(bytes), Some(responder)).await {
-                    refuse(askers, &Refusal::stopped(fatal));
-                    continue;
+                if let Some((size, told)) =
+                    self.propose(std::mem::take(&mut group), under_way).await
+                {
+                    under_way.count += size.count;
+                    under_way.len += size.len;
+                    in_flight.push_back(async move {
+                        told.await;
+                        size
+                    });
                 }
-                under_way.count += count;
-                under_way.len += len;
-                // The entries before this one take their time, too.
-                let (sent, extra) = (Instant::now(), extra_time(under_way.len));
-                in_flight.push_back(async move {
-                    let limit = this.node.wait_timeout();
-                    let due = |since| (sent + limit / LAST_WAIT_PARTS).max(since + limit) + extra;
-                    tell(this.outcomes(answer, &open), askers, due).await;
-                    this.commits.note(sent.elapsed());
-                    Size { count, len }
-                });
                 continue;
             }
             tokio::select! {
@@ -244,41 +176,76 @@ impl Proposer {
                     under_way.count -= done.count;
                     under_way.len -= done.len;
                 }
-                next = submissions.recv(), if !ended && !group.is_full() => match next {
-                    Some(next) => {
-                        if let Some(next) = revoked.admit(next) {
-                            group.take_or_keep(next, &mut lingering);
-                        }
-                    }
-                    None => ended = true,
+                next = submissions.recv(), if !group.is_full() => match next {
+                    Some(next) => take(&mut group, next),
+                    None => return,
                 },
-                // In a block, so that there is no timer otherwise.
-                () = async { tokio::time::sleep(LINGER).await },
-                    if lingering.is_some() && in_flight.is_empty() =>
-                {
-                    lingering.take().into_iter().for_each(|due| group.take(due));
-                }
-                else => return,
+                () = gate.filled.notified() => {}
             }
         }
     }
 
-    /// The time of the next entry. A new leader must first take the clock over.
-    async fn stamp(&self, since: Instant) -> Result<UnixMillis, Refusal> {
-        let clock = &self.applied.clock;
-        loop {
-            match clock.role() {
-                Role::Stamps => {
-                    return clock.now(self.node.monotonic_us()).ok_or(Refusal::NotLeader);
-                }
-                Role::Held => return Ok(UnixMillis(0)),
-                Role::Follows => return Err(Refusal::NotLeader),
-                Role::Prepares => {
-                    let left = self.node.wait_timeout().saturating_sub(since.elapsed());
-                    timeout(left, clock.prepared()).await.map_err(|_| Refusal::NoQuorum)?;
-                }
+    /// Gives Raft an entry with the records that are ready and these submissions. Returns its size, and
+    /// the work that answers them.
+    async fn propose(
+        &self,
+        Gathered { items, askers, mut count, mut len }: Gathered,
+        under_way: Size,
+    ) -> Option<(Size, impl Future<Output = ()>)> {
+        let stamped = match askers.first() {
+            Some(oldest) => stamp(&self.applied, &*self.node, oldest.since).await,
+            // Records leave even if this node has begun to hand over.
+            None => Ok(self.applied.clock.stamp(self.node.monotonic_us()).unwrap_or(UnixMillis(0))),
+        };
+        let stamp = match stamped {
+            Ok(stamp) => stamp,
+            Err(refusal) => {
+                refuse(askers, &refusal);
+                return None;
             }
+        };
+        // After the stamp was taken, so that the commands of a later tenure have no earlier time.
+        let tenure = self.applied.gate.tenure();
+        let most = Size { count: ENTRY_COUNT_MAX, len: ENTRY_LEN_AIM };
+        let cut = tenure.as_ref().map(|tenure| tenure.cut(stamp, most));
+        let records = cut.as_ref().map(|cut| (cut.mark, &cut.records[..]));
+        let tenure = tenure.filter(|_| records.is_some_and(|(mark, _)| mark.count > 0));
+        for record in records.into_iter().flat_map(|(_, records)| records) {
+            (count, len) = (count + 1, len + record.len());
         }
+        // The seed also identifies the entry, in case openraft loses track of it.
+        let open = self.tickets.open_random();
+        let header = Header {
+            protocol: self.applied.protocol(),
+            stamp: cut.as_ref().map_or(stamp, |cut| cut.stamp),
+            seed: open.number,
+            instruction_limit: self.node.instruction_limit(),
+        };
+        let bytes = run_copy(len, || batch::encode_with(header, records, items.iter()));
+        drop((items, cut));
+        let (responder, answer) = OneshotResponder::new_pair();
+        if let Err(fatal) = self.raft.client_write_ff(Batch(bytes), Some(responder)).await {
+            tenure.inspect(|tenure| tenure.close());
+            refuse(askers, &Refusal::stopped(fatal));
+            return None;
+        }
+        // The entries before this one take their time, too.
+        let (sent, extra) = (Instant::now(), extra_time(under_way.len + len));
+        let told = async move {
+            let limit = self.node.wait_timeout();
+            let due = |since| (sent + limit / LAST_WAIT_PARTS).max(since + limit) + extra;
+            let outcomes = async {
+                let end = self.outcomes(answer, &open).await;
+                tenure.filter(|_| end.is_err()).inspect(|tenure| tenure.close());
+                end
+            };
+            match askers.is_empty() {
+                true => drop(timeout_at(due(sent), outcomes).await),
+                false => tell(outcomes, askers, due).await,
+            }
+            self.commits.note(sent.elapsed());
+        };
+        Some((Size { count, len }, told))
     }
 
     /// The term of an entry, and its outcomes.
@@ -308,7 +275,27 @@ impl Proposer {
         match open.fate() {
             Fate::Ran(term, outcomes) => Ok((term, outcomes)),
             Fate::Open => Err(Refusal::NotLeader),
-            Fate::Lost => Err(Refusal::Unknown),
+            Fate::Recorded(..) | Fate::Lost => Err(Refusal::Unknown),
+        }
+    }
+}
+
+/// The time of the next entry. A new leader must first take the clock over.
+pub(crate) async fn stamp(
+    applied: &Applied,
+    node: &dyn Surroundings,
+    since: Instant,
+) -> Result<UnixMillis, Refusal> {
+    let clock = &applied.clock;
+    loop {
+        match clock.role() {
+            Role::Stamps => return clock.now(node.monotonic_us()).ok_or(Refusal::NotLeader),
+            Role::Held => return Ok(UnixMillis(0)),
+            Role::Follows => return Err(Refusal::NotLeader),
+            Role::Prepares => {
+                let left = node.wait_timeout().saturating_sub(since.elapsed());
+                timeout(left, clock.prepared()).await.map_err(|_| Refusal::NoQuorum)?;
+            }
         }
     }
 }
@@ -327,64 +314,35 @@ async fn tell(
             Ok(Ok(done)) => break done,
             Ok(Err(refusal)) => return refuse(askers, &refusal),
             Err(_) => {
-                let Some(Asker { count, term, done, .. }) = askers.next() else { return };
-                let _ = done.send(Err(Refusal::Unknown));
-                gone.push((count, term));
+                let Some(asker) = askers.next() else { return };
+                gone.push((asker.count, asker.term));
+                asker.tell(Err(Refusal::Unknown));
             }
         }
     };
     let has_run = |term: Option<u64>| term.is_none_or(|term| term == ran_in);
     let skipped = gone.into_iter().filter(|(_, term)| has_run(*term)).map(|(count, _)| count);
     let mut outcomes = outcomes.into_iter().skip(skipped.sum());
-    for Asker { count, term, done, .. } in askers {
-        let _ = done.send(match has_run(term) {
-            true => Ok(outcomes.by_ref().take(count).collect()),
+    for asker in askers {
+        let end = match has_run(asker.term) {
+            true => Ok(outcomes.by_ref().take(asker.count).collect()),
             false => Err(Refusal::NotLeader),
-        });
+        };
+        asker.tell(end);
     }
 }
 
 fn refuse(askers: impl IntoIterator<Item = Asker>, refusal: &Refusal) {
     for asker in askers {
-        let _ = asker.done.send(Err(refusal.clone()));
+        asker.tell(Err(refusal.clone()));
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
-
-    #[test]
-    fn one_submission_at_most_lingers_and_the_order_is_kept() {
-        // Each is known by its length.
-        let after = |may_wait: &[bool]| {
-            let (mut group, mut lingering) = (Gathered::default(), None);
-            for (len, &may_wait) in may_wait.iter().enumerate() {
-                let manner = if may_wait { Manner::Lingering } else { Manner::Prompt };
-                let prompt = Submission::of(Items::from_parts(vec![0; len], 1)).0;
-                group.take_or_keep(Submission { manner, ..prompt }, &mut lingering);
-            }
-            let taken: Vec<usize> = group.items.iter().map(Items::len_bytes).collect();
-            (taken, lingering.map(|kept| kept.items.len_bytes()))
-        };
-        assert_eq!(after(&[true]), (vec![], Some(0)));
-        assert_eq!(after(&[true, false]), (vec![0, 1], None));
-        assert_eq!(after(&[true, true]), (vec![0], Some(1)));
-        assert_eq!(after(&[false, true]), (vec![0, 1], None));
-    }
-
-    #[test]
-    fn a_revoked_ticket_gets_into_no_entry() {
-        let (mut revoked, ticket) = (Revoked::default(), Ticket { number: 7, term: 2 });
-        let with = |ticket| Submission::of(Items::default().with_ticket(ticket)).0;
-        assert!(revoked.admit(with(ticket)).is_some());
-        let manner = Manner::Revoking(ticket);
-        assert!(
-            revoked.admit(Submission { manner, ..Submission::of(Items::default()).0 }).is_some()
-        );
-        assert!(revoked.admit(with(ticket)).is_none());
-        assert!(revoked.admit(with(Ticket { number: 8, ..ticket })).is_some());
-    }
 
     #[tokio::test(start_paused = true)]
     async fn a_submitter_that_has_given_up_takes_no_outcome_of_another() {

@@ -105,6 +105,10 @@ impl Rounds {
         confirmed.unwrap_or(Err(Refusal::NoQuorum))?;
         let applied = self.applied.now();
         let now = self.applied.clock.now(self.node.monotonic_us()).unwrap_or(applied);
+        if let Some(tenure) = self.applied.gate.tenure() {
+            // No later command finds a key alive that this read has found expired.
+            tenure.advance(now);
+        }
         if now > applied && self.node.engine().keyspace().has_due(now) {
             submit(&self.proposals, Items::default()).await?;
             return Ok(self.applied.now());

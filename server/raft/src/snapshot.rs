@@ -100,6 +100,8 @@ pub struct Store {
     len: AtomicU64,
     /// How many first snapshots of new groups must be written before there may be another one here.
     pins: watch::Sender<usize>,
+    /// Shared with each snapshot that has begun and is not yet the current one.
+    building: Arc<()>,
 }
 
 impl std::fmt::Debug for Store {
@@ -122,7 +124,9 @@ pub(crate) struct Loaded {
 pub struct Builder {
     store: Arc<Store>,
     position: Position,
+    /// `None` if no snapshot was begun.
     written: Option<oneshot::Receiver<io::Result<PathBuf>>>,
+    _building: Arc<()>,
 }
 
 /// Forwards writes and computes their checksum.
@@ -154,6 +158,9 @@ fn put_position(out: &mut Vec<u8>, position: &Position) {
     wire::put_u64(out, position.next_member);
     wire::put_u64(out, position.now_ms as u64);
     out.push(position.protocol);
+    if position.records > 0 {
+        wire::put_u64(out, position.records);
+    }
 }
 
 fn position(bytes: &[u8]) -> Result<Position, Malformed> {
@@ -166,6 +173,7 @@ fn position(bytes: &[u8]) -> Result<Position, Malformed> {
         now_ms: from.u64("time")? as i64,
         // Snapshots of development versions end here.
         protocol: if from.is_empty() { OURS.oldest } else { from.u8("version")? },
+        records: if from.is_empty() { 0 } else { from.u64("records")? },
     })
 }
 
@@ -257,6 +265,21 @@ fn verify(file: &mut File, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Checks a whole snapshot, and loads it into a new engine if `accept` does not fail.
+fn read_file(
+    (mut file, path): (File, &Path),
+    engine: &Engine,
+    accept: impl FnOnce(&Position) -> io::Result<()>,
+) -> io::Result<Loaded> {
+    verify(&mut file, path)?;
+    let mut from = BufReader::with_capacity(1 << 20, file);
+    let (version, position) = read_head(&mut from, path)?;
+    let (once, shared) = read_tables(&mut from, path, (version, &position))?;
+    accept(&position)?;
+    let data = data::load(engine, UnixMillis(position.now_ms), &mut from)?;
+    Ok(Loaded { position, once, shared, data })
+}
+
 impl Store {
     /// Opens the snapshots in `dir`. Creates the directory if needed, removes incomplete files.
     ///
@@ -275,8 +298,8 @@ impl Store {
                 fs::remove_file(path)?;
             }
         }
-        let (pauses, len, pins) = Default::default();
-        let store = Self { dir: dir.to_owned(), pauses, beside, len, pins };
+        let (pauses, len, pins, building) = Default::default();
+        let store = Self { dir: dir.to_owned(), pauses, beside, len, pins, building };
         if let Some(path) = store.newest()? {
             store.len.store(fs::metadata(path)?.len(), Relaxed);
         }
@@ -352,7 +375,7 @@ impl Store {
             let done =
                 self.write(node.engine(), (&position, &replies), &path, || {}).map(|()| path);
             let _ = tell.send(done);
-            return Builder { store: Arc::clone(self), position, written: Some(written) };
+            return self.builder(position, Some(written));
         }
         let (store, at, began) = (Arc::clone(self), position.clone(), Instant::now());
         let spawned = std::thread::Builder::new().name("raft-snapshot".into()).spawn(move || {
@@ -368,7 +391,29 @@ impl Store {
             let _ = is_cut.recv();
             self.pauses.note(began.elapsed());
         }
-        Builder { store: Arc::clone(self), position, written: Some(written) }
+        self.builder(position, Some(written))
+    }
+
+    /// A builder that leaves the current snapshot as it is.
+    pub(crate) fn decline(self: &Arc<Self>) -> Builder {
+        self.builder(Position::default(), None)
+    }
+
+    fn builder(
+        self: &Arc<Self>,
+        position: Position,
+        written: Option<oneshot::Receiver<io::Result<PathBuf>>>,
+    ) -> Builder {
+        Builder {
+            store: Arc::clone(self),
+            position,
+            written,
+            _building: Arc::clone(&self.building),
+        }
+    }
+
+    pub(crate) fn is_building(&self) -> bool {
+        Arc::strong_count(&self.building) > 1
     }
 
     fn write(
@@ -422,6 +467,17 @@ impl Store {
         SnapshotFile::at(&name).inspect(|kept| self.len.store(kept.len, Relaxed))
     }
 
+    /// Checks another member's snapshot, and makes it the current one. Returns `false` if that is newer.
+    pub(crate) fn adopt(&self, path: &Path) -> io::Result<bool> {
+        let mut file = File::open(path)?;
+        verify(&mut file, path)?;
+        let (_, position) = read_head(&mut BufReader::new(file), path)?;
+        if self.newest()?.is_some_and(|newest| newest > self.path_of(&position)) {
+            return Ok(false);
+        }
+        self.keep(path, &position).map(|_| true)
+    }
+
     /// Checks a snapshot, loads it into a new engine, and keeps it as the current one. The caller
     /// must then replace the engine's data. `make_room` is called once the file is known to be whole.
     /// If loading fails after that, the earlier snapshot and the log still hold the old data.
@@ -438,6 +494,27 @@ impl Store {
         tasks::blocking(move || store.read(expected, &snapshot, node.engine(), make_room)).await
     }
 
+    /// As [`Store::load`], for the current snapshot; `None` if there is none.
+    pub(crate) async fn load_current(
+        self: &Arc<Self>,
+        node: Arc<dyn Surroundings>,
+        make_room: impl FnOnce() + Send + 'static,
+    ) -> io::Result<Option<Loaded>> {
+        let store = Arc::clone(self);
+        tasks::blocking(move || {
+            make_room();
+            loop {
+                let Some(path) = store.newest()? else { return Ok(None) };
+                match File::open(&path) {
+                    // A newer one has just replaced it.
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                    file => return read_file((file?, &path), node.engine(), |_| Ok(())).map(Some),
+                }
+            }
+        })
+        .await
+    }
+
     fn read(
         &self,
         expected: Option<LogId>,
@@ -445,18 +522,15 @@ impl Store {
         engine: &Engine,
         make_room: impl FnOnce(),
     ) -> io::Result<Loaded> {
-        let mut file = snapshot.open()?;
-        verify(&mut file, &snapshot.path)?;
-        let mut from = BufReader::with_capacity(1 << 20, file);
-        let (version, position) = read_head(&mut from, &snapshot.path)?;
-        if position.last != expected {
-            return Err(bad(&snapshot.path, "it is not the one that was announced"));
-        }
-        let (once, shared) = read_tables(&mut from, &snapshot.path, (version, &position))?;
-        make_room();
-        let data = data::load(engine, UnixMillis(position.now_ms), &mut from)?;
-        self.keep(&snapshot.path, &position)?;
-        Ok(Loaded { position, once, shared, data })
+        let loaded = read_file((snapshot.open()?, &snapshot.path), engine, |position| {
+            if position.last != expected {
+                return Err(bad(&snapshot.path, "it is not the one that was announced"));
+            }
+            make_room();
+            Ok(())
+        })?;
+        self.keep(&snapshot.path, &loaded.position)?;
+        Ok(loaded)
     }
 
     /// The current snapshot.
@@ -475,27 +549,32 @@ impl<C: Types> RaftSnapshotBuilder<C> for Builder {
     async fn build_snapshot(
         &mut self,
     ) -> io::Result<Snapshot<Leader, NodeId, Member, SnapshotFile>> {
-        match self.build().await {
-            Ok(snapshot) => Ok(Snapshot { meta: meta_of(&self.position), snapshot }),
-            // An error would stop Raft on this node. A full disk is no reason for that: the log is
-            // kept until a later snapshot succeeds. Until then the previous one counts, or none.
-            Err(error) => {
-                tracing::error!("no snapshot can be written, so the Raft log is kept: {error}");
-                let part = self.store.part(BUILT);
-                let _ = fs::remove_file(&part);
-                let none = SnapshotFile { path: part, len: 0 };
-                let last = self.store.current()?;
-                Ok(last.unwrap_or(Snapshot { meta: SnapshotMeta::default(), snapshot: none }))
+        let part = self.store.part(BUILT);
+        if let Some(written) = self.written.take() {
+            match self.build(written).await {
+                Ok(snapshot) => return Ok(Snapshot { meta: meta_of(&self.position), snapshot }),
+                // An error would stop Raft on this node. A full disk is no reason for that: the log is
+                // kept until a later snapshot succeeds.
+                Err(error) => {
+                    tracing::error!("no snapshot can be written, so the Raft log is kept: {error}");
+                    let _ = fs::remove_file(&part);
+                }
             }
         }
+        let none = Snapshot {
+            meta: SnapshotMeta::default(),
+            snapshot: SnapshotFile { path: part, len: 0 },
+        };
+        Ok(self.store.current()?.unwrap_or(none))
     }
 }
 
 impl Builder {
     /// Waits until the snapshot is written, and makes it the current one.
-    async fn build(&mut self) -> io::Result<SnapshotFile> {
-        let written = self.written.take();
-        let written = written.ok_or_else(|| io::Error::other("a snapshot is built once"))?;
+    async fn build(
+        &self,
+        written: oneshot::Receiver<io::Result<PathBuf>>,
+    ) -> io::Result<SnapshotFile> {
         let path = written.await.map_err(|_| io::Error::other("writing a snapshot failed"))??;
         let (store, position) = (Arc::clone(&self.store), self.position.clone());
         tasks::blocking(move || store.keep(&path, &position)).await

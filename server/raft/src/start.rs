@@ -191,6 +191,7 @@ impl RaftNode {
         )
         .guarded(guard)
         .telling(Arc::clone(&self.tickets));
+        machine.log = Some(log.clone());
         machine.directory = Some((Arc::clone(&self.directory), identity.id));
         half.map(|half| machine.begin_with(half)).transpose()?;
         let confirmations = Arc::default();
@@ -271,6 +272,8 @@ impl RaftNode {
         self.spawn(keeper::run(Arc::clone(self)));
         self.spawn(watch::run(Arc::clone(self)));
         self.spawn(upkeep::run(Arc::clone(self)));
+        self.spawn(super::lead::brake::run(Arc::clone(self)));
+        self.spawn(super::repair::run(Arc::clone(self)));
         Ok(())
     }
 

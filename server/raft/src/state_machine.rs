@@ -1,45 +1,46 @@
 //! Applies log entries to the engine, in log order and in the same way on every node.
 //!
-//! Whatever may differ between replicas must not decide anything here. Time, seed and the limit on
-//! scripts come with the entry, proposals are counted, and the host reveals nothing about its node.
-//! A read-only command is skipped on nodes where nobody waits for its reply.
+//! Most entries hold records, which the leader has made (`ahead`) and the other members apply
+//! (`records`). An entry of proposals is run by every member (`run`). Whatever may differ between
+//! replicas must not decide anything then: time, seed and the limit on scripts come with the entry, and
+//! the host reveals nothing about its node.
 
 mod across;
+pub(crate) mod ahead;
 mod prefetch;
+mod records;
+mod reload;
+mod run;
 mod split;
 mod storage;
 
 use std::io;
 use std::mem;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_engine::command::Args;
-use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::Effects;
-use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::keyspace::locks::TOKEN_MAX;
-use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::{DbIndex, UnixMillis};
-use holdfast_engine::transaction::Step;
 use holdfast_engine::{CommandError, Reply};
 use openraft::EntryPayload;
 
 use super::applied::Applied;
-use super::batch::{self, Decoder, Header, Proposal, Seen, Sender, Tag};
+use super::batch::{self, Decoder, Proposal};
 use super::groups::directory::Directory;
 use super::held::Guard;
-use super::once::{self, Once};
+use super::lead::record::Records;
+use super::log::LogStore;
 use super::outcome::Outcome;
 use super::shared::{self, Shared};
-use super::snapshot::{SnapshotFile, Store};
-use super::surroundings::{Replica, Surroundings, TrackedClient};
+use super::snapshot::{Builder, SnapshotFile, Store};
+use super::surroundings::Surroundings;
 use super::threads::{LongWork, run_copy};
 use super::tickets::{Ticket, Tickets};
 use super::types::{Entry, LogId, NodeId, SnapshotMeta, StoredMembership};
 use super::versions::OURS;
 use prefetch::{PREFETCHED, prefetch};
+use reload::{LimitChanges, limits_of, set_limits};
+use run::{GroupState, Run, reply};
 
 /// Maximum number of keys removed after an entry that advanced the time. This keeps expired keys
 /// from piling up.
@@ -52,7 +53,13 @@ pub struct StateMachine {
     snapshots: Arc<Store>,
     /// Stands for the snapshot of a new group until it has one, because openraft needs one to start.
     first_snapshot: Option<(SnapshotMeta, SnapshotFile)>,
-    once: Once,
+    /// A snapshot that was begun while no command ran ahead, until openraft asks for it.
+    prepared: Option<Builder>,
+    /// From where the data is loaded again. `None` if this replica never runs ahead.
+    pub(super) log: Option<LogStore>,
+    limit_changes: LimitChanges,
+    /// Set if this only repeats entries that were applied before, with the limits that they have set.
+    replay: Option<LimitChanges>,
     pub(super) shared: Shared,
     tickets: Arc<Tickets>,
     effects: Effects,
@@ -72,37 +79,6 @@ impl std::fmt::Debug for StateMachine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("StateMachine").finish_non_exhaustive()
     }
-}
-
-/// What the proposals of one entry share while they are applied.
-struct Run<'a> {
-    node: &'a dyn Surroundings,
-    header: Header,
-    now: UnixMillis,
-    /// Whether somebody waits for the outcome of the current proposal.
-    answers: bool,
-    /// Whether this node counts the calls of the entry, as the leader that proposed it.
-    counts_calls: bool,
-    /// When the last proposal ended, which is when the next one begins.
-    ended_us: u64,
-    /// What the leader saw when it proposed the current proposal.
-    seen: Seen,
-    /// The ACL rules that limit its scripts.
-    rules: Option<&'a [u8]>,
-    /// Set if it comes from the server that the cluster replicates.
-    source: Option<SourceTime>,
-    /// Its client, if that uses tracking and is connected to this node.
-    client: Option<Arc<dyn TrackedClient + 'a>>,
-    effects: &'a mut Effects,
-}
-
-/// What the actions of one of several groups need besides the engine.
-struct GroupState<'a> {
-    applied: &'a Applied,
-    once: &'a mut Once,
-    directory: Option<&'a (Arc<Directory>, NodeId)>,
-    snapshots: &'a Arc<Store>,
-    sender: Option<Sender>,
 }
 
 const FIXED_SETTING: CommandError =
@@ -133,7 +109,7 @@ impl StateMachine {
     #[must_use]
     pub fn new(node: Arc<dyn Surroundings>, applied: Arc<Applied>, snapshots: Arc<Store>) -> Self {
         let effects = Effects::new(node.wanted_events());
-        let (once, shared) = (Once::default(), Shared::default());
+        let shared = Shared::default();
         let (guard, applied_but_skipped) = (None, None);
         let tickets = Arc::default();
         let newest = OURS.newest;
@@ -142,7 +118,10 @@ impl StateMachine {
             node,
             applied,
             snapshots,
-            once,
+            prepared: None,
+            log: None,
+            limit_changes: LimitChanges::new(),
+            replay: None,
             shared,
             tickets,
             effects,
@@ -199,31 +178,26 @@ impl StateMachine {
         }
         let mut outcomes = Vec::new();
         let mut number = 0;
-        let (mut sequence, mut next_member) = self.applied.numbers();
         let before = self.applied.now();
         let now = before.max(header.stamp);
+        let is_replay = self.replay.is_some();
         self.effects.want(self.node.wanted_events());
-        let ended_us = self.node.monotonic_us();
-        let effects = &mut self.effects;
-        let seen = Seen::default();
-        let (node, rules) = (&*self.node, None);
-        let client = None;
-        let counts_calls = answers;
-        let mut run = Run {
-            node,
-            header,
-            now,
-            answers,
-            counts_calls,
-            ended_us,
-            seen,
-            rules,
-            source: None,
-            client,
-            effects,
-        };
-        let mut group = Group::default();
         self.applied.is_proposer.store(answers, Relaxed);
+        let tenure = self.applied.gate.tenure();
+        let (mut sequence, mut next_member) = self.applied.numbers();
+        let (mut records, mut floor) = (self.applied.records(), now);
+        if let Some(bytes) = decoder.records()? {
+            floor = self.applied.floor();
+            if let Some(reached) = self.apply_records((id, header), bytes, tenure.as_deref())? {
+                (records, sequence) = (reached.records, sequence.max(reached.sequence));
+                floor = floor.max(reached.floor);
+            }
+        }
+        let node = &*self.node;
+        let mut run = Run::new(node, header, &mut self.effects);
+        (run.now, run.answers, run.counts_calls) = (now, answers, answers);
+        (run.ended_us, run.is_silent) = (node.monotonic_us(), is_replay);
+        let mut group = Group::default();
         let keyspace = node.engine().keyspace();
         // Invariant: after a bounced proposal no later one of the same client runs, so that a pipeline
         // keeps its order. Proposals without a ticket may all be of one client.
@@ -252,14 +226,12 @@ impl StateMachine {
                 guard.begin_item(id.index, number);
             }
             (run.seen, run.rules, run.source) = (decoder.seen, decoder.rules, decoder.source);
-            run.client = decoder.sender.and_then(|sender| node.tracked_client(sender));
-            if run.client.is_some() {
-                // These are not the client's changes.
-                node.deliver(run.effects);
-            }
+            run.note_sender(decoder.sender);
             let context = run.context(decoder.db, decoder.touch, sequence);
             if keyspace.is_partial() {
-                self.once.is_partial = true;
+                if tenure.is_none() {
+                    self.applied.once().is_partial = true;
+                }
                 bounced = bounced.or_else(|| run.bounce(&self.applied, &item, &decoder.args));
             }
             let outcome = match item {
@@ -270,16 +242,27 @@ impl StateMachine {
                 }
                 Proposal::Across { action, steps, watches } => {
                     let (applied, once, directory) =
-                        (&*self.applied, &mut self.once, self.directory.as_ref());
+                        (&*self.applied, &mut *self.applied.once(), self.directory.as_ref());
                     let (snapshots, sender) = (&self.snapshots, decoder.sender);
                     let state = GroupState { applied, once, directory, snapshots, sender };
                     Some(run.across(state, action, (&steps, &watches), context)?)
                 }
+                Proposal::Settings if is_replay => {
+                    let change = self.replay.as_ref().and_then(|of| of.get(&(id.index, number)));
+                    change.inspect(|(_, after)| set_limits(keyspace.limits(), after));
+                    None
+                }
+                Proposal::ScriptLoad(_) | Proposal::ScriptFlush | Proposal::User if is_replay => {
+                    None
+                }
                 Proposal::Settings if run.fixes_any(&decoder.args) => Some(FIXED_SETTING.into()),
                 Proposal::Command => run.command(&decoder.args, context),
-                Proposal::Once((client, number)) => {
-                    Some(run.once(&mut self.once, (client, number), &decoder.args, context))
-                }
+                Proposal::Once((client, number)) => Some(run.once(
+                    &mut self.applied.once(),
+                    (client, number),
+                    &decoder.args,
+                    context,
+                )),
                 Proposal::Transaction { steps, watches } => {
                     Some(run.transaction(&steps, &watches, context))
                 }
@@ -296,7 +279,12 @@ impl StateMachine {
                     Some(reply(Reply::Ok))
                 }
                 Proposal::Settings => {
+                    let before = limits_of(keyspace.limits());
                     let changed = run.node.change_settings(&decoder.args);
+                    let after = limits_of(keyspace.limits());
+                    if before != after {
+                        self.limit_changes.insert((id.index, number), (before, after));
+                    }
                     match &changed {
                         Ok(()) => self.shared.note_settings(&decoder.args, |one, other| {
                             node.is_same_setting(one, other)
@@ -354,23 +342,50 @@ impl StateMachine {
         self.applied.move_on(self.node.monotonic_us(), |place| {
             place.now_ms = now.0;
             place.sequence = sequence;
+            place.records = records;
             place.next_member = next_member;
             place.protocol = place.protocol.max(header.protocol);
             place.last = Some(id);
         });
-        if now > before && !self.node.has_source() {
+        let has_time_passed = self.applied.raise_floor(floor);
+        if is_replay {
+            self.effects.notices.clear();
+            self.effects.garbage.clear();
+            return Ok(outcomes);
+        }
+        if has_time_passed && !self.node.has_source() {
             // A prepared transaction runs at the time of its prepare, and needs the keys of then.
-            let now = if keyspace.is_partial() { self.applied.ledger().earliest(now) } else { now };
-            if keyspace.has_due(now) {
-                keyspace.expire_due(now, EXPIRE_PER_ENTRY, &mut self.effects);
+            let is_partial = keyspace.is_partial();
+            let floor = if is_partial { self.applied.ledger().earliest(floor) } else { floor };
+            if keyspace.has_due(floor) {
+                keyspace.expire_due(floor, EXPIRE_PER_ENTRY, &mut self.effects);
             }
         }
         self.node.deliver(&mut self.effects);
+        if let Some(tenure) = tenure {
+            tenure.pass_sequence(sequence);
+            tenure.commit(records);
+        }
         Ok(outcomes)
     }
 }
 
 impl StateMachine {
+    /// Passes an entry without applying it. Later records of its term stay valid.
+    pub(super) fn leave_out(&mut self, entry: &Entry) {
+        let count = || {
+            let EntryPayload::Normal(batch) = &entry.payload else { return None };
+            let mark = Records::open(Decoder::new(&batch.0).ok()?.1.records().ok()??).ok()?.mark;
+            let is_valid =
+                mark.term == entry.log_id.leader_id.term && mark.first == self.applied.records();
+            is_valid.then_some(u64::from(mark.count))
+        };
+        let count = count().unwrap_or(0);
+        self.applied.move_on(self.node.monotonic_us(), |place| {
+            (place.last, place.records) = (Some(entry.log_id), place.records + count);
+        });
+    }
+
     /// Applies an entry. Returns the outcomes of its proposals only if `answers` is set.
     pub(super) fn apply_entry(&mut self, entry: Entry, answers: bool) -> io::Result<Vec<Outcome>> {
         let id = entry.log_id;
@@ -381,6 +396,9 @@ impl StateMachine {
             }
             EntryPayload::Blank => {
                 self.applied.move_on(self.node.monotonic_us(), |place| place.last = Some(id));
+                if !self.effects.is_quiet() {
+                    self.node.deliver(&mut self.effects);
+                }
             }
             EntryPayload::Membership(membership) => {
                 self.applied.move_on(self.node.monotonic_us(), |place| {
@@ -391,143 +409,6 @@ impl StateMachine {
             }
         }
         Ok(Vec::new())
-    }
-}
-
-fn reply(reply: Reply) -> Outcome {
-    Outcome::Reply { reply, hits: 0, misses: 0, took_us: 0 }
-}
-
-impl<'a> Run<'a> {
-    /// The row that runs these arguments. A command that came with a later version of the protocol
-    /// than the entry has does not exist here, as it does not on members of the last release.
-    fn row_of(&self, args: Args<'_>) -> Option<&'static Command> {
-        let row = self.node.engine().table().row_of(args)?;
-        (row.accepts(args.len()) && row.protocol <= self.header.protocol).then_some(row)
-    }
-
-    fn context(&self, db: DbIndex, touch: Touch, sequence: u64) -> Context {
-        let mut seed = self.header.seed ^ sequence.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        seed = (seed ^ (seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let (seed, protocol) = (seed ^ (seed >> 27), self.header.protocol);
-        Context { db, now: self.now, seed, sequence, touch, protocol }
-    }
-
-    /// The context in which these commands run: that of the entry, unless they are the source's.
-    fn context_for(&self, steps: &[Step<'_>], context: Context) -> Context {
-        let Some(source) = self.source else { return context };
-        Context { now: self.node.engine().time_for(steps, source, context), ..context }
-    }
-
-    fn host(&self, counts_receivers: bool) -> Replica<'a> {
-        let instruction_limit = self.header.instruction_limit;
-        let (node, seen, rules, counts_calls) =
-            (self.node, self.seen, self.rules, self.counts_calls);
-        Replica {
-            node,
-            instruction_limit,
-            offered_at: AtomicU64::new(0),
-            counts_receivers,
-            counts_calls,
-            seen,
-            rules,
-            client: self.client.clone(),
-        }
-    }
-
-    /// Microseconds since a proposal began. Reads the clock only if somebody waits for the outcome.
-    fn took_since(&mut self, began_us: u64) -> u64 {
-        if self.answers {
-            self.ended_us = self.node.monotonic_us();
-        }
-        self.ended_us.saturating_sub(began_us)
-    }
-
-    fn command(&mut self, args: Args<'_>, context: Context) -> Option<Outcome> {
-        let Some(row) = self.row_of(args) else {
-            return Some(reply(Reply::error(CommandError::new(format!(
-                "ERR not every member of the cluster knows the command '{}': upgrade all to one \
-                 release",
-                String::from_utf8_lossy(args[0])
-            )))));
-        };
-        if matches!(row.handler, Handler::Read(_)) && !self.answers {
-            return None;
-        }
-        if usize::from(context.db.0) >= usize::from(self.node.engine().keyspace().databases()) {
-            return Some(reply(Reply::error(CommandError::DB_OUT_OF_RANGE)));
-        }
-        if let Some(client) = &self.client {
-            client.runs(args);
-        }
-        let host = self.host(!matches!(row.handler, Handler::Script(_)));
-        let began_us = self.ended_us;
-        let context = self.context_for(&[Step { row, args, db: context.db }], context);
-        let outcome = self.node.engine().run(row, args, context, &host, self.effects);
-        let took_us = self.took_since(began_us);
-        if let Some(wait) = self.effects.wait.take() {
-            return Some(Outcome::Wait(wait));
-        }
-        let (hits, misses) = (outcome.lookups.hits, outcome.lookups.misses);
-        Some(Outcome::Reply { reply: outcome.reply, hits, misses, took_us })
-    }
-
-    /// Runs a command of RAFT.ONCE, unless it ran before.
-    fn once(
-        &mut self,
-        once: &mut Once,
-        (client, number): Tag<'_>,
-        args: Args<'_>,
-        context: Context,
-    ) -> Outcome {
-        let used = (context.sequence, context.now);
-        if let once::Seen::Answered(told) = once.look(client, number, used.0, used.1) {
-            return reply(told);
-        }
-        let answers = std::mem::replace(&mut self.answers, true);
-        let outcome = self.command(args, context);
-        self.answers = answers;
-        let outcome = match outcome {
-            Some(done @ Outcome::Reply { .. }) => done,
-            _ => reply(Reply::Nil),
-        };
-        if let Outcome::Reply { reply, .. } = &outcome {
-            once.note(client, number, reply, used);
-        }
-        outcome
-    }
-
-    fn transaction(
-        &mut self,
-        steps: &[(DbIndex, Vec<&[u8]>)],
-        watches: &[holdfast_engine::transaction::Watch],
-        context: Context,
-    ) -> Outcome {
-        let rows: Option<Vec<Step<'_>>> = steps
-            .iter()
-            .map(|(db, args)| Some(Step { row: self.row_of(args)?, args, db: *db }))
-            .collect();
-        let Some(rows) = rows else {
-            return reply(Reply::error(CommandError::known(
-                "ERR not every member of the cluster knows all commands of the transaction: upgrade \
-                 all to one release",
-            )));
-        };
-        if let Some(client) = &self.client {
-            steps.iter().for_each(|(_, args)| client.runs(args));
-        }
-        let host = self.host(false);
-        let began_us = self.ended_us;
-        let context = self.context_for(&rows, context);
-        let done = self.node.engine().transaction(&rows, watches, context, &host, self.effects);
-        self.effects.wait = None;
-        let took_us = self.took_since(began_us);
-        match done {
-            Ok(outcomes) => Outcome::Transaction(
-                outcomes.map(|outcomes| (outcomes.into_iter().collect(), took_us)),
-            ),
-            Err(error) => reply(Reply::error(error)),
-        }
     }
 }
 

@@ -11,14 +11,17 @@ use holdfast_engine::effects::{Audience, Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::{
-    CallEnd, Grant, Host, LockHolder, LockWaiter, RunningFunction, ScriptKind, ScriptProgress,
+    Alone, CallEnd, Grant, Host, LockHolder, LockWaiter, Log, RunningFunction, ScriptKind,
+    ScriptProgress,
 };
+use holdfast_engine::keyspace::Candidate;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, CommandResult};
 
 use super::batch::{Seen, Sender};
 use super::forward::turns::Turns;
 use super::forward::{Park, Request, Response};
+use super::lead::tenure::Tenure;
 
 /// A tracking client of this node, while its proposal is applied.
 pub trait TrackedClient: Send + Sync {
@@ -60,13 +63,23 @@ pub trait Surroundings: Any + Send + Sync {
     /// Milliseconds since 1970.
     fn wall_ms(&self) -> i64;
 
-    /// Maximum number of instructions for a script of a new proposal.
-    fn instruction_limit(&self) -> u64;
-
-    /// For how long a worker may poll for the next entry, see [`crate::polling`].
-    fn poll_time(&self) -> Duration {
-        Duration::ZERO
+    /// Lends `work` the host that one server gives a command.
+    fn with_host(&self, work: &mut dyn FnMut(&dyn Host)) {
+        work(&Alone);
     }
+
+    /// Whether more memory is in use than `maxmemory` allows.
+    fn is_full(&self) -> bool {
+        false
+    }
+
+    /// Lets `evict` remove keys for a limited time. Returns whether a command that needs memory may run.
+    fn make_room(&self, _evict: &mut dyn FnMut(&Candidate) -> bool) -> bool {
+        true
+    }
+
+    /// Maximum number of instructions for a script that every member runs.
+    fn instruction_limit(&self) -> u64;
 
     /// `raft-election-timeout`, from which the timers of this node follow.
     fn election_timeout(&self) -> Duration {
@@ -76,6 +89,11 @@ pub trait Surroundings: Any + Send + Sync {
     /// `raft-wait-timeout`: how long a client's command may wait for the cluster.
     fn wait_timeout(&self) -> Duration {
         Duration::from_secs(5)
+    }
+
+    /// `raft-compare-interval`: the least time from one comparison of all data to the next; 0 for none.
+    fn compare_interval(&self) -> Duration {
+        Duration::from_secs(2)
     }
 
     /// Called when this node has lost leadership.
@@ -169,7 +187,17 @@ pub trait Surroundings: Any + Send + Sync {
     fn park(self: Arc<Self>, park: Park, turns: Turns) -> BoxFuture<'static, ()>;
 }
 
-/// The host of commands that are being applied. Its answers must not make replicas diverge.
+/// What a command has that runs at the leader alone.
+#[derive(Clone, Copy)]
+pub(crate) struct Leading<'a> {
+    /// The host that it would have on one server.
+    pub(crate) server: &'a dyn Host,
+    pub(crate) log: &'a dyn Log,
+    pub(crate) tenure: &'a Tenure,
+}
+
+/// The host of a replica's commands. Where every member runs them, its answers must not make replicas
+/// diverge.
 pub(crate) struct Replica<'a> {
     pub(crate) node: &'a dyn Surroundings,
     /// Maximum number of instructions for a script; 0 for no limit.
@@ -188,11 +216,23 @@ pub(crate) struct Replica<'a> {
     pub(crate) rules: Option<&'a [u8]>,
     /// The client, if it uses tracking and is connected to this node.
     pub(crate) client: Option<Arc<dyn TrackedClient + 'a>>,
+    /// `None` if every member runs them.
+    pub(crate) leading: Option<Leading<'a>>,
+}
+
+impl Replica<'_> {
+    fn server(&self) -> Option<&dyn Host> {
+        self.leading.map(|leading| leading.server)
+    }
 }
 
 impl Host for Replica<'_> {
     fn receivers(&self, audience: Audience, channel: &[u8]) -> i64 {
-        if self.counts_receivers { self.node.receivers(audience, channel) } else { 0 }
+        match self.server() {
+            Some(server) => server.receivers(audience, channel),
+            None if self.counts_receivers => self.node.receivers(audience, channel),
+            None => 0,
+        }
     }
 
     fn has_blocked_clients(&self) -> bool {
@@ -210,17 +250,15 @@ impl Host for Replica<'_> {
     }
 
     fn is_out_of_memory(&self) -> bool {
-        self.seen.is_full
+        self.seen.is_full || self.server().is_some_and(Host::is_out_of_memory)
     }
 
-    fn lock_waiters(&self, _db: DbIndex, _key: &[u8]) -> Vec<LockWaiter> {
-        // Only the leader knows them, and replicas must not diverge.
-        Vec::new()
+    fn lock_waiters(&self, db: DbIndex, key: &[u8]) -> Vec<LockWaiter> {
+        self.server().map(|server| server.lock_waiters(db, key)).unwrap_or_default()
     }
 
-    fn lock_holder(&self, _db: DbIndex, _key: &[u8], _token: u64) -> Option<LockHolder> {
-        // As above.
-        None
+    fn lock_holder(&self, db: DbIndex, key: &[u8], token: u64) -> Option<LockHolder> {
+        self.server()?.lock_holder(db, key, token)
     }
 
     fn may_grant(&self, _grant: Grant) -> Result<(), CommandError> {
@@ -233,17 +271,21 @@ impl Host for Replica<'_> {
         None
     }
 
-    fn waiting_for_lock(&self, _waited_us: u64) -> Result<(), CommandError> {
+    fn waiting_for_lock(&self, waited_us: u64) -> Result<(), CommandError> {
         // An entry must be applied, even if a reading script holds the keys for long.
-        Ok(())
+        self.server().map_or(Ok(()), |server| server.waiting_for_lock(waited_us))
     }
 
     fn running_function(&self) -> Option<RunningFunction> {
-        None
+        self.server()?.running_function()
     }
 
-    fn kill_scripts(&self, _kind: ScriptKind) -> Result<(), CommandError> {
-        Err(CommandError::NOT_BUSY)
+    fn kill_scripts(&self, kind: ScriptKind) -> Result<(), CommandError> {
+        self.server().ok_or(CommandError::NOT_BUSY)?.kill_scripts(kind)
+    }
+
+    fn log(&self) -> Option<&dyn Log> {
+        self.leading.map(|leading| leading.log)
     }
 
     fn journal(&self, _write: &mut dyn FnMut(&mut Vec<u8>)) {
@@ -255,7 +297,7 @@ impl Host for Replica<'_> {
     }
 
     fn is_replica(&self) -> bool {
-        true
+        self.leading.is_none()
     }
 
     fn run_long(&self, work: &mut dyn FnMut()) {
@@ -265,6 +307,14 @@ impl Host for Replica<'_> {
     fn script_progress(&self, progress: ScriptProgress) -> Result<(), CommandError> {
         /// About ten milliseconds of work.
         const LONG: u64 = 1_000_000;
+        if let Some(Leading { server, tenure, .. }) = self.leading {
+            if tenure.is_closed() && matches!(progress, ScriptProgress::Running { .. }) {
+                // Nothing of it may be committed. It runs again at the next leader.
+                tenure.spoil();
+                return Err(CommandError::known("ERR this node no longer leads"));
+            }
+            return server.script_progress(progress);
+        }
         if let ScriptProgress::Running { instructions, .. } = progress {
             let limit = self.instruction_limit;
             if limit > 0 && instructions > limit {
@@ -314,7 +364,10 @@ impl Host for Replica<'_> {
     }
 
     fn server_command(&self, args: &[&[u8]]) -> CommandResult {
-        self.node.server_command(args)
+        match self.server() {
+            Some(server) => server.server_command(args),
+            None => self.node.server_command(args),
+        }
     }
 
     fn monotonic_ns(&self) -> u64 {

@@ -16,6 +16,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use super::lead::record::Answers;
 use super::outcome::Outcome;
 use super::tasks::random;
 
@@ -38,6 +39,9 @@ pub(crate) enum Fate {
     /// It ran. The outcomes are visible on members that have applied everything below this index. For
     /// a whole entry, the number is its term.
     Ran(u64, Vec<Outcome>),
+    /// The log has records of it: the outcomes of its first proposals, visible from this index on. Unless
+    /// more records follow, the other proposals have not run.
+    Recorded(u64, Vec<Answers>),
     /// The outcomes are lost, whether it ran or not: a snapshot has replaced this node's data, or
     /// this node led, and nobody waited for its answer any more.
     Lost,
@@ -116,9 +120,24 @@ impl Tickets {
         }
     }
 
+    /// Notes a record of a batch that the leader has run, unless that was answered meanwhile.
+    pub(crate) fn add(&self, answers: &Answers, next: u64) {
+        if self.count.load(Acquire) == 0 {
+            return;
+        }
+        match self.fates().open.get_mut(&answers.ticket) {
+            Some(fate @ Fate::Open) => *fate = Fate::Recorded(next, vec![answers.clone()]),
+            Some(Fate::Recorded(until, parts)) => {
+                *until = next;
+                parts.push(answers.clone());
+            }
+            Some(Fate::Ran(..) | Fate::Lost) | None => {}
+        }
+    }
+
     /// Notes that this node's data comes from a snapshot now.
     pub(crate) fn lose(&self) {
-        for fate in self.fates().open.values_mut().filter(|fate| matches!(fate, Fate::Open)) {
+        for fate in self.fates().open.values_mut().filter(|fate| !matches!(fate, Fate::Ran(..))) {
             *fate = Fate::Lost;
         }
     }
@@ -128,7 +147,10 @@ impl Open<'_> {
     /// What is known of the group by now.
     pub(crate) fn fate(&self) -> Fate {
         let mut fates = self.tickets.fates();
-        fates.open.get_mut(&self.number).map(std::mem::take).unwrap_or_default()
+        match fates.open.get_mut(&self.number) {
+            Some(Fate::Recorded(next, parts)) => Fate::Recorded(*next, parts.clone()),
+            fate => fate.map(std::mem::take).unwrap_or_default(),
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use holdfast_engine::time::UnixMillis;
 use tokio::time::Instant;
 
 use super::batch::Items;
+use super::lead::digest::Rounds;
 use super::leadership::pulses::RESTING_HEARTBEAT;
 use super::node::{RaftNode, Running};
 use super::tasks;
@@ -31,7 +32,7 @@ pub(super) async fn run(node: Arc<RaftNode>) {
     let Some(running) = node.running() else { return };
     let mut ticks = node.ticks(TICK_EVERY);
     let mut written_at_snapshot = 0;
-    let mut purged_to = 0;
+    let (mut purged_to, mut digests) = (0, Rounds::new());
     let mut slow_ticks = node.ticks(RESTING_HEARTBEAT);
     let (mut seen_next, mut looked) = (0, Instant::now());
     // The end of the slots when their keys were last sorted, and at the last snapshot.
@@ -54,6 +55,7 @@ pub(super) async fn run(node: Arc<RaftNode>) {
             node.look_at_versions();
         }
         if is_look && node.leads() {
+            digests.step(&node);
             let node = Arc::clone(&node);
             tasks::spawn(async move {
                 node.finish_change().await;
@@ -72,7 +74,7 @@ pub(super) async fn run(node: Arc<RaftNode>) {
             }
             running.hold.snapshot_made(wanted);
         } else if wanted > 0 && is_look {
-            let _ = running.raft.trigger().snapshot().await;
+            let _ = node.begin_snapshot().await;
         }
         if node.is_partial() {
             if std::mem::replace(&mut sorted_end, node.slots().end) != sorted_end {
@@ -88,11 +90,11 @@ pub(super) async fn run(node: Arc<RaftNode>) {
         // After a split, the last snapshot has keys that a restart or a new member need not load.
         let was_split = is_free && std::mem::replace(&mut saved_end, node.slots().end) > saved_end;
         // Until a new group has a snapshot, the old one must keep its log.
-        let is_new = is_look && node.group != 0 && last_len == 0 && next > 0;
+        let is_new = is_look && !node.can_reload(running) && next > 0;
         if was_split || is_free && (is_new || written.saturating_sub(written_at_snapshot) > due) {
-            written_at_snapshot = written;
-            if running.raft.trigger().snapshot().await.is_err() {
-                return;
+            // It fails while a script runs for long, or nothing is committed.
+            if node.begin_snapshot().await.is_ok() {
+                written_at_snapshot = written;
             }
         }
         let (segments, segment_len) = running.log.segments();
@@ -150,11 +152,11 @@ async fn free_segments(node: &RaftNode, running: &Running) {
     if snapshot > 0 && running.log.holds(snapshot) {
         let _ = trigger.purge_log(snapshot).await;
     } else if node.applied().next_index() > snapshot + 1 && can_snapshot(node, running) {
-        let _ = trigger.snapshot().await;
+        let _ = node.begin_snapshot().await;
     }
 }
 
-/// Advances the log's time if a key has expired, and has expired hash fields removed.
+/// Advances the log's time if a key has expired, removes expired hash fields, and evicts keys.
 async fn expire(node: &RaftNode, running: &Running) {
     let keyspace = node.surroundings.engine().keyspace();
     if !node.leads() || running.is_held() || node.surroundings.has_source() {
@@ -165,6 +167,10 @@ async fn expire(node: &RaftNode, running: &Running) {
         items.command(db, Touch::No, &[sweep.name.as_bytes(), &key]);
     }
     if items.count() > 0 || now > node.applied.now() && keyspace.has_due(now) {
-        let _ = super::reader::submit(&running.proposals, items).await;
+        let _ = node.submit(&items).await;
+    }
+    if node.surroundings.is_full() {
+        node.prepare_tenure().await;
+        node.try_run_ahead(|ahead| _ = ahead.make_room());
     }
 }

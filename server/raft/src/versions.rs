@@ -29,6 +29,9 @@ pub const OURS: Versions = Versions { oldest: 1, newest: PROTOCOL };
 /// From this version on, members probe one another, tell the time in pulses, and step the clock.
 pub(crate) const PROBES_SINCE: u8 = 2;
 
+/// From this version on, the leader runs commands, and entries hold records.
+pub(crate) const RECORDS_SINCE: u8 = 2;
+
 impl fmt::Display for Versions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.oldest == self.newest {

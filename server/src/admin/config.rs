@@ -54,6 +54,14 @@ fn set(call: &mut Call<'_>) -> Answer {
     if split.shared.is_empty() || is_for_a_lost_majority(&split) && !raft.sees_quorum() {
         return commands::set(&call.node.config, args, origin(call)).into();
     }
+    // A member that misses it would evict locks once it is upgraded and leads.
+    if !raft.logs_records() && split.shared.iter().step_by(2).any(|name| name == b"evictable-keys")
+    {
+        return CommandError::known(
+            "ERR not every member of the cluster knows 'evictable-keys': upgrade all to one release",
+        )
+        .into();
+    }
     if call.in_transaction {
         return shared_in_transaction("CONFIG SET of what the members of a cluster share");
     }

@@ -3,12 +3,11 @@
 //! A key is deleted here only if it has not changed since it was sent. Otherwise it is sent again.
 //! So no failure between the two servers loses a key; at worst it exists on both.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use holdfast_engine::command::{Access, Args, Begin, Find, Flags, Group, KeySpec};
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::Effects;
@@ -22,13 +21,14 @@ use holdfast_tls::Outgoing;
 
 use crate::context;
 use crate::node::Node;
+use crate::outbound::{self, Client, ConnectError, put_command};
 use crate::route::live::Live;
 use crate::route::{Answer, At, Call, ServerCommand, deliver};
 
 /// How often a key is sent that changes meanwhile.
 const TRIES_MAX: usize = 16;
 /// A reply of the target is one line, and no longer than this.
-const REPLY_LEN_MAX: u64 = 64 * 1024;
+const REPLY_LEN_MAX: usize = 64 * 1024;
 
 /// The arguments of a call.
 struct Request<'a> {
@@ -218,35 +218,19 @@ impl Failure {
 }
 
 /// A connection to the target.
-struct Target {
-    stream: BufReader<Outgoing>,
-}
+struct Target(Client<Outgoing>);
 
 impl Target {
     fn connect(node: &Node, request: &Request<'_>) -> Result<Self, Failure> {
         let host = std::str::from_utf8(request.host).map_err(|_| Failure::Connecting)?;
         let port = std::str::from_utf8(request.port).ok().and_then(|port| port.parse().ok());
         let port: u16 = port.ok_or(Failure::Connecting)?;
-        let addresses = (host, port).to_socket_addrs().map_err(|_| Failure::Connecting)?;
-        let mut failure = Failure::Connecting;
-        let mut stream = None;
-        for address in addresses {
-            match TcpStream::connect_timeout(&address, request.timeout) {
-                Ok(connected) => {
-                    stream = Some(connected);
-                    break;
-                }
-                Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {}
+        let stream =
+            outbound::connect(host, port, request.timeout).map_err(|error| match error {
+                ConnectError::Unreachable(_) => Failure::Connecting,
                 // Redis notices this only when it writes.
-                Err(_) => failure = Failure::Writing,
-            }
-        }
-        let stream = stream.ok_or(failure)?;
-        let prepared = stream
-            .set_nodelay(true)
-            .and_then(|()| stream.set_read_timeout(Some(request.timeout)))
-            .and_then(|()| stream.set_write_timeout(Some(request.timeout)));
-        prepared.map_err(|_| Failure::Connecting)?;
+                ConnectError::Refused(_) => Failure::Writing,
+            })?;
         let socket = match node.settings.tls_cluster() {
             // As in Redis.
             true => Outgoing::encrypted(node.tls.current(), stream).map_err(|error| {
@@ -255,41 +239,26 @@ impl Target {
             })?,
             false => Outgoing::Plain(stream),
         };
-        Ok(Self { stream: BufReader::new(socket) })
+        Ok(Self(Client::new(socket)))
     }
 
     fn send(&mut self, commands: &[u8]) -> Result<(), Failure> {
-        let socket = self.stream.get_mut();
-        socket.write_all(commands).and_then(|()| socket.flush()).map_err(|_| Failure::Writing)
+        self.0.send_bytes(commands).map_err(|_| Failure::Writing)
     }
 
     /// Reads one reply. An error is returned without its `-`.
     fn reply(&mut self) -> Result<Result<(), String>, Failure> {
-        let mut line = Vec::new();
-        let mut limited = (&mut self.stream).take(REPLY_LEN_MAX);
-        limited.read_until(b'\n', &mut line).map_err(|_| Failure::Reading)?;
-        let text = line.strip_suffix(b"\r\n").ok_or(Failure::Reading)?;
-        Ok(match text.strip_prefix(b"-") {
-            Some(error) => Err(String::from_utf8_lossy(error).into_owned()),
-            None => Ok(()),
+        Ok(match self.0.reply(REPLY_LEN_MAX).map_err(|_| Failure::Reading)? {
+            outbound::Reply::Error(error) => Err(error),
+            _ => Ok(()),
         })
     }
 }
 
-/// A command as a client sends it.
-fn encode(out: &mut Vec<u8>, args: &[&[u8]]) {
-    out.extend(format!("*{}\r\n", args.len()).bytes());
-    for arg in args {
-        out.extend(format!("${}\r\n", arg.len()).bytes());
-        out.extend_from_slice(arg);
-        out.extend(b"\r\n");
-    }
-}
-
-fn encode_restore(out: &mut Vec<u8>, item: &Item<'_>, replace: bool) {
+fn encode_restore(out: &mut BytesMut, item: &Item<'_>, replace: bool) {
     let ttl = item.ttl_ms.to_string();
     let args: [&[u8]; 5] = [b"RESTORE", item.key, ttl.as_bytes(), &item.payload, b"REPLACE"];
-    encode(out, &args[..if replace { 5 } else { 4 }]);
+    put_command(out, &args[..if replace { 5 } else { 4 }]);
 }
 
 /// Sends all keys. If the target replied with errors, returns the first one at the end.
@@ -309,12 +278,12 @@ fn transfer(
     greeting.push(vec![b"SELECT", db_text.as_bytes()]);
     // No key may be sent after an error here, because it could get into the wrong database.
     for command in greeting {
-        let mut out = Vec::new();
-        encode(&mut out, &command);
+        let mut out = BytesMut::new();
+        put_command(&mut out, &command);
         target.send(&out)?;
         target.reply()?.map_err(Failure::Told)?;
     }
-    let mut out = Vec::new();
+    let mut out = BytesMut::new();
     for item in &items {
         encode_restore(&mut out, item, request.replace);
     }
@@ -343,7 +312,7 @@ fn move_again(
     for _ in 0..TRIES_MAX {
         // If another client has deleted the key meanwhile, it had been moved before that.
         let Some(item) = read(node, db, key)? else { return Ok(()) };
-        let mut out = Vec::new();
+        let mut out = BytesMut::new();
         encode_restore(&mut out, &item, true);
         target.send(&out)?;
         target.reply()?.map_err(Failure::Told)?;

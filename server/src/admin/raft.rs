@@ -322,7 +322,7 @@ pub(super) fn info(node: &Node, raft: &RaftNode, out: &mut String) {
          raft_quorum:{}\r\nraft_caught_up:{}\r\nraft_last_index:{}\r\nraft_commit_index:{}\r\n\
          raft_applied_index:{}\r\nraft_snapshot_index:{}\r\nraft_log_entries:{entries}\r\n\
          raft_log_cached_bytes:{bytes}\r\nraft_held_entry:{}\r\nraft_held_command:{}\r\n\
-         raft_error:{}\r\nraft_protocol:{}\r\nraft_polled_usec:{}\r\n\
+         raft_error:{}\r\nraft_protocol:{}\r\nraft_polled_usec:0\r\n\
          raft_clock_offset_ms:{}\r\nraft_members:{}\r\n",
         status.role,
         status.id,
@@ -339,9 +339,14 @@ pub(super) fn info(node: &Node, raft: &RaftNode, out: &mut String) {
         status.held.as_ref().map_or("", |held| &held.command),
         status.failed.as_deref().unwrap_or("").replace(['\r', '\n'], " "),
         status.protocol,
-        holdfast_raft::polling::polled().as_micros(),
         status.clock_offset_ms,
         status.members.len(),
+    );
+    let copy = node.data_counts();
+    let _ = write!(
+        out,
+        "raft_reloads:{}\r\nraft_compared_shards:{}\r\nraft_differences:{}\r\nraft_slowed_percent:{}\r\n",
+        copy.reloads, copy.compared_shards, copy.differences, copy.slowed_percent
     );
     for other in &status.members {
         let lag = other.lag.map_or("?".to_owned(), |lag| lag.entries.to_string());

@@ -4,8 +4,10 @@ use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::ScriptKind;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::forward::{Request, Response};
 
 use crate::route::exec::scripts::{Cache, SHOW, is_flush};
+use crate::route::waiting::{Later, Waiting};
 use crate::route::{Answer, At, Call, ServerCommand};
 
 /// `SCRIPT LOAD script`: keeps a script and answers its SHA1.
@@ -36,8 +38,31 @@ fn flush(call: &mut Call<'_>) -> Answer {
 fn kill(call: &mut Call<'_>) -> Answer {
     match call.node.scripts.kill(ScriptKind::Script) {
         Ok(()) => Reply::Ok.into(),
+        Err(error) if error == CommandError::NOT_BUSY => kill_elsewhere(call),
         Err(error) => error.into(),
     }
+}
+
+/// In a cluster a script runs at the leader of its keys, whichever node its client has reached.
+fn kill_elsewhere(call: &Call<'_>) -> Answer {
+    let may_ask = !call.in_transaction && !call.session.client.is_stand_in();
+    let Some(raft) = call.node.replica.raft().filter(|_| may_ask).cloned() else {
+        return CommandError::NOT_BUSY.into();
+    };
+    let request = Request::Run(call.args.iter().map(|arg| arg.to_vec()).collect());
+    Answer::Wait(Waiting::Later(Later(Box::pin(async move {
+        let mut reply = Reply::error(CommandError::NOT_BUSY);
+        for answer in raft.ask_others(&request).await {
+            match answer {
+                Response::Reply(Reply::Ok) => return Reply::Ok,
+                Response::Reply(Reply::Error(error)) if error.code() == "UNKILLABLE" => {
+                    reply = Reply::Error(error);
+                }
+                _ => {}
+            }
+        }
+        reply
+    }))))
 }
 
 /// `SCRIPT DEBUG YES|SYNC|NO`: there is no debugger. A client that asks for it sends its script
@@ -126,7 +151,7 @@ const SCRIPT: &[ServerCommand] = &[
             .flags(Flags::ALLOW_BUSY)
             .doc("2.6.0", "O(1)", "", "Terminates a server-side Lua script during execution.")
             .differs("stops every script that runs for long, for several may run at once"),
-        At::Here,
+        At::NamedClient,
         kill,
     ),
     ServerCommand::new(

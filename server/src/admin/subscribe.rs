@@ -12,7 +12,7 @@ use holdfast_raft::forward::{Listeners, Request, Response as Found};
 
 use crate::route::forwarded::look_for_listeners;
 use crate::route::waiting::Later;
-use crate::route::{Answer, At, Call, ServerCommand, Waiting};
+use crate::route::{Answer, At, Call, ServerCommand, Waiting, census};
 
 /// The three kinds of subscription.
 #[derive(Clone, Copy)]
@@ -57,7 +57,17 @@ fn enter(call: &mut Call<'_>, kind: Kind) -> Answer {
     }
     call.session.publish();
     listens_still(call);
-    Answer::Many(replies)
+    confirm(call, replies)
+}
+
+/// In a cluster, confirmations wait until a script at any node would count the change. Those inside
+/// a transaction cannot.
+fn confirm(call: &Call<'_>, replies: Vec<Reply>) -> Answer {
+    let may_wait = !call.in_transaction && !call.session.closing;
+    match may_wait.then(|| census::counted(call.node)).flatten() {
+        Some(counted) => Answer::Wait(Waiting::Counted(counted, replies)),
+        None => Answer::Many(replies),
+    }
 }
 
 /// Disconnects a client whose permissions were revoked while it subscribed. The command that
@@ -107,7 +117,7 @@ fn leave(call: &mut Call<'_>, kind: Kind) -> Answer {
         replies.push(reply);
     }
     call.session.publish();
-    Answer::Many(replies)
+    confirm(call, replies)
 }
 
 fn subscribe(call: &mut Call<'_>) -> Answer {

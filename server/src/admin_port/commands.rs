@@ -24,6 +24,7 @@ use crate::acl::User;
 use crate::net::listener::connect_within;
 use crate::net::workers::Workers;
 use crate::node::Node;
+use crate::outbound::put_command;
 use crate::route::table;
 
 /// The path of this page.
@@ -153,15 +154,8 @@ fn log_change(peer: &Peer, user: &User, args: Args<'_>) {
 
 /// Sends all commands and reads their replies.
 async fn ask(stream: UnixStream, commands: &[Command]) -> io::Result<Vec<Value>> {
-    let mut request = Vec::new();
-    for command in commands {
-        request.extend_from_slice(format!("*{}\r\n", command.len()).as_bytes());
-        for arg in command {
-            request.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-            request.extend_from_slice(arg);
-            request.extend_from_slice(b"\r\n");
-        }
-    }
+    let mut request = BytesMut::new();
+    commands.iter().for_each(|command| put_command(&mut request, command));
     let (mut reader, mut writer) = stream.into_split();
     let read = async {
         let (mut input, mut replies) = (BytesMut::new(), Vec::new());

@@ -6,7 +6,7 @@ use holdfast_config::settings::Settings;
 use holdfast_engine::access;
 use holdfast_engine::limits::Limits;
 
-use crate::node::{Node, eviction};
+use crate::node::Node;
 use crate::route::live::Live;
 
 /// Directives whose values the engine keeps a copy of.
@@ -56,15 +56,6 @@ pub(crate) fn keep(node: &Arc<Node>) {
         }
     }
     hand_over(node, &node.settings);
-    if node.replica.log_time().is_some() {
-        node.config.on_change(
-            &["maxmemory", "maxmemory-policy"],
-            |settings| match eviction::evicts(settings) {
-                true => Err(eviction::NO_EVICTION_IN_A_CLUSTER.to_owned()),
-                false => Ok(()),
-            },
-        );
-    }
     let weak = Arc::downgrade(node);
     node.config.on_change(ENGINE_LIMITS, move |settings| {
         let Some(node) = weak.upgrade() else { return Ok(()) };

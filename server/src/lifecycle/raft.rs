@@ -23,7 +23,7 @@ use tokio::sync::watch;
 
 use super::bind_error::advice;
 use super::users::Configured;
-use crate::node::{Node, eviction, sentinel};
+use crate::node::{Node, sentinel};
 use crate::observe::elections::Election;
 use crate::route::groups::{Server, node_of};
 use crate::route::member::Member;
@@ -82,9 +82,6 @@ pub fn acceptable(config: &Config) -> Result<u16, String> {
              the data of all. Send REPLICAOF to the cluster, which keeps it over restarts"
                 .to_owned(),
         );
-    }
-    if eviction::evicts(settings) {
-        return Err(eviction::NO_EVICTION_IN_A_CLUSTER.to_owned());
     }
     match settings.raft_port() {
         0 => client_port(settings).checked_add(10_000).ok_or_else(|| {

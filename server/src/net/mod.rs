@@ -8,7 +8,6 @@ mod excess;
 mod gather;
 pub mod listener;
 mod socket;
-mod standby;
 mod stream;
 mod tls;
 pub mod workers;

@@ -7,8 +7,8 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -17,7 +17,6 @@ use tokio::runtime::{Builder, Handle, Runtime};
 
 use super::balance::{Balance, Load};
 use super::gather;
-use super::standby::{self, Standby};
 use crate::node::Node;
 use crate::observe::Counter;
 
@@ -51,9 +50,6 @@ pub struct Workers {
     handles: Vec<Handle>,
     /// How many serve clients, from the first on.
     used: Arc<AtomicUsize>,
-    standby: Option<Arc<Standby>>,
-    /// The last result of [`Workers::busy_us`].
-    busy_us: AtomicU64,
 }
 
 /// The runtimes behind [`Workers`]. They end with this value.
@@ -61,7 +57,6 @@ pub struct Workers {
 pub struct Runtimes {
     all: Vec<Runtime>,
     used: Arc<AtomicUsize>,
-    standby: Option<Arc<Standby>>,
 }
 
 fn runtime(threads: usize) -> Builder {
@@ -80,14 +75,7 @@ impl Runtimes {
     pub fn start(count: usize, together: bool) -> io::Result<Self> {
         let used = Arc::new(AtomicUsize::new(1));
         if together {
-            let mut builder = runtime(count);
-            let standby = (count == standby::WORKERS).then(|| Arc::new(Standby::new()));
-            if let Some(standby) = &standby {
-                let (before, after) = (Arc::clone(standby), Arc::clone(standby));
-                builder.on_thread_park(move || before.before_sleep());
-                builder.on_thread_unpark(move || after.after_sleep());
-            }
-            return Ok(Self { all: vec![builder.build()?], used, standby });
+            return Ok(Self { all: vec![runtime(count).build()?], used });
         }
         let processors = holdfast_os::processors();
         let one = |_| {
@@ -96,13 +84,13 @@ impl Runtimes {
             builder.on_thread_unpark(gather::after_sleep).build()
         };
         let all = (0..count.max(1)).map(one).collect::<io::Result<_>>()?;
-        Ok(Self { all, used, standby: None })
+        Ok(Self { all, used })
     }
 
     /// Runs the server on the first one. `work` gets the threads for its clients.
     pub fn run<F: Future>(&self, work: impl FnOnce(Arc<Workers>) -> F) -> F::Output {
         let handles = self.all.iter().map(|runtime| runtime.handle().clone()).collect();
-        let workers = Workers::new(handles, Arc::clone(&self.used), self.standby.clone());
+        let workers = Workers { handles, used: Arc::clone(&self.used) };
         self.all[0].block_on(work(Arc::new(workers)))
     }
 
@@ -116,11 +104,7 @@ impl Workers {
     /// All clients are served by the runtime that `handle` belongs to.
     #[must_use]
     pub fn alone(handle: Handle) -> Self {
-        Self::new(vec![handle], Arc::new(AtomicUsize::new(1)), None)
-    }
-
-    fn new(handles: Vec<Handle>, used: Arc<AtomicUsize>, standby: Option<Arc<Standby>>) -> Self {
-        Self { handles, used, standby, busy_us: AtomicU64::new(0) }
+        Self { handles: vec![handle], used: Arc::new(AtomicUsize::new(1)) }
     }
 
     /// The worker for a new client.
@@ -138,11 +122,6 @@ impl Workers {
         &self.handles
     }
 
-    #[cfg(test)]
-    pub(super) fn standby(&self) -> Option<&Standby> {
-        self.standby.as_deref()
-    }
-
     /// For how long all threads together have worked. Never decreases.
     pub(super) fn busy_us(&self) -> u64 {
         let mut busy = Duration::ZERO;
@@ -151,10 +130,7 @@ impl Workers {
                 (0..metrics.num_workers()).map(|at| metrics.worker_total_busy_duration(at));
             busy += of_each.sum::<Duration>();
         }
-        // tokio adds this time a moment later than it is subtracted here.
-        let stood_by = self.standby.as_ref().map_or(Duration::ZERO, |standby| standby.stood_by());
-        let busy_us = u64::try_from(busy.saturating_sub(stood_by).as_micros()).unwrap_or(u64::MAX);
-        self.busy_us.fetch_max(busy_us, Relaxed).max(busy_us)
+        u64::try_from(busy.as_micros()).unwrap_or(u64::MAX)
     }
 
     /// Compares the load with that of the last call, and lets clients move if more or fewer threads

@@ -50,10 +50,6 @@ impl Eviction {
     }
 }
 
-/// The error for a cluster with a policy that evicts keys.
-pub(crate) const NO_EVICTION_IN_A_CLUSTER: &str = "'maxmemory' with a 'maxmemory-policy' other than noeviction cannot be used with 'raft yes': \
-     every member must hold the same keys, so none may evict by itself";
-
 /// Whether the settings make the server evict keys.
 pub(crate) fn evicts(settings: &Settings) -> bool {
     settings.maxmemory() != 0 && settings.maxmemory_policy() != EvictionPolicy::NoEviction

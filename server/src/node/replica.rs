@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use holdfast_commands::table;
 use holdfast_engine::engine::Engine;
+use holdfast_engine::time::DbIndex;
 use holdfast_raft::RaftNode;
 use holdfast_raft::applied::Applied;
 
@@ -26,6 +27,8 @@ pub struct Replica {
     /// Names and values of the shared settings that CONFIG SET has changed before its log began.
     /// Locked while the node founds or joins a cluster.
     pub early_settings: tokio::sync::Mutex<Vec<(Vec<u8>, Vec<u8>)>>,
+    /// The keys that clients have read here, until the leader is told.
+    pub used: parking_lot::Mutex<Vec<(DbIndex, Vec<u8>)>>,
     /// The log's time, if it is replicated through Raft.
     log_time: Option<Arc<Applied>>,
     raft: OnceLock<Arc<RaftNode>>,
@@ -42,8 +45,8 @@ impl Replica {
     ) -> Self {
         let engine = Engine::new(table(), databases, hash_seed);
         engine.keyspace().limits().set("lua-counts-allocations", log_time.is_some().into());
-        let (blocked, early_settings) = Default::default();
-        Self { engine, blocked, holders, early_settings, log_time, raft: OnceLock::new() }
+        let (blocked, early_settings, used) = Default::default();
+        Self { engine, blocked, holders, early_settings, used, log_time, raft: OnceLock::new() }
     }
 
     /// The log's time, if it is replicated through Raft.

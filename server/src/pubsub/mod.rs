@@ -5,7 +5,9 @@
 //! outbox. A message is encoded once, not once per subscriber. This module must never know or wait
 //! for a connection, nor hold a map's lock while it delivers messages.
 
+pub mod census;
 mod message;
+mod name;
 mod registry;
 mod subscriptions;
 mod topic;

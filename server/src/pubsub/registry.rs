@@ -9,10 +9,13 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::Bytes;
 use dashmap::DashMap;
+use holdfast_engine::effects::Audience;
 use holdfast_engine::value::glob::Glob;
 use smallvec::SmallVec;
 
+use super::census::{Changes, Elsewhere};
 use super::message::PushMessage;
+use super::name::Name;
 use super::topic::{Entered, PushSink, Topic};
 
 /// The node's channels, patterns and shard channels.
@@ -23,6 +26,8 @@ pub struct Registry {
     patterns: RwLock<HashMap<Bytes, Arc<Pattern>>>,
     /// Number of patterns, so that PUBLISH can skip the lock of the usually empty map.
     pattern_count: AtomicUsize,
+    changes: Changes,
+    elsewhere: Elsewhere,
 }
 
 /// A pattern and its subscribers.
@@ -36,6 +41,15 @@ struct Pattern {
 pub(super) enum Kind {
     Channel,
     ShardChannel,
+}
+
+impl Kind {
+    fn name(self, channel: Bytes) -> Name {
+        match self {
+            Self::Channel => Name::Channel(channel),
+            Self::ShardChannel => Name::ShardChannel(channel),
+        }
+    }
 }
 
 impl std::fmt::Debug for Registry {
@@ -142,6 +156,15 @@ impl Registry {
         self.subscriber_count(channel) + by_pattern
     }
 
+    /// Number of clients on this node that a message to a channel or a shard channel would reach.
+    #[must_use]
+    pub fn receivers(&self, audience: Audience, channel: &[u8]) -> usize {
+        match audience {
+            Audience::Channel => self.receiver_count(channel),
+            Audience::Shard => self.shard_subscriber_count(channel),
+        }
+    }
+
     /// Number of patterns with subscribers.
     #[must_use]
     pub fn pattern_count(&self) -> usize {
@@ -166,6 +189,46 @@ impl Registry {
         self.shard_channels.len()
     }
 
+    /// The changes that the other nodes of a cluster have yet to hear of.
+    #[must_use]
+    pub fn changes(&self) -> &Changes {
+        &self.changes
+    }
+
+    /// The numbers of subscribers on those nodes.
+    #[must_use]
+    pub fn elsewhere(&self) -> &Elsewhere {
+        &self.elsewhere
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.pattern_count() == 0 && self.channels.is_empty() && self.shard_channels.is_empty()
+    }
+
+    /// Everything that has subscribers.
+    pub(super) fn names(&self) -> Vec<Name> {
+        let channels = self.channels(None).into_iter().map(Name::Channel);
+        let shard_channels = self.shard_channels(None).into_iter().map(Name::ShardChannel);
+        channels
+            .chain(shard_channels)
+            .chain(self.patterns().into_iter().map(Name::Pattern))
+            .collect()
+    }
+
+    /// Number of clients subscribed to exactly this name.
+    pub(super) fn count(&self, name: &Name) -> usize {
+        match name {
+            Name::Channel(channel) => self.subscriber_count(channel),
+            Name::ShardChannel(channel) => self.shard_subscriber_count(channel),
+            Name::Pattern(pattern) => self.pattern(pattern).map_or(0, |found| found.topic.len()),
+        }
+    }
+
+    /// The pattern with this text. The map's lock is released on return.
+    fn pattern(&self, pattern: &[u8]) -> Option<Arc<Pattern>> {
+        self.patterns.read().unwrap_or_else(PoisonError::into_inner).get(pattern).map(Arc::clone)
+    }
+
     fn map(&self, kind: Kind) -> &DashMap<Bytes, Arc<Topic>> {
         match kind {
             Kind::Channel => &self.channels,
@@ -177,7 +240,7 @@ impl Registry {
         loop {
             let topic = Arc::clone(&self.map(kind).entry(channel.clone()).or_default());
             match topic.enter(id, sink) {
-                Entered::Yes => return,
+                Entered::Yes => return self.changes.note(|| kind.name(channel.clone())),
                 // The thread that closed it is about to remove it from the map.
                 Entered::Closed => std::thread::yield_now(),
             }
@@ -189,6 +252,7 @@ impl Registry {
         if let Some(left) = topic(map, channel).filter(|topic| topic.leave(id)) {
             map.remove_if(channel, |_, present| Arc::ptr_eq(present, &left));
         }
+        self.changes.note(|| kind.name(Bytes::copy_from_slice(channel)));
     }
 
     pub(super) fn enter_pattern(&self, pattern: &Bytes, id: u64, sink: &Arc<dyn PushSink>) {
@@ -202,20 +266,16 @@ impl Registry {
                 present
             };
             match present.topic.enter(id, sink) {
-                Entered::Yes => return,
+                Entered::Yes => return self.changes.note(|| Name::Pattern(pattern.clone())),
                 Entered::Closed => std::thread::yield_now(),
             }
         }
     }
 
     pub(super) fn leave_pattern(&self, pattern: &[u8], id: u64) {
-        let present = {
-            let patterns = self.patterns.read().unwrap_or_else(PoisonError::into_inner);
-            patterns.get(pattern).map(Arc::clone)
-        };
-        let Some(left) = present.filter(|present| present.topic.leave(id)) else {
-            return;
-        };
+        let left = self.pattern(pattern).filter(|present| present.topic.leave(id));
+        self.changes.note(|| Name::Pattern(Bytes::copy_from_slice(pattern)));
+        let Some(left) = left else { return };
         let mut patterns = self.patterns.write().unwrap_or_else(PoisonError::into_inner);
         if patterns.get(pattern).is_some_and(|present| Arc::ptr_eq(present, &left)) {
             patterns.remove(pattern);

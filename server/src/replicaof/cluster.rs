@@ -122,7 +122,7 @@ async fn share_link(node: &Node) {
         let mut items = Items::default();
         items.settings(&[LINK, state.as_bytes()]);
         // If it fails, the next look tries again.
-        let _ = raft.submit(items).await;
+        let _ = raft.submit(&items).await;
     }
 }
 

@@ -117,7 +117,7 @@ struct Arriving<'a> {
 impl Read for Arriving<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         while self.part.is_empty() && !self.bounds.is_complete() {
-            self.part = self.bounds.take(&mut self.wire.input);
+            self.part = self.bounds.take(self.wire.input());
             let (total, received) = (self.bounds.total(), self.bounds.received());
             let stage = Stage::Receiving { total, received };
             self.node.source.update(self.turn, |link| link.stage = stage);

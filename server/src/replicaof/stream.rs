@@ -159,7 +159,7 @@ impl Stream {
 
     /// Reads more, and notes after which time it was sent.
     fn read(&mut self, node: &Node, wire: &mut Wire) -> Result<(), Failure> {
-        let is_new = wire.input.is_empty();
+        let is_new = wire.input().is_empty();
         let arrived = wire.fill()?;
         // The rest of a command whose beginning was there before is older than that.
         if is_new
@@ -207,7 +207,7 @@ impl Stream {
     /// Applies the next command, if it is complete. Returns whether there is no further one.
     fn apply_next(&mut self, node: &Arc<Node>, wire: &mut Wire) -> Result<bool, Failure> {
         let (applier, is_asked) = (&mut self.applier, &mut self.is_asked);
-        let read = self.reader.next(&mut wire.input, |args| apply(node, applier, is_asked, args));
+        let read = self.reader.next(wire.input(), |args| apply(node, applier, is_asked, args));
         let (applied, len) = read.map_err(|error| {
             let text = String::from_utf8_lossy(&error.text()).into_owned();
             Failure::Differs(format!("it sent no valid command: {text}"))

@@ -4,8 +4,8 @@
 //! It only reads: INFO, CONFIG GET, MODULE LIST, FUNCTION LIST, ACL USERS, PUBSUB NUMSUB, and for a
 //! moment MONITOR if scripts are in use.
 
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io;
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use holdfast_config::directive::Class;
@@ -18,6 +18,7 @@ use holdfast_engine::keyspace::Libraries;
 use holdfast_engine::limits::Limits;
 use holdfast_engine::script::{Collision, add_library};
 
+use crate::outbound::{self, Client, Reply};
 use crate::route::table;
 
 /// Time for connecting, and for each answer.
@@ -26,10 +27,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const WATCHED_FOR: Duration = Duration::from_secs(2);
 /// The port if the address has none.
 const PORT_DEFAULT: u16 = 6379;
-/// Maximum length of a line or text in an answer, in bytes.
-const TEXT_LEN_MAX: u64 = 64 << 20;
-/// Maximum depth of nested lists in an answer.
-const DEPTH_MAX: u32 = 8;
+/// Maximum length of an answer, in bytes.
+const ANSWER_LEN_MAX: usize = 64 << 20;
 
 /// What was found.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -59,68 +58,6 @@ impl std::fmt::Display for Survey {
     }
 }
 
-/// An answer in RESP2.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Answer {
-    Text(String),
-    Error(String),
-    List(Vec<Answer>),
-}
-
-impl Answer {
-    fn text(&self) -> &str {
-        match self {
-            Self::Text(text) | Self::Error(text) => text,
-            Self::List(_) => "",
-        }
-    }
-
-    fn items(&self) -> &[Self] {
-        match self {
-            Self::List(items) => items,
-            Self::Text(_) | Self::Error(_) => &[],
-        }
-    }
-}
-
-fn malformed() -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, "its answer is malformed: no Redis server?")
-}
-
-fn read_line(input: &mut impl BufRead) -> io::Result<String> {
-    let mut line = Vec::new();
-    input.by_ref().take(TEXT_LEN_MAX).read_until(b'\n', &mut line)?;
-    let line = line.strip_suffix(b"\r\n").ok_or_else(malformed)?;
-    Ok(String::from_utf8_lossy(line).into_owned())
-}
-
-fn read_answer(input: &mut impl BufRead, depth: u32) -> io::Result<Answer> {
-    let line = read_line(input)?;
-    let (kind, rest) = line.split_at_checked(1).ok_or_else(malformed)?;
-    let len = || rest.parse::<i64>().map_err(|_| malformed());
-    match kind {
-        "+" | ":" => Ok(Answer::Text(rest.to_owned())),
-        "-" => Ok(Answer::Error(rest.to_owned())),
-        "$" => {
-            let Ok(len) = u64::try_from(len()?) else { return Ok(Answer::Text(String::new())) };
-            if len > TEXT_LEN_MAX {
-                return Err(malformed());
-            }
-            let mut text = Vec::new();
-            input.by_ref().take(len + 2).read_to_end(&mut text)?;
-            let text = text.strip_suffix(b"\r\n").filter(|text| text.len() as u64 == len);
-            let text = text.ok_or_else(malformed)?;
-            Ok(Answer::Text(String::from_utf8_lossy(text).into_owned()))
-        }
-        "*" if depth < DEPTH_MAX => {
-            // An item takes at least one byte, so a lie about the number ends with the input.
-            let items = (0..len()?).map(|_| read_answer(input, depth + 1));
-            Ok(Answer::List(items.collect::<io::Result<_>>()?))
-        }
-        _ => Err(malformed()),
-    }
-}
-
 /// Splits `host`, `host:port` or `[address]:port`.
 fn split(address: &str) -> Option<(&str, u16)> {
     match address.rsplit_once(':') {
@@ -132,32 +69,17 @@ fn split(address: &str) -> Option<(&str, u16)> {
 }
 
 /// A connection to the server.
-struct Server(BufReader<TcpStream>);
+struct Server(Client<TcpStream>);
 
 impl Server {
     fn connect(address: &str) -> io::Result<Self> {
         let (host, port) = split(address).ok_or_else(|| io::Error::other("the port is invalid"))?;
-        let mut failure = io::Error::other("its name has no address");
-        for resolved in (host, port).to_socket_addrs()? {
-            match TcpStream::connect_timeout(&resolved, TIMEOUT) {
-                Ok(stream) => {
-                    stream.set_read_timeout(Some(TIMEOUT))?;
-                    stream.set_write_timeout(Some(TIMEOUT))?;
-                    return Ok(Self(BufReader::new(stream)));
-                }
-                Err(error) => failure = error,
-            }
-        }
-        Err(failure)
+        Ok(Self(Client::new(outbound::connect(host, port, TIMEOUT)?)))
     }
 
-    fn ask(&mut self, args: &[&str]) -> io::Result<Answer> {
-        let mut out = format!("*{}\r\n", args.len());
-        for arg in args {
-            out += &format!("${}\r\n{arg}\r\n", arg.len());
-        }
-        self.0.get_mut().write_all(out.as_bytes())?;
-        read_answer(&mut self.0, 0)
+    fn ask(&mut self, args: &[&str]) -> io::Result<Reply> {
+        self.0.send(args)?;
+        self.0.reply(ANSWER_LEN_MAX)
     }
 }
 
@@ -168,18 +90,18 @@ impl Server {
 pub fn survey(address: &str, password: Option<&str>) -> io::Result<Survey> {
     let mut server = Server::connect(address)?;
     if let Some(password) = password
-        && let Answer::Error(error) = server.ask(&["AUTH", password])?
+        && let Reply::Error(error) = server.ask(&["AUTH", password])?
     {
         return Err(io::Error::other(error));
     }
     let mut found = Survey::default();
     let info = server.ask(&["INFO", "all"])?;
-    if let Answer::Error(error) = info {
+    if let Reply::Error(error) = info {
         return Err(io::Error::other(error));
     }
     judge_info(info.text(), &mut found);
     for module in server.ask(&["MODULE", "LIST"])?.items() {
-        let name = module.items().get(1).map_or("", Answer::text);
+        let name = module.items().get(1).map_or("", Reply::text);
         match name {
             // Valkey 9.1 runs scripts in a module.
             "lua" => {}
@@ -189,14 +111,14 @@ pub fn survey(address: &str, password: Option<&str>) -> io::Result<Survey> {
         }
     }
     match server.ask(&["CONFIG", "GET", "*"])? {
-        Answer::Error(error) => {
+        Reply::Error(error) => {
             found.differences.push(format!("unknown: its configuration cannot be read ({error})"));
         }
         answer => judge_config(answer.items(), &mut found),
     }
     judge_libraries(server.ask(&["FUNCTION", "LIST", "WITHCODE"])?.items(), &mut found);
     let users = server.ask(&["ACL", "USERS"])?;
-    let users = users.items().iter().map(Answer::text).filter(|name| *name != "default");
+    let users = users.items().iter().map(Reply::text).filter(|name| *name != "default");
     found.differences.extend(users.map(|name| format!("the ACL user {name} is not carried over")));
     let sentinels = server.ask(&["PUBSUB", "NUMSUB", "__sentinel__:hello"])?;
     if sentinels.items().get(1).is_some_and(|count| count.text() != "0") {
@@ -213,7 +135,7 @@ pub fn survey(address: &str, password: Option<&str>) -> io::Result<Survey> {
 }
 
 /// Loads each library of FUNCTION LIST. One that fails would keep the replication from beginning.
-fn judge_libraries(listed: &[Answer], found: &mut Survey) {
+fn judge_libraries(listed: &[Reply], found: &mut Survey) {
     let (limits, mut loaded) = (Limits::default(), Libraries::default());
     for library in listed {
         let (pairs, _) = library.items().as_chunks::<2>();
@@ -230,13 +152,14 @@ fn judge_libraries(listed: &[Answer], found: &mut Survey) {
 
 /// Looks for a script that uses a key which it has not declared.
 fn watch_scripts(mut server: Server, found: &mut Survey) -> io::Result<()> {
-    if let Answer::Error(error) = server.ask(&["MONITOR"])? {
+    if let Reply::Error(error) = server.ask(&["MONITOR"])? {
         found.differences.push(format!("unknown: its scripts cannot be watched ({error})"));
         return Ok(());
     }
-    server.0.get_ref().set_read_timeout(Some(WATCHED_FOR))?;
+    server.0.stream().set_read_timeout(Some(WATCHED_FOR))?;
     let end = Instant::now() + WATCHED_FOR;
-    let lines = std::iter::from_fn(|| read_line(&mut server.0).ok());
+    let lines = std::iter::from_fn(|| server.0.reply(ANSWER_LEN_MAX).ok())
+        .map(|line| line.text().to_owned());
     if let Some(key) = undeclared_key(lines.take_while(|_| Instant::now() < end)) {
         found.differences.push(format!(
             "a script uses the key '{}' without declaring it: it works on one server and in a \
@@ -295,7 +218,7 @@ fn judge_info(info: &str, found: &mut Survey) {
 }
 
 /// Looks for directives that are set and have another effect here.
-fn judge_config(pairs: &[Answer], found: &mut Survey) {
+fn judge_config(pairs: &[Reply], found: &mut Survey) {
     let (pairs, _) = pairs.as_chunks::<2>();
     for [name, value] in pairs {
         let name = name.text();
@@ -324,26 +247,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_and_lies() {
-        let read = |text: &str| read_answer(&mut text.as_bytes(), 0);
-        let text = |text: &str| Answer::Text(text.to_owned());
-        assert_eq!(read("+OK\r\n").unwrap(), text("OK"));
-        assert_eq!(read("$2\r\nab\r\n").unwrap(), text("ab"));
-        assert_eq!(read("$-1\r\n").unwrap(), text(""));
-        assert_eq!(read("*2\r\n:1\r\n*0\r\n").unwrap().items()[0], text("1"));
-        let cut = ["", "+OK", "$5\r\nab\r\n", "*9999999999\r\n+a\r\n"];
-        for wrong in cut.into_iter().chain(["?\r\n", "\r\n", "é\r\n"]) {
-            assert!(read(wrong).is_err(), "{wrong:?}");
-        }
-        assert!(read(&"*1\r\n".repeat(100)).is_err());
-    }
-
-    #[test]
     fn keys_that_a_script_has_not_declared_are_found() {
         let lines = [
-            r#"+1.0 [0 [::1]:5] "evalsha" "0123" "1" "a" "b""#,
-            r#"+1.1 [0 lua] "set" "a" "c""#,
-            r#"+1.2 [0 lua] "get" "b""#,
+            r#"1.0 [0 [::1]:5] "evalsha" "0123" "1" "a" "b""#,
+            r#"1.1 [0 lua] "set" "a" "c""#,
+            r#"1.2 [0 lua] "get" "b""#,
         ]
         .map(str::to_owned);
         assert_eq!(undeclared_key(lines[..2].iter().cloned()), None);
@@ -364,7 +272,7 @@ mod tests {
         let mut found = Survey::default();
         let info = "cmdstat_get:calls=3,usec=1\r\ncmdstat_ft.search:calls=7,usec=1\r\n";
         judge_info(info, &mut found);
-        let answers = ["port", "1", "cluster-enabled", "yes"].map(|s| Answer::Text(s.to_owned()));
+        let answers = ["port", "1", "cluster-enabled", "yes"].map(|s| Reply::Text(s.to_owned()));
         judge_config(&answers, &mut found);
         assert_eq!(found.problems[0], "the command ft.search (7 calls)");
         assert!(found.problems[1].starts_with("cluster-enabled: "), "{found:?}");

@@ -1,21 +1,19 @@
 //! The connection to a source. Reads return often, so that a link that is no longer wanted ends
 //! soon.
 
-use std::io::{ErrorKind, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 use holdfast_tls::Outgoing;
 
 use crate::node::Node;
 use crate::node::source::{Address, Turn};
+use crate::outbound::{self, Client, READ_LEN};
 
 /// Maximum time that a read waits.
 const READ_STEP: Duration = Duration::from_millis(50);
-/// Bytes to read at a time.
-const READ_LEN: usize = 64 * 1024;
 /// Maximum length of a line before the stream begins.
 const LINE_LEN_MAX: usize = 4096;
 
@@ -33,8 +31,8 @@ pub(super) enum Failure {
     Unsupported(String),
 }
 
-impl From<std::io::Error> for Failure {
-    fn from(error: std::io::Error) -> Self {
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
         Self::Lost(error.to_string())
     }
 }
@@ -57,10 +55,7 @@ pub(super) enum Arrived {
 pub(super) struct Wire {
     node: Arc<Node>,
     turn: Turn,
-    stream: Outgoing,
-    chunk: Box<[u8]>,
-    /// What was received and not yet used.
-    pub(super) input: BytesMut,
+    client: Client<Outgoing>,
     last_io_us: u64,
 }
 
@@ -72,53 +67,32 @@ impl Wire {
         address: &Address,
     ) -> Result<Self, Failure> {
         let timeout = Duration::from_secs(u64::from(node.settings.repl_timeout_s()));
-        let mut failure = "its name has no address".to_owned();
-        for resolved in (address.host.as_str(), address.port).to_socket_addrs()? {
-            match TcpStream::connect_timeout(&resolved, timeout) {
-                Ok(stream) => {
-                    stream.set_nodelay(true)?;
-                    stream.set_read_timeout(Some(timeout))?;
-                    stream.set_write_timeout(Some(timeout))?;
-                    let stream = match node.settings.tls_replication() {
-                        true => Outgoing::encrypted(node.tls.current(), stream)
-                            .map_err(|error| Failure::Lost(format!("no TLS: {error}")))?,
-                        false => Outgoing::Plain(stream),
-                    };
-                    stream.socket().set_read_timeout(Some(READ_STEP))?;
-                    return Ok(Self {
-                        node: Arc::clone(node),
-                        turn,
-                        stream,
-                        chunk: vec![0; READ_LEN].into_boxed_slice(),
-                        input: BytesMut::new(),
-                        last_io_us: node.clock.monotonic_us(),
-                    });
-                }
-                Err(error) => failure = error.to_string(),
-            }
-        }
-        Err(Failure::Lost(failure))
+        let stream =
+            outbound::connect(&address.host, address.port, timeout).map_err(io::Error::from)?;
+        let stream = match node.settings.tls_replication() {
+            true => Outgoing::encrypted(node.tls.current(), stream)
+                .map_err(|error| Failure::Lost(format!("no TLS: {error}")))?,
+            false => Outgoing::Plain(stream),
+        };
+        stream.socket().set_read_timeout(Some(READ_STEP))?;
+        let (client, last_io_us) = (Client::new(stream), node.clock.monotonic_us());
+        Ok(Self { node: Arc::clone(node), turn, client, last_io_us })
+    }
+
+    /// What was received and not yet used.
+    pub(super) fn input(&mut self) -> &mut BytesMut {
+        &mut self.client.input
     }
 
     /// Sends an empty line, without which the source would close the connection while this server
     /// loads a snapshot.
     pub(super) fn sign_of_life(&mut self) -> Result<(), Failure> {
-        self.stream.write_all(b"\n")?;
-        self.stream.flush()?;
-        Ok(())
+        Ok(self.client.send_bytes(b"\n")?)
     }
 
     /// Sends a command.
     pub(super) fn send(&mut self, args: &[&[u8]]) -> Result<(), Failure> {
-        let mut out = format!("*{}\r\n", args.len()).into_bytes();
-        for arg in args {
-            out.extend(format!("${}\r\n", arg.len()).bytes());
-            out.extend_from_slice(arg);
-            out.extend(b"\r\n");
-        }
-        self.stream.write_all(&out)?;
-        self.stream.flush()?;
-        Ok(())
+        Ok(self.client.send(args)?)
     }
 
     /// Appends what has arrived to the input. Returns after a short time if nothing has.
@@ -126,16 +100,15 @@ impl Wire {
         if !is_wanted(&self.node, self.turn) {
             return Err(Failure::Replaced);
         }
-        let read = self.stream.read(&mut self.chunk);
+        let read = self.client.fill();
         let now_us = self.node.clock.monotonic_us();
         match read {
             Ok(0) => Err(Failure::Lost("it closed the connection".to_owned())),
             Ok(len) => {
-                self.input.extend_from_slice(&self.chunk[..len]);
                 self.last_io_us = now_us;
                 self.node.source.update(self.turn, |link| link.last_io_us = Some(now_us));
                 // With TLS, a read ends with a record, and more may have arrived.
-                let is_plain = matches!(self.stream, Outgoing::Plain(_));
+                let is_plain = matches!(self.client.stream(), Outgoing::Plain(_));
                 Ok(if is_plain && len < READ_LEN { Arrived::All } else { Arrived::Some })
             }
             Err(error)
@@ -160,18 +133,15 @@ impl Wire {
     }
 
     /// Waits for a line that is not empty, and returns it without its end. A source sends empty
-    /// lines while it prepares an answer.
+    /// lines while it prepares an answer, and the length of its snapshot, neither of which is RESP.
     pub(super) fn line(&mut self) -> Result<String, Failure> {
         loop {
-            while let Some(end) = self.input.iter().position(|byte| *byte == b'\n') {
-                let line = self.input.split_to(end);
-                self.input.advance(1);
-                let line = line.strip_suffix(b"\r").unwrap_or(&line);
+            while let Some(line) = self.client.take_line() {
                 if !line.is_empty() {
-                    return Ok(String::from_utf8_lossy(line).into_owned());
+                    return Ok(line);
                 }
             }
-            if self.input.len() > LINE_LEN_MAX {
+            if self.client.input.len() > LINE_LEN_MAX {
                 return Err(Failure::Lost("its answer is no line: no Redis server?".to_owned()));
             }
             self.fill()?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_commands::would_wait;
 use holdfast_engine::command::{Access, Args, Flags, Group};
-use holdfast_engine::context::Context;
+use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::Audience;
 use holdfast_engine::handler::{Command, Handler, ScriptName};
 use holdfast_engine::script::Sha;
@@ -24,7 +24,7 @@ use super::exec::scripts::{is_flush, manages_cache};
 use super::live::Live;
 use super::rights::Heard;
 use super::table::{At, CommandEntry, RunBy, table};
-use super::{Scratch, deliver, rights};
+use super::{Scratch, deliver, memory, rights};
 use crate::context;
 use crate::node::Node;
 use crate::session::tracking::Reads;
@@ -119,6 +119,14 @@ pub fn classify(node: &Node, session: &Session, entry: &CommandEntry, args: Args
         RunBy::Engine if is_publication(entry) => Kind::Publish,
         RunBy::Engine | RunBy::Script => match entry.row.handler {
             Handler::Read(_) if entry.row.flags.has(Flags::LEADER) => Kind::ReadAtLeader,
+            // FUNCTION KILL and STATS: functions that may write run at the leader.
+            Handler::Read(_)
+                if entry.row.flags.has(Flags::ALLOW_BUSY)
+                    && entry.row.group == Group::Scripting
+                    && node.scripts.running_function().is_none() =>
+            {
+                Kind::ReadAtLeader
+            }
             // XREAD without BLOCK is a plain read. With BLOCK it is proposed.
             Handler::Wait(_) if !would_wait(args) => Kind::Read,
             _ if is_read(entry) => Kind::Read,
@@ -370,8 +378,7 @@ pub fn propose_once(
     Ok(())
 }
 
-/// Replaces the name of a script by its text, because the log must not depend on the scripts that a
-/// node knows.
+/// Replaces the name of a script by its text, for a leader that may not know it.
 ///
 /// # Errors
 /// `NOSCRIPT …`
@@ -389,6 +396,13 @@ fn with_body<'a>(
         args[1] = body;
     }
     Ok(args)
+}
+
+/// Whether a command names a script that this node does not have.
+#[must_use]
+pub fn lacks_script(node: &Node, entry: &CommandEntry, args: Args<'_>) -> bool {
+    let is_known = |sha| node.replica.engine.scripts().find(&sha).is_some();
+    matches!(entry.row.script, ScriptName::Sha { .. }) && !Sha::parse(args[1]).is_some_and(is_known)
 }
 
 /// Whether a command, or one of a transaction, names a script that this node does not know.
@@ -419,6 +433,15 @@ pub fn names_unknown_script(
     }
 }
 
+/// How a proposal names its script.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scripts {
+    /// By its hash, if the leader is likely to know it. Otherwise the leader bounces the proposal.
+    ByHash,
+    /// By its text.
+    ByText,
+}
+
 /// Appends a command of the engine to the proposals.
 ///
 /// # Errors
@@ -426,18 +449,30 @@ pub fn names_unknown_script(
 pub fn propose(
     node: &Node,
     session: &Session,
-    entry: &CommandEntry,
-    args: Args<'_>,
+    (entry, args): (&CommandEntry, Args<'_>),
+    scripts: Scripts,
     items: &mut Items,
 ) -> Result<(), CommandError> {
-    let mut body = Vec::new();
-    let args = with_body(node, entry, args, &mut body)?;
+    let (mut body, expanded);
+    let mut args = args;
+    if matches!(entry.row.script, ScriptName::Sha { .. })
+        && (scripts == Scripts::ByText || !shares_scripts(node) || lacks_script(node, entry, args))
+    {
+        body = Vec::new();
+        expanded = with_body(node, entry, args, &mut body)?;
+        args = &expanded;
+    }
     items.bind(bounds(session, entry));
-    items.command(session.db, session.touch, &args);
+    items.command(session.db, session.touch, args);
     if matches!(entry.row.handler, Handler::Write(_) | Handler::Script(_)) {
-        items.note(seen(node, [(session.db, entry.row, &args[..])]));
+        items.note(seen(node, [(session.db, entry.row, args)]));
     }
     Ok(())
+}
+
+/// Whether the leader runs scripts from the same cache as this node has. Each further group has its own.
+fn shares_scripts(node: &Node) -> bool {
+    node.several_groups().is_none() && node.replica.raft().is_some_and(|raft| raft.logs_records())
 }
 
 /// Returns what only the leader can see, but all members need in order to run `commands` alike:
@@ -446,7 +481,7 @@ pub fn seen<'a>(
     node: &Node,
     commands: impl IntoIterator<Item = (DbIndex, &'a Command, Args<'a>)>,
 ) -> Seen {
-    let (queues, is_full) = (node.replica.blocked.locks(), node.is_full());
+    let (queues, is_full) = (node.replica.blocked.locks(), node.is_exhausted());
     let mut must_queue = false;
     if !queues.is_empty() {
         for (db, row, args) in commands {
@@ -478,7 +513,7 @@ pub fn propose_script(entry: &CommandEntry, args: Args<'_>, items: &mut Items) {
     }
 }
 
-/// Runs a read on this node's data.
+/// Runs a read on this node's data. Also returns whether it has met an expired key.
 pub fn read(
     node: &Arc<Node>,
     session: &Session,
@@ -486,7 +521,7 @@ pub fn read(
     args: Args<'_>,
     now: UnixMillis,
     scratch: &mut Scratch,
-) -> Reply {
+) -> (Reply, bool) {
     let context = context::new(session.db, now, session.touch);
     // Only entries of the log assign versions. A read needs none.
     let context = Context { sequence: 0, ..context };
@@ -505,5 +540,8 @@ pub fn read(
     if !scratch.effects.is_quiet() {
         deliver::deliver(node, &mut scratch.effects, None);
     }
-    outcome.reply
+    if session.touch == Touch::Counts && outcome.lookups.hits > 0 {
+        memory::uses::note(node, session.db, entry.row, args);
+    }
+    (outcome.reply, outcome.lookups.overdue)
 }

@@ -29,12 +29,6 @@ use crate::node::Node;
 use crate::session::tracking::{Reads, Tracked};
 use crate::session::{Sender, Session};
 
-/// The error of an EXEC that may need memory when memory is full.
-pub const OUT_OF_MEMORY: CommandError = CommandError::known(
-    "EXECABORT Transaction discarded because of: OOM command not allowed when used memory > \
-     'maxmemory'.",
-);
-
 /// One command of the queue.
 #[derive(Debug)]
 struct Queued {
@@ -227,7 +221,7 @@ pub fn prepare(node: &Arc<Node>, session: &mut Session) -> Result<Transaction, R
 fn may_run_now(node: &Arc<Node>, commands: &[Queued]) -> Result<(), CommandError> {
     let any = |wanted: fn(Flags) -> bool| commands.iter().any(|one| wanted(one.entry.row.flags));
     if any(|flags| flags.has(Flags::DENYOOM)) && !memory::has_room(node) {
-        return Err(OUT_OF_MEMORY);
+        return Err(CommandError::EXEC_OUT_OF_MEMORY);
     }
     let reason = if node.persist.loading.is_active() && any(|flags| !flags.has(Flags::LOADING)) {
         Some(IS_LOADING)

@@ -4,7 +4,6 @@
 //! memory, and the queues of locks. Invariant: this node never relies on what another member saw of
 //! these. The client's permissions were checked by its own node.
 
-use holdfast_commands::lock::hold::RELEASE;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,14 +54,12 @@ pub async fn serve(
         Request::SubmitTurn(ticket, items) => submit(node, &raft, (ticket, &items), true).await,
         Request::Read(items) => {
             let mark = raft.applied().disturbances.mark();
-            match raft.read_barrier().await.map(|_| read(node, &raft, &items, user_of)) {
-                // A later leader's snapshot has replaced the data meanwhile.
-                Ok(_) if mark.is_none() || raft.applied().disturbances.mark() != mark => {
-                    Response::Refused(Refusal::NotLeader)
-                }
-                Ok(answer) => answer,
-                Err(refusal) => Response::Refused(refusal),
-            }
+            let read = async {
+                raft.read_barrier().await?;
+                let (answer, marked) = read(node, &raft, &items, user_of);
+                raft.settle_reads(mark, marked).await.map(|()| answer)
+            };
+            read.await.unwrap_or_else(Response::Refused)
         }
         Request::Groups(bytes) => match node.groups.get() {
             Some(groups) => groups.serve(&raft, &bytes).await,
@@ -86,6 +83,8 @@ pub async fn serve(
         | Request::Acked(_)
         | Request::Members(..)
         | Request::Standing
+        | Request::Runs(_)
+        | Request::Snapshot { .. }
         | Request::Park(_)
         | Request::Parked(_) => Response::Refused(Refusal::NotLeader),
     }
@@ -134,7 +133,6 @@ async fn submit(
     }
     let now_us = node.clock.monotonic_us();
     let mut is_paused = false;
-    let (mut releases, mut only_queues) = (Vec::new(), false);
     let judge = |item: &Proposal<'_>, decoder: &Decoder<'_>| {
         let commands = commands(item, decoder);
         let flagged = |flag| commands.iter().any(|(_, entry, _)| entry.row.flags.has(flag));
@@ -149,18 +147,9 @@ async fn submit(
         }
         if flagged(Flags::DENYOOM) && !memory::has_room(node) {
             return Err(match item {
-                Proposal::Transaction { .. } => super::exec::OUT_OF_MEMORY,
+                Proposal::Transaction { .. } => CommandError::EXEC_OUT_OF_MEMORY,
                 _ => CommandError::OUT_OF_MEMORY,
             });
-        }
-        for (db, entry, args) in &commands {
-            if matches!(item, Proposal::Command) {
-                only_queues = node.replica.blocked.only_queues(node, *db, entry.row, args);
-                if entry.row.is(&RELEASE) {
-                    let args: Vec<Vec<u8>> = args.iter().map(|arg| arg.to_vec()).collect();
-                    releases.push((*db, args));
-                }
-            }
         }
         let writes = commands
             .iter()
@@ -181,12 +170,7 @@ async fn submit(
     let outcomes = if items.count() == 0 {
         Ok(Vec::new())
     } else {
-        let may_wait = only_queues && items.count() == 1 && !is_turn;
-        let told = raft.submit_or_linger(items.with_ticket(ticket), may_wait);
-        for (db, args) in &releases {
-            node.replica.blocked.follow_release(node, *db, args);
-        }
-        told.await.unwrap_or(Err(Refusal::Unknown))
+        raft.submit(&items.with_ticket(ticket)).await
     };
     // Clients that wait for the pushed keys are served before the client that pushed them.
     if node.replica.blocked.any() && !is_turn {
@@ -207,21 +191,24 @@ fn reply(reply: Reply) -> Outcome {
     Outcome::Reply { reply, hits: 0, misses: 0, took_us: 0 }
 }
 
-/// Runs reads on this node. The caller has passed a read barrier.
+/// Runs reads on this node. The caller has passed a read barrier. Also returns the last record that
+/// their shards name.
 fn read(
     node: &Arc<Node>,
     raft: &RaftNode,
     bytes: &Bytes,
     user_of: impl Fn(&[u8]) -> Arc<User>,
-) -> Response {
-    let mut outcomes = Vec::new();
+) -> (Response, u64) {
+    let (mut outcomes, mut marked) = (Vec::new(), 0);
     let mut work = LongWork::new(node.clock.monotonic_us());
     let judged = Items::from_member(bytes, |item, decoder| {
         work.go_on(node.clock.monotonic_us());
         outcomes.push(match commands(item, decoder).as_slice() {
             [(db, entry, args)] if cluster::is_read(entry) && matches!(item, Proposal::Command) => {
                 let user = decoder.rules.map(&user_of);
-                read_one(node, raft, (*db, decoder), (entry, args), user)
+                let outcome = read_one(node, raft, (*db, decoder), (entry, args), user);
+                marked = marked.max(node.replica.engine.last_seen(entry.row, args, *db));
+                outcome
             }
             _ => reply(Reply::error(CommandError::known("ERR only reads run without the log"))),
         });
@@ -232,8 +219,8 @@ fn read(
         outcomes.fill(Outcome::Bounced(Bounce::Moved));
     }
     match judged {
-        Ok(_) => Response::Done(raft.applied().next_index(), outcomes),
-        Err(error) => malformed(&error),
+        Ok(_) => (Response::Done(raft.applied().next_index(), outcomes), marked),
+        Err(error) => (malformed(&error), 0),
     }
 }
 
@@ -244,6 +231,9 @@ fn read_one(
     (entry, args): (&'static CommandEntry, &[&[u8]]),
     user: Option<Arc<User>>,
 ) -> Outcome {
+    if cluster::lacks_script(node, entry, args) {
+        return Outcome::Bounced(Bounce::Moved);
+    }
     let context = context::new(db, raft.applied().now(), decoder.touch);
     let mut effects = Effects::new(EventClass::NONE);
     let caller = user.map(|user| (user, stand_in(node, String::new())));

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use holdfast_commands::would_wait;
 use holdfast_engine::CommandError;
 use holdfast_engine::command::{Args, Flags, Group};
+use holdfast_engine::context::Touch;
 use holdfast_engine::effects::Effects;
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::keyspace::DbSize;
@@ -16,7 +17,7 @@ use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_raft::applied::Applied;
 use holdfast_raft::batch::Decoder;
 use holdfast_raft::groups::{Machine, PipelineOrder};
-use holdfast_raft::{Outcome, RaftNode, Refusal, Surroundings};
+use holdfast_raft::{Bounce, Outcome, RaftNode, Refusal, Surroundings};
 
 use super::live::Live;
 use super::member::{Member, member_of};
@@ -166,6 +167,13 @@ impl Machine for Server {
         let took_us = node.clock.monotonic_us().saturating_sub(began_us);
         if let Some(wait) = effects.wait.take() {
             return Outcome::Wait(wait);
+        }
+        if decoder.touch == Touch::Counts && read.lookups.hits > 0 {
+            super::memory::uses::note(node, decoder.db, entry.row, args);
+        }
+        if read.lookups.overdue && !raft.leads() && now > raft.applied().floor() {
+            // A command that is running at the leader may renew the key.
+            return Outcome::Bounced(Bounce::Locked);
         }
         if read.lookups.misses > 0 && matches!(entry.row.handler, Handler::Read(_)) {
             deliver::note_misses(node, decoder.db, entry.row, args, &mut effects);

@@ -91,11 +91,9 @@ impl Host for Live<'_> {
     }
 
     fn receivers(&self, audience: Audience, channel: &[u8]) -> i64 {
-        let count = match audience {
-            Audience::Channel => self.node.pubsub.receiver_count(channel),
-            Audience::Shard => self.node.pubsub.shard_subscriber_count(channel),
-        };
-        i64::try_from(count).unwrap_or(i64::MAX)
+        let here = self.node.pubsub.receivers(audience, channel) as u64;
+        let elsewhere = self.node.pubsub.elsewhere().receivers(audience, channel);
+        i64::try_from(here.saturating_add(elsewhere)).unwrap_or(i64::MAX)
     }
 
     #[inline]

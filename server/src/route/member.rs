@@ -13,6 +13,7 @@ use holdfast_engine::effects::{Audience, Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::{CallEnd, Host};
+use holdfast_engine::keyspace::Candidate;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::{CommandError, CommandResult};
 use holdfast_raft::batch::Sender;
@@ -26,13 +27,13 @@ use parking_lot::Mutex;
 use super::live::Live;
 use super::table::{Runner, table};
 use super::track::{each_use, track_reads};
-use super::{deliver, forwarded, from_script, rights, shared};
+use super::{deliver, forwarded, from_script, memory, rights, shared};
 use crate::acl::{User, Users};
 use crate::node::{CHANGES, Node, steady_us};
 use crate::observe::Counter;
 use crate::session::tracking::{Reads, Tracked};
 
-/// Limit on the instructions of a script. Every member runs it, and applies no other entry
+/// Limit on the instructions of a script that every member runs. No other entry is applied
 /// meanwhile. This many take half a second in ordinary Lua, and at most about 5 s.
 const INSTRUCTION_LIMIT_MAX: u64 = 100_000_000;
 /// While a member applies a long script, it sometimes sleeps this long, so that another thread
@@ -161,7 +162,7 @@ pub(super) fn member_of(raft: &RaftNode) -> &Member {
 
 impl Surroundings for Member {
     fn receivers(&self, audience: Audience, channel: &[u8]) -> i64 {
-        self.live().receivers(audience, channel)
+        self.node.pubsub.receivers(audience, channel) as i64
     }
 
     fn has_blocked_clients(&self) -> bool {
@@ -190,10 +191,6 @@ impl Surroundings for Member {
 
     fn run_long(&self, work: &mut dyn FnMut()) {
         self.live().run_long(work);
-    }
-
-    fn poll_time(&self) -> Duration {
-        Duration::from_micros(self.node.settings.raft_poll_us())
     }
 
     fn monotonic_ns(&self) -> u64 {
@@ -272,6 +269,22 @@ impl Surroundings for Member {
 
     fn wait_timeout(&self) -> Duration {
         Duration::from_millis(self.node.settings.raft_wait_timeout_ms())
+    }
+
+    fn compare_interval(&self) -> Duration {
+        Duration::from_secs(self.node.settings.raft_compare_interval_s())
+    }
+
+    fn with_host(&self, work: &mut dyn FnMut(&dyn Host)) {
+        work(&self.live());
+    }
+
+    fn is_full(&self) -> bool {
+        self.node.is_full()
+    }
+
+    fn make_room(&self, evict: &mut dyn FnMut(&Candidate) -> bool) -> bool {
+        memory::make_room_by(&self.node, evict)
     }
 
     fn instruction_limit(&self) -> u64 {

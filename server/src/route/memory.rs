@@ -6,6 +6,8 @@
 //! evicted.
 //! Source: <https://redis.io/docs/latest/develop/reference/eviction/>
 
+pub mod uses;
+
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,13 +15,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use holdfast_config::settings::EvictionPolicy;
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::Effects;
-use holdfast_engine::keyspace::{Among, First, Pool};
+use holdfast_engine::keyspace::{Among, Candidate, First, Pool};
 use holdfast_engine::time::DbIndex;
 
 use super::deliver;
 use super::live::Live;
 use crate::context;
-use crate::node::Node;
+use crate::node::{Node, eviction};
 use crate::observe::stats::Counter;
 
 /// Candidates for eviction that a thread keeps from one eviction to the next.
@@ -38,16 +40,39 @@ thread_local! {
 #[inline]
 #[must_use]
 pub fn has_room(node: &Arc<Node>) -> bool {
-    !node.is_full() || {
-        let made = make_room(node);
-        node.eviction.note(node.is_full(), node.clock.monotonic_us());
-        made
+    !node.is_full() || make_room(node)
+}
+
+#[cold]
+fn make_room(node: &Arc<Node>) -> bool {
+    if let Some(raft) = node.replica.raft().filter(|raft| raft.running().is_some()) {
+        // The leader evicts when it runs the command.
+        holdfast_alloc::settle();
+        return !node.is_full() || eviction::evicts(&node.settings) && raft.logs_records();
     }
+    let mut effects = Effects::new(deliver::wanted_events(node));
+    make_room_by(node, &mut |candidate| {
+        let context = context::new(candidate.db, node.now(), Touch::No);
+        let evicted = node.replica.engine.evict(candidate, context, &Live::new(node), &mut effects);
+        // Frees the value at once. If another thread freed it later, more keys would be evicted
+        // meanwhile.
+        drop(std::mem::take(&mut effects.garbage));
+        if !effects.is_quiet() {
+            deliver::deliver(node, &mut effects, None);
+        }
+        evicted
+    })
+}
+
+/// As [`has_room`], with `evict` to remove a key.
+pub fn make_room_by(node: &Arc<Node>, evict: &mut dyn FnMut(&Candidate) -> bool) -> bool {
+    let made = evict_for_a_while(node, evict);
+    node.eviction.note(node.is_full(), node.clock.monotonic_us());
+    made
 }
 
 /// Evicts keys until memory suffices or the time is up. Returns `false` if no key can be evicted.
-#[cold]
-pub fn make_room(node: &Arc<Node>) -> bool {
+fn evict_for_a_while(node: &Arc<Node>, evict: &mut dyn FnMut(&Candidate) -> bool) -> bool {
     // Counts what this thread has already freed before anything is evicted.
     holdfast_alloc::settle();
     if !node.is_full() {
@@ -65,8 +90,7 @@ pub fn make_room(node: &Arc<Node>) -> bool {
         return true;
     }
     let limit_us = limit_us(node.settings.maxmemory_eviction_tenacity());
-    let samples = node.settings.maxmemory_samples();
-    let mut effects = Effects::new(deliver::wanted_events(node));
+    let (evictable, samples) = (node.settings.evictable_keys(), node.settings.maxmemory_samples());
     let mut drawn = DRAWN.take();
     if drawn.by.replace(by) != Some(by) {
         drawn.pool.clear();
@@ -76,21 +100,13 @@ pub fn make_room(node: &Arc<Node>) -> bool {
         let now = node.now();
         let random = context::new(DbIndex(0), now, Touch::No).seed;
         let keyspace = node.replica.engine.keyspace();
-        found = keyspace.draw_candidates(by, samples, now, random, &mut drawn.pool);
+        found = keyspace.draw_candidates(by, &evictable, samples, now, random, &mut drawn.pool);
         let mut evicted = false;
         while !evicted && let Some(candidate) = drawn.pool.pop() {
-            let context = context::new(candidate.db, now, Touch::No);
-            evicted =
-                node.replica.engine.evict(&candidate, context, &Live::new(node), &mut effects);
+            evicted = evict(&candidate);
         }
         if evicted {
             node.observe.stats.count(Counter::EvictedKeys);
-            // Frees the value at once. If another thread freed it later, more keys would be evicted
-            // meanwhile.
-            drop(std::mem::take(&mut effects.garbage));
-            if !effects.is_quiet() {
-                deliver::deliver(node, &mut effects, None);
-            }
             holdfast_alloc::settle();
         } else if !found {
             break;

@@ -14,11 +14,14 @@ use tokio::time::{Instant, sleep};
 
 use crate::node::Node;
 use crate::node::sentinel::Ports;
+use crate::pubsub::census::Report;
 
 /// Asks for [`Ports`]. No client can send it, because it is in no table.
 const PORTS: &[u8] = b"member.ports";
 /// Asks for [`hold_writes`].
 const HOLD_WRITES: &[u8] = b"member.hold-writes";
+/// Brings a [`Report`]. The answer is OK if it was accepted.
+pub(super) const SUBSCRIBERS: &[u8] = b"member.subscribers";
 /// The least of [`patience`]. A client of Sentinel on a busy machine reacts within this time.
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
 /// How often to look whether commands are still in flight.
@@ -40,6 +43,11 @@ pub(super) async fn serve(node: &Node, args: &[Vec<u8>]) -> Option<Response> {
         HOLD_WRITES => {
             hold_writes(node).await;
             Some(Response::Reply(Reply::Ok))
+        }
+        SUBSCRIBERS => {
+            let accept = |report| node.pubsub.elsewhere().accept(report, node.clock.monotonic_us());
+            let is_accepted = Report::from_args(&args[1..]).is_some_and(accept);
+            Some(Response::Reply(if is_accepted { Reply::Ok } else { Reply::Nil }))
         }
         _ => None,
     }

@@ -95,10 +95,14 @@ impl Repropose {
             return enqueue(node, session, entry, args).map(drop).map_err(|error| failed(&error));
         }
         match (entry.run, entry.at) {
-            (RunBy::Engine | RunBy::Script, _) => {
-                cluster::propose(node, session, entry, args, &mut self.items)
-                    .map_err(|error| failed(&error))
-            }
+            (RunBy::Engine | RunBy::Script, _) => cluster::propose(
+                node,
+                session,
+                (entry, args),
+                cluster::Scripts::ByText,
+                &mut self.items,
+            )
+            .map_err(|error| failed(&error)),
             (_, At::Select) => {
                 self.session.db = database()?;
                 self.selected = self.session.db;
@@ -164,7 +168,10 @@ pub fn submit(node: &Node, items: Items) -> Result<(), NotCommitted> {
     let Some(raft) = node.replica.raft() else {
         return Err(NotCommitted::Refused(Refusal::NotLeader));
     };
-    let told = raft.submit(items).blocking_recv().unwrap_or(Err(Refusal::Unknown));
+    let (raft, (tell, told)) = (std::sync::Arc::clone(raft), tokio::sync::oneshot::channel());
+    tokio::runtime::Handle::current()
+        .spawn(async move { drop(tell.send(raft.submit(&items).await)) });
+    let told = told.blocking_recv().unwrap_or(Err(Refusal::Unknown));
     for outcome in told.map_err(NotCommitted::Refused)? {
         let failed = match outcome {
             Outcome::Reply { reply: Reply::Error(error), .. } => Some(*error),

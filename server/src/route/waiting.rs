@@ -9,10 +9,10 @@ use tokio::sync::oneshot;
 
 use crate::node::backlog::Place;
 
-/// Work that ends with a reply.
-pub struct Later(pub Pin<Box<dyn Future<Output = Reply> + Send>>);
+/// Work that ends with a reply, unless another result is named.
+pub struct Later<T = Reply>(pub Pin<Box<dyn Future<Output = T> + Send>>);
 
-impl std::fmt::Debug for Later {
+impl<T> std::fmt::Debug for Later<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Later")
     }
@@ -74,6 +74,9 @@ pub enum Waiting {
     },
     /// Until this future is done, which returns the reply.
     Later(Later),
+    /// Until the other nodes count a change of subscriptions. Then these confirmations are sent, before
+    /// any message that has come meanwhile.
+    Counted(Later<()>, Vec<Reply>),
     /// Until this future is done, which returns a file. It is sent in parts: `$length`, a line
     /// break and its bytes, without a line break at the end (SYNC).
     File(LaterFile),
@@ -91,7 +94,12 @@ impl Waiting {
             Self::Replicas { timeout, .. }
             | Self::Journal { timeout, .. }
             | Self::Keys { timeout, .. } => timeout.is_some(),
-            Self::Sleep(..) | Self::Later(_) | Self::File(_) | Self::Feed(_) | Self::Pause => false,
+            Self::Sleep(..)
+            | Self::Later(_)
+            | Self::Counted(..)
+            | Self::File(_)
+            | Self::Feed(_)
+            | Self::Pause => false,
         }
     }
 }

@@ -1,11 +1,13 @@
 //! A log entry that crashes every member that applies it. The members stop before it and report it,
 //! agree to skip it, and continue with equal data.
+//!
+//! A leader logs only what a command has changed, so the last release writes such an entry for these tests.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
 
 use holdfast_tests::client::{Client, Received};
-use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wait::{wait_until, wait_until_within};
 
@@ -14,10 +16,12 @@ const POISON: &str = "redis.call('SET', KEYS[1], 'half done') redis.call('DEBUG'
 /// A script that crashes the process by a panic in Rust.
 const PANIC: &str = "redis.call('SET', KEYS[1], 'half done') redis.call('DEBUG', 'PANIC')";
 
-/// Runs a check if there is a server to test.
-fn with_server(check: impl FnOnce()) {
-    if is_available(Kind::Ours) {
-        check();
+/// Runs a check with a place for nodes of the last release, if both servers are there.
+fn with_servers(check: impl FnOnce(&Place)) {
+    if is_available(Kind::Ours)
+        && let Some(program) = super::upgrade::previous_release()
+    {
+        check(&Place { program: Some(program), ..Place::default() });
     }
 }
 
@@ -43,6 +47,7 @@ fn restart_until_held(nodes: &mut [Node]) -> usize {
     wait_until_within(Duration::from_secs(60), "all nodes are held", || {
         for node in &mut *nodes {
             if !node.is_alive() {
+                node.use_program(None);
                 node.spawn();
                 starts += 1;
             }
@@ -54,8 +59,8 @@ fn restart_until_held(nodes: &mut [Node]) -> usize {
 
 #[test]
 fn an_entry_that_ends_every_member_is_left_out_by_all() {
-    with_server(|| {
-        let mut cluster = Cluster::new(3, &[]);
+    with_servers(|earlier| {
+        let mut cluster = Cluster::at(&vec![earlier.clone(); 3], &[]);
         for number in 0..200 {
             assert!(cluster.nodes[0].client().line(&format!("SET key:{number} {number}")).is_ok());
         }
@@ -105,10 +110,10 @@ fn an_entry_that_ends_every_member_is_left_out_by_all() {
 
 #[test]
 fn a_member_that_can_apply_the_entry_leads_and_it_is_not_left_out() {
-    with_server(|| {
+    with_servers(|earlier| {
         // Scripts may not crash the third node, so the entry is harmless there.
         let nodes = [&[][..], &[], &["--enable-debug-command", "local"]];
-        let mut cluster = Cluster::form(nodes.into_iter().map(Node::new));
+        let mut cluster = Cluster::form(nodes.into_iter().map(|args| Node::at(earlier, args)));
         assert!(cluster.client().line("SET k v").is_ok());
         poison(cluster.client(), POISON);
         wait_until("two nodes have crashed", || {
@@ -142,8 +147,8 @@ fn a_member_that_can_apply_the_entry_leads_and_it_is_not_left_out() {
 
 #[test]
 fn a_panic_counts_as_a_crash_and_a_repaired_node_can_retry() {
-    with_server(|| {
-        let mut cluster = Cluster::new(1, &[]);
+    with_servers(|earlier| {
+        let mut cluster = Cluster::at(std::slice::from_ref(earlier), &[]);
         assert!(cluster.client().line("SET k v").is_ok());
         poison(cluster.client(), PANIC);
         wait_until("the node has crashed", || !cluster.nodes[0].is_alive());

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::server::{Kind, is_available};
-use holdfast_tests::wait::{TIME_LIMIT, wait_until, wait_until_blocked};
+use holdfast_tests::wait::{wait_until, wait_until_blocked};
 use holdfast_tests::wire::Reply;
 
 /// Runs a check if there is a server to test.
@@ -300,14 +300,11 @@ fn functions_are_the_same_on_every_member() {
 }
 
 #[test]
-fn nothing_is_evicted_in_a_cluster() {
+fn without_eviction_a_full_cluster_refuses_what_needs_memory() {
     with_server(|| {
-        let mut cluster = Cluster::new(2, &["--maxmemory-policy", "allkeys-lru"]);
+        let mut cluster = Cluster::new(2, &[]);
         let mut client = cluster.client();
-        let refused = client.line("CONFIG SET maxmemory 1000000000");
-        assert!(refused.is_error("ERR CONFIG SET failed"), "{refused:?}");
-        assert!(refused.text().contains("cannot be used with 'raft yes'"), "{refused:?}");
-        assert!(client.line("CONFIG SET maxmemory 1 maxmemory-policy noeviction").is_ok());
+        assert!(client.line("CONFIG SET maxmemory 1").is_ok());
         assert!(client.line("SET k v").is_error("OOM"));
         let script = "return redis.call('SET', 'k', 'v')";
         assert!(client.cmd(&["EVAL", script, "0"]).is_error("OOM"));
@@ -315,11 +312,5 @@ fn nothing_is_evicted_in_a_cluster() {
         assert!(client.line("CONFIG SET maxmemory 0").is_ok());
         assert!(client.line("SET k v").is_ok());
         cluster.assert_alike();
-        let node = &mut cluster.nodes[1];
-        node.kill();
-        node.set_args(&["--maxmemory-policy", "allkeys-lru", "--maxmemory", "100mb"]);
-        node.spawn();
-        assert_eq!(node.wait_exit(TIME_LIMIT), Some(1));
-        assert!(node.log().contains("cannot be used with 'raft yes'"), "{}", node.log());
     });
 }

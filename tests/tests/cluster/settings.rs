@@ -125,7 +125,7 @@ fn a_founder_keeps_no_limit_of_the_journal_that_it_has_replayed() {
 }
 
 #[test]
-fn a_script_cannot_write_what_depends_on_a_members_own_policy() {
+fn what_a_script_writes_by_the_leaders_own_policy_is_equal_everywhere() {
     if !is_available(Kind::Ours) {
         return;
     }
@@ -135,7 +135,6 @@ fn a_script_cannot_write_what_depends_on_a_members_own_policy() {
     ok(&cluster.nodes[0], "SET k v");
     let script = "local idle = redis.pcall('object', 'idletime', KEYS[1]) \
                   return redis.call('set', KEYS[1], type(idle))";
-    let reply = cluster.client().cmd(&["EVAL", script, "1", "k"]).text();
-    assert!(reply.contains("Write commands are not allowed in a cluster after"), "{reply}");
-    assert_eq!(everywhere(&cluster, "GET k"), ["v"; 2]);
+    assert!(cluster.client().cmd(&["EVAL", script, "1", "k"]).is_ok());
+    assert_eq!(everywhere(&cluster, "GET k"), ["number"; 2]);
 }

@@ -25,7 +25,7 @@ fn places(program: Option<PathBuf>) -> Vec<Place> {
     vec![Place { program, ..Place::default() }; 3]
 }
 
-fn previous_release() -> Option<PathBuf> {
+pub(super) fn previous_release() -> Option<PathBuf> {
     let previous = std::env::var_os("HOLDFAST_PREVIOUS_SERVER_BIN").map(PathBuf::from);
     if previous.is_none() {
         skip_loudly("a cluster of two releases: HOLDFAST_PREVIOUS_SERVER_BIN is not set");

@@ -207,3 +207,144 @@ fn locks_are_never_evicted() {
         assert_eq!(left(&mut c, "lock", 200), 200, "{policy}");
     }
 }
+
+const POLICIES: [&str; 9] = [
+    "allkeys-lru",
+    "allkeys-lfu",
+    "allkeys-lrm",
+    "allkeys-random",
+    "volatile-lru",
+    "volatile-lfu",
+    "volatile-lrm",
+    "volatile-random",
+    "volatile-ttl",
+];
+
+fn with_evictable(patterns: &str, policy: &str) -> Server {
+    let args = ["--maxmemory", LIMIT, "--maxmemory-policy", policy, "--evictable-keys", patterns];
+    Server::start(Kind::Ours, &args)
+}
+
+#[test]
+fn a_cache_of_ten_times_the_memory_evicts_no_other_key() {
+    const OTHERS: usize = 1_000;
+    if !server::is_available(Kind::Ours) {
+        return;
+    }
+    let server = with_evictable("cache:* page:?:*", "allkeys-lru");
+    let mut c = server.client();
+    // Every policy would choose these first: they are the oldest, unused, and expire soonest.
+    assert_eq!(fill(&mut c, "job", OTHERS, &[]), 0);
+    assert_eq!(fill(&mut c, "lock", OTHERS, &["EX", "5000"]), 0);
+    for policy in POLICIES {
+        assert!(c.cmd(&["CONFIG", "SET", "maxmemory-policy", policy]).is_ok());
+        for prefix in [format!("cache:{policy}"), format!("page:1:{policy}")] {
+            assert_eq!(fill(&mut c, &prefix, MANY / 2, &["EX", "10000"]), 0, "{policy}");
+        }
+        assert_eq!(
+            left(&mut c, "job", OTHERS) + left(&mut c, "lock", OTHERS),
+            2 * OTHERS,
+            "{policy}"
+        );
+        assert_within_limit(&mut c);
+    }
+    assert!(info(&mut c, "evicted_keys") > 10 * LIMIT_BYTES / VALUE_LEN as i64);
+}
+
+#[test]
+fn a_few_evictable_keys_are_found_among_many_others() {
+    const OTHERS: usize = 100_000;
+    const LARGE: usize = 1 << 20;
+    if !server::is_available(Kind::Ours) {
+        return;
+    }
+    for policy in ["allkeys-lru", "volatile-ttl"] {
+        let server = with_evictable("cache:*", policy);
+        let mut c = server.client();
+        assert!(c.line("CONFIG SET maxmemory 0").is_ok());
+        let create = format!("for n = 1, {OTHERS} do redis.call('set', n, n, 'ex', 5000) end");
+        assert!(c.cmd(&["EVAL", &create, "0"]).is_nil());
+        let limit = info(&mut c, "used_memory") + 8 * LARGE as i64;
+        assert!(c.line(&format!("CONFIG SET maxmemory {limit}")).is_ok());
+        for n in 0..300 {
+            let grown = c.line(&format!("SETRANGE cache:{n} {LARGE} x"));
+            assert!(!grown.is_any_error(), "{policy}: {grown:?}");
+            // Only this makes it evictable under a volatile policy.
+            c.line(&format!("EXPIRE cache:{n} 10000"));
+        }
+        wait_until("the cache fits", || left(&mut c, "cache", 300) <= 8);
+        assert!(c.line("CONFIG SET maxmemory 0").is_ok());
+        let others = c.line("DBSIZE").int() as usize - c.line("KEYS cache:*").elements().len();
+        assert_eq!(others, OTHERS, "{policy}");
+    }
+}
+
+#[test]
+fn without_an_evictable_key_writes_are_refused_until_there_is_one() {
+    const KEPT: usize = 5_000;
+    if !server::is_available(Kind::Ours) {
+        return;
+    }
+    let server = with_evictable("cache:*", "volatile-lru");
+    let mut c = server.client();
+    assert_eq!(fill(&mut c, "job", KEPT, &["EX", "5000"]), 0);
+    assert!(c.line("SET cache:plain 1").is_ok());
+    assert!(c.line("SELECT 1").is_ok() && c.line("SET other 1").is_ok());
+    assert!(c.line("SELECT 0").is_ok() && c.line("CONFIG SET maxmemory 1").is_ok());
+    let is_refused = |c: &mut Client| c.line("SET job:0 1 NX").is_error("OOM");
+    let evicts = |c: &mut Client, count: i64| {
+        wait_until("all that may go is gone", || is_refused(c) && info(c, "evicted_keys") >= count);
+        assert_eq!(info(c, "evicted_keys"), count);
+    };
+    evicts(&mut c, 0);
+    // Each of these makes one key evictable.
+    assert_eq!(c.line("EXPIRE cache:plain 5000").int(), 1);
+    evicts(&mut c, 1);
+    assert!(c.line("RENAME job:1 cache:renamed").is_ok());
+    evicts(&mut c, 2);
+    assert!(c.line("CONFIG SET evictable-keys job:2").is_ok());
+    evicts(&mut c, 3);
+    assert!(c.line("CONFIG SET evictable-keys other").is_ok());
+    evicts(&mut c, 3);
+    // The key changes its database after both were searched, and before it may go.
+    assert!(c.line("CONFIG SET maxmemory 0").is_ok() && c.line("SET other 1 EX 5000").is_ok());
+    assert!(c.line("SWAPDB 0 1").is_ok() && c.line("SELECT 1").is_ok());
+    assert!(c.line("CONFIG SET maxmemory 1").is_ok());
+    evicts(&mut c, 4);
+    assert!(c.line("CONFIG SET maxmemory-policy allkeys-lru").is_ok());
+    evicts(&mut c, 5);
+    assert_eq!(left(&mut c, "job", KEPT), KEPT - 2);
+    assert!(c.cmd(&["CONFIG", "SET", "evictable-keys", ""]).is_ok());
+    wait_until("all keys are evictable", || c.line("DBSIZE").int() == 0);
+}
+
+#[test]
+fn bad_patterns_are_refused_and_change_nothing() {
+    if !server::is_available(Kind::Ours) {
+        return;
+    }
+    let mut server =
+        Server::start(Kind::Ours, &["--evictable-keys", "a:*", "--evictable-keys", "b:*", "a:*"]);
+    let mut c = server.client();
+    let many: String = (0..65).map(|n| format!("{n}:* ")).collect();
+    for (patterns, reason) in [
+        (many.as_str(), "at most 64 patterns"),
+        (&"a".repeat(257), "1 to 256 bytes"),
+        ("c:* ''", "1 to 256 bytes"),
+        ("c:[a-z*", "a [ without a ]"),
+        ("'c d'", "write ? for one"),
+        ("c:* # the cache", "a comment needs a line of its own"),
+        ("it's:*", "Unbalanced quotes"),
+        (" ", "expected patterns"),
+    ] {
+        let reply = c.cmd(&["CONFIG", "SET", "evictable-keys", patterns]);
+        assert!(
+            reply.is_error("ERR CONFIG SET failed") && reply.text().contains(reason),
+            "{reply:?}"
+        );
+        assert_eq!(c.line("CONFIG GET evictable-keys").texts()[1], "a:* b:*");
+    }
+    server.crash();
+    let refusal = server.start_again(&["--evictable-keys", "it's:*"]).unwrap_err();
+    assert!(refusal.contains("expected patterns"), "{refusal}");
+}

@@ -48,6 +48,18 @@ fn type_(view: &View<'_>, args: Args<'_>) -> CommandResult {
     Ok(Reply::simple(view.look(args[1]).map_or("none", type_name)))
 }
 
+/// TOUCH. A follower also uses it to tell the leader what its clients have read.
+pub const TOUCH: Command = Command::read("touch", -2, Group::Generic, touch)
+        .spread(Spread::EachKey(Merge::Sum))
+        .keys(&[KeySpec::range(1, -1, 1, Access::Look)])
+        .flags(Flags::FAST)
+        .doc(
+            "3.2.1",
+            "O(N) where N is the number of keys that will be touched.",
+            "key [key ...]",
+            "Returns the number of existing keys out of those specified after updating the time they were last accessed.",
+        );
+
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
     Command::write("del", -2, Group::Generic, del).spread(Spread::EachKey(Merge::Sum)).retold(Retold::Same)
@@ -77,16 +89,7 @@ pub const ROWS: &[Command] = &[
             "key [key ...]",
             "Determines whether one or more keys exist.",
         ),
-    Command::read("touch", -2, Group::Generic, touch)
-        .spread(Spread::EachKey(Merge::Sum))
-        .keys(&[KeySpec::range(1, -1, 1, Access::Look)])
-        .flags(Flags::FAST)
-        .doc(
-            "3.2.1",
-            "O(N) where N is the number of keys that will be touched.",
-            "key [key ...]",
-            "Returns the number of existing keys out of those specified after updating the time they were last accessed.",
-        ),
+    TOUCH,
     Command::read("type", 2, Group::Generic, type_)
         .keys(&[KeySpec::one(1, Access::Look)])
         .flags(Flags::FAST)

@@ -353,7 +353,7 @@ fn the_digest_counts_the_counter_in() {
 
 #[test]
 fn a_lock_is_never_evicted() {
-    use holdfast_engine::keyspace::{Among, First, Pool};
+    use holdfast_engine::keyspace::{Among, Evictable, First, Pool};
     let mut bench = Bench::new();
     bench.line("LOCK.ACQUIRE k a 100000");
     bench.line("LOCK.ACQUIRE r a 100000 SHARED");
@@ -363,7 +363,15 @@ fn a_lock_is_never_evicted() {
         for among in [Among::All, Among::Volatile] {
             for first in [First::Any, First::Soonest, First::LeastRecent] {
                 for random in 0..20 {
-                    keyspace.draw_candidates((among, first), 5, bench.now, random, &mut pool);
+                    let keys = Evictable::new(&[b"?".to_vec()][..random as usize % 2]);
+                    keyspace.draw_candidates(
+                        (among, first),
+                        &keys,
+                        5,
+                        bench.now,
+                        random,
+                        &mut pool,
+                    );
                 }
             }
         }

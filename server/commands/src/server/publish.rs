@@ -17,12 +17,12 @@ fn send(
     Ok(Reply::Integer(view.host().receivers(audience, args[1])))
 }
 
-/// `PUBLISH channel message`: the number of receiving clients on this node. O(N + M).
+/// `PUBLISH channel message`: the number of receiving clients. O(N + M).
 fn publish(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     send(Audience::Channel, view, args, effects)
 }
 
-/// `SPUBLISH shardchannel message`: the number of receiving clients on this node. O(N).
+/// `SPUBLISH shardchannel message`: the number of receiving clients. O(N).
 fn spublish(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     send(Audience::Shard, view, args, effects)
 }

@@ -17,6 +17,9 @@ use super::{edit_set, remove_emptied, set_at};
 /// As in Redis, SPOP usually removes members one by one. If it removes at least this many times as
 /// many members as stay, it moves those that stay to a new set instead.
 const STAY_FACTOR: usize = 5;
+/// Which members a record of SPOP names.
+const POPPED: u8 = 0;
+const STAYING: u8 = 1;
 
 /// Parses a count. A negative count allows repeated members.
 ///
@@ -104,6 +107,9 @@ pub(crate) fn sample(view: &View<'_>, len: usize, count: usize) -> Vec<usize> {
 /// `SPOP key [count]`: a random member, or a set of `count` members, which are removed. O(N) in the
 /// count.
 fn spop(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
+    if let Some(choice) = view.given_choice() {
+        return pop_chosen(view, args[1], &choice, effects);
+    }
     match args {
         [_, key] => spop_one(view, key, effects),
         [_, key, count] => spop_count(view, key, positive_count(count)?, effects),
@@ -122,6 +128,9 @@ fn spop_one(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> CommandRe
     let Some((reply, emptied)) = popped else {
         return Ok(Reply::Nil);
     };
+    if let Reply::Bulk(member) = &reply {
+        view.note_choice(|_| choice(POPPED, [Some(&member[..])]));
+    }
     effects.event(EventClass::SET, "spop", view.db(), key);
     if emptied {
         remove_emptied(view, key, effects);
@@ -166,18 +175,15 @@ fn spop_count(
     let few_stay = stay * STAY_FACTOR <= count && !matches!(set, Set::Mortal(_));
     let draws = if few_stay { stay } else { count };
     let draws: Vec<usize> = (0..draws).map(|drawn| view.random_below(len - drawn)).collect();
-    let limits = view.limits();
+    let (limits, mut staying) = (view.limits(), BulkList::default());
     let popped = edit_set(view, key, effects, |set| {
         let mut popped = BulkList::with_capacity(count, 16);
         if few_stay {
-            // As in Redis, the remaining members start again in a small encoding.
-            let mut rest = match set {
-                Set::Ints(_) => Set::default(),
-                _ => Set::Pack(Listpack::new()),
-            };
+            let mut rest = empty_like(set);
             for index in draws {
                 if let Some(member) = set.get(index) {
                     rest.insert_entry(member, limits);
+                    member.push_to(&mut staying);
                     set.remove_at(index);
                 }
             }
@@ -193,9 +199,65 @@ fn spop_count(
         }
         Edit::Made(popped)
     })?;
+    let popped = popped.unwrap_or_default();
+    view.note_choice(|_| match few_stay {
+        true => choice(STAYING, staying.iter()),
+        false => choice(POPPED, popped.iter()),
+    });
     effects.event(EventClass::SET, "spop", view.db(), key);
     effects.changed(count as u64);
-    Ok(Reply::BulkSet(popped.unwrap_or_default()))
+    Ok(Reply::BulkSet(popped))
+}
+
+/// As in Redis, the few members that stay start again in a small encoding.
+fn empty_like(set: &Set) -> Set {
+    match set {
+        Set::Ints(_) => Set::default(),
+        _ => Set::Pack(Listpack::new()),
+    }
+}
+
+/// The choice of SPOP in a record: `POPPED or STAYING | (length u32 LE, member)*`. Frozen.
+fn choice<'m>(which: u8, members: impl IntoIterator<Item = Option<&'m [u8]>>) -> Vec<u8> {
+    let mut out = vec![which];
+    for member in members.into_iter().flatten() {
+        out.extend_from_slice(&(member.len() as u32).to_le_bytes());
+        out.extend_from_slice(member);
+    }
+    out
+}
+
+/// Repeats an SPOP of the leader. The reply has the members, for replicas that speak Redis's protocol.
+fn pop_chosen(
+    view: &mut View<'_>,
+    key: &[u8],
+    choice: &[u8],
+    effects: &mut Effects,
+) -> CommandResult {
+    let (which, mut rest) = choice.split_first().ok_or(CommandError::SYNTAX)?;
+    let members = std::iter::from_fn(|| {
+        let (len, after) = rest.split_first_chunk()?;
+        let member;
+        (member, rest) = after.split_at_checked(u32::from_le_bytes(*len) as usize)?;
+        Some(member)
+    });
+    let limits = view.limits();
+    let popped = edit_set(view, key, effects, |set| {
+        let mut removed: BulkList = members.filter(|member| set.remove(member)).collect();
+        if *which == STAYING {
+            let mut rest = empty_like(set);
+            removed.iter().flatten().for_each(|member| _ = rest.insert(member, limits));
+            removed = members_of(&std::mem::replace(set, rest));
+        }
+        Edit::Made((removed, set.is_empty()))
+    })?;
+    let (popped, emptied) = popped.unwrap_or_default();
+    effects.event(EventClass::SET, "spop", view.db(), key);
+    if emptied {
+        remove_emptied(view, key, effects);
+    }
+    effects.changed(popped.len() as u64);
+    Ok(Reply::BulkSet(popped))
 }
 
 /// `SRANDMEMBER key [count]`: a random member, or `count` distinct ones; a negative count allows

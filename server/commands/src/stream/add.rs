@@ -144,6 +144,21 @@ impl<'a> AddOptions<'a> {
         self.trim.map_or(Trimmed::Oldest(0), |trim| Trimmed::from(stream, trim, references))
     }
 
+    /// Makes the trim that of the leader, if the view applies its record.
+    pub(super) fn follow(&mut self, view: &mut View<'_>) {
+        if let Some(choice) = view.given_choice() {
+            self.trim = Trimmed::chosen(&choice);
+        }
+    }
+
+    /// Tells the log and replicas what the trim has removed. That may depend on the blocks.
+    pub(super) fn tell(&self, trimmed: &Trimmed, view: &mut View<'_>, key: &[u8]) {
+        if self.trim.is_some() {
+            trimmed.note(view, key);
+        }
+        trimmed.tell(view, key);
+    }
+
     /// Parses options from index 2 on. Also returns the index of the first argument that is not an
     /// option.
     ///
@@ -280,7 +295,8 @@ fn threshold(text: &[u8], by_len: bool) -> Result<Keep, CommandError> {
 fn xadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let key = args[1];
     let limits = view.limits();
-    let (options, at) = AddOptions::parse(args, Reader::Xadd, limits)?;
+    let (mut options, at) = AddOptions::parse(args, Reader::Xadd, limits)?;
+    options.follow(view);
     let fields = args.get(at + 1..).unwrap_or_default();
     if fields.is_empty() || !fields.len().is_multiple_of(2) {
         return Err(CommandError::wrong_arity("xadd"));
@@ -353,7 +369,7 @@ fn xadd(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
     if let (Some(id), Some((producer, message))) = (added, &sent) {
         tell_remembered(view, key, (producer, message), id);
     }
-    trimmed.tell(view, key);
+    options.tell(&trimmed, view, key);
     match due_ms {
         Some(_) => bookkeeping_event(view, "xdelay", key, effects),
         None => event(view, "xadd", key, effects),

@@ -41,13 +41,14 @@ fn made_if_any(count: u64) -> Edit<u64> {
 /// removed entries. O(N) in their number; with ACKED, also in that of the pending entries it keeps.
 fn xtrim(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let key = args[1];
-    let (options, _) = AddOptions::parse(args, Reader::Xtrim, view.limits())?;
+    let (mut options, _) = AddOptions::parse(args, Reader::Xtrim, view.limits())?;
+    options.follow(view);
     let trimmed = edit_stream(view, key, effects, |stream| {
         let trimmed = options.trim(stream);
         Ok(if trimmed.count() > 0 { Edit::Made(trimmed) } else { Edit::Declined(trimmed) })
     })?;
     let Some(trimmed) = trimmed else { return Ok(Reply::Integer(0)) };
-    trimmed.tell(view, key);
+    options.tell(&trimmed, view, key);
     let gone = trimmed.count();
     if gone > 0 {
         event(view, "xtrim", key, effects);

@@ -1,7 +1,7 @@
 //! Trims a stream for XADD and XTRIM, with regard to what its groups still need.
 
 use holdfast_engine::keyspace::{Newer, Told, View};
-use holdfast_engine::value::stream::{Stream, StreamId, Trim};
+use holdfast_engine::value::stream::{Keep, Stream, StreamId, Trim};
 
 use super::references::References;
 use super::{peek_stream, tell_length};
@@ -41,6 +41,31 @@ impl Trimmed {
             Self::Oldest(count) => *count,
             Self::These(ids) => ids.len() as u64,
         }
+    }
+
+    /// Records how far the trim has gone: nothing for not at all, the first id that it would have kept, or
+    /// one byte for to the end. Frozen.
+    pub(super) fn note(&self, view: &mut View<'_>, key: &[u8]) {
+        view.note_choice(|view| {
+            let kept = match self {
+                _ if self.count() == 0 => return Vec::new(),
+                Self::These(ids) => ids.last().and_then(|last| last.next()),
+                Self::Oldest(_) => {
+                    let entries = peek_stream(view, key).ok().flatten().map(|of| &of.entries);
+                    entries.filter(|of| !of.is_empty()).map(|of| of.first_id())
+                }
+            };
+            kept.map_or(vec![0], |id| id.to_bytes().to_vec())
+        });
+    }
+
+    /// The exact trim that [`Trimmed::note`] has recorded.
+    pub(super) fn chosen(choice: &[u8]) -> Option<Trim> {
+        let keep = match choice.first_chunk() {
+            Some(id) => Keep::From(StreamId::from_bytes(*id)),
+            None => choice.first().map(|_| Keep::Newest(0))?,
+        };
+        Some(Trim { keep, whole_blocks: false, limit: 0 })
     }
 
     /// Tells replicas the trim. Unlike XDEL, a trim leaves no mark, which would make a replica

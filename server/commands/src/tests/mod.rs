@@ -2,6 +2,7 @@
 
 mod clock_steps;
 mod protocol;
+mod records;
 mod replaced_data;
 mod snapshots;
 mod syntax;

@@ -33,8 +33,13 @@ pub(super) const MEMORY: &[Directive] = &[
     ),
     Directive::one_of("maxmemory-policy", POLICIES, "noeviction").common().about(
         "What to evict at maxmemory. The lrm policies evict what was modified least \
-             recently, whatever is read. Keep 'noeviction' for locks and queues; a cluster \
-             accepts nothing else.",
+             recently, whatever is read. For locks and queues keep 'noeviction', or set \
+             evictable-keys. In a cluster the leader evicts, by its own limit and policy.",
+    ),
+    Directive::special("evictable-keys", Kind::Patterns, "").shared().example("cache:* page:*").about(
+        "Evict only keys that match one of these glob patterns, empty for all keys. It applies \
+             under every maxmemory-policy, and writes are refused when no such key is left. Several \
+             lines add up, to at most 64 patterns.",
     ),
     Directive::int("maxmemory-samples", "5", 1, INT).about("Keys sampled for each eviction."),
     Directive::int("maxmemory-eviction-tenacity", "10", 0, 100)
@@ -72,9 +77,8 @@ pub(super) const SCRIPTS: &[Directive] = &[
     // About a minute of one core: far more than any script needs, unless it loops forever.
     Directive::int("lua-instruction-limit", "10000000000", 0, LONG).shared().common().about(
         "Instructions that a script may run, 0 for no limit. Ten billion take about a \
-             minute. A library call counts by the bytes and elements that it touches. In a \
-             cluster the limit is at most 100 million, about five seconds, because every member \
-             runs the script.",
+             minute. A library call counts by the bytes and elements that it touches. Where \
+             every member of a cluster runs a script, the limit is at most 100 million.",
     ),
     // Twice the maximum value of a command, so that a script can copy one.
     Directive::size("lua-memory-limit", "1gb", 0, LONG).set_by_log().common().about(

@@ -122,14 +122,17 @@ pub(super) const RAFT: &[Directive] = &[
         "Milliseconds for which a command waits for a leader and a majority. It then gets \
              CLUSTERDOWN, or UNKNOWN if it is in the log already.",
     ),
+    Directive::int("raft-compare-interval", "60", 0, 86_400).about(
+        "Seconds after which the leader again logs digests of its data, if that has changed, with \
+             1 % of a processor at most. A member whose data differs takes the leader's snapshot. \
+             0 turns this off.",
+    ),
     Directive::size("raft-snapshot-log-size", "67108864", 65_536, ULONG)
         .immutable()
         .example("64mb")
         .about("Bytes appended to the Raft log after which a snapshot is taken."),
-    Directive::int("raft-poll-time", "1000", 0, 1_000_000).about(
-        "Microseconds for which a worker polls for the next entry, 0 for never. Polling \
-             speeds up a lone client's writes, and takes up to one core while they last.",
-    ),
+    Directive::int("raft-poll-time", "1000", 0, 1_000_000)
+        .inert("workers sleep until the next entry arrives, and never poll"),
     Directive::yes_no("raft-stale-reads", "no").shared().about(
         "Let READONLY clients read a follower's data without asking the leader. Such a read \
              may miss the latest writes of other clients. It has no effect with several Raft \

@@ -1,4 +1,4 @@
-//! The journal's record of a change, for replay.
+//! The record of a change, for the journal and for the log of a cluster.
 //!
 //! Record: `[now, i64 LE] [number of calls] [call]*`. Call: `[db] [flags] [seed, u64 LE]? [token]?
 //! [number of arguments] ([length] [bytes])*`. Numbers have 7 bits per byte, lowest first.
@@ -17,6 +17,24 @@ const HAS_SEED: u8 = 1;
 const LEAVES_USE: u8 = 2;
 /// The call received a fencing token.
 const HAS_TOKEN: u8 = 4;
+/// Only in the log of a cluster: see [`Act`].
+const EXPIRES: u8 = 8;
+const EVICTS: u8 = 16;
+/// Only in the log of a cluster: the last argument is what the call has chosen.
+const HAS_CHOICE: u8 = 32;
+const ALL_FLAGS: u8 = HAS_SEED | LEAVES_USE | HAS_TOKEN | EXPIRES | EVICTS | HAS_CHOICE;
+
+/// What a call stands for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Act {
+    /// The command in its arguments.
+    #[default]
+    Command,
+    /// The removal of an expired key, which is its only argument.
+    Expiry,
+    /// The eviction of the key that is its only argument.
+    Eviction,
+}
 
 /// One call that changed something.
 #[derive(Debug, Clone, Copy)]
@@ -50,7 +68,21 @@ impl Changes {
     /// Adds a call.
     pub fn push(&mut self, call: &Call<'_>) {
         self.count += 1;
-        write_call(call, &mut self.bytes);
+        write_call(call, 0, &mut self.bytes);
+    }
+
+    /// Adds a call with what it has chosen, see [`View::note_choice`](crate::keyspace::View::note_choice).
+    pub(crate) fn push_chosen(&mut self, call: &Call<'_>, choice: &[u8]) {
+        let args = [call.args, &[choice]].concat();
+        self.count += 1;
+        write_call(&Call { args: &args, seed: None, ..*call }, HAS_CHOICE, &mut self.bytes);
+    }
+
+    /// Adds the removal of a key that no client has asked for.
+    pub(crate) fn push_removal(&mut self, act: Act, db: DbIndex, key: &[u8]) {
+        let call = Call { db, seed: None, token: None, touch: Touch::No, args: &[key] };
+        self.count += 1;
+        write_call(&call, if act == Act::Eviction { EVICTS } else { EXPIRES }, &mut self.bytes);
     }
 
     /// Whether there are no calls.
@@ -71,7 +103,7 @@ impl Changes {
 pub fn write_single(now: UnixMillis, call: &Call<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(&now.0.to_le_bytes());
     write_number(1, out);
-    write_call(call, out);
+    write_call(call, 0, out);
 }
 
 #[inline]
@@ -83,9 +115,8 @@ fn write_number(mut number: u64, out: &mut Vec<u8>) {
     out.push(number as u8);
 }
 
-fn write_call(call: &Call<'_>, out: &mut Vec<u8>) {
+fn write_call(call: &Call<'_>, mut flags: u8, out: &mut Vec<u8>) {
     write_number(call.db.0.into(), out);
-    let mut flags = 0;
     if call.seed.is_some() {
         flags |= HAS_SEED;
     }
@@ -112,6 +143,10 @@ fn write_call(call: &Call<'_>, out: &mut Vec<u8>) {
 /// The conditions under which a call ran, except for the time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Facts {
+    /// What it stands for.
+    pub act: Act,
+    /// Whether its last argument is what it has chosen.
+    pub has_choice: bool,
     /// The database it ran in.
     pub db: DbIndex,
     /// The seed of its random numbers, if it used any.
@@ -161,6 +196,12 @@ impl<'a> Reader<'a> {
     fn read_call(&mut self, args: &mut Vec<&'a [u8]>) -> Option<Facts> {
         let db = DbIndex(u16::try_from(read_number(&mut self.rest)?).ok()?);
         let flags = take(&mut self.rest, 1)?[0];
+        let act = match flags & (EXPIRES | EVICTS | !ALL_FLAGS) {
+            0 => Act::Command,
+            EXPIRES => Act::Expiry,
+            EVICTS => Act::Eviction,
+            _ => return None,
+        };
         let seed = match flags & HAS_SEED {
             0 => None,
             _ => Some(u64::from_le_bytes(*take(&mut self.rest, 8)?.first_chunk()?)),
@@ -175,7 +216,15 @@ impl<'a> Reader<'a> {
             let len = usize::try_from(read_number(&mut self.rest)?).ok()?;
             args.push(take(&mut self.rest, len)?);
         }
-        (!args.is_empty()).then_some(Facts { db, seed, token, touch })
+        let has_choice = flags & HAS_CHOICE != 0;
+        (args.len() > usize::from(has_choice)).then_some(Facts {
+            act,
+            has_choice,
+            db,
+            seed,
+            token,
+            touch,
+        })
     }
 }
 
@@ -223,7 +272,10 @@ mod tests {
         for call in [first, second] {
             let read = reader.next_call(&mut args).expect("it is whole").expect("it is there");
             let Call { db, seed, token, touch, .. } = call;
-            assert_eq!(read, Facts { db, seed, token, touch });
+            assert_eq!(
+                read,
+                Facts { act: Act::Command, has_choice: false, db, seed, token, touch }
+            );
             assert_eq!(args, call.args);
         }
         assert_eq!(reader.next_call(&mut args), Ok(None));

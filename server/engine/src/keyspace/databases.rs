@@ -1,6 +1,6 @@
 //! The databases of a node, each a table of many shards.
 
-use std::hash::{BuildHasher, Hasher};
+use std::hash::Hasher;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, TryLockError};
 
@@ -12,11 +12,11 @@ use super::capture::Orphan;
 use super::feed::Feed;
 use super::libraries::Libraries;
 use super::locks::Locks;
-use super::place::{SHARD_BITS, SHARDS};
+use super::place::{SHARD_BITS, SHARDS, ShardId};
 use super::side::{Earliest, Side};
 use super::turns::Turns;
 use crate::limits::Limits;
-use crate::record::{Lines, Record, Table, iterate};
+use crate::record::{Lines, Record, Table};
 use crate::slots::SLOTS;
 use crate::time::{DbIndex, UnixMillis};
 use crate::value::search::SearchStep;
@@ -290,42 +290,10 @@ impl Keyspace {
         sizes
     }
 
-    /// A digest of every key, value, expiry and version, and of tokens, leases and libraries. It is
-    /// equal for two engines with equal state. The digests of the records are added, so their order
-    /// does not matter. Expired keys are left out, because no client can see whether they are still
-    /// stored.
-    #[must_use]
-    pub fn digest(&self, now: UnixMillis) -> u64 {
-        self.sum_up(now, |db, record| {
-            let mut hasher = FixedState::with_seed(db).build_hasher();
-            hasher.write_u64(record.version());
-            hasher.write_u64(content_digest(db, record));
-            hasher.finish()
-        })
-    }
-
-    /// [`Keyspace::digest`] without the versions, so that it covers only what clients can see.
-    #[must_use]
-    pub fn content_digest(&self, now: UnixMillis) -> u64 {
-        self.sum_up(now, content_digest)
-    }
-
-    fn sum_up(&self, now: UnixMillis, digest: impl Fn(u64, &Record) -> u64) -> u64 {
-        let mut hasher = FixedState::with_seed(0).build_hasher();
-        self.locks.digest(now, &mut hasher);
-        for library in self.libraries().iter() {
-            hasher.write(&library.code);
-        }
-        let mut sum = hasher.finish();
-        for (index, db) in self.dbs.iter().enumerate() {
-            let Some(db) = db.get() else { continue };
-            for table in db.tables() {
-                for record in iterate(&table).filter(|record| !record.is_expired(now)) {
-                    sum = sum.wrapping_add(digest(index as u64, record));
-                }
-            }
-        }
-        sum
+    /// The number of the last record that may have changed a shard, see [`Log`](crate::host::Log).
+    pub(crate) fn last_record(&self, place: ShardId) -> u64 {
+        let side = self.existing(place.db).map(|db| &db.sides[usize::from(place.shard)]);
+        side.map_or(0, |side| side.last_record.load(std::sync::atomic::Ordering::Relaxed))
     }
 
     /// Shrinks the tables that have become much too large for their content.
@@ -355,27 +323,6 @@ fn table_bytes(table: &Table) -> usize {
         1 => 0,
         buckets => buckets * (size_of::<Record>() + 1),
     }
-}
-
-fn content_digest(db: u64, record: &Record) -> u64 {
-    let mut hasher = FixedState::with_seed(db).build_hasher();
-    hasher.write(record.key());
-    hasher.write_i64(record.expires_at().map_or(-1, |at| at.0));
-    hasher.write_u64(value_digest(record));
-    hasher.finish()
-}
-
-/// A digest of a record's value alone, whatever its encoding.
-pub(crate) fn value_digest(record: &Record) -> u64 {
-    use crate::record::Value;
-    let mut hasher = FixedState::with_seed(0).build_hasher();
-    match record.value() {
-        // As text, because the same number may be stored as an integer or as text.
-        Value::Integer(number) => hasher.write(itoa::Buffer::new().format(number).as_bytes()),
-        Value::String(bytes) => hasher.write(bytes),
-        Value::Object(object) => object.digest(&mut hasher),
-    }
-    hasher.finish()
 }
 
 impl Keyspace {

@@ -5,7 +5,8 @@
 //! any other.
 //! Source: <https://redis.io/docs/latest/develop/reference/eviction/>
 
-use super::databases::Keyspace;
+use super::databases::{Db, Keyspace};
+use super::evictable::{Evictable, Index, Rule};
 use super::place::SHARDS;
 use super::side::Side;
 use crate::access::{self, Rates};
@@ -20,6 +21,12 @@ const SHARDS_TRIED: usize = 16;
 const KEPT_MAX: usize = 16;
 /// Records searched for one with an expiry before the index of expiries is used.
 const LOOKED_AT_MAX: usize = 64;
+/// Records of a database that one draw looks at for keys that match `evictable-keys`. The index of
+/// a shard is always built whole.
+const LOOKS_PER_DRAW: usize = 1024;
+/// For how long a locked shard is hoped to have a matching key. A command leaves it much sooner,
+/// but a long script must not suspend `maxmemory`.
+const LOCKED_MS_MAX: i64 = 250;
 
 /// Which keys may be evicted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,44 +65,63 @@ pub struct Candidate {
 
 /// Candidates that were drawn but not evicted, sorted by merit; the best is the last.
 #[derive(Debug, Default)]
-pub struct Pool(Vec<Candidate>);
+pub struct Pool {
+    kept: Vec<Candidate>,
+    /// Since when draws have found nothing but locked shards.
+    locked_since: Option<UnixMillis>,
+}
+
+/// What a draw among the matching keys has found, from the least to the most.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Found {
+    Nothing,
+    LockedShard,
+    /// Keys, or more to look at than one draw may.
+    Some,
+}
 
 impl Pool {
     /// The best candidate.
     pub fn pop(&mut self) -> Option<Candidate> {
-        self.0.pop()
+        self.kept.pop()
     }
 
     /// Removes all candidates. Needed when the policy changes.
     pub fn clear(&mut self) {
-        self.0.clear();
+        self.kept.clear();
     }
 
     fn offer(&mut self, candidate: Candidate) {
-        if self.0.iter().any(|kept| kept.db == candidate.db && kept.key == candidate.key) {
+        if self.kept.iter().any(|kept| kept.db == candidate.db && kept.key == candidate.key) {
             return;
         }
-        let at = self.0.partition_point(|kept| kept.merit <= candidate.merit);
-        self.0.insert(at, candidate);
+        let at = self.kept.partition_point(|kept| kept.merit <= candidate.merit);
+        self.kept.insert(at, candidate);
     }
 
     fn trim(&mut self) {
-        let surplus = self.0.len().saturating_sub(KEPT_MAX);
-        self.0.drain(..surplus);
+        let surplus = self.kept.len().saturating_sub(KEPT_MAX);
+        self.kept.drain(..surplus);
     }
 }
 
 impl Keyspace {
-    /// Draws up to `samples` keys of each database and adds them to `pool`. Returns whether any key
-    /// was drawn. `random` is the seed.
+    /// Draws up to `samples` of the `evictable` keys of each database and adds them to `pool`. Returns
+    /// `false` if there is no key to evict. `true` with an empty pool means that the search goes on
+    /// with the next draw. `random` is the seed.
     pub fn draw_candidates(
         &self,
         (among, first): (Among, First),
+        evictable: &Evictable,
         samples: usize,
         now: UnixMillis,
         mut random: u64,
         pool: &mut Pool,
     ) -> bool {
+        if !evictable.is_all() {
+            let rule = Rule { keys: evictable, needs_expiry: among == Among::Volatile };
+            return self.draw_matching((rule, first), samples, now, random, pool);
+        }
         let at = (now, Rates::of(self.limits()));
         let mut drawn = 0;
         for (index, db) in self.dbs.iter().enumerate() {
@@ -141,6 +167,79 @@ impl Keyspace {
         }
         pool.trim();
         drawn > 0
+    }
+
+    /// [`Keyspace::draw_candidates`] if only some keys are evictable.
+    fn draw_matching(
+        &self,
+        (rule, first): (Rule<'_>, First),
+        samples: usize,
+        now: UnixMillis,
+        mut random: u64,
+        pool: &mut Pool,
+    ) -> bool {
+        // Earlier draws may have had other patterns.
+        pool.kept.retain(|kept| rule.keys.has(&kept.key));
+        let at = (now, Rates::of(self.limits()));
+        let mut found = Found::Nothing;
+        for (index, db) in self.dbs.iter().enumerate() {
+            let Some(db) = db.get() else { continue };
+            let offer = |record: &Record, random| {
+                pool.offer(candidate(DbIndex(index as u16), record, first, at, random));
+            };
+            found = found.max(self.draw_from(db, rule, samples, next(&mut random), offer));
+        }
+        pool.trim();
+        pool.locked_since = (found == Found::LockedShard).then(|| pool.locked_since.unwrap_or(now));
+        found == Found::Some
+            || pool.locked_since.is_some_and(|since| now.0.saturating_sub(since.0) < LOCKED_MS_MAX)
+    }
+
+    /// Offers up to `samples` records of one database, each with a random number.
+    fn draw_from(
+        &self,
+        db: &Db,
+        rule: Rule<'_>,
+        samples: usize,
+        mut random: u64,
+        mut offer: impl FnMut(&Record, u64),
+    ) -> Found {
+        let hash_of = |key: &[u8]| self.hash(key);
+        let (mut found, mut left, mut looks) = (Found::Nothing, samples, LOOKS_PER_DRAW);
+        // An odd stride visits every shard once.
+        let (start, stride) = (next(&mut random) as usize, next(&mut random) as usize | 1);
+        for shard in (0..SHARDS).map(|step| start.wrapping_add(step.wrapping_mul(stride)) % SHARDS)
+        {
+            let side = &db.sides[shard];
+            if side.has_nothing_for(rule.id()) {
+                continue;
+            }
+            let Some(table) = db.map.shards()[shard].try_read() else {
+                found = found.max(Found::LockedShard);
+                continue;
+            };
+            let mut inner = side.inner();
+            inner.evictable.take_if(|index| index.rule != rule.id());
+            let index = inner.evictable.get_or_insert_with(|| {
+                // Leaves enough for a sample, so that a large shard yields its keys at once.
+                looks = looks.saturating_sub(table.len()).max(1);
+                Box::new(Index::build(rule, &table, hash_of))
+            });
+            let mut from = next(&mut random);
+            for _ in 0..samples.div_ceil(4).min(left) {
+                let Some(record) = index.next((rule, &table), hash_of, &mut from, &mut looks)
+                else {
+                    break;
+                };
+                offer(record, next(&mut random));
+                (found, left) = (Found::Some, left - 1);
+            }
+            side.note_evictable(&inner);
+            if left == 0 || looks <= 1 {
+                return Found::Some;
+            }
+        }
+        found
     }
 
     /// A key with an expiry: the one that expires first, or a random one.

@@ -8,3 +8,5 @@ pub(crate) const JOURNAL: u8 = 2;
 pub(crate) const FEED: u8 = 8;
 /// Refuse changes.
 pub(crate) const REFUSE: u8 = 4;
+/// Record changes for the host's log, if it has one.
+pub(crate) const LOG: u8 = 16;

@@ -43,6 +43,11 @@ impl Keyspace {
         self.set_hook(hooks::JOURNAL, on);
     }
 
+    /// Makes commands ask their host for a log from now on.
+    pub fn use_log(&self) {
+        self.set_hook(hooks::LOG, true);
+    }
+
     /// Whether changes are written to the host's journal.
     #[must_use]
     pub fn records_changes(&self) -> bool {

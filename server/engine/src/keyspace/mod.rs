@@ -9,7 +9,9 @@
 mod capture;
 mod databases;
 mod deadlines;
+mod digest;
 mod evict;
+mod evictable;
 mod expiry;
 mod feed;
 mod fields;
@@ -29,9 +31,10 @@ mod turns;
 mod view;
 mod walk;
 
-pub(crate) use databases::value_digest;
 pub use databases::{DbSize, Keyspace};
+pub(crate) use digest::value_digest;
 pub use evict::{Among, Candidate, First, Pool};
+pub use evictable::Evictable;
 pub use feed::{Feed, Told};
 pub use libraries::{Function, Libraries, Library};
 pub use locks::Locks;

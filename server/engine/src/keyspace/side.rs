@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use super::evictable::Index;
 use super::fields::FieldExpiries;
 use crate::record::{Record, Table};
 use crate::time::UnixMillis;
@@ -13,6 +14,10 @@ use crate::time::UnixMillis;
 const DELETION_MARKS: usize = 16;
 /// Length of the result of [`Side::marks`]: the deletion marks and the last SWAPDB.
 pub(super) const MARKS: usize = DELETION_MARKS + 1;
+/// In [`Side::evictable`]: the shard has no index of evictable keys.
+const NO_INDEX: u64 = 0;
+/// In [`Side::evictable`]: its index may have some.
+const INDEXED: u64 = 1;
 
 /// The data beside a shard. Invariant: expiries and marks change only while the shard is locked for
 /// writing, or while data is loaded. The mutex protects what readers change too: the index of a
@@ -25,6 +30,9 @@ pub(super) struct Side {
     next_field_ms: NextExpiry,
     /// Whether a scan's index exists, so that most inserts need not lock the mutex.
     scanning: AtomicBool,
+    /// [`NO_INDEX`], [`INDEXED`], or the id of the rule for which the index is empty. With it, neither
+    /// writers nor eviction lock the mutex in vain.
+    evictable: AtomicU64,
     /// Whether [`Inner::uncut`] is set.
     is_uncut: AtomicBool,
     /// The sequence of the last deletion, by some bits of the key's hash. Setting an expiry counts
@@ -33,6 +41,8 @@ pub(super) struct Side {
     deletions: [AtomicU64; DELETION_MARKS],
     /// The sequence of the last SWAPDB that changed this shard.
     swapped: AtomicU64,
+    /// The number of the last record of a leader's log that may have changed this shard.
+    pub(super) last_record: AtomicU64,
     inner: Mutex<Inner>,
     earliest: Arc<Earliest>,
 }
@@ -81,6 +91,8 @@ pub(super) struct Inner {
     pub(super) fields: FieldExpiries,
     /// Hashes of the shard's keys in scan order, while a scan is in this shard.
     pub(super) scan: Option<super::scan_index::ScanIndex>,
+    /// The keys that `evictable-keys` may let go, once eviction has looked for them.
+    pub(super) evictable: Option<Box<Index>>,
     /// What the shard has yet to contribute to a snapshot.
     pub(super) capture: Option<Box<super::capture::Capture>>,
     /// Set from a split until the shard is first used. Its table and its expiries are empty meanwhile.
@@ -140,15 +152,17 @@ impl Inner {
         self.expiries.range((at, random)..).next().or(self.expiries.first()).copied()
     }
 
-    /// Removes all expiries.
+    /// Removes all expiries, and the index of evictable keys.
     pub(super) fn clear_expiries(&mut self) {
+        self.evictable = None;
         self.expiries.clear();
         self.sum_ms = 0;
         self.fields = FieldExpiries::default();
     }
 
-    /// Exchanges the expiries of two shards (SWAPDB).
+    /// Exchanges the expiries of two shards (SWAPDB), and drops their indexes of evictable keys.
     pub(super) fn swap_expiries(&mut self, other: &mut Self) {
+        (self.evictable, other.evictable) = (None, None);
         std::mem::swap(&mut self.expiries, &mut other.expiries);
         std::mem::swap(&mut self.sum_ms, &mut other.sum_ms);
         std::mem::swap(&mut self.fields, &mut other.fields);
@@ -236,7 +250,7 @@ impl Side {
     }
 
     /// [`Side::move_expiry`] for a proposal with this sequence. Setting an expiry counts as a
-    /// deletion.
+    /// deletion. Invariant: it is called for every record that is stored, with or without an expiry.
     #[inline]
     pub(super) fn set_expiry(
         &self,
@@ -248,6 +262,31 @@ impl Side {
             self.note_deletion(hash, sequence);
         }
         self.move_expiry(hash, from, to);
+        if self.evictable.load(Ordering::Relaxed) != NO_INDEX {
+            self.add_evictable(hash);
+        }
+    }
+
+    #[cold]
+    fn add_evictable(&self, hash: u64) {
+        let mut inner = self.inner();
+        inner.evictable.take_if(|index| !index.add(hash));
+        self.note_evictable(&inner);
+    }
+
+    /// Must follow each change of [`Inner::evictable`].
+    pub(super) fn note_evictable(&self, inner: &Inner) {
+        let state = match &inner.evictable {
+            None => NO_INDEX,
+            Some(index) if index.is_empty() => index.rule,
+            Some(_) => INDEXED,
+        };
+        self.evictable.store(state, Ordering::Relaxed);
+    }
+
+    /// Whether the rule with this id is known to admit no key here.
+    pub(super) fn has_nothing_for(&self, rule: u64) -> bool {
+        self.evictable.load(Ordering::Relaxed) == rule
     }
 
     /// Updates the earliest expiries after the index has changed.
@@ -263,6 +302,9 @@ impl Side {
         set(&self.next_expiry_ms, key);
         set(&self.next_field_ms, field);
         self.is_uncut.store(inner.uncut.is_some(), Ordering::Relaxed);
+        if inner.evictable.is_none() {
+            self.note_evictable(inner);
+        }
     }
 
     /// Whether the shard's locked table lacks its keys until [`Side::cut`].

@@ -9,6 +9,7 @@ mod garbage;
 mod hold;
 mod look;
 mod pace;
+mod recording;
 mod shelf;
 mod whole;
 
@@ -23,9 +24,8 @@ use super::lock::{Held, Shards};
 use super::locks::Locks;
 use super::place::{LockMode, Plan};
 use crate::access::{FREQUENCY, LAST_CHANGE, Rates, Uses};
-use crate::command::Args;
 use crate::context::{Context, Touch};
-use crate::dump::journal::{Call as JournalCall, Changes, write_single};
+use crate::dump::journal::Changes;
 use crate::error::CommandError;
 use crate::host::Host;
 use crate::limits::Limits;
@@ -110,6 +110,10 @@ pub struct View<'k> {
     looks_before: Cell<(u32, u32)>,
     pace: Cell<Pace>,
     wrote: bool,
+    /// Whether the current call has sent a message that the log must have.
+    has_sent: bool,
+    /// What the current call has chosen, or is to choose as a record says.
+    choice: Option<Vec<u8>>,
     /// Extra duties of a command that may write; see [`hooks`].
     hooks: u8,
     /// The calls of a script or transaction that changed something, for the journal.
@@ -169,6 +173,8 @@ impl<'k> View<'k> {
             looks_before: Cell::new((0, 0)),
             pace: Cell::default(),
             wrote: false,
+            has_sent: false,
+            choice: None,
             wants_everything: false,
         }
     }
@@ -182,6 +188,9 @@ impl<'k> View<'k> {
         self.keyspace.lock_into(&mut self.held, plan, self.mode, self.host)?;
         self.keyspace.keep_in_time(&mut self.context, self.host);
         self.hooks = self.keyspace.hooks_for(self.mode);
+        if self.hooks & hooks::LOG != 0 {
+            self.join_log();
+        }
         Ok(())
     }
 
@@ -375,81 +384,6 @@ impl<'k> View<'k> {
     #[inline]
     pub(crate) fn hooks(&self) -> u8 {
         self.hooks
-    }
-
-    /// Runs a call, and records it for the journal if it changed anything.
-    pub(crate) fn note_call<T>(&mut self, args: Args<'_>, call: impl FnOnce(&mut Self) -> T) -> T {
-        let (seed, db) = (self.random.get(), self.context.db);
-        let wrote = std::mem::replace(&mut self.wrote, false);
-        let result = call(self);
-        if self.wrote {
-            let seed = (self.random.get() != seed).then_some(seed);
-            let touch = self.context.touch;
-            let token = Some(self.drawn.take()).filter(|token| *token != 0);
-            self.changes.push(&JournalCall { db, seed, token, touch, args });
-        }
-        self.wrote |= wrote;
-        result
-    }
-
-    /// Runs a call. If it changed anything, `tell` says what, for replicas.
-    pub(crate) fn retell_call<T>(
-        &mut self,
-        call: impl FnOnce(&mut Self) -> T,
-        tell: impl FnOnce(&Self, &T, &mut Told),
-    ) -> T {
-        let wrote = std::mem::replace(&mut self.wrote, false);
-        let result = call(self);
-        if self.wrote {
-            let mut told = self.told.take().unwrap_or_default();
-            tell(self, &result, &mut told);
-            self.told = Some(told);
-        }
-        self.wrote |= wrote;
-        result
-    }
-
-    /// Whether there are replicas that [`View::tell`] tells.
-    #[inline]
-    #[must_use]
-    pub fn tells(&self) -> bool {
-        self.hooks() & hooks::FEED != 0
-    }
-
-    /// Tells replicas what the running command has done that neither its arguments nor its reply
-    /// say. It comes before what its row tells.
-    pub fn tell(&mut self, told: &Told) {
-        if self.tells() {
-            self.told.get_or_insert_default().append(told);
-        }
-    }
-
-    /// Hands what was told to the feed of replicas. The shards are still locked.
-    #[inline]
-    pub(crate) fn feed(&mut self) {
-        if let Some(told) = self.told.take().filter(|told| !told.is_empty()) {
-            self.keyspace.tell(&told);
-        }
-    }
-
-    /// Writes the recorded calls to the journal. The shards are still locked.
-    pub(crate) fn journal_calls(&mut self) {
-        let changes = std::mem::take(&mut self.changes);
-        if !changes.is_empty() {
-            let now = self.context.now;
-            self.host.journal(&mut |out| changes.write(now, out));
-        }
-    }
-
-    /// Writes the only command of this view to the journal if it changed anything.
-    pub(crate) fn journal_command(&self, args: Args<'_>) {
-        if self.wrote {
-            let Context { db, now, touch, .. } = self.context;
-            let seed = (self.random.get() != self.context.seed).then_some(self.context.seed);
-            let token = Some(self.drawn.get()).filter(|token| *token != 0);
-            let call = JournalCall { db, seed, token, touch, args };
-            self.host.journal(&mut |out| write_single(now, &call, out));
-        }
     }
 
     /// Whether a read counts as a use of a key.

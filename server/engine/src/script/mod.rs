@@ -38,7 +38,7 @@ pub use add::{Collision, add_library};
 pub(crate) use args::LibError;
 pub use sha::Sha;
 pub use shebang::Shebang;
-pub use thread::{compile, with_vm, with_vm_of};
+pub use thread::{compile, with_vm, with_vm_for, with_vm_of};
 pub use vm::{Limits, Vm, interpreters_bytes};
 
 use crate::{CommandError, Reply};

@@ -6,6 +6,7 @@ use super::vm::UNLIMITED;
 use super::{Limits as VmLimits, Sha, Vm};
 use crate::context::PROTOCOL;
 use crate::error::CommandError;
+use crate::host::Host;
 use crate::limits::Limits;
 
 /// Number of instructions after which a running script checks whether it may continue.
@@ -14,8 +15,8 @@ const INSTRUCTIONS_PER_INTERRUPT: u32 = 10_000;
 thread_local! {
     /// One interpreter per thread. It is replaced when its limits change.
     static VM: RefCell<Option<Vm>> = const { RefCell::new(None) };
-    /// The one for log entries of an earlier version of the protocol, which alternate with reads.
-    static EARLIER_VM: RefCell<Option<Vm>> = const { RefCell::new(None) };
+    /// The one for scripts that every member of a cluster runs, which alternate with the others.
+    static MEMBERS_VM: RefCell<Option<Vm>> = const { RefCell::new(None) };
 }
 
 /// Runs `work` with this thread's interpreter.
@@ -25,16 +26,34 @@ pub fn with_vm<T>(limits: &Limits, work: impl FnOnce(&Vm) -> T) -> T {
 
 /// Runs `work` with this thread's interpreter for a version of the protocol between members.
 pub fn with_vm_of<T>(limits: &Limits, protocol: u8, work: impl FnOnce(&Vm) -> T) -> T {
+    with(limits, (protocol, limits.lua_counts_allocations() != 0), work)
+}
+
+/// As [`with_vm_of`], for a script of this host. Only where every member runs it, the limit on its
+/// memory must not depend on the heap.
+pub fn with_vm_for<T>(
+    limits: &Limits,
+    (host, protocol): (&dyn Host, u8),
+    work: impl FnOnce(&Vm) -> T,
+) -> T {
+    with(limits, (protocol, limits.lua_counts_allocations() != 0 && host.is_replica()), work)
+}
+
+fn with<T>(
+    limits: &Limits,
+    (protocol, counts_allocations): (u8, bool),
+    work: impl FnOnce(&Vm) -> T,
+) -> T {
     let limit = limits.lua_memory_limit();
     let memory_bytes_max = usize::try_from(limit).ok().filter(|limit| *limit > 0);
     let limits = VmLimits {
         memory_bytes_max: memory_bytes_max.unwrap_or(UNLIMITED),
-        counts_allocations: limits.lua_counts_allocations() != 0,
+        counts_allocations,
         instructions_per_interrupt: INSTRUCTIONS_PER_INTERRUPT,
         protocol,
         ..VmLimits::default()
     };
-    let vm = if protocol == PROTOCOL { &VM } else { &EARLIER_VM };
+    let vm = if protocol == PROTOCOL && !counts_allocations { &VM } else { &MEMBERS_VM };
     vm.with_borrow_mut(|place| {
         place.take_if(|vm| vm.limits() != limits);
         work(place.get_or_insert_with(|| Vm::new(limits)))

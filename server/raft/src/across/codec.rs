@@ -91,7 +91,7 @@ macro_rules! wire_numbers {
     };
 }
 
-wire_numbers!(u16 by u16, u32 by u32, u64 by u64, i64 by u64);
+wire_numbers!(u8 by u8, u16 by u16, u32 by u32, u64 by u64, i64 by u64);
 wire_struct!(DbIndex: 0);
 wire_struct!(UnixMillis: 0);
 wire_struct!(SlotRange: first, end);

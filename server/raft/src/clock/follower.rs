@@ -155,6 +155,12 @@ impl Clock {
         self.at(monotonic_us).aim_us = unix_us.map(|unix_us| unix_us - monotonic_us as i64);
     }
 
+    /// The time, if this replica leads and may use it for commands.
+    pub(crate) fn stamp(&self, monotonic_us: u64) -> Option<UnixMillis> {
+        let state = self.at(monotonic_us);
+        state.is_own.then(|| UnixMillis(state.unix_us / 1000))
+    }
+
     pub(crate) fn role(&self) -> Role {
         *self.role.borrow()
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
+use holdfast_engine::CommandError;
 use holdfast_engine::Reply;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -13,16 +14,18 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::super::across::codec::Wire;
 use super::super::batch::Items;
 use super::super::contacts::Report;
+use super::super::lead::record::Answers;
 use super::super::node::RaftNode;
-use super::super::outcome::{Outcome, Refusal};
+use super::super::outcome::{Bounce, Outcome, Refusal};
 use super::super::threads::run_copy;
 use super::super::tickets::{Fate, Open, Ticket};
 use super::super::transport::message as msg;
 use super::super::types::{Member, NodeId};
-use super::super::versions::PROBES_SINCE;
+use super::super::versions::{PROBES_SINCE, RECORDS_SINCE};
+use super::super::wire::Reader;
 use super::link::{Link, Lost};
 use super::links::Target;
-use super::message::{Park, Request, Response};
+use super::message::{self, Park, Request, Response};
 use super::parked::Parked;
 use super::read_point::ReadPoint;
 
@@ -48,6 +51,23 @@ enum IfLost {
     FindOut,
     /// What became of it stays unknown.
     Unknown,
+}
+
+/// Commands that crash a leader must not be sent to one node after the other.
+const SUSPECTED: CommandError = CommandError::known(
+    "TRYAGAIN two leaders were lost while they had this command, which may be its fault; nothing was done",
+);
+
+/// The outcomes in the records of a batch, and the number of its proposals.
+fn recorded(parts: &[Answers]) -> Option<(Vec<Outcome>, usize)> {
+    let mut outcomes = Vec::new();
+    for part in parts {
+        let mut from = Reader::new(&part.encoded);
+        for _ in 0..part.count {
+            outcomes.push(message::outcome(&mut from).ok()?);
+        }
+    }
+    Some((outcomes, parts.first()?.total as usize))
 }
 
 impl RaftNode {
@@ -106,9 +126,19 @@ impl RaftNode {
         if let Some(refusal) = self.held() {
             return Err(refusal);
         }
+        let mut since = Instant::now();
+        if self.leads() && !self.is_partial() {
+            match self.submit(&items).await {
+                Ok(outcomes) => return Ok((self.applied().next_index(), outcomes)),
+                Err(Refusal::NotLeader | Refusal::NoQuorum) if !self.wait_left(since).is_zero() => {
+                }
+                Err(Refusal::NotLeader) => return Err(Refusal::NoQuorum),
+                Err(refusal) => return Err(refusal),
+            }
+        }
         let (count, bytes) = (items.count(), Bytes::from(items.into_bytes()));
-        let (mut since, extra) = (Instant::now(), ANSWER_MARGIN + self.extra_wait(bytes.len()));
-        let mut open = self.tickets.open();
+        let extra = ANSWER_MARGIN + self.extra_wait(bytes.len());
+        let (mut open, mut has_lost_leader) = (self.tickets.open(), false);
         loop {
             let ticket = Ticket { number: open.number, term: self.term() };
             let refusal = match self.propose_in_term(ticket, (&bytes, count), is_turn).await {
@@ -128,6 +158,15 @@ impl RaftNode {
                         Some(done) if done.1.len() == count => return Ok(done),
                         // The leader had refused some of them, and only its answer said which.
                         Some(_) => return Err(Refusal::Unknown),
+                        None if self.term() > ticket.term
+                            && self.are_commands(&bytes)
+                            && std::mem::replace(&mut has_lost_leader, true) =>
+                        {
+                            return Ok((
+                                self.applied().next_index(),
+                                vec![SUSPECTED.into(); count],
+                            ));
+                        }
                         // The ticket may have been revoked.
                         None => open = self.tickets.open(),
                     }
@@ -156,7 +195,7 @@ impl RaftNode {
         if self.leads() && !self.is_partial() {
             let items = run_copy(bytes.len(), || Items::from_parts(bytes.to_vec(), count));
             let items = items.with_ticket(ticket);
-            let outcomes = self.submit(items).await.unwrap_or(Err(Refusal::Unknown))?;
+            let outcomes = self.submit(&items).await?;
             return Ok((self.applied().next_index(), outcomes));
         }
         let request = match is_turn {
@@ -206,6 +245,13 @@ impl RaftNode {
                 Fate::Lost => return Err(Refusal::Unknown),
                 // Every entry that may hold them is applied here.
                 Fate::Open if has_all => return Ok(None),
+                Fate::Recorded(next, parts) => {
+                    let (mut outcomes, total) = recorded(&parts).ok_or(Refusal::Unknown)?;
+                    if has_all || outcomes.len() == total {
+                        outcomes.resize(total, Outcome::Bounced(Bounce::Moved));
+                        return Ok(Some((next, outcomes)));
+                    }
+                }
                 Fate::Open => {}
             }
             if let Ok(Some(next)) = timeout_at(by, self.end_of(ticket)).await
@@ -274,7 +320,8 @@ impl RaftNode {
         let Response::ReadAt(next, now) = self.ask_leader(&Request::ReadAt, true).await? else {
             return Err(Refusal::NoQuorum);
         };
-        let is_stuck = self.has_stalled_disk() || self.assurance().is_none();
+        let is_loading = self.applied().disturbances.mark().is_none();
+        let is_stuck = is_loading || self.has_stalled_disk() || self.assurance().is_none();
         let patience = if is_stuck { Duration::ZERO } else { BEHIND_PATIENCE };
         match timeout(patience, self.applied().reaches(next)).await {
             Ok(()) => Ok(ReadPoint::Here(now)),
@@ -309,7 +356,6 @@ impl RaftNode {
     pub fn acked_at<'a>(&'a self, index: u64) -> BoxFuture<'a, Result<(u64, u64), Refusal>> {
         Box::pin(async move {
             if self.leads() {
-                self.applied().note_followers_awaited();
                 let index = match index {
                     0 => self.applied().next_index().saturating_sub(1),
                     index => index,
@@ -439,9 +485,27 @@ impl RaftNode {
     ) -> Result<Response, Lost> {
         let link = self.link(id, member, request).await?;
         let heard = link.heard();
-        match timeout(patience, link.ask(request.clone())).await {
-            Ok(answered) => answered,
-            Err(_) => {
+        let given_up = async {
+            let mut until = Instant::now() + patience;
+            if let Request::Submit(ticket, _) = request {
+                // A script may run for longer than anybody waits for a commit.
+                while Instant::now() + ANSWER_MARGIN < until {
+                    sleep(ANSWER_MARGIN).await;
+                    if self.applied().protocol() >= RECORDS_SINCE
+                        && let Ok(Ok(answer)) =
+                            timeout_at(until, link.ask(Request::Runs(ticket.number))).await
+                        && answer == Response::Counts(vec![1])
+                    {
+                        until = Instant::now() + patience;
+                    }
+                }
+            }
+            tokio::time::sleep_until(until).await;
+        };
+        tokio::select! {
+            biased;
+            answered = link.ask(request.clone()) => answered,
+            () = given_up => {
                 // Only this connection is lost. If the member hangs or is cut off, its connections are
                 // kept for the requests that wait on them, until the probes find a better one.
                 if link.heard() == heard && patience >= READ_PATIENCE && self.answers_probes(id) {

@@ -79,6 +79,17 @@ pub enum Request {
     /// which it is held (or 0), the last index that it has applied, and the average duration of its
     /// syncs in µs (or 0).
     Standing,
+    /// Whether the batch with this ticket is still running. Answered by [`Response::Counts`]: 1 or 0.
+    Runs(u64),
+    /// For the leader: the bytes from `offset` on of a snapshot that has all entries before `next_min`.
+    /// Answered by [`Response::Reply`]: nil if there is none yet, or the index after its last entry, its
+    /// length and some bytes.
+    Snapshot {
+        /// The least index after its last entry.
+        next_min: u64,
+        /// Bytes.
+        offset: u64,
+    },
     /// Run this command of the server. Answered by [`Response::Reply`].
     Run(Vec<Vec<u8>>),
     /// Send these messages to subscribers, but only after everything below this index is applied:
@@ -137,6 +148,8 @@ const SUBMIT_TURN: u8 = 12;
 const MEMBERS: u8 = 13;
 const STANDING: u8 = 14;
 const HOLDERS: u8 = 15;
+const RUNS: u8 = 24;
+const SNAPSHOT: u8 = 25;
 const GROUPS: u8 = 32;
 
 const REFUSED: u8 = 1;
@@ -273,6 +286,15 @@ impl Request {
                 own.put(out);
             }
             Self::Standing => out.push(STANDING),
+            Self::Snapshot { next_min, offset } => {
+                out.push(SNAPSHOT);
+                wire::put_u64(out, *next_min);
+                wire::put_u64(out, *offset);
+            }
+            Self::Runs(ticket) => {
+                out.push(RUNS);
+                wire::put_u64(out, *ticket);
+            }
             Self::Run(args) => {
                 out.push(RUN);
                 put_all(out, args);
@@ -338,6 +360,10 @@ impl Request {
             ACKED => Self::Acked(from.u64("index")?),
             MEMBERS => Self::Members(from.u64("member")?, Own::read(&mut from)?),
             STANDING => Self::Standing,
+            SNAPSHOT => {
+                Self::Snapshot { next_min: from.u64("index")?, offset: from.u64("offset")? }
+            }
+            RUNS => Self::Runs(from.u64("ticket")?),
             RUN => Self::Run(args(&mut from)?),
             PUBLISH => {
                 let behind = from.u64("index")?;
@@ -412,7 +438,7 @@ const OUTCOME_CHANGED: u8 = 4;
 const OUTCOME_MOVED: u8 = 5;
 const OUTCOME_LOCKED: u8 = 6;
 
-fn put_outcome(out: &mut Vec<u8>, outcome: &Outcome) {
+pub(crate) fn put_outcome(out: &mut Vec<u8>, outcome: &Outcome) {
     match outcome {
         Outcome::Reply { reply, hits, misses, took_us } => {
             out.push(OUTCOME_REPLY);
@@ -439,7 +465,7 @@ fn put_outcome(out: &mut Vec<u8>, outcome: &Outcome) {
     }
 }
 
-fn outcome(from: &mut Reader<'_>) -> Result<Outcome, Malformed> {
+pub(super) fn outcome(from: &mut Reader<'_>) -> Result<Outcome, Malformed> {
     Ok(match from.u8("outcome")? {
         OUTCOME_REPLY => {
             let (hits, misses) = (from.u32("hits")?, from.u32("misses")?);

@@ -68,9 +68,6 @@ async fn read(node: &Arc<RaftNode>, mut reader: FrameReader, answers: Answers) -
 }
 
 async fn answer(node: &Arc<RaftNode>, request: Request) -> Response {
-    if !matches!(request, Request::Members(..) | Request::Standing) {
-        node.applied().note_followers_awaited();
-    }
     match request {
         Request::ReadAt => match node.read_barrier().await {
             // Taken after the barrier, so that it covers everything on which the barrier relied.
@@ -85,6 +82,13 @@ async fn answer(node: &Arc<RaftNode>, request: Request) -> Response {
         Request::Members(id, own) => {
             node.contacts().note_own(id, own);
             node.reports().map_or(Response::Refused(Refusal::NotLeader), Response::Members)
+        }
+        Request::Runs(ticket) => {
+            let runs = node.applied().gate.tenure().is_some_and(|tenure| tenure.runs(ticket));
+            Response::Counts(vec![runs.into()])
+        }
+        Request::Snapshot { next_min, offset } => {
+            Box::pin(node.snapshot_part(next_min, offset)).await
         }
         Request::Standing => Response::Counts(node.standing()),
         request => Arc::clone(&node.surroundings).serve(request).await,

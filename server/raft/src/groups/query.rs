@@ -91,7 +91,7 @@ impl Groups {
             && (raft.leads() || !needs_leader)
             && let ReadPoint::Here(now) = raft.read().await?
         {
-            return Ok(self.query_here(raft, slots, &items, now));
+            return self.query_here(raft, slots, &items, now).await;
         }
         match raft.ask_leader(&Message::Query { slots, items }.request(), true).await? {
             Response::Done(_, outcomes) if outcomes.len() == count => Ok(outcomes),
@@ -100,13 +100,14 @@ impl Groups {
     }
 
     /// Runs reads on a replica that has passed a read barrier and is believed to own `slots`.
-    pub(super) fn query_here(
+    pub(super) async fn query_here(
         &self,
         raft: &RaftNode,
         slots: SlotRange,
         items: &[u8],
         now: UnixMillis,
-    ) -> Vec<Outcome> {
+    ) -> Result<Vec<Outcome>, Refusal> {
+        let (whole, mut marked) = (raft.applied().disturbances.mark(), 0);
         let (mut decoder, mut outcomes) = (Decoder::over(items), Vec::new());
         let mut work = LongWork::new(raft.surroundings.monotonic_us());
         while let Ok(Some(job)) = Job::next(&mut decoder, raft.surroundings.engine().table()) {
@@ -127,13 +128,22 @@ impl Groups {
                 _ if job.is_read() => self.machine.read(raft, &decoder, now),
                 _ => NO_READ.into(),
             };
+            marked = marked.max(match &job.calls[..] {
+                [call] if job.is_read() => {
+                    raft.surroundings.engine().last_seen(call.row, &call.args, call.db)
+                }
+                _ => u64::MAX,
+            });
             outcomes.push(match outcome {
                 _ if raft.slots() != slots => Outcome::Bounced(Bounce::Moved),
                 _ if disturbances.mark_of(&job.needs) != mark => Outcome::Bounced(Bounce::Locked),
                 outcome => outcome,
             });
         }
-        outcomes
+        match raft.settle_reads(whole, marked).await {
+            Err(Refusal::NotLeader) => Ok(vec![Outcome::Bounced(Bounce::Locked); outcomes.len()]),
+            settled => settled.map(|()| outcomes),
+        }
     }
 
     /// Runs a read whose parts are independent, without locks. `None` if it must be tried again.

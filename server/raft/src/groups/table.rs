@@ -303,10 +303,10 @@ impl Groups {
         Box::pin(async move {
             let reply = match Message::decoded(bytes) {
                 Ok(Message::Query { slots, items }) => {
-                    return match raft.read_barrier().await {
-                        Ok(now) => Response::Done(0, self.query_here(raft, slots, &items, now)),
-                        Err(refusal) => Response::Refused(refusal),
+                    let read = async {
+                        self.query_here(raft, slots, &items, raft.read_barrier().await?).await
                     };
+                    return read.await.map_or_else(Response::Refused, |all| Response::Done(0, all));
                 }
                 Ok(Message::Order { .. }) if !raft.leads() => {
                     return Response::Refused(Refusal::NotLeader);

@@ -26,10 +26,10 @@ const STANDING_RETRY: Duration = Duration::from_millis(200);
 const LED_MIN: Duration = Duration::from_secs(15);
 
 /// What another member reports about itself.
-struct Standing {
-    id: NodeId,
+pub(crate) struct Standing {
+    pub(crate) id: NodeId,
     held_at: u64,
-    applied: u64,
+    pub(crate) applied: u64,
     /// The average duration of its syncs, in µs; 0 if unknown.
     sync_us: u64,
 }
@@ -44,7 +44,7 @@ impl RaftNode {
         vec![running.id, held_at, self.applied().next_index().saturating_sub(1), sync_us]
     }
 
-    async fn standings(&self) -> Vec<Standing> {
+    pub(crate) async fn standings(&self) -> Vec<Standing> {
         let answers = self.ask_others(&Request::Standing).await.into_iter();
         let standings = answers.filter_map(|answer| match answer {
             Response::Counts(counts) => match counts[..] {

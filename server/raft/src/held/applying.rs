@@ -17,6 +17,7 @@ use crate::types::Entry;
 fn leaves_out(entry: &Entry, index: u64) -> bool {
     let EntryPayload::Normal(batch) = &entry.payload else { return false };
     let Ok((_, mut decoder)) = Decoder::new(&batch.0) else { return false };
+    let _ = decoder.records();
     while let Ok(Some(proposal)) = decoder.next() {
         if proposal == Proposal::Skip(index) {
             return true;
@@ -94,11 +95,11 @@ impl StateMachine {
     }
 
     fn apply_guarded(&mut self, entry: Entry, answers: bool) -> io::Result<Vec<Outcome>> {
-        let (id, index) = (entry.log_id, entry.log_id.index);
+        let index = entry.log_id.index;
         let Some(guard) = &mut self.guard else { return self.apply_entry(entry, answers) };
         if guard.left_out.contains(&index) && matches!(entry.payload, EntryPayload::Normal(_)) {
             self.shared.note_left_out(index);
-            self.applied.move_on(self.node.monotonic_us(), |place| place.last = Some(id));
+            self.leave_out(&entry);
             return Ok(Vec::new());
         }
         guard.begin(index);

@@ -16,7 +16,7 @@ use crate::cluster::refused;
 use crate::identity::Identity;
 use crate::members::{CHANGE_RETRY, CHANGE_TIMEOUT, Change, NOT_LEADER, told};
 use crate::node::{RaftNode, Running};
-use crate::outcome::{Outcome, Refusal};
+use crate::outcome::Outcome;
 use crate::transport::frame::Connection;
 use crate::transport::message::{self as msg, expect};
 use crate::transport::socket::Socket;
@@ -236,7 +236,7 @@ async fn admit_member(
 async fn new_id(node: &RaftNode) -> Result<NodeId, String> {
     let mut items = Items::default();
     items.new_member();
-    let outcomes = node.submit(items).await.unwrap_or(Err(Refusal::Unknown));
+    let outcomes = node.submit(&items).await;
     match outcomes.as_deref() {
         Ok([Outcome::Reply { reply: Reply::Integer(id), .. }]) => Ok(*id as u64),
         Ok(_) => Err(refused("the new node could not get an id")),

@@ -120,7 +120,9 @@ impl RaftNode {
     /// When this replica asks for votes, unless it hears something before. It has listened since
     /// `since`.
     fn election_due(&self, since: Instant, luck: u64) -> Instant {
-        let timeout = self.election_timeout() * 3 / 2;
+        // A replica that is loading its data would serve nobody for that time.
+        let is_loading = self.applied.disturbances.mark().is_none();
+        let timeout = self.election_timeout() * if is_loading { 12 } else { 3 } / 2;
         let after_pulse = self.pulses.last().map_or(since + at_least(timeout, luck), |pulse| {
             pulse.1.max(since) + at_least(timeout, luck) + 2 * self.round_trip_to(pulse.0.node_id)
         });
@@ -192,11 +194,14 @@ impl RaftNode {
         let _ = running.raft.trigger().elect(false).await;
     }
 
-    /// Steps down if the successor of this leader has not taken over in time. openraft would wait for
-    /// it for ever.
-    async fn end_failed_hand_over(&self, running: &Running) {
+    /// Steps down if this leader's records cannot reach the log any more, or if its successor has not
+    /// taken over in time. openraft would wait for it for ever.
+    async fn end_failed_term(&self, running: &Running) {
         let (term, limit) = (self.term(), 2 * self.election_timeout() + self.term_start_time());
-        if self.pulses.handed_over(term).is_some_and(|at| at.elapsed() > limit) {
+        let tenure = self.applied.gate.tenure().filter(|tenure| tenure.leader.term == term);
+        if self.pulses.handed_over(term).is_some_and(|at| at.elapsed() > limit)
+            || tenure.is_some_and(|tenure| tenure.is_closed())
+        {
             running.step_down(term).await;
         }
     }
@@ -218,7 +223,7 @@ pub(crate) async fn run(node: Arc<RaftNode>) {
                 sleep(node.heartbeat_interval()).await;
             }
         } else if node.leads() {
-            node.end_failed_hand_over(running).await;
+            node.end_failed_term(running).await;
             sleep(node.election_timeout()).await;
             since = Instant::now() - node.election_timeout();
         } else {

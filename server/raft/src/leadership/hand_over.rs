@@ -56,6 +56,7 @@ impl RaftNode {
         // In turn with the entries that Raft has been given, and has not appended yet.
         let last = running.raft.with_raft_state(|_| ());
         let applied = async {
+            self.drain_records().await;
             let _ = last.await;
             self.applied.reaches(running.log.last_index() + 1).await;
         };

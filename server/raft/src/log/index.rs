@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::record::LogNumber;
@@ -13,6 +14,36 @@ pub(super) const CACHE_LEN_MAX: usize = 64 << 20;
 
 /// The same for each log of a node that has several.
 const SHARED_CACHE_LEN_MAX: usize = 2 << 20;
+
+static CACHED_LEN: AtomicUsize = AtomicUsize::new(0);
+
+/// The bytes of the entries that the logs of this process keep in memory.
+#[must_use]
+pub fn cached_len() -> u64 {
+    CACHED_LEN.load(Relaxed) as u64
+}
+
+/// One log's part of [`cached_len`].
+#[derive(Debug, Default)]
+pub(super) struct CachedLen(pub(super) usize);
+
+impl CachedLen {
+    fn add(&mut self, len: usize) {
+        self.0 += len;
+        CACHED_LEN.fetch_add(len, Relaxed);
+    }
+
+    fn remove(&mut self, len: usize) {
+        self.0 -= len;
+        CACHED_LEN.fetch_sub(len, Relaxed);
+    }
+}
+
+impl Drop for CachedLen {
+    fn drop(&mut self) {
+        self.remove(self.0);
+    }
+}
 
 /// The greatest entry index of each log in a segment.
 pub(super) type Greatest = BTreeMap<LogNumber, u64>;
@@ -58,7 +89,7 @@ pub(super) struct Index {
     /// Whether the writer has yet to get `committed`.
     pub(super) is_commit_unsent: bool,
     /// Bytes of the entries in memory.
-    pub(super) cached_len: usize,
+    pub(super) cached_len: CachedLen,
     /// Entries before this index are not in memory.
     pub(super) cached_from: u64,
 }
@@ -86,13 +117,13 @@ impl Index {
         if self.slots.is_empty() {
             self.cached_from = entry.log_id.index;
         }
-        self.cached_len += wire::entry_len(&entry);
+        self.cached_len.add(wire::entry_len(&entry));
         self.slots.push_back(Slot { log_id: entry.log_id, place: None, entry: Some(entry) });
     }
 
     pub(super) fn forget(&mut self, slot: Option<Slot>) {
         if let Some(entry) = slot.and_then(|slot| slot.entry) {
-            self.cached_len -= wire::entry_len(&entry);
+            self.cached_len.remove(wire::entry_len(&entry));
         }
     }
 
@@ -103,11 +134,11 @@ impl Index {
         }
         self.cached_from = self.cached_from.max(self.first());
         let len_max = if self.is_shared { SHARED_CACHE_LEN_MAX } else { CACHE_LEN_MAX };
-        while self.cached_len > len_max {
+        while self.cached_len.0 > len_max {
             let from = self.cached_from;
             let Some(slot) = self.slot(from).filter(|slot| slot.place.is_some()) else { return };
             let entry = slot.entry.take();
-            self.cached_len -= entry.as_ref().map_or(0, wire::entry_len);
+            self.cached_len.remove(entry.as_ref().map_or(0, wire::entry_len));
             self.cached_from += 1;
         }
     }

@@ -36,6 +36,7 @@ pub(crate) use activity::Activity;
 pub use error::LogError;
 use holdfast_store::durations::Durations;
 use holdfast_store::files;
+pub use index::cached_len;
 use index::{EntryPlace, Greatest, Index, Segments, locked};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
@@ -181,7 +182,7 @@ impl LogStore {
     #[must_use]
     pub fn sizes(&self) -> (usize, usize) {
         let index = locked(&self.index);
-        (index.slots.len(), index.cached_len)
+        (index.slots.len(), index.cached_len.0)
     }
 
     /// The bytes of the entries after `index`. Purged entries do not count.

@@ -43,7 +43,8 @@ impl RaftNode {
     }
 
     /// Whether a node answers probes at present.
-    pub(crate) fn answers_probes(&self, id: NodeId) -> bool {
+    #[must_use]
+    pub fn answers_probes(&self, id: NodeId) -> bool {
         self.reach.answers(id, self.probe_timeout(id))
     }
 

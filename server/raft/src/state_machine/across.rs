@@ -14,7 +14,7 @@ use holdfast_engine::slots::{SlotRange, slot_of};
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::{Step, Watch};
 
-use super::{GroupState, Run};
+use super::run::{GroupState, Run};
 use crate::across::action::{Action, Answer, Attempt, Commit, Votes};
 use crate::across::codec::Wire;
 use crate::across::ledger::{Decided, Needs, Prepared};
@@ -107,6 +107,8 @@ impl Run<'_> {
                 Ok(Answer::Numbers { numbers: vec![ledger.last_group.into()] })
             }
             Ok(Action::Split { slots, at, group }) => match self.may_split(applied, slots, at) {
+                // A replay begins after the last split. It repeats the check, which may reserve the slots.
+                Ok(()) if self.is_silent => Ok(Answer::Done),
                 Ok(()) => Ok(self.split(&state, (at, group), context).map(|()| Answer::Done)?),
                 Err(outcome) => Err(outcome),
             },
@@ -267,10 +269,8 @@ impl Run<'_> {
             return Err(UNKNOWN.into());
         };
         let (steps, engine) = (self.steps_of((&steps, &[]))?, self.node.engine());
-        self.client = decoder.sender.and_then(|sender| self.node.tracked_client(sender));
+        self.note_sender(decoder.sender);
         if let Some(client) = &self.client {
-            // These are not the client's changes.
-            self.node.deliver(self.effects);
             steps.iter().for_each(|step| client.runs(step.args));
         }
         engine.keyspace().locks().raise_token(commit.token);

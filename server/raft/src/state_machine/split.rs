@@ -8,6 +8,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_engine::CommandError;
 use holdfast_engine::context::Context;
@@ -15,7 +16,7 @@ use holdfast_engine::effects::Notice;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::DbIndex;
 
-use super::{GroupState, Run};
+use super::run::{GroupState, Run};
 use crate::across::ledger::{Ledger, Needs, Saved};
 use crate::applied::{Applied, Position};
 use crate::groups::directory::{FIRST_ENTRY, Half};
@@ -59,6 +60,10 @@ impl Run<'_> {
         context: Context,
     ) -> io::Result<()> {
         run_long(|| self.cut(state, new, context))?;
+        let gate = &state.applied.gate;
+        gate.split_next.store(state.applied.next_index() + 1, Relaxed);
+        // No command runs now. The next tenure begins once there is a snapshot of the slots that stay.
+        gate.forget();
         // Clients that wait for keys of the new group must wait there.
         let databases = 0..self.node.engine().keyspace().databases();
         self.effects.notices.extend(databases.map(|db| Notice::ReadyDb(DbIndex(db))));
@@ -88,6 +93,7 @@ impl Run<'_> {
                 next_member: 0,
                 now_ms: self.now.0,
                 protocol: old.protocol.max(self.header.protocol),
+                records: 0,
             };
             let mut shared = Shared::default();
             shared.group = Saved::of(upper.keyspace(), &Ledger::default());

@@ -12,18 +12,33 @@ use openraft::{EntryPayload, OptionalSend};
 
 use super::StateMachine;
 use crate::across::ledger::Saved;
-use crate::applied::Applied;
+use crate::batch;
 use crate::snapshot::{Builder, Loaded, SnapshotFile};
-use crate::surroundings::Surroundings;
 use crate::threads::LongWork;
 use crate::types::{Leader, LogId, Member, SnapshotMeta, StoredMembership, Types};
-use crate::{batch, polling};
 
 impl StateMachine {
     /// Gives a new group what a split has cut off.
     pub(crate) fn begin_with(&mut self, half: Loaded) -> io::Result<()> {
         self.first_snapshot = Some(self.snapshots.promise(&half.position));
         self.install(half)
+    }
+
+    /// Begins a snapshot of what is applied.
+    fn capture(&self) -> Builder {
+        // Called between two entries, so that engine and position match.
+        let position = self.applied.position();
+        let mut shared = self.shared.clone();
+        shared.group = Saved::of(self.node.engine().keyspace(), &self.applied.ledger());
+        self.snapshots.capture(Arc::clone(&self.node), position, (&self.applied.once(), &shared))
+    }
+
+    /// Begins the snapshot that openraft will ask for. No command may run ahead meanwhile.
+    pub(crate) fn prepare_snapshot(&mut self) {
+        let is_ahead = self.applied.gate.tenure().is_some_and(|tenure| tenure.is_ahead());
+        if !is_ahead && !self.snapshots.is_pinned() && !self.snapshots.is_building() {
+            self.prepared = Some(self.capture());
+        }
     }
 
     fn install(&mut self, loaded: Loaded) -> io::Result<()> {
@@ -35,7 +50,9 @@ impl StateMachine {
         let replaced = self.node.engine().take_over(data, context);
         self.snapshots.pauses.note(began.elapsed());
         let mut effects = replaced.map_err(|error| io::Error::other(error.to_string()))?;
-        (self.once, self.shared) = (once, shared);
+        (*self.applied.once(), self.shared, self.prepared) = (once, shared, None);
+        self.limit_changes.clear();
+        self.applied.comparisons.differs_before.store(0, std::sync::atomic::Ordering::SeqCst);
         *self.applied.ledger() = ledger.unwrap_or_default();
         self.shared.apply_to(&*self.node);
         self.applied.move_on(self.node.monotonic_us(), |place| *place = position);
@@ -47,16 +64,6 @@ impl StateMachine {
         self.announce();
         Ok(())
     }
-}
-
-/// Frees a replica's keys, so that memory need not hold them beside those of a snapshot. Until the
-/// snapshot is installed, no read of this replica counts, and the leader answers its clients.
-fn drop_data(node: &dyn Surroundings, applied: &Applied) {
-    applied.disturbances.begin_replacement();
-    let keyspace = node.engine().keyspace();
-    let context = Context::at(applied.now(), applied.numbers().0);
-    // The effects hold the old tables. Nobody is told of them, because the data will be back.
-    drop(keyspace.take_over(&keyspace.stage(), context));
 }
 
 impl<C: Types> RaftStateMachine<C> for StateMachine {
@@ -73,9 +80,7 @@ impl<C: Types> RaftStateMachine<C> for StateMachine {
         S: Stream<Item = Result<EntryResponder<C>, io::Error>> + Unpin + OptionalSend,
     {
         self.work = LongWork::new(self.node.monotonic_us());
-        let (mut count, (sequence_before, _)) = (0, self.applied.numbers());
         while let Some((entry, responder)) = entries.try_next().await? {
-            count += 1;
             // This node has made it as the leader, and it was removed from its log and has come back.
             let awaited = match (&responder, &entry.payload) {
                 (None, EntryPayload::Normal(batch)) => batch::seed_of(&batch.0),
@@ -83,6 +88,9 @@ impl<C: Types> RaftStateMachine<C> for StateMachine {
             };
             let awaited = awaited.filter(|seed| self.tickets.is_open(*seed));
             let term = entry.log_id.leader_id.term;
+            if self.end_tenure(Some(entry.log_id.leader_id)).await {
+                self.undo_tenure().await?;
+            }
             let outcomes = self.take(entry, responder.is_some() || awaited.is_some())?;
             self.applied.note_delivered();
             match (outcomes, responder, awaited) {
@@ -94,18 +102,23 @@ impl<C: Types> RaftStateMachine<C> for StateMachine {
             }
         }
         self.rest();
-        let proposals = self.applied.numbers().0.saturating_sub(sequence_before);
-        polling::note_applied(count, proposals, self.node.poll_time());
         Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
+        if let Some(prepared) = self.prepared.take() {
+            return prepared;
+        }
         self.snapshots.wait_until_unpinned().await;
-        // Called between two entries, so that engine and position match.
-        let position = self.applied.position();
-        let mut shared = self.shared.clone();
-        shared.group = Saved::of(self.node.engine().keyspace(), &self.applied.ledger());
-        self.snapshots.capture(Arc::clone(&self.node), position, (&self.once, &shared))
+        // Invariant: a snapshot holds no change that is not committed.
+        match Arc::clone(&self.applied.gate.entrance).try_read_owned() {
+            Ok(_no_tenure_begins)
+                if self.applied.gate.tenure().is_none() && !self.applied.comparisons.differs() =>
+            {
+                self.capture()
+            }
+            _ => self.snapshots.decline(),
+        }
     }
 
     async fn install_snapshot(
@@ -114,8 +127,8 @@ impl<C: Types> RaftStateMachine<C> for StateMachine {
         snapshot: SnapshotFile,
     ) -> io::Result<()> {
         self.snapshots.wait_until_unpinned().await;
-        let (node, applied) = (Arc::clone(&self.node), Arc::clone(&self.applied));
-        let make_room = move || drop_data(&*node, &applied);
+        self.end_tenure(None).await;
+        let make_room = self.dropping_data();
         let loaded = self.snapshots.load(meta, snapshot, Arc::clone(&self.node), make_room).await?;
         let engine = self.node.engine();
         if engine.keyspace().is_partial() {

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
-use futures_util::{FutureExt, Stream, StreamExt};
+use futures_util::{Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use tokio::time::Instant;
@@ -17,7 +17,6 @@ use tokio::time::Instant;
 use super::peer::{Peer, RpcError, broken, unexpected, unreachable};
 use crate::confirmations::Stamp;
 use crate::threads::run_copy;
-use crate::transport::deferred::Deferred;
 use crate::transport::frame::Connection;
 use crate::transport::message as msg;
 use crate::transport::trunks::Traffic;
@@ -49,15 +48,12 @@ pub(super) struct Appends<'s, S> {
     input_ended: bool,
     /// The unanswered appends.
     pending: VecDeque<Pending>,
-    /// Heartbeats, which confirm reads, never wait here: each is the first request of its stream.
-    deferred: Deferred,
     over: bool,
 }
 
 enum Next {
     Request(Option<AppendEntriesRequest<TypeConfig>>),
     Response(io::Result<Option<(u8, bytes::BytesMut)>>),
-    Due,
     Late,
 }
 
@@ -66,8 +62,8 @@ where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
     pub(super) fn new(peer: &'s mut Peer, input: S) -> Self {
-        let (pending, deferred) = (VecDeque::new(), Deferred::default());
-        Self { peer, connection: None, input, input_ended: false, pending, deferred, over: false }
+        let pending = VecDeque::new();
+        Self { peer, connection: None, input, input_ended: false, pending, over: false }
     }
 
     /// Returns the next answer, and the stream that follows it.
@@ -141,28 +137,13 @@ where
         request.entries.is_empty() && next_index < self.peer.network.log.first_index()
     }
 
-    /// Sends or defers the next request. `None` is the end of the requests.
+    /// Sends the next request. `None` is the end of the requests.
     async fn take(
         &mut self,
         request: Option<AppendEntriesRequest<TypeConfig>>,
     ) -> Result<(), RpcError> {
         self.input_ended = request.as_ref().is_none_or(|request| self.is_outdated(request));
-        let is_awaited = self.peer.network.applied.are_followers_awaited();
-        match request.and_then(|request| self.deferred.add(request, is_awaited, Instant::now())) {
-            Some(request) => self.send_next(&request).await,
-            None => Ok(()),
-        }
-    }
-
-    /// Sends what was deferred, unless the requests that have come meanwhile defer it further.
-    async fn send_due(&mut self) -> Result<(), RpcError> {
-        while self.has_room()
-            && self.deferred.holds_entries()
-            && let Some(request) = self.input.next().now_or_never()
-        {
-            self.take(request).await?;
-        }
-        match self.deferred.take_due(Instant::now()) {
+        match request {
             Some(request) => self.send_next(&request).await,
             None => Ok(()),
         }
@@ -176,7 +157,7 @@ where
             network.round_trips.note(*target, sent.elapsed());
         }
         match answer {
-            Ok(acknowledged) => self.deferred.note_answer(*acknowledged),
+            Ok(_) => {}
             // A heartbeat names an entry that the member has acknowledged. In other groups than 0 a
             // learner may have discarded its replica since.
             Err(StreamAppendError::Conflict(_))
@@ -202,11 +183,10 @@ where
             self.connection = Some(connection);
         }
         loop {
-            let due = self.deferred.due();
-            if self.input_ended && self.pending.is_empty() && due.is_none() {
+            if self.input_ended && self.pending.is_empty() {
                 return Ok(None);
             }
-            let takes_requests = self.has_room() && !self.deferred.holds_entries();
+            let takes_requests = self.has_room();
             let Some(Connection { reader, .. }) = &mut self.connection else { return Ok(None) };
             let late = self.pending.front().map(|sent| sent.deadline);
             let next = tokio::select! {
@@ -215,12 +195,9 @@ where
                 request = self.input.next(), if takes_requests => Next::Request(request),
                 () = tokio::time::sleep_until(late.unwrap_or_else(Instant::now)), if late.is_some()
                     => Next::Late,
-                () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some()
-                    => Next::Due,
             };
             match next {
                 Next::Request(request) => self.take(request).await?,
-                Next::Due => self.send_due().await?,
                 Next::Response(Ok(Some((msg::APPENDED, bytes)))) => {
                     let answer = msg::appended(&bytes).map_err(|error| broken(&error.into()))?;
                     self.note_answer(&answer);

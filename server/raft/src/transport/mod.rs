@@ -10,7 +10,6 @@ mod answers;
 pub(crate) mod appends;
 mod channel;
 pub(crate) mod client;
-mod deferred;
 pub mod frame;
 pub mod handshake;
 pub mod links;

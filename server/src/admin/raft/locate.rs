@@ -7,6 +7,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
@@ -18,12 +19,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::node::Node;
 use crate::observe::Counter;
+use crate::outbound::{self, Client, put_command};
 use crate::route::{Answer, At, Call, ServerCommand};
 
 /// Limit on asking another node for its leader.
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 /// Limit on its answer, which has a few hundred bytes per member.
-const ANSWER_LEN_MAX: u64 = 256 << 10;
+const ANSWER_LEN_MAX: usize = 256 << 10;
 const WRONG_SECRET: &str = "WRONGPASS raft-secret must be the same on all members";
 
 fn proof_of(secret: &Secret) -> u64 {
@@ -58,7 +60,7 @@ pub(super) async fn ask_for_leader(
     addr: &str,
 ) -> Result<String, String> {
     let failed = |what: &str| format!("ERR {addr} cannot be asked where the leader is: {what}");
-    let Told { text: answer, is_remote } =
+    let Told { text: answer, error, is_remote } =
         match tokio::time::timeout(ASK_TIMEOUT, ask(node, raft.secret(), addr)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(error)) => return Err(failed(&error.to_string())),
@@ -72,13 +74,10 @@ pub(super) async fn ask_for_leader(
         (Some(_), Some(leader)) if is_remote && is_loopback(leader) => beside(addr, leader).await,
         (Some(_), Some(leader)) if !leader.is_empty() => Ok(leader.to_owned()),
         (Some(_), _) => Err(format!("ERR the node at {addr} knows of no leader")),
-        _ if answer.contains(WRONG_SECRET) => Err(failed(
+        _ if error.contains(WRONG_SECRET) => Err(failed(
             "it does not know this node's raft-secret: it must be the same on all members",
         )),
-        _ => {
-            let told = answer.lines().find(|line| line.starts_with('-')).unwrap_or("");
-            Err(failed(&format!("it does not run Raft, or does not let us in {told}")))
-        }
+        _ => Err(failed(&format!("it does not run Raft, or does not let us in {error}"))),
     }
 }
 
@@ -97,7 +96,10 @@ async fn beside(asked: &str, leader: &str) -> Result<String, String> {
 
 /// The replies of another node.
 struct Told {
+    /// Those that are no errors, one after the other.
     text: String,
+    /// The first error, with its `-`; empty if there is none.
+    error: String,
     /// Whether that node is on another machine.
     is_remote: bool,
 }
@@ -111,7 +113,7 @@ async fn ask(node: &Node, secret: &Secret, addr: &str) -> io::Result<Told> {
     let proofs: Vec<String> = secret.each().map(|one| format!("{:016x}", proof_of(one))).collect();
     let words = ["RAFT.CLUSTER", "LOCATE"].into_iter().chain(proofs.iter().map(String::as_str));
     let answer = exchange(node, addr, &[words.map(str::as_bytes).collect()]).await?;
-    if !answer.text.starts_with("-ERR unknown subcommand") {
+    if !answer.error.starts_with("-ERR unknown subcommand") {
         return Ok(answer);
     }
     // Members that speak only protocol 1 lack the command, and tell only their users.
@@ -130,23 +132,25 @@ async fn exchange(node: &Node, addr: &str, commands: &[Vec<&[u8]>]) -> io::Resul
     let mode = if node.settings.tls_cluster() || has_only_tls { Mode::Required } else { Mode::Off };
     let mut stream = Encryption { mode, tls: Arc::clone(&node.tls) }.open(addr).await?;
     let is_remote = !stream.is_on_one_machine();
-    let mut request = Vec::new();
+    let mut request = BytesMut::new();
     commands.iter().for_each(|command| put_command(&mut request, command));
     put_command(&mut request, &[b"QUIT"]);
     stream.write_all(&request).await?;
     stream.flush().await?;
     let mut answer = Vec::new();
-    stream.take(ANSWER_LEN_MAX).read_to_end(&mut answer).await?;
-    Ok(Told { text: String::from_utf8_lossy(&answer).into_owned(), is_remote })
-}
-
-fn put_command(out: &mut Vec<u8>, args: &[&[u8]]) {
-    out.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
-    for arg in args {
-        out.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-        out.extend_from_slice(arg);
-        out.extend_from_slice(b"\r\n");
+    stream.take(ANSWER_LEN_MAX as u64).read_to_end(&mut answer).await?;
+    let mut told = Told { text: String::new(), error: String::new(), is_remote };
+    let mut replies = Client::new(&answer[..]);
+    while let Ok(reply) = replies.reply(ANSWER_LEN_MAX) {
+        match reply {
+            outbound::Reply::Error(error) if told.error.is_empty() => {
+                told.error = format!("-{error}")
+            }
+            outbound::Reply::Text(text) => told.text.extend([&text, "\n"]),
+            _ => {}
+        }
     }
+    Ok(told)
 }
 
 /// The row of RAFT.CLUSTER LOCATE.

@@ -73,6 +73,17 @@ pub(super) fn collect(node: &Node, raft: &RaftNode, out: &mut Families) {
         "The last entry in the snapshot",
         status.snapshot_index as f64,
     );
+    let counts = node.data_counts();
+    out.counter(
+        "holdfast_raft_reloads_total",
+        "Reloads of a deposed leader's data",
+        counts.reloads,
+    );
+    out.counter(
+        "holdfast_raft_differences_total",
+        "Times that this node's data differed from a leader's",
+        counts.differences,
+    );
     members(&status, out);
     if let Some(all) = node.several_groups() {
         groups(all, out);

@@ -12,6 +12,7 @@ mod waits;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use holdfast_engine::command::Flags;
 use holdfast_engine::{CommandError, Reply};
@@ -22,7 +23,7 @@ use holdfast_raft::forward::Publication;
 use super::lane::{Lane, Parts, Submitted};
 use super::state::{Connection, End, OwnedCommand, owned};
 use crate::node::Node;
-use crate::route::cluster::{self, Kind};
+use crate::route::cluster::{self, Kind, Scripts};
 use crate::route::exec::{self, Transaction};
 use crate::route::{self, At, CommandEntry, Flow, Waiting, admit};
 use crate::session::Session;
@@ -30,6 +31,8 @@ use crate::session::Session;
 /// A group is complete once it has this many commands, or the bytes below.
 const GROUP_COUNT_MAX: usize = 1024;
 const GROUP_LEN_AIM: usize = 1 << 20;
+/// Delay before retrying commands that reached a node which has just lost leadership.
+const RETRY: Duration = Duration::from_millis(2);
 /// The error of a node that has neither founded nor joined a cluster.
 const NO_CLUSTER: CommandError = CommandError::known(
     "CLUSTERDOWN This node belongs to no cluster yet: RAFT.CLUSTER INIT or JOIN",
@@ -75,8 +78,8 @@ struct Gathered {
 }
 
 impl Gathered {
-    /// Whether a command that runs this way may join. Reads may join writes: they then run at their
-    /// place in the log.
+    /// Whether a command that runs this way may join. Reads may join writes: they then run at the
+    /// leader, in their place.
     fn admits(&mut self, way: Way) -> bool {
         if self.slots.is_empty() {
             self.way = way;
@@ -103,7 +106,13 @@ impl Gathered {
         let mut blocks = false;
         let slot = match kind {
             Kind::Read | Kind::ReadAtLeader | Kind::Write => {
-                match cluster::propose(node, session, entry, args, &mut self.items) {
+                match cluster::propose(
+                    node,
+                    session,
+                    (entry, args),
+                    Scripts::ByHash,
+                    &mut self.items,
+                ) {
                     Ok(()) => {
                         blocks = entry.row.flags.has(Flags::BLOCKING);
                         Slot::One(entry, owned(args))
@@ -221,8 +230,10 @@ impl Lane for ThroughLog {
         // With several groups, leading group 0 says nothing about a command.
         let has_groups = node.several_groups().is_some();
         let leads = raft.leads() && !has_groups;
-        let is_alone =
-            way.is_none() || !leads && !has_groups && parts.session.moves || node.pause.any();
+        let is_alone = way.is_none()
+            || kind == Kind::Script
+            || !leads && !has_groups && parts.session.moves
+            || node.pause.any();
         if !self.group.slots.is_empty() && is_alone
             || way.is_some_and(|way| !self.group.admits(way))
         {

@@ -1,6 +1,6 @@
 //! Serves blocked clients in a cluster: each waiting command is proposed again.
 //!
-//! Keys that this makes ready come back to `serve` when the entry is applied. Lists, sorted sets
+//! Keys that this makes ready come back to `serve` as soon as it has run. Lists, sorted sets
 //! and streams are served one key at a time, which keeps the order between them. Each lock is
 //! served separately, from the head of its queue until a client is not granted the lock. None of
 //! this is replicated: when a leader steps down, its waiting clients continue at the next leader,
@@ -13,7 +13,6 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use holdfast_commands::lock;
-use holdfast_commands::lock::acquire::{ACQUIRE, Patience, patience};
 use holdfast_engine::Reply;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::effects::{Effects, EventClass, Wait};
@@ -40,9 +39,6 @@ struct Claim {
     items: Items,
     member: Option<MemberTurns>,
 }
-
-/// Receives the outcome of a proposal.
-type Told = oneshot::Receiver<Result<Vec<Outcome>, Refusal>>;
 
 /// Result of serving one waiting client.
 enum Served {
@@ -188,8 +184,18 @@ impl Blocked {
     }
 
     /// Serves a waiting read from this node's data. This is linearizable, because the write that
-    /// made the key ready was committed and applied after the read began to wait.
+    /// made the key ready was committed and applied after the read began to wait. A leader's data may
+    /// have more, so there the read runs like a write, whose reply waits for the commit.
     fn serve_read(&self, node: &Arc<Node>, waiting: (u64, &Key)) {
+        if node.replica.raft().is_some_and(|raft| raft.runs_ahead()) {
+            let Some(claim) = self.claim(node, waiting.0, Turn::Key(Some(Group::Stream))) else {
+                // It may be running already, and have missed this change.
+                return self.serve_later(node, waiting.0);
+            };
+            let node = Arc::clone(node);
+            tokio::spawn(async move { _ = node.replica.blocked.propose(&node, claim).await });
+            return;
+        }
         let mut effects = Effects::new(EventClass::NONE);
         let mut inner = self.inner();
         if self.serve_one(node, &mut inner, waiting, &mut effects) {
@@ -258,55 +264,6 @@ impl Blocked {
         }
     }
 
-    /// Whether this command will only join a lock's queue, and has time for that: the first client
-    /// there may be getting the lock already, but the second needs another log entry.
-    pub fn only_queues(
-        &self,
-        node: &Node,
-        db: DbIndex,
-        row: &Command,
-        args: &[impl AsRef<[u8]>],
-    ) -> bool {
-        if self.locks.is_empty() || !row.is(&ACQUIRE) {
-            return false;
-        }
-        let args: Vec<&[u8]> = args.iter().map(AsRef::as_ref).collect();
-        let Some(Patience { owner, .. }) = patience(&args) else { return false };
-        let (key, now) = (args[1], node.proposal_time());
-        let is_holder = |record: &Record| lock::is_held_by(record, owner, now);
-        self.locks.len_of(db, key) >= 2
-            && node.replica.engine.look_at(db, key, now, is_holder) != Some(true)
-    }
-
-    /// Proposes the command at the head of a lock's queue directly behind the release that was just
-    /// submitted. Both then take one round through the log instead of two. If the release fails,
-    /// the client keeps waiting.
-    pub fn follow_release(&self, node: &Arc<Node>, db: DbIndex, args: &[Vec<u8>]) {
-        let [_, key, owner, ..] = args else { return };
-        if !self.locks.is_awaited(db, key) {
-            return;
-        }
-        let key: Key = (db, key.clone());
-        let now = node.proposal_time();
-        let may_open = |record: &Record| lock::may_open(record, owner, now);
-        if node.replica.engine.look_at(db, &key.1, now, may_open) != Some(true)
-            || !self.begins_turn(&key)
-        {
-            return;
-        }
-        let arrivals: Vec<u64> =
-            self.inner().by_key.get(&key).into_iter().flatten().copied().collect();
-        let claim = arrivals.into_iter().find_map(|arrival| self.claim(node, arrival, Turn::Lock));
-        let proposed = claim.and_then(|claim| self.submit(node, claim));
-        let node = Arc::clone(node);
-        tokio::spawn(async move {
-            if let Some((claim, told)) = proposed {
-                node.replica.blocked.conclude(&node, claim, told).await;
-            }
-            node.replica.blocked.serve_lock(&node, key).await;
-        });
-    }
-
     /// Marks a waiting client as being served and returns its proposal, if it may be served now.
     fn claim(&self, node: &Node, arrival: u64, turn: Turn) -> Option<Claim> {
         let mut inner = self.inner();
@@ -344,27 +301,26 @@ impl Blocked {
 
     /// Proposes a waiting command. The client then gets the reply or keeps waiting.
     async fn propose(&self, node: &Arc<Node>, claim: Claim) -> Served {
-        match self.submit(node, claim) {
-            Some((claim, told)) => self.conclude(node, claim, told).await,
-            None => Served::Yes,
+        let Claim { arrival, row, args, db, items, member } = claim;
+        let outcome = match (member, node.replica.raft()) {
+            (Some(member), _) => {
+                let (tell, told) = oneshot::channel();
+                // If the member is gone, the channel is closed and the client is removed.
+                let _ = member.send(tell);
+                told.await.unwrap_or(Err(Refusal::Unknown))
+            }
+            (None, Some(raft)) => raft.submit(&items).await,
+            (None, None) => return Served::Yes,
+        };
+        let has_failed = !matches!(outcome.as_deref(), Ok([Outcome::Reply { .. }]));
+        if has_failed && matches!(row.handler, Handler::Wait(_)) {
+            // A read keeps waiting on this node, whoever leads.
+            self.unclaim(arrival);
+            if !matches!(outcome.as_deref(), Ok([Outcome::Wait(_)])) {
+                self.serve_later(node, arrival);
+            }
+            return Served::No(None);
         }
-    }
-
-    fn submit(&self, node: &Node, mut claim: Claim) -> Option<(Claim, Told)> {
-        if let Some(member) = claim.member.take() {
-            let (tell, told) = oneshot::channel();
-            // If the member is gone, the channel is closed and the client is removed.
-            let _ = member.send(tell);
-            return Some((claim, told));
-        }
-        let told = node.replica.raft()?.submit(std::mem::take(&mut claim.items));
-        Some((claim, told))
-    }
-
-    /// Waits for the outcome of the proposal. The client then gets the reply or keeps waiting.
-    async fn conclude(&self, node: &Arc<Node>, claim: Claim, told: Told) -> Served {
-        let Claim { arrival, row, args, db, .. } = claim;
-        let outcome = told.await.unwrap_or(Err(Refusal::Unknown));
         let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
         let (reply, took_us) = match outcome {
             Ok(outcomes) => match outcomes.into_iter().next() {
@@ -408,6 +364,17 @@ impl Blocked {
         }
         waiter.client.unblock(Unblock::Served(reply, waiter.db));
         Served::Yes
+    }
+
+    /// Looks at the keys of a waiting read again after a moment.
+    fn serve_later(&self, node: &Arc<Node>, arrival: u64) {
+        const DELAY: Duration = Duration::from_millis(10);
+        let keys = self.inner().waiters.get(&arrival).map(|waiter| waiter.keys.clone());
+        let node = Arc::clone(node);
+        tokio::spawn(async move {
+            tokio::time::sleep(DELAY).await;
+            node.replica.blocked.serve_through_log(&node, keys.unwrap_or_default());
+        });
     }
 
     fn unclaim(&self, arrival: u64) {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use holdfast_engine::command::Group;
 use holdfast_engine::context::{Context, PROTOCOL};
-use holdfast_engine::dump::journal::{Facts, Reader};
+use holdfast_engine::dump::journal::{Act, Facts, Reader};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::{Command, Handler};
@@ -271,7 +271,10 @@ impl<'e> Player<'e> {
         let mut args = Vec::new();
         let mut effects = Effects::new(EventClass::NONE);
         while let Some(facts) = reader.next_call(&mut args).map_err(|()| BAD)? {
-            let Facts { db, seed, token, touch } = facts;
+            let Facts { act: Act::Command, has_choice: false, db, seed, token, touch } = facts
+            else {
+                return Err(BAD.to_owned());
+            };
             if now == SETTINGS_RECORD {
                 self.set_limit(&args);
                 continue;

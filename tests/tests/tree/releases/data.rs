@@ -4,7 +4,7 @@
 //! itself gave after it had opened that directory.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -178,9 +178,27 @@ fn pack(process: &Process, archive: &Path) {
     tar(process.dir(), &args, archive);
 }
 
+/// Raft directories whose log holds records. No release has written them yet.
+fn folder_of_records() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("releases/protocol-2")
+}
+
+#[test]
+#[ignore = "writes the fixtures of a new format"]
+fn record_format() {
+    let folder = folder_of_records().join("data");
+    fs::create_dir_all(&folder).unwrap();
+    let fixtures = Fixture::ALL.into_iter().filter(|fixture| fixture.is_raft());
+    record_some(&Kind::Ours.binary().unwrap(), &folder, fixtures);
+}
+
 /// Writes all fixtures that the release can make.
 pub(super) fn record(program: &Path, folder: &Path) {
-    for fixture in Fixture::ALL {
+    record_some(program, folder, Fixture::ALL);
+}
+
+fn record_some(program: &Path, folder: &Path, fixtures: impl IntoIterator<Item = Fixture>) {
+    for fixture in fixtures {
         let archive = folder.join(format!("{}.tar.gz", fixture.name()));
         let transcript = |client: &mut Client, queries: Vec<String>| -> String {
             queries.iter().map(|query| format!("> {query}\n{}\n", ask(client, query))).collect()
@@ -246,7 +264,7 @@ fn assert_opens(fixture: Fixture) {
     let file = |folder: &Path, ending| folder.join(format!("data/{}.{ending}", fixture.name()));
     // The first release had no groups.
     let first = usize::from(fixture == Fixture::EightGroups);
-    for folder in &folders()[first..] {
+    for folder in folders()[first..].iter().chain(&fixture.is_raft().then(folder_of_records)) {
         let archive = file(folder, "tar.gz");
         let text = fs::read_to_string(file(folder, "txt")).unwrap();
         let (recorded_s, transcript) = text.split_once('\n').unwrap();

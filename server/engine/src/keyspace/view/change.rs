@@ -7,6 +7,7 @@ use dashmap::SharedValue;
 use super::garbage::{drop_expired, drop_later};
 use super::{Edit, View};
 use crate::context::Touch;
+use crate::dump::journal::Act;
 use crate::effects::{Effects, EventClass};
 use crate::record::{Record, StringValue, Value, grow_if_full, is_lock, is_stream};
 use crate::time::UnixMillis;
@@ -128,6 +129,7 @@ impl View<'_> {
         if let Some((record, _)) = removed {
             shard.db.sides[usize::from(shard.place.shard)].note_removed(hash, &record);
             drop_expired(keyspace, record, db, effects);
+            self.note_removal(Act::Expiry, key);
         }
     }
 

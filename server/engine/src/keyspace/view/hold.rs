@@ -57,7 +57,8 @@ impl<'k> View<'k> {
                 self.held.shards.insert(at, shard);
                 // If the view held no shard before, a snapshot may have begun since the hooks were
                 // read.
-                self.hooks = self.keyspace.hooks_for(self.mode);
+                let logged = if self.log().is_some() { hooks::LOG | hooks::JOURNAL } else { 0 };
+                self.hooks = self.keyspace.hooks_for(self.mode) & !hooks::LOG | logged;
                 true
             }
             None => false,

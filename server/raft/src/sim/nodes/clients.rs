@@ -16,6 +16,7 @@ use tokio::sync::oneshot;
 use super::cluster::Cluster;
 use super::executor::{OUTSIDE, below, on, sleep_below};
 use crate::batch::Items;
+use crate::cluster::DataCounts;
 use crate::types::NodeId;
 use crate::{Outcome, Refusal};
 
@@ -190,6 +191,9 @@ impl Clients {
         let (cluster, running) = (&self.cluster, std::mem::take(&mut self.history().running));
         futures_util::future::join_all(running).await;
         cluster.settle().await;
+        for (id, node) in cluster.running().iter() {
+            assert_eq!(DataCounts::of(&node.replicas()).differences, 0, "at node {id}");
+        }
         // In one transaction, because one whose outcome is unknown may still be on its way.
         let lines: Vec<_> = (0..LISTS).map(|list| format!("lrange list{list} 0 -1")).collect();
         let Reply::Array(lists) = insist(cluster, &lines.join(";")).await else {

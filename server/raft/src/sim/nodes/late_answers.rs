@@ -20,7 +20,7 @@ async fn reads_after_late_answers() -> bool {
     let home = |id| Arc::clone(cluster.running()[&id].home());
     pass(500).await;
     network::with(|network| network.stalled = [(2, 1), (3, 1)].into());
-    let write = home(1).submit(Items::default());
+    let write = home(1).running().expect("a member").propose(Items::default(), None);
     pass(20).await;
     network::with(|network| network.cut = [(1, 2), (1, 3)].into());
     let successor = loop {
@@ -29,7 +29,10 @@ async fn reads_after_late_answers() -> bool {
             break leader;
         }
     };
-    while !matches!(successor.submit(Items::default()).await, Ok(Ok(_))) {
+    while !matches!(
+        successor.running().expect("a member").propose(Items::default(), None).await,
+        Ok(Ok(_))
+    ) {
         pass(5).await;
     }
     let deposed = home(1);

@@ -5,6 +5,7 @@
 //! around it. A crash loses the memory of a node, with the records that wait for its log's writer. Files
 //! keep what was written: the loss of unsynced bytes is tested with real processes.
 
+mod ahead;
 mod clients;
 mod cluster;
 pub(crate) mod executor;

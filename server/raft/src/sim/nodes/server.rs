@@ -1,6 +1,7 @@
 //! What stands in for the server around a simulated node's groups.
 
 use std::any::Any;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,7 +11,7 @@ use futures_util::future::BoxFuture;
 use holdfast_commands::table;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Context;
-use holdfast_engine::effects::{Audience, Effects, EventClass};
+use holdfast_engine::effects::{Audience, Effects, EventClass, Notice};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::{Alone, CallEnd};
@@ -25,12 +26,19 @@ use crate::forward::turns::Turns;
 use crate::forward::{Park, Request, Response};
 use crate::groups::{Groups, Machine};
 use crate::tests::no_clients;
-use crate::types::GroupId;
+use crate::types::{GroupId, NodeId};
 use crate::{Outcome, RaftNode, Refusal, Surroundings};
 
 /// The state of each group at each index, as its first replica there had it: its slots, a digest of its
 /// data, and the numbers of its open transactions.
 pub(super) type States = Mutex<BTreeMap<(GroupId, u64), (SlotRange, u64, (usize, usize))>>;
+
+thread_local! {
+    /// How many messages the replicas have delivered.
+    pub(super) static MESSAGES: Cell<usize> = const { Cell::new(0) };
+    /// A node whose data a test has changed behind the log.
+    pub(super) static ALTERED: Cell<Option<NodeId>> = const { Cell::new(None) };
+}
 
 /// One life of a node.
 pub(super) struct Process {
@@ -89,8 +97,8 @@ impl Around {
             Request::Groups(bytes) => Ok(groups.serve(&raft, &bytes).await),
             Request::Submit(ticket, bytes) if raft.leads_in(ticket.term) => {
                 let items = Items::from_member(&bytes, |_, _| Ok(Seen::default()));
-                let outcomes = raft.submit(items.expect("proposals").0.with_ticket(ticket)).await;
-                let outcomes = outcomes.unwrap_or(Err(Refusal::Unknown))?;
+                let outcomes =
+                    raft.submit(&items.expect("proposals").0.with_ticket(ticket)).await?;
                 Ok(Response::Done(raft.applied().next_index(), outcomes))
             }
             _ => Err(Refusal::NotLeader),
@@ -107,9 +115,16 @@ impl Surroundings for Around {
 
     /// Called after each entry: compares the replicas.
     fn deliver(&self, effects: &mut Effects) {
+        let messages = effects.notices.iter().filter(|of| matches!(of, Notice::Message(_)));
+        MESSAGES.set(MESSAGES.get() + messages.count());
         *effects = Effects::new(EventClass::NONE);
         let raft = self.raft.get().and_then(Weak::upgrade);
         let Some(raft) = raft.filter(|raft| raft.slots() != SlotRange::NONE) else { return };
+        let is_ahead =
+            raft.applied().gate.tenure().is_some_and(|of| of.appended() > raft.applied().records());
+        if is_ahead || ALTERED.get() == Some(super::executor::current()) {
+            return;
+        }
         let digest = self.engine.keyspace().digest(raft.applied().now());
         let state = (raft.slots(), digest, raft.open_transactions());
         let at = (raft.group(), raft.applied().next_index());

@@ -11,8 +11,18 @@ use holdfast_raft::batch::{Items, Sender};
 use holdfast_raft::{Outcome, RaftNode, Refusal};
 
 use super::super::state::{Connection, End, OwnedCommand};
-use super::Slot;
+use super::{RETRY, Slot};
+use crate::route::cluster::Scripts;
 use crate::route::{self, At, CommandEntry, admit, cluster, deliver, exec, groups};
+
+fn outcome_of(refusal: Refusal, slot: &Slot) -> Outcome {
+    match slot {
+        Slot::Transaction(..) if refusal != Refusal::Unknown => {
+            admit::discarded(&refusal.into()).into()
+        }
+        _ => CommandError::from(refusal).into(),
+    }
+}
 
 impl Connection {
     /// Runs the proposals and reads of `slots` in their groups. Returns one outcome for each.
@@ -31,18 +41,25 @@ impl Connection {
             }
         }
         let slots = slots.iter().filter(|slot| !matches!(slot, Slot::Known(_)));
-        let outcomes = ends.into_iter().zip(slots).map(|(end, slot)| match (end, slot) {
-            (Ok(outcome), _) => outcome,
-            (Err(refusal), Slot::Transaction(..)) if refusal != Refusal::Unknown => {
-                admit::discarded(&refusal.into()).into()
-            }
-            (Err(refusal), _) => CommandError::from(refusal).into(),
-        });
+        let outcomes = ends
+            .into_iter()
+            .zip(slots)
+            .map(|(end, slot)| end.unwrap_or_else(|refusal| outcome_of(refusal, slot)));
         Ok(outcomes.collect())
     }
 
-    /// Runs a command again that was sent to group 0 as the only one, and has not run there.
-    pub(super) async fn run_after_split(&mut self, slot: &Slot) -> Result<Option<Outcome>, End> {
+    /// Runs a command that was bounced: by a leader that lacks its script or has been deposed, or after
+    /// the first split.
+    pub(super) async fn run_again(&mut self, slot: &Slot) -> Result<Option<Outcome>, End> {
+        loop {
+            match self.run_once_more(slot).await? {
+                Some(Outcome::Bounced(_)) => self.waiting_for(tokio::time::sleep(RETRY)).await?,
+                outcome => return Ok(outcome),
+            }
+        }
+    }
+
+    async fn run_once_more(&mut self, slot: &Slot) -> Result<Option<Outcome>, End> {
         let (node, session, mut items) = (&self.node, &self.session, Items::default());
         // Tracking more keys than the client wants does no harm.
         let sender = cluster::sender_of_waiting(node, session.client.id);
@@ -56,14 +73,23 @@ impl Connection {
                 let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
                 let proposed = match entry.at {
                     At::Once => cluster::propose_once(node, session, &args, &mut items),
-                    _ => cluster::propose(node, session, entry, &args, &mut items),
+                    _ => {
+                        cluster::propose(node, session, (entry, &args), Scripts::ByText, &mut items)
+                    }
                 };
                 if let Err(error) = proposed {
                     return Ok(Some(error.into()));
                 }
             }
         }
-        Ok(self.run_in_groups(items, std::slice::from_ref(slot)).await?.pop())
+        let Some(raft) = node.replica.raft().filter(|_| node.several_groups().is_none()).cloned()
+        else {
+            return Ok(self.run_in_groups(items, std::slice::from_ref(slot)).await?.pop());
+        };
+        Ok(match self.propose(&raft, items).await? {
+            Ok(mut outcomes) => outcomes.pop(),
+            Err(refusal) => Some(outcome_of(refusal, slot)),
+        })
     }
 
     /// Remembers the lock that a command was granted.

@@ -1,6 +1,5 @@
 //! Proposes or reads a group of commands, and answers them in order.
 
-use holdfast_commands::lock::hold::RELEASE;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,12 +13,11 @@ use holdfast_raft::threads::LongWork;
 use holdfast_raft::{Bounce, Outcome, RaftNode, Refusal};
 
 use super::super::state::{Connection, End};
-use super::{Gathered, Slot, Way};
+use super::{Gathered, RETRY, Slot, Way};
+use crate::route::cluster::Scripts;
 use crate::route::run::waiting_for_keys;
 use crate::route::{self, At, CommandEntry, Waiting, admit, cluster, exec};
 
-/// Delay before retrying commands that reached a node which has just lost leadership.
-const RETRY: Duration = Duration::from_millis(2);
 /// A read that may be stale waits at most this long for the writes of its own client.
 const OWN_WRITES_PATIENCE: Duration = Duration::from_secs(1);
 
@@ -37,7 +35,10 @@ impl Connection {
             return self.answer(slots, outcomes).await;
         }
         match way {
-            Way::Log => self.settle_writes(raft, items, slots).await,
+            Way::Log => match self.propose(raft, items).await? {
+                Ok(outcomes) => self.answer(slots, outcomes).await,
+                Err(refusal) => self.refuse(slots, refusal).await,
+            },
             Way::Publish => self.publish(raft, publications, slots).await,
             Way::AtLeader => self.read_at_leader(raft, items, slots).await,
             Way::Stale => {
@@ -46,8 +47,7 @@ impl Connection {
                 if self.waiting_for(reached).await?.is_err() {
                     return self.read_at_leader(raft, items, slots).await;
                 }
-                let left = self.read_here(raft, raft.applied().now(), slots);
-                self.read_elsewhere(raft, left).await
+                self.read_here(raft, raft.applied().floor(), slots).await
             }
             Way::Read => {
                 let point = raft.read();
@@ -56,10 +56,7 @@ impl Connection {
                     false => self.waiting_for(point).await?,
                 };
                 match point {
-                    Ok(ReadPoint::Here(now)) => {
-                        let left = self.read_here(raft, now, slots);
-                        self.read_elsewhere(raft, left).await
-                    }
+                    Ok(ReadPoint::Here(now)) => self.read_here(raft, now, slots).await,
                     Ok(ReadPoint::AtLeader) => self.read_at_leader(raft, items, slots).await,
                     Err(refusal) => self.refuse(slots, refusal).await,
                 }
@@ -67,56 +64,28 @@ impl Connection {
         }
     }
 
-    async fn settle_writes(
+    /// Runs proposals at the leader of the only group.
+    pub(super) async fn propose(
         &mut self,
         raft: &Arc<RaftNode>,
         items: Items,
-        slots: Vec<Slot>,
-    ) -> Result<(), End> {
-        // Only single commands can be taken up again if nothing was proposed, see `refuse`.
-        let are_single = slots.iter().all(|slot| matches!(slot, Slot::One(..)));
-        let outcomes = if raft.leads() && raft.has_quorum() {
-            let kept = (!are_single).then(|| items.clone());
-            let may_wait = matches!(&slots[..], [Slot::One(entry, command)]
-                if self.node.replica.blocked.only_queues(&self.node, self.session.db, entry.row, command));
-            let told = raft.submit_or_linger(items, may_wait);
-            for slot in &slots {
-                if let Slot::One(entry, command) = slot
-                    && entry.row.is(&RELEASE)
-                {
-                    self.node.replica.blocked.follow_release(&self.node, self.session.db, command);
-                }
-            }
-            let outcomes =
-                if self.may_message_itself() { told.await } else { self.waiting_for(told).await? };
-            let outcomes = outcomes.unwrap_or(Err(Refusal::Unknown));
-            // Clients that wait for the pushed keys are served before the client that pushed them.
-            if self.node.replica.blocked.any() {
-                let node = Arc::clone(&self.node);
-                self.waiting_for(async move { node.replica.blocked.served().await }).await?;
-            }
-            match (outcomes, kept) {
-                (Err(Refusal::NotLeader | Refusal::NoQuorum), Some(items)) => {
-                    self.waiting_for(raft.propose(items)).await?
-                }
-                (Err(Refusal::NoQuorum), None) if !raft.has_quorum() => Err(Refusal::NotLeader),
-                (outcomes, _) => outcomes.map(|outcomes| (raft.applied().next_index(), outcomes)),
-            }
-        } else {
-            let told = raft.propose(items);
-            if self.may_message_itself() { told.await } else { self.waiting_for(told).await? }
-        };
-        match outcomes {
-            Ok((next, outcomes)) => {
-                self.session.seen_index = self.session.seen_index.max(next);
-                raft.applied().note_answered(next);
-                if self.session.tracking.is_some() && !raft.leads() {
-                    self.wait_for_tracked_keys(raft, next).await;
-                }
-                self.answer(slots, outcomes).await
-            }
-            Err(refusal) => self.refuse(slots, refusal).await,
+    ) -> Result<Result<Vec<Outcome>, Refusal>, End> {
+        let told = raft.propose(items);
+        let told =
+            if self.may_message_itself() { told.await } else { self.waiting_for(told).await? };
+        // Clients that wait for the pushed keys are served before the client that pushed them.
+        if raft.leads() && self.node.replica.blocked.any() {
+            let node = Arc::clone(&self.node);
+            self.waiting_for(async move { node.replica.blocked.served().await }).await?;
         }
+        if let Ok((next, _)) = told {
+            self.session.seen_index = self.session.seen_index.max(next);
+            raft.applied().note_answered(next);
+            if self.session.tracking.is_some() && !raft.leads() {
+                self.wait_for_tracked_keys(raft, next).await;
+            }
+        }
+        Ok(told.map(|(_, outcomes)| outcomes))
     }
 
     /// Answers the reads that [`Self::read_here`] has left.
@@ -132,7 +101,13 @@ impl Connection {
         let encode = |slot| match &slot {
             Slot::One(entry, command) => {
                 let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-                let encoded = cluster::propose(&self.node, &self.session, entry, &args, &mut items);
+                let encoded = cluster::propose(
+                    &self.node,
+                    &self.session,
+                    (entry, &args),
+                    Scripts::ByText,
+                    &mut items,
+                );
                 encoded.map_or_else(|error| Slot::Known(Reply::error(error)), |()| slot)
             }
             Slot::Known(_) | Slot::Transaction(..) => slot,
@@ -141,33 +116,80 @@ impl Connection {
         Box::pin(self.read_at_leader(raft, items, slots)).await
     }
 
-    /// Runs reads on this node's data. Returns those that it cannot answer: after a split, or while
-    /// a snapshot replaces the data.
-    fn read_here(&mut self, raft: &RaftNode, now: UnixMillis, slots: Vec<Slot>) -> Vec<Slot> {
-        let mut slots = slots.into_iter();
-        let mut work = LongWork::new(self.node.clock.monotonic_us());
+    /// Runs reads on this node's data, and answers them once what they have seen is committed. The
+    /// leader runs those that this node cannot answer: after a split, or while its data is replaced.
+    async fn read_here(
+        &mut self,
+        raft: &Arc<RaftNode>,
+        now: UnixMillis,
+        slots: Vec<Slot>,
+    ) -> Result<(), End> {
+        let (applied, node) = (raft.applied(), Arc::clone(&self.node));
+        let (engine, mark) = (&node.replica.engine, applied.disturbances.mark());
+        let (mut slots, mut work) = (slots.into_iter(), LongWork::new(node.clock.monotonic_us()));
+        let (mut held, mut marked, mut left) = (Vec::new(), 0, Vec::new());
         while let Some(slot) = slots.next() {
-            match &slot {
-                Slot::Known(reply) => self.reply_in_order(reply),
-                Slot::One(entry, command) => {
-                    let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-                    let now = now.max(raft.applied().now());
-                    let (node, scratch) = (&self.node, &mut self.scratch);
-                    let mark = raft.applied().disturbances.mark();
-                    let read = |_| cluster::read(node, &self.session, entry, &args, now, scratch);
-                    let Some(reply) = mark.map(read).filter(|_| {
-                        raft.applied().disturbances.mark() == mark
-                            && !node.replica.engine.keyspace().is_partial()
-                    }) else {
-                        return std::iter::once(slot).chain(slots).collect();
-                    };
-                    self.answer_in_order(entry, &args, &reply);
-                    work.go_on(self.node.clock.monotonic_us());
+            let (entry, command) = match &slot {
+                Slot::Known(reply) if held.is_empty() => {
+                    self.reply_in_order(reply);
+                    continue;
                 }
+                Slot::Known(_) => {
+                    held.push((slot, Reply::Nil));
+                    continue;
+                }
+                Slot::One(entry, command) => (*entry, command),
                 Slot::Transaction(..) => unreachable!("Invariant: a transaction is proposed"),
+            };
+            let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+            let (now, db) = (now.max(applied.now()), self.session.db);
+            let read =
+                |_| cluster::read(&node, &self.session, entry, &args, now, &mut self.scratch);
+            let read = mark.map(read);
+            let seen = || engine.last_seen(entry.row, &args, db);
+            let is_settled = held.is_empty() && raft.is_settled(seen);
+            // A command that is running at the leader may renew a key that has expired here.
+            let is_final = |is_overdue: bool| {
+                !is_overdue || raft.leads() || now <= applied.floor() || self.session.readonly
+            };
+            let Some((reply, _)) = read.filter(|(_, is_overdue)| {
+                applied.disturbances.mark() == mark
+                    && !engine.keyspace().is_partial()
+                    && is_final(*is_overdue)
+            }) else {
+                left = std::iter::once(slot).chain(slots).collect();
+                break;
+            };
+            if is_settled {
+                self.answer_in_order(entry, &args, &reply);
+            } else {
+                marked = marked.max(seen());
+                held.push((slot, reply));
+            }
+            work.go_on(node.clock.monotonic_us());
+        }
+        if !held.is_empty() {
+            let settled = raft.settle_reads(mark, marked);
+            let settled = match self.may_message_itself() {
+                true => settled.await,
+                false => self.waiting_for(settled).await?,
+            };
+            if let Err(refusal) = settled {
+                let all = held.into_iter().map(|(slot, _)| slot).chain(left).collect();
+                return self.refuse(all, refusal).await;
+            }
+            for (slot, reply) in held {
+                match slot {
+                    Slot::One(entry, command) => {
+                        let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+                        self.answer_in_order(entry, &args, &reply);
+                    }
+                    Slot::Known(reply) => self.reply_in_order(&reply),
+                    Slot::Transaction(..) => {}
+                }
             }
         }
-        Vec::new()
+        self.read_elsewhere(raft, left).await
     }
 
     /// Runs reads on the leader, because only it has the state or this node is too far behind.
@@ -178,11 +200,10 @@ impl Connection {
         slots: Vec<Slot>,
     ) -> Result<(), End> {
         if raft.leads() {
-            let left = match self.waiting_for(raft.read()).await? {
-                Ok(_) => self.read_here(raft, raft.applied().now(), slots),
-                Err(refusal) => return self.refuse(slots, refusal).await,
+            return match self.waiting_for(raft.read()).await? {
+                Ok(_) => Box::pin(self.read_here(raft, raft.applied().now(), slots)).await,
+                Err(refusal) => self.refuse(slots, refusal).await,
             };
-            return self.read_elsewhere(raft, left).await;
         }
         match self.waiting_for(raft.read_at_leader(items)).await? {
             Ok(outcomes) => self.answer(slots, outcomes).await,
@@ -259,7 +280,7 @@ impl Connection {
         for slot in slots {
             let mut outcome = if matches!(slot, Slot::Known(_)) { None } else { outcomes.next() };
             if matches!(outcome, Some(Outcome::Bounced(_))) {
-                outcome = Box::pin(self.run_after_split(&slot)).await?;
+                outcome = Box::pin(self.run_again(&slot)).await?;
             }
             let (entry, command) = match slot {
                 Slot::Known(reply) => {
@@ -325,8 +346,12 @@ impl Connection {
     /// Answers a group that was not proposed or whose outcome is unknown. If leadership has
     /// changed, retries it instead.
     pub(super) async fn refuse(&mut self, slots: Vec<Slot>, refusal: Refusal) -> Result<(), End> {
-        let again =
-            refusal == Refusal::NotLeader && slots.iter().all(|slot| matches!(slot, Slot::One(..)));
+        if refusal == Refusal::NotLeader && !slots.iter().all(|slot| matches!(slot, Slot::One(..)))
+        {
+            let outcomes = vec![Outcome::Bounced(Bounce::Moved); slots.len()];
+            return Box::pin(self.answer(slots, outcomes)).await;
+        }
+        let again = refusal == Refusal::NotLeader;
         if again {
             // No command has run, so the group is retried at the new leader. This node may not know
             // yet that it has lost leadership.

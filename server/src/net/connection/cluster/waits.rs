@@ -382,6 +382,8 @@ impl Connection {
         command: OwnedCommand,
     ) -> Result<(), End> {
         let point = self.waiting_for(raft.read()).await?;
+        let mark = raft.applied().disturbances.mark();
+        let node_has_groups = self.node.groups.get().is_some();
         let parts = Parts {
             node: &self.node,
             session: &mut self.session,
@@ -396,8 +398,15 @@ impl Connection {
                 {
                     self.wait(*waiting, command).await?;
                 }
+                // The next leader may give a version that was never committed to another change.
+                if kind == Kind::Watch && raft.settle_reads(mark, u64::MAX).await.is_err() {
+                    self.session.lose_watches();
+                }
             }
-            // This node is too far behind to run the command.
+            // This node is too far behind, or is loading its data: the leader tells the versions.
+            Ok(ReadPoint::AtLeader) if kind == Kind::Watch && node_has_groups => {
+                return self.watch_in_groups(command).await;
+            }
             Ok(ReadPoint::AtLeader) => {
                 refuse_and_keep_transaction_state(parts, kind, Refusal::NoQuorum.into())
             }

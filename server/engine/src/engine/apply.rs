@@ -1,0 +1,158 @@
+//! Applies the records of a cluster's leader, and says which of them a read may have seen.
+
+use smallvec::SmallVec;
+
+use super::Engine;
+use crate::command::{Args, Group, Scope};
+use crate::context::Context;
+use crate::dump::journal::{Act, Facts, Reader};
+use crate::effects::{Effects, EventClass};
+use crate::error::CommandError;
+use crate::handler::{Command, Handler};
+use crate::host::Host;
+use crate::keyspace::{LockMode, Plan, ShardId, View, hooks};
+use crate::time::DbIndex;
+
+/// Why a record was not applied. Nothing of it was.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Unappliable {
+    /// Its bytes are no record.
+    Damaged,
+    /// It has this command, or a database, that this engine lacks.
+    Unknown(String),
+    /// The host has ended the wait for its shards.
+    Busy(CommandError),
+}
+
+impl std::fmt::Display for Unappliable {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Damaged => f.write_str("it is damaged"),
+            Self::Unknown(what) => write!(f, "it needs {what}, which this release does not have"),
+            Self::Busy(error) => write!(f, "{error}"),
+        }
+    }
+}
+
+/// A call of a record: its row unless it is a removal, and where its arguments are.
+type Call = (Facts, Option<&'static Command>, std::ops::Range<usize>);
+
+/// Removes a key as evicted. Returns whether it existed.
+pub(super) fn evict(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> bool {
+    if !view.remove(key, effects) {
+        return false;
+    }
+    effects.event(EventClass::EVICTED, "evicted", view.db(), key);
+    if view.hooks() & hooks::FEED != 0 {
+        view.retell_call(View::note_write, |view, (), told| told.value(view.db(), key, None));
+    }
+    true
+}
+
+impl Engine {
+    /// Makes the changes of a record, all at once. `context` has its sequence number.
+    ///
+    /// # Errors
+    /// If it cannot be applied here.
+    pub fn apply(
+        &self,
+        record: &[u8],
+        context: Context,
+        host: &dyn Host,
+        effects: &mut Effects,
+    ) -> Result<(), Unappliable> {
+        let mut reader = Reader::new(record).ok_or(Unappliable::Damaged)?;
+        let (mut calls, mut words) = (SmallVec::<[Call; 1]>::new(), SmallVec::<[&[u8]; 8]>::new());
+        let mut args = Vec::new();
+        while let Some(facts) = reader.next_call(&mut args).map_err(|()| Unappliable::Damaged)? {
+            let count = args.len() - usize::from(facts.has_choice);
+            let row = self.row_of_call(&facts, &args[..count])?;
+            calls.push((facts, row, words.len()..words.len() + count));
+            words.extend_from_slice(&args);
+        }
+        let (plan, context) =
+            (self.plan_of_calls(&calls, &words), Context { now: reader.now(), ..context });
+        let mut view = View::lock(&self.keyspace, &plan, LockMode::Write, context, host)
+            .map_err(Unappliable::Busy)?;
+        for (facts, row, at) in calls {
+            view.repeat(&facts, facts.has_choice.then(|| words[at.end]));
+            let args = &words[at];
+            match row {
+                Some(row) => {
+                    self.keyspace.locks().replay_token(facts.token);
+                    // It may have failed at the leader too, after it had changed something.
+                    let _ = self.call_in_view(row, args, &mut view, effects);
+                    self.keyspace.locks().replay_token(None);
+                }
+                None if facts.act == Act::Eviction => _ = evict(&mut view, args[0], effects),
+                None => view.expire(args[0], effects),
+            }
+        }
+        effects.wait = None;
+        view.feed();
+        Ok(())
+    }
+
+    fn row_of_call(
+        &self,
+        facts: &Facts,
+        args: Args<'_>,
+    ) -> Result<Option<&'static Command>, Unappliable> {
+        if facts.db.0 >= self.keyspace.databases() {
+            return Err(Unappliable::Unknown(format!("database {}", facts.db.0)));
+        }
+        if facts.act != Act::Command {
+            return Ok(None);
+        }
+        let row = self.table.row_of(args).filter(|row| row.accepts(args.len()));
+        let row = row.filter(|row| matches!(row.handler, Handler::Write(_)));
+        let name = || args[0][..args[0].len().min(64)].escape_ascii();
+        row.map(Some).ok_or_else(|| Unappliable::Unknown(format!("the command '{}'", name())))
+    }
+
+    fn plan_of_calls(&self, calls: &[Call], words: &[&[u8]]) -> Plan {
+        let mut places: SmallVec<[ShardId; 16]> = SmallVec::new();
+        for (nth, (facts, row, at)) in calls.iter().enumerate() {
+            let args = &words[at.clone()];
+            let Some(row) = row else {
+                places.push(self.place(facts.db, args[0]));
+                continue;
+            };
+            // An earlier call may set up dead letters, and so widen the plan of this one.
+            if nth > 0
+                && matches!(row.scope, Scope::KeysUnlessDeadLetters | Scope::KeysUnlessClaims)
+            {
+                return Plan::All;
+            }
+            match self.plan(row, args, facts.db) {
+                Plan::Nothing => {}
+                Plan::One(place) => places.push(place),
+                Plan::Some(more) => places.extend_from_slice(&more),
+                whole @ Plan::Db(_) if calls.len() == 1 => return whole,
+                Plan::Db(_) | Plan::All => return Plan::All,
+            }
+        }
+        match places[..] {
+            [] => Plan::Nothing,
+            [only] => Plan::One(only),
+            _ => Plan::Some(places),
+        }
+    }
+
+    /// The number of the last record whose changes a read may have seen, asked after it has run;
+    /// `u64::MAX` if it may have seen any.
+    #[must_use]
+    pub fn last_seen(&self, row: &Command, args: Args<'_>, db: DbIndex) -> u64 {
+        // Scripts reach further keys, and locks have leases.
+        if matches!(row.handler, Handler::Script(_)) || row.group == Group::Lock {
+            return u64::MAX;
+        }
+        match self.plan(row, args, db) {
+            Plan::One(place) => self.keyspace.last_record(place),
+            Plan::Some(places) => {
+                places.iter().map(|place| self.keyspace.last_record(*place)).max().unwrap_or(0)
+            }
+            Plan::Nothing | Plan::Db(_) | Plan::All => u64::MAX,
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Collects what the commands of a view change: for the journal, for the log of a cluster, and for
+//! replicas that speak Redis's protocol.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use super::View;
+use crate::command::Args;
+use crate::context::Context;
+use crate::dump::journal::{Act, Call as JournalCall, Facts, write_single};
+use crate::effects::Effects;
+use crate::host::Log;
+use crate::keyspace::feed::Told;
+use crate::keyspace::hooks;
+
+impl<'k> View<'k> {
+    /// The log that takes this view's changes.
+    #[inline]
+    pub(crate) fn log(&self) -> Option<&'k dyn Log> {
+        if self.hooks & hooks::LOG == 0 { None } else { self.host.log() }
+    }
+
+    /// Takes the command's place in the host's log, if there is one. The shards have just been locked.
+    #[inline(never)]
+    pub(super) fn join_log(&mut self) {
+        match self.host.log() {
+            Some(log) => {
+                log.order(&mut self.context);
+                self.hooks |= hooks::JOURNAL;
+            }
+            None => self.hooks &= !hooks::LOG,
+        }
+    }
+
+    /// Notes that the current call has sent a message. Other members deliver it from its record.
+    pub(crate) fn note_message(&mut self) {
+        self.has_sent = self.hooks & hooks::LOG != 0;
+    }
+
+    /// Records for the log that a key was removed. Otherwise a later record with an earlier time would
+    /// find the key on the other members, and not here.
+    pub(crate) fn note_removal(&mut self, act: Act, key: &[u8]) {
+        if self.hooks & hooks::LOG != 0 {
+            self.changes.push_removal(act, self.context.db, key);
+        }
+    }
+
+    /// Records what the current call has chosen by chance or by the layout of a value, if a log takes
+    /// the changes. Other members get these bytes from [`View::given_choice`].
+    #[inline]
+    pub fn note_choice(&mut self, choice: impl FnOnce(&Self) -> Vec<u8>) {
+        if self.hooks & hooks::LOG != 0 {
+            self.choice = Some(choice(self));
+        }
+    }
+
+    /// What the leader has chosen for the current call, if this view applies its record.
+    #[inline]
+    pub fn given_choice(&mut self) -> Option<Vec<u8>> {
+        self.choice.take()
+    }
+
+    /// Sets the conditions under which a recorded call has run.
+    pub(crate) fn repeat(&mut self, facts: &Facts, choice: Option<&[u8]>) {
+        self.choice = choice.map(<[u8]>::to_vec);
+        (self.context.db, self.context.touch) = (facts.db, facts.touch);
+        self.random.set(facts.seed.unwrap_or(0));
+    }
+
+    /// Removes a key if it has expired.
+    pub(crate) fn expire(&mut self, key: &[u8], effects: &mut Effects) {
+        self.remove_if_expired(key, self.hash(key), effects);
+    }
+
+    /// Runs a call, and records it for the journal if it changed anything.
+    pub(crate) fn note_call<T>(&mut self, args: Args<'_>, call: impl FnOnce(&mut Self) -> T) -> T {
+        let (seed, db) = (self.random.get(), self.context.db);
+        let wrote = std::mem::replace(&mut self.wrote, false);
+        let result = call(self);
+        let choice = self.choice.take();
+        if self.wrote | std::mem::take(&mut self.has_sent) {
+            let seed = (self.random.get() != seed).then_some(seed);
+            let touch = self.context.touch;
+            let token = Some(self.drawn.take()).filter(|token| *token != 0);
+            let call = JournalCall { db, seed, token, touch, args };
+            match choice {
+                Some(choice) => self.changes.push_chosen(&call, &choice),
+                None => self.changes.push(&call),
+            }
+        }
+        self.wrote |= wrote;
+        result
+    }
+
+    /// Runs a call. If it changed anything, `tell` says what, for replicas.
+    pub(crate) fn retell_call<T>(
+        &mut self,
+        call: impl FnOnce(&mut Self) -> T,
+        tell: impl FnOnce(&Self, &T, &mut Told),
+    ) -> T {
+        let wrote = std::mem::replace(&mut self.wrote, false);
+        let result = call(self);
+        if self.wrote {
+            let mut told = self.told.take().unwrap_or_default();
+            tell(self, &result, &mut told);
+            self.told = Some(told);
+        }
+        self.wrote |= wrote;
+        result
+    }
+
+    /// Whether there are replicas that [`View::tell`] tells.
+    #[inline]
+    #[must_use]
+    pub fn tells(&self) -> bool {
+        self.hooks() & hooks::FEED != 0
+    }
+
+    /// Tells replicas what the running command has done that neither its arguments nor its reply
+    /// say. It comes before what its row tells.
+    pub fn tell(&mut self, told: &Told) {
+        if self.tells() {
+            self.told.get_or_insert_default().append(told);
+        }
+    }
+
+    /// Hands what was told to the feed of replicas. The shards are still locked.
+    #[inline]
+    pub(crate) fn feed(&mut self) {
+        if let Some(told) = self.told.take().filter(|told| !told.is_empty()) {
+            match (self.log(), self.keyspace.feed.get().map(Arc::clone)) {
+                (Some(log), Some(feed)) => log.at_commit(Box::new(move || feed.append(&told))),
+                _ => self.keyspace.tell(&told),
+            }
+        }
+    }
+
+    /// Writes the recorded calls to the journal or the log. The shards are still locked.
+    pub(crate) fn journal_calls(&mut self) {
+        let changes = std::mem::take(&mut self.changes);
+        if !changes.is_empty() {
+            let now = self.context.now;
+            let write = &mut |out: &mut Vec<u8>| changes.write(now, out);
+            let Some(log) = self.log() else { return self.host.journal(write) };
+            let number = log.append(write);
+            for index in 0..self.held.shards.len() {
+                self.side(index).last_record.store(number, Relaxed);
+            }
+        }
+    }
+
+    /// Writes the only command of this view to the journal if it changed anything.
+    pub(crate) fn journal_command(&self, args: Args<'_>) {
+        if self.wrote {
+            let Context { db, now, touch, .. } = self.context;
+            let seed = (self.random.get() != self.context.seed).then_some(self.context.seed);
+            let token = Some(self.drawn.get()).filter(|token| *token != 0);
+            let call = JournalCall { db, seed, token, touch, args };
+            self.host.journal(&mut |out| write_single(now, &call, out));
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! What a client can subscribe to.
+
+use bytes::Bytes;
+
+/// A channel, a shard channel or a pattern. Each kind is a namespace of its own.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) enum Name {
+    Channel(Bytes),
+    ShardChannel(Bytes),
+    Pattern(Bytes),
+}
+
+impl Name {
+    pub(super) fn bytes(&self) -> &Bytes {
+        let (Self::Channel(bytes) | Self::ShardChannel(bytes) | Self::Pattern(bytes)) = self;
+        bytes
+    }
+}

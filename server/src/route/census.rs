@@ -1,0 +1,97 @@
+//! Carries the reports about subscribers ([`crate::pubsub::census`]) between the nodes of a cluster.
+//!
+//! Invariant: a client gets the confirmation of a subscription only after every node that answers
+//! has counted it, or after [`patience`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use holdfast_engine::Reply;
+use holdfast_raft::forward::{Request, Response};
+use holdfast_raft::groups::Groups;
+use holdfast_raft::types::NodeId;
+use tokio::time::{sleep, timeout};
+
+use super::peers::{SUBSCRIBERS, patience};
+use super::waiting::Later;
+use crate::node::{Node, random_u64};
+use crate::pubsub::census::{Report, Reporter, Unsent};
+
+/// How often a node with subscribers reports without a change. A node that has restarted lacks its
+/// counts for this long.
+const REPORT_EVERY: Duration = Duration::from_millis(250);
+/// A node's subscribers are forgotten after this many times [`patience`] without a report: one for a
+/// lost report, and one for the next.
+const FORGET_AFTER: u32 = 2;
+
+/// Reports to new nodes, and forgets the subscribers of silent ones, until the process ends.
+pub async fn run(node: Arc<Node>, groups: Arc<Groups>) {
+    loop {
+        others(&node, &groups);
+        let silence_us = u64::try_from((patience(&node) * FORGET_AFTER).as_micros());
+        let since_us = node.clock.monotonic_us().saturating_sub(silence_us.unwrap_or(u64::MAX));
+        node.pubsub.elsewhere().forget_silent(since_us);
+        sleep(REPORT_EVERY).await;
+    }
+}
+
+/// Ends when the other nodes count this node's subscribers as they are now. `None` if there is no
+/// node to wait for.
+#[must_use]
+pub fn counted(node: &Arc<Node>) -> Option<Later<()>> {
+    let groups = node.groups.get()?;
+    let answering =
+        others(node, groups).into_iter().filter(|(id, unsent)| answers(groups, *id, unsent));
+    let settled: Vec<_> = answering.map(|(_, unsent)| unsent.settled()).collect();
+    if settled.is_empty() {
+        return None;
+    }
+    let patience = patience(node);
+    Some(Later(Box::pin(async move {
+        let _ = timeout(patience, join_all(settled)).await;
+    })))
+}
+
+/// Whether a node is worth a report. A new one gets the benefit of the doubt. One that speaks only
+/// protocol 1 refuses the first report, and answers no probes.
+fn answers(groups: &Groups, id: NodeId, unsent: &Unsent) -> bool {
+    !unsent.has_failed() || groups.home().answers_probes(id)
+}
+
+/// The other nodes, and what each has yet to hear. Starts the reports to new ones.
+fn others(node: &Arc<Node>, groups: &Arc<Groups>) -> Vec<(NodeId, Arc<Unsent>)> {
+    let Some(own) = groups.home().running().map(|running| running.id) else { return Vec::new() };
+    let unsent_to = |id| {
+        let start = |unsent| {
+            tokio::spawn(report_to(Arc::clone(node), Arc::clone(groups), (own, id), unsent));
+        };
+        (id, node.pubsub.changes().for_node(id, start))
+    };
+    groups.nodes().into_keys().filter(|id| *id != own).map(unsent_to).collect()
+}
+
+/// Reports to a node for as long as it is a member.
+async fn report_to(
+    node: Arc<Node>,
+    groups: Arc<Groups>,
+    (own, id): (NodeId, NodeId),
+    unsent: Arc<Unsent>,
+) {
+    let send = |report: Report| {
+        let args = std::iter::once(SUBSCRIBERS.to_vec()).chain(report.to_args());
+        let (request, raft, patience) =
+            (Request::Run(args.collect()), groups.home(), patience(&node));
+        async move {
+            matches!(raft.ask_node(id, &request, patience).await, Some(Response::Reply(Reply::Ok)))
+        }
+    };
+    let mut reporter = Reporter::new(&node.pubsub, &unsent, (own, random_u64()), send);
+    while groups.nodes().contains_key(&id) {
+        if answers(&groups, id, &unsent) {
+            reporter.report().await;
+        }
+        let _ = timeout(REPORT_EVERY, unsent.changed()).await;
+    }
+    node.pubsub.changes().remove(id);
+}

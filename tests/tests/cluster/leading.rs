@@ -1,0 +1,193 @@
+//! The leader runs commands as one server does, and the log keeps what they changed. All through a
+//! follower.
+#![allow(clippy::unwrap_used)]
+
+use std::time::Duration;
+
+use holdfast_tests::client::{Client, Received};
+use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::server::{Kind, is_available};
+use holdfast_tests::slow_disk;
+use holdfast_tests::wait::wait_until;
+
+const CALM: &[&str] = &["--raft-election-timeout", "1500"];
+
+/// Plays a check with a cluster of three, its leader and a follower.
+fn with_cluster(args: &[&str], check: impl FnOnce(&Node, &Node)) {
+    if is_available(Kind::Ours) {
+        let mut cluster = Cluster::new(3, &[CALM, args].concat());
+        let leader = cluster.leader();
+        check(&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]);
+        cluster.assert_alike();
+    }
+}
+
+fn is_silent(client: &mut Client) -> bool {
+    matches!(client.receive(Duration::from_millis(200)), Received::Nothing)
+}
+
+#[test]
+fn a_script_may_write_after_keys_and_may_ask_the_server() {
+    with_cluster(&[], |_, follower| {
+        let mut client = follower.client();
+        assert!(client.line("MSET p:1 a p:2 b q c").is_ok());
+        let script = "return redis.call('del', unpack(redis.call('keys', 'p:*')))";
+        assert_eq!(client.cmd(&["EVAL", script, "0"]).int(), 2);
+        let script =
+            "return redis.call('set', redis.call('randomkey'), redis.call('info', 'server'))";
+        assert!(client.cmd(&["EVAL", script, "0"]).is_ok());
+        assert!(client.line("GET q").text().contains("process_id"));
+    });
+}
+
+#[test]
+fn the_monitor_of_the_leader_shows_what_scripts_call() {
+    with_cluster(&[], |leader, follower| {
+        let mut monitor = leader.client();
+        assert!(monitor.line("MONITOR").is_ok());
+        assert!(follower.client().cmd(&["EVAL", "return redis.call('get', 'k')", "0"]).is_nil());
+        assert!(monitor.read().text().ends_with(r#"[0 lua] "get" "k""#));
+    });
+}
+
+#[test]
+fn a_command_that_changes_nothing_writes_nothing() {
+    with_cluster(&[], |leader, follower| {
+        let mut client = follower.client();
+        let looks = ["EVAL", "return redis.call('get', KEYS[1])", "1", "k"];
+        assert!(client.line("SET k v").is_ok());
+        assert_eq!(client.cmd(&looks).text(), "v");
+        let before = leader.number("raft_last_index");
+        for _ in 0..200 {
+            assert!(client.line("SET k other NX").is_nil());
+            assert!(client.line("LPOP missing").is_nil());
+            assert!(client.line("INCR k").is_error("ERR"));
+            assert_eq!(client.cmd(&looks).text(), "v");
+        }
+        assert_eq!(leader.number("raft_last_index"), before);
+    });
+}
+
+#[test]
+fn a_long_script_holds_up_only_its_keys_and_can_be_killed() {
+    with_cluster(&["--busy-reply-threshold", "200"], |_, follower| {
+        let (mut runner, mut other) = (follower.client(), follower.client());
+        runner.send(&["EVAL", "while true do end", "1", "held"]).unwrap();
+        wait_until("the script holds its key", || other.line("SET held v").is_error("BUSY"));
+        assert_eq!(other.line("INCR free").int(), 1);
+        assert!(other.line("SCRIPT KILL").is_ok());
+        assert!(runner.read().text().contains("Script killed by user"));
+        assert!(other.line("SET held w").is_ok());
+    });
+}
+
+#[test]
+fn a_script_has_the_limits_of_one_server_and_may_write_a_million_keys() {
+    with_cluster(&[], |_, follower| {
+        let mut client = follower.client();
+        let garbage = "for i = 1, 300 do local s = string.rep('x', 1000000) .. i end return 1";
+        assert_eq!(client.cmd(&["EVAL", garbage, "0"]).int(), 1);
+        let many = "for i = 1, 1000000 do redis.call('set', i, i) end return 1";
+        assert_eq!(client.cmd(&["EVAL", many, "0"]).int(), 1);
+        assert_eq!(client.line("DBSIZE").int(), 1_000_000);
+        assert!(client.line("FLUSHALL").is_ok());
+    });
+}
+
+#[test]
+fn members_compare_their_data_in_service() {
+    with_cluster(&["--raft-compare-interval", "1"], |_, follower| {
+        let mut client = follower.client();
+        for line in ["SADD s a b c", "SPOP s", "XADD x MAXLEN ~ 1 * f v", "SET t v PX 1500"] {
+            assert!(!client.line(line).is_any_error());
+        }
+        wait_until("all shards are compared", || follower.number("raft_compared_shards") >= 512);
+        assert_eq!(follower.number("raft_differences"), 0);
+    });
+}
+
+#[test]
+fn nothing_of_a_write_is_seen_before_a_majority_has_it() {
+    let place = Place { slow_disk: true, ..Place::default() };
+    if !is_available(Kind::Ours) || !place.is_possible() {
+        return;
+    }
+    let mut cluster = Cluster::at(&vec![place; 3], CALM);
+    let at = cluster.leader();
+    let (leader, followers) =
+        (&cluster.nodes[at], [1, 2].map(|nth| &cluster.nodes[(at + nth) % 3]));
+    let [mut writer, mut reader, mut subscriber, mut waiter] = [(); 4].map(|()| leader.client());
+    assert!(writer.line("MSET k 1 settled 7").is_ok());
+    subscriber.line("SUBSCRIBE news");
+    waiter.send(&["BLPOP", "queue", "0"]).unwrap();
+    assert!(is_silent(&mut waiter));
+    followers.iter().for_each(|node| slow_disk::stall(node.dir()));
+    let script = "redis.call('publish', 'news', 'm') redis.call('rpush', KEYS[2], 'job') \
+                  return redis.call('incr', KEYS[1])";
+    writer.send(&["EVAL", script, "2", "k", "queue"]).unwrap();
+    assert!(is_silent(&mut writer));
+    assert_eq!(reader.line("GET settled").int(), 7);
+    reader.send(&["GET", "k"]).unwrap();
+    assert!([&mut reader, &mut subscriber, &mut waiter].into_iter().all(is_silent));
+    followers.iter().for_each(|node| slow_disk::set_delay(node.dir(), 0));
+    assert_eq!((writer.read().int(), reader.read().int()), (2, 2));
+    assert_eq!(subscriber.read().texts(), ["message", "news", "m"]);
+    assert_eq!(waiter.read().texts(), ["queue", "job"]);
+}
+
+fn crashing(how: &str) -> [String; 4] {
+    let script = format!("redis.call('SET', KEYS[1], 'half done') redis.call('DEBUG', '{how}')");
+    ["EVAL", &script, "1", "poisoned"].map(str::to_owned)
+}
+
+#[test]
+fn a_command_that_panics_ends_a_term_and_leaves_nothing() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    for count in [1, 3] {
+        let mut cluster = Cluster::new(count, &[]);
+        let leader = cluster.leader();
+        let mut client = cluster.nodes[(leader + 1) % count].client();
+        assert!(client.line("SET k v").is_ok());
+        let reply = client.cmd(&crashing("PANIC"));
+        assert!(reply.is_error("ERR the command has met a bug"), "{reply:?}");
+        assert!(client.line("GET poisoned").is_nil());
+        assert_eq!(client.line("GETSET k w").text(), "v");
+        wait_until("it has loaded its data", || cluster.nodes[leader].number("raft_reloads") == 1);
+        cluster.assert_alike();
+    }
+}
+
+#[test]
+fn a_command_that_crashes_the_process_ends_one_leader() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let mut cluster = Cluster::new(3, &[]);
+    let leader = cluster.leader();
+    cluster.nodes[leader].client().send(&crashing("SEGFAULT")).unwrap();
+    wait_until("the leader has crashed", || !cluster.nodes[leader].is_alive());
+    let mut client = cluster.nodes[(leader + 1) % 3].client();
+    assert!(client.line("SET k v").is_ok());
+    cluster.nodes[leader].start();
+    assert!(cluster.nodes[leader].client().line("GET poisoned").is_nil());
+    cluster.assert_alike();
+}
+
+/// A follower cannot tell such a crash from any other, so it tries one more leader.
+#[test]
+fn a_follower_sends_a_command_to_two_leaders_at_most() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let mut cluster = Cluster::new(5, &[]);
+    let follower = (cluster.leader() + 1) % 5;
+    let mut client = cluster.nodes[follower].client();
+    // So that it does not become the leader itself.
+    assert!(client.line("CONFIG SET raft-election-timeout 3000").is_ok());
+    let reply = client.cmd(&crashing("SEGFAULT"));
+    assert!(reply.is_error("TRYAGAIN two leaders"), "{reply:?}");
+    assert!(client.line("GET poisoned").is_nil());
+    assert_eq!(cluster.nodes.iter_mut().map(|node| usize::from(node.is_alive())).sum::<usize>(), 3);
+}
