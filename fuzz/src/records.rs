@@ -1,12 +1,12 @@
 //! Entries and records of the Raft log: malformed ones are refused whole, and none panics.
 
+use holdfast_cluster::entry::batch::calls_in;
 use holdfast_commands::table;
 use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::time::UnixMillis;
-use holdfast_raft::batch::calls_in;
 
 const NOW: UnixMillis = UnixMillis(1_000);
 const MAKERS: &[&str] = &["SET k 1", "SADD s a b 1", "XADD x 1 f v", "XADD x 2 f v", "RPUSH l a"];

@@ -21,12 +21,12 @@ use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Instant;
 
+use holdfast_cluster::groups::Groups;
 use holdfast_config::settings::{ClientMode, EvictionPolicy};
 use holdfast_config::{Config, Settings};
 use holdfast_engine::CommandError;
 use holdfast_engine::effects::EventClass;
 use holdfast_engine::time::{DbIndex, UnixMillis};
-use holdfast_raft::groups::Groups;
 use holdfast_store::Persist;
 use holdfast_store::claim::Claims;
 use holdfast_store::clock::{Clock, kept};
@@ -302,16 +302,16 @@ impl Node {
 
     /// What has happened to the data of this node's replicas.
     #[must_use]
-    pub fn data_counts(&self) -> holdfast_raft::cluster::DataCounts {
+    pub fn data_counts(&self) -> holdfast_cluster::membership::status::DataCounts {
         let replicas = self.groups.get().map(|groups| groups.replicas());
-        holdfast_raft::cluster::DataCounts::of(&replicas.unwrap_or_default())
+        holdfast_cluster::membership::status::DataCounts::of(&replicas.unwrap_or_default())
     }
 
     /// Each eviction adds to the Raft log, so its entries in memory must not cause further ones.
     #[cold]
     fn is_full_without_log(&self, max: u64) -> bool {
         let log =
-            if eviction::evicts(&self.settings) { holdfast_raft::log::cached_len() } else { 0 };
+            if eviction::evicts(&self.settings) { holdfast_cluster::log::cached_len() } else { 0 };
         holdfast_alloc::used_memory().saturating_sub(log) > max
     }
 

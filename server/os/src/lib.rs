@@ -1,9 +1,11 @@
-//! What only Linux offers, with a fallback for other Unix systems such as macOS.
+//! Durable files, and what only Linux offers, with a fallback for other Unix systems such as macOS.
 //!
 //! `linux` and `portable` have the same functions. A fallback never invents a figure: what it cannot
 //! find out is `None`. No other package of the server may use an interface of Linux alone.
 
 mod cpu;
+pub mod durations;
+pub mod files;
 #[cfg(target_os = "linux")]
 mod linux;
 #[cfg(any(test, not(target_os = "linux")))]

@@ -1,30 +1,35 @@
 //! The types that openraft is used with.
 //!
-//! Everything is generic over [`Types`], so that the simulation runs the same code on its own
-//! runtime. The server uses [`TypeConfig`]. Types of openraft must not be used outside this crate.
+//! Everything is generic over [`Types`], because the state machine chooses its answers, and a simulation
+//! its runtime.
 
 use std::fmt;
 
 use bytes::Bytes;
 use openraft::impls::leader_id_adv::LeaderId;
-use openraft::impls::{BoxedErrorSource, InlineBatch, OneshotResponder};
-use openraft::{EntryPayload, OptionalSend, RaftTypeConfig};
-
-use super::outcome::Outcome;
+use openraft::{EntryPayload, RaftTypeConfig};
 
 /// A member's id, assigned by the cluster and never reused.
 pub type NodeId = u64;
 
 /// The id of a Raft group, never reused. Every node is a member of group 0.
 pub type GroupId = u32;
-pub(crate) type Leader = LeaderId<u64, NodeId>;
-pub(crate) type LogId = openraft::LogId<Leader>;
-pub(crate) type Vote = openraft::impls::Vote<Leader>;
-pub(crate) type Payload = EntryPayload<Batch, NodeId, Member>;
-pub(crate) type Entry = openraft::impls::Entry<Leader, Payload>;
-pub(crate) type Membership = openraft::Membership<NodeId, Member>;
-pub(crate) type StoredMembership = openraft::StoredMembership<Leader, NodeId, Member>;
-pub(crate) type SnapshotMeta = openraft::SnapshotMeta<Leader, NodeId, Member>;
+/// A term and the node that leads it, or stands for it.
+pub type Leader = LeaderId<u64, NodeId>;
+/// The index of an entry, and the leader that has made it.
+pub type LogId = openraft::LogId<Leader>;
+/// Whom a member has voted for.
+pub type Vote = openraft::impls::Vote<Leader>;
+/// What an entry holds.
+pub type Payload = EntryPayload<Batch, NodeId, Member>;
+/// An entry of the log.
+pub type Entry = openraft::impls::Entry<Leader, Payload>;
+/// The voters and learners of a group.
+pub type Membership = openraft::Membership<NodeId, Member>;
+/// A membership, and the entry that names it.
+pub type StoredMembership = openraft::StoredMembership<Leader, NodeId, Member>;
+/// The last entry in a snapshot, and the membership then.
+pub type SnapshotMeta = openraft::SnapshotMeta<Leader, NodeId, Member>;
 
 /// The addresses of a member.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -41,7 +46,7 @@ impl fmt::Display for Member {
     }
 }
 
-/// The encoded proposals of one log entry, see [`super::batch`].
+/// The content of one log entry, which only the state machine understands.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Batch(pub Bytes);
 
@@ -57,11 +62,10 @@ impl fmt::Display for Batch {
     }
 }
 
-/// A configuration of openraft with our types. Only the async runtime can differ.
+/// A configuration of openraft with our types. Only the answers and the async runtime can differ.
 pub trait Types:
     RaftTypeConfig<
         D = Batch,
-        R = Vec<Outcome>,
         NodeId = NodeId,
         Node = Member,
         Term = u64,
@@ -76,7 +80,6 @@ pub trait Types:
 impl<C> Types for C where
     C: RaftTypeConfig<
             D = Batch,
-            R = Vec<Outcome>,
             NodeId = NodeId,
             Node = Member,
             Term = u64,
@@ -88,31 +91,7 @@ impl<C> Types for C where
 {
 }
 
-/// The configuration of the server: tokio.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TypeConfig;
-
-impl RaftTypeConfig for TypeConfig {
-    type D = Batch;
-    type R = Vec<Outcome>;
-    type NodeId = NodeId;
-    type Node = Member;
-    type Term = u64;
-    type LeaderId = Leader;
-    type Vote = Vote;
-    type Payload = Payload;
-    type Entry = Entry;
-    #[cfg(not(test))]
-    type AsyncRuntime = openraft_rt_tokio::TokioRuntime;
-    #[cfg(test)]
-    type AsyncRuntime = super::sim::nodes::executor::Runtime;
-    type Responder<T>
-        = OneshotResponder<Self, T>
-    where
-        T: OptionalSend + 'static;
-    type Batch<T>
-        = InlineBatch<T>
-    where
-        T: OptionalSend + 'static;
-    type ErrorSource = BoxedErrorSource;
-}
+#[cfg(test)]
+openraft::declare_raft_types!(
+    pub(crate) TypeConfig: D = Batch, R = (), Node = Member, AsyncRuntime = openraft_rt_tokio::TokioRuntime,
+);

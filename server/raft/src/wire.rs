@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use openraft::EntryPayload;
 
-use super::types::{
+use crate::types::{
     Batch, Entry, Leader, LogId, Member, Membership, NodeId, StoredMembership, Vote,
 };
 
@@ -141,11 +141,13 @@ pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-pub(crate) fn put_u64(out: &mut Vec<u8>, n: u64) {
+/// Appends a number, lowest byte first.
+pub fn put_u64(out: &mut Vec<u8>, n: u64) {
     out.extend_from_slice(&n.to_le_bytes());
 }
 
-pub(crate) fn put_u32(out: &mut Vec<u8>, n: u32) {
+/// Appends a number, lowest byte first.
+pub fn put_u32(out: &mut Vec<u8>, n: u32) {
     out.extend_from_slice(&n.to_le_bytes());
 }
 
@@ -158,17 +160,19 @@ fn leader(from: &mut Reader<'_>) -> Result<Leader, Malformed> {
     Ok(Leader { term: from.u64("term")?, node_id: from.u64("leader")? })
 }
 
-pub(crate) fn put_log_id(out: &mut Vec<u8>, id: LogId) {
+/// Appends the id of an entry.
+pub fn put_log_id(out: &mut Vec<u8>, id: LogId) {
     put_leader(out, id.leader_id);
     put_u64(out, id.index);
 }
 
-pub(crate) fn log_id(from: &mut Reader<'_>) -> Result<LogId, Malformed> {
+/// Reads the id of an entry.
+pub fn log_id(from: &mut Reader<'_>) -> Result<LogId, Malformed> {
     Ok(LogId { leader_id: leader(from)?, index: from.u64("log index")? })
 }
 
 /// Appends 0 for `None`, or 1 followed by the value.
-pub(crate) fn put_option<T>(out: &mut Vec<u8>, value: Option<T>, put: impl Fn(&mut Vec<u8>, T)) {
+pub fn put_option<T>(out: &mut Vec<u8>, value: Option<T>, put: impl Fn(&mut Vec<u8>, T)) {
     match value {
         None => out.push(0),
         Some(value) => {
@@ -178,7 +182,8 @@ pub(crate) fn put_option<T>(out: &mut Vec<u8>, value: Option<T>, put: impl Fn(&m
     }
 }
 
-pub(crate) fn option<T>(
+/// Reads a value that may be absent.
+pub fn option<T>(
     from: &mut Reader<'_>,
     read: impl Fn(&mut Reader<'_>) -> Result<T, Malformed>,
 ) -> Result<Option<T>, Malformed> {
@@ -189,12 +194,14 @@ pub(crate) fn option<T>(
     }
 }
 
-pub(crate) fn put_vote(out: &mut Vec<u8>, vote: Vote) {
+/// Appends a vote.
+pub fn put_vote(out: &mut Vec<u8>, vote: Vote) {
     put_leader(out, vote.leader_id);
     out.push(u8::from(vote.committed));
 }
 
-pub(crate) fn vote(from: &mut Reader<'_>) -> Result<Vote, Malformed> {
+/// Reads a vote.
+pub fn vote(from: &mut Reader<'_>) -> Result<Vote, Malformed> {
     let leader_id = leader(from)?;
     match from.u8("vote")? {
         committed @ 0..=1 => Ok(Vote { leader_id, committed: committed == 1 }),
@@ -220,7 +227,8 @@ pub(crate) fn put_membership(out: &mut Vec<u8>, membership: &Membership) {
     }
 }
 
-pub(crate) fn membership(from: &mut Reader<'_>) -> Result<Membership, Malformed> {
+/// Reads a membership.
+pub fn membership(from: &mut Reader<'_>) -> Result<Membership, Malformed> {
     let mut configs = Vec::new();
     for _ in 0..from.count(4, "membership")? {
         let count = from.count(8, "voters")?;
@@ -240,12 +248,14 @@ pub(crate) fn membership(from: &mut Reader<'_>) -> Result<Membership, Malformed>
     Membership::new(configs, nodes).map_err(|_| Malformed("membership"))
 }
 
-pub(crate) fn put_stored_membership(out: &mut Vec<u8>, stored: &StoredMembership) {
+/// Appends a membership with the id of its entry.
+pub fn put_stored_membership(out: &mut Vec<u8>, stored: &StoredMembership) {
     put_option(out, *stored.log_id(), put_log_id);
     put_membership(out, stored.membership());
 }
 
-pub(crate) fn stored_membership(from: &mut Reader<'_>) -> Result<StoredMembership, Malformed> {
+/// Reads a membership with the id of its entry.
+pub fn stored_membership(from: &mut Reader<'_>) -> Result<StoredMembership, Malformed> {
     let id = option(from, log_id)?;
     Ok(StoredMembership::new(id, membership(from)?))
 }
@@ -267,7 +277,7 @@ pub(crate) fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
 }
 
 /// Reads an entry. A batch is copied, so that it does not keep the whole buffer in memory.
-pub(crate) fn entry(from: &mut Reader<'_>) -> Result<Entry, Malformed> {
+pub fn entry(from: &mut Reader<'_>) -> Result<Entry, Malformed> {
     let log_id = log_id(from)?;
     let payload = match from.u8("entry")? {
         BLANK => EntryPayload::Blank,
@@ -300,11 +310,11 @@ mod tests {
         let mut bytes = Vec::new();
         put_entry(&mut bytes, entry);
         let mut reader = Reader::new(&bytes);
-        let read = super::entry(&mut reader).expect("what was written");
+        let read = crate::wire::entry(&mut reader).expect("what was written");
         assert!(reader.is_empty());
         assert_eq!(format!("{read:?}"), format!("{entry:?}"));
         for len in 0..bytes.len() {
-            assert!(super::entry(&mut Reader::new(&bytes[..len])).is_err(), "cut at {len}");
+            assert!(crate::wire::entry(&mut Reader::new(&bytes[..len])).is_err(), "cut at {len}");
         }
     }
 

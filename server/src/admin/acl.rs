@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use holdfast_cluster::RaftNode;
+use holdfast_cluster::entry::batch::Items;
+use holdfast_cluster::threads::run_long;
 use holdfast_config::settings::path;
 use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::handler::{CATEGORIES, Command};
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::RaftNode;
-use holdfast_raft::batch::Items;
-use holdfast_raft::threads::run_long;
 
 use super::config::{proposed, shared_in_transaction};
 use crate::acl::{Entry, Selector, file};

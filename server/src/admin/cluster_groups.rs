@@ -4,9 +4,9 @@
 //! belongs to one shard. So CLUSTER NODES shows a node that leads any group as a master, and any
 //! other node as a replica of the leader of group 0.
 
+use holdfast_cluster::groups::Route;
+use holdfast_cluster::membership::status::{MemberStatus, Status};
 use holdfast_engine::slots::SlotRange;
-use holdfast_raft::cluster::{MemberStatus, Status};
-use holdfast_raft::groups::Route;
 
 use crate::node::Node;
 

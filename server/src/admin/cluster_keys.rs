@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster::entry::batch::Items;
+use holdfast_cluster::{Outcome, RaftNode, Refusal};
 use holdfast_commands::keys::browse::SCAN;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
@@ -13,8 +15,6 @@ use holdfast_engine::slots::{SLOTS, slot_of};
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::batch::Items;
-use holdfast_raft::{Outcome, RaftNode, Refusal};
 
 use crate::context;
 use crate::node::Node;

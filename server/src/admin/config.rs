@@ -3,18 +3,18 @@
 use holdfast_config::table::is_sensitive;
 use std::sync::Arc;
 
+use holdfast_cluster::entry::batch::Items;
 use holdfast_config::commands;
 use holdfast_config::rewrite::rewrite;
 use holdfast_config::settings::Origin;
 use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::batch::Items;
 
 use crate::lifecycle::shared_settings;
 use crate::route::waiting::Later;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, lazyfree, shared};
-use holdfast_raft::threads::run_long;
+use holdfast_cluster::threads::run_long;
 
 /// Where the client of a call connects from.
 pub(super) fn origin(call: &Call<'_>) -> Origin {

@@ -9,15 +9,16 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_cluster::RaftNode;
+use holdfast_cluster::groups::Groups;
+use holdfast_cluster::membership::status::Status;
+use holdfast_cluster::ops::GROUPS_MAX;
+use holdfast_cluster::types::Member;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::RaftNode;
-use holdfast_raft::cluster::Status;
-use holdfast_raft::groups::{GROUPS_MAX, Groups};
-use holdfast_raft::types::Member;
 
 use crate::lifecycle::shared_settings::{Entering, enter};
 use crate::node::{Node, steady_us};

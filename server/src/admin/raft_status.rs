@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster::RaftNode;
+use holdfast_cluster::groups::Route;
+use holdfast_cluster::membership::status::{MemberStatus, Status};
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::RaftNode;
-use holdfast_raft::cluster::{MemberStatus, Status};
-use holdfast_raft::groups::Route;
 
 use super::groups::{group_id, number};
 use super::raft::{groups_of, leader_addr, raft_of, yes_no};

@@ -3,11 +3,11 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
+use holdfast_cluster::membership::status::MemberStatus;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::cluster::MemberStatus;
 
 use super::sentinel::is_on_own_port;
 use crate::node::Node;

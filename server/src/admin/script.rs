@@ -1,10 +1,10 @@
 //! SCRIPT LOAD, EXISTS, SHOW, FLUSH, KILL, DEBUG, HELP.
 
+use holdfast_cluster::remote::{Request, Response};
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::ScriptKind;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::forward::{Request, Response};
 
 use crate::route::exec::scripts::{Cache, SHOW, is_flush};
 use crate::route::waiting::{Later, Waiting};

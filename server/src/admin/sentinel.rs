@@ -10,10 +10,10 @@ mod entrance;
 
 use std::fmt::Write;
 
+use holdfast_cluster::membership::status::MemberStatus;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::cluster::MemberStatus;
 
 use self::entrance::Entrance;
 use crate::node::Node;

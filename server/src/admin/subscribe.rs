@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_cluster::remote::{Listeners, Request, Response as Found};
 use holdfast_engine::command::{Access, Flags, Group, KeySpec};
 use holdfast_engine::effects::Audience;
 use holdfast_engine::handler::{Channels, Command};
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::forward::{Listeners, Request, Response as Found};
 
 use crate::route::forwarded::look_for_listeners;
 use crate::route::waiting::Later;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_raft::RaftNode;
-use holdfast_raft::groups::{Groups, Route};
+use holdfast_cluster::RaftNode;
+use holdfast_cluster::groups::{Groups, Route};
 use holdfast_store::durations::{Counts, Durations};
 use serde_json::{Value, json};
 

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_cluster::groups::{Groups, Route};
+use holdfast_cluster::remote::{Request, Response};
 use holdfast_engine::slots::slot_of;
-use holdfast_raft::forward::{Request, Response};
-use holdfast_raft::groups::{Groups, Route};
 
 use crate::node::Node;
 use crate::route::groups::node_of;

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use holdfast_cluster::threads::run_long;
 use holdfast_config::settings::FsyncPolicy;
 use holdfast_engine::time::UnixMillis;
-use holdfast_raft::threads::run_long;
 use holdfast_store::clock::{Clock, kept};
 use holdfast_store::journal::Policy as Sync;
 use holdfast_store::quarantine::{Policy, Recovery};

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use holdfast_cluster::replica::on_command::Paused;
+use holdfast_cluster::threads::run_long;
 use holdfast_engine::CommandError;
 use holdfast_engine::context::Context;
 use holdfast_engine::keyspace::Keyspace;
-use holdfast_raft::on_command::Paused;
-use holdfast_raft::threads::run_long;
 use holdfast_store::files;
 use holdfast_store::journal::OnFailure;
 use holdfast_store::rdb::Written;

@@ -4,11 +4,11 @@
 //! value from the log. Otherwise members that apply the same log would hold different data. So a
 //! node drops its own values before its Raft starts, and a founder then proposes them.
 
+use holdfast_cluster::entry::batch::Items;
 use holdfast_config::commands;
 use holdfast_config::settings::Origin;
 use holdfast_engine::command::Args;
 use holdfast_engine::{CommandError, CommandResult};
-use holdfast_raft::batch::Items;
 
 use super::limits;
 use crate::node::Node;

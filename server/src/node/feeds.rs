@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use holdfast_raft::types::GroupId;
+use holdfast_cluster::types::GroupId;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 

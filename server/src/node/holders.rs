@@ -11,10 +11,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use bytes::Bytes;
 use dashmap::{DashMap, Entry};
 use foldhash::fast::RandomState;
+use holdfast_cluster::remote::HeldLock;
 use holdfast_engine::host::LockHolder;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::value::lock::Mode;
-use holdfast_raft::forward::HeldLock;
 use smallvec::SmallVec;
 
 use crate::session::Client;

@@ -6,11 +6,11 @@
 
 use std::sync::{Arc, OnceLock};
 
+use holdfast_cluster::RaftNode;
+use holdfast_cluster::state::applied::Applied;
 use holdfast_commands::table;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::time::DbIndex;
-use holdfast_raft::RaftNode;
-use holdfast_raft::applied::Applied;
 
 use super::holders::Holders;
 use super::waiters::Blocked;

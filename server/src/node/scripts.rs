@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use holdfast_cluster::threads::{LongWork, hold_thread};
 use holdfast_config::Settings;
 use holdfast_config::settings::BusyScope;
 use holdfast_engine::CommandError;
 use holdfast_engine::command::Args;
 use holdfast_engine::host::{RunningFunction, ScriptKind, ScriptProgress};
-use holdfast_raft::threads::{LongWork, hold_thread};
 
 /// After this time, a command that waits for a shard offers its worker's other tasks to another
 /// thread. Ordinary commands hold a shard for much less time.

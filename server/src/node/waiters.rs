@@ -10,13 +10,13 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use foldhash::fast::RandomState;
+use holdfast_cluster::{Outcome, Refusal};
 use holdfast_commands::table;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::context::Touch;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Command;
 use holdfast_engine::time::DbIndex;
-use holdfast_raft::{Outcome, Refusal};
 use tokio::sync::{mpsc, oneshot};
 
 use super::lock_queue::LockQueues;

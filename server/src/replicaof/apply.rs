@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster::Refusal;
 use holdfast_engine::command::Args;
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::DbIndex;
-use holdfast_raft::Refusal;
 
 use super::handshake::Position;
 use super::kept::{Kept, Progress, SETTING};

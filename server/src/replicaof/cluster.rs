@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_cluster::entry::batch::Items;
 use holdfast_engine::context::Touch;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::batch::Items;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster::entry::batch::Items;
 use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
@@ -12,7 +13,6 @@ use holdfast_engine::host::Alone;
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::batch::Items;
 
 use super::kept::{Kept, Progress, SETTING};
 use super::wire::Failure;

@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use holdfast_cluster::entry::batch::Items;
 use holdfast_engine::command::Args;
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{DbIndex, UnixMillis};
-use holdfast_raft::batch::Items;
 use holdfast_resp::CommandReader;
 
 use super::apply::Applier;

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use holdfast_cluster::groups::Groups;
+use holdfast_cluster::remote::{Request, Response};
+use holdfast_cluster::types::NodeId;
 use holdfast_engine::Reply;
-use holdfast_raft::forward::{Request, Response};
-use holdfast_raft::groups::Groups;
-use holdfast_raft::types::NodeId;
 use tokio::time::{sleep, timeout};
 
 use super::peers::{SUBSCRIBERS, patience};

@@ -6,6 +6,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_cluster::RaftNode;
+use holdfast_cluster::entry::batch::{Items, Seen, Sender, Tag};
+use holdfast_cluster::remote::Publication;
 use holdfast_commands::would_wait;
 use holdfast_engine::command::{Access, Args, Flags, Group};
 use holdfast_engine::context::{Context, Touch};
@@ -15,9 +18,6 @@ use holdfast_engine::script::Sha;
 use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::RaftNode;
-use holdfast_raft::batch::{Items, Seen, Sender, Tag};
-use holdfast_raft::forward::Publication;
 
 use super::admit::IS_LOADING;
 use super::exec::scripts::{is_flush, manages_cache};

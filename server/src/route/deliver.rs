@@ -5,6 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_cluster::remote::Publication;
+use holdfast_cluster::state::feed::{Changes, Feed};
 use holdfast_commands::lock::acquire::ACQUIRE;
 use holdfast_engine::Reply;
 use holdfast_engine::command::Args;
@@ -12,8 +14,6 @@ use holdfast_engine::effects::{Audience, Change, Effects, EventClass, KeyEvent, 
 use holdfast_engine::handler::Command;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::lock::Mode;
-use holdfast_raft::feed::{Changes, Feed};
-use holdfast_raft::forward::Publication;
 
 use super::lazyfree;
 use crate::node::Node;

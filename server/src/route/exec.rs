@@ -9,12 +9,12 @@ pub mod scripts;
 
 use std::sync::Arc;
 
+use holdfast_cluster::entry::batch::Items;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::ScriptName;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::{Replies, Step, Watch};
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::batch::Items;
 
 use self::scripts::{Cache, Change};
 use super::admit::{IS_LOADING, discarded};

@@ -1,6 +1,6 @@
 //! CLIENT TRACKING for the groups of which this node holds no replica.
 //!
-//! While a client tracks, the node subscribes to the [`Feed`](holdfast_raft::feed::Feed) of each such
+//! While a client tracks, the node subscribes to the [`Feed`](holdfast_cluster::state::feed::Feed) of each such
 //! group. It enters and invalidates keys in the order of that group's log, as a replica does.
 //!
 //! Invariant: all keys are invalidated after a subscription has begun. So a value that stays cached
@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_raft::feed::Changes;
-use holdfast_raft::groups::{Groups, Route};
-use holdfast_raft::types::GroupId;
+use holdfast_cluster::groups::{Groups, Route};
+use holdfast_cluster::state::feed::Changes;
+use holdfast_cluster::types::GroupId;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 

@@ -8,18 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use holdfast_cluster::entry::batch::{Decoder, Items, Proposal, Seen};
+use holdfast_cluster::entry::tickets::Ticket;
+use holdfast_cluster::remote::turns::Turns;
+use holdfast_cluster::remote::{Listeners, Park, Publication, Request, Response};
+use holdfast_cluster::threads::{LongWork, run_copy};
+use holdfast_cluster::{Bounce, Outcome, RaftNode, Refusal};
 use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::effects::{Audience, Effects, EventClass};
 use holdfast_engine::handler::Handler;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::glob::Glob;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::batch::{Decoder, Items, Proposal, Seen};
-use holdfast_raft::forward::turns::Turns;
-use holdfast_raft::forward::{Listeners, Park, Publication, Request, Response};
-use holdfast_raft::threads::{LongWork, run_copy};
-use holdfast_raft::tickets::Ticket;
-use holdfast_raft::{Bounce, Outcome, RaftNode, Refusal};
 use smallvec::SmallVec;
 use tokio::sync::{mpsc, oneshot};
 
@@ -90,7 +90,7 @@ pub async fn serve(
     }
 }
 
-fn malformed(error: &holdfast_raft::wire::Malformed) -> Response {
+fn malformed(error: &holdfast_cluster::wire::Malformed) -> Response {
     tracing::warn!("cannot parse a request forwarded by another member: {error}");
     Response::Refused(Refusal::Failed(format!("the leader cannot read the request: {error}")))
 }

@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use holdfast_cluster::entry::batch::Decoder;
+use holdfast_cluster::groups::{Machine, PipelineOrder};
+use holdfast_cluster::state::applied::Applied;
+use holdfast_cluster::{Bounce, Outcome, RaftNode, Refusal, Surroundings};
 use holdfast_commands::would_wait;
 use holdfast_engine::CommandError;
 use holdfast_engine::command::{Args, Flags, Group};
@@ -14,10 +18,6 @@ use holdfast_engine::keyspace::DbSize;
 use holdfast_engine::keyspace::locks::LockCounts;
 use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::{DbIndex, UnixMillis};
-use holdfast_raft::applied::Applied;
-use holdfast_raft::batch::Decoder;
-use holdfast_raft::groups::{Machine, PipelineOrder};
-use holdfast_raft::{Bounce, Outcome, RaftNode, Refusal, Surroundings};
 
 use super::live::Live;
 use super::member::{Member, member_of};

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster::threads::run_long;
 use holdfast_engine::effects::Audience;
 use holdfast_engine::host::{
     CallEnd, Grant, GrantKind, Host, LockHolder, LockWaiter, RunningFunction, ScriptKind,
@@ -9,7 +10,6 @@ use holdfast_engine::host::{
 };
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, CommandResult};
-use holdfast_raft::threads::run_long;
 use parking_lot::Mutex;
 
 use super::table::table;

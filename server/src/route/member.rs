@@ -8,6 +8,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use holdfast_cluster::entry::batch::Sender;
+use holdfast_cluster::remote::turns::Turns;
+use holdfast_cluster::remote::{Park, Request, Response};
+use holdfast_cluster::state::feed::{Changes, Feed};
+use holdfast_cluster::threads::hold_thread;
+use holdfast_cluster::{RaftNode, Surroundings, TrackedClient};
 use holdfast_commands::hash::expire::HSWEEP;
 use holdfast_engine::effects::{Audience, Effects, EventClass};
 use holdfast_engine::engine::Engine;
@@ -16,12 +22,6 @@ use holdfast_engine::host::{CallEnd, Host};
 use holdfast_engine::keyspace::Candidate;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::{CommandError, CommandResult};
-use holdfast_raft::batch::Sender;
-use holdfast_raft::feed::{Changes, Feed};
-use holdfast_raft::forward::turns::Turns;
-use holdfast_raft::forward::{Park, Request, Response};
-use holdfast_raft::threads::hold_thread;
-use holdfast_raft::{RaftNode, Surroundings, TrackedClient};
 use parking_lot::Mutex;
 
 use super::live::Live;

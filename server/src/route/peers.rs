@@ -6,10 +6,10 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use holdfast_cluster::RaftNode;
+use holdfast_cluster::remote::{Request, Response};
+use holdfast_cluster::types::NodeId;
 use holdfast_engine::Reply;
-use holdfast_raft::RaftNode;
-use holdfast_raft::forward::{Request, Response};
-use holdfast_raft::types::NodeId;
 use tokio::time::{Instant, sleep};
 
 use crate::node::Node;

@@ -6,13 +6,13 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster::entry::batch::Items;
+use holdfast_cluster::{Outcome, Refusal};
 use holdfast_commands::foreign::translate;
 use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::batch::Items;
-use holdfast_raft::{Outcome, Refusal};
 
 use super::admit::enqueue;
 use super::replay::{NotReplayed, named, resolve};

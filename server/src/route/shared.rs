@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster::entry::batch::Items;
+use holdfast_cluster::{Outcome, RaftNode, Refusal};
 use holdfast_config::commands;
 use holdfast_config::settings::Origin;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::batch::Items;
-use holdfast_raft::{Outcome, RaftNode, Refusal};
 
 use crate::acl::User;
 use crate::node::Node;

@@ -13,6 +13,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
+use holdfast_cluster::entry::batch::Items;
 use holdfast_commands::lock::acquire::{ACQUIRE, patience};
 use holdfast_engine::Reply;
 use holdfast_engine::command::{Args, Flags, Group};
@@ -22,7 +23,6 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::host::Alone;
 use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::{DbIndex, UnixMillis};
-use holdfast_raft::batch::Items;
 
 use super::live::Live;
 use super::run::waiting_for_keys;

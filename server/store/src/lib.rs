@@ -14,8 +14,6 @@
 
 pub mod claim;
 pub mod clock;
-pub mod durations;
-pub mod files;
 pub mod journal;
 mod limits;
 pub mod load;
@@ -25,4 +23,5 @@ pub mod rdb;
 pub mod rewrite;
 pub mod save;
 
+pub use holdfast_os::{durations, files};
 pub use persist::{Job, JobEnd, Loading, Persist, Report, Saving};

@@ -5,13 +5,13 @@
 use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use holdfast_raft::forward::message::put_with_id;
-use holdfast_raft::forward::{Request, Response};
+use holdfast_cluster::remote::message::put_with_id;
+use holdfast_cluster::remote::{Request, Response};
+use holdfast_raft::peers::versions::{OURS, Versions};
 use holdfast_raft::transport::frame::{Connection, FRAME_LEN_MAX, open_socket};
 use holdfast_raft::transport::handshake::{Hello, Purpose, Secret};
 use holdfast_raft::transport::message as msg;
 use holdfast_raft::transport::socket::{Encryption, Socket};
-use holdfast_raft::versions::{OURS, Versions};
 use holdfast_tests::cluster::{Cluster, Node, SECRET};
 use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wait::wait_until;

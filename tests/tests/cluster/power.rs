@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
+use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::transport::frame::Connection;
 use holdfast_raft::transport::handshake::{Hello, Purpose, Secret};
 use holdfast_raft::transport::message as msg;
 use holdfast_raft::transport::socket::Encryption;
-use holdfast_raft::versions::OURS;
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::{Cluster, Node, Place, SECRET};
 use holdfast_tests::server::{Kind, is_available};

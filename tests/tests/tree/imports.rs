@@ -23,6 +23,7 @@ const PACKAGES: &[&str] = &[
     "server/store",
     "server/tls",
     "server/raft",
+    "server/cluster",
     "server/commands",
     "server",
     "redlock-client",
@@ -87,7 +88,7 @@ impl Code {
         let mut lines = text.lines().peekable();
         let mut code = String::new();
         while let Some(line) = lines.next() {
-            if line.trim() == "#[cfg(test)]" {
+            if line.trim() == "#[cfg(test)]" || line.contains(r#"feature = "simulation""#) {
                 let is_module = lines.peek().is_some_and(|next| next.trim_end().ends_with('{'));
                 if is_module {
                     break;
@@ -289,7 +290,7 @@ fn layers_of(package: &str) -> Vec<BTreeSet<String>> {
 #[test]
 fn imports_point_down() {
     let mut found = Vec::new();
-    for package in ["server/engine", "server"] {
+    for package in ["server/engine", "server/raft", "server/cluster", "server"] {
         let layers = layers_of(package);
         let layer = |module: &Module| {
             let top = module.first()?;

@@ -22,7 +22,7 @@ struct State {
 
 /// Shared by the writer and the logs of all groups.
 #[derive(Debug, Default)]
-pub(crate) struct Activity(Mutex<State>);
+pub struct Activity(Mutex<State>);
 
 impl Activity {
     /// Notes that a write of `len` bytes begins.
@@ -45,17 +45,17 @@ impl Activity {
     }
 
     /// The number of the first frame that may not be on disk.
-    pub(crate) fn next_frame(&self) -> u64 {
+    pub fn next_frame(&self) -> u64 {
         locked(&self.0).next_frame
     }
 
     /// How long the write that is under way has taken, beyond what its length explains.
-    pub(crate) fn stalled_for(&self) -> Duration {
+    pub fn stalled_for(&self) -> Duration {
         locked(&self.0).due.map_or(Duration::ZERO, |due| due.elapsed())
     }
 
     /// How long a write may take at present.
-    pub(crate) fn sync_time(&self) -> Duration {
+    pub fn sync_time(&self) -> Duration {
         let slowest = locked(&self.0).slowest.filter(|(_, at)| at.elapsed() <= REMEMBERED_FOR);
         slowest.map_or(Duration::ZERO, |(took, _)| took).max(self.stalled_for())
     }

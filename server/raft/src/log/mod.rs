@@ -11,13 +11,16 @@
 mod activity;
 mod error;
 mod index;
+pub mod pace;
 mod queue;
 mod record;
 mod recover;
 mod segment;
 mod shared;
+#[cfg(any(test, feature = "simulation"))]
+mod sim;
 #[cfg(test)]
-pub(super) mod tests;
+pub(crate) mod tests;
 mod writer;
 
 use std::collections::BTreeMap;
@@ -34,20 +37,20 @@ use std::time::Duration;
 
 pub(crate) use activity::Activity;
 pub use error::LogError;
-use holdfast_store::durations::Durations;
-use holdfast_store::files;
+use holdfast_os::durations::Durations;
+use holdfast_os::files;
 pub use index::cached_len;
 use index::{EntryPlace, Greatest, Index, Segments, locked};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
 use queue::Queue;
-pub(crate) use record::LogNumber;
+pub use record::LogNumber;
 use record::Record;
 use writer::{Order, Writer};
 
-use super::threads::run_copy;
-use super::types::{Entry, LogId, Types, Vote};
-use super::wire::{self, Reader};
+use crate::runtime::threads::run_copy;
+use crate::types::{Entry, LogId, Types, Vote};
+use crate::wire::{self, Reader};
 
 /// Approximate maximum length of one append to a follower, in bytes.
 const APPEND_LEN_MAX: usize = 4 << 20;
@@ -170,8 +173,10 @@ impl LogStore {
         };
         let orders = Queue::new(orders);
         match writer {
-            #[cfg(test)]
-            writer if crate::tasks::is_simulated() => tests::simulate(writer, Arc::clone(&orders)),
+            #[cfg(any(test, feature = "simulation"))]
+            writer if crate::runtime::tasks::is_simulated() => {
+                sim::simulate(writer, Arc::clone(&orders))
+            }
             writer => writer.start().map_err(io)?,
         }
         let written = Arc::default();
@@ -212,7 +217,7 @@ impl LogStore {
     }
 
     /// What its writer is doing.
-    pub(crate) fn activity(&self) -> &Activity {
+    pub fn activity(&self) -> &Activity {
         &self.activity
     }
 
@@ -243,7 +248,7 @@ impl LogStore {
 
     /// Has the commit index written if no entry has taken it along. It is only a hint for the next
     /// start, and not worth waking the writer for each time that it changes.
-    pub(super) fn flush_commit(&self) {
+    pub fn flush_commit(&self) {
         if locked(&self.index).is_commit_unsent {
             // If the writer has ended, the next append reports it.
             let _ = self.send(Vec::new(), None);
@@ -266,7 +271,7 @@ impl LogStore {
     }
 
     /// The vote and the id of the last entry.
-    pub(super) fn end(&self) -> (Option<Vote>, Option<LogId>) {
+    pub fn end(&self) -> (Option<Vote>, Option<LogId>) {
         let index = locked(&self.index);
         (index.vote, index.last())
     }
@@ -276,7 +281,7 @@ impl LogStore {
     ///
     /// # Errors
     /// I/O errors. `TimedOut` if the disk has no room for it.
-    pub(super) fn append_offline(&self, vote: Vote, entries: Vec<Entry>) -> io::Result<()> {
+    pub fn append_offline(&self, vote: Vote, entries: Vec<Entry>) -> io::Result<()> {
         let last = entries.last().map(|entry| entry.log_id);
         {
             let mut index = locked(&self.index);

@@ -5,14 +5,14 @@ use std::sync::{Arc, Mutex, mpsc};
 
 use super::index::locked;
 use super::writer::Order;
-use crate::tasks;
+use crate::runtime::tasks;
 
 /// Invariant: the writer gets the orders in the order in which they were given.
 pub(super) struct Queue {
     waiting: Mutex<Vec<Order>>,
     writer: mpsc::Sender<Vec<Order>>,
     /// Wakes the task that replaces the writer's thread in a simulation.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "simulation"))]
     pub(super) sent: tokio::sync::Notify,
 }
 
@@ -21,7 +21,7 @@ impl Queue {
         Arc::new(Self {
             waiting: Mutex::default(),
             writer,
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             sent: tokio::sync::Notify::new(),
         })
     }
@@ -52,7 +52,7 @@ impl Queue {
         if waiting.is_empty() {
             return Ok(());
         }
-        #[cfg(test)]
+        #[cfg(any(test, feature = "simulation"))]
         self.sent.notify_one();
         let ended = || io::Error::other("the Raft log's writer has ended");
         self.writer.send(std::mem::take(&mut waiting)).map_err(|unsent| {

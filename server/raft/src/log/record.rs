@@ -11,8 +11,8 @@
 
 use std::ops::Range;
 
-use super::super::types::{Entry, LogId, Vote};
-use super::super::wire::{self, Malformed, Reader};
+use crate::types::{Entry, LogId, Vote};
+use crate::wire::{self, Malformed, Reader};
 
 pub(super) const SEGMENT_MAGIC: &[u8; 8] = b"HFRAFT\x00\x01";
 pub(super) const SEGMENT_HEADER_LEN: usize = 16;
@@ -29,7 +29,7 @@ const OF: u8 = 7;
 const DISCARD: u8 = 8;
 
 /// Identifies the log of one replica among those in the segments; 0 for group 0.
-pub(crate) type LogNumber = u64;
+pub type LogNumber = u64;
 
 /// The state at the start of a segment, so that earlier segments can be deleted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

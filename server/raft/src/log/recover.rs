@@ -12,12 +12,12 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::super::types::LogId;
-use super::super::wire::Reader;
 use super::error::LogError;
 use super::index::{EntryPlace, Greatest, Slot};
 use super::record::{self, FRAME_HEADER_LEN, LogNumber, Record, SEGMENT_HEADER_LEN, State};
 use super::segment;
+use crate::types::LogId;
+use crate::wire::Reader;
 
 /// The content of the log.
 #[derive(Debug, Default)]

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
-use holdfast_store::files;
+use holdfast_os::files;
 
 use super::record::{SEGMENT_HEADER_LEN, SEGMENT_MAGIC};
 
@@ -18,7 +18,7 @@ const FILL_STEP: usize = 1 << 20;
 
 /// [`SEGMENT_LEN`], or so little that a simulation fills many segments.
 pub(super) fn full_len() -> u64 {
-    if crate::tasks::is_simulated() { 4 << 10 } else { SEGMENT_LEN }
+    if crate::runtime::tasks::is_simulated() { 4 << 10 } else { SEGMENT_LEN }
 }
 
 pub(super) fn path(dir: &Path, first_frame: u64) -> PathBuf {

@@ -13,18 +13,18 @@ use crate::types::Vote;
 
 impl LogStore {
     /// The log with this number in the same segments. It is empty if it is new.
-    pub(crate) fn beside(&self, number: LogNumber) -> Self {
+    pub fn beside(&self, number: LogNumber) -> Self {
         let index = Arc::clone(locked(&self.segments).logs.entry(number).or_default());
         Self { number, index, written: Arc::default(), ..self.clone() }
     }
 
     /// The numbers of the logs in the segments, without that of group 0.
-    pub(crate) fn others(&self) -> Vec<LogNumber> {
+    pub fn others(&self) -> Vec<LogNumber> {
         locked(&self.segments).logs.keys().copied().filter(|number| *number != 0).collect()
     }
 
     /// Gives a new log its first vote, and waits until that is on disk.
-    pub(crate) async fn begin_with(&self, vote: Vote) -> io::Result<()> {
+    pub async fn begin_with(&self, vote: Vote) -> io::Result<()> {
         let (done, written) = futures_channel();
         locked(&self.index).vote = Some(vote);
         self.send(vec![Record::Vote(vote)], Some(done))?;
@@ -32,7 +32,7 @@ impl LogStore {
     }
 
     /// Waits until the commit index is on disk. A restart then applies the log at least that far.
-    pub(crate) async fn sync_commit(&self) -> io::Result<()> {
+    pub async fn sync_commit(&self) -> io::Result<()> {
         let (done, written) = futures_channel();
         locked(&self.index).is_commit_unsent = true;
         self.send(Vec::new(), Some(done))?;
@@ -40,12 +40,12 @@ impl LogStore {
     }
 
     /// Whether the entry at `index` is in this log, and not purged.
-    pub(crate) fn holds(&self, index: u64) -> bool {
+    pub fn holds(&self, index: u64) -> bool {
         locked(&self.index).slot(index).is_some()
     }
 
     /// Removes this log for good. Its Raft must have ended.
-    pub(crate) fn discard(&self) -> io::Result<()> {
+    pub fn discard(&self) -> io::Result<()> {
         *locked(&self.index) = Index::default();
         let mut segments = locked(&self.segments);
         segments.logs.remove(&self.number);
@@ -55,14 +55,14 @@ impl LogStore {
     }
 
     /// Notes the length of this log's snapshot. Returns that of all logs' snapshots together.
-    pub(crate) fn note_snapshot_len(&self, len: u64) -> u64 {
+    pub fn note_snapshot_len(&self, len: u64) -> u64 {
         let mut segments = locked(&self.segments);
         segments.snapshot_lens.insert(self.number, len);
         segments.snapshot_lens.values().sum()
     }
 
     /// The place of this log among those that still need the oldest segment, if it is one of them.
-    pub(crate) fn place_among_holding(&self) -> Option<usize> {
+    pub fn place_among_holding(&self) -> Option<usize> {
         locked(&self.segments).holding.iter().position(|number| *number == self.number)
     }
 }

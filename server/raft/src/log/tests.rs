@@ -1,69 +1,15 @@
 //! Tests of the log: openraft's own suite, damage, and restarts.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 
-use super::super::types::{Batch, Entry, Leader, LogId, TypeConfig, Vote};
-use super::queue::Queue;
-use super::writer::Writer;
 use super::{LogError, LogStore};
-
-/// A temporary directory, removed on drop.
-pub(crate) struct TempDir(PathBuf);
-
-impl TempDir {
-    pub(crate) fn new() -> Self {
-        Self::under(&std::env::temp_dir())
-    }
-
-    /// One whose syncs cost nothing, if the system has such a place.
-    pub(crate) fn in_memory() -> Self {
-        let memory = Path::new("/dev/shm");
-        if memory.is_dir() { Self::under(memory) } else { Self::new() }
-    }
-
-    fn under(parent: &Path) -> Self {
-        static SERIAL: AtomicU32 = AtomicU32::new(0);
-        let name = format!(
-            "holdfast-log-{}-{}",
-            std::process::id(),
-            SERIAL.fetch_add(1, Ordering::Relaxed)
-        );
-        let path = parent.join(name);
-        std::fs::create_dir_all(&path).expect("a directory");
-        Self(path)
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
-/// Runs a writer as a task of the simulation. A crash loses the orders that it has not written.
-pub(super) fn simulate(mut writer: Writer, queue: Arc<Queue>) {
-    crate::tasks::spawn(async move {
-        loop {
-            queue.sent.notified().await;
-            let orders: Vec<_> = writer.orders.try_iter().flatten().collect();
-            if !orders.is_empty() {
-                writer.activity.begin(0);
-                crate::sim::nodes::executor::sync().await;
-                writer.write(orders);
-            }
-        }
-    });
-}
+use crate::sim::TempDir;
+use crate::types::TypeConfig;
+use crate::types::{Batch, Entry, Leader, LogId, Vote};
 
 fn id(term: u64, index: u64) -> LogId {
     LogId { leader_id: Leader { term, node_id: 1 }, index }

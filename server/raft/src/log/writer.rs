@@ -14,8 +14,8 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use holdfast_store::durations::Durations;
-use holdfast_store::files;
+use holdfast_os::durations::Durations;
+use holdfast_os::files;
 
 use super::activity::Activity;
 use super::index::{EntryPlace, Greatest, Segments, locked};

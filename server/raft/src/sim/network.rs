@@ -1,145 +1,137 @@
-//! Links between simulated nodes: delayed, lossy, one-way or cut.
+//! Connections in memory that behave like TCP: bytes arrive in order, but late, or wait while their
+//! direction is cut. The host of an address is the id of its node.
 
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::RPCOption;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
-};
-use openraft::{AsyncRuntime, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
-use openraft_rt_sim::SimRuntime;
-use std::sync::atomic::Ordering::Relaxed;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep, sleep_until};
 
-use super::super::snapshot::SnapshotFile;
-use super::super::types::{Leader, Member, NodeId, Vote};
-use super::SimGroup;
-use super::world::{SimRaft, World};
+use super::executor::{self, OUTSIDE, below, sleep_below};
+use crate::transport::socket::Socket;
+use crate::types::NodeId;
 
-type RpcError = RPCError<SimGroup>;
-type Snapshot = openraft::storage::Snapshot<Leader, NodeId, Member, SnapshotFile>;
+const BUFFER_LEN: usize = 64 << 10;
+/// The number of packets that can be on their way in one direction of a connection.
+const PACKETS_MAX: usize = 256;
+/// A packet is long from this many bytes on, which no probe has.
+const LONG_LEN: usize = 1000;
 
-/// Creates the links of one node.
-pub(super) struct SimNetwork {
-    pub(super) world: Arc<World>,
-    pub(super) from: NodeId,
+/// The network of this thread's simulation.
+#[derive(Default)]
+pub struct Network {
+    /// The nodes that accept connections.
+    pub listeners: BTreeMap<NodeId, mpsc::UnboundedSender<Socket>>,
+    /// Pairs of sender and receiver.
+    pub cut: BTreeSet<(NodeId, NodeId)>,
+    /// Ways whose packets wait, and arrive as soon as they are no longer stalled.
+    pub stalled: BTreeSet<(NodeId, NodeId)>,
+    /// How much longer a long packet waits after a stall. So one connection is still silent while the
+    /// others are back, as when TCP has backed off further on it.
+    pub backoff: Duration,
+    /// How long a packet takes to or from a node, if that is far away. The longer time counts.
+    pub delays: BTreeMap<NodeId, Duration>,
+    /// Whether packets come at irregular times, and one in fifty must be sent again.
+    pub is_lossy: bool,
+    /// Whether a connection breaks now and then.
+    pub is_flaky: bool,
+    /// The packets that each node has sent, and their bytes.
+    pub sent: BTreeMap<NodeId, (u64, u64)>,
 }
 
-/// A link to one node.
-pub(super) struct Link {
-    world: Arc<World>,
-    from: NodeId,
-    to: NodeId,
+/// Lends `work` the network of this thread.
+pub fn with<T>(work: impl FnOnce(&mut Network) -> T) -> T {
+    thread_local! {
+        static NETWORK: RefCell<Network> = RefCell::default();
+    }
+    NETWORK.with_borrow_mut(work)
 }
 
-impl RaftNetworkFactory<SimGroup> for SimNetwork {
-    type Network = Link;
+/// The time of one packet. While its way is cut, it is sent again at growing intervals.
+async fn travel(way: (NodeId, NodeId)) {
+    let mut retry_ms = 200;
+    while with(|network| network.cut.contains(&way)) {
+        sleep_below(retry_ms).await;
+        retry_ms *= 2;
+    }
+    while with(|network| network.stalled.contains(&way)) {
+        sleep(Duration::from_millis(1)).await;
+    }
+    sleep_below(3).await;
+}
 
-    async fn new_client(&mut self, target: NodeId, _node: &Member) -> Link {
-        Link { world: Arc::clone(&self.world), from: self.from, to: target }
+/// What distance and loss add to the time of a packet.
+fn delay((from, to): (NodeId, NodeId)) -> Duration {
+    let (delay, is_lossy) = with(|network| {
+        (network.delays.get(&from).max(network.delays.get(&to)).copied(), network.is_lossy)
+    });
+    let delay = delay.unwrap_or_default();
+    match is_lossy {
+        true if below(50) == 0 => 3 * delay + Duration::from_millis(200),
+        true => delay + Duration::from_millis(below(10)),
+        false => delay,
     }
 }
 
-fn lost() -> Unreachable<SimGroup> {
-    Unreachable::new(&io::Error::from(io::ErrorKind::TimedOut))
+/// Connects the node whose task runs to an address.
+pub async fn connect(addr: &str) -> io::Result<Socket> {
+    let from = executor::current();
+    let to = addr.split(':').next().and_then(|host| host.parse().ok());
+    let to = to.ok_or(io::ErrorKind::InvalidInput)?;
+    for way in [(from, to), (to, from)] {
+        travel(way).await;
+        sleep(delay(way)).await;
+    }
+    let ((near, near_end), (far, far_end)) =
+        (tokio::io::duplex(BUFFER_LEN), tokio::io::duplex(BUFFER_LEN));
+    with(|network| network.listeners.get(&to)?.send(Socket::Simulated(far)).ok())
+        .ok_or(io::ErrorKind::ConnectionRefused)?;
+    let (near_end, far_end) = (tokio::io::split(near_end), tokio::io::split(far_end));
+    let forth = carry(near_end.0, far_end.1, (from, to));
+    let back = carry(far_end.0, near_end.1, (to, from));
+    drop(executor::on(OUTSIDE, futures_util::future::try_join(forth, back)));
+    Ok(Socket::Simulated(near))
 }
 
-impl Link {
-    async fn delay(&self) {
-        let random = &self.world.random;
-        let us = match random.below(100) {
-            0 => 20_000 + random.below(60_000),
-            _ => 100 + random.below(3_000),
-        };
-        SimRuntime::sleep(Duration::from_micros(us)).await;
-    }
-
-    /// Delivers a request. Returns the node that receives it.
-    async fn carry(&self) -> Result<SimRaft, Unreachable<SimGroup>> {
-        self.delay().await;
-        if !self.world.passes(self.from, self.to) {
-            SimRuntime::sleep(Duration::from_millis(20)).await;
-            return Err(lost());
+async fn carry(
+    mut from: ReadHalf<DuplexStream>,
+    mut to: WriteHalf<DuplexStream>,
+    way: (NodeId, NodeId),
+) -> io::Result<()> {
+    let (send, mut under_way) = mpsc::channel(PACKETS_MAX);
+    let read = async move {
+        loop {
+            let mut packet = Vec::with_capacity(BUFFER_LEN / 8);
+            let len = from.read_buf(&mut packet).await?;
+            let backoff = with(|network| {
+                let sent = network.sent.entry(way.0).or_default();
+                *sent = (sent.0 + 1, sent.1 + len as u64);
+                (len >= LONG_LEN && network.stalled.contains(&way)).then_some(network.backoff)
+            });
+            travel(way).await;
+            if let Some(backoff) = backoff.filter(|backoff| !backoff.is_zero()) {
+                sleep(backoff).await;
+            }
+            if len == 0 {
+                return Ok(());
+            }
+            if with(|network| network.is_flaky) && below(300) == 0 {
+                return Err(io::Error::from(io::ErrorKind::ConnectionReset));
+            }
+            let _ = send.send((Instant::now() + delay(way), packet)).await;
         }
-        self.world.raft(self.to).ok_or_else(lost)
-    }
-
-    /// Delivers the answer.
-    async fn back<T>(&self, answer: T) -> Result<T, Unreachable<SimGroup>> {
-        self.delay().await;
-        if self.world.passes(self.to, self.from) {
-            return Ok(answer);
+    };
+    let write = async {
+        while let Some((due, packet)) = under_way.recv().await {
+            if due > Instant::now() {
+                sleep_until(due).await;
+            }
+            to.write_all(&packet).await?;
         }
-        SimRuntime::sleep(Duration::from_millis(20)).await;
-        Err(lost())
-    }
-}
-
-impl RaftNetworkV2<SimGroup> for Link {
-    type SnapshotData = SnapshotFile;
-
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<SimGroup>,
-        _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<SimGroup>, RpcError> {
-        let raft = self.carry().await?;
-        let answer = raft.append_entries(request).await.map_err(|_| lost())?;
-        Ok(self.back(answer).await?)
-    }
-
-    async fn vote(
-        &mut self,
-        request: VoteRequest<SimGroup>,
-        _option: RPCOption,
-    ) -> Result<VoteResponse<SimGroup>, RpcError> {
-        let raft = self.carry().await?;
-        let answer = raft.vote(request).await.map_err(|_| lost())?;
-        Ok(self.back(answer).await?)
-    }
-
-    async fn pre_vote(
-        &mut self,
-        request: VoteRequest<SimGroup>,
-        _option: RPCOption,
-    ) -> Result<VoteResponse<SimGroup>, RpcError> {
-        let raft = self.carry().await?;
-        let answer = raft.pre_vote(request).await.map_err(|_| lost())?;
-        Ok(self.back(answer).await?)
-    }
-
-    async fn transfer_leader(
-        &mut self,
-        request: TransferLeaderRequest<SimGroup>,
-        _option: RPCOption,
-    ) -> Result<TransferLeaderResponse<SimGroup>, RpcError> {
-        let raft = self.carry().await?;
-        let answer = raft.handle_transfer_leader(request).await.map_err(|_| lost())?;
-        Ok(self.back(answer).await?)
-    }
-
-    async fn full_snapshot(
-        &mut self,
-        vote: Vote,
-        snapshot: Snapshot,
-        _cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        _option: RPCOption,
-    ) -> Result<SnapshotResponse<SimGroup>, StreamingError<SimGroup>> {
-        let gone = || StreamingError::Unreachable(lost());
-        let raft = self.carry().await.map_err(|_| gone())?;
-        let path = self.world.part(self.to);
-        let copied = snapshot.snapshot.open().and_then(|mut from| {
-            let mut to = std::fs::File::create(&path)?;
-            io::copy(&mut from, &mut to)
-        });
-        copied.map_err(|_| gone())?;
-        let file = SnapshotFile::at(&path).map_err(|_| gone())?;
-        let snapshot = Snapshot { meta: snapshot.meta, snapshot: file };
-        let answer = raft.install_full_snapshot(vote, snapshot).await.map_err(|_| gone())?;
-        self.world.tally.snapshots_sent.fetch_add(1, Relaxed);
-        self.back(answer).await.map_err(|_| gone())
-    }
+        to.shutdown().await
+    };
+    futures_util::future::try_join(read, write).await.map(drop)
 }

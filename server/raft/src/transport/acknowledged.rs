@@ -14,7 +14,7 @@ struct State {
 
 /// The state of one replica.
 #[derive(Debug, Default)]
-pub(crate) struct Acknowledged(Mutex<State>);
+pub struct Acknowledged(Mutex<State>);
 
 impl Acknowledged {
     fn state(&self) -> MutexGuard<'_, State> {
@@ -22,7 +22,7 @@ impl Acknowledged {
     }
 
     /// Notes that the leader with this vote is told that the log is on disk up to `last`.
-    pub(super) fn note(&self, vote: Vote, last: Option<LogId>) {
+    pub fn note(&self, vote: Vote, last: Option<LogId>) {
         let mut state = self.state();
         if state.last.is_none_or(|(of, known)| (of.leader_id, known) < (vote.leader_id, last)) {
             state.last = Some((vote, last));
@@ -30,12 +30,12 @@ impl Acknowledged {
     }
 
     /// Whether that leader was told so about `entry`, which is in its own log.
-    pub(super) fn covers(&self, vote: Vote, entry: Option<LogId>) -> bool {
+    pub fn covers(&self, vote: Vote, entry: Option<LogId>) -> bool {
         self.state().last.is_some_and(|(of, known)| of == vote && entry <= known)
     }
 
     /// Notes a commit index. Returns whether it is later than all before.
-    pub(super) fn is_new_commit(&self, commit: Option<LogId>) -> bool {
+    pub fn is_new_commit(&self, commit: Option<LogId>) -> bool {
         let mut state = self.state();
         let is_new = commit > state.commit;
         state.commit = state.commit.max(commit);

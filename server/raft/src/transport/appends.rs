@@ -11,21 +11,22 @@ use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
 use openraft::OptionalSend;
+use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 use tokio::time::Instant;
 
-use super::peer::{Peer, RpcError, broken, unexpected, unreachable};
-use crate::confirmations::Stamp;
-use crate::threads::run_copy;
-use crate::transport::frame::Connection;
-use crate::transport::message as msg;
-use crate::transport::trunks::Traffic;
-use crate::types::TypeConfig;
+use super::frame::Connection;
+use super::message as msg;
+use super::peer::{Peer, broken, unexpected, unreachable};
+use super::trunks::Traffic;
+use crate::peers::confirmations::Stamp;
+use crate::runtime::threads::run_copy;
+use crate::types::Types;
 use crate::{extra_time, wire};
 
 /// An append without an answer for this long ends the stream. A slow disk answers within this time.
 /// Large entries have [`extra_time`].
-pub(crate) const ACK_DEADLINE: Duration = Duration::from_secs(2);
+pub const ACK_DEADLINE: Duration = Duration::from_secs(2);
 /// Maximum number of appends in flight.
 const WINDOW: usize = 32;
 
@@ -51,15 +52,15 @@ pub(super) struct Appends<'s, S> {
     over: bool,
 }
 
-enum Next {
-    Request(Option<AppendEntriesRequest<TypeConfig>>),
+enum Next<C: Types> {
+    Request(Option<AppendEntriesRequest<C>>),
     Response(io::Result<Option<(u8, bytes::BytesMut)>>),
     Late,
 }
 
-impl<'s, S> Appends<'s, S>
+impl<'s, C: Types, S> Appends<'s, S>
 where
-    S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+    S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
 {
     pub(super) fn new(peer: &'s mut Peer, input: S) -> Self {
         let pending = VecDeque::new();
@@ -69,7 +70,7 @@ where
     /// Returns the next answer, and the stream that follows it.
     pub(super) async fn step(
         mut self,
-    ) -> Option<(Result<StreamAppendResult<TypeConfig>, RpcError>, Self)> {
+    ) -> Option<(Result<StreamAppendResult<C>, RPCError<C>>, Self)> {
         if self.over {
             return None;
         }
@@ -94,7 +95,7 @@ where
     async fn send(
         &mut self,
         connection: &mut Connection,
-        request: &AppendEntriesRequest<TypeConfig>,
+        request: &AppendEntriesRequest<C>,
     ) -> io::Result<()> {
         let len = request.entries.iter().map(wire::entry_len).sum();
         // The appends before this one take their time, too.
@@ -112,13 +113,10 @@ where
         Ok(())
     }
 
-    async fn send_next(
-        &mut self,
-        request: &AppendEntriesRequest<TypeConfig>,
-    ) -> Result<(), RpcError> {
+    async fn send_next(&mut self, request: &AppendEntriesRequest<C>) -> Result<(), RPCError<C>> {
         let Some(mut connection) = self.connection.take() else { return Ok(()) };
         if self.pending.is_empty() {
-            connection = self.peer.reuse(Some(connection)).await?;
+            connection = self.peer.reuse::<C>(Some(connection)).await?;
         }
         self.send(&mut connection, request).await.map_err(|error| broken(&error))?;
         self.connection = Some(connection);
@@ -132,16 +130,13 @@ where
 
     /// Whether the entries that should follow this request are purged. Its stream would go on with empty
     /// requests for ever. Once it has ended, openraft decides anew what the member needs.
-    fn is_outdated(&self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
+    fn is_outdated(&self, request: &AppendEntriesRequest<C>) -> bool {
         let next_index = request.prev_log_id.map_or(0, |prev| prev.index + 1);
         request.entries.is_empty() && next_index < self.peer.network.log.first_index()
     }
 
     /// Sends the next request. `None` is the end of the requests.
-    async fn take(
-        &mut self,
-        request: Option<AppendEntriesRequest<TypeConfig>>,
-    ) -> Result<(), RpcError> {
+    async fn take(&mut self, request: Option<AppendEntriesRequest<C>>) -> Result<(), RPCError<C>> {
         self.input_ended = request.as_ref().is_none_or(|request| self.is_outdated(request));
         match request {
             Some(request) => self.send_next(&request).await,
@@ -150,7 +145,7 @@ where
     }
 
     /// Notes the answer to the oldest unanswered append.
-    fn note_answer(&mut self, answer: &StreamAppendResult<TypeConfig>) {
+    fn note_answer(&mut self, answer: &StreamAppendResult<C>) {
         let Some(Pending { stamp, sent, .. }) = self.pending.pop_front() else { return };
         let Peer { network, target, traffic, .. } = &*self.peer;
         if let Some(sent) = sent {
@@ -174,11 +169,11 @@ where
     }
 
     /// The next answer. `None` once all requests are sent and answered.
-    async fn advance(&mut self) -> Result<Option<StreamAppendResult<TypeConfig>>, RpcError> {
+    async fn advance(&mut self) -> Result<Option<StreamAppendResult<C>>, RPCError<C>> {
         if self.connection.is_none() {
             let Some(first) = self.input.next().await else { return Ok(None) };
             let idle = self.peer.append.take();
-            let mut connection = self.peer.reuse(idle).await?;
+            let mut connection = self.peer.reuse::<C>(idle).await?;
             self.send(&mut connection, &first).await.map_err(|error| broken(&error))?;
             self.connection = Some(connection);
         }

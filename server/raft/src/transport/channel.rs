@@ -13,9 +13,9 @@ use bytes::Bytes;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::Instant;
 
-use super::super::types::GroupId;
-use super::super::wire::{self, Malformed, Reader};
 use super::handshake::Purpose;
+use crate::types::GroupId;
+use crate::wire::{self, Malformed, Reader};
 
 /// Maximum number of bytes in a piece.
 const PIECE_LEN_MAX: usize = 64 << 10;
@@ -64,13 +64,13 @@ pub(super) type Incoming = mpsc::UnboundedReceiver<Bytes>;
 
 /// The writing half of a channel. Dropping it closes both halves, on both sides.
 #[derive(Debug)]
-pub(super) struct Outgoing {
+pub struct Outgoing {
     trunk: Arc<Trunk>,
     id: u64,
 }
 
 /// Both halves.
-pub(super) type Channel = (Incoming, Outgoing);
+pub type Channel = (Incoming, Outgoing);
 
 #[derive(Debug, Default)]
 struct State {
@@ -85,17 +85,18 @@ struct State {
 
 /// One side of a trunk. Only the side that has connected opens channels.
 #[derive(Debug)]
-pub(super) struct Trunk {
+pub struct Trunk {
     state: Mutex<State>,
     has_unsent: Notify,
     ended: Notify,
     room: Semaphore,
     /// The version of the protocol that both sides use.
-    pub(super) version: u8,
+    pub version: u8,
 }
 
 impl Trunk {
-    pub(super) fn new(version: u8) -> Arc<Self> {
+    /// A trunk without channels, in this version of the protocol.
+    pub fn new(version: u8) -> Arc<Self> {
         let (has_unsent, ended) = (Notify::new(), Notify::new());
         let room = Semaphore::new(UNSENT_LEN_MAX);
         Arc::new(Self { state: Mutex::default(), has_unsent, ended, room, version })
@@ -121,11 +122,7 @@ impl Trunk {
     }
 
     /// Opens a channel. `None` if the other side refuses it, or the trunk ends.
-    pub(super) async fn open(
-        self: &Arc<Self>,
-        purpose: Purpose,
-        group: GroupId,
-    ) -> Option<Channel> {
+    pub async fn open(self: &Arc<Self>, purpose: Purpose, group: GroupId) -> Option<Channel> {
         let mut channel = {
             let mut state = self.state();
             state.last_id += 1;
@@ -139,19 +136,19 @@ impl Trunk {
 
     /// Whether it has not ended, and the other side has not been silent for `patience` since a
     /// channel was opened.
-    pub(super) fn is_alive(&self, patience: Duration) -> bool {
+    pub fn is_alive(&self, patience: Duration) -> bool {
         !self.room.is_closed() && self.state().asked.is_none_or(|at| at.elapsed() < patience)
     }
 
     /// Ends it, and all its channels.
-    pub(super) fn end(&self) {
+    pub fn end(&self) {
         self.room.close();
         self.state().channels.clear();
         self.ended.notify_one();
     }
 
     /// Waits for [`Trunk::end`].
-    pub(super) async fn ended(&self) {
+    pub async fn ended(&self) {
         self.ended.notified().await;
     }
 
@@ -169,7 +166,7 @@ impl Trunk {
     }
 
     /// Gives the pieces of a frame to their channels. Calls `opened` with each new channel.
-    pub(super) fn receive(
+    pub fn receive(
         self: &Arc<Self>,
         body: &Bytes,
         opened: &impl Fn(Purpose, GroupId, Channel),
@@ -198,12 +195,12 @@ impl Trunk {
 
 impl Outgoing {
     /// Tells the other side that the channel is served.
-    pub(super) fn accept(&self) {
+    pub fn accept(&self) {
         self.trunk.push(&mut self.trunk.state(), self.id, Piece::Bytes(&[]));
     }
 
     /// Not cancel safe: a part may have been written.
-    pub(super) async fn write_all(&self, bytes: &[u8]) -> io::Result<()> {
+    pub async fn write_all(&self, bytes: &[u8]) -> io::Result<()> {
         for piece in bytes.chunks(PIECE_LEN_MAX) {
             let room = self.trunk.room.acquire_many(piece.len() as u32).await;
             let mut state = self.trunk.state();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::{Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
-use openraft::errors::{ReplicationClosed, StreamingError, Unreachable};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
@@ -17,19 +17,20 @@ use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
-use super::super::snapshot::SnapshotFile;
-use super::super::types::{Leader, Member, NodeId, TypeConfig, Vote};
-use super::super::wire;
 use super::appends::Appends;
 use super::handshake::Purpose;
 use super::message as msg;
-use super::peer::{Network, Peer, RpcError, broken, unexpected};
+use super::peer::{Network, Peer, broken, unexpected, unreachable};
 use super::trunks::Traffic;
+use crate::snapshot::SnapshotFile;
+use crate::types::Types;
+use crate::types::{Leader, Member, NodeId, Vote};
+use crate::wire;
 
 /// A snapshot is sent in parts of this many bytes.
 const SNAPSHOT_STEP: usize = 1 << 20;
 /// Timeout for each part, and for the answer to the announcement.
-pub(super) const SNAPSHOT_STEP_TIMEOUT: Duration = Duration::from_secs(10);
+pub const SNAPSHOT_STEP_TIMEOUT: Duration = Duration::from_secs(10);
 /// A transfer whose step takes longer than this lets another one begin, because its receiver may hang.
 const TURN_PATIENCE: Duration = Duration::from_millis(500);
 /// Timeout for the other member to install a snapshot.
@@ -37,7 +38,7 @@ const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 type Snapshot = openraft::storage::Snapshot<Leader, NodeId, Member, SnapshotFile>;
 
-impl RaftNetworkFactory<TypeConfig> for Network {
+impl<C: Types> RaftNetworkFactory<C> for Network {
     type Network = Peer;
 
     async fn new_client(&mut self, target: NodeId, node: &Member) -> Peer {
@@ -45,18 +46,18 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 
     async fn new_heartbeat_client(&mut self, target: NodeId, node: &Member) -> Peer {
-        Peer { traffic: Traffic::Urgent, ..self.new_client(target, node).await }
+        Peer { traffic: Traffic::Urgent, ..self.peer(target, Some(node)) }
     }
 }
 
-impl RaftNetworkV2<TypeConfig> for Peer {
+impl<C: Types> RaftNetworkV2<C> for Peer {
     type SnapshotData = SnapshotFile;
 
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
+        request: AppendEntriesRequest<C>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
         let input = Box::pin(futures_util::stream::once(async { request }));
         let mut answers = self.stream_append(input, option).await?;
         match answers.next().await {
@@ -69,12 +70,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         &'s mut self,
         input: S,
         _option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>,
-    >
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<C>, RPCError<C>>>, RPCError<C>>>
     where
-        S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
+        S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
             let appends = Appends::new(self, input);
@@ -86,20 +84,24 @@ impl RaftNetworkV2<TypeConfig> for Peer {
 
     async fn vote(
         &mut self,
-        request: VoteRequest<TypeConfig>,
+        request: VoteRequest<C>,
         option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+    ) -> Result<VoteResponse<C>, RPCError<C>> {
         let put = |out: &mut Vec<u8>| msg::put_vote_request(out, &request);
-        self.ask(msg::VOTE, msg::VOTED, option.hard_ttl(), put, msg::voted).await
+        self.ask(msg::VOTE, msg::VOTED, option.hard_ttl(), put, msg::voted)
+            .await
+            .map_err(|error| unreachable(&error))
     }
 
     async fn transfer_leader(
         &mut self,
-        request: TransferLeaderRequest<TypeConfig>,
+        request: TransferLeaderRequest<C>,
         option: RPCOption,
-    ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
+    ) -> Result<TransferLeaderResponse<C>, RPCError<C>> {
         let put = |out: &mut Vec<u8>| msg::put_transfer(out, &request);
-        self.ask(msg::TRANSFER, msg::TRANSFERRED, option.hard_ttl(), put, msg::transferred).await
+        self.ask(msg::TRANSFER, msg::TRANSFERRED, option.hard_ttl(), put, msg::transferred)
+            .await
+            .map_err(|error| unreachable(&error))
     }
 
     async fn full_snapshot(
@@ -108,7 +110,7 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+    ) -> Result<SnapshotResponse<C>, StreamingError<C>> {
         let mut cancel = pin!(cancel);
         tokio::select! {
             biased;
@@ -139,11 +141,11 @@ async fn step_of<T>(
 }
 
 impl Peer {
-    async fn send_snapshot(
+    async fn send_snapshot<C: Types>(
         &self,
         vote: Vote,
         snapshot: Snapshot,
-    ) -> io::Result<SnapshotResponse<TypeConfig>> {
+    ) -> io::Result<SnapshotResponse<C>> {
         use std::os::unix::fs::FileExt;
         let file = snapshot.snapshot.open()?;
         let len = file.metadata()?.len();

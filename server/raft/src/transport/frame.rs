@@ -9,17 +9,17 @@ use bytes::{Buf, BufMut, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
-use super::super::notices;
-use super::super::reach::Breaker;
-use super::super::threads::{SHORT_COPY_MAX, run_copy};
-use super::super::types::NodeId;
 use super::channel::{Channel, Incoming, Outgoing};
 use super::handshake::{self, Hello, Purpose, Secret};
 use super::links::{self, Direction, Link};
 use super::socket::{Encryption, Socket};
+use crate::peers::breaker::Breaker;
+use crate::runtime::notices;
+use crate::runtime::threads::{SHORT_COPY_MAX, run_copy};
+use crate::types::NodeId;
 
 /// Maximum length of a frame: the largest entry and what is sent with it.
-pub const FRAME_LEN_MAX: usize = super::super::ENTRY_LEN_MAX + (8 << 20);
+pub const FRAME_LEN_MAX: usize = crate::ENTRY_LEN_MAX + (8 << 20);
 
 /// With TLS both halves share a state behind a lock. Without it they need none.
 #[derive(Debug)]
@@ -84,7 +84,7 @@ impl Connection {
     }
 
     /// A connection over a channel of a trunk.
-    pub(super) fn over((incoming, outgoing): Channel, version: u8) -> Self {
+    pub fn over((incoming, outgoing): Channel, version: u8) -> Self {
         Self::of_halves(Reading::Channel(incoming), Writing::Channel(outgoing), version)
     }
 

@@ -17,15 +17,15 @@ use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-use super::super::types::NodeId;
-use super::super::versions::Versions;
-use super::super::wire::{Malformed, Reader};
+use crate::peers::versions::Versions;
+use crate::types::NodeId;
+use crate::wire::{Malformed, Reader};
 
 /// Maximum duration of a handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The refusal of a node without a replica of the group. It is normal during a split or a move.
-pub(super) const NO_GROUP: &str = "there is no such Raft group here";
+pub const NO_GROUP: &str = "there is no such Raft group here";
 
 const MAGIC: &[u8; 4] = b"HFR\x02";
 /// The first release, whose handshake has no versions, so that it cannot be told why it is refused.
@@ -67,11 +67,13 @@ impl Purpose {
         Self::Pulse,
     ];
 
-    pub(crate) fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+    /// Decodes it.
+    pub fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
         Self::ALL.get(usize::from(from.u8("purpose")?)).copied().ok_or(Malformed("purpose"))
     }
 
-    pub(crate) fn number(self) -> u8 {
+    /// Its number on the wire.
+    pub fn number(self) -> u8 {
         self as u8
     }
 }

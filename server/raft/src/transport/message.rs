@@ -1,5 +1,5 @@
 //! The content of frames: openraft's requests and answers in binary form. Frozen: what a later
-//! release adds needs a new version of the protocol ([`versions`](super::super::versions)), and is
+//! release adds needs a new version of the protocol ([`versions`](crate::peers::versions)), and is
 //! not sent over a connection that has agreed on an earlier one.
 
 use std::io;
@@ -10,11 +10,11 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
-use super::super::across::codec::Wire;
-use super::super::clock::Reading;
-use super::super::types::{LogId, SnapshotMeta, TypeConfig, Vote};
-use super::super::wire::{self, Malformed, Reader};
 use super::frame::FrameWriter;
+use crate::peers::vitals::Reading;
+use crate::types::Types;
+use crate::types::{Leader, LogId, SnapshotMeta, Vote};
+use crate::wire::{self, Malformed, Reader};
 
 /// Kinds of frames.
 pub const APPEND: u8 = 1;
@@ -75,7 +75,7 @@ pub const REVOKE: u8 = 27;
 pub const REVOKED: u8 = 28;
 
 /// The body of an answer of this kind. An error has the text of [`FAILED`].
-pub(crate) fn expect(answer: io::Result<(u8, BytesMut)>, kind: u8) -> io::Result<BytesMut> {
+pub fn expect(answer: io::Result<(u8, BytesMut)>, kind: u8) -> io::Result<BytesMut> {
     match answer? {
         (got, bytes) if got == kind => Ok(bytes),
         (FAILED, bytes) => Err(io::Error::other(String::from_utf8_lossy(&bytes).into_owned())),
@@ -86,7 +86,7 @@ pub(crate) fn expect(answer: io::Result<(u8, BytesMut)>, kind: u8) -> io::Result
 }
 
 /// Answers with [`FAILED`].
-pub(crate) async fn fail(writer: &mut FrameWriter, text: &str) -> io::Result<()> {
+pub async fn fail(writer: &mut FrameWriter, text: &str) -> io::Result<()> {
     writer.send(FAILED, |out| out.extend_from_slice(text.as_bytes())).await
 }
 
@@ -96,7 +96,7 @@ fn own_commit(vote: Vote, commit: Option<LogId>) -> Option<LogId> {
     commit.filter(|commit| commit.leader_id <= vote.leader_id)
 }
 
-pub(crate) fn put_append(out: &mut Vec<u8>, request: &AppendEntriesRequest<TypeConfig>) {
+pub(crate) fn put_append<C: Types>(out: &mut Vec<u8>, request: &AppendEntriesRequest<C>) {
     wire::put_vote(out, request.vote);
     wire::put_option(out, request.prev_log_id, wire::put_log_id);
     wire::put_option(out, own_commit(request.vote, request.leader_commit), wire::put_log_id);
@@ -106,7 +106,8 @@ pub(crate) fn put_append(out: &mut Vec<u8>, request: &AppendEntriesRequest<TypeC
     }
 }
 
-pub(crate) fn append(bytes: &[u8]) -> Result<AppendEntriesRequest<TypeConfig>, Malformed> {
+/// Decodes an [`APPEND`].
+pub fn append<C: Types>(bytes: &[u8]) -> Result<AppendEntriesRequest<C>, Malformed> {
     let mut from = Reader::new(bytes);
     let vote = wire::vote(&mut from)?;
     let prev_log_id = wire::option(&mut from, wire::log_id)?;
@@ -128,7 +129,8 @@ pub(crate) fn append(bytes: &[u8]) -> Result<AppendEntriesRequest<TypeConfig>, M
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-pub(crate) fn put_appended(out: &mut Vec<u8>, result: &StreamAppendResult<TypeConfig>) {
+/// Encodes an [`APPENDED`].
+pub fn put_appended<C: Types>(out: &mut Vec<u8>, result: &StreamAppendResult<C>) {
     match result {
         Ok(id) => {
             out.push(0);
@@ -145,7 +147,8 @@ pub(crate) fn put_appended(out: &mut Vec<u8>, result: &StreamAppendResult<TypeCo
     }
 }
 
-pub(crate) fn appended(bytes: &[u8]) -> Result<StreamAppendResult<TypeConfig>, Malformed> {
+/// Decodes an [`APPENDED`].
+pub fn appended<C: Types>(bytes: &[u8]) -> Result<StreamAppendResult<C>, Malformed> {
     let mut from = Reader::new(bytes);
     Ok(match from.u8("appended")? {
         0 => Ok(wire::option(&mut from, wire::log_id)?),
@@ -155,13 +158,15 @@ pub(crate) fn appended(bytes: &[u8]) -> Result<StreamAppendResult<TypeConfig>, M
     })
 }
 
-pub(crate) fn put_vote_request(out: &mut Vec<u8>, request: &VoteRequest<TypeConfig>) {
+/// Encodes a [`VOTE`] or a [`PRE_VOTE`].
+pub fn put_vote_request<C: Types>(out: &mut Vec<u8>, request: &VoteRequest<C>) {
     wire::put_vote(out, request.vote);
     wire::put_option(out, request.last_log_id, wire::put_log_id);
     out.push(u8::from(request.leadership_transfer));
 }
 
-pub(crate) fn vote_request(bytes: &[u8]) -> Result<VoteRequest<TypeConfig>, Malformed> {
+/// Decodes a [`VOTE`] or a [`PRE_VOTE`].
+pub fn vote_request<C: Types>(bytes: &[u8]) -> Result<VoteRequest<C>, Malformed> {
     let mut from = Reader::new(bytes);
     let vote = wire::vote(&mut from)?;
     let mut request = VoteRequest::new(vote, wire::option(&mut from, wire::log_id)?);
@@ -169,41 +174,47 @@ pub(crate) fn vote_request(bytes: &[u8]) -> Result<VoteRequest<TypeConfig>, Malf
     Ok(request)
 }
 
-pub(crate) fn put_voted(out: &mut Vec<u8>, response: &VoteResponse<TypeConfig>) {
+/// Encodes a [`VOTED`].
+pub fn put_voted<C: Types>(out: &mut Vec<u8>, response: &VoteResponse<C>) {
     wire::put_vote(out, response.vote);
     out.push(u8::from(response.vote_granted));
     wire::put_option(out, response.last_log_id, wire::put_log_id);
 }
 
-pub(crate) fn voted(bytes: &[u8]) -> Result<VoteResponse<TypeConfig>, Malformed> {
+/// Decodes a [`VOTED`].
+pub fn voted<C: Types>(bytes: &[u8]) -> Result<VoteResponse<C>, Malformed> {
     Ok(pre_voted(bytes)?.0)
 }
 
 /// Since version 2 the voter's clock follows the answer to a pre-vote.
-pub(crate) fn pre_voted(
-    bytes: &[u8],
-) -> Result<(VoteResponse<TypeConfig>, Option<Reading>), Malformed> {
+pub fn pre_voted<C: Types>(bytes: &[u8]) -> Result<(VoteResponse<C>, Option<Reading>), Malformed> {
     let mut from = Reader::new(bytes);
     let vote = wire::vote(&mut from)?;
     let granted = from.u8("voted")? == 1;
     let response = VoteResponse::new(vote, wire::option(&mut from, wire::log_id)?, granted);
-    Ok((response, if from.is_empty() { None } else { Wire::read(&mut from)? }))
+    let reading = |from: &mut Reader<'_>| {
+        let leader = Leader { term: from.u64("clock")?, node_id: from.u64("clock")? };
+        Ok(Reading { leader, unix_us: from.u64("clock")? as i64 })
+    };
+    Ok((response, if from.is_empty() { None } else { wire::option(&mut from, reading)? }))
 }
 
-pub(crate) fn put_transfer(out: &mut Vec<u8>, request: &TransferLeaderRequest<TypeConfig>) {
+pub(crate) fn put_transfer<C: Types>(out: &mut Vec<u8>, request: &TransferLeaderRequest<C>) {
     wire::put_vote(out, *request.from_leader());
     wire::put_u64(out, *request.to_node_id());
     wire::put_option(out, request.last_log_id().copied(), wire::put_log_id);
 }
 
-pub(crate) fn transfer(bytes: &[u8]) -> Result<TransferLeaderRequest<TypeConfig>, Malformed> {
+/// Decodes a [`TRANSFER`].
+pub fn transfer<C: Types>(bytes: &[u8]) -> Result<TransferLeaderRequest<C>, Malformed> {
     let mut from = Reader::new(bytes);
     let vote = wire::vote(&mut from)?;
     let to = from.u64("target")?;
     Ok(TransferLeaderRequest::new(vote, to, wire::option(&mut from, wire::log_id)?))
 }
 
-pub(crate) fn put_transferred(out: &mut Vec<u8>, response: &TransferLeaderResponse<TypeConfig>) {
+/// Encodes a [`TRANSFERRED`].
+pub fn put_transferred<C: Types>(out: &mut Vec<u8>, response: &TransferLeaderResponse<C>) {
     match response {
         Ok(()) => out.push(0),
         Err(TransferLeaderError::VoteChanged { expected, actual }) => {
@@ -219,7 +230,7 @@ pub(crate) fn put_transferred(out: &mut Vec<u8>, response: &TransferLeaderRespon
     }
 }
 
-pub(crate) fn transferred(bytes: &[u8]) -> Result<TransferLeaderResponse<TypeConfig>, Malformed> {
+pub(crate) fn transferred<C: Types>(bytes: &[u8]) -> Result<TransferLeaderResponse<C>, Malformed> {
     let mut from = Reader::new(bytes);
     Ok(match from.u8("transferred")? {
         0 => Ok(()),
@@ -236,13 +247,16 @@ pub(crate) fn transferred(bytes: &[u8]) -> Result<TransferLeaderResponse<TypeCon
 }
 
 /// The announcement of a snapshot.
-pub(crate) struct Announcement {
-    pub(crate) vote: Vote,
-    pub(crate) meta: SnapshotMeta,
-    pub(crate) len: u64,
+pub struct Announcement {
+    /// The vote of the leader that sends it.
+    pub vote: Vote,
+    /// Its last entry and its members.
+    pub meta: SnapshotMeta,
+    /// Its length in bytes.
+    pub len: u64,
     /// The last four bytes of the file, its checksum. Snapshots of the same length and log position
     /// can still differ.
-    pub(crate) sum: u32,
+    pub sum: u32,
 }
 
 pub(crate) fn put_announcement(out: &mut Vec<u8>, snapshot: &Announcement) {
@@ -253,7 +267,8 @@ pub(crate) fn put_announcement(out: &mut Vec<u8>, snapshot: &Announcement) {
     wire::put_u32(out, snapshot.sum);
 }
 
-pub(crate) fn announcement(bytes: &[u8]) -> Result<Announcement, Malformed> {
+/// Decodes a [`SNAPSHOT`].
+pub fn announcement(bytes: &[u8]) -> Result<Announcement, Malformed> {
     let mut from = Reader::new(bytes);
     Ok(Announcement {
         vote: wire::vote(&mut from)?,
@@ -269,6 +284,7 @@ pub(crate) fn announcement(bytes: &[u8]) -> Result<Announcement, Malformed> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::TypeConfig;
     use crate::types::{Entry, Leader};
     use openraft::EntryPayload;
 
@@ -281,7 +297,7 @@ mod tests {
         let later = LogId { leader_id: Leader { term: 5, node_id: 1 }, index: 9 };
         let (vote, prev_log_id) = (Vote::new_committed(4, 1), Some(id(3)));
         let request = |leader_commit| {
-            let entries = Vec::new();
+            let entries: Vec<crate::types::Entry> = Vec::new();
             let mut bytes = Vec::new();
             put_append(
                 &mut bytes,
@@ -295,30 +311,31 @@ mod tests {
         wire::put_option(&mut of_last_release, prev_log_id, wire::put_log_id);
         wire::put_option(&mut of_last_release, Some(later), wire::put_log_id);
         wire::put_u32(&mut of_last_release, 0);
-        assert_eq!(append(&of_last_release).expect("an append").leader_commit, None);
+        assert_eq!(append::<TypeConfig>(&of_last_release).expect("an append").leader_commit, None);
     }
 
     #[test]
     fn messages_are_read_as_written_and_bad_ones_refused() {
         let vote = Vote { leader_id: Leader { term: 4, node_id: 1 }, committed: true };
         let entry = |index| Entry { log_id: id(index), payload: EntryPayload::Blank };
-        let request = AppendEntriesRequest {
+        let request = AppendEntriesRequest::<TypeConfig> {
             vote,
             prev_log_id: Some(id(3)),
             entries: vec![entry(4), entry(5)],
             leader_commit: Some(id(2)),
         };
         let mut bytes = Vec::new();
-        put_append(&mut bytes, &request);
-        let read = append(&bytes).expect("what was written");
+        put_append::<TypeConfig>(&mut bytes, &request);
+        let read = append::<TypeConfig>(&bytes).expect("what was written");
         assert_eq!(format!("{read:?}"), format!("{request:?}"));
         for len in 0..bytes.len() {
-            assert!(append(&bytes[..len]).is_err(), "cut at {len}");
+            assert!(append::<TypeConfig>(&bytes[..len]).is_err(), "cut at {len}");
         }
-        let gap = AppendEntriesRequest { entries: vec![entry(4), entry(6)], ..request };
+        let gap =
+            AppendEntriesRequest::<TypeConfig> { entries: vec![entry(4), entry(6)], ..request };
         let mut bytes = Vec::new();
-        put_append(&mut bytes, &gap);
-        assert!(append(&bytes).is_err(), "entries with a gap");
+        put_append::<TypeConfig>(&mut bytes, &gap);
+        assert!(append::<TypeConfig>(&bytes).is_err(), "entries with a gap");
 
         for result in [
             Ok(None),
@@ -327,17 +344,17 @@ mod tests {
             Err(StreamAppendError::HigherVote(vote)),
         ] {
             let mut bytes = Vec::new();
-            put_appended(&mut bytes, &result);
-            assert_eq!(appended(&bytes), Ok(result));
+            put_appended::<TypeConfig>(&mut bytes, &result);
+            assert_eq!(appended::<TypeConfig>(&bytes), Ok(result));
         }
         let mut request = VoteRequest::new(vote, Some(id(7)));
         request.leadership_transfer = true;
         let mut bytes = Vec::new();
-        put_vote_request(&mut bytes, &request);
-        assert_eq!(vote_request(&bytes), Ok(request));
+        put_vote_request::<TypeConfig>(&mut bytes, &request);
+        assert_eq!(vote_request::<TypeConfig>(&bytes), Ok(request));
         let response = VoteResponse::new(vote, None, true);
         let mut bytes = Vec::new();
-        put_voted(&mut bytes, &response);
-        assert_eq!(voted(&bytes), Ok(response));
+        put_voted::<TypeConfig>(&mut bytes, &response);
+        assert_eq!(voted::<TypeConfig>(&bytes), Ok(response));
     }
 }

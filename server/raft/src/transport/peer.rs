@@ -2,6 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 use std::time::Duration;
 
 use openraft::errors::{NetworkError, RPCError, Unreachable};
@@ -10,20 +11,18 @@ use super::frame::Connection;
 use super::handshake::{Hello, Purpose};
 use super::message as msg;
 use super::trunks::{Traffic, Trunks};
-use crate::applied::Applied;
-use crate::confirmations::Confirmations;
 use crate::log::LogStore;
-use crate::peers::{Addresses, RoundTrips};
-use crate::reach::Reach;
-use crate::types::{GroupId, Member, NodeId, TypeConfig};
-use crate::versions::{OURS, Spoken};
+use crate::peers::addresses::{Addresses, RoundTrips};
+use crate::peers::confirmations::Confirmations;
+use crate::peers::reach::Reach;
+use crate::peers::versions::{OURS, Spoken};
+use crate::types::Types;
+use crate::types::{GroupId, Member, NodeId};
 use crate::wire;
-
-pub(crate) type RpcError = RPCError<TypeConfig>;
 
 /// Creates the connections to members.
 #[derive(Debug, Clone)]
-pub(crate) struct Network {
+pub struct Network {
     /// Opens them.
     pub trunks: Arc<Trunks>,
     /// The cluster's id.
@@ -40,8 +39,8 @@ pub(crate) struct Network {
     pub round_trips: RoundTrips,
     /// Learns the version in which this node talks with each member.
     pub spoken: Spoken,
-    /// Knows the version of the log's entries.
-    pub applied: Arc<Applied>,
+    /// The version of the log's entries.
+    pub protocol: Arc<AtomicU8>,
     /// The group's log.
     pub log: LogStore,
     /// Learns which appends the members have answered.
@@ -50,7 +49,7 @@ pub(crate) struct Network {
 
 impl Network {
     /// A member, which is at `known` unless group 0 has another address for it.
-    pub(crate) fn peer(&self, target: NodeId, known: Option<&Member>) -> Peer {
+    pub fn peer(&self, target: NodeId, known: Option<&Member>) -> Peer {
         Peer {
             network: Arc::new(self.clone()),
             target,
@@ -63,7 +62,7 @@ impl Network {
 
 /// A member, as used by one of openraft's tasks.
 #[derive(Debug)]
-pub(crate) struct Peer {
+pub struct Peer {
     pub(super) network: Arc<Network>,
     pub(super) target: NodeId,
     pub(super) addr: String,
@@ -72,11 +71,11 @@ pub(crate) struct Peer {
     pub(super) append: Option<Connection>,
 }
 
-pub(super) fn unreachable(error: &io::Error) -> RpcError {
+pub(super) fn unreachable<C: Types>(error: &io::Error) -> RPCError<C> {
     RPCError::Unreachable(Unreachable::new(error))
 }
 
-pub(super) fn broken(error: &io::Error) -> RpcError {
+pub(super) fn broken<C: Types>(error: &io::Error) -> RPCError<C> {
     RPCError::Network(NetworkError::new(error))
 }
 
@@ -92,7 +91,7 @@ impl Peer {
             group: self.network.group,
             from: self.network.id,
             to: self.target,
-            versions: OURS.since(self.network.applied.protocol()),
+            versions: OURS.since(self.network.protocol.load(Relaxed)),
         };
         let Network { trunks, spoken, .. } = &*self.network;
         let traffic = if purpose == Purpose::Append { self.traffic } else { Traffic::Urgent };
@@ -106,7 +105,10 @@ impl Peer {
 
     /// Returns an idle connection for appends, or opens one. One from the time when there was only
     /// one group is replaced by a channel.
-    pub(super) async fn reuse(&self, idle: Option<Connection>) -> Result<Connection, RpcError> {
+    pub(super) async fn reuse<C: Types>(
+        &self,
+        idle: Option<Connection>,
+    ) -> Result<Connection, RPCError<C>> {
         match idle.filter(|idle| idle.is_channel() == self.network.trunks.are_used()) {
             Some(connection) => Ok(connection),
             None => self.open(Purpose::Append).await.map_err(|error| unreachable(&error)),
@@ -114,23 +116,19 @@ impl Peer {
     }
 
     /// Sends a request over a channel of its own and waits for the answer.
-    pub(crate) async fn ask<T>(
+    pub async fn ask<T>(
         &mut self,
         kind: u8,
         answer_kind: u8,
         within: Duration,
         body: impl FnOnce(&mut Vec<u8>),
         read: impl FnOnce(&[u8]) -> Result<T, wire::Malformed>,
-    ) -> Result<T, RpcError> {
+    ) -> io::Result<T> {
         let talk = async {
             let mut connection = self.open(Purpose::Control).await?;
             let answer = msg::expect(connection.ask(kind, body).await, answer_kind)?;
             Ok(read(&answer)?)
         };
-        match tokio::time::timeout(within, talk).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(error)) => Err(unreachable(&error)),
-            Err(_) => Err(unreachable(&io::ErrorKind::TimedOut.into())),
-        }
+        tokio::time::timeout(within, talk).await?
     }
 }

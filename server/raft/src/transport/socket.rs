@@ -15,9 +15,9 @@ use holdfast_tls::{Tls, any_name, begins_handshake};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use super::super::notices;
 use super::handshake::HANDSHAKE_TIMEOUT;
 use super::names;
+use crate::runtime::notices;
 
 /// Maximum time for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -51,7 +51,7 @@ pub enum Socket {
     /// With TLS.
     Tls(Box<TlsStream<TcpStream>>),
     /// In the simulation.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "simulation"))]
     Simulated(tokio::io::DuplexStream),
 }
 
@@ -80,9 +80,9 @@ impl Encryption {
     /// When nobody listens there, the other side does not use TLS, or one side rejects the other's
     /// certificate.
     pub async fn open(&self, addr: &str) -> io::Result<Socket> {
-        #[cfg(test)]
-        if crate::tasks::is_simulated() {
-            let connecting = crate::sim::nodes::network::connect(addr);
+        #[cfg(any(test, feature = "simulation"))]
+        if crate::runtime::tasks::is_simulated() {
+            let connecting = crate::sim::network::connect(addr);
             return tokio::time::timeout(CONNECT_TIMEOUT, connecting).await?;
         }
         let stream = connect(addr).await?;
@@ -113,7 +113,7 @@ impl Encryption {
     /// # Errors
     /// `PermissionDenied` with the reason if the peer must not connect in this way.
     /// `UnexpectedEof` if it disconnects without sending anything.
-    pub(super) async fn accept(&self, stream: TcpStream) -> io::Result<Socket> {
+    pub async fn accept(&self, stream: TcpStream) -> io::Result<Socket> {
         // The handshake between members begins with another byte.
         match (self.mode, in_time(begins_handshake(&stream)).await?) {
             (Mode::Off | Mode::Optional, false) => return Ok(Socket::Plain(stream)),
@@ -155,7 +155,7 @@ impl Socket {
         match self {
             Self::Plain(stream) => Ok(stream),
             Self::Tls(stream) => Ok(stream.get_ref().0),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
         }
     }
@@ -170,7 +170,7 @@ impl AsyncRead for Socket {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
             Self::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(stream) => Pin::new(stream).poll_read(context, buffer),
         }
     }
@@ -185,7 +185,7 @@ impl AsyncWrite for Socket {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
             Self::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(stream) => Pin::new(stream).poll_write(context, bytes),
         }
     }
@@ -194,7 +194,7 @@ impl AsyncWrite for Socket {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_flush(context),
             Self::Tls(stream) => Pin::new(stream).poll_flush(context),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(stream) => Pin::new(stream).poll_flush(context),
         }
     }
@@ -203,7 +203,7 @@ impl AsyncWrite for Socket {
         match self.get_mut() {
             Self::Plain(stream) => Pin::new(stream).poll_shutdown(context),
             Self::Tls(stream) => Pin::new(stream).poll_shutdown(context),
-            #[cfg(test)]
+            #[cfg(any(test, feature = "simulation"))]
             Self::Simulated(stream) => Pin::new(stream).poll_shutdown(context),
         }
     }

@@ -9,24 +9,24 @@ use crate::types::Leader;
 
 /// The transfer of a snapshot to one replica.
 #[derive(Debug, Default)]
-pub(crate) struct Transfer {
+pub struct Transfer {
     /// Held during a transfer, because two could write to the same file.
-    pub(super) turn: Mutex<()>,
+    pub turn: Mutex<()>,
     /// The latest leader that has announced a snapshot, and the number of its latest announcement.
     /// Earlier transfers give way to that one: their senders may hang, or be cut off silently.
-    pub(super) latest: watch::Sender<Option<(Leader, u64)>>,
+    pub latest: watch::Sender<Option<(Leader, u64)>>,
     have: AtomicU64,
     len: AtomicU64,
 }
 
 impl Transfer {
     /// The bytes that have arrived of a snapshot, and its length. 0 without one.
-    pub(crate) fn progress(&self) -> (u64, u64) {
+    pub fn progress(&self) -> (u64, u64) {
         (self.have.load(Relaxed), self.len.load(Relaxed))
     }
 
     /// Notes a new transfer. Returns its rank among all.
-    pub(super) fn announce(&self, leader: Leader) -> Option<(Leader, u64)> {
+    pub fn announce(&self, leader: Leader) -> Option<(Leader, u64)> {
         let mut rank = None;
         self.latest.send_modify(|latest| {
             rank = Some((leader, latest.map_or(0, |(_, number)| number + 1)));
@@ -37,10 +37,11 @@ impl Transfer {
 }
 
 /// Shows how much of a snapshot has arrived, until it is dropped.
-pub(super) struct Progress<'r>(pub(super) &'r Transfer);
+pub struct Progress<'r>(pub &'r Transfer);
 
 impl Progress<'_> {
-    pub(super) fn note(&self, have: u64, len: u64) {
+    /// Notes that `have` of `len` bytes have arrived.
+    pub fn note(&self, have: u64, len: u64) {
         self.0.have.store(have, Relaxed);
         self.0.len.store(len, Relaxed);
     }

@@ -11,21 +11,22 @@ use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
-use super::super::reach::{Reach, relay};
-use super::super::tasks;
-use super::super::types::{GroupId, NodeId};
 use super::channel::{Channel, Trunk};
 use super::frame::{Connection, FrameWriter};
 use super::handshake::{HANDSHAKE_TIMEOUT, Hello, NO_GROUP, Purpose, Secret};
 use super::message as msg;
+use super::relay;
 use super::socket::Encryption;
+use crate::peers::reach::Reach;
+use crate::runtime::tasks;
+use crate::types::{GroupId, NodeId};
 
 /// A node with several groups sends at most this many snapshots at a time.
 const SNAPSHOTS_MAX: usize = 2;
 
 /// Selects one of the trunks to a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Traffic {
+pub enum Traffic {
     /// Heartbeats and votes, which must not wait behind data.
     Urgent,
     /// Entries of the logs.
@@ -50,25 +51,26 @@ type Place = Arc<tokio::sync::Mutex<Option<Arc<Trunk>>>>;
 
 /// Opens a node's connections to other members.
 #[derive(Debug)]
-pub(crate) struct Trunks {
+pub struct Trunks {
     secret: Secret,
     encryption: Encryption,
     reach: Arc<Reach>,
     are_used: AtomicBool,
     places: Mutex<BTreeMap<(NodeId, Traffic), Place>>,
     /// One permit for each snapshot that is being sent.
-    pub(super) snapshots: Semaphore,
+    pub snapshots: Semaphore,
 }
 
 impl Trunks {
-    pub(crate) fn new(secret: Secret, encryption: Encryption, reach: Arc<Reach>) -> Self {
+    /// Trunks that are opened when they are first needed.
+    pub fn new(secret: Secret, encryption: Encryption, reach: Arc<Reach>) -> Self {
         let (are_used, places) = Default::default();
         let snapshots = Semaphore::new(SNAPSHOTS_MAX);
         Self { secret, encryption, reach, are_used, places, snapshots }
     }
 
     /// Makes further connections channels, because the cluster has several groups.
-    pub(crate) fn begin_use(&self) {
+    pub fn begin_use(&self) {
         self.are_used.store(true, Relaxed);
     }
 
@@ -78,7 +80,7 @@ impl Trunks {
 
     /// Opens a channel, or a connection if there is only one group. A snapshot always gets a
     /// connection, because its sender must wait for the receiver's disk.
-    pub(crate) async fn open(
+    pub async fn open(
         &self,
         addr: &str,
         hello: &Hello,
@@ -116,7 +118,7 @@ impl Trunks {
     }
 
     /// Opens the trunk for votes in the background, unless it is open or being opened.
-    pub(crate) fn keep_urgent(self: &Arc<Self>, addr: String, hello: Hello) {
+    pub fn keep_urgent(self: &Arc<Self>, addr: String, hello: Hello) {
         let place = self.place(hello.to, Traffic::Urgent);
         let is_alive = |trunk: &Arc<Trunk>| trunk.is_alive(Traffic::Urgent.patience());
         if place.try_lock().is_ok_and(|place| !place.as_ref().is_some_and(is_alive)) {
@@ -152,7 +154,7 @@ impl Trunks {
 }
 
 /// Carries the channels of a trunk until it ends. Calls `opened` with each that the other side opens.
-pub(super) async fn carry(
+pub async fn carry(
     trunk: &Arc<Trunk>,
     Connection { mut reader, writer, .. }: Connection,
     opened: impl Fn(Purpose, GroupId, Channel),

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use holdfast_cluster::RaftNode;
+use holdfast_cluster::membership::addresses::is_loopback;
+use holdfast_cluster::transport::handshake::Secret;
+use holdfast_cluster::transport::socket::{Encryption, Mode};
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::RaftNode;
-use holdfast_raft::addresses::is_loopback;
-use holdfast_raft::transport::handshake::Secret;
-use holdfast_raft::transport::socket::{Encryption, Mode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::node::Node;

@@ -2,10 +2,10 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_raft::RaftNode;
-use holdfast_raft::cluster::{MemberStatus, Status};
-use holdfast_raft::contacts::Lag;
-use holdfast_raft::groups::{Groups, Route};
+use holdfast_cluster::RaftNode;
+use holdfast_cluster::groups::{Groups, Route};
+use holdfast_cluster::membership::status::{MemberStatus, Status};
+use holdfast_cluster::peers::contacts::Lag;
 
 use super::family::{Families, Labels, Sample};
 use crate::node::Node;

@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use holdfast_cluster::RaftNode;
+use holdfast_cluster::entry::batch::Items;
+use holdfast_cluster::remote::Publication;
 use holdfast_engine::command::Flags;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::RaftNode;
-use holdfast_raft::batch::Items;
-use holdfast_raft::forward::Publication;
 
 use super::lane::{Lane, Parts, Submitted};
 use super::state::{Connection, End, OwnedCommand, owned};

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_cluster::entry::batch::Items;
 use holdfast_commands::keys::basic::TOUCH;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
 use holdfast_engine::handler::Command;
 use holdfast_engine::time::DbIndex;
-use holdfast_raft::batch::Items;
 
 use crate::node::{Node, eviction};
 

@@ -12,6 +12,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use holdfast_cluster::entry::batch::Items;
+use holdfast_cluster::{Outcome, Refusal};
 use holdfast_commands::lock;
 use holdfast_engine::Reply;
 use holdfast_engine::command::{Flags, Group};
@@ -20,8 +22,6 @@ use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::record::Record;
 use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::DbIndex;
-use holdfast_raft::batch::Items;
-use holdfast_raft::{Outcome, Refusal};
 use tokio::sync::oneshot;
 
 use super::super::{cluster, rights, tally};

@@ -1,14 +1,14 @@
 //! A client's connection in a cluster of several Raft groups.
 //!
-//! Commands are gathered as in any cluster. [`holdfast_raft::groups`] then sends each to its group.
+//! Commands are gathered as in any cluster. [`holdfast_cluster::groups`] then sends each to its group.
 
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
+use holdfast_cluster::entry::batch::{Items, Sender};
+use holdfast_cluster::{Outcome, RaftNode, Refusal};
 use holdfast_engine::command::Args;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::batch::{Items, Sender};
-use holdfast_raft::{Outcome, RaftNode, Refusal};
 
 use super::super::state::{Connection, End, OwnedCommand};
 use super::{RETRY, Slot};

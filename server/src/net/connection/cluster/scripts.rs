@@ -7,10 +7,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_cluster::remote::{ReadPoint, Request};
+use holdfast_cluster::{Outcome, RaftNode, Refusal};
 use holdfast_engine::command::Args;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::forward::{ReadPoint, Request};
-use holdfast_raft::{Outcome, RaftNode, Refusal};
 use tokio::time::{Instant, timeout};
 
 use super::super::state::{Connection, End};

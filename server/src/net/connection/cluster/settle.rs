@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use holdfast_cluster::entry::batch::Items;
+use holdfast_cluster::groups::Route;
+use holdfast_cluster::remote::{Publication, ReadPoint};
+use holdfast_cluster::threads::LongWork;
+use holdfast_cluster::{Bounce, Outcome, RaftNode, Refusal};
 use holdfast_engine::command::Group;
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::batch::Items;
-use holdfast_raft::forward::{Publication, ReadPoint};
-use holdfast_raft::groups::Route;
-use holdfast_raft::threads::LongWork;
-use holdfast_raft::{Bounce, Outcome, RaftNode, Refusal};
 
 use super::super::state::{Connection, End};
 use super::{Gathered, RETRY, Slot, Way};

@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use holdfast_cluster::entry::batch::Items;
+use holdfast_cluster::remote::{Park, ReadPoint, Standing};
+use holdfast_cluster::{Outcome, RaftNode, Refusal};
 use holdfast_commands::lock::acquire::aged;
 use holdfast_engine::effects::Wait;
 use holdfast_engine::handler::Handler;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::batch::Items;
-use holdfast_raft::forward::{Park, ReadPoint, Standing};
-use holdfast_raft::{Outcome, RaftNode, Refusal};
 use tokio::time::Instant;
 
 use super::super::lane::Parts;

@@ -1,0 +1,200 @@
+//! What one of several groups is asked to do, and what it answers.
+
+use bytes::Bytes;
+use holdfast_engine::Reply;
+use holdfast_engine::across::Loan;
+use holdfast_engine::context::Touch;
+use holdfast_engine::slots::SlotRange;
+use holdfast_engine::transaction::Replies;
+use holdfast_raft::types::GroupId;
+
+use super::batch::Items;
+use super::codec::{Wire, wire_enum, wire_struct};
+use super::outcome::Outcome;
+
+/// One attempt at a transaction across groups.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Attempt {
+    /// A random number.
+    pub(crate) id: u64,
+    /// The group whose log decides.
+    pub(crate) coordinator: GroupId,
+    /// It can commit only while the coordinator is in this epoch.
+    pub(crate) epoch: u64,
+    /// A prepared group asks the coordinator after this time.
+    pub(crate) patience_ms: i64,
+}
+
+/// The decision to commit, for one prepared group. The keys that the group gets back may be larger
+/// than a log entry, so they come in pieces.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Commit {
+    /// The group raises its token counter to this before its steps run.
+    pub(crate) token: u64,
+    /// The length of the encoded keys.
+    pub(crate) len: u64,
+    /// Their checksum. Pieces that members of the coordinator have encoded differently do not mix.
+    pub(crate) sum: u32,
+    /// Where among them `piece` begins.
+    pub(crate) offset: u64,
+    pub(crate) piece: Bytes,
+}
+
+/// What a group is asked to do. `slots` are those that the sender believes it to own.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Action {
+    /// Check watches and conditions, lock the slots, and read the keys to lend.
+    Prepare { attempt: Attempt, slots: SlotRange, lends: Vec<Loan> },
+    /// Commit, and run the coordinator's part.
+    Decide { attempt: Attempt, slots: SlotRange, votes: Votes },
+    /// Run the prepared part, or drop it without a `commit`. Then unlock its slots.
+    Finish { id: u64, commit: Option<Commit> },
+    /// Return the decision for a prepared group. If there is none, the attempt can never commit.
+    Ask { attempt: Attempt, group: GroupId, offset: u64 },
+    /// Return the ids of the prepared attempts.
+    List,
+    /// Drop these decisions, which every group has applied.
+    Forget { ids: Vec<u64> },
+    /// Return an id that no group has had. Only for group 0.
+    NewGroup,
+    /// Give the slots from `at` on to a new group.
+    Split { slots: SlotRange, at: u16, group: GroupId },
+    /// Lock all slots for a backup. This is an attempt that never commits.
+    Freeze { attempt: Attempt, slots: SlotRange },
+    /// Return the versions of the watched keys. Only as a read.
+    Versions,
+    /// Return the arguments with which a blocking read waits. Only as a read.
+    Arguments,
+    /// Lengthen locks and leases by as much as this entry advances the time. Also for a cluster of one
+    /// group, and only since version 2 of the protocol.
+    StepClock,
+}
+
+/// What the coordinator learns from the prepared groups and from the client.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Votes {
+    /// The prepared groups, and their slots.
+    pub(crate) groups: Vec<(GroupId, SlotRange)>,
+    /// The keys that they lend.
+    pub(crate) loans: Vec<Loan>,
+    /// The greatest of their token counters.
+    pub(crate) token: u64,
+    /// The tag of RAFT.ONCE.
+    pub(crate) tag: Option<(Bytes, u64)>,
+}
+
+/// What a group answers.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Answer {
+    Prepared {
+        loans: Vec<Loan>,
+        token: u64,
+    },
+    /// `commits` has the order of [`Votes::groups`].
+    Decided {
+        replies: Replies,
+        commits: Vec<Commit>,
+    },
+    /// The coordinator is in this later epoch. Nothing has run.
+    Outdated {
+        epoch: u64,
+    },
+    /// The tagged command ran before, with this reply. Nothing has run.
+    Repeated {
+        reply: Reply,
+    },
+    Finished {
+        replies: Replies,
+    },
+    /// The group needs the piece of the commit that begins here.
+    Lacks {
+        offset: u64,
+    },
+    Decision {
+        commit: Option<Commit>,
+    },
+    Numbers {
+        numbers: Vec<u64>,
+    },
+    Arguments {
+        args: Vec<Bytes>,
+    },
+    /// There is nothing to say, or nothing was left to do.
+    Done,
+}
+
+wire_struct!(Attempt: id, coordinator, epoch, patience_ms);
+wire_struct!(Commit: token, len, sum, offset, piece);
+wire_struct!(Votes: groups, loans, token, tag);
+wire_enum!(Action:
+    1 => Prepare { attempt, slots, lends },
+    2 => Decide { attempt, slots, votes },
+    3 => Finish { id, commit },
+    4 => Ask { attempt, group, offset },
+    5 => List {},
+    6 => Forget { ids },
+    7 => NewGroup {},
+    8 => Split { slots, at, group },
+    9 => Versions {},
+    10 => Arguments {},
+    11 => Freeze { attempt, slots },
+    16 => StepClock {},
+);
+wire_enum!(Answer:
+    1 => Prepared { loans, token },
+    2 => Decided { replies, commits },
+    3 => Outdated { epoch },
+    4 => Repeated { reply },
+    5 => Finished { replies },
+    6 => Lacks { offset },
+    7 => Decision { commit },
+    8 => Numbers { numbers },
+    9 => Arguments { args },
+    10 => Done {},
+);
+
+impl Action {
+    /// The proposal of an action without steps.
+    pub(crate) fn items(&self) -> Items {
+        let mut items = Items::default();
+        items.across(Touch::No, &self.encoded(), &[], &[]);
+        items
+    }
+}
+
+impl Answer {
+    /// The answer in the outcome of an action; `None` if the action was bounced or refused.
+    pub(crate) fn of(outcome: &Outcome) -> Option<Self> {
+        let Outcome::Reply { reply: Reply::Bulk(bytes), .. } = outcome else { return None };
+        Self::decoded(bytes).ok()
+    }
+}
+
+impl From<Answer> for Outcome {
+    fn from(answer: Answer) -> Self {
+        Reply::Bulk(answer.encoded().into()).into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_layout_of_actions_is_frozen() {
+        let split = Action::Split { slots: SlotRange::ALL, at: 0x0102, group: 7 };
+        assert_eq!(split.encoded()[..], [8, 0, 0, 0, 0x40, 2, 1, 7, 0, 0, 0]);
+        let abort = Action::Finish { id: 5, commit: None };
+        assert_eq!(abort.encoded()[..], [3, 5, 0, 0, 0, 0, 0, 0, 0, 0]);
+    }
+
+    #[test]
+    fn an_action_that_is_cut_is_refused() {
+        let attempt = Attempt { id: 1, coordinator: 2, epoch: 3, patience_ms: 4 };
+        let votes = Votes { tag: Some(("client".into(), 9)), ..Votes::default() };
+        let action = Action::Decide { attempt, slots: SlotRange::ALL, votes };
+        let bytes = action.encoded();
+        assert_eq!(Action::decoded(&bytes), Ok(action));
+        assert!((0..bytes.len()).all(|len| Action::decoded(&bytes[..len]).is_err()));
+    }
+}

@@ -1,0 +1,10 @@
+//! What entries of the log and their outcomes are, and their bytes.
+
+pub(crate) mod action;
+pub mod batch;
+pub(crate) mod codec;
+pub mod config;
+pub mod outcome;
+pub(crate) mod record;
+pub(crate) mod reply;
+pub mod tickets;

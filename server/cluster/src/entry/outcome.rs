@@ -1,0 +1,92 @@
+//! The outcome of a proposal.
+
+use holdfast_engine::effects::Wait;
+use holdfast_engine::transaction::Replies;
+use holdfast_engine::{CommandError, Reply};
+
+/// What applying one proposal has returned. Exists only where somebody waits for it.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Outcome {
+    /// A command's reply, with the number of keyspace hits and misses.
+    Reply {
+        /// The reply.
+        reply: Reply,
+        /// Lookups that found a key.
+        hits: u32,
+        /// Lookups that found none.
+        misses: u32,
+        /// Its run time in µs.
+        took_us: u64,
+    },
+    /// A blocking command found nothing and changed nothing.
+    Wait(Wait),
+    /// A transaction's replies and how long it ran, µs; `None` when a watched key had changed.
+    Transaction(Option<(Replies, u64)>),
+    /// One of several Raft groups did not run it. It can be sent again.
+    Bounced(Bounce),
+}
+
+/// Why a Raft group did not run a proposal or a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Bounce {
+    /// It needs slots that the group does not own.
+    Moved,
+    /// A transaction across groups has locked one of its slots.
+    Locked,
+}
+
+impl From<Reply> for Outcome {
+    fn from(reply: Reply) -> Self {
+        Self::Reply { reply, hits: 0, misses: 0, took_us: 0 }
+    }
+}
+
+impl From<CommandError> for Outcome {
+    fn from(error: CommandError) -> Self {
+        Reply::error(error).into()
+    }
+}
+
+/// Why a proposal has no outcome.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Refusal {
+    /// This node does not lead; nothing was proposed.
+    NotLeader,
+    /// There is no leader, or none that reaches a majority; nothing was proposed.
+    NoQuorum,
+    /// It was proposed, but nobody can know whether it was or will be applied.
+    Unknown,
+    /// It does not fit into a log record; nothing was proposed.
+    TooLarge,
+    /// This node cannot do it, no matter which node leads. The text says why and what to do.
+    Failed(String),
+    /// CLIENT PAUSE holds up writes at the leader; nothing was proposed.
+    Paused,
+}
+
+impl Refusal {
+    /// Raft has stopped on this node. Only a restart helps.
+    pub(crate) fn stopped(error: impl std::fmt::Display) -> Self {
+        Self::Failed(format!("Raft has stopped on this node: {error}"))
+    }
+}
+
+impl From<Refusal> for CommandError {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::NotLeader | Refusal::NoQuorum => Self::known(
+                "CLUSTERDOWN The cluster has no leader that reaches a majority; nothing was done",
+            ),
+            Refusal::Unknown => Self::known(
+                "UNKNOWN The leader does not know whether this was committed: it may have been executed, or may still be",
+            ),
+            Refusal::TooLarge => {
+                Self::known("ERR the command is larger than a record of the Raft log may be")
+            }
+            Refusal::Failed(text) => Self::new(format!("MISCONF {text}")),
+            Refusal::Paused => {
+                Self::known("CLUSTERDOWN The leader is paused (CLIENT PAUSE); nothing was done")
+            }
+        }
+    }
+}

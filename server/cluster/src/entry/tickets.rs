@@ -1,0 +1,186 @@
+//! Finding out what became of proposals whose answer was lost.
+//!
+//! A node sends its clients' proposals to the leader in groups, each with a [`Ticket`]: a number,
+//! and the term of the leader that the group is for. Members run a group only in a log entry of that
+//! term. If the leader dies, hangs or is cut off, a later one has a greater term, and once that one
+//! has committed an entry, no entry of an earlier term can be committed any more (Raft dissertation,
+//! section 3.6). So when this node has applied everything that the later leader had committed, it
+//! has either run the group itself and knows the outcomes, or the group will never run and can
+//! safely be proposed again. If only the connection was lost, the node has the leader revoke the
+//! ticket, and the same holds once it has applied the entry that this takes.
+//!
+//! This is no replicated state: a node remembers only its own tickets that are not answered yet.
+
+use std::collections::HashMap;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::{AcqRel, Acquire};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use holdfast_raft::runtime::tasks::random;
+
+use super::outcome::Outcome;
+use super::record::Answers;
+
+/// Comes with a group of proposals.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Ticket {
+    /// Identifies the group. Numbers of different nodes, or of a node before and after a restart,
+    /// begin at random places, so that they do not meet.
+    pub number: u64,
+    /// The term in which the group may run.
+    pub term: u64,
+}
+
+/// What became of a group.
+#[derive(Debug, Default)]
+pub(crate) enum Fate {
+    /// This node has not run it.
+    #[default]
+    Open,
+    /// It ran. The outcomes are visible on members that have applied everything below this index. For
+    /// a whole entry, the number is its term.
+    Ran(u64, Vec<Outcome>),
+    /// The log has records of it: the outcomes of its first proposals, visible from this index on. Unless
+    /// more records follow, the other proposals have not run.
+    Recorded(u64, Vec<Answers>),
+    /// The outcomes are lost, whether it ran or not: a snapshot has replaced this node's data, or
+    /// this node led, and nobody waited for its answer any more.
+    Lost,
+}
+
+#[derive(Debug, Default)]
+struct Fates {
+    next: Option<u64>,
+    open: HashMap<u64, Fate>,
+}
+
+/// The tickets of this node that are not answered yet.
+#[derive(Debug, Default)]
+pub(crate) struct Tickets {
+    fates: Mutex<Fates>,
+    /// The number of tickets in `fates`. While it is 0, applying an entry takes no lock.
+    count: AtomicUsize,
+}
+
+/// A ticket. It is forgotten when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Open<'a> {
+    tickets: &'a Tickets,
+    pub(crate) number: u64,
+}
+
+impl Tickets {
+    fn fates(&self) -> MutexGuard<'_, Fates> {
+        self.fates.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A new ticket.
+    pub(crate) fn open(&self) -> Open<'_> {
+        let mut fates = self.fates();
+        let number = fates.next.unwrap_or_else(random);
+        fates.next = Some(number.wrapping_add(1));
+        fates.open.insert(number, Fate::Open);
+        self.count.fetch_add(1, AcqRel);
+        Open { tickets: self, number }
+    }
+
+    /// A new ticket for a whole entry, whose number is fit to be its seed.
+    pub(crate) fn open_random(&self) -> Open<'_> {
+        let number = random();
+        self.fates().open.insert(number, Fate::Open);
+        self.count.fetch_add(1, AcqRel);
+        Open { tickets: self, number }
+    }
+
+    /// Whether somebody waits for what has this number.
+    pub(crate) fn is_open(&self, number: u64) -> bool {
+        self.count.load(Acquire) > 0 && self.fates().open.contains_key(&number)
+    }
+
+    /// Notes that this node runs a group now. Returns whether the outcomes must be passed to
+    /// [`Tickets::note`]. They need not if `answers` is set: this node leads and returns them itself.
+    pub(crate) fn begin(&self, number: u64, answers: bool) -> bool {
+        if self.count.load(Acquire) == 0 {
+            return false;
+        }
+        match self.fates().open.get_mut(&number) {
+            Some(fate) if answers => {
+                // Until the answer arrives. If it does not, the group must not run again.
+                *fate = Fate::Lost;
+                false
+            }
+            Some(_) => true,
+            None => false,
+        }
+    }
+
+    /// Notes the outcomes of a group that this node has run, unless it was answered meanwhile.
+    pub(crate) fn note(&self, number: u64, next: u64, outcomes: Vec<Outcome>) {
+        if let Some(fate) = self.fates().open.get_mut(&number) {
+            *fate = Fate::Ran(next, outcomes);
+        }
+    }
+
+    /// Notes a record of a batch that the leader has run, unless that was answered meanwhile.
+    pub(crate) fn add(&self, answers: &Answers, next: u64) {
+        if self.count.load(Acquire) == 0 {
+            return;
+        }
+        match self.fates().open.get_mut(&answers.ticket) {
+            Some(fate @ Fate::Open) => *fate = Fate::Recorded(next, vec![answers.clone()]),
+            Some(Fate::Recorded(until, parts)) => {
+                *until = next;
+                parts.push(answers.clone());
+            }
+            Some(Fate::Ran(..) | Fate::Lost) | None => {}
+        }
+    }
+
+    /// Notes that this node's data comes from a snapshot now.
+    pub(crate) fn lose(&self) {
+        for fate in self.fates().open.values_mut().filter(|fate| !matches!(fate, Fate::Ran(..))) {
+            *fate = Fate::Lost;
+        }
+    }
+}
+
+impl Open<'_> {
+    /// What is known of the group by now.
+    pub(crate) fn fate(&self) -> Fate {
+        let mut fates = self.tickets.fates();
+        match fates.open.get_mut(&self.number) {
+            Some(Fate::Recorded(next, parts)) => Fate::Recorded(*next, parts.clone()),
+            fate => fate.map(std::mem::take).unwrap_or_default(),
+        }
+    }
+}
+
+impl Drop for Open<'_> {
+    fn drop(&mut self) {
+        self.tickets.fates().open.remove(&self.number);
+        self.tickets.count.fetch_sub(1, AcqRel);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ticket_is_known_until_it_is_answered() {
+        let tickets = Tickets::default();
+        let (first, second) = (tickets.open(), tickets.open());
+        assert_ne!(first.number, second.number);
+        assert!(matches!(first.fate(), Fate::Open));
+        assert!(tickets.begin(first.number, false));
+        tickets.note(first.number, 8, Vec::new());
+        tickets.lose();
+        assert!(matches!(first.fate(), Fate::Ran(8, _)));
+        assert!(matches!(second.fate(), Fate::Lost), "the snapshot may contain it");
+        let number = first.number;
+        drop(first);
+        assert!(!tickets.begin(number, false), "it was answered");
+        assert!(!tickets.begin(second.number, true), "the answer goes elsewhere");
+        assert!(matches!(second.fate(), Fate::Lost), "it ran, so it must not run again");
+    }
+}

@@ -1,0 +1,178 @@
+//! Messages on their way to the subscribers of other nodes.
+//!
+//! PUBLISH does not go through the log, and a group's log reaches only its replicas. So a node has
+//! one queue for each other node, and one request under way from it.
+//!
+//! Invariant: a node gets this node's messages in order. If it misses any, it is told so before it
+//! gets a later one, and disconnects its subscribers (`inbox`).
+
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+use holdfast_raft::extra_time;
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::types::{GroupId, Member, NodeId};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use crate::groups::message::{Delivery, Message};
+use crate::groups::queues::{Outbox, Waiting};
+use crate::groups::table::{Groups, locked};
+use crate::remote::{Publication, Request, Response};
+
+/// A publisher waits this long for a node, and then not at all until that node answers again.
+pub(crate) const LATE_AFTER: Duration = Duration::from_secs(1);
+/// The messages of a request count as missed after this time. Longer than a node waits for its log.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay before a node that has not answered is told again what it has missed.
+const RETRY: Duration = Duration::from_millis(250);
+/// How often the other nodes are asked to tell it, too.
+const ASK_OTHERS_EVERY: Duration = Duration::from_secs(1);
+/// How often an idle queue checks whether its node was removed.
+const IDLE: Duration = Duration::from_secs(60);
+
+fn ms_since(at: Instant) -> u64 {
+    u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX)
+}
+
+impl Groups {
+    /// Sends messages to the subscribers of all other nodes, after those of the log entries below
+    /// the indices in `behind`. Returns the number of receivers of each on the nodes that answer in
+    /// time. They are sent whether or not the result is awaited.
+    pub fn publish_elsewhere(
+        self: &Arc<Self>,
+        behind: &[(GroupId, u64)],
+        messages: &[Publication],
+    ) -> BoxFuture<'static, Vec<u64>> {
+        let mut answers = Vec::new();
+        for id in self.nodes().into_keys().filter(|id| *id != self.id()) {
+            let (outbox, (tell, told)) = (self.outbox(id), oneshot::channel());
+            let (behind, messages) = (behind.to_vec(), messages.to_vec());
+            if !outbox.is_late.load(Relaxed) {
+                answers.push(timeout(LATE_AFTER, told));
+            }
+            outbox.push(Waiting { behind, messages, counts: Some(tell) });
+        }
+        let mut sums = vec![0; messages.len()];
+        Box::pin(async move {
+            for counts in join_all(answers).await.into_iter().flatten().flatten() {
+                sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
+            }
+            sums
+        })
+    }
+
+    /// Sends a message of a log entry to a node that does not apply that entry.
+    pub(crate) fn pass_on(self: &Arc<Self>, id: NodeId, message: Publication) {
+        self.outbox(id).push(Waiting { behind: Vec::new(), messages: vec![message], counts: None });
+    }
+
+    /// The queue for a node. It is started on first use.
+    pub(crate) fn outbox(self: &Arc<Self>, id: NodeId) -> Arc<Outbox> {
+        let mut outboxes = locked(&self.queues.outboxes);
+        Arc::clone(outboxes.entry(id).or_insert_with(|| {
+            let outbox = Arc::<Outbox>::default();
+            tasks::spawn(Arc::clone(self).send_all(id, Arc::clone(&outbox)));
+            outbox
+        }))
+    }
+
+    /// Empties a node's queue, until that node is removed.
+    async fn send_all(self: Arc<Self>, id: NodeId, outbox: Arc<Outbox>) {
+        let (run, mut number) = (tasks::random(), 0);
+        // The last loss that the other nodes do not know of, and when they were last asked.
+        let (mut lost_at, mut asked_at) = (None, None::<Instant>);
+        loop {
+            let (mut batch, missed_at) = outbox.take();
+            let mut pause = IDLE;
+            if !batch.is_empty() || missed_at.is_some() {
+                number += 1;
+                let (from, missed_ms) = (self.id(), missed_at.map(ms_since));
+                let (behind, messages) = Default::default();
+                let delivery = Delivery { from, run, number, missed_ms, behind, messages };
+                if self.send_batch((id, &outbox), delivery, &mut batch).await.is_some() {
+                    lost_at = None;
+                    continue;
+                }
+                lost_at = lost_at.max((!batch.is_empty()).then(Instant::now));
+                outbox.keep_missed(missed_at.max(lost_at));
+                // Their publishers go on at once.
+                drop(batch);
+                if asked_at.is_none_or(|at| at.elapsed() >= ASK_OTHERS_EVERY)
+                    && let Some(at) = lost_at.take()
+                {
+                    asked_at = Some(Instant::now());
+                    tasks::spawn(Arc::clone(&self).ask_others_to_tell(id, at));
+                }
+                pause = RETRY;
+            }
+            if !outbox.has_waiting()
+                && timeout(pause, outbox.wakeup.notified()).await.is_err()
+                && !self.nodes().contains_key(&id)
+            {
+                locked(&self.queues.outboxes).remove(&id);
+                return;
+            }
+        }
+    }
+
+    /// Sends one request, and gives the publishers their counts. `None` if the node did not answer.
+    async fn send_batch(
+        &self,
+        (id, outbox): (NodeId, &Outbox),
+        mut delivery: Delivery,
+        batch: &mut [Waiting],
+    ) -> Option<()> {
+        let mut behind = BTreeMap::new();
+        for waiting in &*batch {
+            delivery.messages.extend_from_slice(&waiting.messages);
+            for &(group, next) in &waiting.behind {
+                behind.entry(group).and_modify(|most| *most = next.max(*most)).or_insert(next);
+            }
+        }
+        delivery.behind = behind.into_iter().collect();
+        let mut asked = pin!(self.deliver(id, delivery));
+        let counts = match timeout(LATE_AFTER, &mut asked).await {
+            Ok(counts) => counts.inspect(|_| outbox.is_late.store(false, Relaxed))?,
+            Err(_) => {
+                outbox.is_late.store(true, Relaxed);
+                let counts = asked.await?;
+                outbox.is_late.store(outbox.has_waiting(), Relaxed);
+                counts
+            }
+        };
+        let mut counts = counts.into_iter();
+        for waiting in batch {
+            let counts = counts.by_ref().take(waiting.messages.len()).collect();
+            if let Some(tell) = waiting.counts.take() {
+                let _ = tell.send(counts);
+            }
+        }
+        Some(())
+    }
+
+    async fn deliver(&self, id: NodeId, delivery: Delivery) -> Option<Vec<u64>> {
+        let (forwarder, member) = (self.forwarder(0), Member::default());
+        let request = Message::Publish { delivery: delivery.clone() }.request();
+        let patience = ANSWER_TIMEOUT + extra_time(request.len_bytes());
+        let mut answer = forwarder.ask_member(id, &member, &request, patience).await.ok()?;
+        if matches!(&answer, Response::Reply(reply) if reply.is_error()) {
+            // A member of the first version of the protocol knows only this request.
+            let next = delivery.behind.iter().find(|(group, _)| *group == 0).map_or(0, |of| of.1);
+            let request = Request::Publish(next, delivery.messages);
+            answer = forwarder.ask_member(id, &member, &request, patience).await.ok()?;
+        }
+        if let Response::Counts(counts) = answer { Some(counts) } else { None }
+    }
+
+    /// Another node may reach the one that has missed messages, and may outlive this one.
+    async fn ask_others_to_tell(self: Arc<Self>, node: NodeId, missed_at: Instant) {
+        let request = Message::Missed { node, ms: ms_since(missed_at) }.request();
+        let others = self.nodes().into_keys().filter(|id| ![node, self.id()].contains(id));
+        join_all(others.map(|id| self.ask_node(id, &request))).await;
+    }
+}

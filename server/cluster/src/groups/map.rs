@@ -1,0 +1,139 @@
+//! Which group owns which slots, which nodes hold it, and who leads it, as far as a node knows.
+//!
+//! No log holds the map. Each fact in it is committed in the log of its own group, and only moves in
+//! one direction: a group keeps its first slot and gives up slots at its end, and leaders and
+//! memberships are ordered. So nodes can merge what they know in any order, and a group stays
+//! reachable while any other has no majority, also group 0.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use holdfast_engine::slots::{SLOTS, SlotRange};
+use holdfast_raft::types::{GroupId, LogId, NodeId};
+
+use crate::entry::codec::{Wire, wire_struct};
+use crate::replica::node::RaftNode;
+
+/// What is known of a group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupView {
+    /// Its id.
+    pub id: GroupId,
+    /// Its slots.
+    pub slots: SlotRange,
+    /// The term of `leader`.
+    pub term: u64,
+    /// Its leader, or the last known one; 0 if none was known yet.
+    pub leader: NodeId,
+    /// The members that vote.
+    pub voters: BTreeSet<NodeId>,
+    /// The members that are catching up.
+    pub learners: BTreeSet<NodeId>,
+    /// The committed entry that names these members.
+    pub(crate) members_at: LogId,
+}
+
+wire_struct!(GroupView: id, slots, term, leader, voters, learners, members_at);
+
+impl GroupView {
+    /// What a replica knows of its group; `None` while it has no data.
+    pub(crate) fn of(replica: &RaftNode) -> Option<Self> {
+        let members = replica.applied().position().membership;
+        let known = replica.leadership();
+        let (term, leader) = known.leader.map_or((0, 0), |(id, _)| (known.term, id));
+        Some(Self {
+            id: replica.group,
+            slots: Some(replica.slots()).filter(|slots| *slots != SlotRange::NONE)?,
+            term,
+            leader,
+            voters: members.membership().voter_ids().collect(),
+            learners: members.membership().learner_ids().collect(),
+            members_at: (*members.log_id())?,
+        })
+    }
+
+    /// Whether the node is a member.
+    #[must_use]
+    pub fn has(&self, node: NodeId) -> bool {
+        self.voters.contains(&node) || self.learners.contains(&node)
+    }
+
+    /// Takes over what is newer in another view of the same group.
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.slots.end = self.slots.end.min(other.slots.end);
+        (self.term, self.leader) = (self.term, self.leader).max((other.term, other.leader));
+        if other.members_at > self.members_at {
+            self.members_at = other.members_at;
+            (self.voters, self.learners) = (other.voters, other.learners);
+        }
+    }
+}
+
+/// A group, and the way to it.
+#[derive(Debug, Clone)]
+pub struct Route {
+    /// The group.
+    pub view: GroupView,
+    /// This node's replica if it votes, or else a Raft that only forwards.
+    pub raft: Arc<RaftNode>,
+}
+
+impl PartialEq for Route {
+    fn eq(&self, other: &Self) -> bool {
+        self.view == other.view && Arc::ptr_eq(&self.raft, &other.raft)
+    }
+}
+
+/// The known groups, in the order of their slots. Just after a split some slots may be missing.
+#[derive(Debug, Default, PartialEq)]
+pub struct Map {
+    routes: Vec<Route>,
+    /// A checksum of the views.
+    pub(crate) sum: u32,
+}
+
+impl Map {
+    pub(crate) fn new(mut routes: Vec<Route>) -> Self {
+        routes.sort_by_key(|route| route.view.slots.first);
+        let mut end = SLOTS;
+        for route in routes.iter_mut().rev() {
+            // A new group proves that the old one has given up its slots.
+            route.view.slots.end = route.view.slots.end.min(end);
+            end = route.view.slots.first;
+        }
+        let mut bytes = Vec::new();
+        routes.iter().for_each(|route| route.view.put(&mut bytes));
+        Self { routes, sum: crc32fast::hash(&bytes) }
+    }
+
+    /// The groups.
+    #[must_use]
+    pub fn routes(&self) -> &[Route] {
+        &self.routes
+    }
+
+    /// The group with this id.
+    #[must_use]
+    pub fn group(&self, id: GroupId) -> Option<&Route> {
+        self.routes.iter().find(|route| route.view.id == id)
+    }
+
+    /// The group that owns a slot.
+    #[must_use]
+    pub fn owner(&self, slot: u16) -> Option<&Route> {
+        self.place_of(slot).map(|place| &self.routes[place])
+    }
+
+    /// The place of a slot's owner among the routes.
+    pub(crate) fn place_of(&self, slot: u16) -> Option<usize> {
+        let place = self.routes.partition_point(|route| route.view.slots.end <= slot);
+        self.routes.get(place)?.view.slots.contains(slot).then_some(place)
+    }
+
+    /// Whether the owner of every slot is known.
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        let lens = self.routes.iter().map(|route| route.view.slots.end - route.view.slots.first);
+        lens.sum::<u16>() == SLOTS
+    }
+}

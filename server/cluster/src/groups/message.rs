@@ -1,0 +1,121 @@
+//! The content of [`Request::Groups`].
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use holdfast_engine::effects::Audience;
+use holdfast_engine::slots::SlotRange;
+use holdfast_engine::time::DbIndex;
+use holdfast_raft::types::{GroupId, LogId, NodeId};
+
+use super::map::GroupView;
+use crate::entry::codec::{Wire, wire_enum, wire_struct};
+use crate::remote::{Publication, Request};
+
+/// A request of another node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Message {
+    /// For a leader: run these reads, if the group owns exactly `slots`.
+    Query { slots: SlotRange, items: Bytes },
+    /// For a leader: take the next step of an order. OK if it is carried out, nil if not yet.
+    Order { order: Order },
+    /// For any node: how the sender is. OK if both have the same map, else nil.
+    News { news: News },
+    /// For any node: the sender's map.
+    Map { views: Vec<GroupView> },
+    /// For any node: hold a replica of a group, whose committed entry `since` names it as a learner.
+    Hold { group: GroupId, since: LogId },
+    /// For a member: begin a snapshot of a group that the backup `id` has frozen below index `next`.
+    Capture { id: u64, group: GroupId, next: u64 },
+    /// For the same member: the next bytes of that snapshot. Nil if none are ready, none at the end.
+    Fetch { id: u64, group: GroupId },
+    /// For any node: drop the snapshots of a backup.
+    Cancel { id: u64 },
+    /// For the node that leads a group: the next changes of a subscription. Nil if it begins now.
+    Changes { id: u64, group: GroupId },
+    /// For any node: messages for its subscribers. Answered with the number of receivers of each. The
+    /// first version of the protocol lacks this and the following ones, and answers with an error.
+    Publish { delivery: Delivery },
+    /// For any node: tell `node` that it has missed messages, the last one `ms` ago.
+    Missed { node: NodeId, ms: u64 },
+    /// For any node: for how many milliseconds it has been running.
+    Uptime {},
+}
+
+/// Messages from one node for the subscribers of another.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Delivery {
+    pub(crate) from: NodeId,
+    /// Differs after a restart of the sender.
+    pub(crate) run: u64,
+    /// Grows with each delivery of a run.
+    pub(crate) number: u64,
+    /// Set if earlier messages were missed: how long ago the last of them was published.
+    pub(crate) missed_ms: Option<u64>,
+    /// The messages of the entries below these indices come first.
+    pub(crate) behind: Vec<(GroupId, u64)>,
+    pub(crate) messages: Vec<Publication>,
+}
+
+/// What an operator wants of a group. An order can be repeated.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// Make the node a voter.
+    Add { node: NodeId },
+    /// Remove the node, unless fewer than `voters_min` voters would be left.
+    Remove { node: NodeId, voters_min: u32 },
+    /// Make the node the leader.
+    Lead { node: NodeId },
+    /// Skip the entry at which members are held.
+    Skip { index: u64 },
+}
+
+/// What a node tells the others, periodically and after each change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct News {
+    pub(crate) from: NodeId,
+    pub(crate) map_sum: u32,
+    /// The groups that it leads with a majority, and the sizes of their databases.
+    pub(crate) serves: BTreeMap<GroupId, Vec<Size>>,
+}
+
+/// The size of a database in one group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Size {
+    pub(crate) db: DbIndex,
+    pub(crate) keys: u64,
+    pub(crate) expires: u64,
+    pub(crate) avg_ttl_ms: i64,
+}
+
+wire_enum!(Audience: 0 => Channel {}, 1 => Shard {},);
+wire_struct!(Publication: audience, channel, payload);
+wire_struct!(Delivery: from, run, number, missed_ms, behind, messages);
+wire_struct!(Size: db, keys, expires, avg_ttl_ms);
+wire_struct!(News: from, map_sum, serves);
+wire_enum!(Order:
+    1 => Add { node },
+    2 => Remove { node, voters_min },
+    3 => Lead { node },
+    4 => Skip { index },
+);
+wire_enum!(Message:
+    1 => Query { slots, items },
+    2 => Order { order },
+    3 => News { news },
+    4 => Hold { group, since },
+    5 => Capture { id, group, next },
+    6 => Fetch { id, group },
+    7 => Cancel { id },
+    8 => Changes { id, group },
+    9 => Map { views },
+    10 => Publish { delivery },
+    11 => Missed { node, ms },
+    12 => Uptime {},
+);
+
+impl Message {
+    pub(crate) fn request(&self) -> Request {
+        Request::Groups(self.encoded())
+    }
+}

@@ -1,0 +1,437 @@
+//! Starts and discards this node's replicas of all groups but 0.
+//!
+//! A replica comes from a split, from a leader that has made this node a learner, or from the map,
+//! if this node has missed the split. It is discarded once a committed membership lacks this node.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::atomic::Ordering::Release;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use holdfast_engine::context::Context;
+use holdfast_engine::slots::SlotRange;
+use holdfast_raft::peers::identity::Identity;
+use holdfast_raft::peers::vitals::Reading;
+use holdfast_raft::runtime::notices;
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::runtime::threads::run_long;
+use holdfast_raft::types::{GroupId, LogId, Vote};
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::time::Instant;
+
+use super::map::{GroupView, Route};
+use super::table::{Groups, locked};
+use crate::machine::held::Guard;
+use crate::replica::node::refused;
+use crate::replica::node::{Options, RaftNode, StartError};
+use crate::state::directory::{FIRST_ENTRY, Half, Place, Places, Stage};
+use crate::state::ledger::Ledger;
+use crate::state::snapshot::Store;
+use crate::state::surroundings::Surroundings;
+
+/// A removed replica stays this long, so that the commands on their way through it can end.
+const LINGER: Duration = Duration::from_secs(2);
+
+/// How often an old replica checks whether it may go.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// How often the files of a replica are tried again while the disk is full.
+const FULL_DISK_RETRY: Duration = Duration::from_millis(200);
+
+/// Repeats `write` until the disk has room for it. A restart would only meet the same error.
+async fn with_room<T>(mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    use io::ErrorKind::{QuotaExceeded, StorageFull};
+    loop {
+        match write() {
+            Err(error) if matches!(error.kind(), StorageFull | QuotaExceeded) => {
+                notices::warn(format!(
+                    "a Raft group waits for room on this node's disk: {error}. It goes on by itself"
+                ));
+                tokio::time::sleep(FULL_DISK_RETRY).await;
+            }
+            written => return written,
+        }
+    }
+}
+
+impl RaftNode {
+    /// Its group.
+    #[must_use]
+    pub fn group(&self) -> GroupId {
+        self.group
+    }
+
+    /// The server's side of it.
+    #[must_use]
+    pub fn surroundings(&self) -> &dyn Surroundings {
+        &*self.surroundings
+    }
+
+    /// The number of transactions across groups that are prepared in this replica, and the number
+    /// of decisions that it keeps for other groups.
+    #[must_use]
+    pub fn open_transactions(&self) -> (usize, usize) {
+        let ledger = self.applied.ledger();
+        (ledger.prepared.len(), ledger.decided.len())
+    }
+
+    /// Runs a task until it ends or the replica leaves this node.
+    pub fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
+        let raft = Arc::clone(self);
+        tasks::spawn(async move { _ = raft.until_retired(task).await });
+    }
+
+    /// `None` if the replica leaves this node before the work is done.
+    pub(crate) async fn until_retired<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        if self.group == 0 {
+            return Some(work.await);
+        }
+        let mut retired = self.retired.subscribe();
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            _ = retired.wait_for(|retired| *retired) => None,
+        }
+    }
+
+    pub(crate) fn home(&self) -> &Self {
+        self.home.as_deref().unwrap_or(self)
+    }
+
+    pub(crate) fn slots(&self) -> SlotRange {
+        self.surroundings.engine().keyspace().slots()
+    }
+
+    /// Whether it is one of several groups.
+    pub(crate) fn is_partial(&self) -> bool {
+        self.slots() != SlotRange::ALL
+    }
+
+    pub(crate) fn floor(&self) -> Option<LogId> {
+        *self.floor.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn set_floor(&self, floor: LogId) {
+        *self.floor.write().unwrap_or_else(PoisonError::into_inner) = Some(floor);
+    }
+
+    /// Whether a view proves that this replica is no member. Invariant: a learner has raised its
+    /// floor before it becomes a voter, so no older view makes a voter forget its log.
+    fn is_removed_in(&self, view: &GroupView) -> bool {
+        let Some(running) = self.running() else { return false };
+        let own = *running.raft.metrics().borrow_watched().membership_config.log_id();
+        let at = Some(view.members_at);
+        self.group != 0 && !view.has(running.id) && at > self.floor() && at >= own
+    }
+}
+
+impl Groups {
+    fn with_places<T>(&self, work: impl FnOnce(&Places) -> T) -> T {
+        run_long(|| work(&self.home.directory.lock()))
+    }
+
+    /// Starts the replicas that are on disk, and removes what is left of discarded ones.
+    pub(crate) async fn open_replicas(self: &Arc<Self>) -> Result<(), StartError> {
+        let Some(running) = self.home.running() else { return Ok(()) };
+        let places = self.home.directory.lock().all()?;
+        for log in running.log.others() {
+            let Some(place) = places.iter().find(|place| place.has_had(log)) else {
+                return Err(self.incomplete("the Raft log has a group that is not in 'groups'"));
+            };
+            if place.stage == Stage::Gone || place.log() != log {
+                running.log.beside(log).discard()?;
+            }
+        }
+        for place in places {
+            self.are_several.store(true, Release);
+            match place.stage {
+                Stage::Gone => self.remove_files(&place),
+                Stage::New | Stage::Started => self.start_replica(place).await?,
+            }
+        }
+        Ok(())
+    }
+
+    fn incomplete(&self, what: &str) -> StartError {
+        StartError::Refused(format!(
+            "{what}: remove this node on another member (RAFT.NODE REMOVE {}), delete {} and let it \
+             join anew",
+            self.id(),
+            self.home.options.dir.display()
+        ))
+    }
+
+    fn remove_files(&self, place: &Place) {
+        // If this fails, the next start tries again.
+        let _ = self.with_places(|places| std::fs::remove_dir_all(places.dir(place)));
+    }
+
+    async fn start_replica(self: &Arc<Self>, place: Place) -> Result<(), StartError> {
+        let identity = Identity::load(&self.home.options.dir)?;
+        let (Some(home), Some(identity)) = (self.home.running(), identity) else { return Ok(()) };
+        let log = home.log.beside(place.log());
+        match place.stage {
+            _ if !log.is_empty() => {}
+            Stage::New => {
+                log.begin_with(Vote { leader_id: place.floor.leader_id, committed: false }).await?;
+            }
+            _ => return Err(self.incomplete(&format!("the Raft log lacks group {}", place.group))),
+        }
+        let dir = self.with_places(|places| places.dir(&place));
+        let snapshots = with_room(|| Store::open(&dir.join("snapshot"))).await?;
+        // Its file is created now, because a half that was taken cannot be given back.
+        with_room(|| Guard::open(&dir, log.clone()).map(drop)).await?;
+        // A split that is applied again after a restart is needed only if its snapshot was not written.
+        let needs_half = place.generation == 0 && snapshots.current_len() == 0;
+        let half = needs_half.then(|| self.home.directory.halves().remove(&place.group)).flatten();
+        let (half, old_snapshots) = half.map(|half| (half.content, half.old_snapshots)).unzip();
+        if half.is_none() && snapshots.current_len() == 0 && log.end().1.is_some() {
+            return Err(self.incomplete(&format!("the snapshot of group {} is gone", place.group)));
+        }
+        if half.is_none() {
+            with_room(|| self.mark_started(place.group)).await?;
+        } else if place.floor != FIRST_ENTRY {
+            // A leader has made this place, just before this node got to the split.
+            self.sync_splits().await?;
+        }
+        let raft = self.new_raft(place.group, Options { dir, ..self.home.options.clone() });
+        raft.set_floor(place.floor);
+        self.home.trunks.begin_use();
+        let is_half = half.is_some();
+        raft.run_on(&identity, (log, snapshots), half).await?;
+        let first = raft.slots().first;
+        let old = self.replicas().into_iter().find(|old| old.slots().end == first);
+        if let Some(reading) = old.as_ref().and_then(|old| old.reading()).filter(|_| is_half) {
+            // The new group's clock goes on from that of the old one.
+            raft.note_hearsay(Some(Reading { leader: FIRST_ENTRY.leader_id, ..reading }));
+        }
+        locked(&self.replicas).insert(place.group, Arc::clone(&raft));
+        if let Some(old) = old_snapshots {
+            tasks::spawn(Arc::clone(self).unpin_once_saved(Arc::clone(&raft), old));
+        }
+        raft.spawn(Arc::clone(self).tend(Arc::clone(&raft)));
+        self.machine.started(&raft);
+        if place == Place::first(place.group) && old.is_some_and(|old| old.leads()) {
+            raft.spawn(campaign(Arc::clone(&raft)));
+        }
+        self.look();
+        self.home.directory.announce();
+        Ok(())
+    }
+
+    fn mark_started(&self, group: GroupId) -> io::Result<()> {
+        self.with_places(|places| match places.read(group)? {
+            Some(place) if place.stage == Stage::New => {
+                places.write(&Place { stage: Stage::Started, ..place })
+            }
+            _ => Ok(()),
+        })
+    }
+
+    /// Makes sure that a restart applies the splits so far again, before any election. Invariant: this
+    /// comes before a new replica leaves anything on disk. It would start empty otherwise.
+    async fn sync_splits(&self) -> io::Result<()> {
+        for replica in self.replicas() {
+            if let Some(running) = replica.running().filter(|of| of.snapshots.is_pinned()) {
+                running.log.sync_commit().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Unpins the old group's snapshots once a new group has one, or has left this node.
+    async fn unpin_once_saved(self: Arc<Self>, new: Arc<RaftNode>, old: Arc<Store>) {
+        let is_here = || self.replica(new.group).is_some_and(|own| Arc::ptr_eq(&own, &new));
+        while is_here() && new.running().is_some_and(|of| of.snapshots.current_len() == 0) {
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+        old.unpin();
+        if is_here() {
+            // If this fails, the next start does it.
+            let _ = self.mark_started(new.group);
+        }
+    }
+
+    /// Starts the replicas that splits have made, unless this node has had them before.
+    async fn start_halves(self: &Arc<Self>) -> Result<(), StartError> {
+        let next = || self.home.directory.halves().keys().next().copied();
+        while let Some(group) = next() {
+            if self.with_places(|places| places.read(group))?.is_none() {
+                self.sync_splits().await?;
+                with_room(|| self.with_places(|places| places.begin(&Place::first(group)))).await?;
+                self.start_replica(Place::first(group)).await?;
+            }
+            let unused = self.home.directory.halves().remove(&group);
+            if let Some(Half { content, old_snapshots }) = unused {
+                old_snapshots.unpin();
+                run_long(|| drop(content));
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the replicas match the map, until one cannot be started.
+    pub(crate) async fn keep_replicas(self: Arc<Self>) {
+        let mut changes = self.home.directory.changes();
+        let mut removed_at = BTreeMap::new();
+        if let Err(error) = with_room(|| self.with_places(Places::create)).await {
+            return drop(self.failed.set(error.to_string()));
+        }
+        loop {
+            if let Err(error) = self.place_replicas(&mut removed_at).await {
+                let _ = self.failed.set(error.to_string());
+                return;
+            }
+            tokio::select! {
+                biased;
+                _ = changes.changed() => {}
+                () = tokio::time::sleep(LINGER), if !removed_at.is_empty() => {}
+            }
+        }
+    }
+
+    async fn place_replicas(
+        self: &Arc<Self>,
+        removed_at: &mut BTreeMap<GroupId, Instant>,
+    ) -> Result<(), StartError> {
+        let _placing = self.placing.lock().await;
+        self.start_halves().await?;
+        let is_missing = |route: &Route| self.lacks(&route.view);
+        if self.map().routes().iter().any(is_missing) {
+            for place in self.with_places(|places| self.missing_places(places))? {
+                let doubt = &self.home.doubt;
+                if place.generation > 0 || doubt.was_raised() {
+                    with_room(|| run_long(|| doubt.raise_for(place.group))).await?;
+                }
+                with_room(|| self.with_places(|places| places.begin(&place))).await?;
+                self.start_replica(place).await?;
+            }
+        }
+        for view in self.map().routes().iter().map(|route| &route.view) {
+            let Some(replica) = self.replica(view.id).filter(|own| own.is_removed_in(view)) else {
+                removed_at.remove(&view.id);
+                continue;
+            };
+            if removed_at.entry(view.id).or_insert_with(Instant::now).elapsed() >= LINGER
+                && replica.running().is_some_and(|of| !of.snapshots.is_pinned())
+            {
+                self.discard(&replica, view.members_at).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether this node is a voter of a group, and has no replica of it.
+    fn lacks(&self, view: &GroupView) -> bool {
+        view.voters.contains(&self.id()) && self.replica(view.id).is_none()
+    }
+
+    /// Places for empty replicas of the groups in which this node votes. It has missed their splits,
+    /// because it got a later snapshot of the old group. Or its directory is an older copy, from
+    /// before a replica came back to it.
+    fn missing_places(&self, places: &Places) -> io::Result<Vec<Place>> {
+        let (mut new, replicas) = (Vec::new(), self.replicas());
+        if !self.home.directory.halves().is_empty() {
+            return Ok(new);
+        }
+        for view in self.map().routes().iter().map(|route| &route.view) {
+            if !self.lacks(view) {
+                continue;
+            }
+            let will_split = replicas.iter().any(|old| old.slots().contains(view.slots.first));
+            match places.read(view.id)? {
+                None if !will_split => new.push(Place::first(view.id)),
+                Some(gone) if gone.stage == Stage::Gone && gone.floor < view.members_at => {
+                    let (generation, floor) = (gone.generation + 1, view.members_at);
+                    new.push(Place { group: view.id, generation, stage: Stage::New, floor });
+                }
+                _ => {}
+            }
+        }
+        Ok(new)
+    }
+
+    /// Holds a replica of a group, whose committed entry `since` names this node as a learner.
+    pub(crate) async fn hold(self: &Arc<Self>, group: GroupId, since: LogId) -> Result<(), String> {
+        if self.machine.is_full() {
+            return Err(refused(format!("node {} has reached its maxmemory", self.id())));
+        }
+        let _placing = self.placing.lock().await;
+        let place = self.with_places(|places| {
+            let mut place = places.read(group)?.unwrap_or(Place::first(group));
+            if group == 0 || since < place.floor {
+                return Err(io::Error::other("the members of the group have changed meanwhile"));
+            }
+            if since > place.floor {
+                if place.stage == Stage::Gone {
+                    (place.generation, place.stage) = (place.generation + 1, Stage::New);
+                }
+                place.floor = since;
+                places.begin(&place)?;
+            }
+            Ok(place)
+        });
+        let failed = |error: StartError| refused(format!("node {}: {error}", self.id()));
+        let place = place.map_err(|error| failed(error.into()))?;
+        match self.replica(group) {
+            Some(replica) => replica.set_floor(place.floor),
+            None => self.start_replica(place).await.map_err(failed)?,
+        }
+        Ok(())
+    }
+
+    /// Discards a replica that the committed entry `floor` does not name.
+    async fn discard(self: &Arc<Self>, replica: &RaftNode, floor: LogId) -> Result<(), StartError> {
+        let place = self.with_places(|places| places.read(replica.group))?;
+        let (Some(place), Some(running)) = (place, replica.running()) else { return Ok(()) };
+        replica.retired.send_replace(true);
+        // Waits for the entry that is being applied. Both fail only if Raft has stopped already.
+        let stop = async {
+            drop(replica.pause().await);
+            let _ = running.raft.shutdown().await;
+        };
+        // A split among its last entries needs this log, until the new group is on disk.
+        let (mut stop, mut has_stopped) = (std::pin::pin!(stop), false);
+        while !has_stopped || running.snapshots.is_pinned() {
+            self.start_halves().await?;
+            tokio::select! {
+                biased;
+                () = &mut stop, if !has_stopped => has_stopped = true,
+                () = tokio::time::sleep(LOOK_EVERY) => {}
+            }
+        }
+        running.end();
+        let gone = Place { stage: Stage::Gone, floor, ..place };
+        with_room(|| self.with_places(|places| places.write(&gone))).await?;
+        locked(&self.replicas).remove(&replica.group);
+        running.log.discard()?;
+        self.remove_files(&place);
+        let engine = replica.surroundings.engine();
+        engine.keyspace().set_slots(SlotRange::NONE);
+        *replica.applied.ledger() = Ledger::default();
+        if let Ok(mut effects) =
+            engine.take_over(engine.stage(), Context::at(replica.applied.now(), 0))
+        {
+            replica.surroundings.deliver(&mut effects);
+        }
+        tracing::info!("group {} has left this node", replica.group);
+        self.home.directory.announce();
+        Ok(())
+    }
+}
+
+/// Begins the first election of a new group at once, because its clients wait. The other members
+/// may not have applied the split yet, so it tries a few times.
+async fn campaign(raft: Arc<RaftNode>) {
+    const WAITS_MS: [u64; 3] = [0, 100, 120];
+    let Some(running) = raft.running() else { return };
+    for wait_ms in WAITS_MS {
+        let extra = if wait_ms == 0 { Duration::ZERO } else { raft.term_start_time() };
+        let known = raft.wait_for_leader(Duration::from_millis(wait_ms) + extra).await;
+        if known.leader.is_some() || raft.doubt.is_raised() {
+            return;
+        }
+        raft.stand_for_election(running).await;
+    }
+}

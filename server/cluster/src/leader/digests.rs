@@ -1,0 +1,54 @@
+//! When the leader logs the digests of its shards.
+
+use std::time::Duration;
+
+use holdfast_engine::keyspace::ShardId;
+use tokio::time::Instant;
+
+use crate::machine::digest::log;
+use crate::replica::node::RaftNode;
+
+/// How long one step may take. There is one in a second, so this is 1 % of a processor.
+const STEP_US: u64 = 10_000;
+
+/// A leader's way through all shards. A cluster whose data does not change needs no further round.
+#[derive(Debug)]
+pub(crate) struct Rounds {
+    began: Instant,
+    /// The sequence number of the data then.
+    sequence: u64,
+    /// The shards that remain, last first.
+    left: Vec<ShardId>,
+}
+
+impl Rounds {
+    pub(crate) fn new() -> Self {
+        Self { began: Instant::now(), sequence: 0, left: Vec::new() }
+    }
+
+    /// Logs the next digests, if any are due. To be called once in a second.
+    pub(crate) fn step(&mut self, node: &RaftNode) {
+        let around = &*node.surroundings;
+        let (interval, sequence) = (around.compare_interval(), node.applied.numbers().0);
+        if !node.runs_ahead() || interval == Duration::ZERO || around.has_source() {
+            return;
+        }
+        if self.left.is_empty() && sequence != self.sequence && self.began.elapsed() >= interval {
+            let mut left: Vec<ShardId> = around.engine().keyspace().used_shards().collect();
+            left.reverse();
+            *self = Self { began: Instant::now(), sequence, left };
+        }
+        if self.left.is_empty() {
+            return;
+        }
+        let until_us = around.monotonic_us() + STEP_US;
+        node.try_run_ahead(|ahead| {
+            while let Some(place) = self.left.last()
+                && around.monotonic_us() < until_us
+                && log(ahead, around.engine(), *place).is_ok()
+            {
+                self.left.pop();
+            }
+        });
+    }
+}

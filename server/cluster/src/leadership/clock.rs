@@ -1,0 +1,249 @@
+//! Keeps the cluster's clock running through elections and outages, and close to wall time.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::AcqRel;
+use std::time::Duration;
+
+use holdfast_engine::time::UnixMillis;
+use holdfast_raft::peers::versions::PROBES_SINCE;
+use holdfast_raft::peers::vitals::Reading;
+use holdfast_raft::types::{Batch, Leader, NodeId};
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::entry::action::Action;
+use crate::entry::batch::{self, Header};
+use crate::entry::outcome::Refusal;
+use crate::remote::{Request, Response};
+use crate::replica::node::{RaftNode, Running};
+use crate::state::clock::Role;
+
+/// Wall clocks agree if they differ by no more than this.
+const AGREEMENT_US: i64 = 1_000_000;
+/// How long a leader after an outage waits for wall clocks that agree. Members start at about the
+/// same time, and one of those that have elected it may be the one whose clock is wrong.
+const AGREEMENT_PATIENCE: Duration = Duration::from_secs(1);
+/// How long it waits until it knows the wall clocks of a majority at all. Without them the time of the
+/// outage would be lost, and slewing needs half an hour for each second.
+const WALLS_PATIENCE: Duration = Duration::from_secs(10);
+/// How often a new leader looks whether it may stamp entries, and a client whether there is a time.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// The time on which a majority of `count` nodes agree, given the wall clocks of some of them.
+fn agreed(mut walls_us: Vec<i64>, count: usize) -> Option<i64> {
+    walls_us.sort_unstable();
+    let spread = |some: &[i64]| some[some.len() - 1].saturating_sub(some[0]);
+    let closest = walls_us.windows(count / 2 + 1).min_by_key(|some| spread(some))?;
+    (spread(closest) <= AGREEMENT_US).then(|| closest[(closest.len() - 1) / 2])
+}
+
+/// The latest time that the wall clocks of a majority have reached. Those that are well behind the
+/// log's time are wrong, and do not hold the others back.
+fn reached(mut walls_us: Vec<i64>, count: usize, log_us: i64) -> Option<i64> {
+    walls_us.sort_unstable();
+    let of_majority = &walls_us[walls_us.len().checked_sub(count / 2 + 1)?..];
+    of_majority.iter().find(|us| **us >= log_us - AGREEMENT_US).or(of_majority.first()).copied()
+}
+
+impl RaftNode {
+    /// The time of this replica's clock. Wall time, until its cluster has one.
+    #[must_use]
+    pub fn clock(&self) -> UnixMillis {
+        let now = self.applied.clock.now(self.surroundings.monotonic_us());
+        now.unwrap_or_else(|| UnixMillis(self.surroundings.wall_ms())).max(self.applied.now())
+    }
+
+    /// The time that TIME returns, which never goes back. `None` at a member that has not heard the
+    /// clock of the latest leader: its log's time may be old, and its wall clock wrong.
+    #[must_use]
+    pub fn time(&self) -> Option<UnixMillis> {
+        if self.running().is_none() {
+            return Some(self.clock());
+        }
+        self.reading()?;
+        let now_ms = self.clock().0;
+        Some(UnixMillis(self.told_ms.fetch_max(now_ms, AcqRel).max(now_ms)))
+    }
+
+    /// Waits until [`RaftNode::time`] has a value, for as long as a command waits for a leader.
+    ///
+    /// # Errors
+    /// If no member has told the time by then.
+    pub async fn learn_time(&self) -> Result<(), Refusal> {
+        let since = Instant::now();
+        while self.time().is_none() {
+            if self.wait_left(since).is_zero() {
+                return Err(Refusal::NoQuorum);
+            }
+            sleep(LOOK_EVERY).await;
+        }
+        Ok(())
+    }
+
+    /// The cluster's clock less this node's wall clock.
+    #[must_use]
+    pub fn clock_offset_ms(&self) -> i64 {
+        self.clock().0.saturating_sub(self.surroundings.wall_ms())
+    }
+
+    pub(crate) fn reading(&self) -> Option<Reading> {
+        self.applied.clock.reading(self.surroundings.monotonic_us())
+    }
+
+    /// Notes the reading of a member that does not lead.
+    pub(crate) fn note_hearsay(&self, reading: Option<Reading>) {
+        if let Some(reading) = reading {
+            self.applied.clock.note_hearsay(reading, self.surroundings.monotonic_us());
+        }
+    }
+
+    /// Chooses among the wall clocks of all nodes, or else among those of this group's voters.
+    fn wall_us(&self, choose: impl Fn(Vec<i64>, usize) -> Option<i64>) -> Option<i64> {
+        let own_us = self.surroundings.wall_ms().saturating_mul(1000);
+        [self.home(), self].into_iter().find_map(|raft| {
+            let running = raft.running()?;
+            let wall_us = |id: &NodeId| match *id == running.id {
+                true => Some(own_us),
+                false => self.reach.wall_us(*id),
+            };
+            let voters = running.voter_ids();
+            choose(voters.iter().filter_map(wall_us).collect(), voters.len())
+        })
+    }
+
+    /// The time that this group's clock should show.
+    fn aim_us(&self) -> Option<i64> {
+        let of_cluster = self.home.as_ref().and_then(|home| home.reading());
+        of_cluster.map(|reading| reading.unix_us).or_else(|| self.wall_us(agreed))
+    }
+
+    /// Lets the clock of a leader slew.
+    pub(crate) fn aim_clock(&self) {
+        self.applied.clock.aim_at(self.aim_us(), self.surroundings.monotonic_us());
+    }
+
+    /// Asks a leader for the time, if its release sends none with its pulses.
+    pub(crate) async fn ask_for_time(&self) {
+        let known = self.leadership();
+        let Some((node_id, member)) = known.leader.filter(|_| !known.here) else { return };
+        let is_new = || self.spoken.with(node_id) >= Some(PROBES_SINCE);
+        if self.reading().is_some() || is_new() {
+            return;
+        }
+        let asked = self.ask_member(node_id, &member, &Request::ReadAt, self.answer_timeout());
+        // A newer leader may not have set its clock forward yet. Its answer would pass for the time.
+        let is_old = || self.spoken.with(node_id).is_some() && !is_new();
+        if let Ok(Response::ReadAt(_, now)) = asked.await
+            && is_old()
+        {
+            let leader = Leader { term: known.term, node_id };
+            self.note_hearsay(Some(Reading { leader, unix_us: now.0.saturating_mul(1000) }));
+        }
+    }
+
+    /// Takes the clock over as a new leader.
+    ///
+    /// Invariant: this comes after the entries of all earlier leaders are applied. One of those may
+    /// have had a clock that was behind this replica's, and may have granted a lock by it.
+    async fn take_over_clock(&self, running: &Running, leader: Leader) {
+        let (applied, clock) = (&self.applied, &self.applied.clock);
+        while applied.last_leader() < Some(leader) {
+            clock.set_role(if running.is_held() { Role::Held } else { Role::Prepares });
+            let _ = timeout(LOOK_EVERY, applied.reaches(applied.next_index() + 1)).await;
+        }
+        self.look_at_versions();
+        let least = match self.reading() {
+            Some(_) => UnixMillis(0),
+            None if applied.now() == UnixMillis(0) => {
+                UnixMillis(self.aim_us().map_or(self.surroundings.wall_ms(), |us| us / 1000))
+            }
+            None => loop {
+                match self.step_clock(running).await {
+                    Some(now) => break now,
+                    None => sleep(LOOK_EVERY).await,
+                }
+            },
+        };
+        clock.take_over(leader, least.max(applied.now()), self.surroundings.monotonic_us());
+    }
+
+    /// Sets the log's time forward after all members were down. Returns the time now; `None` if the
+    /// entry for it was not committed.
+    async fn step_clock(&self, running: &Running) -> Option<UnixMillis> {
+        if self.applied.protocol() < PROBES_SINCE {
+            // A member of the last release could not lengthen the locks.
+            return Some(UnixMillis(0));
+        }
+        let (since, log_us) = (Instant::now(), self.applied.now().0.saturating_mul(1000));
+        let aim_us = loop {
+            let reached = || self.wall_us(|walls_us, count| reached(walls_us, count, log_us));
+            let aim_us = self.aim_us();
+            let aim_us =
+                aim_us.or_else(|| reached().filter(|_| since.elapsed() > AGREEMENT_PATIENCE));
+            if aim_us.is_some() || since.elapsed() > WALLS_PATIENCE {
+                break aim_us;
+            }
+            sleep(LOOK_EVERY).await;
+        };
+        let (stamp, began) = (UnixMillis(aim_us.unwrap_or(0) / 1000), Instant::now());
+        let step_ms = stamp.ms_since(self.applied.now());
+        if stamp <= self.clock() {
+            return Some(UnixMillis(0));
+        }
+        let (items, protocol) = (Action::StepClock.items(), self.applied.protocol());
+        let header = Header { protocol, stamp, seed: 0, instruction_limit: 0 };
+        let entry = Batch(batch::encode(header, std::iter::once(&items)));
+        running.raft.client_write(entry).await.ok()?;
+        tracing::info!(
+            "no member has kept the time{}: the clock is set forward by {step_ms} ms, and locks and \
+             leases are lengthened by as much",
+            self.in_group()
+        );
+        Some(UnixMillis(stamp.0 + began.elapsed().as_millis() as i64))
+    }
+}
+
+/// Takes the clock over whenever this replica begins to lead.
+pub(crate) async fn run(node: Arc<RaftNode>) {
+    let Some(running) = node.running() else { return };
+    let mut changes = node.follow_leader();
+    loop {
+        changes.mark_unchanged();
+        let leader = Leader { term: node.term(), node_id: running.id };
+        let is_current = running.metrics.borrow_watched().current_term == leader.term;
+        let work = async {
+            if !node.leads() || !is_current {
+                node.applied.clock.set_role(Role::Follows);
+            } else if node.applied.clock.role() != Role::Stamps {
+                node.take_over_clock(running, leader).await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            changed = changes.changed() => if changed.is_err() { return },
+            () = work => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR_US: i64 = 3_600_000_000;
+
+    #[test]
+    fn the_wall_clocks_of_a_minority_change_nothing() {
+        for wrong in [HOUR_US, -HOUR_US] {
+            assert_eq!(agreed(vec![wrong, 20, 10], 3), Some(10));
+            assert_eq!(agreed(vec![wrong, 30, wrong, 20, 10], 5), Some(20));
+            assert_eq!(agreed(vec![wrong, 10], 3), None);
+            assert_eq!(reached(vec![wrong, 10], 3, 0), Some(10));
+        }
+        assert_eq!((agreed(vec![10], 3), reached(vec![10], 3, 0)), (None, None));
+        // Nothing tells which of these two is right.
+        assert_eq!(reached(vec![-HOUR_US, 10], 3, -2 * HOUR_US), Some(-HOUR_US));
+        assert_eq!(agreed(vec![10], 1), Some(10));
+    }
+}

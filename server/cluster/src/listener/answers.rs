@@ -1,0 +1,166 @@
+//! Answers the appends, votes and other single requests of another member.
+
+use std::collections::VecDeque;
+use std::io;
+
+use futures_util::StreamExt;
+use holdfast_raft::peers::versions::PROBES_SINCE;
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::runtime::threads::run_copy;
+use holdfast_raft::transport::frame::Connection;
+use holdfast_raft::transport::handshake::Hello;
+use holdfast_raft::transport::message as msg;
+use holdfast_raft::transport::relay;
+use openraft::raft::AppendEntriesRequest;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use crate::entry::codec::Wire;
+use crate::entry::config::TypeConfig;
+use crate::entry::tickets::Ticket;
+use crate::replica::node::{RaftNode, Running};
+
+type Append = AppendEntriesRequest<TypeConfig>;
+
+/// No further appends are read from a connection while this many are not answered.
+const UNANSWERED_MAX: usize = 64;
+
+/// Answers a stream of appends, in order.
+pub(crate) async fn appends(
+    node: &RaftNode,
+    running: &Running,
+    connection: Connection,
+) -> io::Result<()> {
+    let Connection { mut reader, mut writer, version } = connection;
+    let (pass, mut passed) = mpsc::unbounded_channel();
+    let requests = futures_util::stream::poll_fn(move |context| passed.poll_recv(context));
+    let mut answers = std::pin::pin!(running.raft.stream_append(requests));
+    let mut unanswered = VecDeque::new();
+    loop {
+        let answer = tokio::select! {
+            biased;
+            answer = answers.next(), if !unanswered.is_empty() => {
+                let (Some(answer), Some(vote)) = (answer, unanswered.pop_front()) else {
+                    return Ok(());
+                };
+                let answer = answer.map_err(io::Error::other)?;
+                if let Ok(last) = answer {
+                    running.acknowledged.note(vote, last);
+                }
+                answer
+            }
+            frame = reader.next(), if unanswered.len() < UNANSWERED_MAX => {
+                let Some(request) = frame?.and_then(read_append) else { return Ok(()) };
+                node.assurance().ok_or(io::ErrorKind::ConnectionRefused)?;
+                if version < PROBES_SINCE {
+                    // With one group, a leader of the last release sends no pulses.
+                    node.pulses.note_pulse(request.vote.leader_id, Instant::now());
+                }
+                if !unanswered.is_empty() || !running.has_acknowledged(&request) {
+                    unanswered.push_back(request.vote);
+                    running.acknowledged.is_new_commit(request.leader_commit);
+                    // Fails only if Raft has stopped, which the answers say.
+                    let _ = pass.send(request);
+                    continue;
+                }
+                let answer = Ok(request.prev_log_id);
+                if running.acknowledged.is_new_commit(request.leader_commit) {
+                    let raft = running.raft.clone();
+                    tasks::spawn(async move { drop(raft.append_entries(request).await) });
+                }
+                answer
+            }
+        };
+        if answer.is_ok() {
+            node.contacts().note_leader();
+        }
+        writer.send(msg::APPENDED, |out| msg::put_appended(out, &answer)).await?;
+        if answer.is_err() {
+            // After this the other side opens a new connection.
+            return Ok(());
+        }
+    }
+}
+
+fn read_append((kind, bytes): (u8, bytes::BytesMut)) -> Option<Append> {
+    if kind != msg::APPEND {
+        tracing::warn!("closing the connection of a member that sent a frame of kind {kind}");
+        return None;
+    }
+    let request = run_copy(bytes.len(), || msg::append::<TypeConfig>(&bytes));
+    let warn = |error| tracing::warn!("closing the connection of a member that sent a {error}");
+    let request = request.map_err(warn).ok()?;
+    // A leader of protocol 1 may skip entries that it has purged. It starts anew on another connection.
+    let next_index = request.prev_log_id.map_or(0, |prev| prev.index + 1);
+    request.entries.first().is_none_or(|first| first.log_id.index == next_index).then_some(request)
+}
+
+impl Running {
+    /// Whether an append asks nothing but what this replica has acknowledged to the same leader before,
+    /// as a heartbeat does. openraft would answer it only after all later entries are on disk.
+    ///
+    /// Invariant: the log has the vote for a later leader before anybody is told of it. So such an
+    /// answer confirms no leader that may have been replaced.
+    fn has_acknowledged(&self, request: &Append) -> bool {
+        request.entries.is_empty()
+            && self.acknowledged.covers(request.vote, request.prev_log_id)
+            && self.log.end().0 == Some(request.vote)
+            && self.is_running()
+    }
+}
+
+/// Answers single requests until the connection ends.
+pub(crate) async fn control(
+    node: &RaftNode,
+    running: &Running,
+    (mut connection, hello): (Connection, &Hello),
+) -> io::Result<()> {
+    while let Some((kind, bytes)) = connection.reader.next().await? {
+        let (writer, is_current) = (&mut connection.writer, connection.version >= PROBES_SINCE);
+        match kind {
+            msg::PRE_VOTE => {
+                let answer = node.pre_vote(running, &msg::vote_request(&bytes)?);
+                let put = |out: &mut Vec<u8>| {
+                    msg::put_voted(out, &answer);
+                    if is_current {
+                        node.reading().put(out);
+                    }
+                };
+                writer.send(msg::VOTED, put).await?;
+            }
+            msg::VOTE => {
+                let answer = node.vote(running, msg::vote_request(&bytes)?).await?;
+                writer.send(msg::VOTED, |out| msg::put_voted(out, &answer)).await?;
+            }
+            msg::TRANSFER => {
+                let request = msg::transfer::<TypeConfig>(&bytes)?;
+                node.assurance().ok_or(io::ErrorKind::ConnectionRefused)?;
+                let answer = running.raft.handle_transfer_leader(request.clone()).await;
+                let answer = answer.map_err(io::Error::other)?;
+                if answer.is_ok() && *request.to_node_id() == running.id {
+                    node.pulses.note_ballot();
+                }
+                writer.send(msg::TRANSFERRED, |out| msg::put_transferred(out, &answer)).await?;
+            }
+            msg::PROBE => node.home().answer_probe((hello.from, &bytes), &mut connection).await?,
+            msg::RELAY => {
+                let credentials = (node.secret(), &node.options().encryption);
+                let addr_of = |id| node.addresses.of(id);
+                return relay::serve((connection, hello), &bytes, addr_of, credentials).await;
+            }
+            msg::VOUCH => {
+                let answer = node.vouch(running).await;
+                writer.send(msg::VOTED, |out| msg::put_voted(out, &answer)).await?;
+            }
+            msg::REVOKE => {
+                let (number, term) = Wire::decoded(&bytes)?;
+                match node.revoke(Ticket { number, term }).await {
+                    Ok(next) => writer.send(msg::REVOKED, |out| next.put(out)).await?,
+                    Err(_) => msg::fail(writer, "the ticket was not revoked").await?,
+                }
+            }
+            _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "an unknown request")),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! Receives snapshots, one at a time for each replica.
+
+use std::io::{self, Write};
+
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::snapshot::SnapshotFile;
+use holdfast_raft::transport::client::SNAPSHOT_STEP_TIMEOUT;
+use holdfast_raft::transport::frame::Connection;
+use holdfast_raft::transport::message as msg;
+use holdfast_raft::transport::transfer::Progress;
+use holdfast_raft::wire;
+
+use crate::replica::node::{RaftNode, Running};
+
+/// Receives a snapshot into a file. An interrupted transfer continues where it stopped.
+pub(crate) async fn snapshot(
+    node: &RaftNode,
+    running: &Running,
+    mut connection: Connection,
+    from: u64,
+) -> io::Result<()> {
+    let Some((msg::SNAPSHOT, bytes)) = connection.reader.next().await? else {
+        return Err(io::ErrorKind::InvalidData.into());
+    };
+    let announced = msg::announcement(&bytes)?;
+    node.assurance().ok_or(io::ErrorKind::ConnectionRefused)?;
+    let receiving = &running.receiving;
+    let (rank, mut latest) =
+        (receiving.announce(announced.vote.leader_id), receiving.latest.subscribe());
+    let _turn = receiving.turn.lock().await;
+    let index = announced.meta.last_log_id.map_or(0, |id| id.index);
+    let name = format!("receive-{index}-{}-{:08x}", announced.len, announced.sum);
+    let path = running.snapshots.part(&name);
+    let mut file = holdfast_store::files::private().create(true).append(true).open(&path)?;
+    let mut have = file.metadata()?.len();
+    if have > announced.len {
+        file.set_len(0)?;
+        have = 0;
+    }
+    connection.writer.send(msg::SNAPSHOT_FROM, |out| wire::put_u64(out, have)).await?;
+    tracing::info!(
+        "receiving a snapshot of {} bytes from node {from}, from {have} on",
+        announced.len
+    );
+    let progress = Progress(receiving);
+    while have < announced.len {
+        progress.note(have, announced.len);
+        let part = tokio::select! {
+            biased;
+            _ = latest.wait_for(|latest| *latest > rank) => {
+                return Err(io::Error::other("a later snapshot has been announced"));
+            }
+            part = tokio::time::timeout(SNAPSHOT_STEP_TIMEOUT, connection.reader.next()) => part??,
+        };
+        let Some((msg::SNAPSHOT_BYTES, bytes)) = part else {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        };
+        have += bytes.len() as u64;
+        if have > announced.len {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        file = tasks::blocking(move || file.write_all(&bytes).map(|()| file)).await?;
+    }
+    let snapshot = SnapshotFile::at(&path)?;
+    let received = snapshot.clone();
+    let verified = tasks::blocking(move || file.sync_all().map(|()| received.verify())).await?;
+    drop(progress);
+    if let Err(error) = verified {
+        // No part of it can be trusted, so the next transfer starts from the beginning.
+        let _ = std::fs::remove_file(&path);
+        return msg::fail(&mut connection.writer, &error.to_string()).await;
+    }
+    let snapshot = openraft::storage::Snapshot { meta: announced.meta, snapshot };
+    let installed = running.raft.install_full_snapshot(announced.vote, snapshot).await;
+    let answer = installed.map_err(io::Error::other)?;
+    if answer.vote == announced.vote && !running.is_held() {
+        // openraft answers at once if it knows that the snapshot's entries are committed. They may not
+        // be on this node's disk then, and the leader counts them for a majority.
+        node.applied.reaches(index + 1).await;
+        running.log.sync_commit().await?;
+    }
+    connection.writer.send(msg::INSTALLED, |out| wire::put_vote(out, answer.vote)).await
+}

@@ -1,0 +1,189 @@
+//! Accepts and serves connections of other members.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use holdfast_raft::runtime::notices;
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::transport::channel::{Channel, Trunk};
+use holdfast_raft::transport::frame::Connection;
+use holdfast_raft::transport::handshake::{self, Hello, Purpose};
+use holdfast_raft::transport::socket::Socket;
+use holdfast_raft::transport::trunks;
+use tokio::net::{TcpListener, TcpStream};
+
+use super::answers;
+use super::receiving;
+use crate::forward;
+use crate::groups::Groups;
+use crate::membership::admission;
+
+/// Maximum number of connections with an unfinished handshake. Further ones are closed at once.
+const HANDSHAKES_MAX: usize = 64;
+
+static HANDSHAKES: AtomicUsize = AtomicUsize::new(0);
+
+/// Accepts members until the task is dropped.
+pub fn run(groups: Arc<Groups>, listener: TcpListener) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        loop {
+            let stream = match listener.accept().await {
+                Ok((stream, _)) => stream,
+                Err(error) => {
+                    tracing::warn!("accepting a member failed: {error}");
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                    continue;
+                }
+            };
+            if HANDSHAKES.fetch_add(1, Relaxed) >= HANDSHAKES_MAX {
+                HANDSHAKES.fetch_sub(1, Relaxed);
+                notices::warn(format!(
+                    "closed a connection to the Raft port: {HANDSHAKES_MAX} others have not finished their handshake"
+                ));
+                continue;
+            }
+            let groups = Arc::clone(&groups);
+            tasks::spawn(async move {
+                let peer = stream.peer_addr().map(|peer| peer.to_string()).unwrap_or_default();
+                if let Err(error) = serve(&groups, stream).await {
+                    tracing::debug!("the connection of {peer} to the Raft port ended: {error}");
+                }
+            });
+        }
+    })
+}
+
+/// Performs the handshakes: that of TLS, if it is used, and that of the members.
+async fn shake(groups: &Groups, stream: TcpStream) -> io::Result<Greeted> {
+    greet(groups, groups.home().options().encryption.accept(stream).await?).await
+}
+
+/// A connection after its handshake, with what the peer said and the version of what follows.
+type Greeted = (Socket, (Hello, u8));
+
+/// Performs the handshake of the members.
+pub(crate) async fn greet(groups: &Groups, mut socket: Socket) -> io::Result<Greeted> {
+    let (node, judged) = (groups.home(), |hello: &Hello| judge(groups, hello));
+    let shaken = handshake::accept(&mut socket, node.secret(), node.versions(), judged).await?;
+    Ok((socket, shaken))
+}
+
+async fn serve(groups: &Arc<Groups>, stream: TcpStream) -> io::Result<()> {
+    let node = groups.home();
+    let _ = stream.set_nodelay(true);
+    let peer = stream.peer_addr();
+    let shaken = shake(groups, stream).await;
+    HANDSHAKES.fetch_sub(1, Relaxed);
+    let ip = peer?.ip();
+    let (socket, (hello, version)) = shaken.inspect_err(|error| match error.kind() {
+        io::ErrorKind::PermissionDenied if error.to_string() != handshake::NO_GROUP => {
+            notices::warn(format!("refused a connection to the Raft port: {error} (from {ip})"));
+        }
+        io::ErrorKind::TimedOut => notices::warn(format!(
+            "{ip} connects to the Raft port {} and does not greet in time: it is no member, or the \
+             link loses packets",
+            node.options().raft_port
+        )),
+        io::ErrorKind::InvalidData => notices::warn(format!(
+            "{ip} connects to the Raft port {} and is no member: clients connect to port {}, and \
+             only members should be able to reach this one",
+            node.options().raft_port,
+            node.options().client_port
+        )),
+        _ => {}
+    })?;
+    node.look_at_address(hello.from, ip);
+    serve_member(groups, (socket, (hello, version))).await
+}
+
+/// Serves a connection until it ends.
+pub(crate) async fn serve_member(
+    groups: &Arc<Groups>,
+    (socket, (hello, version)): Greeted,
+) -> io::Result<()> {
+    if hello.purpose == Purpose::Join {
+        return admission::admit(groups.home(), socket, version).await;
+    }
+    let connection = Connection::accepted(socket, (&hello, version));
+    if hello.purpose != Purpose::Trunk {
+        return serve_replica(groups, &hello, connection).await;
+    }
+    let trunk = Trunk::new(version);
+    let opened = |purpose, group, channel| {
+        if judge(groups, &hello).is_err() {
+            // The node was removed. The handshake of its next connection tells it so.
+            return trunk.end();
+        }
+        let hello = Hello { purpose, group, ..hello };
+        tasks::spawn(serve_channel(Arc::clone(groups), (hello, version), channel));
+    };
+    trunks::carry(&trunk, connection, opened).await
+}
+
+async fn serve_channel(groups: Arc<Groups>, (hello, version): (Hello, u8), channel: Channel) {
+    if !groups.has_replica_soon(hello.group).await {
+        return;
+    }
+    channel.1.accept();
+    if let Err(error) = serve_replica(&groups, &hello, Connection::over(channel, version)).await {
+        tracing::debug!("a channel of node {} ended: {error}", hello.from);
+    }
+}
+
+async fn serve_replica(groups: &Groups, hello: &Hello, connection: Connection) -> io::Result<()> {
+    let Some(node) = &groups.replica(hello.group) else { return Ok(()) };
+    let Some(running) = node.running() else { return Ok(()) };
+    let served = async {
+        match hello.purpose {
+            Purpose::Append => answers::appends(node, running, connection).await,
+            Purpose::Control => answers::control(node, running, (connection, hello)).await,
+            Purpose::Snapshot => {
+                Box::pin(receiving::snapshot(node, running, connection, hello.from)).await
+            }
+            Purpose::Forward => forward::serve::serve(node, connection).await,
+            Purpose::Pulse => groups.hear_pulses(hello.from, connection).await,
+            Purpose::Join | Purpose::Trunk => Ok(()),
+        }
+    };
+    node.until_retired(served).await.unwrap_or(Ok(()))
+}
+
+/// Refuses a peer that knows the secret but must not connect to this node. The error says why.
+fn judge(groups: &Groups, hello: &Hello) -> Result<(), String> {
+    let node = groups.home();
+    if hello.purpose == Purpose::Join {
+        let known = node.running().map_or(0, |running| running.cluster);
+        return if !node.leads() {
+            Err("this node does not lead the cluster".to_owned())
+        } else if hello.cluster != 0 && hello.cluster != known {
+            Err("this node belongs to another cluster".to_owned())
+        } else {
+            Ok(())
+        };
+    }
+    let Some(running) = node.running() else {
+        return Err("this node belongs to no cluster yet".to_owned());
+    };
+    if hello.cluster != running.cluster {
+        return Err("this node belongs to another cluster".to_owned());
+    }
+    if hello.to != running.id && hello.to != 0 {
+        return Err(format!("this is node {}, not node {}", running.id, hello.to));
+    }
+    if node.has_removed(hello.from) {
+        return Err(format!(
+            "node {} was removed from this cluster: stop it, or delete its Raft directory and let it \
+             join anew",
+            hello.from
+        ));
+    }
+
+    if groups.replica(hello.group).is_none() {
+        return Err(handshake::NO_GROUP.to_owned());
+    }
+    Ok(())
+}

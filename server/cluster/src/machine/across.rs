@@ -1,0 +1,285 @@
+//! Applies the phases of transactions across groups, and bounces what a group must not run.
+//!
+//! Invariant: the group's own log decides which slots it owns and which are locked. What a sender
+//! knows of that may be outdated, and only chooses where a proposal goes.
+
+use std::io;
+
+use bytes::Bytes;
+use holdfast_engine::CommandError;
+use holdfast_engine::across::{Loan, Part};
+use holdfast_engine::command::Args;
+use holdfast_engine::context::Context;
+use holdfast_engine::slots::{SlotRange, slot_of};
+use holdfast_engine::time::DbIndex;
+use holdfast_engine::transaction::{Step, Watch};
+
+use super::run::{GroupState, Run};
+use crate::entry::action::{Action, Answer, Attempt, Commit, Votes};
+use crate::entry::batch::{Decoder, Items, Proposal};
+use crate::entry::codec::Wire;
+use crate::entry::outcome::{Bounce, Outcome};
+use crate::state::applied::Applied;
+use crate::state::ledger::{Decided, Needs, Prepared};
+use crate::state::once::Seen;
+use crate::state::surroundings::Replica;
+
+/// The steps and the watches of a proposal.
+type Work<'a> = (&'a [(DbIndex, Vec<&'a [u8]>)], &'a [Watch]);
+
+/// The answer to an action, or the outcome of one that has changed nothing.
+type Answered = Result<Answer, Outcome>;
+
+const UNKNOWN: CommandError = CommandError::known(
+    "ERR not every member of the cluster knows all parts of the transaction: upgrade all to one \
+     release",
+);
+
+impl Run<'_> {
+    /// Why one of several groups must not run a client's proposal; `None` if it may.
+    pub(super) fn bounce(
+        &self,
+        applied: &Applied,
+        item: &Proposal<'_>,
+        args: Args<'_>,
+    ) -> Option<Bounce> {
+        let mut needs = Needs::default();
+        match item {
+            Proposal::Command | Proposal::Once(_) => needs.add_command(self.row_of(args)?, args),
+            Proposal::Transaction { steps, watches } => needs = self.needs_of((steps, watches)),
+            _ => return None,
+        }
+        if needs.all || !needs.are_within(self.node.engine().keyspace().slots()) {
+            return Some(Bounce::Moved);
+        }
+        applied.ledger().holds_up(&needs).then_some(Bounce::Locked)
+    }
+
+    /// Whether one of these settings cannot change any more. `pairs` alternates names and values.
+    pub(super) fn fixes_any(&self, pairs: Args<'_>) -> bool {
+        self.node.engine().keyspace().is_partial()
+            && pairs.iter().step_by(2).any(|name| self.node.decides_entries(name))
+    }
+
+    /// Applies an encoded action.
+    ///
+    /// # Errors
+    /// When a split or a step of the clock cannot lock the shards.
+    pub(super) fn across(
+        &mut self,
+        mut state: GroupState<'_>,
+        action: &[u8],
+        work: Work<'_>,
+        context: Context,
+    ) -> io::Result<Outcome> {
+        let applied = state.applied;
+        let answered = match Action::decoded(action) {
+            Ok(Action::Prepare { attempt, slots, lends }) => self
+                .check_slots(slots)
+                .and_then(|()| self.prepare(&state, (attempt, &lends), work, context)),
+            Ok(Action::Decide { attempt, slots, votes }) => self
+                .check_slots(slots)
+                .and_then(|()| self.decide(&mut state, (attempt, &votes), work, context)),
+            Ok(Action::Finish { id, commit: Some(commit) }) => {
+                self.finish(applied, id, commit, context)
+            }
+            Ok(Action::Finish { id, commit: None }) => {
+                applied.ledger().unlock(id);
+                Ok(Answer::Done)
+            }
+            Ok(Action::Ask { attempt, group, offset }) => {
+                let commit = applied.ledger().ask(attempt).map(|found| found.commit(group, offset));
+                Ok(Answer::Decision { commit })
+            }
+            Ok(Action::List) => {
+                Ok(Answer::Numbers { numbers: applied.ledger().prepared.keys().copied().collect() })
+            }
+            Ok(Action::Forget { ids }) => {
+                ids.iter().for_each(|id| _ = applied.ledger().decided.remove(id));
+                Ok(Answer::Done)
+            }
+            Ok(Action::Freeze { attempt, slots }) => {
+                self.check_slots(slots).and_then(|()| self.freeze(applied, attempt))
+            }
+            Ok(Action::NewGroup) => {
+                let mut ledger = applied.ledger();
+                ledger.last_group += 1;
+                Ok(Answer::Numbers { numbers: vec![ledger.last_group.into()] })
+            }
+            Ok(Action::Split { slots, at, group }) => match self.may_split(applied, slots, at) {
+                // A replay begins after the last split. It repeats the check, which may reserve the slots.
+                Ok(()) if self.is_silent => Ok(Answer::Done),
+                Ok(()) => Ok(self.split(&state, (at, group), context).map(|()| Answer::Done)?),
+                Err(outcome) => Err(outcome),
+            },
+            Ok(Action::StepClock) => {
+                // The entry's time is published after it.
+                let (context, host) = (Context { now: applied.now(), ..context }, self.host(false));
+                let (keyspace, by_ms) =
+                    (self.node.engine().keyspace(), self.now.ms_since(context.now));
+                let lengthened = keyspace.lengthen_locks(by_ms, context, &host, self.effects);
+                lengthened.map_err(|error| io::Error::other(error.to_string()))?;
+                Ok(Answer::Done)
+            }
+            Ok(Action::Versions | Action::Arguments) | Err(_) => Err(UNKNOWN.into()),
+        };
+        // Inside a transaction a blocking command does not wait.
+        self.effects.wait = None;
+        Ok(match answered {
+            Ok(answer) if self.answers => answer.into(),
+            Ok(_) => Answer::Done.into(),
+            Err(outcome) => outcome,
+        })
+    }
+
+    /// Bounces an action that was planned before a split.
+    pub(super) fn check_slots(&self, slots: SlotRange) -> Result<(), Outcome> {
+        let is_current = slots == self.node.engine().keyspace().slots();
+        if is_current { Ok(()) } else { Err(Outcome::Bounced(Bounce::Moved)) }
+    }
+
+    fn needs_of(&self, (steps, watches): Work<'_>) -> Needs {
+        let mut needs = Needs::default();
+        for (_, args) in steps {
+            if let Some(row) = self.row_of(args) {
+                needs.add_command(row, args);
+            }
+        }
+        watches.iter().for_each(|watch| needs.add_key(&watch.key));
+        needs
+    }
+
+    fn steps_of<'w>(&self, (steps, _): Work<'w>) -> Result<Vec<Step<'w>>, CommandError> {
+        let steps =
+            steps.iter().map(|(db, args)| Some(Step { row: self.row_of(args)?, args, db: *db }));
+        steps.collect::<Option<_>>().ok_or(UNKNOWN)
+    }
+
+    fn prepare(
+        &self,
+        state: &GroupState<'_>,
+        (attempt, loans): (Attempt, &[Loan]),
+        work: Work<'_>,
+        context: Context,
+    ) -> Answered {
+        let (steps, engine) = (self.steps_of(work)?, self.node.engine());
+        let mut locks = self.needs_of(work);
+        loans.iter().for_each(|loan| locks.add_key(&loan.key));
+        state.applied.ledger().claim(&locks, self.now).map_err(Outcome::Bounced)?;
+        if state.applied.ledger().is_reserved(self.now) {
+            return Err(Outcome::Bounced(Bounce::Locked));
+        }
+        let part = Part { steps: &steps, watches: work.1, loans, context, host: &self.host(false) };
+        let loans = engine.prepare_part(part)?.ok_or(Outcome::Transaction(None))?;
+        let steps: Vec<_> = steps.iter().map(|step| (step.db, step.args)).collect();
+        let mut items = Items::default();
+        items.bind(self.rules.map(<[u8]>::to_vec));
+        items.sent_by(state.sender);
+        items.transaction(context.db, context.touch, &steps, &[]);
+        items.note(self.seen);
+        let (proposal, pieces) = (items.into_bytes().into(), Vec::new());
+        let mut ledger = state.applied.ledger();
+        state.applied.disturbances.note_locks(&locks);
+        ledger.lock(Prepared { attempt, at: self.now, locks, proposal, pieces });
+        drop(ledger);
+        Ok(Answer::Prepared { loans, token: engine.keyspace().locks().token() })
+    }
+
+    fn freeze(&self, applied: &Applied, attempt: Attempt) -> Answered {
+        let (locks, mut ledger) = (Needs { all: true, ..Needs::default() }, applied.ledger());
+        ledger.claim(&locks, self.now).map_err(Outcome::Bounced)?;
+        ledger.lock(Prepared {
+            attempt,
+            at: self.now,
+            locks,
+            proposal: Bytes::new(),
+            pieces: Vec::new(),
+        });
+        Ok(Answer::Done)
+    }
+
+    fn decide(
+        &mut self,
+        state: &mut GroupState<'_>,
+        (attempt, votes): (Attempt, &Votes),
+        work: Work<'_>,
+        context: Context,
+    ) -> Answered {
+        let epoch = state.applied.ledger().epoch;
+        if attempt.epoch < epoch {
+            return Ok(Answer::Outdated { epoch });
+        }
+        let (steps, engine) = (self.steps_of(work)?, self.node.engine());
+        state.applied.ledger().claim(&self.needs_of(work), self.now).map_err(Outcome::Bounced)?;
+        if let Some((client, number)) = &votes.tag
+            && let Seen::Answered(reply) =
+                state.once.look(client, *number, context.sequence, self.now)
+        {
+            return Ok(Answer::Repeated { reply });
+        }
+        if let Some(client) = &self.client {
+            steps.iter().for_each(|step| client.runs(step.args));
+        }
+        // All groups continue from one token, so that they give a new lease the same id.
+        engine.keyspace().locks().raise_token(votes.token);
+        let token = engine.keyspace().locks().token();
+        let (loans, host) = (&votes.loans[..], &self.host(false));
+        let part = Part { steps: &steps, watches: work.1, loans, context, host };
+        let (replies, changed) =
+            engine.decide_part(part, self.effects)?.ok_or(Outcome::Transaction(None))?;
+        if let (Some((client, number)), [reply]) = (&votes.tag, &replies.replies[..]) {
+            state.once.note(client, *number, reply, (context.sequence, self.now));
+        }
+        let mut returns = vec![Vec::new(); votes.groups.len()];
+        for loan in changed {
+            let slot = slot_of(&loan.key);
+            if let Some(at) = votes.groups.iter().position(|(_, slots)| slots.contains(slot)) {
+                returns[at].push(loan);
+            }
+        }
+        let groups = votes.groups.iter().map(|(group, _)| *group);
+        let summed =
+            returns.iter().map(Wire::encoded).map(|all| (all.clone(), crc32fast::hash(&all)));
+        let returns = groups.clone().zip(summed).collect();
+        let decided = Decided { token, returns };
+        let commits = groups.map(|group| decided.commit(group, 0)).collect();
+        state.applied.ledger().decided.insert(attempt.id, decided);
+        Ok(Answer::Decided { replies, commits })
+    }
+
+    fn finish(&mut self, applied: &Applied, id: u64, commit: Commit, context: Context) -> Answered {
+        let prepared = {
+            let mut ledger = applied.ledger();
+            let Some(prepared) = ledger.prepared.get_mut(&id) else { return Ok(Answer::Done) };
+            prepared.pieces.retain(|one| one.sum == commit.sum);
+            let mut offset: u64 = prepared.pieces.iter().map(|one| one.piece.len() as u64).sum();
+            if offset == commit.offset {
+                offset += commit.piece.len() as u64;
+                prepared.pieces.push(commit.clone());
+            }
+            if offset < commit.len {
+                return Ok(Answer::Lacks { offset });
+            }
+            prepared.clone()
+        };
+        let pieces: Vec<&[u8]> = prepared.pieces.iter().map(|one| &one.piece[..]).collect();
+        let loans = Vec::<Loan>::decoded(&pieces.concat()).map_err(|_| UNKNOWN)?;
+        let mut decoder = Decoder::over(&prepared.proposal);
+        let Ok(Some(Proposal::Transaction { steps, .. })) = decoder.next() else {
+            return Err(UNKNOWN.into());
+        };
+        let (steps, engine) = (self.steps_of((&steps, &[]))?, self.node.engine());
+        self.note_sender(decoder.sender);
+        if let Some(client) = &self.client {
+            steps.iter().for_each(|step| client.runs(step.args));
+        }
+        engine.keyspace().locks().raise_token(commit.token);
+        let host = &Replica { seen: decoder.seen, rules: decoder.rules, ..self.host(false) };
+        let context = Context { now: prepared.at, touch: decoder.touch, ..context };
+        let part = Part { steps: &steps, watches: &[], loans: &loans, context, host };
+        let replies = engine.finish_part(part, self.effects)?;
+        // Only now, so that a read which finds the slots unlocked sees the changes.
+        applied.ledger().unlock(id);
+        Ok(Answer::Finished { replies })
+    }
+}

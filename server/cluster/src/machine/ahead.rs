@@ -1,0 +1,403 @@
+//! Runs a batch at the leader, ahead of the log, and queues a record for each change.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use holdfast_engine::CommandError;
+use holdfast_engine::command::{Args, Flags};
+use holdfast_engine::context::{Context, Touch};
+use holdfast_engine::effects::{Effects, Notice};
+use holdfast_engine::handler::{Handler, ScriptName};
+use holdfast_engine::host::Log;
+use holdfast_engine::keyspace::Candidate;
+use holdfast_engine::script::Sha;
+use holdfast_engine::time::UnixMillis;
+use holdfast_raft::ENTRY_LEN_MAX;
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::runtime::threads::{LongWork, run_copy, run_long};
+use smallvec::SmallVec;
+
+use super::run::{GroupState, Run};
+use crate::entry::batch::{self, Decoder, Header, Items, Proposal};
+use crate::entry::codec::Wire;
+use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::entry::record::{Answers, Kind, Notes, Record, Tagged};
+use crate::remote::message::put_outcome;
+use crate::state::applied::Applied;
+use crate::state::ledger::Needs;
+use crate::state::snapshot::Store;
+use crate::state::surroundings::Surroundings;
+use crate::state::tenure::{Held, Running, Tenure};
+
+/// A longer outcome is not kept in the log. If the leader's answer is lost, it is unknown.
+const ANSWER_LEN_MAX: usize = 1 << 20;
+
+const TOO_LARGE: CommandError = CommandError::known(
+    "ERR the command changes more than an entry of the Raft log may hold (1 GiB); nothing was done",
+);
+const CRASHED: CommandError = CommandError::known(
+    "ERR the command has met a bug at the leader, see its log; nothing was done",
+);
+
+/// A batch that has run. Nothing of it may leave this node yet.
+#[derive(Debug, Default)]
+pub(crate) struct Ran {
+    /// Of its first proposals. The others have not run.
+    pub(crate) outcomes: Vec<Outcome>,
+    /// The numbers of its records, each with the number of outcomes that are true if it is committed.
+    pub(crate) records: SmallVec<[(u64, usize); 2]>,
+    /// The last record that it may have seen.
+    pub(crate) seen: u64,
+    /// A proposal whose change cannot be logged, and its error.
+    pub(crate) fatal: Option<(usize, CommandError)>,
+}
+
+/// The record of the running command, which has its place but not yet its notes.
+#[derive(Default)]
+struct Pending {
+    sequence: u64,
+    record: Option<(u64, Vec<u8>)>,
+    work: Vec<Box<dyn FnOnce() + Send>>,
+}
+
+/// The engine's log for one batch.
+struct Recorder<'a> {
+    applied: &'a Applied,
+    tenure: &'a Tenure,
+    batch: Running,
+    pending: Mutex<Pending>,
+}
+
+impl Recorder<'_> {
+    fn pending(&self) -> MutexGuard<'_, Pending> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn reserve(&self, kind: Kind, write: impl FnOnce(&mut Vec<u8>)) -> u64 {
+        let mut pending = self.pending();
+        let record = Record::encode(kind, pending.sequence, write);
+        let number = self.tenure.reserve(self.batch);
+        let earlier = pending.record.replace((number, record));
+        assert!(earlier.is_none(), "Invariant: a command appends once each time it has locked");
+        number
+    }
+
+    /// Completes the pending record. Returns its number, and `None` if it fits into no entry.
+    fn fill(&self, notes: &Notes, mut held: Held) -> Option<u64> {
+        let mut pending = self.pending();
+        let (number, mut record) = pending.record.take()?;
+        if !notes.is_empty() {
+            notes.put(&mut record);
+        }
+        if record.len() > ENTRY_LEN_MAX - 1024 {
+            return None;
+        }
+        held.work = std::mem::take(&mut pending.work);
+        let is_needed = !held.notices.is_empty() || held.tracked.is_some() || !held.work.is_empty();
+        if self.tenure.fill(number, record, is_needed.then(|| Box::new(held))) {
+            self.applied.gate.filled.notify_one();
+        }
+        Some(number)
+    }
+
+    fn has_record(&self) -> bool {
+        self.pending().record.is_some()
+    }
+}
+
+impl Log for Recorder<'_> {
+    fn order(&self, context: &mut Context) {
+        // A script that starts again may have removed expired keys.
+        self.fill(&Notes::default(), Held::default());
+        (context.now, context.sequence) = (self.tenure.now(), self.tenure.next_sequence());
+        self.pending().sequence = context.sequence;
+    }
+
+    fn append(&self, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64 {
+        self.reserve(Kind::Calls, write)
+    }
+
+    fn at_commit(&self, work: Box<dyn FnOnce() + Send>) {
+        self.pending().work.push(work);
+    }
+}
+
+/// A batch while it runs.
+pub(crate) struct Ahead<'a> {
+    node: &'a dyn Surroundings,
+    snapshots: &'a Arc<Store>,
+    log: Recorder<'a>,
+    /// The ticket by which another node looks for the outcomes in the log.
+    ticket: Option<u64>,
+    effects: Effects,
+    ran: Ran,
+    /// How many outcomes are in records.
+    answered: usize,
+}
+
+impl<'a> Ahead<'a> {
+    pub(crate) fn new(
+        (node, applied, snapshots): (&'a dyn Surroundings, &'a Applied, &'a Arc<Store>),
+        (tenure, batch): (&'a Tenure, Running),
+        ticket: Option<u64>,
+    ) -> Self {
+        let log = Recorder { applied, tenure, batch, pending: Mutex::default() };
+        let effects = Effects::new(node.wanted_events());
+        Self { node, snapshots, log, ticket, effects, ran: Ran::default(), answered: 0 }
+    }
+
+    /// Runs proposals in order, up to the first one that must be sent again.
+    pub(crate) fn run(&mut self, items: &Items) {
+        self.ran.outcomes.reserve(items.count());
+        let ran = catch_unwind(AssertUnwindSafe(|| {
+            run_copy(items.len_bytes(), || self.run_all(items));
+        }));
+        if ran.is_err() {
+            tracing::error!(
+                "a command has panicked: this node ends its term, and loads its data again"
+            );
+            self.give_up(CRASHED);
+        }
+    }
+
+    /// Notes that the current proposal has changed data in a way that no record tells.
+    fn give_up(&mut self, error: CommandError) {
+        self.log.tenure.spoil();
+        let last = self.ran.records.last().map_or(0, |(_, outcomes)| *outcomes);
+        self.ran.fatal = Some((self.ran.outcomes.len().max(last), error));
+    }
+
+    fn run_all(&mut self, items: &Items) {
+        let (node, applied, tenure) = (self.node, self.log.applied, self.log.tenure);
+        let (mut decoder, mut now_us) = (Decoder::over(items.bytes()), node.monotonic_us());
+        let (seed, protocol) = (tasks::random(), applied.protocol());
+        let mut work = LongWork::new(now_us);
+        let mut ticked_us = now_us;
+        loop {
+            let bytes = decoder.rest();
+            if self.ran.outcomes.len().is_multiple_of(super::prefetch::PREFETCHED) {
+                super::prefetch::prefetch(node.engine().keyspace(), bytes);
+            }
+            let Ok(Some(item)) = decoder.next() else { return };
+            let bytes = &bytes[..bytes.len() - decoder.rest().len()];
+            work.go_on(now_us);
+            if now_us > ticked_us + 1000 {
+                ticked_us = now_us;
+                applied.clock.now(now_us).map(|now| tenure.advance(now));
+            }
+            let instruction_limit = node.instruction_limit();
+            let header = Header { protocol, stamp: tenure.now(), seed, instruction_limit };
+            let mut notes = Notes::default();
+            let outcome = match self.refusal(&item, &decoder.args) {
+                Some(outcome) => outcome,
+                None => self.run_one((item, bytes), &decoder, (header, &mut now_us), &mut notes),
+            };
+            let is_last = matches!(outcome, Outcome::Bounced(_)) || tenure.is_closed();
+            if !self.complete(outcome, notes, items.count()) {
+                return self.give_up(TOO_LARGE);
+            }
+            if is_last {
+                let last = self.ran.outcomes.last().cloned();
+                if let Some(bounced @ Outcome::Bounced(_)) = last {
+                    // So that a pipeline keeps its order.
+                    self.ran.outcomes.resize(items.count(), bounced);
+                }
+                return;
+            }
+        }
+    }
+
+    /// The outcome of a proposal that must not run: it lacks its script, or memory.
+    fn refusal(&mut self, item: &Proposal<'_>, args: Args<'_>) -> Option<Outcome> {
+        let engine = self.node.engine();
+        let needs_memory = |args: Args<'_>| {
+            engine.table().row_of(args).is_some_and(|row| row.flags.has(Flags::DENYOOM))
+        };
+        if self.node.is_full() && !self.make_room() {
+            match item {
+                Proposal::Command | Proposal::Once(_) if needs_memory(args) => {
+                    return Some(CommandError::OUT_OF_MEMORY.into());
+                }
+                Proposal::Transaction { steps, .. }
+                    if steps.iter().any(|(_, args)| needs_memory(args)) =>
+                {
+                    return Some(CommandError::EXEC_OUT_OF_MEMORY.into());
+                }
+                _ => {}
+            }
+        }
+        let sha =
+            args.get(1).filter(|_| *item == Proposal::Command).and_then(|of| Sha::parse(of))?;
+        let is_named = matches!(engine.table().row_of(args)?.script, ScriptName::Sha { .. });
+        (is_named && engine.scripts().find(&sha).is_none())
+            .then_some(Outcome::Bounced(Bounce::Moved))
+    }
+
+    /// Evicts keys while memory is full. Returns whether a command that needs memory may run.
+    pub(crate) fn make_room(&mut self) -> bool {
+        let node = self.node;
+        node.make_room(&mut |candidate| self.evict(candidate))
+    }
+
+    fn evict(&mut self, candidate: &Candidate) -> bool {
+        let (engine, tenure) = (self.node.engine(), self.log.tenure);
+        let mut needs = Needs::default();
+        needs.add_key(&candidate.key);
+        if self.log.applied.ledger().holds_up(&needs) {
+            return false;
+        }
+        let context = Context { touch: Touch::No, ..Context::in_db(candidate.db, tenure.now()) };
+        let (header, log) = (Header::at(context.now), (tenure, &self.log as _));
+        let evicted = Run::ahead(self.node, header, log, &mut self.effects)
+            .with_host(false, |host, effects| engine.evict(candidate, context, host, effects));
+        // At once, or more keys would be evicted meanwhile.
+        self.effects.garbage.clear();
+        let held = self.held();
+        self.log.fill(&Notes::default(), held);
+        evicted
+    }
+
+    fn run_one(
+        &mut self,
+        (item, bytes): (Proposal<'_>, &[u8]),
+        decoder: &Decoder<'_>,
+        (header, now_us): (Header, &mut u64),
+        notes: &mut Notes,
+    ) -> Outcome {
+        let (node, log, args) = (self.node, &self.log, &decoder.args[..]);
+        let (applied, tenure, engine) = (log.applied, log.tenure, node.engine());
+        let mut run = Run::ahead(node, header, (tenure, log), &mut self.effects);
+        (run.seen, run.rules, run.ended_us) = (decoder.seen, decoder.rules, *now_us);
+        run.note_sender(decoder.sender);
+        let is_partial = engine.keyspace().is_partial();
+        if is_partial && let Some(bounce) = run.bounce(applied, &item, args) {
+            return Outcome::Bounced(bounce);
+        }
+        let context = run.context(decoder.db, decoder.touch, tenure.next_sequence());
+        let new_script = |args: Args<'_>| {
+            let row = engine.table().row_of(args).filter(|_| !is_partial)?;
+            let has_text =
+                matches!((row.handler, row.script), (Handler::Script(_), ScriptName::Text));
+            let sha = Sha::of(args.get(1).filter(|_| has_text)?);
+            engine.scripts().find(&sha).is_none().then(|| (sha, Bytes::copy_from_slice(args[1])))
+        };
+        let script = match &item {
+            Proposal::Transaction { steps, .. } => steps.iter().find_map(|of| new_script(&of.1)),
+            Proposal::Command | Proposal::Once(_) => new_script(args),
+            _ => None,
+        };
+        let outcome = match item {
+            Proposal::Command => run.command(args, context),
+            Proposal::Transaction { steps, watches } => {
+                Some(run.transaction(&steps, &watches, context))
+            }
+            Proposal::Once((client, number)) => {
+                // Held until the record has its place, so that all members see tags in one order.
+                let mut once = applied.try_once().unwrap_or_else(|| run_long(|| applied.once()));
+                once.is_partial |= is_partial;
+                let outcome = run.once(&mut once, (client, number), args, context);
+                if let Outcome::Reply { reply, .. } = &outcome {
+                    let (client, reply) = (Bytes::copy_from_slice(client), reply.clone());
+                    let used = (context.sequence, context.now);
+                    notes.once = Some(Tagged { client, number, used, reply });
+                }
+                if !log.has_record() {
+                    log.pending().sequence = context.sequence;
+                    log.reserve(Kind::Calls, |_| {});
+                }
+                Some(outcome)
+            }
+            Proposal::Across { action, steps, watches } => {
+                log.pending().sequence = context.sequence;
+                let items = Items::from_parts(bytes.to_vec(), 1);
+                let phase = batch::encode(header, std::iter::once(&items));
+                tenure.note_unmarked(log.reserve(Kind::Phase, |out| out.extend(&phase)));
+                // Every member runs it, and must get the same answers from its host.
+                run.log = None;
+                let (once, snapshots) = (&mut *applied.once(), self.snapshots);
+                once.is_partial |= is_partial;
+                let (directory, sender) = (None, decoder.sender);
+                let state = GroupState { applied, once, directory, snapshots, sender };
+                run.across(state, action, (&steps, &watches), context).ok()
+            }
+            _ => Some(Outcome::Bounced(Bounce::Moved)),
+        };
+        *now_us = run.ended_us;
+        notes.tracked = run.take_tracked();
+        notes.script = script.filter(|of| engine.scripts().find(&of.0).is_some()).map(|of| of.1);
+        let has_reads = notes.tracked.as_ref().is_some_and(|of| !of.commands.is_empty());
+        // What a reply has treated as expired must be expired for the next leader, too.
+        let has_met_expiry = run.is_overdue || engine.keyspace().has_due_fields(context.now);
+        if !log.has_record() && (has_reads || has_met_expiry || notes.script.is_some()) {
+            log.reserve(Kind::Calls, |_| {});
+        }
+        outcome.unwrap_or_else(|| CommandError::from(Refusal::Unknown).into())
+    }
+
+    /// Takes what must wait for the commit out of the effects. Clients that wait for keys are woken at
+    /// once: their own replies wait like any other.
+    fn held(&mut self) -> Held {
+        let mut held = Held::default();
+        if !self.effects.notices.is_empty() {
+            let wakes = |of: &Notice| matches!(of, Notice::Ready(..) | Notice::ReadyDb(_));
+            (self.effects.notices, held.notices) = self.effects.notices.drain(..).partition(wakes);
+        }
+        held
+    }
+
+    /// Keeps an outcome, and completes its record if it has one. Returns whether that fits into the log.
+    fn complete(&mut self, outcome: Outcome, mut notes: Notes, total: usize) -> bool {
+        self.ran.outcomes.push(outcome);
+        if !self.log.has_record() {
+            return true;
+        }
+        if let Some(ticket) = self.ticket {
+            let (mut encoded, new) = (Vec::new(), &self.ran.outcomes[self.answered..]);
+            for outcome in new {
+                let len = encoded.len();
+                put_outcome(&mut encoded, outcome);
+                if encoded.len() > ANSWER_LEN_MAX {
+                    encoded.truncate(len);
+                    put_outcome(&mut encoded, &CommandError::from(Refusal::Unknown).into());
+                }
+            }
+            let (total, count, encoded) = (total as u32, new.len() as u32, encoded.into());
+            notes.answers = Some(Answers { ticket, total, count, encoded });
+        }
+        self.answered = self.ran.outcomes.len();
+        let held = Held { tracked: notes.tracked.clone(), ..self.held() };
+        let Some(number) = self.log.fill(&notes, held) else {
+            self.ran.outcomes.pop();
+            return false;
+        };
+        self.ran.records.push((number, self.answered));
+        true
+    }
+
+    /// Appends a record that `write` encodes. To be called while the shards that it is about are locked.
+    pub(crate) fn append(&self, kind: Kind, write: impl FnOnce(&mut Vec<u8>)) {
+        self.log.reserve(kind, write);
+        self.log.fill(&Notes::default(), Held::default());
+    }
+
+    /// The time of commands.
+    pub(crate) fn now(&self) -> UnixMillis {
+        self.log.tenure.now()
+    }
+
+    /// Ends the batch.
+    pub(crate) fn end(mut self) -> Ran {
+        let Recorder { applied, tenure, batch, .. } = self.log;
+        self.ran.seen = tenure.appended();
+        tenure.finish(batch);
+        if tenure.ready().count > 0 {
+            applied.gate.filled.notify_one();
+        }
+        applied.is_proposer.store(true, Relaxed);
+        self.effects.notices.retain(|of| matches!(of, Notice::Ready(..) | Notice::ReadyDb(_)));
+        self.node.deliver(&mut self.effects);
+        self.ran
+    }
+}

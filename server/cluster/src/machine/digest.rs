@@ -1,0 +1,68 @@
+//! Members prove that their data is equal: the leader logs a digest of one shard after the other, and
+//! each member compares it with its own at that place of the log.
+
+use holdfast_engine::CommandError;
+use holdfast_engine::context::Context;
+use holdfast_engine::engine::Engine;
+use holdfast_engine::host::{Alone, SimpleHost};
+use holdfast_engine::keyspace::{LockMode, Plan, ShardId, View};
+use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_raft::wire::Malformed;
+
+use super::ahead::Ahead;
+use crate::entry::codec::{Wire, wire_struct};
+use crate::entry::record::Kind;
+
+/// A release that hashes anything differently takes the next number. Members compare only equal ones.
+const METHOD: u8 = 1;
+
+/// The body of a record of [`Kind::Digest`]. Frozen.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Digest {
+    method: u8,
+    placement: u64,
+    now: UnixMillis,
+    pub(crate) db: DbIndex,
+    pub(crate) shard: u16,
+    sum: u64,
+}
+
+wire_struct!(Digest: method, placement, now, db, shard, sum);
+
+impl Digest {
+    /// Whether this node's data gives the digest in a record; `None` if it hashes in another way.
+    pub(crate) fn check(body: &[u8], engine: &Engine) -> Result<Option<(Self, bool)>, Malformed> {
+        let (keyspace, told) = (engine.keyspace(), Self::decoded(body)?);
+        if told.db.0 >= keyspace.databases() || !View::all_shards().any(|of| of == told.shard) {
+            return Err(Malformed("shard of a digest"));
+        }
+        if (told.method, told.placement) != (METHOD, keyspace.placement()) {
+            return Ok(None);
+        }
+        let context = Context::in_db(told.db, told.now);
+        let view = View::lock(keyspace, &Plan::Nothing, LockMode::Read, context, &Alone);
+        let sum = view.and_then(|view| view.shard_digest(told.shard));
+        Ok(sum.ok().map(|sum| (told, sum == told.sum)))
+    }
+}
+
+/// Waits for no script that holds a shard.
+struct Impatient;
+
+impl SimpleHost for Impatient {
+    fn waiting_for_lock(&self, _: u64) -> Result<(), CommandError> {
+        Err(CommandError::BUSY_SCRIPT)
+    }
+}
+
+/// Logs the digest of a shard.
+pub(crate) fn log(ahead: &Ahead<'_>, engine: &Engine, place: ShardId) -> Result<(), CommandError> {
+    let (keyspace, ShardId { db, shard }) = (engine.keyspace(), place);
+    let context = Context::in_db(db, ahead.now());
+    let view = View::lock(keyspace, &Plan::One(place), LockMode::Read, context, &Impatient)?;
+    let (placement, now, sum) = (keyspace.placement(), view.now(), view.shard_digest(shard)?);
+    ahead.append(Kind::Digest, |out| {
+        Digest { method: METHOD, placement, now, db, shard, sum }.put(out)
+    });
+    Ok(())
+}

@@ -1,0 +1,184 @@
+//! Applies the records of an entry. At the leader that has made them, that only releases what has waited
+//! for their commit.
+
+use std::io;
+use std::sync::atomic::Ordering::SeqCst;
+
+use bytes::Bytes;
+use holdfast_engine::context::Context;
+use holdfast_engine::time::UnixMillis;
+use holdfast_raft::types::LogId;
+
+use super::StateMachine;
+use super::digest::Digest;
+use super::run::{GroupState, Run};
+use crate::entry::batch::{Decoder, Header, Proposal, Sender};
+use crate::entry::record::{Kind, Record, Records, Tracked};
+use crate::state::once::Seen;
+use crate::state::tenure::Tenure;
+
+/// What the records of an entry change in the position.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Reached {
+    pub(super) records: u64,
+    pub(super) sequence: u64,
+    pub(super) floor: UnixMillis,
+}
+
+fn unusable(id: LogId, number: u64, why: impl std::fmt::Display) -> io::Error {
+    io::Error::other(format!(
+        "record {number} in entry {} of the Raft log cannot be applied: {why}",
+        id.index
+    ))
+}
+
+impl StateMachine {
+    /// `None` if the records are void: their leader has lost earlier ones.
+    pub(super) fn apply_records(
+        &mut self,
+        (id, header): (LogId, Header),
+        bytes: &[u8],
+        tenure: Option<&Tenure>,
+    ) -> io::Result<Option<Reached>> {
+        let before = self.applied.records();
+        let records = Records::open(bytes).map_err(|error| unusable(id, before + 1, error))?;
+        let mark = records.mark;
+        if mark.term != id.leader_id.term || mark.first != before {
+            tenure.filter(|of| of.leader.term == mark.term).inspect(|tenure| tenure.close());
+            return Ok(None);
+        }
+        let all = records.all().map_err(|error| unusable(id, before + 1, error))?;
+        let sequence = all.iter().map(|record| record.sequence).max().unwrap_or(0);
+        let last = before + u64::from(mark.count);
+        match tenure {
+            Some(tenure) => self.send_held(tenure, last),
+            None => {
+                for (number, record) in (before + 1..).zip(&all) {
+                    self.work.go_on(self.node.monotonic_us());
+                    let applied = self.apply_record((id, header), record);
+                    applied.map_err(|error| unusable(id, number, error))?;
+                }
+            }
+        }
+        Ok(Some(Reached { records: last, sequence, floor: mark.floor }))
+    }
+
+    /// Sends the messages and events of this leader's records up to `last`.
+    fn send_held(&mut self, tenure: &Tenure, last: u64) {
+        for mut held in tenure.take_held(last) {
+            held.work.into_iter().for_each(|work| work());
+            self.deliver_for(held.tracked.as_ref(), |machine| {
+                machine.effects.notices.append(&mut held.notices);
+            });
+        }
+    }
+
+    /// Delivers the effects of `change` as those of a tracking client, if it is one.
+    fn deliver_for<T>(&mut self, by: Option<&Tracked>, change: impl FnOnce(&mut Self) -> T) -> T {
+        let node = std::sync::Arc::clone(&self.node);
+        let sender = |of: &Tracked| Sender {
+            node: of.node,
+            client: of.client,
+            reads_tracked: of.reads_tracked,
+        };
+        let by = by.filter(|_| self.replay.is_none());
+        let Some((client, by)) = by.and_then(|by| Some((node.tracked_client(sender(by))?, by)))
+        else {
+            return change(self);
+        };
+        // These are not the client's changes.
+        node.deliver(&mut self.effects);
+        for command in &by.commands {
+            client.runs(&command.iter().map(Bytes::as_ref).collect::<Vec<_>>());
+        }
+        let changed = change(self);
+        client.deliver(&mut self.effects);
+        changed
+    }
+
+    fn apply_record(
+        &mut self,
+        (id, header): (LogId, Header),
+        record: &Record<'_>,
+    ) -> io::Result<()> {
+        let notes = record.notes()?;
+        match record.kind {
+            Kind::Calls => self.deliver_for(notes.tracked.as_ref(), |machine| {
+                machine.apply_calls(header, record)
+            })?,
+            Kind::Phase => self.apply_phase(record)?,
+            Kind::Digest => self.compare(id, record.body)?,
+        }
+        if let Some(tagged) = notes.once {
+            let (mut once, (used, now)) = (self.applied.once(), tagged.used);
+            once.is_partial |= self.node.engine().keyspace().is_partial();
+            if matches!(once.look(&tagged.client, tagged.number, used, now), Seen::New) {
+                once.note(&tagged.client, tagged.number, &tagged.reply, tagged.used);
+            }
+        }
+        if let Some(body) = notes.script.filter(|_| self.replay.is_none()) {
+            self.node.engine().remember_script(&body);
+        }
+        if let Some(answers) = notes.answers {
+            self.tickets.add(&answers, id.index + 1);
+        }
+        Ok(())
+    }
+
+    fn apply_calls(&mut self, header: Header, record: &Record<'_>) -> io::Result<()> {
+        if record.body.is_empty() {
+            return Ok(());
+        }
+        let context =
+            Context { protocol: header.protocol, ..Context::at(header.stamp, record.sequence) };
+        let run = Run::new(&*self.node, header, &mut self.effects);
+        let applied = self.node.engine().apply(record.body, context, &run.host(false), run.effects);
+        applied.map_err(|why| io::Error::other(why.to_string()))
+    }
+
+    fn apply_phase(&mut self, record: &Record<'_>) -> io::Result<()> {
+        let (header, mut decoder) = Decoder::new(record.body)?;
+        let Some(Proposal::Across { action, steps, watches }) = decoder.next()? else {
+            return Err(io::Error::other("it is damaged"));
+        };
+        let (node, applied, once) = (&*self.node, &*self.applied, &mut *self.applied.once());
+        once.is_partial |= node.engine().keyspace().is_partial();
+        let mut run = Run::new(node, header, &mut self.effects);
+        (run.seen, run.rules, run.is_silent) = (decoder.seen, decoder.rules, self.replay.is_some());
+        run.note_sender(decoder.sender);
+        let context = run.context(decoder.db, decoder.touch, record.sequence);
+        let (snapshots, sender) = (&self.snapshots, decoder.sender);
+        let state = GroupState { applied, once, directory: None, snapshots, sender };
+        run.across(state, action, (&steps, &watches), context)?;
+        if let Some(client) = run.client.take() {
+            client.deliver(run.effects);
+        }
+        Ok(())
+    }
+
+    fn compare(&mut self, id: LogId, body: &[u8]) -> io::Result<()> {
+        let comparisons = &self.applied.comparisons;
+        if self.replay.is_some() || comparisons.differs() {
+            return Ok(());
+        }
+        let Some((digest, is_equal)) = Digest::check(body, self.node.engine())? else {
+            return Ok(());
+        };
+        comparisons.count.fetch_add(1, SeqCst);
+        if !is_equal {
+            tracing::error!(
+                "the data of this node differs from the leader's, in shard {} of database {} at entry {}: it \
+                 forwards its clients, and takes the leader's snapshot. This is a bug or a fault of the \
+                 hardware; please report it",
+                digest.shard,
+                digest.db.0,
+                id.index
+            );
+            self.applied.disturbances.begin_replacement();
+            comparisons.differences.fetch_add(1, SeqCst);
+            comparisons.differs_before.store(id.index + 1, SeqCst);
+            comparisons.found.notify_one();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,183 @@
+//! Ends the tenure of a deposed leader. There is no undo: if its data has changes that the log lacks, it
+//! drops the data, and loads its snapshot and its log again.
+//!
+//! Meanwhile the node votes, stores the log and forwards its clients. Settings, users and scripts change
+//! only at commits, so they stay as they are.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use holdfast_engine::context::Context;
+use holdfast_engine::effects::Notice;
+use holdfast_engine::limits::Limits;
+use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_raft::log::LogStore;
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::types::Leader;
+use openraft::EntryPayload;
+use tokio::time::{Instant, sleep};
+
+use super::StateMachine;
+use crate::state::snapshot::Loaded;
+use crate::state::tenure::Rest;
+
+impl StateMachine {
+    /// Frees a replica's keys, so that memory need not hold them beside those of a snapshot. Until they
+    /// are back, no read of this replica counts, and the leader answers its clients.
+    pub(super) fn dropping_data(&self) -> impl FnOnce() + Send + 'static {
+        let (node, applied) = (Arc::clone(&self.node), Arc::clone(&self.applied));
+        move || {
+            applied.disturbances.begin_replacement();
+            let keyspace = node.engine().keyspace();
+            let context = Context::at(applied.now(), applied.numbers().0);
+            // The effects hold the old tables. Nobody is told of them, because the data will be back.
+            drop(keyspace.take_over(&keyspace.stage(), context));
+            applied.gate.forget();
+        }
+    }
+
+    /// Ends a tenure, if there is one, before an entry of `next` is applied, or a snapshot for `None`.
+    /// Returns whether the data has changes that the log lacks.
+    pub(super) async fn end_tenure(&mut self, next: Option<Leader>) -> bool {
+        let Some(tenure) = self.applied.gate.come_to(next) else { return false };
+        tenure.close();
+        // A script ends at its next look at the tenure.
+        while tenure.running_since().is_some() {
+            sleep(Duration::from_millis(1)).await;
+        }
+        let is_ahead = tenure.is_ahead();
+        if is_ahead {
+            self.applied.disturbances.begin_replacement();
+        } else {
+            self.applied.gate.forget();
+            self.wake_all();
+        }
+        tenure.end(if next.is_some() { Rest::Lost } else { Rest::Unknown });
+        is_ahead
+    }
+
+    /// Lets the reads that wait on this node look at its data.
+    fn wake_all(&mut self) {
+        let databases = 0..self.node.engine().keyspace().databases();
+        self.effects.notices.extend(databases.map(|db| Notice::ReadyDb(DbIndex(db))));
+    }
+
+    /// Gets rid of the changes that a deposed leader has made ahead of the log.
+    pub(super) async fn undo_tenure(&mut self) -> io::Result<()> {
+        tracing::warn!(
+            "this node has run commands as the leader that were not committed: it loads its data \
+             again, and forwards its clients meanwhile"
+        );
+        self.applied.reloads.fetch_add(1, SeqCst);
+        self.reload_data().await
+    }
+
+    /// Replaces data that differs by that of the leader's snapshot in `path`, which has the entries before
+    /// `next`. Does nothing if the log cannot continue that snapshot.
+    pub(crate) async fn repair(&mut self, path: PathBuf, next: u64) -> io::Result<()> {
+        let (snapshots, applied) = (Arc::clone(&self.snapshots), Arc::clone(&self.applied));
+        let is_busy = snapshots.is_pinned() || snapshots.is_building();
+        if is_busy || !applied.comparisons.differs() || next < applied.gate.split_next.load(SeqCst)
+        {
+            return Ok(());
+        }
+        if tasks::blocking(move || snapshots.adopt(&path)).await? {
+            self.reload_data().await?;
+            applied.comparisons.differs_before.store(0, SeqCst);
+        }
+        Ok(())
+    }
+
+    /// Replaces the data by that of the current snapshot and the applied log.
+    async fn reload_data(&mut self) -> io::Result<()> {
+        let log = self.log.clone().ok_or(io::ErrorKind::Unsupported)?;
+        let (began, limits) = (Instant::now(), limits_of(self.node.engine().keyspace().limits()));
+        // A snapshot that was being written may replace the one that was loaded, and its log.
+        let copy = loop {
+            if let Some(copy) = self.replayed(&log).await? {
+                break copy;
+            }
+        };
+        set_limits(self.node.engine().keyspace().limits(), &limits);
+        *self.applied.once() = std::mem::take(&mut *copy.applied.once());
+        *self.applied.ledger() = std::mem::take(&mut *copy.applied.ledger());
+        self.applied.disturbances.end_replacement();
+        self.wake_all();
+        tracing::info!("this node has loaded its data again in {:.1?}", began.elapsed());
+        Ok(())
+    }
+
+    /// Brings the engine to the applied position with a state machine of its own, which tells nobody.
+    /// `None` if the log no longer continues the snapshot.
+    async fn replayed(&mut self, log: &LogStore) -> io::Result<Option<Self>> {
+        let (node, snapshots) = (Arc::clone(&self.node), Arc::clone(&self.snapshots));
+        let mut copy = Self::new(node, Arc::default(), snapshots);
+        let drop_data = self.dropping_data();
+        let loaded = self.snapshots.load_current(Arc::clone(&self.node), drop_data).await?;
+        let keyspace = self.node.engine().keyspace();
+        if let Some(Loaded { position, once, mut shared, data }) = loaded {
+            let ledger = shared.group.take().map(|saved| saved.restore(keyspace));
+            let context = Context::at(UnixMillis(position.now_ms), position.sequence);
+            keyspace
+                .take_over(data.keyspace(), context)
+                .map_err(|of| io::Error::other(of.to_string()))?;
+            (*copy.applied.once(), *copy.applied.ledger()) = (once, ledger.unwrap_or_default());
+            copy.applied.move_on(0, |place| *place = position);
+        }
+        let (from, until) = (copy.applied.next_index(), self.applied.next_index());
+        let changes = self.limit_changes.split_off(&(from, 0));
+        if let Some((_, (before, _))) = changes.first_key_value() {
+            set_limits(keyspace.limits(), before);
+        }
+        self.limit_changes.clone_from(&changes);
+        (copy.replay, copy.shared) = (Some(changes), self.shared.clone());
+        let (log, snapshots) = (log.clone(), Arc::clone(&self.snapshots));
+        tasks::blocking(move || {
+            while let next = copy.applied.next_index()
+                && next < until
+            {
+                let entries = log.read(next, until).unwrap_or_default();
+                if entries.first().is_none_or(|entry| entry.log_id.index != next) {
+                    let last = snapshots.current()?.and_then(|of| of.meta.last_log_id);
+                    return match last.is_some_and(|last| last.index >= next) {
+                        true => Ok(None),
+                        false => {
+                            Err(io::Error::other(format!("entry {next} is not in the Raft log")))
+                        }
+                    };
+                }
+                for entry in entries {
+                    match copy.shared.was_left_out(entry.log_id.index) {
+                        true if matches!(entry.payload, EntryPayload::Normal(_)) => {
+                            copy.leave_out(&entry);
+                        }
+                        _ => drop(copy.apply_entry(entry, false)?),
+                    }
+                }
+            }
+            Ok(Some(copy))
+        })
+        .await
+    }
+}
+
+/// The engine's limits before and after each change of them, by its entry and its place there.
+pub(super) type LimitChanges = BTreeMap<(u64, u64), (Values, Values)>;
+
+type Values = Vec<(&'static str, i64)>;
+
+pub(super) fn limits_of(limits: &Limits) -> Values {
+    let mut values = Vec::new();
+    limits.each(|name, value| values.push((name, value)));
+    values
+}
+
+pub(super) fn set_limits(limits: &Limits, values: &Values) {
+    if limits_of(limits) != *values {
+        values.iter().for_each(|(name, value)| _ = limits.set(name, *value));
+    }
+}

@@ -1,0 +1,303 @@
+//! Runs one proposal on the engine: ahead of the log at the leader, or on every member at its commit.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use bytes::Bytes;
+use holdfast_engine::command::Args;
+use holdfast_engine::context::{Context, Touch};
+use holdfast_engine::effects::Effects;
+use holdfast_engine::handler::{Command, Handler};
+use holdfast_engine::host::{Host, Log};
+use holdfast_engine::source_time::SourceTime;
+use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::transaction::Step;
+use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::types::NodeId;
+
+use crate::entry::batch::{Header, Seen, Sender, Tag};
+use crate::entry::outcome::Outcome;
+use crate::entry::record::Tracked;
+use crate::state::applied::Applied;
+use crate::state::directory::Directory;
+use crate::state::once::{self, Once};
+use crate::state::snapshot::Store;
+use crate::state::surroundings::{Leading, Replica, Surroundings, TrackedClient};
+use crate::state::tenure::Tenure;
+
+/// Stands in for a tracking client at the leader. Its node learns from the record what it has read.
+struct Collector(Mutex<Tracked>);
+
+impl TrackedClient for Collector {
+    fn runs(&self, args: &[&[u8]]) {
+        let mut tracked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if tracked.reads_tracked {
+            tracked.commands.push(args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect());
+        }
+    }
+
+    fn deliver(&self, _: &mut Effects) {}
+}
+
+/// What proposals share while they run.
+pub(super) struct Run<'a> {
+    pub(super) node: &'a dyn Surroundings,
+    pub(super) header: Header,
+    pub(super) now: UnixMillis,
+    /// Whether somebody waits for the outcome of the current proposal.
+    pub(super) answers: bool,
+    /// Whether this node counts the calls of the entry, as the leader that proposed it.
+    pub(super) counts_calls: bool,
+    /// When the last proposal ended, which is when the next one begins.
+    pub(super) ended_us: u64,
+    /// What the leader saw when it proposed the current proposal.
+    pub(super) seen: Seen,
+    /// The ACL rules that limit its scripts.
+    pub(super) rules: Option<&'a [u8]>,
+    /// Set if it comes from the server that the cluster replicates.
+    pub(super) source: Option<SourceTime>,
+    /// Its client, if that uses tracking and is connected to this node.
+    pub(super) client: Option<Arc<dyn TrackedClient + 'a>>,
+    pub(super) effects: &'a mut Effects,
+    /// Set at a leader that runs it ahead of the log.
+    tenure: Option<&'a Tenure>,
+    /// Takes its changes there, unless every member runs it.
+    pub(super) log: Option<&'a dyn Log>,
+    collector: Option<Arc<Collector>>,
+    /// Whether its effects have been delivered before.
+    pub(super) is_silent: bool,
+    /// Whether a command has met an expired key.
+    pub(super) is_overdue: bool,
+}
+
+/// What the actions of one of several groups need besides the engine.
+pub(super) struct GroupState<'a> {
+    pub(super) applied: &'a Applied,
+    pub(super) once: &'a mut Once,
+    pub(super) directory: Option<&'a (Arc<Directory>, NodeId)>,
+    pub(super) snapshots: &'a Arc<Store>,
+    pub(super) sender: Option<Sender>,
+}
+
+pub(super) fn reply(reply: Reply) -> Outcome {
+    Outcome::Reply { reply, hits: 0, misses: 0, took_us: 0 }
+}
+
+impl<'a> Run<'a> {
+    /// For a member that applies an entry with this header. Nobody waits for the outcomes.
+    pub(super) fn new(
+        node: &'a dyn Surroundings,
+        header: Header,
+        effects: &'a mut Effects,
+    ) -> Self {
+        Self {
+            node,
+            header,
+            now: header.stamp,
+            answers: false,
+            counts_calls: false,
+            ended_us: 0,
+            seen: Seen::default(),
+            rules: None,
+            source: None,
+            client: None,
+            effects,
+            tenure: None,
+            log: None,
+            collector: None,
+            is_silent: false,
+            is_overdue: false,
+        }
+    }
+
+    /// For a leader that runs proposals ahead of its log.
+    pub(super) fn ahead(
+        node: &'a dyn Surroundings,
+        header: Header,
+        (tenure, log): (&'a Tenure, &'a dyn Log),
+        effects: &'a mut Effects,
+    ) -> Self {
+        let (tenure, log) = (Some(tenure), Some(log));
+        Self { tenure, log, answers: true, counts_calls: true, ..Self::new(node, header, effects) }
+    }
+
+    /// Sets whose proposal comes next, if its client uses tracking.
+    pub(super) fn note_sender(&mut self, sender: Option<Sender>) {
+        (self.client, self.collector) = (None, None);
+        let Some(sender) = sender.filter(|_| !self.is_silent) else { return };
+        if self.tenure.is_some() {
+            let Sender { node, client, reads_tracked } = sender;
+            let tracked = Tracked { node, client, reads_tracked, commands: Vec::new() };
+            let collector = Arc::new(Collector(Mutex::new(tracked)));
+            (self.client, self.collector) = (Some(Arc::clone(&collector) as _), Some(collector));
+        } else if let Some(client) = self.node.tracked_client(sender) {
+            // These are not the client's changes.
+            self.node.deliver(self.effects);
+            self.client = Some(client);
+        }
+    }
+
+    /// The tracking client of the proposal that has run ahead, with what it has read.
+    pub(super) fn take_tracked(&mut self) -> Option<Tracked> {
+        let collector = self.collector.take()?;
+        Some(collector.0.lock().unwrap_or_else(PoisonError::into_inner).clone())
+    }
+
+    /// Lets `work` run commands with the host that fits the place where they run.
+    pub(super) fn with_host<T>(
+        &mut self,
+        counts_receivers: bool,
+        work: impl FnOnce(&dyn Host, &mut Effects) -> T,
+    ) -> T {
+        let host = self.host(counts_receivers);
+        let (Some(tenure), Some(log)) = (self.tenure, self.log) else {
+            return work(&host, self.effects);
+        };
+        let (mut work, mut done) = (Some((work, host)), None);
+        self.node.with_host(&mut |server| {
+            done = work.take().map(|(work, host)| {
+                let leading = Some(Leading { server, log, tenure });
+                work(&Replica { leading, ..host }, self.effects)
+            });
+        });
+        done.expect("Invariant: a node lends its host")
+    }
+
+    /// The row that runs these arguments. A command that came with a later version of the protocol
+    /// than the entry has does not exist here, as it does not on members of the last release.
+    pub(super) fn row_of(&self, args: Args<'_>) -> Option<&'static Command> {
+        let row = self.node.engine().table().row_of(args)?;
+        (row.accepts(args.len()) && row.protocol <= self.header.protocol).then_some(row)
+    }
+
+    pub(super) fn context(&self, db: DbIndex, touch: Touch, sequence: u64) -> Context {
+        let mut seed = self.header.seed ^ sequence.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        seed = (seed ^ (seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let (seed, protocol) = (seed ^ (seed >> 27), self.header.protocol);
+        Context { db, now: self.now, seed, sequence, touch, protocol }
+    }
+
+    /// The context in which these commands run: that of the entry, unless they are the source's.
+    pub(super) fn context_for(&self, steps: &[Step<'_>], context: Context) -> Context {
+        let Some(source) = self.source else { return context };
+        Context { now: self.node.engine().time_for(steps, source, context), ..context }
+    }
+
+    pub(super) fn host(&self, counts_receivers: bool) -> Replica<'a> {
+        let instruction_limit = self.header.instruction_limit;
+        let (node, seen, rules, counts_calls) =
+            (self.node, self.seen, self.rules, self.counts_calls);
+        Replica {
+            node,
+            instruction_limit,
+            offered_at: AtomicU64::new(0),
+            counts_receivers,
+            counts_calls,
+            seen,
+            rules,
+            client: self.client.clone(),
+            leading: None,
+        }
+    }
+
+    /// Microseconds since a proposal began. Reads the clock only if somebody waits for the outcome.
+    pub(super) fn took_since(&mut self, began_us: u64) -> u64 {
+        if self.answers {
+            self.ended_us = self.node.monotonic_us();
+        }
+        self.ended_us.saturating_sub(began_us)
+    }
+
+    pub(super) fn command(&mut self, args: Args<'_>, context: Context) -> Option<Outcome> {
+        let Some(row) = self.row_of(args) else {
+            return Some(reply(Reply::error(CommandError::new(format!(
+                "ERR not every member of the cluster knows the command '{}': upgrade all to one \
+                 release",
+                String::from_utf8_lossy(args[0])
+            )))));
+        };
+        if matches!(row.handler, Handler::Read(_)) && !self.answers {
+            return None;
+        }
+        if usize::from(context.db.0) >= usize::from(self.node.engine().keyspace().databases()) {
+            return Some(reply(Reply::error(CommandError::DB_OUT_OF_RANGE)));
+        }
+        if let Some(client) = &self.client {
+            client.runs(args);
+        }
+        let began_us = self.ended_us;
+        let context = self.context_for(&[Step { row, args, db: context.db }], context);
+        let (engine, is_script) = (self.node.engine(), matches!(row.handler, Handler::Script(_)));
+        let outcome = self
+            .with_host(!is_script, |host, effects| engine.run(row, args, context, host, effects));
+        self.is_overdue |= outcome.lookups.overdue;
+        let took_us = self.took_since(began_us);
+        if let Some(wait) = self.effects.wait.take() {
+            return Some(Outcome::Wait(wait));
+        }
+        let (hits, misses) = (outcome.lookups.hits, outcome.lookups.misses);
+        Some(Outcome::Reply { reply: outcome.reply, hits, misses, took_us })
+    }
+
+    /// Runs a command of RAFT.ONCE, unless it ran before.
+    pub(super) fn once(
+        &mut self,
+        once: &mut Once,
+        (client, number): Tag<'_>,
+        args: Args<'_>,
+        context: Context,
+    ) -> Outcome {
+        let used = (context.sequence, context.now);
+        if let once::Seen::Answered(told) = once.look(client, number, used.0, used.1) {
+            return reply(told);
+        }
+        let answers = std::mem::replace(&mut self.answers, true);
+        let outcome = self.command(args, context);
+        self.answers = answers;
+        let outcome = match outcome {
+            Some(done @ Outcome::Reply { .. }) => done,
+            _ => reply(Reply::Nil),
+        };
+        if let Outcome::Reply { reply, .. } = &outcome {
+            once.note(client, number, reply, used);
+        }
+        outcome
+    }
+
+    pub(super) fn transaction(
+        &mut self,
+        steps: &[(DbIndex, Vec<&[u8]>)],
+        watches: &[holdfast_engine::transaction::Watch],
+        context: Context,
+    ) -> Outcome {
+        let rows: Option<Vec<Step<'_>>> = steps
+            .iter()
+            .map(|(db, args)| Some(Step { row: self.row_of(args)?, args, db: *db }))
+            .collect();
+        let Some(rows) = rows else {
+            return reply(Reply::error(CommandError::known(
+                "ERR not every member of the cluster knows all commands of the transaction: upgrade \
+                 all to one release",
+            )));
+        };
+        if let Some(client) = &self.client {
+            steps.iter().for_each(|(_, args)| client.runs(args));
+        }
+        let began_us = self.ended_us;
+        let context = self.context_for(&rows, context);
+        let engine = self.node.engine();
+        let done = self.with_host(false, |host, effects| {
+            engine.transaction(&rows, watches, context, host, effects)
+        });
+        let last = done.as_ref().ok().and_then(|outcomes| outcomes.as_ref()?.last());
+        self.is_overdue |= last.is_some_and(|outcome| outcome.lookups.overdue);
+        self.effects.wait = None;
+        let took_us = self.took_since(began_us);
+        match done {
+            Ok(outcomes) => Outcome::Transaction(
+                outcomes.map(|outcomes| (outcomes.into_iter().collect(), took_us)),
+            ),
+            Err(error) => reply(Reply::error(error)),
+        }
+    }
+}

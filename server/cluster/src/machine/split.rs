@@ -1,0 +1,109 @@
+//! Applies a split: each member cuts its engine in two, and no data moves between nodes.
+//!
+//! The new group begins with a state that is equal on all members. It has the members, the time, the
+//! token counter and the tagged replies of the old group.
+//!
+//! Both groups serve at once. Invariant: until the new group has a snapshot, the old one neither makes
+//! nor installs any. So a restart applies the split again, and cuts off the same keys.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use holdfast_engine::CommandError;
+use holdfast_engine::context::Context;
+use holdfast_engine::effects::Notice;
+use holdfast_engine::slots::SlotRange;
+use holdfast_engine::time::DbIndex;
+use holdfast_raft::runtime::threads::run_long;
+use holdfast_raft::types::{GroupId, StoredMembership};
+
+use super::run::{GroupState, Run};
+use crate::entry::outcome::Outcome;
+use crate::state::applied::{Applied, Position};
+use crate::state::directory::{FIRST_ENTRY, Half};
+use crate::state::ledger::{Ledger, Needs, Saved};
+use crate::state::shared::Shared;
+use crate::state::snapshot::Loaded;
+
+impl Run<'_> {
+    /// Checks that the group can be split now.
+    pub(super) fn may_split(
+        &self,
+        applied: &Applied,
+        slots: SlotRange,
+        at: u16,
+    ) -> Result<(), Outcome> {
+        self.check_slots(slots)?;
+        if !slots.contains(at) || at == slots.first {
+            return Err(CommandError::known("ERR both groups must get a slot").into());
+        }
+        if self.node.has_source() {
+            let text = "ERR a cluster that replicates a server has one group: REPLICAOF NO ONE";
+            return Err(CommandError::known(text).into());
+        }
+        let members = applied.position().membership;
+        let members = members.membership();
+        if members.get_joint_config().len() > 1 || members.learner_ids().next().is_some() {
+            let text = "ERR the members of the group are changing: split it afterwards";
+            return Err(CommandError::known(text).into());
+        }
+        let all = Needs { all: true, ..Needs::default() };
+        applied.ledger().claim(&all, self.now).map_err(Outcome::Bounced)
+    }
+
+    /// Gives the slots from `at` on to `group`.
+    pub(super) fn split(
+        &mut self,
+        state: &GroupState<'_>,
+        new: (u16, GroupId),
+        context: Context,
+    ) -> io::Result<()> {
+        run_long(|| self.cut(state, new, context))?;
+        let gate = &state.applied.gate;
+        gate.split_next.store(state.applied.next_index() + 1, Relaxed);
+        // No command runs now. The next tenure begins once there is a snapshot of the slots that stay.
+        gate.forget();
+        // Clients that wait for keys of the new group must wait there.
+        let databases = 0..self.node.engine().keyspace().databases();
+        self.effects.notices.extend(databases.map(|db| Notice::ReadyDb(DbIndex(db))));
+        Ok(())
+    }
+
+    fn cut(
+        &self,
+        state: &GroupState<'_>,
+        (at, group): (u16, GroupId),
+        context: Context,
+    ) -> io::Result<()> {
+        let (directory, node) = state.directory.ok_or(io::ErrorKind::Unsupported)?;
+        // Locked before the slots are given up. Otherwise this node would take itself for one that
+        // has missed the split.
+        let places = directory.lock();
+        let (engine, old) = (self.node.engine(), state.applied.position());
+        let upper = engine.stage();
+        let cut = engine.keyspace().split_off(at, upper.keyspace(), &self.host(false));
+        cut.map_err(|error| io::Error::other(error.to_string()))?;
+        let members = old.membership.membership();
+        if members.get_node(node).is_some() {
+            let position = Position {
+                last: Some(FIRST_ENTRY),
+                membership: StoredMembership::new(Some(FIRST_ENTRY), members.clone()),
+                sequence: context.sequence,
+                next_member: 0,
+                now_ms: self.now.0,
+                protocol: old.protocol.max(self.header.protocol),
+                records: 0,
+            };
+            let mut shared = Shared::default();
+            shared.group = Saved::of(upper.keyspace(), &Ledger::default());
+            let content = Loaded { position, once: state.once.clone(), shared, data: upper };
+            state.snapshots.pin();
+            let half = Half { content, old_snapshots: Arc::clone(state.snapshots) };
+            directory.halves().insert(group, half);
+        }
+        drop(places);
+        directory.announce();
+        Ok(())
+    }
+}

@@ -1,0 +1,157 @@
+//! The state machine as openraft sees it: entries come in, and snapshots go out and come in.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::{Stream, TryStreamExt};
+use holdfast_engine::context::Context;
+use holdfast_engine::time::UnixMillis;
+use holdfast_raft::runtime::threads::LongWork;
+use holdfast_raft::snapshot::SnapshotFile;
+use holdfast_raft::types::{Leader, LogId, Member, SnapshotMeta, StoredMembership, Types};
+use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
+use openraft::{EntryPayload, OptionalSend};
+
+use super::StateMachine;
+use crate::entry::batch;
+use crate::entry::outcome::Outcome;
+use crate::state::ledger::Saved;
+use crate::state::snapshot::{Builder, Loaded};
+
+impl StateMachine {
+    /// Gives a new group what a split has cut off.
+    pub(crate) fn begin_with(&mut self, half: Loaded) -> io::Result<()> {
+        self.first_snapshot = Some(self.snapshots.promise(&half.position));
+        self.install(half)
+    }
+
+    /// Begins a snapshot of what is applied.
+    fn capture(&self) -> Builder {
+        // Called between two entries, so that engine and position match.
+        let position = self.applied.position();
+        let mut shared = self.shared.clone();
+        shared.group = Saved::of(self.node.engine().keyspace(), &self.applied.ledger());
+        self.snapshots.capture(Arc::clone(&self.node), position, (&self.applied.once(), &shared))
+    }
+
+    /// Begins the snapshot that openraft will ask for. No command may run ahead meanwhile.
+    pub(crate) fn prepare_snapshot(&mut self) {
+        let is_ahead = self.applied.gate.tenure().is_some_and(|tenure| tenure.is_ahead());
+        if !is_ahead && !self.snapshots.is_pinned() && !self.snapshots.is_building() {
+            self.prepared = Some(self.capture());
+        }
+    }
+
+    fn install(&mut self, loaded: Loaded) -> io::Result<()> {
+        let Loaded { position, once, mut shared, data } = loaded;
+        let ledger = shared.group.take().map(|saved| saved.restore(self.node.engine().keyspace()));
+        self.tickets.lose();
+        let context = Context::at(UnixMillis(position.now_ms), position.sequence);
+        let began = Instant::now();
+        let replaced = self.node.engine().take_over(data, context);
+        self.snapshots.pauses.note(began.elapsed());
+        let mut effects = replaced.map_err(|error| io::Error::other(error.to_string()))?;
+        (*self.applied.once(), self.shared, self.prepared) = (once, shared, None);
+        self.limit_changes.clear();
+        self.applied.comparisons.differs_before.store(0, std::sync::atomic::Ordering::SeqCst);
+        *self.applied.ledger() = ledger.unwrap_or_default();
+        self.shared.apply_to(&*self.node);
+        self.applied.move_on(self.node.monotonic_us(), |place| *place = position);
+        self.applied.disturbances.end_replacement();
+        // Any key may have changed: caches are invalidated, and blocked clients look again.
+        self.node.deliver(&mut effects);
+        self.applied.note_delivered();
+        self.note_snapshot_installed();
+        self.announce();
+        Ok(())
+    }
+}
+
+impl<C: Types<R = Vec<Outcome>>> RaftStateMachine<C> for StateMachine {
+    type SnapshotData = SnapshotFile;
+    type SnapshotBuilder = Builder;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        let position = self.applied.position();
+        Ok((position.last, position.membership))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = Result<EntryResponder<C>, io::Error>> + Unpin + OptionalSend,
+    {
+        self.work = LongWork::new(self.node.monotonic_us());
+        while let Some((entry, responder)) = entries.try_next().await? {
+            // This node has made it as the leader, and it was removed from its log and has come back.
+            let awaited = match (&responder, &entry.payload) {
+                (None, EntryPayload::Normal(batch)) => batch::seed_of(&batch.0),
+                _ => None,
+            };
+            let awaited = awaited.filter(|seed| self.tickets.is_open(*seed));
+            let term = entry.log_id.leader_id.term;
+            if self.end_tenure(Some(entry.log_id.leader_id)).await {
+                self.undo_tenure().await?;
+            }
+            let outcomes = self.take(entry, responder.is_some() || awaited.is_some())?;
+            self.applied.note_delivered();
+            match (outcomes, responder, awaited) {
+                (Some(outcomes), Some(responder), _) => responder.send(outcomes),
+                (Some(outcomes), None, Some(seed)) => self.tickets.note(seed, term, outcomes),
+                // This node is held, and may apply it later.
+                (None, _, Some(_)) => self.tickets.lose(),
+                _ => {}
+            }
+        }
+        self.rest();
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Builder {
+        if let Some(prepared) = self.prepared.take() {
+            return prepared;
+        }
+        self.snapshots.wait_until_unpinned().await;
+        // Invariant: a snapshot holds no change that is not committed.
+        match Arc::clone(&self.applied.gate.entrance).try_read_owned() {
+            Ok(_no_tenure_begins)
+                if self.applied.gate.tenure().is_none() && !self.applied.comparisons.differs() =>
+            {
+                self.capture()
+            }
+            _ => self.snapshots.decline(),
+        }
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: SnapshotFile,
+    ) -> io::Result<()> {
+        self.snapshots.wait_until_unpinned().await;
+        self.end_tenure(None).await;
+        let make_room = self.dropping_data();
+        let loaded = self.snapshots.load(meta, snapshot, Arc::clone(&self.node), make_room).await?;
+        let engine = self.node.engine();
+        if engine.keyspace().is_partial() {
+            // With several groups, only this node knows what its clients have sent with EVAL.
+            for (script, _) in engine.scripts().all().iter().filter(|(_, loaded)| !loaded) {
+                loaded.data.remember_script(&script.body);
+            }
+        }
+        // The messages of entries before this node was a member were relayed to it.
+        let members = loaded.position.membership.membership();
+        if self.directory.as_ref().is_some_and(|(_, id)| members.get_node(id).is_some()) {
+            self.node.missed_messages(Duration::ZERO);
+        }
+        self.install(loaded)
+    }
+
+    async fn get_current_snapshot(
+        &mut self,
+    ) -> io::Result<Option<Snapshot<Leader, u64, Member, SnapshotFile>>> {
+        let first = self.first_snapshot.clone();
+        let first = first.map(|(meta, snapshot)| Snapshot { meta, snapshot });
+        Ok(self.snapshots.current()?.or(first))
+    }
+}

@@ -1,0 +1,317 @@
+//! Changes of the members, which only the leader makes. New members come through `joining`.
+//!
+//! Invariant: a change is proposed only while a majority of the voters before it and a majority of
+//! the voters after it answer. A change takes effect as soon as it is in the log. If no majority
+//! can agree on it, every write stops until the silent members are back.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::types::{Member, NodeId};
+use openraft::ChangeMembers;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use tokio::time::Instant;
+
+use crate::entry::config::TypeConfig;
+use crate::replica::node::refused;
+use crate::replica::node::{RaftNode, Running};
+
+/// Members have this long to acknowledge a heartbeat before a change counts them as silent.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// A change is answered within this time, which is shorter than a follower waits for the leader.
+pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Delay before retrying a change while another one is in progress.
+pub(crate) const CHANGE_RETRY: Duration = Duration::from_millis(100);
+
+const UNDER_WAY: &str = "another change of members is under way: try again in a moment";
+
+pub(crate) const NOT_LEADER: &str = "this node does not lead the cluster any longer";
+
+/// A change of the members.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Change {
+    /// Makes a learner a voter.
+    Promote(NodeId),
+    /// Removes a member.
+    Remove(NodeId),
+    /// Finishes what an earlier leader began.
+    Finish,
+}
+
+impl Change {
+    fn voters_after(self, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let mut after = voters.clone();
+        match self {
+            Self::Promote(id) => _ = after.insert(id),
+            Self::Remove(id) => _ = after.remove(&id),
+            Self::Finish => {}
+        }
+        after
+    }
+
+    fn request(self, voters: &BTreeSet<NodeId>) -> ChangeMembers<NodeId, Member> {
+        match self {
+            Self::Promote(id) => ChangeMembers::AddVoterIds(BTreeSet::from([id])),
+            Self::Remove(id) if voters.contains(&id) => {
+                ChangeMembers::RemoveVoters(BTreeSet::from([id]))
+            }
+            Self::Remove(id) => ChangeMembers::RemoveNodes(BTreeSet::from([id])),
+            Self::Finish => ChangeMembers::AddVoterIds(BTreeSet::new()),
+        }
+    }
+}
+
+/// Whether `answering` contains a majority of these voters.
+fn is_majority(answering: &BTreeSet<NodeId>, voters: &BTreeSet<NodeId>) -> bool {
+    voters.intersection(answering).count() > voters.len() / 2
+}
+
+/// Why a change would leave no majority that answers; `None` if it leaves one.
+fn objection(
+    before: &BTreeSet<NodeId>,
+    after: &BTreeSet<NodeId>,
+    answering: &BTreeSet<NodeId>,
+    addrs: &BTreeMap<NodeId, Member>,
+) -> Option<String> {
+    let voters = if !is_majority(answering, before) {
+        before
+    } else if !is_majority(answering, after) {
+        after
+    } else {
+        return None;
+    };
+    let silent = voters.difference(answering).map(|id| match addrs.get(id) {
+        Some(member) => format!("node {id} at {}", member.client_addr),
+        None => format!("node {id}"),
+    });
+    let silent = silent.collect::<Vec<_>>().join(", ");
+    let (count, left) = (voters.len(), voters.intersection(answering).count());
+    Some(if voters == before {
+        format!(
+            "members can be changed only while a majority answers, and {left} of {count} voters do: \
+             bring back {silent}"
+        )
+    } else {
+        format!(
+            "this would leave {count} voters of which {left} answer, and no majority to go on with: \
+             first bring back {silent}, or remove what is gone for good"
+        )
+    })
+}
+
+impl Running {
+    /// The voters, and the addresses of all members.
+    pub(crate) fn voters(&self) -> (BTreeSet<NodeId>, BTreeMap<NodeId, Member>) {
+        let metrics = self.raft.metrics();
+        let seen = metrics.borrow_watched();
+        let membership = seen.membership_config.membership();
+        let members = membership.nodes().map(|(id, member)| (*id, member.clone()));
+        (membership.voter_ids().collect(), members.collect())
+    }
+
+    /// Members that have acknowledged a heartbeat sent since `began`.
+    pub(crate) fn answered_since(&self, began: Instant) -> BTreeSet<NodeId> {
+        let metrics = self.raft.metrics();
+        let seen = metrics.borrow_watched();
+        let heartbeats = seen.heartbeat.iter().flatten();
+        let answered = heartbeats.filter(|(_, sent)| {
+            let sent = sent.as_ref();
+            sent.is_some_and(|sent| openraft::Instant::elapsed(&**sent) <= began.elapsed())
+        });
+        answered.map(|(id, _)| *id).chain([self.id]).collect()
+    }
+
+    /// The members that answer within `limit`. Returns early once they are `enough`.
+    async fn answering(
+        &self,
+        limit: Duration,
+        enough: impl Fn(&BTreeSet<NodeId>) -> bool,
+    ) -> BTreeSet<NodeId> {
+        let began = Instant::now();
+        let mut metrics = self.raft.metrics();
+        let look = async {
+            while !enough(&self.answered_since(began)) && metrics.changed().await.is_ok() {}
+        };
+        let _ = tokio::time::timeout(limit, look).await;
+        self.answered_since(began)
+    }
+}
+
+impl RaftNode {
+    /// RAFT.NODE REMOVE: removes a member.
+    ///
+    /// # Errors
+    /// A text for the operator.
+    pub fn remove<'a>(&'a self, id: NodeId) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let (voters, members) = self.leading()?.voters();
+            if !members.contains_key(&id) {
+                return Err(refused(format!("there is no node {id}")));
+            }
+            if voters.len() == 1 && voters.contains(&id) {
+                return Err(refused("the last voter cannot be removed"));
+            }
+            self.change(Change::Remove(id)).await?;
+            tracing::warn!("node {id} was removed from the cluster");
+            Ok(())
+        })
+    }
+
+    /// Finishes a change of members that an earlier leader left half done. Until then each write
+    /// needs a majority of the old voters and one of the new voters.
+    pub(crate) async fn finish_change(&self) {
+        let Some(running) = self.running().filter(|_| self.leads()) else { return };
+        let is_half_done = {
+            let metrics = running.raft.metrics();
+            let seen = metrics.borrow_watched();
+            let (last, agreed) = (&seen.membership_config, &seen.committed_membership_config);
+            last.log_id() == agreed.log_id() && last.membership().get_joint_config().len() > 1
+        };
+        if !is_half_done || self.changing.try_lock().is_err() {
+            return;
+        }
+        match self.change(Change::Finish).await {
+            Ok(()) => tracing::info!("finished a change of members that the last leader had begun"),
+            Err(text) => tracing::debug!("a change of members cannot be finished yet: {text}"),
+        }
+    }
+
+    /// RAFT.NODE UPDATE: sets the addresses of a member.
+    ///
+    /// # Errors
+    /// A text for the operator.
+    pub fn update<'a>(&'a self, id: NodeId, member: Member) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move { self.set_addresses(id, member, &BTreeSet::new()).await })
+    }
+
+    /// Sets the addresses of a member that has just announced them itself. So it answers there,
+    /// although the leader cannot reach it yet.
+    pub(crate) async fn has_moved(&self, id: NodeId, member: Member) -> Result<(), String> {
+        self.set_addresses(id, member, &BTreeSet::from([id])).await
+    }
+
+    async fn set_addresses(
+        &self,
+        id: NodeId,
+        member: Member,
+        heard_of: &BTreeSet<NodeId>,
+    ) -> Result<(), String> {
+        let (_, members) = self.leading()?.voters();
+        let Some(before) = members.get(&id) else {
+            return Err(refused(format!("there is no node {id}")));
+        };
+        if *before == member {
+            return Ok(());
+        }
+        if let Some((other, at)) = members.iter().find(|(other, at)| {
+            **other != id
+                && (at.raft_addr == member.raft_addr || at.client_addr == member.client_addr)
+        }) {
+            return Err(refused(format!("node {other} is at {} already", at.client_addr)));
+        }
+        let text = format!("{}, for members {}", member.client_addr, member.raft_addr);
+        let request = ChangeMembers::SetNodes(BTreeMap::from([(id, member)]));
+        self.propose_change(heard_of, |voters| (voters.clone(), request)).await?;
+        tracing::warn!("node {id} is at {text} now");
+        Ok(())
+    }
+
+    pub(crate) async fn change(&self, change: Change) -> Result<(), String> {
+        let plan =
+            |voters: &BTreeSet<NodeId>| (change.voters_after(voters), change.request(voters));
+        self.propose_change(&BTreeSet::new(), plan).await
+    }
+
+    /// Changes the members, one change at a time, if that leaves a majority that answers. `plan`
+    /// gets the voters, and returns those after the change, and the change. The members in
+    /// `heard_of` count as answering.
+    async fn propose_change(
+        &self,
+        heard_of: &BTreeSet<NodeId>,
+        plan: impl FnOnce(&BTreeSet<NodeId>) -> (BTreeSet<NodeId>, ChangeMembers<NodeId, Member>),
+    ) -> Result<(), String> {
+        let running = self.leading()?;
+        let until = Instant::now() + CHANGE_TIMEOUT;
+        let turn = Arc::clone(&self.changing).lock_owned();
+        let turn = tokio::time::timeout_at(until, turn).await.map_err(|_| refused(UNDER_WAY))?;
+        let (voters, members) = running.voters();
+        let (after, request) = plan(&voters);
+        let objects = |answering: &BTreeSet<NodeId>| {
+            objection(&voters, &after, &(answering | heard_of), &members)
+        };
+        self.pulses.note_use();
+        let limit = PROBE_TIMEOUT + self.term_start_time();
+        let answering = running.answering(limit, |answering| objects(answering).is_none()).await;
+        if let Some(text) = objects(&answering) {
+            return Err(refused(text));
+        }
+        let raft = running.raft.clone();
+        // In its own task, because a change of voters has two steps. The second one must follow the
+        // first even if the operator has got an answer before.
+        let work = tasks::detach(async move {
+            let _turn = turn;
+            loop {
+                match raft.change_membership(request.clone(), false).await {
+                    Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
+                        ChangeMembershipError::InProgress(_),
+                    ))) => tokio::time::sleep(CHANGE_RETRY).await,
+                    changed => return changed.map(|_| ()),
+                }
+            }
+        });
+        match tokio::time::timeout(CHANGE_TIMEOUT, work).await {
+            Ok(Ok(Ok(()))) => Ok(()),
+            Ok(Ok(Err(error))) => Err(refused(told(&error))),
+            Ok(Err(error)) => Err(refused(error.to_string())),
+            Err(_) => Err(refused(format!(
+                "no majority has agreed to this within {} s; it is done as soon as one does, see \
+                 RAFT.STATUS",
+                CHANGE_TIMEOUT.as_secs()
+            ))),
+        }
+    }
+}
+
+type ChangeError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
+
+pub(crate) fn told(error: &ChangeError) -> String {
+    match error {
+        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => NOT_LEADER.to_owned(),
+        other => other.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_that_leaves_no_majority_that_answers_is_objected_to() {
+        let set = |ids: &[NodeId]| ids.iter().copied().collect::<BTreeSet<_>>();
+        let addr = |port: u16| Member {
+            raft_addr: format!("h:1{port}"),
+            client_addr: format!("h:{port}"),
+        };
+        let addrs = BTreeMap::from([(1, addr(1)), (2, addr(2)), (3, addr(3))]);
+        let judge = |voters: &[NodeId], change: Change, answering: &[NodeId]| {
+            let voters = set(voters);
+            objection(&voters, &change.voters_after(&voters), &set(answering), &addrs)
+        };
+        // One of three voters is down.
+        assert_eq!(judge(&[1, 2, 3], Change::Remove(3), &[1, 2]), None);
+        let text = judge(&[1, 2, 3], Change::Remove(2), &[1, 2]).unwrap_or_default();
+        assert!(text.contains("leave 2 voters of which 1 answer"), "{text}");
+        assert!(text.contains("bring back node 3 at h:3,"), "{text}");
+        assert_eq!(judge(&[1, 2, 3], Change::Promote(4), &[1, 2, 4]), None);
+        assert!(judge(&[1, 2, 3], Change::Promote(4), &[1, 2]).is_some(), "the new one is silent");
+        // One of two voters is down, so no majority can agree on anything.
+        let text = judge(&[1, 2], Change::Remove(2), &[1]).unwrap_or_default();
+        assert!(text.contains("1 of 2 voters do: bring back node 2 at h:2"), "{text}");
+        assert!(judge(&[1, 2, 3], Change::Finish, &[1]).is_some());
+        assert_eq!(judge(&[1], Change::Promote(2), &[1, 2]), None);
+    }
+}

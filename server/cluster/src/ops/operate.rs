@@ -1,0 +1,400 @@
+//! Operators' commands on groups: split, move, hand over, rebalance, fill and drain nodes.
+//!
+//! They run on the node that the operator has reached. If that node dies, each group is left in a
+//! sound state, at worst with one replica too many, and the command can be given again.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, stream};
+use holdfast_engine::slots::SLOTS;
+use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::types::{GroupId, NodeId};
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::Instant;
+use tokio::time::sleep;
+
+use super::balance;
+use super::orders::silent;
+use crate::entry::action::{Action, Answer};
+use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::groups::map::{GroupView, Map};
+use crate::groups::message::{Message, Order};
+use crate::groups::table::Groups;
+use crate::remote::Response;
+use crate::replica::node::RaftNode;
+use crate::replica::node::refused;
+use crate::router::pipeline::{PATIENCE, STAYS_LOCKED};
+use crate::router::query::answer_of;
+
+/// Maximum number of groups in a cluster.
+pub const GROUPS_MAX: usize = 64;
+
+/// Delay between two steps of an order, and between two looks at the map.
+const STEP: Duration = Duration::from_millis(20);
+
+/// Delay before an order that has failed is given again.
+const RETRY: Duration = Duration::from_millis(250);
+
+/// An order is given up once it has failed this often. An election fails it once or twice.
+const FAILURES_MAX: u32 = 24;
+
+/// Maximum time for an order. A new replica may need a large snapshot.
+const ORDER_PATIENCE: Duration = Duration::from_secs(3600);
+
+/// Maximum time that a split waits for the end of a snapshot.
+const SNAPSHOT_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Maximum time until a new group serves.
+const SPLIT_PATIENCE: Duration = Duration::from_secs(120);
+
+/// How many groups a joining node receives at a time.
+const FILLED_AT_ONCE: usize = 4;
+
+type Done<'a, T> = BoxFuture<'a, Result<T, String>>;
+
+fn text_of(error: impl Into<CommandError>) -> String {
+    error.into().text().to_owned()
+}
+
+impl Groups {
+    /// Divides the only group of a new cluster into `count` groups of equal size.
+    ///
+    /// # Errors
+    /// A text for the operator.
+    pub fn divide(&self, count: usize) -> Done<'_, ()> {
+        Box::pin(async move {
+            let mut ids = Vec::new();
+            for _ in 1..count {
+                ids.push(self.new_id().await?);
+            }
+            // From the last slots down, so that each key moves once.
+            for (nth, id) in ids.iter().enumerate().rev() {
+                let at = (nth + 1) * usize::from(SLOTS) / count;
+                self.cut(&self.view(0).await?, at as u16, *id).await?;
+            }
+            self.wait_until_served(&ids).await
+        })
+    }
+
+    /// RAFT.GROUP SPLIT: gives the slots from `at` on, or the upper half, to a new group. Returns
+    /// once that serves.
+    ///
+    /// # Errors
+    /// A text for the operator.
+    pub fn split(&self, group: GroupId, at: Option<u16>) -> Done<'_, ()> {
+        Box::pin(async move {
+            let view = self.view(group).await?;
+            let slots = view.slots;
+            let at = at.unwrap_or(slots.first.midpoint(slots.end));
+            if !slots.contains(at) || at == slots.first {
+                return Err(refused(format!(
+                    "group {group} owns the slots {slots}, and both groups must get some of them"
+                )));
+            }
+            if self.map().routes().len() >= GROUPS_MAX {
+                return Err(refused(format!("a cluster has at most {GROUPS_MAX} groups")));
+            }
+            // During a snapshot a split would have to visit all keys. Members make theirs at about
+            // the same time.
+            let is_saved =
+                |raft: Arc<RaftNode>| raft.surroundings.engine().keyspace().is_being_saved();
+            self.wait_for_map(SNAPSHOT_PATIENCE, |_| !self.replica(group).is_some_and(is_saved))
+                .await;
+            let id = self.new_id().await?;
+            self.cut(&view, at, id).await?;
+            self.wait_until_served(&[id]).await?;
+            tracing::info!("group {id} has the slots from {at} on that group {group} had");
+            Ok(())
+        })
+    }
+
+    /// RAFT.GROUP MOVE: replaces the replica on one node by one on another.
+    ///
+    /// # Errors
+    /// A text for the operator.
+    pub fn move_replica(&self, group: GroupId, (from, to): (NodeId, NodeId)) -> Done<'_, ()> {
+        Box::pin(async move {
+            let view = self.view(group).await?;
+            self.check_node(to)?;
+            if group == 0 {
+                return Err(refused("group 0 is on every node: split it, and move the new group"));
+            }
+            check_voter(&view, from)?;
+            if view.voters.contains(&to) {
+                return Err(refused(format!("node {to} holds group {group} already")));
+            }
+            self.check_answers(to).await?;
+            self.order(group, Order::Add { node: to }).await?;
+            let removed = self
+                .order(group, Order::Remove { node: from, voters_min: view.voters.len() as u32 });
+            removed.await.map_err(|text| {
+                format!("UNKNOWN node {to} holds the group now, and node {from} may still: {text}")
+            })
+        })
+    }
+
+    /// RAFT.GROUP TRANSFER: makes a node the leader of a group.
+    ///
+    /// # Errors
+    /// A text for the operator.
+    pub fn transfer(&self, group: GroupId, node: NodeId) -> Done<'_, ()> {
+        Box::pin(async move {
+            check_voter(&self.view(group).await?, node)?;
+            self.check_answers(node).await?;
+            self.order(group, Order::Lead { node }).await
+        })
+    }
+
+    /// RAFT.ENTRY SKIP in a group.
+    ///
+    /// # Errors
+    /// A text for the operator.
+    pub fn skip_entry(&self, group: GroupId, index: u64) -> Done<'_, ()> {
+        Box::pin(async move { self.step(group, Order::Skip { index }).await.map(drop) })
+    }
+
+    /// RAFT.CLUSTER REBALANCE DRYRUN: what a rebalance would do, one line per step.
+    ///
+    /// # Errors
+    /// A text for the operator.
+    pub fn plan_rebalance(&self) -> Done<'_, Vec<String>> {
+        Box::pin(async move { Ok(self.balancing_orders().await?.iter().map(describe).collect()) })
+    }
+
+    /// RAFT.CLUSTER REBALANCE: begins to spread replicas and leaders evenly, one step at a time.
+    /// Returns the steps.
+    ///
+    /// # Errors
+    /// A text for the operator.
+    pub fn rebalance(self: &Arc<Self>) -> Done<'_, Vec<String>> {
+        Box::pin(async move {
+            let turn = self.begin_balancing()?;
+            let orders = self.balancing_orders().await?;
+            let (lines, groups) = (orders.iter().map(describe).collect(), Arc::clone(self));
+            tasks::spawn(async move {
+                let _turn = turn;
+                for step in orders {
+                    match groups.order(step.0, step.1).await {
+                        Ok(()) => tracing::info!("rebalanced {}", describe(&step)),
+                        Err(text) => tracing::warn!("not rebalanced {}: {text}", describe(&step)),
+                    }
+                }
+            });
+            Ok(lines)
+        })
+    }
+
+    /// Whether this node rebalances the cluster or drains a node.
+    #[must_use]
+    pub fn is_balancing(&self) -> bool {
+        self.balancing.try_lock().is_err()
+    }
+
+    /// Gives a node that has just joined a replica of each group that has too few.
+    ///
+    /// # Errors
+    /// A text for the operator.
+    pub fn fill(&self) -> Done<'_, ()> {
+        Box::pin(async move {
+            // The entry that made this node a member comes after every split before its arrival.
+            let node = self.id();
+            let is_member = |_: &Map| GroupView::of(&self.home).is_some_and(|view| view.has(node));
+            self.wait_for_map(PATIENCE, is_member).await;
+            if !self.are_several() {
+                return Ok(());
+            }
+            let mut views = self.views().await?;
+            views.retain(|view| view.id != 0 && view.voters.len() < self.machine.replicas());
+            let orders = stream::iter(views).map(|view| self.order(view.id, Order::Add { node }));
+            orders.buffer_unordered(FILLED_AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
+        })
+    }
+
+    /// RAFT.NODE REMOVE: moves a node's replicas to other nodes, then removes it from the cluster.
+    ///
+    /// # Errors
+    /// A text for the operator.
+    pub fn drain(&self, node: NodeId) -> Done<'_, ()> {
+        Box::pin(async move {
+            self.check_node(node)?;
+            let _turn = self.begin_balancing()?;
+            loop {
+                let views = self.views().await?;
+                let mut others = self.voting_nodes();
+                others.retain(|other| *other != node);
+                let count = others.len();
+                others.retain(|other| self.answers(*other));
+                if others.len() <= count / 2 {
+                    return Err(refused("this would leave no majority of nodes that answer"));
+                }
+                let Some(view) = views.iter().find(|view| view.id != 0 && view.has(node)) else {
+                    return self.order(0, Order::Remove { node, voters_min: 1 }).await;
+                };
+                if view.voters.contains(&node)
+                    && view.voters.len() <= self.machine.replicas()
+                    && let Some(node) = balance::emptiest(others.difference(&view.voters), &views)
+                {
+                    self.order(view.id, Order::Add { node }).await?;
+                }
+                self.order(view.id, Order::Remove { node, voters_min: 1 }).await?;
+            }
+        })
+    }
+
+    fn begin_balancing(&self) -> Result<OwnedMutexGuard<()>, String> {
+        let turn = Arc::clone(&self.balancing).try_lock_owned();
+        turn.map_err(|_| refused("a rebalance or a removal is under way: see RAFT.GROUP LIST"))
+    }
+
+    async fn balancing_orders(&self) -> Result<Vec<(GroupId, Order)>, String> {
+        let nodes = self.voting_nodes();
+        for node in &nodes {
+            self.check_answers(*node).await?;
+        }
+        Ok(balance::orders(&self.views().await?, &nodes, self.machine.replicas()))
+    }
+
+    async fn check_answers(&self, node: NodeId) -> Result<(), String> {
+        // The nodes of a cluster of one group send no news.
+        let answers = self
+            .wait_for_map(self.home.lost_after(), |_| !self.are_several() || self.answers(node));
+        if answers.await { Ok(()) } else { Err(silent(node)) }
+    }
+
+    /// The nodes that have finished joining.
+    fn voting_nodes(&self) -> BTreeSet<NodeId> {
+        self.home.running().map(|running| running.voters().0).unwrap_or_default()
+    }
+
+    fn check_node(&self, node: NodeId) -> Result<(), String> {
+        self.nodes().get(&node).map(drop).ok_or_else(|| refused(format!("there is no node {node}")))
+    }
+
+    /// Waits until the map is as wanted. Returns whether it is.
+    async fn wait_for_map(&self, patience: Duration, is_wanted: impl Fn(&Map) -> bool) -> bool {
+        let began = Instant::now();
+        while !is_wanted(&self.look()) {
+            if began.elapsed() > patience {
+                return false;
+            }
+            sleep(STEP).await;
+        }
+        true
+    }
+
+    async fn views(&self) -> Result<Vec<GroupView>, String> {
+        if !self.wait_for_map(PATIENCE, Map::is_complete).await {
+            return Err(text_of(Refusal::NoQuorum));
+        }
+        Ok(self.map().routes().iter().map(|route| route.view.clone()).collect())
+    }
+
+    async fn view(&self, group: GroupId) -> Result<GroupView, String> {
+        // Another node may have made the group a moment ago.
+        self.wait_for_map(RETRY, |map| map.group(group).is_some()).await;
+        let view = self.map().group(group).map(|route| route.view.clone());
+        view.ok_or_else(|| refused(format!("there is no group {group}")))
+    }
+
+    async fn new_id(&self) -> Result<GroupId, String> {
+        self.wait_for_map(PATIENCE, |map| map.group(0).is_some()).await;
+        match self.act(0, &Action::NewGroup).await {
+            Some(Answer::Numbers { numbers }) if numbers.len() == 1 => Ok(numbers[0] as GroupId),
+            _ => Err(text_of(Refusal::NoQuorum)),
+        }
+    }
+
+    /// Proposes a split, again while transactions are prepared in the group.
+    async fn cut(&self, view: &GroupView, at: u16, group: GroupId) -> Result<(), String> {
+        let (split, began) = (Action::Split { slots: view.slots, at, group }, Instant::now());
+        let mut may_have_run = false;
+        while began.elapsed() < PATIENCE {
+            let map = self.map();
+            let Some(route) = map.group(view.id) else { break };
+            let end = self.propose(route, split.items()).await;
+            match end.and_then(|mut outcomes| outcomes.pop().ok_or(Refusal::Unknown)) {
+                Ok(Outcome::Bounced(Bounce::Locked)) => sleep(STEP).await,
+                // It cannot run twice, because the group has other slots afterwards.
+                Err(Refusal::Unknown) => may_have_run = true,
+                _ if may_have_run => return Ok(()),
+                Ok(Outcome::Bounced(Bounce::Moved)) => {
+                    return Err(refused("the group has just changed: see RAFT.GROUP LIST"));
+                }
+                end => return answer_of(end).map(drop).map_err(text_of),
+            }
+        }
+        if may_have_run { Ok(()) } else { Err(text_of(STAYS_LOCKED)) }
+    }
+
+    async fn wait_until_served(&self, ids: &[GroupId]) -> Result<(), String> {
+        let are_up =
+            |map: &Map| ids.iter().all(|id| map.group(*id).is_some_and(|route| self.is_up(route)));
+        match self.wait_for_map(SPLIT_PATIENCE, are_up).await {
+            true => Ok(()),
+            false => {
+                Err("UNKNOWN the new group does not serve yet: see RAFT.GROUP LIST".to_owned())
+            }
+        }
+    }
+
+    /// Repeats an order until it is carried out, and this node's map shows that.
+    async fn order(&self, group: GroupId, order: Order) -> Result<(), String> {
+        let (began, mut failures) = (Instant::now(), 0);
+        loop {
+            match self.step(group, order).await {
+                Ok(Reply::Ok) => break,
+                Ok(_) if began.elapsed() < ORDER_PATIENCE => sleep(STEP).await,
+                Ok(_) => return Err(text_of(Refusal::Unknown)),
+                Err(text) if failures == FAILURES_MAX => return Err(text),
+                Err(_) => {
+                    failures += 1;
+                    sleep(RETRY).await;
+                }
+            }
+        }
+        let shows = |view: &GroupView| match order {
+            Order::Add { node } => view.voters.contains(&node),
+            Order::Remove { node, .. } => !view.has(node),
+            Order::Lead { node } => view.leader == node,
+            Order::Skip { .. } => true,
+        };
+        self.wait_for_map(self.home.lost_after(), |map| {
+            map.group(group).is_some_and(|route| shows(&route.view))
+        })
+        .await;
+        Ok(())
+    }
+
+    /// Has the leader of a group take one step of an order.
+    async fn step(&self, group: GroupId, order: Order) -> Result<Reply, String> {
+        let raft = self.map().group(group).map(|route| Arc::clone(&route.raft));
+        let raft = raft.ok_or_else(|| text_of(Refusal::NoQuorum))?;
+        match raft.ask_leader(&Message::Order { order }.request(), false).await {
+            Ok(Response::Reply(Reply::Error(error))) => Err(text_of(*error)),
+            Ok(Response::Reply(reply)) => Ok(reply),
+            Ok(_) => Err(text_of(Refusal::Unknown)),
+            Err(Refusal::NotLeader) => self.obey(&raft, order).await,
+            Err(refusal) => Err(text_of(refusal)),
+        }
+    }
+}
+
+fn check_voter(view: &GroupView, node: NodeId) -> Result<(), String> {
+    match view.voters.contains(&node) {
+        true => Ok(()),
+        false => Err(refused(format!("node {node} does not hold group {}", view.id))),
+    }
+}
+
+fn describe((group, order): &(GroupId, Order)) -> String {
+    match order {
+        Order::Add { node } => format!("group {group}: add node {node}"),
+        Order::Remove { node, .. } => format!("group {group}: remove node {node}"),
+        Order::Lead { node } => format!("group {group}: transfer to node {node}"),
+        Order::Skip { index } => format!("group {group}: skip entry {index}"),
+    }
+}

@@ -1,0 +1,128 @@
+//! Linearizable reads: one round of ReadIndex releases every read that waits for it.
+//!
+//! The leader asks a majority whether it still leads. Then it applies everything that was committed
+//! when it asked, and answers from its own data. A read uses the leader's clock to decide whether a
+//! key has expired. After an election that clock may be earlier, so no read may see a key as
+//! expired before the log does. Therefore, if a key is due, an entry that only advances the log's
+//! time is applied first.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_engine::time::UnixMillis;
+use holdfast_raft::peers::confirmations::{Confirmations, Stamp};
+use holdfast_raft::runtime::tasks;
+use openraft::ReadPolicy;
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{LinearizableReadError, RaftError};
+use openraft::raft::linearizable_read::LinearizerOption;
+use tokio::sync::{mpsc, oneshot};
+
+use super::proposer::Submission;
+use crate::entry::batch::Items;
+use crate::entry::config::TypeConfig;
+use crate::entry::outcome::Refusal;
+use crate::machine::StateMachine;
+use crate::state::applied::Applied;
+use crate::state::surroundings::Surroundings;
+
+/// A round that takes longer ends, and its reads begin another one if they have time left.
+const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of concurrent rounds.
+const ROUNDS_MAX: usize = 2;
+
+/// How a read verifies that this node leads. Not by a lease, because voters keep none.
+pub(crate) const READ_POLICY: ReadPolicy = ReadPolicy::ReadIndex;
+
+/// A read that waits. It receives the time at which to read.
+pub(crate) type Reading = oneshot::Sender<Result<UnixMillis, Refusal>>;
+
+/// What a round needs.
+#[derive(Clone)]
+pub(crate) struct Rounds {
+    pub(crate) raft: openraft::Raft<TypeConfig, StateMachine>,
+    pub(crate) node: Arc<dyn Surroundings>,
+    pub(crate) applied: Arc<Applied>,
+    pub(crate) confirmations: Arc<Confirmations>,
+    pub(crate) proposals: mpsc::UnboundedSender<Submission>,
+}
+
+impl Rounds {
+    /// Releases reads until the node is dropped.
+    pub(crate) async fn run(self, mut readings: mpsc::UnboundedReceiver<Reading>) {
+        let under_way = Arc::new(tokio::sync::Semaphore::new(ROUNDS_MAX));
+        while let Some(first) = readings.recv().await {
+            let Ok(permit) = Arc::clone(&under_way).acquire_owned().await else { return };
+            let mut group = vec![first];
+            while let Ok(next) = readings.try_recv() {
+                group.push(next);
+            }
+            let rounds = self.clone();
+            tasks::spawn(async move {
+                let read_at = rounds.round().await;
+                drop(permit);
+                for reading in group {
+                    let _ = reading.send(read_at.clone());
+                }
+            });
+        }
+    }
+
+    /// Waits until a majority has confirmed this leader, and what was committed before is applied.
+    async fn confirm(&self) -> Result<(), Refusal> {
+        let round = self.confirmations.begin_round();
+        let option = LinearizerOption::from(READ_POLICY).with_wait_timeout(ROUND_TIMEOUT);
+        let linearizer =
+            self.raft.get_read_linearizer(option).await.map_err(|error| match error {
+                RaftError::APIError(LinearizableReadError::ForwardToLeader(_)) => {
+                    Refusal::NotLeader
+                }
+                RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => Refusal::NoQuorum,
+                RaftError::Fatal(fatal) => Refusal::stopped(fatal),
+            })?;
+        let ready = linearizer.await_ready(&self.raft).await.map_err(Refusal::stopped)?;
+        let read = ready.read_log_id();
+        let leader = read.committed_leader_id();
+        let since = Stamp { term: leader.term, round };
+        let mut metrics = self.raft.metrics();
+        loop {
+            let members = match &*metrics.borrow_watched() {
+                seen if seen.current_term > leader.term => return Err(Refusal::NotLeader),
+                seen => Arc::clone(&seen.membership_config),
+            };
+            let majority = self.confirmations.majority(leader.node_id, since, members.membership());
+            tokio::select! {
+                biased;
+                () = majority => return Ok(()),
+                changed = metrics.changed() => changed.map_err(|_| Refusal::NoQuorum)?,
+            }
+        }
+    }
+
+    async fn round(&self) -> Result<UnixMillis, Refusal> {
+        let limit = ROUND_TIMEOUT.min(self.node.wait_timeout());
+        let confirmed = tokio::time::timeout(limit, self.confirm()).await;
+        confirmed.unwrap_or(Err(Refusal::NoQuorum))?;
+        let applied = self.applied.now();
+        let now = self.applied.clock.now(self.node.monotonic_us()).unwrap_or(applied);
+        if let Some(tenure) = self.applied.gate.tenure() {
+            // No later command finds a key alive that this read has found expired.
+            tenure.advance(now);
+        }
+        if now > applied && self.node.engine().keyspace().has_due(now) {
+            submit(&self.proposals, Items::default()).await?;
+            return Ok(self.applied.now());
+        }
+        Ok(now.max(applied))
+    }
+}
+
+/// Proposes `items` and waits until they are applied. An empty entry only advances the log's time.
+pub(crate) async fn submit(
+    proposals: &mpsc::UnboundedSender<Submission>,
+    items: Items,
+) -> Result<(), Refusal> {
+    let (submission, told) = Submission::of(items);
+    proposals.send(submission).map_err(|_| Refusal::NoQuorum)?;
+    told.await.unwrap_or(Err(Refusal::Unknown)).map(|_| ())
+}

@@ -1,0 +1,111 @@
+//! A client's proposal or read, decoded so that it can be routed.
+
+use holdfast_engine::context::Touch;
+use holdfast_engine::handler::{Command, CommandTable, Handler};
+use holdfast_engine::time::DbIndex;
+use holdfast_engine::transaction::Watch;
+use holdfast_raft::wire::Malformed;
+
+use crate::entry::action::Action;
+use crate::entry::batch::{Decoder, Items, Proposal, Seen, Sender, Tag};
+use crate::entry::codec::Wire;
+use crate::state::ledger::Needs;
+
+/// One command.
+#[derive(Debug, Clone)]
+pub(crate) struct Call<'a> {
+    pub(crate) db: DbIndex,
+    pub(crate) row: &'static Command,
+    pub(crate) args: Vec<&'a [u8]>,
+}
+
+/// The kind of a job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Form<'a> {
+    Command,
+    Once(Tag<'a>),
+    Transaction,
+    /// An encoded [`Action`] that only reads.
+    Question(&'a [u8]),
+    /// Something of group 0, such as SCRIPT LOAD.
+    Other,
+}
+
+/// A proposal or a read.
+#[derive(Debug)]
+pub(crate) struct Job<'a> {
+    /// As it was encoded.
+    pub(crate) bytes: &'a [u8],
+    pub(crate) form: Form<'a>,
+    pub(crate) calls: Vec<Call<'a>>,
+    pub(crate) watches: Vec<Watch>,
+    pub(crate) needs: Needs,
+    pub(crate) touch: Touch,
+    seen: Seen,
+    pub(crate) rules: Option<&'a [u8]>,
+    sender: Option<Sender>,
+}
+
+impl<'a> Job<'a> {
+    /// Decodes all jobs.
+    pub(crate) fn all(bytes: &'a [u8], table: &CommandTable) -> Result<Vec<Self>, Malformed> {
+        let mut decoder = Decoder::over(bytes);
+        std::iter::from_fn(|| Self::next(&mut decoder, table).transpose()).collect()
+    }
+
+    /// Decodes the next job; `None` after the last.
+    pub(crate) fn next(
+        decoder: &mut Decoder<'a>,
+        table: &CommandTable,
+    ) -> Result<Option<Self>, Malformed> {
+        let rest = decoder.rest();
+        let Some(proposal) = decoder.next()? else { return Ok(None) };
+        let call = |(db, args): (DbIndex, Vec<&'a [u8]>)| {
+            let row = table.row_of(&args).filter(|row| row.accepts(args.len()));
+            Ok(Call { db, row: row.ok_or(Malformed("command"))?, args })
+        };
+        let one = || call((decoder.db, decoder.args.clone())).map(|call| vec![call]);
+        let many = |steps: Vec<_>| steps.into_iter().map(call).collect::<Result<_, Malformed>>();
+        let (form, calls, watches) = match proposal {
+            Proposal::Command => (Form::Command, one()?, Vec::new()),
+            Proposal::Once(tag) => (Form::Once(tag), one()?, Vec::new()),
+            Proposal::Transaction { steps, watches } => (Form::Transaction, many(steps)?, watches),
+            Proposal::Across { action, steps, watches } => {
+                (Form::Question(action), many(steps)?, watches)
+            }
+            _ => (Form::Other, Vec::new(), Vec::new()),
+        };
+        let mut needs = Needs::default();
+        calls.iter().for_each(|call| needs.add_command(call.row, &call.args));
+        watches.iter().for_each(|watch| needs.add_key(&watch.key));
+        let bytes = &rest[..rest.len() - decoder.rest().len()];
+        let Decoder { touch, seen, rules, sender, .. } = *decoder;
+        Ok(Some(Self { bytes, form, calls, watches, needs, touch, seen, rules, sender }))
+    }
+
+    /// Whether it can run without the log.
+    pub(crate) fn is_read(&self) -> bool {
+        match self.form {
+            // The keys of a sender are tracked when its entry is applied.
+            Form::Command => self.sender.is_none() && !self.calls[0].row.is_write(),
+            Form::Question(_) => true,
+            Form::Once(_) | Form::Transaction | Form::Other => false,
+        }
+    }
+
+    /// Whether it is one script or function.
+    pub(crate) fn is_script(&self) -> bool {
+        self.form == Form::Command && matches!(self.calls[0].row.handler, Handler::Script(_))
+    }
+
+    /// The proposal of an action for a part of this job.
+    pub(crate) fn items(&self, action: &Action, calls: &[Call<'_>], watches: &[Watch]) -> Items {
+        let steps: Vec<_> = calls.iter().map(|call| (call.db, &call.args[..])).collect();
+        let mut items = Items::default();
+        items.bind(self.rules.map(<[u8]>::to_vec));
+        items.sent_by(self.sender);
+        items.across(self.touch, &action.encoded(), &steps, watches);
+        items.note(self.seen);
+        items
+    }
+}

@@ -1,0 +1,11 @@
+//! Runs the commands of clients in the groups that own their keys.
+//!
+//! `pipeline` sends each proposal to its group, and `query` each read. `plan` divides a transaction across
+//! groups, `commit` runs it, and `merge` makes one reply of its parts.
+
+mod commit;
+mod job;
+mod merge;
+pub(crate) mod pipeline;
+mod plan;
+pub(crate) mod query;

@@ -1,0 +1,213 @@
+//! Clients of random nodes, and what they must see.
+//!
+//! Their transactions on lists must be strictly serializable ([`serializable`]). MGET sees each MSET
+//! whole, LMOVE neither loses nor doubles an element, and the tokens of a lock grow.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use holdfast_engine::Reply;
+use holdfast_engine::context::Touch;
+use holdfast_engine::time::DbIndex;
+use holdfast_models::serializable::{self, Failure, Transaction};
+use holdfast_raft::sim::executor::{OUTSIDE, below, on, sleep_below};
+use holdfast_raft::types::NodeId;
+use tokio::sync::oneshot;
+
+use super::cluster::Cluster;
+use crate::entry::batch::Items;
+use crate::membership::status::DataCounts;
+use crate::{Outcome, Refusal};
+
+const CLIENTS: usize = 3;
+const LISTS: u64 = 8;
+const PILES: u64 = 4;
+const ELEMENTS: usize = 6;
+const LOCKS: usize = 3;
+
+/// Every command must be answered within this time, whatever the faults.
+const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+struct History {
+    ticks: usize,
+    transactions: Vec<Transaction>,
+    /// The greatest token that a client has got for each lock.
+    tokens: [usize; LOCKS],
+    /// The ends of the clients' tasks. Empty once they should end.
+    running: Vec<oneshot::Receiver<()>>,
+}
+
+pub(super) struct Clients {
+    cluster: Arc<Cluster>,
+    history: Mutex<History>,
+}
+
+/// The strings and integers in a reply, in their order.
+fn texts(reply: &Reply) -> Vec<String> {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    match reply {
+        Reply::Integer(number) => vec![number.to_string()],
+        Reply::Bulk(bytes) => vec![text(bytes)],
+        Reply::Bulks(all) => all.iter().flatten().map(text).collect(),
+        Reply::Array(all) => all.iter().flat_map(texts).collect(),
+        Reply::Record(fields) => texts(&fields[0].1),
+        _ => Vec::new(),
+    }
+}
+
+pub(super) fn numbers(reply: &Reply) -> Vec<usize> {
+    texts(reply).iter().map(|text| text.parse().expect("a number")).collect()
+}
+
+/// Runs a command on a random node, or several that are separated by `;` as a transaction.
+pub(super) async fn send(cluster: &Cluster, lines: &str) -> Result<Reply, Failure> {
+    send_to(cluster, cluster.any_id(), lines).await
+}
+
+/// As [`send`], on this node.
+pub(super) async fn send_to(cluster: &Cluster, id: NodeId, lines: &str) -> Result<Reply, Failure> {
+    let commands: Vec<Vec<&[u8]>> =
+        lines.split(';').map(|line| line.split(' ').map(str::as_bytes).collect()).collect();
+    let steps: Vec<_> = commands.iter().map(|args| (DbIndex(0), &args[..])).collect();
+    let mut items = Items::default();
+    match steps[..] {
+        [(db, args)] => items.command(db, Touch::No, args),
+        _ => items.transaction(DbIndex(0), Touch::No, &steps, &[]),
+    }
+    let node = cluster.running().get(&id).map(Arc::clone).ok_or(Failure::Refused)?;
+    if !node.are_several() {
+        // Nothing else keeps the map of a single group up to date.
+        node.look();
+    }
+    // The router takes a command on leases for a transaction, which a single group never sees.
+    let is_routed = node.are_several() || !lines.starts_with("lease");
+    let end = on(id, async move {
+        match is_routed {
+            true => node.run(items).await.remove(0),
+            false => node.home().propose(items).await.map(|(_, mut all)| all.remove(0)),
+        }
+    });
+    let end = tokio::time::timeout(ANSWER_LIMIT, end);
+    match end.await.unwrap_or_else(|_| panic!("node {id} does not answer {lines}")) {
+        Err(_) | Ok(Err(Refusal::Unknown)) => Err(Failure::Unknown),
+        Ok(Err(Refusal::NoQuorum | Refusal::NotLeader)) => Err(Failure::Refused),
+        Ok(Ok(Outcome::Reply { reply: Reply::Error(error), .. })) => {
+            assert!(error.text().starts_with("TRYAGAIN"), "{lines}: {error}");
+            Err(Failure::Refused)
+        }
+        Ok(Ok(Outcome::Reply { reply, .. })) => Ok(reply),
+        Ok(Ok(Outcome::Transaction(Some((all, _))))) => Ok(Reply::Array(all.replies)),
+        Ok(other) => panic!("{lines}: {other:?}"),
+    }
+}
+
+/// Sends commands that may run twice, until they are answered. A connection may still be broken.
+pub(super) async fn insist(cluster: &Cluster, lines: &str) -> Reply {
+    for _ in 0..5 {
+        if let Ok(reply) = send(cluster, lines).await {
+            return reply;
+        }
+    }
+    panic!("a cluster without faults does not run {lines}")
+}
+
+fn assert_whole(values: &Reply) {
+    assert_eq!(numbers(values), [numbers(values)[0]; 3], "half of an MSET");
+}
+
+fn count_piles() -> String {
+    (0..PILES).map(|pile| format!("llen pile{pile}")).collect::<Vec<_>>().join(";")
+}
+
+impl Clients {
+    pub(super) async fn begin(cluster: &Arc<Cluster>) -> Arc<Self> {
+        let fill = format!("mset a 0 b 0 c 0;del pile0;rpush pile0{}", " x".repeat(ELEMENTS));
+        insist(cluster, &fill).await;
+        let clients = Arc::new(Self { cluster: Arc::clone(cluster), history: Mutex::default() });
+        let running = (0..CLIENTS).map(|_| on(OUTSIDE, Arc::clone(&clients).work()));
+        clients.history().running = running.collect();
+        clients
+    }
+
+    fn history(&self) -> MutexGuard<'_, History> {
+        self.history.lock().expect("the history")
+    }
+
+    fn tick(&self) -> usize {
+        let mut history = self.history();
+        history.ticks += 1;
+        history.ticks - 1
+    }
+
+    async fn work(self: Arc<Self>) {
+        while !self.history().running.is_empty() {
+            sleep_below(40).await;
+            let end = if below(2) == 0 { self.transact().await } else { self.other().await };
+            self.cluster.count(match end {
+                Ok(()) => "answered",
+                Err(Failure::Refused) => "refused",
+                Err(Failure::Unknown) => "unknown",
+            });
+        }
+    }
+
+    async fn transact(&self) -> Result<(), Failure> {
+        let mut one = Transaction::random(self.tick(), LISTS, below);
+        let reply = send(&self.cluster, &one.commands().join(";")).await;
+        (one.returned, one.lens) = (self.tick(), reply.as_ref().map(numbers).map_err(|why| *why));
+        self.history().transactions.push(one);
+        reply.map(drop)
+    }
+
+    async fn other(&self) -> Result<(), Failure> {
+        let (cluster, value) = (&self.cluster, self.tick());
+        match below(5) {
+            0 => drop(send(cluster, &format!("mset a {value} b {value} c {value}")).await?),
+            1 => assert_whole(&send(cluster, "mget a b c").await?),
+            2 => {
+                let line = format!("lmove pile{} pile{} left right", below(PILES), below(PILES));
+                send(cluster, &line).await?;
+            }
+            3 => assert_piles(&send(cluster, &count_piles()).await?),
+            _ => {
+                let lock = below(LOCKS as u64) as usize;
+                let before = self.history().tokens[lock];
+                let granted = send(cluster, &format!("lock.acquire lock{lock} {value} 50")).await?;
+                for token in numbers(&granted) {
+                    assert!(token > before, "token {token} after {before}");
+                    let greatest = &mut self.history().tokens[lock];
+                    *greatest = token.max(*greatest);
+                    cluster.count("locks");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends the clients, lets the cluster settle, and checks its data against their history.
+    pub(super) async fn end(&self) {
+        let (cluster, running) = (&self.cluster, std::mem::take(&mut self.history().running));
+        futures_util::future::join_all(running).await;
+        cluster.settle().await;
+        for (id, node) in cluster.running().iter() {
+            assert_eq!(DataCounts::of(&node.replicas()).differences, 0, "at node {id}");
+        }
+        // In one transaction, because one whose outcome is unknown may still be on its way.
+        let lines: Vec<_> = (0..LISTS).map(|list| format!("lrange list{list} 0 -1")).collect();
+        let Reply::Array(lists) = insist(cluster, &lines.join(";")).await else {
+            panic!("no lists")
+        };
+        assert_whole(&insist(cluster, "mget a b c").await);
+        assert_piles(&insist(cluster, &count_piles()).await);
+        let keys = texts(&insist(cluster, "keys *").await);
+        assert_eq!(BTreeSet::from_iter(&keys).len(), keys.len(), "two groups have one of {keys:?}");
+        let (history, lists) = (self.history(), lists.iter().map(numbers).collect::<Vec<_>>());
+        serializable::check(&history.transactions, &lists, history.ticks);
+    }
+}
+
+fn assert_piles(lens: &Reply) {
+    assert_eq!(numbers(lens).iter().sum::<usize>(), ELEMENTS, "half of an LMOVE");
+}

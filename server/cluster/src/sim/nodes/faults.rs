@@ -1,0 +1,93 @@
+//! What happens to a simulated cluster: faults, and operators who do not wait for one another.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_raft::sim::executor::{self, below, on, sleep_below};
+use holdfast_raft::sim::network;
+use holdfast_raft::types::NodeId;
+use tokio::time::sleep;
+
+use super::cluster::Cluster;
+
+const HOUR_MS: i64 = 3_600_000;
+
+/// Gives a random command of an operator, and does not wait for its end.
+pub(super) fn operate(cluster: &Arc<Cluster>) {
+    let (Some((id, node)), cluster) = (cluster.any(), Arc::clone(cluster)) else { return };
+    drop(on(id, async move {
+        let map = node.look();
+        let view = &map.routes().get(below(map.routes().len().max(1) as u64) as usize)?.view;
+        let voter = *view.voters.iter().nth(below(view.voters.len() as u64) as usize)?;
+        let others = cluster.ids().into_iter().filter(|id| !view.has(*id));
+        let other = others.cycle().nth(below(2) as usize);
+        let (event, end) = match below(8) {
+            0..3 => ("splits", node.split(view.id, None).await),
+            3..6 => ("moves", node.move_replica(view.id, (voter, other?)).await),
+            6 => ("transfers", node.transfer(view.id, voter).await),
+            _ => ("rebalances", node.rebalance().await.map(drop)),
+        };
+        end.ok().map(|()| cluster.count(event))
+    }));
+}
+
+/// Begins a random fault.
+pub(super) async fn strike(cluster: &Cluster) {
+    let id = cluster.any_id();
+    let cut = |ways: &dyn Fn(NodeId) -> Vec<(NodeId, NodeId)>| {
+        network::with(|network| network.cut.extend(cluster.ids().into_iter().flat_map(ways)));
+        cluster.count("partitions");
+    };
+    match below(11) {
+        0 | 1 => cluster.crash(id),
+        2 => cluster.ids().into_iter().for_each(|id| cluster.crash(id)),
+        3 | 4 => crash_coordinator(cluster).await,
+        5 => executor::hang(id),
+        6 => cut(&|other| vec![(id, other), (other, id)]),
+        7 => cut(&|other| vec![if below(2) == 0 { (id, other) } else { (other, id) }]),
+        8 => cut(&|other| vec![(other, cluster.any_id())]),
+        9 => network::with(|network| network.is_flaky = true),
+        _ => cluster.set_clock(id, if below(2) == 0 { HOUR_MS } else { -HOUR_MS }),
+    }
+}
+
+/// Crashes the leader of a coordinator between a prepare and its decision, if there is one soon.
+pub(super) async fn crash_coordinator(cluster: &Cluster) {
+    for _ in 0..200 {
+        if let Some(id) = undecided_coordinator(cluster) {
+            cluster.count("coordinators crashed");
+            return cluster.crash(id);
+        }
+        sleep(Duration::from_millis(2)).await;
+    }
+}
+
+fn undecided_coordinator(cluster: &Cluster) -> Option<NodeId> {
+    let replicas = cluster.running().values().flat_map(|node| node.replicas()).collect::<Vec<_>>();
+    let leaders = replicas.iter().filter(|raft| raft.leads());
+    leaders.clone().find_map(|raft| {
+        let attempt = raft.applied().ledger().prepared.values().next()?.attempt;
+        let coordinator = leaders.clone().find(|raft| raft.group() == attempt.coordinator)?;
+        let is_decided = coordinator.applied().ledger().decided.contains_key(&attempt.id);
+        coordinator.running().filter(|_| !is_decided).map(|running| running.id)
+    })
+}
+
+/// Plays rounds of commands and faults. Some faults last into the next round.
+pub(super) async fn play(cluster: &Arc<Cluster>) {
+    for _ in 0..6 {
+        operate(cluster);
+        // Often so soon that the fault meets the command half done.
+        sleep_below(if below(2) == 0 { 40 } else { 400 }).await;
+        strike(cluster).await;
+        if below(2) == 0 {
+            operate(cluster);
+        }
+        sleep_below(if below(6) == 0 { 4000 } else { 700 }).await;
+        if below(4) != 0 {
+            cluster.heal().await;
+            sleep_below(700).await;
+        }
+    }
+    cluster.heal().await;
+}

@@ -1,0 +1,55 @@
+//! Answers of followers that reach a leader after they have elected another.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_raft::sim::executor::{self, on};
+use holdfast_raft::sim::network;
+use tokio::time::sleep;
+
+use super::cluster::Cluster;
+use crate::entry::batch::Items;
+
+async fn pass(ms: u64) {
+    sleep(Duration::from_millis(ms)).await;
+}
+
+/// Returns whether the deposed leader lets a read pass.
+async fn reads_after_late_answers() -> bool {
+    let cluster = Cluster::form(3, 1).await;
+    let home = |id| Arc::clone(cluster.running()[&id].home());
+    pass(500).await;
+    network::with(|network| network.stalled = [(2, 1), (3, 1)].into());
+    let write = home(1).running().expect("a member").propose(Items::default(), None);
+    pass(20).await;
+    network::with(|network| network.cut = [(1, 2), (1, 3)].into());
+    let successor = loop {
+        pass(5).await;
+        if let Some(leader) = [2, 3].map(home).into_iter().find(|node| node.leads()) {
+            break leader;
+        }
+    };
+    while !matches!(
+        successor.running().expect("a member").propose(Items::default(), None).await,
+        Ok(Ok(_))
+    ) {
+        pass(5).await;
+    }
+    let deposed = home(1);
+    assert!(deposed.leads());
+    let read = on(1, async move { deposed.confirm_leadership().await });
+    // The first answer commits the entry. The second one arrives after that was announced.
+    for follower in [2, 3] {
+        pass(10).await;
+        network::with(|network| network.stalled.remove(&(follower, 1)));
+    }
+    assert!(matches!(write.await, Ok(Ok(_))), "the late answers have arrived");
+    read.await.expect("no crash").is_ok()
+}
+
+#[test]
+fn they_confirm_no_read() {
+    for seed in 0..10 {
+        assert!(!executor::run(seed, reads_after_late_answers()), "a stale read with seed {seed}");
+    }
+}

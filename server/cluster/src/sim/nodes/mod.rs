@@ -1,0 +1,66 @@
+//! Deterministic simulation of whole nodes with several groups, in virtual time.
+//!
+//! All of this crate runs as in a server: router, two-phase commit, splits, moves, pulses, trunks, the
+//! shared log and its files. Only tasks, sockets and random numbers are replaced, and the server
+//! around it. A crash loses the memory of a node, with the records that wait for its log's writer. Files
+//! keep what was written: the loss of unsynced bytes is tested with real processes.
+
+mod ahead;
+mod clients;
+mod cluster;
+mod faults;
+mod idle;
+mod late_answers;
+mod progress;
+mod rollback;
+mod server;
+mod time;
+mod weather;
+
+use std::sync::Mutex;
+
+use clients::Clients;
+use cluster::{Cluster, Counts};
+use holdfast_raft::sim::executor::{self, below};
+use holdfast_raft::sim::network;
+
+/// Number of seeds that a test run plays. Each takes two seconds without `--release`.
+const SEEDS: u64 = 20;
+
+/// Runs one seed. Panics if a check fails.
+fn run(seed: u64) -> Counts {
+    executor::run(seed, async {
+        let cluster = Cluster::form(4 + below(2), 2 + below(2) as usize).await;
+        let clients = Clients::begin(&cluster).await;
+        faults::play(&cluster).await;
+        clients.end().await;
+        let mut counts = cluster.counts().clone();
+        let packets = network::with(|network| network.sent.values().map(|sent| sent.0).sum());
+        counts.insert("packets", packets);
+        counts
+    })
+}
+
+#[test]
+fn many_seeds() {
+    let all = Mutex::new(Counts::new());
+    let played = super::play_seeds(SEEDS, |seed| {
+        for (event, count) in run(seed) {
+            *all.lock().expect("the counts").entry(event).or_default() += count;
+        }
+    });
+    let all = all.into_inner().expect("the counts");
+    println!("{played} seeds: {all:?}");
+    // Each kind of event must have happened many times, or the seeds prove little.
+    let rare = ["coordinators crashed", "crashes before a split was saved", "transfers", "unknown"];
+    for event in ["answered", "locks", "moves", "partitions", "splits"].iter().chain(&rare) {
+        assert!(all.get(event).copied().unwrap_or(0) >= played / 10, "too few {event}");
+    }
+}
+
+#[test]
+fn a_seed_replays() {
+    for seed in 0..3 {
+        assert_eq!(run(seed), run(seed));
+    }
+}

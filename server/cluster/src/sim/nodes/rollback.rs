@@ -1,0 +1,165 @@
+//! Members that are started with an older copy of their directory.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use holdfast_raft::sim::executor::{self, on};
+use holdfast_raft::types::{GroupId, NodeId};
+use tokio::time::{Instant, sleep};
+
+use super::clients::{insist, numbers, send_to};
+use super::cluster::Cluster;
+use super::progress::{key_in, with_one_and_several};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// How an older directory comes back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Restore {
+    /// As `cp` does it.
+    Files,
+    /// As the snapshot of a disk does it, so that the files do not tell.
+    Disk,
+}
+
+fn copy(from: &Path, to: &Path) {
+    fs::create_dir(to).expect("a new directory");
+    for entry in fs::read_dir(from).expect("a directory").map(|entry| entry.expect("an entry")) {
+        let target = to.join(entry.file_name());
+        match entry.path().is_dir() {
+            true => copy(&entry.path(), &target),
+            false => drop(fs::copy(entry.path(), target).expect("a copy")),
+        }
+    }
+}
+
+/// Copies the directory of a node, as it would be after a crash now.
+pub(super) fn back_up(cluster: &Cluster, id: NodeId) {
+    copy(&cluster.dir_of(id), &cluster.dir_of(id).with_extension("old"));
+}
+
+/// Crashes a node, and starts it with that copy.
+pub(super) async fn roll_back(cluster: &Cluster, id: NodeId, restore: Restore) {
+    let (dir, old) = (cluster.dir_of(id), cluster.dir_of(id).with_extension("old"));
+    cluster.crash(id);
+    if restore == Restore::Disk {
+        fs::rename(dir.join("origin"), old.join("origin")).expect("the same file");
+    }
+    fs::remove_dir_all(&dir).expect("removed");
+    fs::rename(old, dir).expect("restored");
+    cluster.start(id).await;
+    cluster.count("rollbacks");
+}
+
+/// Waits until a node has noticed that it had forgotten something, and has been repaired.
+pub(super) async fn assert_repaired(cluster: &Cluster, id: NodeId) {
+    let began = Instant::now();
+    for is_raised in [true, false] {
+        while cluster.node(id).home().doubt.is_raised() != is_raised {
+            assert!(
+                began.elapsed() < 20 * SECOND,
+                "in doubt: {}{}",
+                !is_raised,
+                cluster.describe()
+            );
+            sleep(Duration::from_millis(1)).await;
+        }
+    }
+}
+
+#[test]
+fn an_older_copy_is_noticed_and_repaired() {
+    with_one_and_several(3, |cluster, views| async move {
+        for (id, restore) in [(1, Restore::Disk), (2, Restore::Disk), (3, Restore::Files)] {
+            back_up(&cluster, id);
+            for view in views.iter().cycle().take(200) {
+                insist(&cluster, &format!("incr {}", key_in(view, "count"))).await;
+            }
+            sleep(SECOND / 5).await;
+            roll_back(&cluster, id, restore).await;
+            assert_repaired(&cluster, id).await;
+            cluster.settle().await;
+        }
+    });
+}
+
+#[test]
+fn an_older_copy_elects_nobody_who_lacks_what_it_has_forgotten() {
+    with_one_and_several(3, |cluster, _| async move {
+        for (nth, restore) in [Restore::Files, Restore::Disk].into_iter().enumerate() {
+            let views = cluster.settle().await;
+            let (leader, key) = (views[0].leader, key_in(&views[0], "count"));
+            let (forgetful, behind) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+            back_up(&cluster, forgetful);
+            // The files of a disk's snapshot do not tell, so another node must have seen it go on.
+            insist(&cluster, &format!("set {} 1", key_in(&views[0], "seen"))).await;
+            sleep(SECOND / 2).await;
+            match restore {
+                Restore::Files => cluster.crash(behind),
+                Restore::Disk => executor::slow_down_disk(behind, Duration::MAX),
+            }
+            assert!(send_to(&cluster, leader, &format!("incr {key}")).await.is_ok());
+            cluster.crash(leader);
+            roll_back(&cluster, forgetful, restore).await;
+            match restore {
+                Restore::Files => drop(cluster.start(behind).await),
+                Restore::Disk => executor::slow_down_disk(behind, Duration::ZERO),
+            }
+            sleep(5 * SECOND).await;
+            assert_eq!(cluster.leader_of(0), None, "after {restore:?}");
+            cluster.heal().await;
+            assert_repaired(&cluster, forgetful).await;
+            assert_eq!(numbers(&insist(&cluster, &format!("get {key}")).await), [nth + 1]);
+        }
+    });
+}
+
+async fn move_replica(cluster: &Cluster, group: GroupId, (from, to): (NodeId, NodeId)) {
+    let node = cluster.node(3);
+    let moved = on(3, async move { node.move_replica(group, (from, to)).await }).await;
+    moved.expect("no crash").expect("moved");
+    cluster.settle().await;
+}
+
+#[test]
+fn an_older_copy_gets_the_replicas_that_have_come_to_its_node_since() {
+    for (seed, restore) in (0..4).zip([Restore::Files, Restore::Disk].into_iter().cycle()) {
+        executor::run(seed, async move {
+            let cluster = Cluster::form(4, 3).await;
+            let views = cluster.settle().await;
+            let (back, gone) = (&views[1], &views[2]);
+            // Node 4 has never held a replica of these; node 1 remembers that one has left it.
+            back_up(&cluster, 4);
+            move_replica(&cluster, back.id, (1, 4)).await;
+            back_up(&cluster, 1);
+            move_replica(&cluster, back.id, (2, 1)).await;
+            move_replica(&cluster, gone.id, (1, 4)).await;
+            let key = key_in(back, "count");
+            insist(&cluster, &format!("incr {key}")).await;
+            for id in [1, 4] {
+                roll_back(&cluster, id, restore).await;
+                assert_repaired(&cluster, id).await;
+                cluster.settle().await;
+            }
+            cluster.crash(3);
+            assert_eq!(numbers(&insist(&cluster, &format!("incr {key}")).await), [2]);
+        });
+    }
+}
+
+#[test]
+fn a_cluster_starts_from_copies_of_all_its_directories() {
+    with_one_and_several(3, |cluster, _| async move {
+        insist(&cluster, "set kept 7").await;
+        for id in cluster.ids() {
+            cluster.crash(id);
+            back_up(&cluster, id);
+        }
+        for id in cluster.ids() {
+            roll_back(&cluster, id, Restore::Files).await;
+        }
+        cluster.settle().await;
+        assert_eq!(numbers(&insist(&cluster, "get kept").await), [7]);
+    });
+}

@@ -1,0 +1,316 @@
+//! How far this node has applied the Raft log, and the time of the log.
+//!
+//! The leader stamps each entry with the cluster's clock ([`super::clock`]). Applying an entry sets the
+//! log's time to its stamp, unless that is earlier.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use holdfast_engine::time::UnixMillis;
+use holdfast_raft::peers::versions::OURS;
+use holdfast_raft::types::{Leader, LogId, StoredMembership};
+use tokio::sync::{oneshot, watch};
+
+use super::clock::Clock;
+use super::disturbances::Disturbances;
+use super::feed::Feed;
+use super::gate::Gate;
+use super::ledger::Ledger;
+use super::once::Once;
+
+/// The state that an applied entry changes, besides the data.
+#[derive(Debug, Clone, Default)]
+pub struct Position {
+    pub(crate) last: Option<LogId>,
+    pub(crate) membership: StoredMembership,
+    /// Sequence number of the last proposal. It becomes the version of the keys that the proposal
+    /// changes.
+    pub(crate) sequence: u64,
+    /// The id of the next new member.
+    pub(crate) next_member: u64,
+    /// The latest stamp, in Unix milliseconds.
+    pub(crate) now_ms: i64,
+    /// The newest version of an entry so far, see [`holdfast_raft::peers::versions`].
+    pub(crate) protocol: u8,
+    /// The number of records so far, see [`crate::leader`].
+    pub(crate) records: u64,
+}
+
+/// What this replica has found when it compared its data with the leader's, see [`crate::machine::digest`].
+#[derive(Debug, Default)]
+pub(crate) struct Comparisons {
+    /// How many shards were compared.
+    pub(crate) count: AtomicU64,
+    /// How often the data has differed.
+    pub(crate) differences: AtomicU64,
+    /// The index after the entry at which it has differed; 0 once it is repaired.
+    pub(crate) differs_before: AtomicU64,
+    pub(crate) found: tokio::sync::Notify,
+}
+
+impl Comparisons {
+    pub(crate) fn differs(&self) -> bool {
+        self.differs_before.load(SeqCst) > 0
+    }
+}
+
+/// The applied state. The state machine writes it; everything else reads it.
+#[derive(Debug)]
+pub struct Applied {
+    now_ms: AtomicI64,
+    index: AtomicU64,
+    /// This replica's copy of the cluster's clock.
+    pub clock: Clock,
+    position: Mutex<Position>,
+    /// Readers that wait for an index to be applied.
+    awaited: Mutex<BTreeMap<u64, Vec<oneshot::Sender<()>>>>,
+    /// As `next_index`, but of entries whose effects have been sent to this node's clients. That
+    /// happens after the data has become visible.
+    delivered: watch::Sender<u64>,
+    /// The greatest `next_index` at the time of any reply to a client of this node.
+    answered: AtomicU64,
+    /// The least index in `awaited`, or `u64::MAX`. It saves `move_on` from taking the lock.
+    least_awaited: AtomicU64,
+    /// The version of new entries.
+    pub(crate) protocol: Arc<AtomicU8>,
+    ledger: Mutex<Ledger>,
+    once: Mutex<Once>,
+    /// No later change of the data has an earlier time.
+    floor_ms: AtomicI64,
+    /// Whether the data is ahead of all this.
+    pub(crate) gate: Gate,
+    pub(crate) comparisons: Comparisons,
+    /// How often this replica was deposed as the leader with changes that the log lacks.
+    pub(crate) reloads: AtomicU64,
+    /// Whether this node has proposed the entry that is being applied.
+    pub(crate) is_proposer: AtomicBool,
+    /// The changed keys, for nodes without a replica.
+    pub feed: Feed,
+    /// What invalidates reads that are running.
+    pub disturbances: Disturbances,
+}
+
+impl Default for Applied {
+    fn default() -> Self {
+        Self {
+            now_ms: AtomicI64::default(),
+            index: AtomicU64::default(),
+            clock: Clock::default(),
+            position: Mutex::default(),
+            awaited: Mutex::default(),
+            delivered: watch::Sender::new(0),
+            answered: AtomicU64::default(),
+            least_awaited: AtomicU64::new(u64::MAX),
+            protocol: AtomicU8::new(OURS.oldest).into(),
+            ledger: Mutex::default(),
+            once: Mutex::default(),
+            floor_ms: AtomicI64::default(),
+            gate: Gate::default(),
+            comparisons: Comparisons::default(),
+            reloads: AtomicU64::default(),
+            is_proposer: AtomicBool::default(),
+            feed: Feed::default(),
+            disturbances: Disturbances::default(),
+        }
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Applied {
+    /// The time of the log.
+    #[inline]
+    #[must_use]
+    pub fn now(&self) -> UnixMillis {
+        UnixMillis(self.now_ms.load(Acquire))
+    }
+
+    /// The index after the last applied entry; 0 if there is none.
+    #[must_use]
+    pub fn next_index(&self) -> u64 {
+        self.index.load(Acquire)
+    }
+
+    /// The version that new entries have.
+    #[must_use]
+    pub fn protocol(&self) -> u8 {
+        self.protocol.load(Relaxed)
+    }
+
+    /// Gives new entries this version, unless they have a newer one.
+    pub(crate) fn raise_protocol(&self, version: u8) {
+        if version > self.protocol() {
+            self.protocol.fetch_max(version, Relaxed);
+        }
+    }
+
+    /// The transactions across groups in which this group takes part.
+    pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        locked(&self.ledger)
+    }
+
+    /// The replies of tagged commands.
+    pub(crate) fn once(&self) -> MutexGuard<'_, Once> {
+        locked(&self.once)
+    }
+
+    pub(crate) fn try_once(&self) -> Option<MutexGuard<'_, Once>> {
+        self.once.try_lock().ok()
+    }
+
+    /// The time up to which expiry is final. A key that has expired later may still be renewed by a
+    /// command that is running at the leader.
+    #[must_use]
+    pub fn floor(&self) -> UnixMillis {
+        UnixMillis(self.floor_ms.load(Acquire))
+    }
+
+    /// Returns whether that is later than before.
+    pub(crate) fn raise_floor(&self, floor: UnixMillis) -> bool {
+        self.floor_ms.fetch_max(floor.0, SeqCst) < floor.0
+    }
+
+    pub(crate) fn records(&self) -> u64 {
+        locked(&self.position).records
+    }
+
+    /// A copy of the position.
+    #[must_use]
+    pub fn position(&self) -> Position {
+        locked(&self.position).clone()
+    }
+
+    /// The leader that has made the last applied entry.
+    pub(crate) fn last_leader(&self) -> Option<Leader> {
+        locked(&self.position).last.map(|last| last.leader_id)
+    }
+
+    /// The sequence number and the id of the next new member.
+    pub(crate) fn numbers(&self) -> (u64, u64) {
+        let position = locked(&self.position);
+        (position.sequence, position.next_member)
+    }
+
+    /// Changes the position and publishes the new time and index.
+    pub(crate) fn move_on<T>(&self, monotonic_us: u64, work: impl FnOnce(&mut Position) -> T) -> T {
+        let mut position = locked(&self.position);
+        let before = (position.now_ms, position.sequence);
+        let done = work(&mut position);
+        // Otherwise the entry has no stamp, or has done nothing by it.
+        if let Some(last) = position.last.filter(|_| (position.now_ms, position.sequence) != before)
+        {
+            self.clock.note_entry(last.leader_id, UnixMillis(position.now_ms), monotonic_us);
+        }
+        self.now_ms.store(position.now_ms, Release);
+        self.raise_protocol(position.protocol);
+        let next = position.last.map_or(0, |last| last.index + 1);
+        // Sequentially consistent, as in `reaches`: either this thread sees the new waiter, or the
+        // waiter sees the new index.
+        self.index.store(next, SeqCst);
+        drop(position);
+        if next >= self.least_awaited.load(SeqCst) {
+            self.release(next);
+        }
+        done
+    }
+
+    #[cold]
+    fn release(&self, next: u64) {
+        let mut awaited = locked(&self.awaited);
+        let later = awaited.split_off(&(next + 1));
+        let reached = std::mem::replace(&mut *awaited, later);
+        let least = awaited.first_key_value().map_or(u64::MAX, |(index, _)| *index);
+        self.least_awaited.store(least, SeqCst);
+        drop(awaited);
+        for told in reached.into_values().flatten() {
+            let _ = told.send(());
+        }
+    }
+
+    /// Waits until all entries below `next` are applied. [`Applied::next_index`] is then at least
+    /// `next`.
+    pub async fn reaches(&self, next: u64) {
+        if self.next_index() >= next {
+            return;
+        }
+        let (tell, told) = oneshot::channel();
+        {
+            let mut awaited = locked(&self.awaited);
+            awaited.entry(next).or_default().push(tell);
+            let least = awaited.first_key_value().map_or(u64::MAX, |(index, _)| *index);
+            self.least_awaited.store(least, SeqCst);
+        }
+        if self.index.load(SeqCst) >= next {
+            self.release(self.next_index());
+        }
+        let _ = told.await;
+    }
+
+    /// Notes that the effects of all applied entries have been sent to this node's clients.
+    pub(crate) fn note_delivered(&self) {
+        self.delivered.send_replace(self.next_index());
+    }
+
+    /// Waits until the messages of all entries below `next` have been sent to this node's clients.
+    pub async fn delivers(&self, next: u64) {
+        // Fails only if `self` is gone.
+        let _ = self.delivered.subscribe().wait_for(|delivered| *delivered >= next).await;
+    }
+
+    /// Notes that a client of this node knows of the entries below `next`.
+    pub fn note_answered(&self, next: u64) {
+        self.answered.fetch_max(next, Relaxed);
+    }
+
+    /// The index after the last entry that a client of this node knows of.
+    #[must_use]
+    pub fn answered(&self) -> u64 {
+        self.answered.load(Relaxed)
+    }
+
+    /// Whether this node has delivered all entries that its clients know of.
+    #[must_use]
+    pub fn has_delivered_answered(&self) -> bool {
+        *self.delivered.borrow() >= self.answered.load(Relaxed)
+    }
+
+    /// Waits until this node has delivered all entries that its clients know of now.
+    pub async fn delivers_answered(&self) {
+        self.delivers(self.answered.load(Relaxed)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn apply(applied: &Applied, index: u64) {
+        let leader_id = holdfast_raft::types::Leader { term: 1, node_id: 1 };
+        applied.move_on(0, |position| position.last = Some(LogId { leader_id, index }));
+    }
+
+    #[tokio::test]
+    async fn readers_wait_until_their_index_is_applied() {
+        let applied = std::sync::Arc::new(Applied::default());
+        apply(&applied, 3);
+        applied.reaches(4).await;
+        let waits = |next| {
+            let applied = std::sync::Arc::clone(&applied);
+            tokio::spawn(async move { applied.reaches(next).await })
+        };
+        let (first, second) = (waits(6), waits(8));
+        tokio::task::yield_now().await;
+        apply(&applied, 4);
+        tokio::task::yield_now().await;
+        assert!(!first.is_finished());
+        apply(&applied, 6);
+        first.await.expect("reached");
+        assert!(!second.is_finished());
+        apply(&applied, 7);
+        second.await.expect("reached");
+    }
+}

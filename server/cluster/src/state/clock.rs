@@ -1,0 +1,240 @@
+//! The cluster's clock, by which keys and locks expire.
+//!
+//! The leader of a group stamps each entry with it. Every other replica follows it by its own
+//! monotonic clock, from the stamps and from the readings in the leader's pulses ([`Clock`]). The
+//! clock of group 0 slews toward the wall time of a majority, and the other groups toward that of
+//! group 0 (`leadership::clock`).
+//!
+//! Invariant: a replica's clock is never ahead of that of the latest leader that it knows of. So an
+//! election can lengthen a TTL by the time that a message takes, and never shortens one.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use holdfast_engine::time::UnixMillis;
+use holdfast_raft::peers::vitals::Reading;
+use holdfast_raft::types::Leader;
+use tokio::sync::watch;
+
+/// A leader's clock slews by at most 1/2000, that is 500 ppm, as NTP does.
+const SLEW_PARTS: i64 = 2_000;
+
+/// A reading sets a follower back by at most 1/3 of the leader's time since the one before. That
+/// corrects a monotonic clock that runs too fast, and a reading that was delayed does little harm.
+const SET_BACK_PARTS: i64 = 3;
+
+/// What a replica may do with its clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Role {
+    #[default]
+    Follows,
+    /// It leads, but has not applied the entries of earlier leaders, which may set its clock back.
+    Prepares,
+    /// As `Prepares`, and it cannot apply them. Its entries leave the time as it is.
+    Held,
+    Stamps,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The time at `read_us` of the monotonic clock; 0 until there is one.
+    unix_us: i64,
+    read_us: u64,
+    /// Whose clock this is, or follows.
+    leader: Option<Leader>,
+    /// The last reading of that leader. Without one, the time is only known from entries, which may
+    /// be old.
+    heard_us: Option<i64>,
+    /// Set while this replica is that leader.
+    is_own: bool,
+    /// The time to slew toward, less the monotonic clock.
+    aim_us: Option<i64>,
+}
+
+impl State {
+    fn advance(&mut self, monotonic_us: u64) {
+        let elapsed_us = monotonic_us.saturating_sub(self.read_us) as i64;
+        if self.unix_us != 0 {
+            self.unix_us += elapsed_us;
+        }
+        let before_us = self.read_us;
+        self.read_us = self.read_us.max(monotonic_us);
+        if let Some(aim_us) = self.aim_us.filter(|_| self.is_own) {
+            // Not from `elapsed_us`, which is often too short to yield a whole microsecond.
+            let most_us = self.read_us as i64 / SLEW_PARTS - before_us as i64 / SLEW_PARTS;
+            let behind_us = aim_us.saturating_add(self.read_us as i64) - self.unix_us;
+            self.unix_us += behind_us.clamp(-most_us, most_us);
+        }
+    }
+
+    fn follow(&mut self, leader: Leader, unix_us: i64) {
+        *self = Self { unix_us, read_us: self.read_us, leader: Some(leader), ..Self::default() };
+    }
+}
+
+/// One replica's copy of the cluster's clock.
+#[derive(Debug, Default)]
+pub struct Clock {
+    state: Mutex<State>,
+    role: watch::Sender<Role>,
+}
+
+impl Clock {
+    fn at(&self, monotonic_us: u64) -> MutexGuard<'_, State> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.advance(monotonic_us);
+        state
+    }
+
+    /// The time; `None` in a cluster that has none yet.
+    #[must_use]
+    pub fn now(&self, monotonic_us: u64) -> Option<UnixMillis> {
+        let unix_us = self.at(monotonic_us).unix_us;
+        (unix_us != 0).then_some(UnixMillis(unix_us / 1000))
+    }
+
+    /// The time, if this clock has been running with a leader's. After a restart it is `None` until
+    /// another member has told the time.
+    pub(crate) fn reading(&self, monotonic_us: u64) -> Option<Reading> {
+        let state = self.at(monotonic_us);
+        state.heard_us.and(state.leader).map(|leader| Reading { leader, unix_us: state.unix_us })
+    }
+
+    /// Notes the log's time after an entry of `leader`.
+    pub(crate) fn note_entry(&self, leader: Leader, now: UnixMillis, monotonic_us: u64) {
+        let (mut state, unix_us) = (self.at(monotonic_us), now.0.saturating_mul(1000));
+        if Some(leader) > state.leader || Some(leader) == state.leader && state.heard_us.is_none() {
+            state.follow(leader, unix_us);
+        } else {
+            state.unix_us = state.unix_us.max(unix_us);
+        }
+    }
+
+    /// Notes a reading that comes from its leader.
+    pub(crate) fn note_reading(&self, reading: Reading, monotonic_us: u64) {
+        let mut state = self.at(monotonic_us);
+        match state.heard_us {
+            _ if Some(reading.leader) < state.leader => return,
+            Some(heard_us) if Some(reading.leader) == state.leader => {
+                let passed_us = reading.unix_us.saturating_sub(heard_us).max(0);
+                state.unix_us = reading.unix_us.max(state.unix_us - passed_us / SET_BACK_PARTS);
+            }
+            _ => state.follow(reading.leader, reading.unix_us),
+        }
+        state.heard_us = Some(reading.unix_us);
+    }
+
+    /// Notes the reading of another follower, which may know more, but cannot correct this one.
+    pub(crate) fn note_hearsay(&self, reading: Reading, monotonic_us: u64) {
+        let mut state = self.at(monotonic_us);
+        if Some(reading.leader) > state.leader {
+            state.follow(reading.leader, reading.unix_us);
+        }
+        if Some(reading.leader) == state.leader && !state.is_own {
+            state.unix_us = state.unix_us.max(reading.unix_us);
+            state.heard_us.get_or_insert(reading.unix_us);
+        }
+    }
+
+    /// Makes this the clock of a new leader, and sets it forward to `least`.
+    pub(crate) fn take_over(&self, leader: Leader, least: UnixMillis, monotonic_us: u64) {
+        let mut state = self.at(monotonic_us);
+        if Some(leader) < state.leader {
+            return;
+        }
+        let unix_us = state.unix_us.max(least.0.saturating_mul(1000));
+        state.follow(leader, unix_us);
+        (state.heard_us, state.is_own) = (Some(unix_us), true);
+        drop(state);
+        self.role.send_replace(Role::Stamps);
+    }
+
+    /// Lets a leader's clock slew toward one that shows `unix_us` now.
+    pub(crate) fn aim_at(&self, unix_us: Option<i64>, monotonic_us: u64) {
+        self.at(monotonic_us).aim_us = unix_us.map(|unix_us| unix_us - monotonic_us as i64);
+    }
+
+    /// The time, if this replica leads and may use it for commands.
+    pub(crate) fn stamp(&self, monotonic_us: u64) -> Option<UnixMillis> {
+        let state = self.at(monotonic_us);
+        state.is_own.then(|| UnixMillis(state.unix_us / 1000))
+    }
+
+    pub(crate) fn role(&self) -> Role {
+        *self.role.borrow()
+    }
+
+    /// Sets any role but [`Role::Stamps`], which [`Clock::take_over`] sets.
+    pub(crate) fn set_role(&self, role: Role) {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).is_own = false;
+        self.role.send_replace(role);
+    }
+
+    /// Waits while the role is [`Role::Prepares`].
+    pub(crate) async fn prepared(&self) {
+        // Fails only if `self` is gone.
+        let _ = self.role.subscribe().wait_for(|role| *role != Role::Prepares).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND_US: u64 = 1_000_000;
+
+    fn leader(term: u64) -> Leader {
+        Leader { term, node_id: 1 }
+    }
+
+    fn reading(term: u64, unix_s: i64) -> Reading {
+        Reading { leader: leader(term), unix_us: unix_s * 1_000_000 }
+    }
+
+    fn seconds(clock: &Clock, at_s: u64) -> f64 {
+        clock.now(at_s * SECOND_US).expect("a time").0 as f64 / 1000.0
+    }
+
+    #[test]
+    fn a_follower_is_never_ahead_of_the_latest_leader() {
+        let clock = Clock::default();
+        clock.note_reading(reading(1, 100), 0);
+        assert_eq!(seconds(&clock, 6), 106.0);
+        // The next leader has lost time. Its first entry says so, and older news change nothing.
+        clock.note_entry(leader(2), UnixMillis(100_000), 6 * SECOND_US);
+        clock.note_reading(reading(1, 106), 6 * SECOND_US);
+        clock.note_hearsay(reading(1, 106), 6 * SECOND_US);
+        assert_eq!(seconds(&clock, 6), 100.0);
+    }
+
+    #[test]
+    fn old_entries_do_not_tell_the_time_and_do_not_set_it_back() {
+        let clock = Clock::default();
+        clock.note_entry(leader(1), UnixMillis(60_000), 0);
+        assert_eq!(clock.reading(0), None);
+        clock.note_hearsay(reading(1, 100), 0);
+        clock.note_entry(leader(1), UnixMillis(61_000), 0);
+        assert_eq!(clock.reading(0), Some(reading(1, 100)));
+    }
+
+    #[test]
+    fn a_fast_follower_is_corrected_and_a_late_reading_does_little_harm() {
+        let clock = Clock::default();
+        for second in 0..100 {
+            clock.note_reading(reading(1, 100 + second as i64), second * SECOND_US * 11 / 10);
+        }
+        assert_eq!(clock.now(99 * SECOND_US * 11 / 10), Some(UnixMillis(199_000)));
+        clock.note_reading(reading(1, 200), 99 * SECOND_US * 11 / 10 + 10 * SECOND_US);
+        assert_eq!(clock.now(0), Some(UnixMillis(208_666)));
+    }
+
+    #[test]
+    fn a_leader_slews_by_500_ppm_however_often_it_reads() {
+        for (aim_s, wanted) in [(3600, 110.005), (0, 109.995), (100, 110.0)] {
+            let clock = Clock::default();
+            clock.take_over(leader(1), UnixMillis(100_000), 0);
+            clock.aim_at(Some(aim_s * 1_000_000), 0);
+            (0..10 * SECOND_US).step_by(500).for_each(|at_us| _ = clock.now(at_us));
+            assert_eq!(seconds(&clock, 10), wanted);
+        }
+    }
+}

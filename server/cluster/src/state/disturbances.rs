@@ -1,0 +1,114 @@
+//! What invalidates a read that runs beside the state machine.
+//!
+//! A read takes a [`Mark`] before it runs and another one afterwards. Its result counts only if
+//! there is a mark and both are equal. None of this is replicated.
+
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicU32, AtomicU64};
+
+use super::ledger::Needs;
+
+/// Slots share this many counters. A read that meets the lock of another slot only runs again.
+const COUNTERS: usize = 1024;
+
+/// The number of disturbances so far.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Mark {
+    replacements: u64,
+    locks: u64,
+}
+
+/// Counts the locks that transactions take on slots, and the snapshots that replace the data.
+#[derive(Debug)]
+pub struct Disturbances {
+    /// Odd while the replica has dropped its data for a snapshot.
+    replacements: AtomicU64,
+    locks_of_all: AtomicU32,
+    locks: Box<[AtomicU32]>,
+}
+
+impl Default for Disturbances {
+    fn default() -> Self {
+        Self {
+            replacements: AtomicU64::default(),
+            locks_of_all: AtomicU32::default(),
+            locks: (0..COUNTERS).map(|_| AtomicU32::default()).collect(),
+        }
+    }
+}
+
+impl Disturbances {
+    /// The mark of a read in a cluster of one group; `None` while the replica has no data.
+    #[inline]
+    #[must_use]
+    pub fn mark(&self) -> Option<Mark> {
+        let replacements = self.replacements.load(SeqCst);
+        replacements.is_multiple_of(2).then_some(Mark { replacements, locks: 0 })
+    }
+
+    /// The mark of a read of these slots. Locks do not disturb a read of one slot: nothing changes
+    /// a locked slot, so the read sees it as it was before the lock or after the transaction.
+    pub(crate) fn mark_of(&self, needs: &Needs) -> Option<Mark> {
+        let mark = self.mark()?;
+        if needs.slots.iter().all(|slot| *slot == needs.slots[0]) {
+            return Some(mark);
+        }
+        let locks = self.counters(needs).chain([&self.locks_of_all]);
+        Some(Mark { locks: locks.map(|count| u64::from(count.load(SeqCst))).sum(), ..mark })
+    }
+
+    fn counters<'a>(&'a self, needs: &'a Needs) -> impl Iterator<Item = &'a AtomicU32> {
+        needs.slots.iter().map(|slot| &self.locks[usize::from(*slot) % COUNTERS])
+    }
+
+    /// Invariant: called while the ledger is locked to enter the locks. So a read either finds them
+    /// there, or has taken its first mark before.
+    pub(crate) fn note_locks(&self, locks: &Needs) {
+        for count in self.counters(locks).chain(locks.all.then_some(&self.locks_of_all)) {
+            count.fetch_add(1, SeqCst);
+        }
+    }
+
+    /// Called before the replica drops its data.
+    pub(crate) fn begin_replacement(&self) {
+        self.replacements.fetch_or(1, SeqCst);
+    }
+
+    /// Called once the replica has the data and the ledger of a snapshot.
+    pub(crate) fn end_replacement(&self) {
+        self.begin_replacement();
+        self.replacements.fetch_add(1, SeqCst);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn needs(slots: &[u16]) -> Needs {
+        Needs { slots: slots.into(), all: false }
+    }
+
+    #[test]
+    fn a_lock_disturbs_reads_of_its_slot_together_with_another() {
+        let disturbances = Disturbances::default();
+        let reads = [needs(&[1, 2]), needs(&[1, 1]), needs(&[2, 3])];
+        let before = reads.each_ref().map(|read| disturbances.mark_of(read));
+        disturbances.note_locks(&needs(&[1]));
+        let after = reads.each_ref().map(|read| disturbances.mark_of(read));
+        assert_ne!(before[0], after[0]);
+        assert_eq!(before[1..], after[1..]);
+        disturbances.note_locks(&Needs { all: true, ..Needs::default() });
+        assert_ne!(disturbances.mark_of(&reads[2]), after[2]);
+    }
+
+    #[test]
+    fn no_read_counts_during_or_across_a_replacement() {
+        let disturbances = Disturbances::default();
+        let before = disturbances.mark();
+        disturbances.begin_replacement();
+        assert_eq!(disturbances.mark(), None);
+        disturbances.end_replacement();
+        assert!(disturbances.mark().is_some() && disturbances.mark() != before);
+    }
+}

@@ -1,0 +1,181 @@
+//! The transactions across groups in which a group takes part. It is replicated state.
+//!
+//! A prepared transaction locks slots, not keys. So the lock also covers what a command reaches
+//! without naming it: the same key in another database, or a script's keys with the same hash tag.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use holdfast_engine::command::Args;
+use holdfast_engine::handler::Command;
+use holdfast_engine::keyspace::Keyspace;
+use holdfast_engine::slots::{SlotRange, slot_of};
+use holdfast_engine::time::UnixMillis;
+use holdfast_raft::types::GroupId;
+use smallvec::SmallVec;
+
+use crate::entry::action::{Attempt, Commit};
+use crate::entry::codec::{Wire, wire_struct};
+use crate::entry::outcome::Bounce;
+
+/// Maximum length of a piece of a [`Commit`].
+const PIECE_LEN: usize = 4 << 20;
+
+/// After an action on all slots has found some locked, no transaction locks others for this long.
+/// Otherwise a busy group would never have all of them free.
+const RESERVED_MS: i64 = 100;
+
+/// The slots that a proposal or a read needs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Needs {
+    /// The slots of its keys, in any order and possibly more than once.
+    pub(crate) slots: SmallVec<[u16; 8]>,
+    /// Whether it needs all slots.
+    pub(crate) all: bool,
+}
+
+impl Needs {
+    pub(crate) fn add_command(&mut self, row: &Command, args: Args<'_>) {
+        self.all |= row.needs_all_slots(args);
+        row.each_named_key(args, |key| self.add_key(key));
+    }
+
+    pub(crate) fn add_key(&mut self, key: &[u8]) {
+        self.slots.push(slot_of(key));
+    }
+
+    /// Whether all its keys are in these slots.
+    pub(crate) fn are_within(&self, slots: SlotRange) -> bool {
+        self.slots.iter().all(|slot| slots.contains(*slot))
+    }
+}
+
+/// A part of a transaction that waits for the decision.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Prepared {
+    pub(crate) attempt: Attempt,
+    /// The time at which it was checked, and at which it will run.
+    pub(crate) at: UnixMillis,
+    pub(crate) locks: Needs,
+    /// Its steps, as the proposal of a transaction.
+    pub(crate) proposal: Bytes,
+    /// The pieces of the commit that have arrived.
+    pub(crate) pieces: Vec<Commit>,
+}
+
+/// A committed transaction, in its coordinator.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Decided {
+    pub(crate) token: u64,
+    /// The encoded keys that each prepared group gets back, and their checksum.
+    pub(crate) returns: BTreeMap<GroupId, (Bytes, u32)>,
+}
+
+impl Decided {
+    /// The commit for a group, with the piece that begins at `offset`.
+    pub(crate) fn commit(&self, group: GroupId, offset: u64) -> Commit {
+        let (all, sum) = self.returns.get(&group).cloned().unwrap_or_default();
+        let from = usize::try_from(offset).unwrap_or(usize::MAX).min(all.len());
+        let piece = all.slice(from..all.len().min(from + PIECE_LEN));
+        Commit { token: self.token, len: all.len() as u64, sum, offset, piece }
+    }
+}
+
+/// The transactions of a group.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Ledger {
+    pub(crate) prepared: BTreeMap<u64, Prepared>,
+    /// Kept until no group is prepared for them any more.
+    pub(crate) decided: BTreeMap<u64, Decided>,
+    /// Attempts of earlier epochs cannot commit. This replaces a record of each aborted attempt,
+    /// which could never be dropped.
+    pub(crate) epoch: u64,
+    /// In group 0: the id of the newest group.
+    pub(crate) last_group: GroupId,
+    locked: BTreeSet<u16>,
+    are_all_locked: bool,
+    reserved_until_ms: i64,
+}
+
+impl Ledger {
+    /// Whether a transaction has locked a slot of one of the keys, or all slots.
+    pub(crate) fn holds_up(&self, needs: &Needs) -> bool {
+        self.are_all_locked || needs.slots.iter().any(|slot| self.locked.contains(slot))
+    }
+
+    /// Checks that an action can have its slots to itself.
+    pub(crate) fn claim(&mut self, needs: &Needs, now: UnixMillis) -> Result<(), Bounce> {
+        let is_free = if needs.all { self.prepared.is_empty() } else { !self.holds_up(needs) };
+        if needs.all {
+            self.reserved_until_ms = if is_free { 0 } else { now.0.saturating_add(RESERVED_MS) };
+        }
+        if is_free { Ok(()) } else { Err(Bounce::Locked) }
+    }
+
+    /// Whether an action on all slots waits for the prepared transactions to end.
+    pub(crate) fn is_reserved(&self, now: UnixMillis) -> bool {
+        now.0 < self.reserved_until_ms
+    }
+
+    pub(crate) fn lock(&mut self, prepared: Prepared) {
+        self.locked.extend(&prepared.locks.slots);
+        self.are_all_locked |= prepared.locks.all;
+        self.prepared.insert(prepared.attempt.id, prepared);
+    }
+
+    pub(crate) fn unlock(&mut self, id: u64) {
+        let Some(Prepared { locks, .. }) = self.prepared.remove(&id) else { return };
+        locks.slots.iter().for_each(|slot| _ = self.locked.remove(slot));
+        self.are_all_locked &= !locks.all;
+    }
+
+    /// The decision on an attempt. Invariant: after `None`, the attempt never commits.
+    pub(crate) fn ask(&mut self, attempt: Attempt) -> Option<&Decided> {
+        let decided = self.decided.get(&attempt.id);
+        if decided.is_none() {
+            self.epoch = self.epoch.max(attempt.epoch.saturating_add(1));
+        }
+        decided
+    }
+
+    /// The earliest time at which anything may still run, if the log's time is `now`.
+    pub(crate) fn earliest(&self, now: UnixMillis) -> UnixMillis {
+        self.prepared.values().fold(now, |earliest, prepared| earliest.min(prepared.at))
+    }
+}
+
+/// What a snapshot of one of several groups holds besides the data.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Saved {
+    slots: SlotRange,
+    /// The engine's limits. Only group 0 gets them from the shared settings.
+    limits: Vec<(String, i64)>,
+    ledger: Ledger,
+}
+
+impl Saved {
+    /// `None` in a cluster that has never begun a split.
+    pub(crate) fn of(keyspace: &Keyspace, ledger: &Ledger) -> Option<Self> {
+        let (slots, mut limits) = (keyspace.slots(), Vec::new());
+        if slots.first > 0 {
+            keyspace.limits().each(|name, value| limits.push((name.to_owned(), value)));
+        }
+        let is_needed = keyspace.is_partial() || *ledger != Ledger::default();
+        is_needed.then(|| Self { slots, limits, ledger: ledger.clone() })
+    }
+
+    /// Gives a keyspace its slots and limits. Returns the ledger.
+    pub(crate) fn restore(self, keyspace: &Keyspace) -> Ledger {
+        keyspace.set_slots(self.slots);
+        for (name, value) in &self.limits {
+            keyspace.limits().set(name, *value);
+        }
+        self.ledger
+    }
+}
+
+wire_struct!(Needs: slots, all);
+wire_struct!(Prepared: attempt, at, locks, proposal, pieces);
+wire_struct!(Decided: token, returns);
+wire_struct!(Ledger: prepared, decided, epoch, last_group, locked, are_all_locked, reserved_until_ms);
+wire_struct!(Saved: slots, limits, ledger);

@@ -1,0 +1,16 @@
+//! A replica's state beside its keys, its snapshots, and what it needs from the server.
+
+pub mod applied;
+pub(crate) mod brake;
+pub mod clock;
+pub(crate) mod data;
+pub(crate) mod directory;
+pub mod disturbances;
+pub mod feed;
+pub(crate) mod gate;
+pub(crate) mod ledger;
+pub(crate) mod once;
+pub(crate) mod shared;
+pub mod snapshot;
+pub mod surroundings;
+pub(crate) mod tenure;

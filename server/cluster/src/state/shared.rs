@@ -1,0 +1,156 @@
+//! What the members of a cluster share besides the data: settings and users that were changed
+//! through the log.
+//!
+//! Each member starts with its own configuration and users. Changes in the log override them on
+//! every member, and are part of snapshots.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use holdfast_engine::CommandError;
+use holdfast_raft::wire::{self, Malformed, Reader};
+
+use super::ledger::Saved;
+use super::surroundings::Surroundings;
+use crate::entry::codec::Wire;
+
+/// Logs that this node refuses a setting. If another member accepts it, the two run different
+/// releases, or have different files.
+pub(crate) fn warn_of_setting(name: &[u8], error: &CommandError) {
+    let name = String::from_utf8_lossy(name);
+    tracing::warn!("the cluster's '{name}' cannot be put in force here: {error}");
+}
+
+/// As [`warn_of_setting`], for a user.
+pub(crate) fn warn_of_user(name: &[u8], error: &CommandError) {
+    let name = String::from_utf8_lossy(name);
+    tracing::warn!("the cluster's user '{name}' cannot be made here: {error}");
+}
+
+/// Settings and users by name. A user without rules was removed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Shared {
+    settings: BTreeMap<Vec<u8>, Vec<u8>>,
+    users: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
+    /// Entries that the cluster has skipped, so that this state does not contain them.
+    left_out: BTreeSet<u64>,
+    /// The state of one of several groups. Set only on its way to or from a snapshot.
+    pub(crate) group: Option<Saved>,
+}
+
+impl Shared {
+    /// Records changed settings. `pairs` alternates names and values. `is_same` says whether two
+    /// names are those of one setting, of which only the last value must stay.
+    pub(crate) fn note_settings(
+        &mut self,
+        pairs: &[&[u8]],
+        is_same: impl Fn(&[u8], &[u8]) -> bool,
+    ) {
+        for [name, value] in pairs.as_chunks::<2>().0 {
+            self.settings.retain(|other, _| !is_same(name, other));
+            self.settings.insert(name.to_vec(), value.to_vec());
+        }
+    }
+
+    /// Records a changed user: its name, then its new rules.
+    pub(crate) fn note_user(&mut self, name_and_rules: &[&[u8]]) {
+        if let [name, rules @ ..] = name_and_rules {
+            let rules = rules.iter().map(|rule| rule.to_vec()).collect();
+            self.users.insert(name.to_vec(), rules);
+        }
+    }
+
+    /// Records that this state does not contain an entry, because the cluster has skipped it.
+    pub(crate) fn note_left_out(&mut self, index: u64) {
+        self.left_out.insert(index);
+    }
+
+    /// Whether this state does not contain the entry, because the cluster has skipped it.
+    pub(crate) fn was_left_out(&self, index: u64) -> bool {
+        self.left_out.contains(&index)
+    }
+
+    /// Applies all settings and users to this node.
+    pub(crate) fn apply_to(&self, node: &dyn Surroundings) {
+        for (name, value) in &self.settings {
+            if let Err(error) = node.change_settings(&[name, value]) {
+                warn_of_setting(name, &error);
+            }
+        }
+        for (name, rules) in &self.users {
+            let words: Vec<&[u8]> =
+                std::iter::once(name.as_slice()).chain(rules.iter().map(Vec::as_slice)).collect();
+            if let Err(error) = node.change_user(&words) {
+                warn_of_user(name, &error);
+            }
+        }
+    }
+
+    pub(crate) fn put(&self, out: &mut Vec<u8>) {
+        wire::put_u32(out, self.settings.len() as u32);
+        for (name, value) in &self.settings {
+            wire::put_bytes(out, name);
+            wire::put_bytes(out, value);
+        }
+        wire::put_u32(out, self.users.len() as u32);
+        for (name, rules) in &self.users {
+            wire::put_bytes(out, name);
+            wire::put_u32(out, rules.len() as u32);
+            rules.iter().for_each(|rule| wire::put_bytes(out, rule));
+        }
+        wire::put_u32(out, self.left_out.len() as u32);
+        self.left_out.iter().for_each(|index| wire::put_u64(out, *index));
+        if let Some(group) = &self.group {
+            group.put(out);
+        }
+    }
+
+    pub(crate) fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let mut shared = Self::default();
+        for _ in 0..from.count(8, "settings")? {
+            let name = from.bytes("setting")?.to_vec();
+            shared.settings.insert(name, from.bytes("value")?.to_vec());
+        }
+        for _ in 0..from.count(8, "users")? {
+            let name = from.bytes("user")?.to_vec();
+            let count = from.count(4, "rules")?;
+            let rules = (0..count).map(|_| Ok(from.bytes("rule")?.to_vec()));
+            let rules = rules.collect::<Result<_, _>>()?;
+            shared.users.insert(name, rules);
+        }
+        // An earlier release did not write this part.
+        if !from.is_empty() {
+            for _ in 0..from.count(8, "entries")? {
+                shared.left_out.insert(from.u64("entry")?);
+            }
+        }
+        if !from.is_empty() {
+            shared.group = Some(Saved::read(from)?);
+        }
+        Ok(shared)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_shared_is_read_as_written() {
+        let mut shared = Shared::default();
+        shared.note_settings(&[b"a", b"1", b"b", b""], <[u8]>::eq);
+        shared.note_settings(&[b"a", b"2"], <[u8]>::eq);
+        shared.note_user(&[b"alice", b"on", b"~*"]);
+        shared.note_user(&[b"bob"]);
+        let mut bytes = Vec::new();
+        shared.put(&mut bytes);
+        let earlier_len = bytes.len() - 4;
+        assert_eq!(Shared::read(&mut Reader::new(&bytes[..earlier_len])), Ok(shared.clone()));
+        shared.note_left_out(7);
+        bytes.clear();
+        shared.put(&mut bytes);
+        assert_eq!(Shared::read(&mut Reader::new(&bytes)), Ok(shared));
+        for len in (0..bytes.len()).filter(|len| *len != earlier_len) {
+            assert!(Shared::read(&mut Reader::new(&bytes[..len])).is_err(), "cut at {len}");
+        }
+    }
+}

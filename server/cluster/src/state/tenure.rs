@@ -1,0 +1,352 @@
+//! The time for which a leader's data is ahead of its log: its records on their way, and what waits for
+//! their commit.
+//!
+//! Records are numbered from 1 through all terms. Invariant: the log gets a prefix of a tenure's records,
+//! in their order. So one number says which of them are committed.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use holdfast_engine::effects::Notice;
+use holdfast_engine::time::UnixMillis;
+use holdfast_raft::types::Leader;
+use tokio::sync::watch;
+
+use crate::entry::record::{Mark, Tracked};
+
+/// What a command sends to other clients once its record is committed.
+#[derive(Default)]
+pub(crate) struct Held {
+    pub(crate) notices: Vec<Notice>,
+    pub(crate) tracked: Option<Tracked>,
+    pub(crate) work: Vec<Box<dyn FnOnce() + Send>>,
+}
+
+/// How far the records of a tenure have come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Progress {
+    /// The number of the last one that is committed.
+    pub(crate) committed: u64,
+    /// Set once the tenure is over.
+    pub(crate) rest: Option<Rest>,
+}
+
+/// What has become of the records that were not committed during their tenure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Rest {
+    /// No log will ever have them.
+    Lost,
+    /// A snapshot has replaced the data, and may contain them.
+    Unknown,
+}
+
+/// The size of some records or proposals.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Size {
+    pub(crate) count: usize,
+    /// Bytes.
+    pub(crate) len: usize,
+}
+
+/// The records for one entry.
+pub(crate) struct Cut {
+    pub(crate) mark: Mark,
+    pub(crate) records: Vec<Vec<u8>>,
+    /// No record so far has a later time.
+    pub(crate) stamp: UnixMillis,
+}
+
+/// A batch of commands that is running.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Running {
+    id: u64,
+    /// None of its commands has an earlier time.
+    began: UnixMillis,
+    ticket: Option<u64>,
+}
+
+/// The place of a record. It is taken while the shards are locked, and filled once the reply is known.
+struct Slot {
+    began: UnixMillis,
+    record: Option<Vec<u8>>,
+    held: Option<Box<Held>>,
+}
+
+#[derive(Default)]
+struct Outbox {
+    running: Vec<Running>,
+    batches: u64,
+    /// The records that are in no entry yet.
+    slots: VecDeque<Slot>,
+    /// The number of the record before them.
+    cut: u64,
+    /// The first slots that are all filled.
+    ready: Size,
+    held: VecDeque<(u64, Box<Held>)>,
+    /// The last record and the bytes of each entry that is not committed.
+    in_flight: VecDeque<(u64, usize)>,
+}
+
+/// One leader's run of commands ahead of its log, within one term.
+pub(crate) struct Tenure {
+    pub(crate) leader: Leader,
+    now_ms: AtomicI64,
+    sequence: AtomicU64,
+    /// The number of the last record.
+    appended: AtomicU64,
+    /// The number of the last record that has not marked the shards that it changes.
+    unmarked: AtomicU64,
+    /// The bytes of the records that are not committed.
+    waiting_len: AtomicU64,
+    is_closed: AtomicBool,
+    /// Whether the data may have a change that no record has.
+    is_spoiled: AtomicBool,
+    outbox: Mutex<Outbox>,
+    progress: watch::Sender<Progress>,
+}
+
+impl Tenure {
+    /// Begins on data that has this many records, this sequence number and this time.
+    pub(crate) fn new(leader: Leader, (records, sequence): (u64, u64), now: UnixMillis) -> Self {
+        Self {
+            leader,
+            now_ms: AtomicI64::new(now.0),
+            sequence: AtomicU64::new(sequence),
+            appended: AtomicU64::new(records),
+            unmarked: AtomicU64::new(0),
+            waiting_len: AtomicU64::new(0),
+            is_closed: AtomicBool::new(false),
+            is_spoiled: AtomicBool::new(false),
+            outbox: Mutex::new(Outbox { cut: records, ..Outbox::default() }),
+            progress: watch::Sender::new(Progress { committed: records, rest: None }),
+        }
+    }
+
+    fn outbox(&self) -> MutexGuard<'_, Outbox> {
+        self.outbox.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The time of commands. It never goes back.
+    pub(crate) fn now(&self) -> UnixMillis {
+        UnixMillis(self.now_ms.load(Acquire))
+    }
+
+    /// Sets the time forward to `now`, and returns it.
+    pub(crate) fn advance(&self, now: UnixMillis) -> UnixMillis {
+        if now > self.now() {
+            self.now_ms.fetch_max(now.0, AcqRel);
+        }
+        self.now()
+    }
+
+    pub(crate) fn next_sequence(&self) -> u64 {
+        self.sequence.fetch_add(1, Relaxed) + 1
+    }
+
+    /// Makes later sequence numbers greater than one that an entry of commands has used.
+    pub(crate) fn pass_sequence(&self, sequence: u64) {
+        self.sequence.fetch_max(sequence, Relaxed);
+    }
+
+    pub(crate) fn appended(&self) -> u64 {
+        self.appended.load(Acquire)
+    }
+
+    pub(crate) fn waiting_len(&self) -> usize {
+        self.waiting_len.load(Relaxed) as usize
+    }
+
+    /// The record that a read must wait for, if its shards name the record `marked`.
+    pub(crate) fn seen_by(&self, marked: u64) -> u64 {
+        marked.max(self.unmarked.load(Acquire)).min(self.appended())
+    }
+
+    /// Makes all reads wait for this record.
+    pub(crate) fn note_unmarked(&self, number: u64) {
+        self.unmarked.fetch_max(number, AcqRel);
+    }
+
+    /// Lets no further command run. The leader must then give up its term.
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Release);
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Acquire)
+    }
+
+    /// As [`Tenure::close`], and the data must be loaded again.
+    pub(crate) fn spoil(&self) {
+        self.is_spoiled.store(true, Release);
+        self.close();
+    }
+
+    pub(crate) fn is_spoiled(&self) -> bool {
+        self.is_spoiled.load(Acquire)
+    }
+
+    /// Admits a batch at the time `now`; `None` if the tenure is closed.
+    pub(crate) fn begin(&self, now: UnixMillis, ticket: Option<u64>) -> Option<Running> {
+        let mut outbox = self.outbox();
+        if self.is_closed() {
+            return None;
+        }
+        outbox.batches += 1;
+        let running = Running { id: outbox.batches, began: self.advance(now), ticket };
+        outbox.running.push(running);
+        Some(running)
+    }
+
+    pub(crate) fn finish(&self, batch: Running) {
+        self.outbox().running.retain(|other| other.id != batch.id);
+    }
+
+    /// When the oldest running batch began.
+    pub(crate) fn running_since(&self) -> Option<UnixMillis> {
+        self.outbox().running.first().map(|batch| batch.began)
+    }
+
+    /// Whether the batch with this ticket is running.
+    pub(crate) fn runs(&self, ticket: u64) -> bool {
+        self.outbox().running.iter().any(|batch| batch.ticket == Some(ticket))
+    }
+
+    /// Takes the place of the next record, and returns its number.
+    pub(crate) fn reserve(&self, batch: Running) -> u64 {
+        let mut outbox = self.outbox();
+        outbox.slots.push_back(Slot { began: batch.began, record: None, held: None });
+        let number = outbox.cut + outbox.slots.len() as u64;
+        self.appended.store(number, Release);
+        number
+    }
+
+    /// Puts a record in its place. Returns whether records of other batches have waited for that.
+    pub(crate) fn fill(&self, number: u64, record: Vec<u8>, held: Option<Box<Held>>) -> bool {
+        self.waiting_len.fetch_add(record.len() as u64, Relaxed);
+        let outbox = &mut *self.outbox();
+        let at = (number - outbox.cut - 1) as usize;
+        (outbox.slots[at].record, outbox.slots[at].held) = (Some(record), held);
+        while let Some(Slot { record: Some(record), .. }) = outbox.slots.get(outbox.ready.count) {
+            outbox.ready.count += 1;
+            outbox.ready.len += record.len();
+        }
+        outbox.ready.count > at + 1
+    }
+
+    /// The records that could go into an entry now.
+    pub(crate) fn ready(&self) -> Size {
+        if self.is_spoiled() { Size::default() } else { self.outbox().ready }
+    }
+
+    /// Takes the records for an entry at the time `now`: up to `most`, but at least one if there is any.
+    pub(crate) fn cut(&self, now: UnixMillis, most: Size) -> Cut {
+        let outbox = &mut *self.outbox();
+        let count_max = if self.is_spoiled() { 0 } else { outbox.ready.count.min(most.count) };
+        let (first, mut len) = (outbox.cut, 0);
+        let mut records = Vec::with_capacity(count_max);
+        while records.len() < count_max
+            && let Some(Slot { record: Some(next), .. }) = outbox.slots.front()
+            && (records.is_empty() || len + next.len() <= most.len)
+            && let Some(Slot { record: Some(record), held, .. }) = outbox.slots.pop_front()
+        {
+            outbox.cut += 1;
+            len += record.len();
+            records.push(record);
+            outbox.held.extend(held.map(|held| (outbox.cut, held)));
+        }
+        outbox.ready.count -= records.len();
+        outbox.ready.len -= len;
+        if len > 0 {
+            outbox.in_flight.push_back((outbox.cut, len));
+        }
+        let stamp = self.advance(now);
+        let later = outbox.slots.iter().map(|slot| slot.began);
+        let later = later.chain(outbox.running.iter().map(|batch| batch.began));
+        let (floor, count) = (later.fold(stamp, Ord::min), records.len() as u32);
+        Cut { mark: Mark { term: self.leader.term, first, floor, count }, records, stamp }
+    }
+
+    /// Takes what has waited for the commit of the records up to `number`.
+    pub(crate) fn take_held(&self, number: u64) -> Vec<Held> {
+        let mut outbox = self.outbox();
+        while let Some((_, len)) = outbox.in_flight.front().copied().filter(|of| of.0 <= number) {
+            self.waiting_len.fetch_sub(len as u64, Relaxed);
+            outbox.in_flight.pop_front();
+        }
+        let count = outbox.held.partition_point(|(of, _)| *of <= number);
+        outbox.held.drain(..count).map(|(_, held)| *held).collect()
+    }
+
+    /// Releases the replies that wait for the records up to `number`.
+    pub(crate) fn commit(&self, number: u64) {
+        self.progress.send_if_modified(|progress| {
+            std::mem::replace(&mut progress.committed, number) != number
+        });
+    }
+
+    /// Tells all that still wait what has become of their records.
+    pub(crate) fn end(&self, rest: Rest) {
+        self.close();
+        self.progress.send_modify(|progress| progress.rest = Some(rest));
+    }
+
+    pub(crate) fn progress(&self) -> Progress {
+        *self.progress.borrow()
+    }
+
+    /// Whether the data has changes that the log does not have yet.
+    pub(crate) fn is_ahead(&self) -> bool {
+        self.is_spoiled() || self.progress().committed < self.appended()
+    }
+
+    /// Waits until the record `number` is committed, or the tenure is over.
+    pub(crate) async fn settled(&self, number: u64) -> Progress {
+        let mut progress = self.progress.subscribe();
+        // Fails only if `self` is gone.
+        let _ = progress.wait_for(|now| now.committed >= number || now.rest.is_some()).await;
+        self.progress()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ALL: Size = Size { count: usize::MAX, len: usize::MAX };
+
+    fn tenure() -> Tenure {
+        Tenure::new(Leader { term: 2, node_id: 1 }, (10, 0), UnixMillis(100))
+    }
+
+    #[test]
+    fn records_leave_in_the_order_of_their_places() {
+        let tenure = tenure();
+        let batch = tenure.begin(UnixMillis(100), None).unwrap();
+        let (first, second) = (tenure.reserve(batch), tenure.reserve(batch));
+        assert!(!tenure.fill(second, vec![2], None));
+        assert!(tenure.cut(UnixMillis(100), ALL).records.is_empty());
+        assert!(tenure.fill(first, vec![1], None));
+        let cut = tenure.cut(UnixMillis(100), ALL);
+        assert_eq!((cut.mark.first, cut.records), (10, vec![vec![1], vec![2]]));
+        assert_eq!((tenure.waiting_len(), tenure.is_ahead()), (2, true));
+        tenure.take_held(12);
+        tenure.commit(12);
+        assert_eq!((tenure.waiting_len(), tenure.is_ahead()), (0, false));
+    }
+
+    #[test]
+    fn the_floor_stays_at_the_oldest_command_that_is_in_no_entry() {
+        let tenure = tenure();
+        let long = tenure.begin(UnixMillis(110), None).unwrap();
+        let cut = tenure.cut(UnixMillis(500), ALL);
+        assert_eq!((cut.mark.floor, cut.stamp), (UnixMillis(110), UnixMillis(500)));
+        for _ in 0..2 {
+            tenure.fill(tenure.reserve(long), vec![0], None);
+        }
+        tenure.finish(long);
+        assert_eq!(tenure.cut(UnixMillis(600), Size { count: 1, ..ALL }).mark.floor.0, 110);
+        assert_eq!(tenure.cut(UnixMillis(600), ALL).mark.floor.0, 600);
+    }
+}

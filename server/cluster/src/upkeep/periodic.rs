@@ -1,0 +1,176 @@
+//! Periodic work of a member: expire keys, and make a snapshot when the log has grown long.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_engine::context::Touch;
+use holdfast_engine::time::UnixMillis;
+use holdfast_raft::peers::pulses::RESTING_HEARTBEAT;
+use holdfast_raft::runtime::tasks;
+use tokio::time::Instant;
+
+use crate::entry::batch::Items;
+use crate::leader::digests::Rounds;
+use crate::replica::node::{RaftNode, Running};
+
+/// How often the leader checks for expired keys.
+const TICK_EVERY: Duration = Duration::from_millis(50);
+/// How often a member looks how fast its disk is, and the leader checks for unfinished changes of
+/// members and whether it is fit to lead.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A snapshot is due once the log has grown by this many times the length of the last one, if that
+/// is more than the operator's setting. A small change must not cause a rewrite of large data.
+const SNAPSHOTS_PER_LEN: u64 = 2;
+/// Additional log segments for members that lag a little. If there are more, the log is purged.
+const SPARE_SEGMENTS: u64 = 4;
+
+/// Maximum number of hashes from which one entry removes expired fields.
+const HASHES_PER_TICK: usize = 256;
+
+/// Runs until the process ends.
+pub(crate) async fn run(node: Arc<RaftNode>) {
+    let Some(running) = node.running() else { return };
+    let mut ticks = node.ticks(TICK_EVERY);
+    let mut written_at_snapshot = 0;
+    let (mut purged_to, mut digests) = (0, Rounds::new());
+    let mut slow_ticks = node.ticks(RESTING_HEARTBEAT);
+    let (mut seen_next, mut looked) = (0, Instant::now());
+    // The end of the slots when their keys were last sorted, and at the last snapshot.
+    let (mut sorted_end, mut saved_end) = (0, node.slots().end);
+    loop {
+        let next = node.applied.next_index();
+        if std::mem::replace(&mut seen_next, next) == next && may_sleep(&node) {
+            tokio::select! {
+                biased;
+                _ = slow_ticks.tick() => {}
+                () = node.applied.reaches(next + 1) => {}
+            }
+        }
+        ticks.tick().await;
+        let is_look = looked.elapsed() + TICK_EVERY > LOOK_EVERY;
+        running.log.flush_commit();
+        if is_look {
+            looked = Instant::now();
+            node.pace.note(&running.log.syncs().counts(), Instant::now());
+            node.look_at_versions();
+        }
+        if is_look && node.leads() {
+            digests.step(&node);
+            let node = Arc::clone(&node);
+            tasks::spawn(async move {
+                node.finish_change().await;
+                node.leave_leadership_if_unfit().await;
+            });
+        }
+        expire(&node, running).await;
+        if running.hold.get().is_some() {
+            // No snapshot is needed: the last one and the log contain everything.
+            continue;
+        }
+        let wanted = running.hold.snapshot_wanted();
+        if wanted > 0 && running.snapshot_index() >= wanted {
+            if running.raft.trigger().purge_log(running.snapshot_index()).await.is_err() {
+                return;
+            }
+            running.hold.snapshot_made(wanted);
+        } else if wanted > 0 && is_look {
+            let _ = node.begin_snapshot().await;
+        }
+        if node.is_partial() {
+            if std::mem::replace(&mut sorted_end, node.slots().end) != sorted_end {
+                finish_split(&node).await;
+                continue;
+            }
+            free_segments(&node, running).await;
+        }
+        let written = running.log.written_len();
+        let last_len = running.snapshots.current_len();
+        let due = node.options().snapshot_log_len.max(last_len * SNAPSHOTS_PER_LEN);
+        let is_free = can_snapshot(&node, running);
+        // After a split, the last snapshot has keys that a restart or a new member need not load.
+        let was_split = is_free && std::mem::replace(&mut saved_end, node.slots().end) > saved_end;
+        // Until a new group has a snapshot, the old one must keep its log.
+        let is_new = is_look && !node.can_reload(running) && next > 0;
+        if was_split || is_free && (is_new || written.saturating_sub(written_at_snapshot) > due) {
+            // It fails while a script runs for long, or nothing is committed.
+            if node.begin_snapshot().await.is_ok() {
+                written_at_snapshot = written;
+            }
+        }
+        let (segments, segment_len) = running.log.segments();
+        let snapshot = running.snapshot_index();
+        if !node.is_partial()
+            && segments > due / segment_len + SPARE_SEGMENTS
+            && snapshot > purged_to
+            && running.raft.trigger().purge_log(snapshot).await.is_ok()
+        {
+            purged_to = snapshot;
+        }
+    }
+}
+
+/// Whether one of several groups has nothing to do before the next slow tick, unless an entry comes.
+fn may_sleep(node: &RaftNode) -> bool {
+    let is_due_soon = || {
+        let keyspace = node.surroundings.engine().keyspace();
+        let soon = UnixMillis(node.clock().0 + RESTING_HEARTBEAT.as_millis() as i64);
+        keyspace.has_due(soon) || keyspace.has_due_fields(soon)
+    };
+    node.group != 0 && node.has_quorum() && !(node.leads() && is_due_soon())
+}
+
+/// Sorts the keys that a split has left mixed.
+async fn finish_split(node: &RaftNode) {
+    // The first election of the new group needs the processor more.
+    tokio::time::sleep(2 * TICK_EVERY).await;
+    let surroundings = Arc::clone(&node.surroundings);
+    let sort = move || {
+        surroundings.engine().keyspace().finish_split();
+        Ok(())
+    };
+    let _ = tasks::blocking(sort).await;
+}
+
+/// Whether a snapshot would begin at once. It cannot during a backup, or just after a split.
+fn can_snapshot(node: &RaftNode, running: &Running) -> bool {
+    !node.surroundings.engine().keyspace().is_being_saved() && !running.snapshots.is_pinned()
+}
+
+/// If the segments that all groups share are too many, and this group needs the oldest one: makes a
+/// snapshot, and purges the log up to it. The groups take turns, so that one snapshot is written at
+/// a time. With each further segment one more may begin.
+async fn free_segments(node: &RaftNode, running: &Running) {
+    let snapshots_len = running.log.note_snapshot_len(running.snapshots.current_len());
+    let due = node.options().snapshot_log_len.max(snapshots_len * SNAPSHOTS_PER_LEN);
+    let (segments, segment_len) = running.log.segments();
+    let excess = segments.saturating_sub(due / segment_len + SPARE_SEGMENTS);
+    if running.log.place_among_holding().is_none_or(|place| place as u64 >= excess) {
+        return;
+    }
+    let (snapshot, trigger) = (running.snapshot_index(), running.raft.trigger());
+    // These fail only if Raft has stopped.
+    if snapshot > 0 && running.log.holds(snapshot) {
+        let _ = trigger.purge_log(snapshot).await;
+    } else if node.applied().next_index() > snapshot + 1 && can_snapshot(node, running) {
+        let _ = node.begin_snapshot().await;
+    }
+}
+
+/// Advances the log's time if a key has expired, removes expired hash fields, and evicts keys.
+async fn expire(node: &RaftNode, running: &Running) {
+    let keyspace = node.surroundings.engine().keyspace();
+    if !node.leads() || running.is_held() || node.surroundings.has_source() {
+        return;
+    }
+    let (now, mut items, sweep) = (node.clock(), Items::default(), node.surroundings.field_sweep());
+    for (db, key) in keyspace.hashes_to_sweep(now, HASHES_PER_TICK) {
+        items.command(db, Touch::No, &[sweep.name.as_bytes(), &key]);
+    }
+    if items.count() > 0 || now > node.applied.now() && keyspace.has_due(now) {
+        let _ = node.submit(&items).await;
+    }
+    if node.surroundings.is_full() {
+        node.prepare_tenure().await;
+        node.try_run_ahead(|ahead| _ = ahead.make_room());
+    }
+}

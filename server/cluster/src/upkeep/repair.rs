@@ -1,0 +1,110 @@
+//! A member whose data differs from the leader's stops serving from it, fetches a snapshot of the leader,
+//! and loads that with its own log. Meanwhile it votes, stores the log and forwards its clients.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use holdfast_engine::Reply;
+use holdfast_raft::runtime::tasks;
+use tokio::time::sleep;
+
+use crate::entry::outcome::Refusal;
+use crate::remote::{Request, Response};
+use crate::replica::node::{RaftNode, Running};
+
+/// The bytes of a snapshot in one answer.
+const PART_LEN: u64 = 1 << 20;
+const RETRY: Duration = Duration::from_millis(200);
+
+impl RaftNode {
+    /// Answers [`Request::Snapshot`]. If the snapshot is too old, begins a new one.
+    pub(crate) async fn snapshot_part(&self, next_min: u64, offset: u64) -> Response {
+        let Some(running) = self.running().filter(|_| self.leads()) else {
+            return Response::Refused(Refusal::NotLeader);
+        };
+        let snapshots = Arc::clone(&running.snapshots);
+        let part = tasks::blocking(move || {
+            let Some(current) = snapshots.current()? else { return Ok(None) };
+            let next = current.meta.last_log_id.map_or(0, |last| last.index + 1);
+            if next < next_min {
+                return Ok(None);
+            }
+            let len = current.snapshot.len();
+            let mut bytes = vec![0; len.saturating_sub(offset).min(PART_LEN) as usize];
+            current.snapshot.open()?.read_exact_at(&mut bytes, offset)?;
+            let numbers = [next, len].map(|number| Reply::Integer(number as i64));
+            Ok(Some(numbers.into_iter().chain([Reply::bulk(&bytes)]).collect()))
+        });
+        match part.await {
+            Ok(Some(part)) => Response::Reply(Reply::Array(part)),
+            Ok(None) | Err(_) => {
+                // If this fails, the member asks again.
+                let _ = self.begin_snapshot().await;
+                Response::Reply(Reply::Nil)
+            }
+        }
+    }
+
+    /// Fetches a snapshot of the leader that has everything before `next_min`. Returns its file and the
+    /// index after its last entry; `None` if the leader has none yet, or has replaced it meanwhile.
+    async fn fetch(&self, running: &Running, next_min: u64) -> io::Result<Option<(PathBuf, u64)>> {
+        let path = running.snapshots.part("repair");
+        let (file, mut offset, mut first) = (Arc::new(File::create(&path)?), 0, None);
+        loop {
+            let answer = self.ask_leader(&Request::Snapshot { next_min, offset }, true).await;
+            let Ok(Response::Reply(Reply::Array(part))) = answer else { return Ok(None) };
+            let [Reply::Integer(next), Reply::Integer(len), Reply::Bulk(bytes)] = &part[..] else {
+                return Ok(None);
+            };
+            if *first.get_or_insert((*next, *len)) != (*next, *len) || bytes.is_empty() {
+                return Ok(None);
+            }
+            let (file, bytes, at) = (Arc::clone(&file), bytes.to_vec(), offset);
+            offset += bytes.len() as u64;
+            tasks::blocking(move || file.write_all_at(&bytes, at)).await?;
+            if offset >= *len as u64 {
+                return Ok(Some((path, *next as u64)));
+            }
+        }
+    }
+
+    /// One attempt to replace this replica's data.
+    async fn try_repair(&self, running: &Running) -> io::Result<()> {
+        let gate = &self.applied.gate;
+        let next_min = (running.snapshot_index() + 1).max(gate.split_next.load(SeqCst));
+        let next_min = next_min.max(self.applied.comparisons.differs_before.load(SeqCst));
+        let Some((path, next)) = self.fetch(running, next_min).await? else { return Ok(()) };
+        self.applied.reaches(next).await;
+        let done =
+            running.raft.with_state_machine(move |machine| Box::pin(machine.repair(path, next)));
+        done.await.map_err(io::Error::other)?
+    }
+}
+
+/// Runs until the process ends.
+pub(crate) async fn run(node: Arc<RaftNode>) {
+    let (Some(running), comparisons) = (node.running(), &node.applied.comparisons) else { return };
+    loop {
+        comparisons.found.notified().await;
+        while comparisons.differs() {
+            if node.leads() && node.hand_over(None).await.is_err() && node.leads() {
+                tracing::error!(
+                    "no other member can lead, so the data of this node counts from now on"
+                );
+                comparisons.differs_before.store(0, SeqCst);
+                node.applied.disturbances.end_replacement();
+            } else if let Err(error) = node.try_repair(running).await {
+                tracing::warn!(
+                    "the leader's snapshot could not be taken over, so this is tried again: {error}"
+                );
+                sleep(10 * RETRY).await;
+            }
+            sleep(RETRY).await;
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Where the members are now, and how far away.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use holdfast_os::durations::Durations;
+use tokio::sync::watch;
+
+use crate::types::{Membership, NodeId};
+
+/// The addresses for members, by id. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub struct Addresses(watch::Sender<BTreeMap<NodeId, String>>);
+
+impl Addresses {
+    /// The address of a member; `None` if it is not known yet.
+    #[must_use]
+    pub fn of(&self, id: NodeId) -> Option<String> {
+        self.0.borrow().get(&id).cloned()
+    }
+
+    /// The ids of all members.
+    pub fn ids(&self) -> Vec<NodeId> {
+        self.0.borrow().keys().copied().collect()
+    }
+
+    /// The number of members.
+    pub fn count(&self) -> usize {
+        self.0.borrow().len()
+    }
+
+    /// A channel with the addresses, updated at each change.
+    pub fn changes(&self) -> watch::Receiver<BTreeMap<NodeId, String>> {
+        self.0.subscribe()
+    }
+
+    /// Replaces the addresses by those of the current members.
+    pub fn learn(&self, membership: &Membership) {
+        let members = membership.nodes().map(|(id, member)| (*id, member.raft_addr.clone()));
+        self.0.send_replace(members.collect());
+    }
+}
+
+/// How long messages to each member and their answers take, without work for the disk. Clones share
+/// them.
+#[derive(Debug, Clone, Default)]
+pub struct RoundTrips(Arc<RwLock<BTreeMap<NodeId, Arc<Durations>>>>);
+
+impl RoundTrips {
+    /// Counts one.
+    pub fn note(&self, id: NodeId, took: Duration) {
+        let known = self.0.read().unwrap_or_else(PoisonError::into_inner).get(&id).map(Arc::clone);
+        let durations = known.unwrap_or_else(|| {
+            let mut all = self.0.write().unwrap_or_else(PoisonError::into_inner);
+            Arc::clone(all.entry(id).or_default())
+        });
+        durations.note(took);
+    }
+
+    /// Those to a member; `None` if there were none.
+    #[must_use]
+    pub fn to(&self, id: NodeId) -> Option<Arc<Durations>> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner).get(&id).map(Arc::clone)
+    }
+}

@@ -1,0 +1,168 @@
+//! Whether this node may have forgotten something, and the file `origin` that keeps the answer.
+//!
+//! The file holds its own inode number and time of birth, which a copy does not preserve.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::UNIX_EPOCH;
+
+use holdfast_os::files;
+use tokio::sync::Notify;
+
+use crate::runtime::tasks;
+use crate::types::{GroupId, NodeId};
+
+const VERSION: &str = "holdfast-origin 1";
+
+/// The state of a node.
+#[derive(Debug)]
+pub struct Doubt {
+    /// A random number that stands for this run.
+    pub run: u64,
+    path: PathBuf,
+    /// The first frame that the log did not have at the start.
+    start_frame: OnceLock<u64>,
+    /// Why it was last raised in this run.
+    why: Mutex<Option<String>>,
+    is_raised: AtomicBool,
+    raised: Notify,
+}
+
+fn text_of(file: &File) -> io::Result<String> {
+    let metadata = file.metadata()?;
+    let birth = metadata.created().ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
+    let birth_ns = birth.map_or(0, |birth| birth.as_nanos());
+    Ok(format!("{VERSION}\ninode {}\nbirth {birth_ns}\n", metadata.ino()))
+}
+
+impl Doubt {
+    /// For the node whose Raft files are in `dir`.
+    pub fn new(dir: &Path) -> Self {
+        let (start_frame, why, is_raised, raised) = Default::default();
+        let (run, path) = (tasks::random() | 1, dir.join("origin"));
+        Self { run, path, start_frame, why, is_raised, raised }
+    }
+
+    /// Looks at the files, whose log lacks the frame `start_frame`.
+    pub fn open(&self, start_frame: u64) -> io::Result<()> {
+        let _ = self.start_frame.set(start_frame);
+        match fs::read(&self.path) {
+            Ok(text) if text == text_of(&File::open(&self.path)?)?.as_bytes() => {}
+            Ok(_) => self.raise("its files are not those that it last wrote".to_owned()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                // A member must start on a full disk, too. The next start tries again.
+                let _ = self.save_sure();
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    /// Compares the log with what node `by` remembers of the run `run`.
+    pub fn compare(&self, by: NodeId, run: u64, frame: u64) {
+        let is_older = self.start_frame.get().is_some_and(|start| *start < frame);
+        if run != self.run && is_older && !self.was_raised() {
+            self.raise(format!("node {by} remembers that it had written more"));
+        }
+    }
+
+    fn why(&self) -> MutexGuard<'_, Option<String>> {
+        self.why.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn raise(&self, why: String) {
+        *self.why() = Some(why);
+        if !self.is_raised.swap(true, AcqRel) {
+            self.raised.notify_one();
+        }
+    }
+
+    /// Raises the doubt, also for the next start, because the node votes in a group whose replica it
+    /// has forgotten. This must come before the new replica leaves anything on disk.
+    pub fn raise_for(&self, group: GroupId) -> io::Result<()> {
+        self.raise(format!("it is a voter of group {group}, and has no files of it"));
+        self.save_doubt()
+    }
+
+    /// Whether this node is in doubt.
+    #[inline]
+    pub fn is_raised(&self) -> bool {
+        self.is_raised.load(Acquire)
+    }
+
+    /// Whether it has been raised in this run.
+    pub fn was_raised(&self) -> bool {
+        self.why().is_some()
+    }
+
+    /// Waits until the doubt is raised, and says why it was.
+    pub async fn raised(&self) -> String {
+        self.raised.notified().await;
+        self.why().clone().unwrap_or_default()
+    }
+
+    /// The file that keeps the doubt.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Makes the next start doubt as well.
+    pub fn save_doubt(&self) -> io::Result<()> {
+        files::replace(&self.path, |file| writeln!(file, "{VERSION}\nin doubt"))
+    }
+
+    fn save_sure(&self) -> io::Result<()> {
+        files::replace(&self.path, |file| {
+            let text = text_of(file)?;
+            file.write_all(text.as_bytes())
+        })
+    }
+
+    /// Ends the doubt.
+    pub fn settle(&self) -> io::Result<()> {
+        self.is_raised.store(false, Release);
+        self.save_sure()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sim::TempDir;
+
+    fn started(dir: &Path) -> Doubt {
+        let doubt = Doubt::new(dir);
+        doubt.open(10).expect("readable");
+        doubt
+    }
+
+    #[test]
+    fn a_copy_is_in_doubt_until_it_is_settled() {
+        let (own, copy) = (TempDir::new(), TempDir::new());
+        assert!(!started(own.path()).is_raised() && !started(own.path()).is_raised());
+        let text = fs::read_to_string(own.path().join("origin")).expect("written");
+        assert!(text.starts_with("holdfast-origin 1\ninode "), "{text}");
+        fs::write(copy.path().join("origin"), text).expect("copied");
+        assert!(started(copy.path()).is_raised());
+        started(copy.path()).settle().expect("written");
+        assert!(!started(copy.path()).is_raised());
+    }
+
+    #[test]
+    fn only_more_frames_of_another_run_raise_the_doubt_and_it_outlasts_a_restart() {
+        let dir = TempDir::new();
+        let doubt = started(dir.path());
+        doubt.compare(2, doubt.run, 11);
+        doubt.compare(2, 2, 10);
+        assert!(!doubt.is_raised());
+        doubt.compare(2, 2, 11);
+        assert!(doubt.is_raised());
+        doubt.save_doubt().expect("written");
+        assert!(started(dir.path()).is_raised());
+    }
+}

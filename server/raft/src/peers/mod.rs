@@ -1,0 +1,12 @@
+//! What a member knows of itself and of the others: identity, addresses, versions and health.
+
+pub mod addresses;
+pub mod breaker;
+pub mod confirmations;
+pub mod contacts;
+pub mod doubt;
+pub mod identity;
+pub mod pulses;
+pub mod reach;
+pub mod versions;
+pub mod vitals;

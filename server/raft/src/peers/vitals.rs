@@ -1,0 +1,48 @@
+//! What a node tells in each probe, and in each answer to one. Frozen, as all messages are.
+
+use std::collections::BTreeSet;
+
+use crate::types::{Leader, NodeId};
+
+/// How much a process had synced of its Raft log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Mark {
+    /// A random number for each start of a node; 0 for some earlier one.
+    pub run: u64,
+    /// The number of the first frame that was not synced. It only grows.
+    pub frame: u64,
+}
+
+/// The state of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Vitals {
+    /// How much the sender has synced.
+    pub mark: Mark,
+    /// What the sender remembers of the receiver, see [`super::doubt`].
+    pub remembered: Option<Mark>,
+    /// Whether the sender may have forgotten votes and entries, and is not repaired yet.
+    pub is_in_doubt: bool,
+    /// Its wall clock, in Unix milliseconds.
+    pub wall_ms: i64,
+    /// The clock of group 0.
+    pub clock: Option<Reading>,
+    /// How long its syncs take at present, including one that has not ended.
+    pub sync_us: u64,
+    /// The nodes that it does not reach directly.
+    pub unreached: BTreeSet<NodeId>,
+    /// The index after the last entry that it has applied in group 0.
+    pub next_index: u64,
+    /// Of a snapshot of group 0 that it is receiving: the bytes it has, and all.
+    pub receives: (u64, u64),
+    /// How many clients wait in the lock queues of the groups that it leads. Only for statistics.
+    pub lock_waiters: u64,
+}
+
+/// What a leader's clock has shown, at the latest when this was sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Reading {
+    /// Whose clock it is.
+    pub leader: Leader,
+    /// The time.
+    pub unix_us: i64,
+}

@@ -1,0 +1,5 @@
+//! Tasks, threads and warnings.
+
+pub mod notices;
+pub mod tasks;
+pub mod threads;

@@ -1,0 +1,65 @@
+//! Tasks, work that blocks, and random numbers.
+//!
+//! The simulation of whole nodes replaces these, so that a seed decides everything. For the same
+//! reason this crate reads the time from tokio, and each of its `select!` is `biased`.
+
+use std::hash::{BuildHasher, RandomState};
+use std::io;
+
+use tokio::sync::oneshot;
+
+#[cfg(any(test, feature = "simulation"))]
+use crate::sim::executor;
+
+/// Whether this thread runs the simulation of whole nodes.
+#[inline]
+pub fn is_simulated() -> bool {
+    #[cfg(any(test, feature = "simulation"))]
+    if executor::is_running() {
+        return true;
+    }
+    false
+}
+
+/// Starts a task.
+pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
+    #[cfg(any(test, feature = "simulation"))]
+    if is_simulated() {
+        return executor::spawn(Box::pin(task));
+    }
+    tokio::spawn(task);
+}
+
+/// Starts a task that goes on even if nobody waits for its result any more.
+pub fn detach<T: Send + 'static>(
+    task: impl Future<Output = T> + Send + 'static,
+) -> oneshot::Receiver<T> {
+    let (send, result) = oneshot::channel();
+    spawn(async move { drop(send.send(task.await)) });
+    result
+}
+
+/// Runs work that waits for the disk, or for a lock, on another thread.
+pub async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    #[cfg(any(test, feature = "simulation"))]
+    if is_simulated() {
+        executor::slow_work().await;
+        return work();
+    }
+    match tokio::runtime::Handle::try_current() {
+        Ok(runtime) => runtime.spawn_blocking(work).await.map_err(io::Error::other)?,
+        Err(_) => work(),
+    }
+}
+
+/// A random number, for ids, seeds and delays.
+pub fn random() -> u64 {
+    #[cfg(any(test, feature = "simulation"))]
+    if is_simulated() {
+        return executor::random();
+    }
+    // Each of these hashers has another secret key.
+    RandomState::new().hash_one(())
+}
