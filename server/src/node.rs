@@ -155,6 +155,8 @@ pub struct Process {
     pub changes: AtomicU64,
     /// Stands for the id of this node in the ids of its clients, until it belongs to a cluster.
     provisional_id: u64,
+    /// How many workers the load does not need.
+    pub spare_workers: AtomicUsize,
     connected: AtomicUsize,
     shutdown: watch::Sender<Shutdown>,
 }
@@ -206,6 +208,7 @@ impl Node {
             debug_in_scripts: std::sync::atomic::AtomicBool::new(false),
             run_id: random_hex(40),
             changes: AtomicU64::new(0),
+            spare_workers: AtomicUsize::new(0),
             provisional_id: provisional_owner(random_u64()),
             connected: AtomicUsize::new(0),
             shutdown: watch::channel(Shutdown::No).0,

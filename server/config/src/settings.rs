@@ -400,6 +400,8 @@ settings! {
         /// Threads as configured; 0 means automatic, see
         /// [`worker_threads`](Settings::worker_threads).
         worker_threads_configured: usize = "worker-threads",
+        /// How many of them serve clients whatever the load.
+        worker_threads_min: usize = "worker-threads-min",
         /// How the service manager is notified that the server is ready.
         supervised: Supervisor = "supervised",
         /// How much is logged.

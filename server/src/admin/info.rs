@@ -167,6 +167,7 @@ fn server_in_mode(node: &Node, mode: &str, out: &mut String) {
     lines!(out,
         "holdfast_version": env!("CARGO_PKG_VERSION"),
         "holdfast_worker_threads": node.settings.worker_threads(),
+        "holdfast_worker_threads_spare": node.spare_workers.load(Relaxed),
         "holdfast_wall_time_ms": wall_ms,
         "holdfast_clock_offset_ms": offset_ms,
         "holdfast_clock_right_in_s": Clock::slewed_in_s(offset_ms),

@@ -65,7 +65,7 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
         let began = Instant::now();
         node.observe.stats.sample(node.clock.monotonic_us(), totals(&workers));
         next_round = began + round_of(&node);
-        workers.follow_load(&node, &mut balance).await;
+        workers.follow_load(&node, &mut balance);
         // In a cluster only entries of the log remove keys, so that all members have the same keys.
         // The source of a replica sends a DEL for each key that expires.
         let decides = node.replica.log_time().is_none() && !node.source.is_set();

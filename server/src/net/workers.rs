@@ -1,9 +1,8 @@
 //! The threads that serve clients, and which of them serves which client.
 //!
 //! Clients gather on as few threads as carry the load. A second thread that is not needed costs
-//! wake-ups, and two threads that meet on one key cost more than one that does not. When the
-//! threads in use are loaded, more are tried, and stay in use only if the clients gain by it.
-//! `balance` decides this; clients move between two of their commands.
+//! wake-ups, and two threads that meet on one key cost more than one that does not.
+//! `balance` decides how many; clients move between two of their commands.
 
 use std::io;
 use std::sync::Arc;
@@ -15,13 +14,9 @@ use std::time::Duration;
 use holdfast_store::journal::Relay;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-use super::balance::{Balance, Load};
-use super::gather;
+use super::balance::Balance;
 use crate::node::Node;
-use crate::observe::Counter;
 
-/// How long a round takes while more threads are on trial.
-const TRIAL_ROUND: Duration = Duration::from_millis(10);
 /// A client that has run a command within this time is active.
 const ACTIVE_US: u64 = 100_000;
 
@@ -77,13 +72,7 @@ impl Runtimes {
         if together {
             return Ok(Self { all: vec![runtime(count).build()?], used });
         }
-        let processors = holdfast_os::processors();
-        let one = |_| {
-            let (mut builder, used) = (runtime(1), Arc::clone(&used));
-            builder.on_thread_park(move || gather::before_sleep(used.load(Relaxed) < processors));
-            builder.on_thread_unpark(gather::after_sleep).build()
-        };
-        let all = (0..count.max(1)).map(one).collect::<io::Result<_>>()?;
+        let all = (0..count.max(1)).map(|_| runtime(1).build()).collect::<io::Result<_>>()?;
         Ok(Self { all, used })
     }
 
@@ -133,49 +122,31 @@ impl Workers {
         u64::try_from(busy.as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// Compares the load with that of the last call, and lets clients move if more or fewer threads
-    /// pay. Called every 100 ms. Returns when no threads are on trial any more.
-    pub(super) async fn follow_load(&self, node: &Node, balance: &mut Balance) {
-        if self.handles.len() < 2 {
+    /// Lets clients move if the load since the last call needs more or fewer threads. Called every 100 ms.
+    pub(super) fn follow_load(&self, node: &Node, balance: &mut Balance) {
+        let count = self.handles.len();
+        if count < 2 {
             return;
         }
-        loop {
-            let used = balance.follow(self.load(node));
-            let before = self.used.swap(used, Relaxed);
-            if used != before || balance.has_strays() {
-                move_clients(node, used);
-            }
-            if !balance.is_on_trial() {
-                return;
-            }
-            tokio::time::sleep(TRIAL_ROUND).await;
-        }
-    }
-
-    fn load(&self, node: &Node) -> Load {
-        let busy_us = self.handles.iter().map(|handle| {
-            let busy = handle.metrics().worker_total_busy_duration(0);
-            u64::try_from(busy.as_micros()).unwrap_or(u64::MAX)
-        });
-        Load {
-            now_us: node.clock.monotonic_us(),
-            commands: node.observe.stats.get(Counter::CommandsProcessed),
-            busy_us: busy_us.collect(),
-            clients: node.clients.len(),
+        let least = node.settings.worker_threads_min().min(count);
+        let used = balance.follow(node.clock.monotonic_us(), self.busy_us(), least..=count);
+        node.spare_workers.store(count - used, Relaxed);
+        if self.used.swap(used, Relaxed) != used {
+            move_clients(node, used);
         }
     }
 }
 
-/// Spreads the active clients evenly over the first `used` workers. They take turns in the order in
+/// Spreads the clients evenly over the first `used` workers. They take turns in the order in
 /// which they connected, because programs assign connections to their own threads in that way. Then
 /// each of those threads talks with one worker, and the two can share a processor.
 fn move_clients(node: &Node, used: usize) {
     let now_us = node.clock.monotonic_us();
     let clients = node.clients.all();
-    let active = clients.iter().filter(|client| {
+    let (active, idle): (Vec<_>, Vec<_>) = clients.iter().partition(|client| {
         now_us.saturating_sub(client.shown.last_used_us.load(Relaxed)) < ACTIVE_US
     });
-    for (nth, client) in active.enumerate() {
+    for (nth, client) in active.into_iter().chain(idle).enumerate() {
         client.move_to(nth % used);
     }
 }

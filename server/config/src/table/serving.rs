@@ -87,6 +87,10 @@ pub(super) const NETWORK: &[Directive] = &[
         "Maximum number of threads that serve clients. 0 means one less than there are \
              cores, and at least 2. The server uses as many of them as the load needs.",
     ),
+    Directive::int("worker-threads-min", "1", 1, 1024).about(
+        "Threads that serve clients whatever the load. More are used while these are busy for over \
+             half of their time. A member of a cluster always uses all worker-threads.",
+    ),
     Directive::int("io-threads", "1", 1, 128)
         .immutable()
         .inert("every connection is already served by worker-threads threads"),

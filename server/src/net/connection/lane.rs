@@ -110,7 +110,6 @@ impl Lane for AtOnce {
             connection.must_be_durable = journal.appended();
         }
         if let Some(target) = journal.target(connection.must_be_durable) {
-            gather::waits_for_disk();
             if let Some(reason) = connection.wait_for_disk(target).await? {
                 connection.replace_with_unknown_outcome(self.held_from, &reason);
             }

@@ -305,8 +305,7 @@ impl Connection {
     fn show(&mut self) {
         let shown = &self.session.client.shown;
         let now_us = self.node.clock.monotonic_us();
-        let cycle_us = now_us.saturating_sub(shown.last_used_us.load(Relaxed));
-        gather::served(&mut self.served_in, cycle_us);
+        gather::served(&mut self.served_in, now_us);
         shown.last_used_us.store(now_us, Relaxed);
         if self.input.is_empty() {
             // Makes the consumed part available again. Until then, `capacity` does not include it.

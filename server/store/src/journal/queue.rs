@@ -280,20 +280,14 @@ impl Journal {
         }
     }
 
-    /// Wakes the clients whose target is reached; all of them while writing fails.
-    pub(super) fn wake_waiters(&self) {
-        self.wake_each(|_| {});
-    }
-
-    /// The same, and calls `woken` with the id of each. Returns how many clients waited.
-    pub(super) fn wake_each(&self, mut woken: impl FnMut(u64)) -> usize {
+    /// Wakes the clients whose target is reached; all of them while writing fails. Returns how many waited.
+    pub(super) fn wake_waiters(&self) -> usize {
         let mut ready: Vec<(Arc<dyn Relay>, Vec<Waker>)> = Vec::new();
         let mut waiters = self.waiters.lock();
         let (waited, is_failing) = (waiters.len(), self.failing.load(Acquire));
-        for (client, (_, waker, relay)) in
+        for (_, (_, waker, relay)) in
             waiters.extract_if(|_, (target, ..)| is_failing || self.has_reached(*target))
         {
-            woken(client);
             match ready.iter_mut().find(|(known, _)| Arc::ptr_eq(known, &relay)) {
                 Some((_, wakers)) => wakers.push(waker),
                 None => ready.push((relay, vec![waker])),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::{Duration, Instant};
 
-use super::gather::Gather;
+use super::gather;
 use super::log_file::LogFile;
 use super::queue::{Journal, OnFailure, Policy};
 
@@ -62,7 +62,6 @@ pub(super) fn run(journal: &Journal, mut file: LogFile, on_failure: &dyn Fn(bool
     let (mut taken, mut frames) = (Vec::new(), Vec::new());
     let mut synced = Instant::now();
     let mut unsynced = false;
-    let mut gather = Gather::new(synced);
     loop {
         let waits = unsynced && journal.policy.load(Acquire) != Policy::No as u8;
         let next = take(journal, &mut taken, waits.then(|| synced + SYNC_EVERY));
@@ -93,8 +92,7 @@ pub(super) fn run(journal: &Journal, mut file: LogFile, on_failure: &dyn Fn(bool
             unsynced = false;
             journal.durable.store(journal.written.load(Relaxed), Release);
         }
-        let waited = journal.wake_each(|client| gather.note_reply(client));
-        let goal = gather.goal(waited, took, Instant::now());
+        let goal = gather::goal(journal.wake_waiters(), took);
         match next {
             Next::GoOn if policy != Policy::Always as u8 => std::thread::sleep(LINGER),
             Next::GoOn => {
