@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Instant;
 
-use holdfast_cluster::groups::Groups;
+use holdfast_cluster::groups::Cluster;
 use holdfast_config::settings::{ClientMode, EvictionPolicy};
 use holdfast_config::{Config, Settings};
 use holdfast_engine::CommandError;
@@ -101,7 +101,7 @@ pub struct Process {
     /// Their values, for the hot path.
     pub settings: Arc<Settings>,
     /// The Raft groups, once Raft has started.
-    pub groups: OnceLock<Arc<Groups>>,
+    pub groups: OnceLock<Arc<Cluster>>,
     /// The server that this node replicates, if any (REPLICAOF).
     pub source: Source,
     /// The servers that replicate this one by Redis's protocol, and what they are fed.
@@ -227,7 +227,7 @@ impl Node {
     /// The Raft groups, if there is more than one.
     #[inline]
     #[must_use]
-    pub fn several_groups(&self) -> Option<&Arc<Groups>> {
+    pub fn several_groups(&self) -> Option<&Arc<Cluster>> {
         self.groups.get().filter(|groups| groups.are_several())
     }
 

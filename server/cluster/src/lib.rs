@@ -1,7 +1,7 @@
 //! A cluster: the leader of a group runs commands, and a Raft log keeps what they changed.
 //!
 //! The server calls only this package, and never `holdfast-raft` or openraft. A connection gives its
-//! commands to [`Groups`].
+//! commands to [`Cluster`].
 
 pub mod entry;
 mod events;
@@ -24,10 +24,11 @@ mod tests;
 mod upkeep;
 
 pub use entry::outcome::{Bounce, Outcome, Refusal};
-pub use groups::Groups;
+pub use groups::Cluster;
 pub use holdfast_raft::runtime::threads;
 pub use holdfast_raft::{log, peers, transport, types, wire};
 pub use replica::node::RaftNode;
+pub use router::session::{Access, Position};
 pub use state::surroundings::{Surroundings, TrackedClient};
 
 /// The release of this node, which members tell one another.

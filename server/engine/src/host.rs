@@ -60,6 +60,12 @@ pub trait Host: Sync {
     /// differs between nodes may affect what is written.
     fn is_replica(&self) -> bool;
 
+    /// Whether the limit on a script's memory counts all that it allocates, and so does not depend on when
+    /// garbage is collected.
+    fn limits_script_garbage(&self) -> bool {
+        self.is_replica()
+    }
+
     /// The current time for commands, if the host has a clock that can be set. The engine asks only
     /// after [`Keyspace::step_time`](crate::keyspace::Keyspace::step_time) has set the clock.
     fn clock(&self) -> Option<UnixMillis>;

@@ -117,6 +117,13 @@ groups:
           summary: "{{ $labels.instance }} applies no entries, because one of them crashes it"
           description: See "An entry that crashes every node" in docs/recovery.md.
 
+      - alert: HoldfastMemberDiffered
+        expr: increase(holdfast_raft_differences_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The data of {{ $labels.instance }} has differed from the leader's"
+          description: See "A member that differs" in docs/recovery.md.
+
   - name: holdfast-locks
     rules:
       - alert: HoldfastLocksExpire

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster::Access;
 use holdfast_cluster::entry::batch::Items;
 use holdfast_cluster::{Outcome, RaftNode, Refusal};
 use holdfast_commands::keys::browse::SCAN;
@@ -242,9 +243,9 @@ fn scan_slots(call: &Call<'_>) -> Result<Answer, CommandError> {
         let mut items = Items::default();
         items.command(call.session.db, Touch::No, &args);
         return Ok(Answer::Wait(Waiting::Later(Later(Box::pin(async move {
-            match groups.run(items).await.pop() {
-                Some(Ok(Outcome::Reply { reply, .. })) => page(reply, slot, &tag),
-                Some(Err(refusal)) => Reply::error(CommandError::from(refusal)),
+            match groups.run_one(Access::Read, items).await {
+                Ok(Outcome::Reply { reply, .. }) => page(reply, slot, &tag),
+                Err(refusal) => Reply::error(CommandError::from(refusal)),
                 _ => Reply::error(CommandError::from(Refusal::NoQuorum)),
             }
         })))));

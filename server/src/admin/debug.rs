@@ -89,8 +89,7 @@ fn is_debug(args: Args<'_>) -> bool {
 }
 
 /// Crashes the process if a script calls `DEBUG SEGFAULT` or `DEBUG PANIC` and
-/// `enable-debug-command` allows it. In a cluster every member runs the script, and runs it again
-/// at each start. Tests use this for an entry of the log that crashes every member.
+/// `enable-debug-command` allows it. Tests use this for a command that crashes a leader, or every member.
 fn crash_from_script(node: &Node, args: Args<'_>) {
     if node.settings.enable_debug_command() == Exposure::Yes && is_debug(args) {
         match (args[1].to_ascii_lowercase().as_slice(), &args[2..]) {

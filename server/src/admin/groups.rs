@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use holdfast_cluster::groups::{Groups, Route};
+use holdfast_cluster::groups::{Cluster, Route};
 use holdfast_cluster::types::GroupId;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
@@ -82,7 +82,7 @@ fn transfer(call: &Call<'_>) -> Answered {
 }
 
 /// The lines of INFO's section `raft` in a cluster of several groups.
-pub(super) fn info(groups: &Groups, out: &mut String) {
+pub(super) fn info(groups: &Cluster, out: &mut String) {
     let (map, replicas) = (groups.map(), groups.replicas());
     let open = replicas.iter().map(|replica| replica.open_transactions());
     let (prepared, decided) = open.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::RaftNode;
-use holdfast_cluster::groups::Groups;
+use holdfast_cluster::groups::Cluster;
 use holdfast_cluster::membership::status::Status;
 use holdfast_cluster::ops::GROUPS_MAX;
 use holdfast_cluster::types::Member;
@@ -48,7 +48,7 @@ pub(super) fn later(work: impl Future<Output = Result<Reply, String>> + Send + '
 }
 
 /// The groups of a node that belongs to a cluster.
-pub(super) fn groups_of(call: &Call<'_>) -> Result<Arc<Groups>, CommandError> {
+pub(super) fn groups_of(call: &Call<'_>) -> Result<Arc<Cluster>, CommandError> {
     let groups = call.node.groups.get().ok_or(OFF)?;
     groups.home().running().ok_or(CommandError::known("ERR this node belongs to no cluster"))?;
     Ok(Arc::clone(groups))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_cluster::RaftNode;
-use holdfast_cluster::groups::{Groups, Route};
+use holdfast_cluster::groups::{Cluster, Route};
 use holdfast_store::durations::{Counts, Durations};
 use serde_json::{Value, json};
 
@@ -165,7 +165,7 @@ fn raft(node: &Node, raft: &RaftNode) -> Value {
 }
 
 /// The groups in the order of their slots. `replica` is null if this node holds none.
-fn raft_groups(groups: &Groups) -> Value {
+fn raft_groups(groups: &Cluster) -> Value {
     let group = |route @ Route { view, .. }: &Route| {
         json!({
             "id": view.id,

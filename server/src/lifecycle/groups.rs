@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::groups::{Groups, Route};
+use holdfast_cluster::groups::{Cluster, Route};
 use holdfast_cluster::remote::{Request, Response};
 use holdfast_engine::slots::slot_of;
 
@@ -27,7 +27,7 @@ pub fn start(home: &Arc<Node>) {
 
 /// Learns which clients hold the locks of the groups that this node leads, for LOCK.INFO. A node
 /// without a replica of a lock's group notes its client in group 0, as all did before the first split.
-async fn follow_holders(home: Arc<Node>, groups: Arc<Groups>) {
+async fn follow_holders(home: Arc<Node>, groups: Arc<Cluster>) {
     let is_led = |route: &&Route| route.view.id != 0 && route.raft.leads();
     let (mut seen, mut seen_in) = (BTreeMap::new(), Vec::new());
     loop {

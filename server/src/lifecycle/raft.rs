@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use holdfast_cluster::RaftNode;
-use holdfast_cluster::groups::Groups;
+use holdfast_cluster::groups::Cluster;
 use holdfast_cluster::listener::server;
 use holdfast_cluster::peers::identity::Identity;
 use holdfast_cluster::remote::{Request, Response};
@@ -130,7 +130,7 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
     let raft = RaftNode::start(options, Arc::clone(applied), here).await?;
     node.replica.set_raft(Arc::clone(&raft));
     let server = Server { home: Arc::clone(node), hash_seed: raft.options().seed, start_tasks };
-    let groups = Groups::start(Arc::clone(&raft), Box::new(server)).await?;
+    let groups = Cluster::start(Arc::clone(&raft), Box::new(server)).await?;
     let _ = node.groups.set(Arc::clone(&groups));
     tokio::spawn(follow_elections(Arc::clone(node), raft.follow_leader()));
     tokio::spawn(follow_holders(Arc::clone(node)));

@@ -217,12 +217,14 @@ impl Blocked {
 /// State of the tasks that serve blocked clients.
 #[derive(Debug, Default)]
 pub(crate) struct ThroughLog {
-    /// Numbers of serving rounds begun and ended, locks not counted. Rounds run one at a time.
+    /// Numbers of serving rounds begun and ended, locks not counted.
     pub(crate) begun: AtomicU64,
     pub(crate) ended: AtomicU64,
     pub(crate) turned: tokio::sync::Notify,
-    /// Held during a round for other keys than locks.
+    /// Held while the commands of a round for other keys than locks run, not until their commit.
     pub(crate) serving: tokio::sync::Mutex<()>,
+    /// Notified when the command of another member's client has used its turn in that round.
+    pub(crate) turn_used: tokio::sync::Notify,
     /// Locks whose queues are being served. The flag says whether the lock was touched again
     /// meanwhile.
     pub(crate) locks: Mutex<HashMap<Key, bool, RandomState>>,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use holdfast_cluster::groups::Groups;
+use holdfast_cluster::groups::Cluster;
 use holdfast_cluster::remote::{Request, Response};
 use holdfast_cluster::types::NodeId;
 use holdfast_engine::Reply;
@@ -26,7 +26,7 @@ const REPORT_EVERY: Duration = Duration::from_millis(250);
 const FORGET_AFTER: u32 = 2;
 
 /// Reports to new nodes, and forgets the subscribers of silent ones, until the process ends.
-pub async fn run(node: Arc<Node>, groups: Arc<Groups>) {
+pub async fn run(node: Arc<Node>, groups: Arc<Cluster>) {
     loop {
         others(&node, &groups);
         let silence_us = u64::try_from((patience(&node) * FORGET_AFTER).as_micros());
@@ -55,12 +55,12 @@ pub fn counted(node: &Arc<Node>) -> Option<Later<()>> {
 
 /// Whether a node is worth a report. A new one gets the benefit of the doubt. One that speaks only
 /// protocol 1 refuses the first report, and answers no probes.
-fn answers(groups: &Groups, id: NodeId, unsent: &Unsent) -> bool {
+fn answers(groups: &Cluster, id: NodeId, unsent: &Unsent) -> bool {
     !unsent.has_failed() || groups.home().answers_probes(id)
 }
 
 /// The other nodes, and what each has yet to hear. Starts the reports to new ones.
-fn others(node: &Arc<Node>, groups: &Arc<Groups>) -> Vec<(NodeId, Arc<Unsent>)> {
+fn others(node: &Arc<Node>, groups: &Arc<Cluster>) -> Vec<(NodeId, Arc<Unsent>)> {
     let Some(own) = groups.home().running().map(|running| running.id) else { return Vec::new() };
     let unsent_to = |id| {
         let start = |unsent| {
@@ -74,7 +74,7 @@ fn others(node: &Arc<Node>, groups: &Arc<Groups>) -> Vec<(NodeId, Arc<Unsent>)> 
 /// Reports to a node for as long as it is a member.
 async fn report_to(
     node: Arc<Node>,
-    groups: Arc<Groups>,
+    groups: Arc<Cluster>,
     (own, id): (NodeId, NodeId),
     unsent: Arc<Unsent>,
 ) {

@@ -3,29 +3,24 @@
 //! Used only on nodes that run Raft. Commands of the engine go through the log or a read barrier,
 //! whichever node leads. Commands that touch only the session or this node run on this node.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use holdfast_cluster::RaftNode;
 use holdfast_cluster::entry::batch::{Items, Seen, Sender, Tag};
 use holdfast_cluster::remote::Publication;
 use holdfast_commands::would_wait;
 use holdfast_engine::command::{Access, Args, Flags, Group};
-use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::Audience;
 use holdfast_engine::handler::{Command, Handler, ScriptName};
 use holdfast_engine::script::Sha;
 use holdfast_engine::slots::slot_of;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::DbIndex;
 use holdfast_engine::{CommandError, Reply};
 
 use super::admit::IS_LOADING;
 use super::exec::scripts::{is_flush, manages_cache};
-use super::live::Live;
+use super::rights;
 use super::rights::Heard;
 use super::table::{At, CommandEntry, RunBy, table};
-use super::{Scratch, deliver, memory, rights};
-use crate::context;
 use crate::node::Node;
 use crate::session::tracking::Reads;
 use crate::session::{Queue, Session};
@@ -37,7 +32,7 @@ pub enum Kind {
     Local,
     /// On the leader.
     OnLeader,
-    /// WATCH: on this node after a read barrier. If the barrier fails, the next EXEC fails.
+    /// WATCH: reads the versions of its keys. If that fails, the next EXEC fails.
     Watch,
     /// On this node after a read barrier.
     AfterBarrier,
@@ -97,13 +92,10 @@ fn has_steps(queue: &Queue) -> bool {
     !queue.failed && queue.commands.iter().any(of_engine)
 }
 
-/// Whether EXEC needs the data. With several groups, the watched keys may be on other nodes.
-fn needs_log(node: &Node, session: &Session) -> bool {
-    let watches_groups = || !session.watches.is_empty() && node.several_groups().is_some();
-    session
-        .queue
-        .as_ref()
-        .is_some_and(|queue| has_steps(queue) || !queue.failed && watches_groups())
+/// Whether EXEC needs the data.
+fn needs_log(session: &Session) -> bool {
+    let queue = session.queue.as_ref();
+    queue.is_some_and(|queue| has_steps(queue) || !queue.failed && !session.watches.is_empty())
 }
 
 /// Returns how an admitted command runs.
@@ -133,7 +125,7 @@ pub fn classify(node: &Node, session: &Session, entry: &CommandEntry, args: Args
             _ => Kind::Write,
         },
         RunBy::Server(_) => match entry.at {
-            At::Exec if !session.watch_lost && needs_log(node, session) => Kind::Exec,
+            At::Exec if !session.watch_lost && needs_log(session) => Kind::Exec,
             At::Watch if session.queue.is_none() => Kind::Watch,
             At::Barrier => Kind::AfterBarrier,
             At::Once if tagged(args).is_ok() => Kind::Once,
@@ -176,16 +168,12 @@ pub fn moved(
     let mut first = None;
     entry.row.each_named_key(args, |key| _ = first.get_or_insert(key));
     let slot = slot_of(first?);
-    let leader = match node.several_groups() {
-        Some(groups) => {
-            let map = groups.map();
-            let route = map.owner(slot).filter(|route| !route.raft.leads())?;
-            let (id, _) = route.raft.leadership().leader?;
-            groups.nodes().remove(&id).filter(|_| raft.running().is_some_and(|own| own.id != id))?
-        }
-        None if raft.leads() => return None,
-        None => raft.leadership().leader?.1,
-    };
+    let groups = node.groups.get()?;
+    let (id, known) =
+        groups.owner_of(&[slot]).filter(|owner| !owner.leads())?.leadership().leader?;
+    raft.running().filter(|own| own.id != id)?;
+    let leader =
+        groups.nodes().remove(&id).or(Some(known)).filter(|of| !of.client_addr.is_empty())?;
     let (host, port) = host_and_port(&leader.client_addr);
     Some(Reply::error(CommandError::new(format!("MOVED {slot} {host}:{port}"))))
 }
@@ -349,7 +337,7 @@ where
 }
 
 /// Returns the ACL rules that limit what a script may call or a command may list, if there are any.
-/// They are part of the proposal, because every member runs it, and its users may differ from this
+/// They are part of the proposal, because the leader runs it, whose users may differ from this
 /// node's.
 #[must_use]
 pub fn bounds(session: &Session, entry: &CommandEntry) -> Option<Vec<u8>> {
@@ -453,10 +441,11 @@ pub fn propose(
     scripts: Scripts,
     items: &mut Items,
 ) -> Result<(), CommandError> {
+    let logs_records = || node.replica.raft().is_some_and(|raft| raft.logs_records());
     let (mut body, expanded);
     let mut args = args;
     if matches!(entry.row.script, ScriptName::Sha { .. })
-        && (scripts == Scripts::ByText || !shares_scripts(node) || lacks_script(node, entry, args))
+        && (scripts == Scripts::ByText || !logs_records() || lacks_script(node, entry, args))
     {
         body = Vec::new();
         expanded = with_body(node, entry, args, &mut body)?;
@@ -468,11 +457,6 @@ pub fn propose(
         items.note(seen(node, [(session.db, entry.row, args)]));
     }
     Ok(())
-}
-
-/// Whether the leader runs scripts from the same cache as this node has. Each further group has its own.
-fn shares_scripts(node: &Node) -> bool {
-    node.several_groups().is_none() && node.replica.raft().is_some_and(|raft| raft.logs_records())
 }
 
 /// Returns what only the leader can see, but all members need in order to run `commands` alike:
@@ -511,37 +495,4 @@ pub fn propose_script(entry: &CommandEntry, args: Args<'_>, items: &mut Items) {
         At::ScriptLoad => items.script_load(args[2]),
         _ => items.script_flush(),
     }
-}
-
-/// Runs a read on this node's data. Also returns whether it has met an expired key.
-pub fn read(
-    node: &Arc<Node>,
-    session: &Session,
-    entry: &'static CommandEntry,
-    args: Args<'_>,
-    now: UnixMillis,
-    scratch: &mut Scratch,
-) -> (Reply, bool) {
-    let context = context::new(session.db, now, session.touch);
-    // Only entries of the log assign versions. A read needs none.
-    let context = Context { sequence: 0, ..context };
-    scratch.effects.want(deliver::wanted_events(node));
-    let began_ns = scratch.tally.now_ns(node);
-    let live = Live::new(node).by(session.caller());
-    let outcome = node.replica.engine.run(entry.row, args, context, &live, &mut scratch.effects);
-    let took_ns = scratch.tally.elapsed_ns(node, began_ns);
-    let failed = outcome.reply.is_error();
-    scratch.tally.note(node, &session.client, (entry, args), took_ns, failed);
-    scratch.tally.lookups(outcome.lookups.hits, outcome.lookups.misses);
-    if outcome.lookups.misses > 0 && matches!(entry.row.handler, Handler::Read(_)) {
-        deliver::note_misses(node, session.db, entry.row, args, &mut scratch.effects);
-    }
-    scratch.effects.wait = None;
-    if !scratch.effects.is_quiet() {
-        deliver::deliver(node, &mut scratch.effects, None);
-    }
-    if session.touch == Touch::Counts && outcome.lookups.hits > 0 {
-        memory::uses::note(node, session.db, entry.row, args);
-    }
-    (outcome.reply, outcome.lookups.overdue)
 }

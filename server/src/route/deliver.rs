@@ -205,8 +205,7 @@ fn note_holder(
     let mode = if shares { Mode::Shared } else { Mode::Exclusive };
     let token = u64::try_from(*token).unwrap_or(0);
     // The grant may be that of another group, while the log of this one is idle.
-    let raft = node.several_groups().and(node.replica.raft());
-    let now = raft.map_or_else(|| node.now(), |raft| raft.clock());
+    let now = node.replica.raft().map_or_else(|| node.now(), |raft| raft.clock());
     node.replica.holders.note((db, args[1]), (token, mode), client, now);
 }
 

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_cluster::groups::{Groups, Route};
+use holdfast_cluster::groups::{Cluster, Route};
 use holdfast_cluster::state::feed::Changes;
 use holdfast_cluster::types::GroupId;
 use tokio::task::JoinHandle;
@@ -32,7 +32,7 @@ const GATHER: Duration = Duration::from_millis(1);
 const BEGIN_PATIENCE: Duration = Duration::from_secs(3);
 
 /// Keeps the subscriptions that tracking clients need, until the process ends.
-pub async fn run(home: Arc<Node>, groups: Arc<Groups>) {
+pub async fn run(home: Arc<Node>, groups: Arc<Cluster>) {
     let mut tasks: BTreeMap<GroupId, JoinHandle<()>> = BTreeMap::new();
     loop {
         while !are_wanted(&home) {
@@ -50,7 +50,7 @@ pub async fn run(home: Arc<Node>, groups: Arc<Groups>) {
 
 /// Subscribes before a client begins to track. That only spares it the invalidations of all keys.
 pub async fn begin(home: Arc<Node>) {
-    let Some(groups) = home.several_groups() else { return };
+    let Some(groups) = home.groups.get() else { return };
     home.feeds.ask();
     let map = groups.map();
     let needed = map.routes().iter().filter(|route| is_elsewhere(route) && groups.is_up(route));
@@ -67,7 +67,7 @@ fn is_elsewhere(route: &Route) -> bool {
     route.raft.running().is_none()
 }
 
-async fn follow(home: Arc<Node>, groups: Arc<Groups>, group: GroupId) {
+async fn follow(home: Arc<Node>, groups: Arc<Cluster>, group: GroupId) {
     let (mut id, live) = (random_u64(), &home.feeds.live);
     while are_wanted(&home) {
         let Some(route) = groups.map().group(group).cloned().filter(is_elsewhere) else { break };

@@ -12,23 +12,21 @@ use holdfast_cluster::entry::batch::{Decoder, Items, Proposal, Seen};
 use holdfast_cluster::entry::tickets::Ticket;
 use holdfast_cluster::remote::turns::Turns;
 use holdfast_cluster::remote::{Listeners, Park, Publication, Request, Response};
-use holdfast_cluster::threads::{LongWork, run_copy};
-use holdfast_cluster::{Bounce, Outcome, RaftNode, Refusal};
-use holdfast_engine::command::{Args, Flags};
-use holdfast_engine::effects::{Audience, Effects, EventClass};
+use holdfast_cluster::threads::run_copy;
+use holdfast_cluster::{Outcome, RaftNode, Refusal};
+use holdfast_engine::command::{Args, Flags, Group};
+use holdfast_engine::effects::Audience;
 use holdfast_engine::handler::Handler;
+use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::glob::Glob;
 use holdfast_engine::{CommandError, Reply};
 use smallvec::SmallVec;
 use tokio::sync::{mpsc, oneshot};
 
-use super::live::Live;
 use super::table::{Answer, At, Call, CommandEntry, RunBy, table};
 use super::waiting::Waiting;
 use super::{cluster, memory, peers};
-use crate::acl::User;
-use crate::context;
 use crate::node::Node;
 use crate::session::client::Unblock;
 use crate::session::{Client, Session};
@@ -40,27 +38,19 @@ const BEHIND_PATIENCE: Duration = Duration::from_secs(1);
 /// the client loses its place.
 const TURN_PATIENCE: Duration = Duration::from_secs(1);
 
-/// Answers a request. `user_of` parses the ACL rules that came with a proposal.
-pub async fn serve(
-    node: &Arc<Node>,
-    request: Request,
-    user_of: impl Fn(&[u8]) -> Arc<User> + Send,
-) -> Response {
+/// Answers a request.
+pub async fn serve(node: &Arc<Node>, request: Request) -> Response {
     let Some(raft) = node.replica.raft().map(Arc::clone) else {
         return Response::Refused(Refusal::NotLeader);
     };
     match request {
         Request::Submit(ticket, items) => submit(node, &raft, (ticket, &items), false).await,
         Request::SubmitTurn(ticket, items) => submit(node, &raft, (ticket, &items), true).await,
-        Request::Read(items) => {
-            let mark = raft.applied().disturbances.mark();
-            let read = async {
-                raft.read_barrier().await?;
-                let (answer, marked) = read(node, &raft, &items, user_of);
-                raft.settle_reads(mark, marked).await.map(|()| answer)
-            };
-            read.await.unwrap_or_else(Response::Refused)
-        }
+        // Only protocol 1 sends this, for a group that it takes for the only one.
+        Request::Read(items) => match node.groups.get() {
+            Some(groups) => groups.serve_reads(&raft, SlotRange::ALL, &items).await,
+            None => Response::Refused(Refusal::NotLeader),
+        },
         Request::Groups(bytes) => match node.groups.get() {
             Some(groups) => groups.serve(&raft, &bytes).await,
             None => Response::Refused(Refusal::NotLeader),
@@ -132,10 +122,12 @@ async fn submit(
         return Response::Refused(Refusal::NotLeader);
     }
     let now_us = node.clock.monotonic_us();
-    let mut is_paused = false;
+    let (mut is_paused, mut is_of_lock) = (false, false);
     let judge = |item: &Proposal<'_>, decoder: &Decoder<'_>| {
         let commands = commands(item, decoder);
         let flagged = |flag| commands.iter().any(|(_, entry, _)| entry.row.flags.has(flag));
+        is_of_lock |=
+            is_turn && commands.iter().any(|(_, entry, _)| entry.row.group == Group::Lock);
         is_paused |= node.pause.any()
             && commands.iter().any(|(_, entry, args)| {
                 node.pause.holds(&node.replica.engine, entry.row, args, now_us)
@@ -167,13 +159,22 @@ async fn submit(
     if is_paused {
         return Response::Refused(Refusal::Paused);
     }
-    let outcomes = if items.count() == 0 {
-        Ok(Vec::new())
-    } else {
-        raft.submit(&items.with_ticket(ticket)).await
+    let begun = match items.count() {
+        0 => Ok(Vec::new().into()),
+        _ => raft.begin(&items.with_ticket(ticket)).await,
+    };
+    let outcomes = match begun.map(|begun| (begun.wait().filter(|_| is_turn), begun)) {
+        Ok((Some(wait), _)) => Ok(vec![Outcome::Wait(wait)]),
+        Ok((None, begun)) => {
+            if is_turn && !is_of_lock {
+                node.replica.blocked.through_log.turn_used.notify_waiters();
+            }
+            raft.finish(begun).await
+        }
+        Err(refusal) => Err(refusal),
     };
     // Clients that wait for the pushed keys are served before the client that pushed them.
-    if node.replica.blocked.any() && !is_turn {
+    if node.replica.blocked.any() && !is_turn && !raft.runs_ahead() {
         node.replica.blocked.served().await;
     }
     let mut outcomes = match outcomes {
@@ -189,63 +190,6 @@ async fn submit(
 
 fn reply(reply: Reply) -> Outcome {
     Outcome::Reply { reply, hits: 0, misses: 0, took_us: 0 }
-}
-
-/// Runs reads on this node. The caller has passed a read barrier. Also returns the last record that
-/// their shards name.
-fn read(
-    node: &Arc<Node>,
-    raft: &RaftNode,
-    bytes: &Bytes,
-    user_of: impl Fn(&[u8]) -> Arc<User>,
-) -> (Response, u64) {
-    let (mut outcomes, mut marked) = (Vec::new(), 0);
-    let mut work = LongWork::new(node.clock.monotonic_us());
-    let judged = Items::from_member(bytes, |item, decoder| {
-        work.go_on(node.clock.monotonic_us());
-        outcomes.push(match commands(item, decoder).as_slice() {
-            [(db, entry, args)] if cluster::is_read(entry) && matches!(item, Proposal::Command) => {
-                let user = decoder.rules.map(&user_of);
-                let outcome = read_one(node, raft, (*db, decoder), (entry, args), user);
-                marked = marked.max(node.replica.engine.last_seen(entry.row, args, *db));
-                outcome
-            }
-            _ => reply(Reply::error(CommandError::known("ERR only reads run without the log"))),
-        });
-        Ok(Seen::default())
-    });
-    if node.replica.engine.keyspace().is_partial() {
-        // The sender takes this group for the only one.
-        outcomes.fill(Outcome::Bounced(Bounce::Moved));
-    }
-    match judged {
-        Ok(_) => (Response::Done(raft.applied().next_index(), outcomes), marked),
-        Err(error) => (malformed(&error), 0),
-    }
-}
-
-fn read_one(
-    node: &Arc<Node>,
-    raft: &RaftNode,
-    (db, decoder): (DbIndex, &Decoder<'_>),
-    (entry, args): (&'static CommandEntry, &[&[u8]]),
-    user: Option<Arc<User>>,
-) -> Outcome {
-    if cluster::lacks_script(node, entry, args) {
-        return Outcome::Bounced(Bounce::Moved);
-    }
-    let context = context::new(db, raft.applied().now(), decoder.touch);
-    let mut effects = Effects::new(EventClass::NONE);
-    let caller = user.map(|user| (user, stand_in(node, String::new())));
-    let began_us = node.clock.monotonic_us();
-    let live = Live::new(node).by(caller);
-    let outcome = node.replica.engine.run(entry.row, args, context, &live, &mut effects);
-    Outcome::Reply {
-        reply: outcome.reply,
-        hits: outcome.lookups.hits,
-        misses: outcome.lookups.misses,
-        took_us: node.clock.monotonic_us().saturating_sub(began_us),
-    }
 }
 
 /// Creates a stand-in for a client of another member.

@@ -1,4 +1,4 @@
-//! The server's side of several Raft groups: one [`Node`] for each, and how to find it.
+//! The server's side of the Raft groups: one [`Node`] for each, and how to find it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,13 +16,14 @@ use holdfast_engine::effects::Effects;
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::keyspace::DbSize;
 use holdfast_engine::keyspace::locks::LockCounts;
-use holdfast_engine::slots::slot_of;
+use holdfast_engine::script::Sha;
+use holdfast_engine::slots::{SlotRange, slot_of};
 use holdfast_engine::time::{DbIndex, UnixMillis};
 
 use super::live::Live;
 use super::member::{Member, member_of};
 use super::table::table;
-use super::{deliver, forwarded};
+use super::{cluster, deliver, forwarded};
 use crate::context;
 use crate::node::Node;
 use crate::node::holders::Holders;
@@ -36,7 +37,7 @@ pub fn node_of(raft: &RaftNode) -> &Arc<Node> {
 
 /// Calls `visit` with the node of each group that this process holds. `home` is that of group 0.
 pub fn each(home: &Node, mut visit: impl FnMut(&Node)) {
-    match home.several_groups() {
+    match home.groups.get() {
         Some(groups) => groups.replicas().iter().for_each(|raft| visit(node_of(raft))),
         None => visit(home),
     }
@@ -53,7 +54,7 @@ pub fn sum<T: Default + std::ops::AddAssign>(home: &Node, number: impl Fn(&Repli
 /// probes.
 #[must_use]
 pub fn lock_waiters(home: &Node) -> usize {
-    let has_all_queues = |raft: &RaftNode| raft.leads() && home.several_groups().is_none();
+    let has_all_queues = |raft: &RaftNode| raft.leads() && raft.slots() == SlotRange::ALL;
     let raft = home.replica.raft().filter(|raft| !has_all_queues(raft));
     let elsewhere = raft.map_or(0, |raft| raft.queued_for_locks_elsewhere());
     // This node's own clients count at once, also at a leader whose release does not report its queues.
@@ -105,11 +106,10 @@ pub fn last_token(home: &Node) -> u64 {
 /// # Errors
 /// If this process does not hold the slot's group.
 pub fn holding(home: &Arc<Node>, slot: u16) -> Result<Arc<Node>, CommandError> {
-    let Some(map) = home.several_groups().map(|groups| groups.map()) else {
-        return Ok(Arc::clone(home));
-    };
-    let route = map.owner(slot).filter(|route| route.raft.running().is_some());
-    route.map(|route| Arc::clone(node_of(&route.raft))).ok_or_else(|| {
+    let Some(groups) = home.groups.get() else { return Ok(Arc::clone(home)) };
+    let raft =
+        groups.owner_of(&[slot]).filter(|raft| raft.group() == 0 || raft.running().is_some());
+    raft.map(|raft| Arc::clone(node_of(&raft))).ok_or_else(|| {
         CommandError::new(format!("ERR this node does not hold slot {slot}: see RAFT.GROUP LIST"))
     })
 }
@@ -117,11 +117,9 @@ pub fn holding(home: &Arc<Node>, slot: u16) -> Result<Arc<Node>, CommandError> {
 /// The Raft in which a blocking command waits. `None` if no single group is known to own its keys.
 #[must_use]
 pub fn raft_of_keys(node: &Node, row: &Command, args: Args<'_>) -> Option<Arc<RaftNode>> {
-    let Some(groups) = node.several_groups() else { return node.replica.raft().map(Arc::clone) };
-    let (map, mut slots) = (groups.map(), Vec::new());
+    let mut slots = Vec::new();
     row.each_named_key(args, |key| slots.push(slot_of(key)));
-    let route = map.owner(*slots.first()?)?;
-    slots.iter().all(|slot| route.view.slots.contains(*slot)).then(|| Arc::clone(&route.raft))
+    node.groups.get()?.owner_of(&slots)
 }
 
 /// This process, as its groups see it.
@@ -151,11 +149,19 @@ impl Machine for Server {
         (self.start_tasks)(raft);
     }
 
-    fn read(&self, raft: &RaftNode, decoder: &Decoder<'_>, now: UnixMillis) -> Outcome {
+    fn read(&self, raft: &RaftNode, decoder: &Decoder<'_>, now: UnixMillis) -> (Outcome, bool) {
         let (member, args) = (member_of(raft), &decoder.args[..]);
         let (node, Ok(entry)) = (&member.node, table().resolve(args)) else {
-            return CommandError::from(Refusal::NoQuorum).into();
+            return (CommandError::from(Refusal::NoQuorum).into(), false);
         };
+        if cluster::lacks_script(node, entry, args) {
+            // Each group has a cache of its own.
+            match Sha::parse(args[1]).and_then(|sha| self.home.replica.engine.scripts().find(&sha))
+            {
+                Some(script) => node.replica.engine.remember_script(&script.body),
+                None => return (Outcome::Bounced(Bounce::Moved), false),
+            }
+        }
         let caller = decoder
             .rules
             .map(|rules| (member.user_of(rules), forwarded::stand_in(node, String::new())));
@@ -166,14 +172,10 @@ impl Machine for Server {
         let read = node.replica.engine.run(entry.row, args, context, &live, &mut effects);
         let took_us = node.clock.monotonic_us().saturating_sub(began_us);
         if let Some(wait) = effects.wait.take() {
-            return Outcome::Wait(wait);
+            return (Outcome::Wait(wait), read.lookups.overdue);
         }
         if decoder.touch == Touch::Counts && read.lookups.hits > 0 {
             super::memory::uses::note(node, decoder.db, entry.row, args);
-        }
-        if read.lookups.overdue && !raft.leads() && now > raft.applied().floor() {
-            // A command that is running at the leader may renew the key.
-            return Outcome::Bounced(Bounce::Locked);
         }
         if read.lookups.misses > 0 && matches!(entry.row.handler, Handler::Read(_)) {
             deliver::note_misses(node, decoder.db, entry.row, args, &mut effects);
@@ -181,12 +183,8 @@ impl Machine for Server {
         if !effects.is_quiet() {
             deliver::deliver(node, &mut effects, None);
         }
-        Outcome::Reply {
-            reply: read.reply,
-            hits: read.lookups.hits,
-            misses: read.lookups.misses,
-            took_us,
-        }
+        let (hits, misses) = (read.lookups.hits, read.lookups.misses);
+        (Outcome::Reply { reply: read.reply, hits, misses, took_us }, read.lookups.overdue)
     }
 
     fn blocks(&self, row: &Command, args: Args<'_>) -> bool {

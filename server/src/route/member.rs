@@ -9,13 +9,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use holdfast_cluster::entry::batch::Sender;
+use holdfast_cluster::entry::first_release::INSTRUCTION_LIMIT_MAX;
 use holdfast_cluster::remote::turns::Turns;
 use holdfast_cluster::remote::{Park, Request, Response};
 use holdfast_cluster::state::feed::{Changes, Feed};
 use holdfast_cluster::threads::hold_thread;
 use holdfast_cluster::{RaftNode, Surroundings, TrackedClient};
 use holdfast_commands::hash::expire::HSWEEP;
-use holdfast_engine::effects::{Audience, Effects, EventClass};
+use holdfast_engine::effects::{Audience, Effects, EventClass, Notice};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::{CallEnd, Host};
@@ -23,6 +24,7 @@ use holdfast_engine::keyspace::Candidate;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::{CommandError, CommandResult};
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
 use super::live::Live;
 use super::table::{Runner, table};
@@ -33,9 +35,6 @@ use crate::node::{CHANGES, Node, steady_us};
 use crate::observe::Counter;
 use crate::session::tracking::{Reads, Tracked};
 
-/// Limit on the instructions of a script that every member runs. No other entry is applied
-/// meanwhile. This many take half a second in ordinary Lua, and at most about 5 s.
-const INSTRUCTION_LIMIT_MAX: u64 = 100_000_000;
 /// While a member applies a long script, it sometimes sleeps this long, so that another thread
 /// takes over the other tasks of its worker.
 const OFFER: Duration = Duration::from_micros(500);
@@ -175,7 +174,7 @@ impl Surroundings for Member {
 
     fn queued_for_locks(&self) -> usize {
         let queued = |member: &Self| member.node.replica.blocked.locks().len();
-        match self.node.several_groups() {
+        match self.node.groups.get() {
             Some(groups) => groups.replicas().iter().map(|raft| queued(member_of(raft))).sum(),
             None => queued(self),
         }
@@ -237,6 +236,19 @@ impl Surroundings for Member {
 
     fn deliver(&self, effects: &mut Effects) {
         self.deliver_by(effects, None, Changes::default());
+    }
+
+    fn wake(&self, effects: &mut Effects) -> Option<oneshot::Receiver<()>> {
+        let (blocked, mut ready) = (&self.node.replica.blocked, Vec::new());
+        for notice in effects.notices.drain(..) {
+            match notice {
+                Notice::Ready(db, key) => ready.push((db, key.to_vec())),
+                Notice::ReadyDb(db) => ready.extend(blocked.keys_of(db)),
+                _ => unreachable!("Invariant: other notices wait for their commit"),
+            }
+        }
+        self.deliver(effects);
+        if ready.is_empty() { None } else { blocked.serve_through_log(&self.node, ready) }
     }
 
     fn tracked_client(&self, sender: Sender) -> Option<Arc<dyn TrackedClient + '_>> {
@@ -334,10 +346,7 @@ impl Surroundings for Member {
     }
 
     fn serve(self: Arc<Self>, request: Request) -> BoxFuture<'static, Response> {
-        Box::pin(async move {
-            let user_of = |rules: &[u8]| self.users.get(rules, &self.node.acl);
-            forwarded::serve(&self.node, request, user_of).await
-        })
+        Box::pin(async move { forwarded::serve(&self.node, request).await })
     }
 
     fn park(self: Arc<Self>, park: Park, turns: Turns) -> BoxFuture<'static, ()> {

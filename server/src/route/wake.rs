@@ -8,6 +8,7 @@
 mod through_log;
 pub mod timer;
 
+use holdfast_cluster::Access;
 use holdfast_commands::lock::hold::RELEASE;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -205,17 +206,11 @@ impl Blocked {
         }
         let token = token.to_string();
         let args = [RELEASE.name.as_bytes(), args[1], args[2], token.as_bytes(), b"UNCONFIRMED"];
-        if let Some(raft) = node.replica.raft() {
+        if let Some(groups) = node.groups.get().map(Arc::clone) {
             let mut items = Items::default();
             items.command(db, Touch::No, &args);
-            let (raft, groups) = (Arc::clone(raft), node.several_groups().map(Arc::clone));
             // If this fails, the lock expires.
-            tokio::spawn(async move {
-                match groups {
-                    Some(groups) => drop(groups.run(items).await),
-                    None => drop(raft.propose(items).await),
-                }
-            });
+            tokio::spawn(async move { groups.run_one(Access::Write, items).await });
             return;
         }
         let mut effects = Effects::new(deliver::wanted_events(node));

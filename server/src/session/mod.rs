@@ -11,6 +11,7 @@ pub mod tracking;
 use std::sync::Arc;
 
 pub use client::{Client, Kill};
+use holdfast_cluster::Position;
 use holdfast_engine::context::Touch;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Watch;
@@ -117,8 +118,8 @@ pub struct Session {
     /// Whether it speaks the protocol of Redis Cluster. It is then redirected to the leader
     /// (`MOVED`) instead of being served through it.
     pub moves: bool,
-    /// In a cluster: all its writes are below this log index.
-    pub seen_index: u64,
+    /// In a cluster: how far it has written.
+    pub position: Position,
     /// Whether the connection closes once all replies are sent.
     pub closing: bool,
 }
@@ -151,7 +152,7 @@ impl Session {
             copier: Copier::default(),
             readonly: false,
             moves: false,
-            seen_index: 0,
+            position: Position::default(),
             closing: false,
         };
         session.log_out(users);

@@ -135,6 +135,33 @@ fn nothing_of_a_write_is_seen_before_a_majority_has_it() {
     assert_eq!(waiter.read().texts(), ["queue", "job"]);
 }
 
+#[test]
+fn waiting_clients_do_not_wait_for_the_commits_of_one_another() {
+    let place = Place { slow_disk: true, ..Place::default() };
+    if !is_available(Kind::Ours) || !place.is_possible() {
+        return;
+    }
+    let mut cluster = Cluster::at(&vec![place; 3], CALM);
+    let leader = cluster.leader();
+    let mut waiters: Vec<_> = (0..30).map(|nth| cluster.nodes[nth % 3].client()).collect();
+    for (nth, waiter) in waiters.iter_mut().enumerate() {
+        let list = format!("CLIENT LIST ID {}", waiter.line("CLIENT ID").int());
+        waiter.send(&["BLPOP", "queue", "0"]).unwrap();
+        wait_until("it waits", || cluster.nodes[nth % 3].operate(&list).text().contains("flags=b"));
+    }
+    cluster.nodes.iter().for_each(|node| slow_disk::set_delay(node.dir(), 100));
+    let (before, mut client) =
+        (cluster.nodes[leader].number("raft_last_index"), cluster.nodes[(leader + 1) % 3].client());
+    let jobs: Vec<_> = (0..waiters.len()).map(|nth| nth.to_string()).collect();
+    assert_eq!(client.line(&format!("RPUSH queue {}", jobs.join(" "))).int(), 30);
+    assert_eq!(client.line("LLEN queue").int(), 0);
+    for (waiter, job) in waiters.iter_mut().zip(&jobs) {
+        assert_eq!(waiter.read().texts(), ["queue", job]);
+    }
+    let entries = cluster.nodes[leader].number("raft_last_index") - before;
+    assert!(entries < 15, "{entries} entries");
+}
+
 fn crashing(how: &str) -> [String; 4] {
     let script = format!("redis.call('SET', KEYS[1], 'half done') redis.call('DEBUG', '{how}')");
     ["EVAL", &script, "1", "poisoned"].map(str::to_owned)

@@ -52,8 +52,8 @@ fn large_values_pass_through_a_follower() {
         });
         let mut client = follower.client();
         assert_eq!(client.line("STRLEN big").int(), LEN as i64);
-        assert!(client.line("GET big") == Reply::Bulk(value), "it is not what was written");
-        assert!(client.line("DEL big").int() == 1);
+        assert!(client.line("GET big") == Reply::Bulk(value.clone()), "it is not what was written");
+        assert!(client.line("GETDEL big") == Reply::Bulk(value), "the leader's reply differs");
         assert_eq!(cluster.nodes[leader].number("raft_term"), term, "the leader has changed");
         cluster.assert_alike();
     });

@@ -4,6 +4,7 @@
 //! No fault is healed before the cluster has served. `--nocapture` prints how long it took.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
+mod ahead;
 mod disks;
 mod links;
 mod members;

@@ -125,6 +125,32 @@ fn members_of_eight_groups_are_upgraded_under_transactions() {
 }
 
 #[test]
+fn members_that_differed_under_the_last_release_become_equal() {
+    let Some(previous) = previous_release().filter(|_| is_available(Kind::Ours)) else { return };
+    let nodes: Vec<_> = places(Some(previous)).iter().map(|place| Node::at(place, ARGS)).collect();
+    // That release keeps this to the founder.
+    assert!(nodes[0].operate("CONFIG SET stream-node-max-entries 2").is_ok());
+    let mut cluster = Cluster::form(nodes.into_iter());
+    let mut client = cluster.client();
+    (0..10).for_each(|_| assert!(!client.line("XADD s * f v").is_any_error()));
+    assert_eq!(client.line("XTRIM s MAXLEN ~ 4").int(), 6);
+    // Without a snapshot, the founder would replay its log as the others do.
+    assert!(!client.line("BGREWRITEAOF").is_any_error());
+    wait_until("there is a snapshot", || cluster.nodes[0].number("raft_snapshot_index") > 10);
+    cluster.nodes.iter_mut().for_each(upgrade);
+    wait_until("the difference is found", || {
+        cluster.nodes.iter().any(|node| node.number("raft_differences") > 0)
+    });
+    wait_until("all agree", || {
+        let lens: Vec<_> = cluster.nodes.iter().map(|node| node.operate("XLEN s").int()).collect();
+        lens.iter().all(|len| *len == lens[0])
+    });
+    let differing = cluster.nodes.iter().filter(|node| node.number("raft_differences") > 0);
+    differing.for_each(|node| node.wait_logged("has loaded its data again"));
+    cluster.assert_alike();
+}
+
+#[test]
 fn a_member_of_the_first_release_is_named_in_the_log() {
     if !is_available(Kind::Ours) {
         return;
@@ -152,6 +178,9 @@ fn a_cluster_of_the_first_release_is_upgraded_all_at_once() {
         cluster.nodes.push(node);
     }
     let token = cluster.nodes[0].operate("LOCK.ACQUIRE lock owner 1000000").elements()[0].int();
+    let garbage = "for i = 1, 1200 do local s = string.rep('x', 500000) .. i end return redis.call('set', 'k', 1)";
+    assert!(cluster.nodes[0].client().cmd(&["EVAL", garbage, "0"]).is_ok());
+    assert!(cluster.nodes[0].operate("DELEX k IFDNE 0000000000000000").is_any_error());
 
     assert_eq!(cluster.nodes[2].stop(), Some(0));
     cluster.nodes[2].use_program(None);
@@ -165,7 +194,7 @@ fn a_cluster_of_the_first_release_is_upgraded_all_at_once() {
     }
     cluster.start_all();
     write_everywhere(&cluster, &mut 0);
-    assert_eq!(cluster.client().line("GET among-the-old").int(), 1);
+    assert_eq!(cluster.client().line("EXISTS among-the-old k").int(), 2);
     assert_eq!(cluster.client().line("LOCK.RENEW lock owner 1000000").int(), token);
     assert!(cluster.client().line("LOCK.ACQUIRE other owner 1000").elements()[0].int() > token);
     cluster.assert_alike();

@@ -4,6 +4,7 @@ pub(crate) mod action;
 pub mod batch;
 pub(crate) mod codec;
 pub mod config;
+pub mod first_release;
 pub mod outcome;
 pub(crate) mod record;
 pub(crate) mod reply;

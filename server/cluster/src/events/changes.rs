@@ -8,12 +8,12 @@ use crate::entry::codec::Wire;
 use crate::entry::outcome::Refusal;
 use crate::groups::map::GroupView;
 use crate::groups::message::Message;
-use crate::groups::table::Groups;
+use crate::groups::table::Cluster;
 use crate::remote::Response;
 use crate::replica::node::refused;
 use crate::state::feed::Changes;
 
-impl Groups {
+impl Cluster {
     /// Asks a group's leader for the changes since the last request of the subscription `id`.
     /// `None` if the subscription begins now: any key may have changed before.
     ///

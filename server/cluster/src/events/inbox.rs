@@ -19,7 +19,7 @@ use super::outbox::LATE_AFTER;
 use crate::groups::map::Route;
 use crate::groups::message::{Delivery, Message};
 use crate::groups::queues::Unrelayed;
-use crate::groups::table::{Groups, locked};
+use crate::groups::table::{Cluster, locked};
 use crate::remote::{Publication, Request, Response};
 use crate::replica::node::RaftNode;
 
@@ -32,7 +32,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// After this time a leader has relayed a message, or has reported it as missed.
 const RELAYED_WITHIN: Duration = Duration::from_secs(15);
 
-impl Groups {
+impl Cluster {
     /// Sends messages to this node's subscribers, after those of the log entries below the indices
     /// in `behind`. Returns the number of receivers of each.
     pub fn publish_here<'a>(

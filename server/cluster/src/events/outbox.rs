@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::groups::message::{Delivery, Message};
 use crate::groups::queues::{Outbox, Waiting};
-use crate::groups::table::{Groups, locked};
+use crate::groups::table::{Cluster, locked};
 use crate::remote::{Publication, Request, Response};
 
 /// A publisher waits this long for a node, and then not at all until that node answers again.
@@ -39,7 +39,7 @@ fn ms_since(at: Instant) -> u64 {
     u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 
-impl Groups {
+impl Cluster {
     /// Sends messages to the subscribers of all other nodes, after those of the log entries below
     /// the indices in `behind`. Returns the number of receivers of each on the nodes that answer in
     /// time. They are sent whether or not the result is awaited.

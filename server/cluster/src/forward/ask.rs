@@ -81,7 +81,7 @@ impl RaftNode {
     /// [`Refusal::Unknown`] if there was no leader in time that could tell. After any other error
     /// nothing was done, unless its text says otherwise.
     pub fn propose(&self, items: Items) -> BoxFuture<'_, Result<(u64, Vec<Outcome>), Refusal>> {
-        Box::pin(self.propose_as(items, false))
+        Box::pin(async move { self.propose_as(&items, false).await })
     }
 
     /// As [`RaftNode::propose`], for a command that waited at the leader and whose turn it is.
@@ -92,7 +92,7 @@ impl RaftNode {
         &self,
         items: Items,
     ) -> BoxFuture<'_, Result<(u64, Vec<Outcome>), Refusal>> {
-        Box::pin(self.propose_as(items, true))
+        Box::pin(async move { self.propose_as(&items, true).await })
     }
 
     /// When commands were sent to the leader; `None` if this node leads.
@@ -107,9 +107,9 @@ impl RaftNode {
         }
     }
 
-    async fn propose_as(
+    pub(crate) async fn propose_as(
         &self,
-        items: Items,
+        items: &Items,
         is_turn: bool,
     ) -> Result<(u64, Vec<Outcome>), Refusal> {
         let (from, count) = (self.forwards_from(), items.count());
@@ -120,7 +120,7 @@ impl RaftNode {
 
     async fn propose_until_told(
         &self,
-        items: Items,
+        items: &Items,
         is_turn: bool,
     ) -> Result<(u64, Vec<Outcome>), Refusal> {
         if let Some(refusal) = self.held() {
@@ -128,7 +128,7 @@ impl RaftNode {
         }
         let mut since = Instant::now();
         if self.leads() && !self.is_partial() {
-            match self.submit(&items).await {
+            match self.submit(items).await {
                 Ok(outcomes) => return Ok((self.applied().next_index(), outcomes)),
                 Err(Refusal::NotLeader | Refusal::NoQuorum) if !self.wait_left(since).is_zero() => {
                 }
@@ -136,7 +136,8 @@ impl RaftNode {
                 Err(refusal) => return Err(refusal),
             }
         }
-        let (count, bytes) = (items.count(), Bytes::from(items.into_bytes()));
+        let count = items.count();
+        let bytes = run_copy(items.len_bytes(), || Bytes::copy_from_slice(items.bytes()));
         let extra = ANSWER_MARGIN + self.extra_wait(bytes.len());
         let (mut open, mut has_lost_leader) = (self.tickets.open(), false);
         loop {
@@ -293,25 +294,19 @@ impl RaftNode {
         }
     }
 
-    /// Runs reads on the leader. Returns one outcome per read.
-    ///
-    /// # Errors
-    /// When there is no leader that answers.
-    pub fn read_at_leader<'a>(
-        &'a self,
-        items: Items,
-    ) -> BoxFuture<'a, Result<Vec<Outcome>, Refusal>> {
-        Box::pin(async move {
-            let count = items.count();
-            let request = Request::Read(items.into_bytes().into());
-            let from = self.forwards_from();
-            let end = self.ask_leader(&request, true).await;
-            self.note_forwarded(from, count, &end);
-            match end? {
-                Response::Done(_, outcomes) if outcomes.len() == count => Ok(outcomes),
-                _ => Err(Refusal::NoQuorum),
-            }
-        })
+    /// Sends the leader a request with `count` reads. Returns one outcome per read.
+    pub(crate) async fn read_at_leader(
+        &self,
+        request: &Request,
+        count: usize,
+    ) -> Result<Vec<Outcome>, Refusal> {
+        let from = self.forwards_from();
+        let end = self.ask_leader(request, true).await;
+        self.note_forwarded(from, count, &end);
+        match end? {
+            Response::Done(_, outcomes) if outcomes.len() == count => Ok(outcomes),
+            _ => Err(Refusal::NoQuorum),
+        }
     }
 
     /// Asks the leader from which index and time on a read is linearizable, and waits until this

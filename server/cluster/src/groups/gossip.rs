@@ -17,7 +17,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::map::{GroupView, Route};
 use super::message::{Message, News, Size};
-use super::table::{Groups, locked};
+use super::table::{Cluster, locked};
 use crate::remote::{Request, Response};
 use crate::replica::node::RaftNode;
 
@@ -30,11 +30,12 @@ const MEASURE_EVERY: Duration = Duration::from_secs(1);
 /// Maximum time for the answer of a node.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
 
-impl Groups {
+impl Cluster {
     /// Keeps the map up to date, and starts the tasks of several groups once there are several.
     pub(crate) async fn follow(self: Arc<Self>) {
         let mut changes = self.home.directory.changes();
         while !self.are_several() || self.home.running().is_none() {
+            self.look();
             let _ = changes.changed().await;
         }
         self.home.trunks.begin_use();

@@ -13,4 +13,4 @@ pub(crate) mod rollback;
 pub(crate) mod table;
 
 pub use map::{GroupView, Map, Route};
-pub use table::{Groups, Machine, PipelineOrder};
+pub use table::{Cluster, Machine, PipelineOrder};

@@ -26,7 +26,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::table::{Groups, locked};
+use super::table::{Cluster, locked};
 use crate::entry::codec::Wire;
 use crate::replica::node::{RaftNode, Running};
 use crate::state::clock::Role;
@@ -35,7 +35,7 @@ use crate::state::clock::Role;
 /// has not taken over yet. Version 1 of the protocol has no clocks.
 type Pulse = (Vec<(GroupId, u64)>, Vec<i64>);
 
-impl Groups {
+impl Cluster {
     /// Runs until the process ends.
     pub(crate) async fn pulse(self: Arc<Self>) {
         let (mut senders, mut last_resting) = (BTreeMap::new(), 0);

@@ -21,7 +21,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::Instant;
 
 use super::map::{GroupView, Route};
-use super::table::{Groups, locked};
+use super::table::{Cluster, locked};
 use crate::machine::held::Guard;
 use crate::replica::node::refused;
 use crate::replica::node::{Options, RaftNode, StartError};
@@ -99,7 +99,9 @@ impl RaftNode {
         self.home.as_deref().unwrap_or(self)
     }
 
-    pub(crate) fn slots(&self) -> SlotRange {
+    /// The slots that this replica owns.
+    #[must_use]
+    pub fn slots(&self) -> SlotRange {
         self.surroundings.engine().keyspace().slots()
     }
 
@@ -126,7 +128,7 @@ impl RaftNode {
     }
 }
 
-impl Groups {
+impl Cluster {
     fn with_places<T>(&self, work: impl FnOnce(&Places) -> T) -> T {
         run_long(|| work(&self.home.directory.lock()))
     }

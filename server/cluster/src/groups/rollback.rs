@@ -26,7 +26,7 @@ use holdfast_raft::types::{LogId, NodeId, Vote};
 use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Groups;
+use super::Cluster;
 use crate::entry::config::TypeConfig;
 use crate::replica::node::{RaftNode, Running};
 
@@ -116,7 +116,7 @@ async fn save(doubt: &Arc<Doubt>, write: fn(&Doubt) -> std::io::Result<()>) {
     }
 }
 
-impl Groups {
+impl Cluster {
     /// Repairs this node whenever it is in doubt.
     pub(crate) async fn repair(self: Arc<Self>) {
         loop {

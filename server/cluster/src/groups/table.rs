@@ -49,8 +49,9 @@ pub trait Machine: Send + Sync {
     /// Called once the Raft of a further replica runs.
     fn started(&self, raft: &Arc<RaftNode>);
 
-    /// Runs the command that `decoder` has just read, on a replica's data at the time `now`.
-    fn read(&self, raft: &RaftNode, decoder: &Decoder<'_>, now: UnixMillis) -> Outcome;
+    /// Runs the command that `decoder` has just read, on a replica's data at the time `now`. Also
+    /// returns whether it has met an expired key.
+    fn read(&self, raft: &RaftNode, decoder: &Decoder<'_>, now: UnixMillis) -> (Outcome, bool);
 
     /// Whether a command waits if it finds nothing.
     fn blocks(&self, row: &Command, args: Args<'_>) -> bool;
@@ -76,8 +77,8 @@ pub(crate) struct Heard {
     pub(crate) serves: BTreeMap<GroupId, Vec<Size>>,
 }
 
-/// The Raft groups of a node.
-pub struct Groups {
+/// A cluster as one of its nodes sees it: one or more Raft groups.
+pub struct Cluster {
     pub(crate) home: Arc<RaftNode>,
     pub(crate) machine: Box<dyn Machine>,
     pub(crate) map: watch::Sender<Arc<Map>>,
@@ -104,9 +105,9 @@ pub struct Groups {
     forwarders: Mutex<BTreeMap<GroupId, Arc<RaftNode>>>,
 }
 
-impl std::fmt::Debug for Groups {
+impl std::fmt::Debug for Cluster {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Groups").finish_non_exhaustive()
+        f.debug_struct("Cluster").finish_non_exhaustive()
     }
 }
 
@@ -114,7 +115,7 @@ pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Groups {
+impl Cluster {
     /// Starts the node's replicas of all groups but 0, whose Raft is `home`.
     ///
     /// # Errors
@@ -167,6 +168,17 @@ impl Groups {
     #[must_use]
     pub fn map(&self) -> Arc<Map> {
         Arc::clone(&self.map.borrow())
+    }
+
+    /// The Raft through which this node reaches the group that owns all these slots, if one is known to.
+    #[must_use]
+    pub fn owner_of(&self, slots: &[u16]) -> Option<Arc<RaftNode>> {
+        let map = self.map();
+        // A node that has no data yet knows only group 0.
+        let Some(route) = map.owner(*slots.first()?) else {
+            return map.routes().is_empty().then(|| Arc::clone(&self.home));
+        };
+        slots.iter().all(|slot| route.view.slots.contains(*slot)).then(|| Arc::clone(&route.raft))
     }
 
     /// This node's replica of a group.
@@ -311,10 +323,7 @@ impl Groups {
         Box::pin(async move {
             let reply = match Message::decoded(bytes) {
                 Ok(Message::Query { slots, items }) => {
-                    let read = async {
-                        self.query_here(raft, slots, &items, raft.read_barrier().await?).await
-                    };
-                    return read.await.map_or_else(Response::Refused, |all| Response::Done(0, all));
+                    return self.serve_reads(raft, slots, &items).await;
                 }
                 Ok(Message::Order { .. }) if !raft.leads() => {
                     return Response::Refused(Refusal::NotLeader);

@@ -1,5 +1,6 @@
 //! When the leader logs the digests of its shards.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_engine::keyspace::ShardId;
@@ -27,13 +28,18 @@ impl Rounds {
     }
 
     /// Logs the next digests, if any are due. To be called once in a second.
-    pub(crate) fn step(&mut self, node: &RaftNode) {
+    pub(crate) async fn step(&mut self, node: &RaftNode) {
         let around = &*node.surroundings;
         let (interval, sequence) = (around.compare_interval(), node.applied.numbers().0);
-        if !node.runs_ahead() || interval == Duration::ZERO || around.has_source() {
+        if !node.logs_records() || interval == Duration::ZERO || around.has_source() {
             return;
         }
-        if self.left.is_empty() && sequence != self.sequence && self.began.elapsed() >= interval {
+        // Members that ran all commands themselves, under protocol 1, may differ already.
+        let is_upgraded = self.sequence == 0 && node.applied.has_older_data.load(Relaxed);
+        if self.left.is_empty()
+            && sequence != self.sequence
+            && (is_upgraded || self.began.elapsed() >= interval)
+        {
             let mut left: Vec<ShardId> = around.engine().keyspace().used_shards().collect();
             left.reverse();
             *self = Self { began: Instant::now(), sequence, left };
@@ -41,6 +47,7 @@ impl Rounds {
         if self.left.is_empty() {
             return;
         }
+        node.prepare_tenure().await;
         let until_us = around.monotonic_us() + STEP_US;
         node.try_run_ahead(|ahead| {
             while let Some(place) = self.left.last()

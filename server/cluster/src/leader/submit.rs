@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_engine::CommandError;
+use holdfast_engine::effects::Wait;
 use holdfast_engine::handler::ScriptName;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::versions::RECORDS_SINCE;
@@ -29,6 +30,8 @@ const WAITING_LEN_MAX: usize = 64 << 20;
 /// What needs the data to itself does not queue behind a batch that has run for longer, because all
 /// other commands would wait with it.
 const LONG_BATCH_MS: i64 = 100;
+/// A reply waits at most this long for the clients that its command has woken.
+const SERVED_TIMEOUT: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// How the proposals of a batch reach the data.
@@ -60,6 +63,35 @@ impl From<Refusal> for NotAlone {
 /// The outcome of a proposal that has not run, and may be sent again.
 const NOT_RUN: Outcome = Outcome::Bounced(Bounce::Moved);
 
+/// A batch that has run at the leader.
+pub struct Begun {
+    ran: Ran,
+    /// `None` if its outcomes are true already.
+    tenure: Option<Arc<Tenure>>,
+    ticket: Option<Ticket>,
+    count: usize,
+}
+
+impl Begun {
+    /// The wait of a lone blocking command that has found nothing. No client learns of that, so it needs
+    /// no commit.
+    #[must_use]
+    pub fn wait(&self) -> Option<Wait> {
+        if let [Outcome::Wait(wait)] = self.ran.outcomes[..] { Some(wait) } else { None }
+    }
+}
+
+impl From<Vec<Outcome>> for Begun {
+    fn from(outcomes: Vec<Outcome>) -> Self {
+        Self {
+            count: outcomes.len(),
+            ran: Ran { outcomes, ..Ran::default() },
+            tenure: None,
+            ticket: None,
+        }
+    }
+}
+
 impl RaftNode {
     /// Runs proposals as the leader. Returns one outcome for each, once all of them are true. If this
     /// node is deposed meanwhile, or lacks a script, the last ones may be bounced.
@@ -67,18 +99,45 @@ impl RaftNode {
     /// # Errors
     /// After [`Refusal::Unknown`] any of them may have run; after the others none has.
     pub async fn submit(&self, items: &Items) -> Result<Vec<Outcome>, Refusal> {
-        let (since, count) = (Instant::now(), items.count());
+        self.finish(self.begin(items).await?).await
+    }
+
+    /// The first half of [`Self::submit`]: returns once the proposals have run.
+    ///
+    /// # Errors
+    /// As [`Self::submit`].
+    pub async fn begin(&self, items: &Items) -> Result<Begun, Refusal> {
         if items.len_bytes() > ENTRY_LEN_MAX - 1024 {
             return Err(Refusal::TooLarge);
         }
-        match self.admit(items, since).await {
-            Ok(outcomes) => Ok(outcomes),
-            Err(NotAlone::Busy) => Ok(vec![CommandError::BUSY_SCRIPT.into(); count]),
+        match self.admit(items, Instant::now()).await {
+            Ok(begun) => Ok(begun),
+            Err(NotAlone::Busy) => Ok(vec![CommandError::BUSY_SCRIPT.into(); items.count()].into()),
             Err(NotAlone::Refused(refusal)) => Err(refusal),
         }
     }
 
-    async fn admit(&self, items: &Items, since: Instant) -> Result<Vec<Outcome>, NotAlone> {
+    /// The second half of [`Self::submit`]: returns once the outcomes are true.
+    ///
+    /// # Errors
+    /// As [`Self::submit`].
+    pub async fn finish(&self, begun: Begun) -> Result<Vec<Outcome>, Refusal> {
+        let Begun { mut ran, tenure, ticket, count } = begun;
+        let Some(tenure) = tenure else { return Ok(ran.outcomes) };
+        let woken = ran.woken.take();
+        let end = self.conclude(&tenure, ran, count).await;
+        if let (Err(Refusal::Unknown), Some(ticket)) = (&end, ticket) {
+            // This node never applies its own records, so the log cannot tell it either.
+            self.tickets.begin(ticket.number, true);
+        }
+        // As in Redis, a client's next command finds that waiting clients have taken what it pushed.
+        if let Some(served) = woken.filter(|_| end.is_ok()) {
+            let _ = Box::pin(timeout(SERVED_TIMEOUT, served)).await;
+        }
+        end
+    }
+
+    async fn admit(&self, items: &Items, since: Instant) -> Result<Begun, NotAlone> {
         let (gate, (way, names_script)) = (&self.applied.gate, self.way_of(items.bytes()));
         if let Some(wait) = gate.brake.wait(|| self.surroundings.monotonic_us()) {
             Box::pin(sleep(wait)).await;
@@ -86,13 +145,13 @@ impl RaftNode {
         loop {
             let running = self.may_propose()?;
             if way == Way::Aside {
-                return Ok(told(running.propose(copy_of(items), None)).await?);
+                return Ok(told(running.propose(copy_of(items), None)).await?.into());
             }
             stamp(&self.applied, &*self.surroundings, since).await?;
             if way == Way::AtCommit && gate.tenure().is_some() {
                 let quiet = Box::pin(self.quiet_since(since)).await?.proposing(gate.tenure());
                 gate.has_proposed.store(true, Relaxed);
-                return Ok(told(running.propose(copy_of(items), Some(quiet))).await?);
+                return Ok(told(running.propose(copy_of(items), Some(quiet))).await?.into());
             }
             let entrance = match way {
                 Way::Alone => (None, Some(Box::pin(self.alone(since)).await?)),
@@ -106,12 +165,12 @@ impl RaftNode {
                 }
                 if names_script {
                     // What every member runs must not depend on the scripts that it knows.
-                    return Ok(vec![NOT_RUN; items.count()]);
+                    return Ok(vec![NOT_RUN; items.count()].into());
                 }
                 gate.has_proposed.store(true, Relaxed);
                 let answer = running.propose(copy_of(items), None);
                 drop(entrance);
-                return Ok(told(answer).await?);
+                return Ok(told(answer).await?.into());
             };
             if way == Way::AtCommit {
                 continue;
@@ -125,14 +184,12 @@ impl RaftNode {
                 continue;
             }
             let ran = self.run_ahead(running, &tenure, items.ticket(), |ahead| ahead.run(items))?;
-            drop(entrance);
-            let (ticket, count) = (items.ticket(), items.count());
-            let end = self.conclude(&tenure, ran, count).await;
-            if let (Err(Refusal::Unknown), Some(ticket)) = (&end, ticket) {
-                // This node never applies its own records, so the log cannot tell it either.
-                self.tickets.begin(ticket.number, true);
-            }
-            return Ok(end?);
+            return Ok(Begun {
+                ran,
+                tenure: Some(tenure),
+                ticket: items.ticket(),
+                count: items.count(),
+            });
         }
     }
 
@@ -276,7 +333,7 @@ impl RaftNode {
         ran: Ran,
         count: usize,
     ) -> Result<Vec<Outcome>, Refusal> {
-        let Ran { mut outcomes, records, seen, fatal } = ran;
+        let Ran { mut outcomes, records, seen, fatal, .. } = ran;
         let since = Instant::now();
         if records.is_empty() && fatal.is_none() {
             // No commit will prove that this node still led when the batch arrived.
@@ -382,21 +439,16 @@ impl RaftNode {
         told(running.propose(Items::default(), None)).await.map(|_| self.applied.next_index())
     }
 
-    /// Whether a read that has just run may be answered at once. `marked` is the last record that its
-    /// shards name.
-    #[must_use]
-    pub fn is_settled(&self, marked: impl FnOnce() -> u64) -> bool {
-        self.applied.gate.tenure().is_none_or(|tenure| {
-            tenure.progress().committed >= tenure.seen_by(marked()) && !tenure.is_spoiled()
-        })
-    }
-
     /// Waits until what reads have seen is committed. `mark` was taken before they ran, and `marked` is
     /// the last record that their shards name.
     ///
     /// # Errors
     /// [`Refusal::NotLeader`] if they must run again, [`Refusal::NoQuorum`] if the commit takes too long.
-    pub async fn settle_reads(&self, mark: Option<Mark>, marked: u64) -> Result<(), Refusal> {
+    pub(crate) async fn settle_reads(
+        &self,
+        mark: Option<Mark>,
+        marked: u64,
+    ) -> Result<(), Refusal> {
         // Before the mark is compared, because the data is dropped before its tenure is forgotten.
         let tenure = self.applied.gate.tenure();
         if mark.is_none() || self.applied.disturbances.mark() != mark {

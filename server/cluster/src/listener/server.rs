@@ -19,7 +19,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::answers;
 use super::receiving;
 use crate::forward;
-use crate::groups::Groups;
+use crate::groups::Cluster;
 use crate::membership::admission;
 
 /// Maximum number of connections with an unfinished handshake. Further ones are closed at once.
@@ -28,7 +28,7 @@ const HANDSHAKES_MAX: usize = 64;
 static HANDSHAKES: AtomicUsize = AtomicUsize::new(0);
 
 /// Accepts members until the task is dropped.
-pub fn run(groups: Arc<Groups>, listener: TcpListener) -> BoxFuture<'static, ()> {
+pub fn run(groups: Arc<Cluster>, listener: TcpListener) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         loop {
             let stream = match listener.accept().await {
@@ -58,7 +58,7 @@ pub fn run(groups: Arc<Groups>, listener: TcpListener) -> BoxFuture<'static, ()>
 }
 
 /// Performs the handshakes: that of TLS, if it is used, and that of the members.
-async fn shake(groups: &Groups, stream: TcpStream) -> io::Result<Greeted> {
+async fn shake(groups: &Cluster, stream: TcpStream) -> io::Result<Greeted> {
     greet(groups, groups.home().options().encryption.accept(stream).await?).await
 }
 
@@ -66,13 +66,13 @@ async fn shake(groups: &Groups, stream: TcpStream) -> io::Result<Greeted> {
 type Greeted = (Socket, (Hello, u8));
 
 /// Performs the handshake of the members.
-pub(crate) async fn greet(groups: &Groups, mut socket: Socket) -> io::Result<Greeted> {
+pub(crate) async fn greet(groups: &Cluster, mut socket: Socket) -> io::Result<Greeted> {
     let (node, judged) = (groups.home(), |hello: &Hello| judge(groups, hello));
     let shaken = handshake::accept(&mut socket, node.secret(), node.versions(), judged).await?;
     Ok((socket, shaken))
 }
 
-async fn serve(groups: &Arc<Groups>, stream: TcpStream) -> io::Result<()> {
+async fn serve(groups: &Arc<Cluster>, stream: TcpStream) -> io::Result<()> {
     let node = groups.home();
     let _ = stream.set_nodelay(true);
     let peer = stream.peer_addr();
@@ -102,7 +102,7 @@ async fn serve(groups: &Arc<Groups>, stream: TcpStream) -> io::Result<()> {
 
 /// Serves a connection until it ends.
 pub(crate) async fn serve_member(
-    groups: &Arc<Groups>,
+    groups: &Arc<Cluster>,
     (socket, (hello, version)): Greeted,
 ) -> io::Result<()> {
     if hello.purpose == Purpose::Join {
@@ -124,7 +124,7 @@ pub(crate) async fn serve_member(
     trunks::carry(&trunk, connection, opened).await
 }
 
-async fn serve_channel(groups: Arc<Groups>, (hello, version): (Hello, u8), channel: Channel) {
+async fn serve_channel(groups: Arc<Cluster>, (hello, version): (Hello, u8), channel: Channel) {
     if !groups.has_replica_soon(hello.group).await {
         return;
     }
@@ -134,7 +134,7 @@ async fn serve_channel(groups: Arc<Groups>, (hello, version): (Hello, u8), chann
     }
 }
 
-async fn serve_replica(groups: &Groups, hello: &Hello, connection: Connection) -> io::Result<()> {
+async fn serve_replica(groups: &Cluster, hello: &Hello, connection: Connection) -> io::Result<()> {
     let Some(node) = &groups.replica(hello.group) else { return Ok(()) };
     let Some(running) = node.running() else { return Ok(()) };
     let served = async {
@@ -153,7 +153,7 @@ async fn serve_replica(groups: &Groups, hello: &Hello, connection: Connection) -
 }
 
 /// Refuses a peer that knows the secret but must not connect to this node. The error says why.
-fn judge(groups: &Groups, hello: &Hello) -> Result<(), String> {
+fn judge(groups: &Cluster, hello: &Hello) -> Result<(), String> {
     let node = groups.home();
     if hello.purpose == Purpose::Join {
         let known = node.running().map_or(0, |running| running.cluster);

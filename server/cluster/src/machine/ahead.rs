@@ -18,6 +18,7 @@ use holdfast_raft::ENTRY_LEN_MAX;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::runtime::threads::{LongWork, run_copy, run_long};
 use smallvec::SmallVec;
+use tokio::sync::oneshot;
 
 use super::run::{GroupState, Run};
 use crate::entry::batch::{self, Decoder, Header, Items, Proposal};
@@ -52,6 +53,8 @@ pub(crate) struct Ran {
     pub(crate) seen: u64,
     /// A proposal whose change cannot be logged, and its error.
     pub(crate) fatal: Option<(usize, CommandError)>,
+    /// Ends once the clients that waited for its keys are served.
+    pub(crate) woken: Option<oneshot::Receiver<()>>,
 }
 
 /// The record of the running command, which has its place but not yet its notes.
@@ -397,7 +400,7 @@ impl<'a> Ahead<'a> {
         }
         applied.is_proposer.store(true, Relaxed);
         self.effects.notices.retain(|of| matches!(of, Notice::Ready(..) | Notice::ReadyDb(_)));
-        self.node.deliver(&mut self.effects);
+        self.ran.woken = self.node.wake(&mut self.effects);
         self.ran
     }
 }

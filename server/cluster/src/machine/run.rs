@@ -16,6 +16,7 @@ use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::types::NodeId;
 
 use crate::entry::batch::{Header, Seen, Sender, Tag};
+use crate::entry::first_release;
 use crate::entry::outcome::Outcome;
 use crate::entry::record::Tracked;
 use crate::state::applied::Applied;
@@ -170,6 +171,15 @@ impl<'a> Run<'a> {
         (row.accepts(args.len()) && row.protocol <= self.header.protocol).then_some(row)
     }
 
+    /// Fails for a command that the release which wrote the entry has refused.
+    fn admit(&self, args: Args<'_>) -> Result<(), CommandError> {
+        if first_release::has_written(self.header.instruction_limit) {
+            first_release::admit(args)
+        } else {
+            Ok(())
+        }
+    }
+
     pub(super) fn context(&self, db: DbIndex, touch: Touch, sequence: u64) -> Context {
         let mut seed = self.header.seed ^ sequence.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         seed = (seed ^ (seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -216,6 +226,9 @@ impl<'a> Run<'a> {
                 String::from_utf8_lossy(args[0])
             )))));
         };
+        if let Err(error) = self.admit(args) {
+            return Some(error.into());
+        }
         if matches!(row.handler, Handler::Read(_)) && !self.answers {
             return None;
         }
@@ -272,6 +285,8 @@ impl<'a> Run<'a> {
     ) -> Outcome {
         let rows: Option<Vec<Step<'_>>> = steps
             .iter()
+            // Nobody waits for the replies of such an entry any more.
+            .filter(|(_, args)| self.admit(args).is_ok())
             .map(|(db, args)| Some(Step { row: self.row_of(args)?, args, db: *db }))
             .collect();
         let Some(rows) = rows else {

@@ -1,4 +1,4 @@
-//! Tests of one of several groups, with entries in orders that real clusters seldom produce.
+//! Tests of a group, with entries in orders that real clusters seldom produce.
 
 use std::sync::Arc;
 
@@ -16,6 +16,7 @@ use crate::entry::action::{Action, Answer, Attempt, Commit, Votes};
 use crate::entry::batch::{self, Header, Items};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome};
+use crate::entry::record::{Kind, Mark, Record};
 use crate::state::snapshot::Store;
 use crate::tests::bare;
 
@@ -28,6 +29,7 @@ const ATTEMPT: Attempt = Attempt { id: 7, coordinator: 1, epoch: 0, patience_ms:
 struct Group {
     machine: StateMachine,
     now_ms: i64,
+    instruction_limit: u64,
     _dir: TempDir,
 }
 
@@ -41,12 +43,16 @@ impl Group {
         let machine =
             StateMachine::new(bare(), Arc::default(), Store::open(dir.path()).expect("snapshots"));
         machine.node.engine().keyspace().set_slots(slots);
-        Self { machine, now_ms: 1, _dir: dir }
+        Self { machine, now_ms: 1, instruction_limit: 0, _dir: dir }
     }
 
     fn apply(&mut self, items: &Items) -> Vec<Outcome> {
-        let header =
-            Header { protocol: 1, stamp: UnixMillis(self.now_ms), seed: 1, instruction_limit: 0 };
+        let header = Header {
+            protocol: 1,
+            stamp: UnixMillis(self.now_ms),
+            seed: 1,
+            instruction_limit: self.instruction_limit,
+        };
         let log_id = LogId {
             leader_id: Leader { term: 1, node_id: 1 },
             index: self.machine.applied.next_index(),
@@ -136,4 +142,40 @@ fn a_key_keeps_its_time_to_live_between_groups_an_hour_apart() {
     low.finish(high.ask());
     assert_eq!(high.run(&["pttl a"]), Ok(Reply::Integer(500)));
     assert_eq!(low.run(&["exists b"]), Ok(Reply::Integer(0)));
+}
+
+#[test]
+fn entries_are_replayed_by_the_rules_of_the_release_that_wrote_them() {
+    const GARBAGE: &str =
+        "eval for\ti=1,1200\tdo\tlocal\ts=string.rep('x',20000)..i\tend\tredis.call('set','g',1) 0";
+    for (instruction_limit, kept) in [(1_000_000_000, 4), (100_000_000, 0)] {
+        let mut group = Group { instruction_limit, ..Group::new(SlotRange::ALL) };
+        let limits = group.machine.node.engine().keyspace().limits();
+        assert!(limits.set("lua_memory_limit", 8 << 20) && limits.set("lua_counts_allocations", 1));
+        let by_script = "eval redis.call('delex','b','ifdne','0000000000000000') 0";
+        group
+            .run(&["mset a 1 b 1 c 1", "delex a ifdne 0000000000000000", by_script, GARBAGE])
+            .expect("run");
+        let (mut items, step) = (Items::default(), words("delex c ifdne 0000000000000000"));
+        items.transaction(DbIndex(0), Touch::No, &[(DbIndex(0), &step[..])], &[]);
+        group.apply(&items);
+        assert_eq!(group.run(&["exists a b c g"]), Ok(Reply::Integer(kept)));
+    }
+}
+
+#[test]
+fn a_damaged_record_or_one_of_an_unknown_kind_is_named_and_not_skipped() {
+    let damaged = Record::encode(Kind::Calls, 1, |out| out.extend(b"no calls at all"));
+    let unknown = [&[200], &damaged[1..]].concat();
+    for (record, why) in [(damaged, "it is damaged"), (unknown, "unknown to this release")] {
+        let mut group = Group::new(SlotRange::ALL);
+        let mark = Mark { term: 1, first: 0, floor: UnixMillis(1), count: 1 };
+        let bytes =
+            batch::encode_with(Header::at(UnixMillis(1)), Some((mark, &[record])), [].iter());
+        let log_id = LogId { leader_id: Leader { term: 1, node_id: 1 }, index: 0 };
+        let entry = Entry { log_id, payload: EntryPayload::Normal(Batch(bytes)) };
+        let error = group.machine.apply_entry(entry, false).expect_err("an error").to_string();
+        assert!(error.contains("record 1 in entry 0") && error.contains(why), "{error}");
+        assert_eq!(group.machine.applied.next_index(), 0);
+    }
 }

@@ -29,7 +29,7 @@ use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome};
 use crate::groups::map::Route;
 use crate::groups::message::Message;
-use crate::groups::table::{Groups, locked};
+use crate::groups::table::{Cluster, locked};
 use crate::remote::Response;
 use crate::replica::node::RaftNode;
 use crate::replica::node::refused;
@@ -63,7 +63,7 @@ struct Begun {
     keys: u64,
 }
 
-impl Groups {
+impl Cluster {
     /// Writes a backup to `out`, which may block.
     ///
     /// # Errors

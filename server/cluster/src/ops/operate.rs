@@ -23,7 +23,7 @@ use crate::entry::action::{Action, Answer};
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::groups::map::{GroupView, Map};
 use crate::groups::message::{Message, Order};
-use crate::groups::table::Groups;
+use crate::groups::table::Cluster;
 use crate::remote::Response;
 use crate::replica::node::RaftNode;
 use crate::replica::node::refused;
@@ -60,7 +60,7 @@ fn text_of(error: impl Into<CommandError>) -> String {
     error.into().text().to_owned()
 }
 
-impl Groups {
+impl Cluster {
     /// Divides the only group of a new cluster into `count` groups of equal size.
     ///
     /// # Errors

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use crate::groups::map::GroupView;
 use crate::groups::message::{Message, Order};
-use crate::groups::table::Groups;
+use crate::groups::table::Cluster;
 use crate::membership::changes::{Change, told};
 use crate::remote::Response;
 use crate::replica::node::refused;
@@ -34,7 +34,7 @@ const LEARNER_SILENCE_MAX: Duration = Duration::from_secs(10);
 /// The reply to an order that needs further steps.
 const NOT_YET: Reply = Reply::Nil;
 
-impl Groups {
+impl Cluster {
     /// Does a replica's periodic work whenever it leads.
     pub(crate) async fn tend(self: Arc<Self>, raft: Arc<RaftNode>) {
         let mut ticks = raft.ticks(TEND_EVERY);

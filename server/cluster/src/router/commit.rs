@@ -27,7 +27,7 @@ use super::pipeline::{End, pause};
 use super::plan::Part;
 use crate::entry::action::{Action, Answer, Attempt, Commit, Votes};
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
-use crate::groups::table::{Groups, locked};
+use crate::groups::table::{Cluster, locked};
 use crate::replica::node::RaftNode;
 
 /// A prepared group asks the coordinator after this time, and after some more for each group and key.
@@ -44,7 +44,7 @@ const TRIES_MAX: u32 = 3;
 /// The outcome of an attempt after which the next one may succeed.
 const AGAIN: Outcome = Outcome::Bounced(Bounce::Moved);
 
-impl Groups {
+impl Cluster {
     /// Makes one attempt at a job across groups. Earlier attempts have taken `spent`. A bounce means
     /// that nothing was done.
     pub(crate) async fn commit(&self, job: &Job<'_>, parts: &[Part<'_>], spent: Duration) -> End {

@@ -1,7 +1,10 @@
 //! A client's proposal or read, decoded so that it can be routed.
 
+use holdfast_engine::CommandError;
 use holdfast_engine::context::Touch;
-use holdfast_engine::handler::{Command, CommandTable, Handler};
+use holdfast_engine::engine::Engine;
+use holdfast_engine::handler::{Command, CommandTable, Handler, ScriptName};
+use holdfast_engine::script::Sha;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::Watch;
 use holdfast_raft::wire::Malformed;
@@ -98,13 +101,31 @@ impl<'a> Job<'a> {
         self.form == Form::Command && matches!(self.calls[0].row.handler, Handler::Script(_))
     }
 
+    /// The job for a leader that may not know its script, which is taken from `engine`.
+    pub(super) fn with_script_text(&self, engine: &Engine) -> Result<Items, CommandError> {
+        let named = self.calls.first().map(|call| (call, call.row.script));
+        let (Form::Command, Some((call, ScriptName::Sha { with_text }))) = (self.form, named)
+        else {
+            return Ok(Items::from_parts(self.bytes.to_vec(), 1));
+        };
+        let script = Sha::parse(call.args[1]).and_then(|sha| engine.scripts().find(&sha));
+        let script = script.ok_or(CommandError::NO_SCRIPT)?;
+        let args = [&[with_text.as_bytes(), &script.body[..]], &call.args[2..]].concat();
+        Ok(self.encode(|items| items.command(call.db, self.touch, &args)))
+    }
+
     /// The proposal of an action for a part of this job.
     pub(crate) fn items(&self, action: &Action, calls: &[Call<'_>], watches: &[Watch]) -> Items {
         let steps: Vec<_> = calls.iter().map(|call| (call.db, &call.args[..])).collect();
+        self.encode(|items| items.across(self.touch, &action.encoded(), &steps, watches))
+    }
+
+    /// The proposal that `add` appends, on behalf of this job's client.
+    fn encode(&self, add: impl FnOnce(&mut Items)) -> Items {
         let mut items = Items::default();
         items.bind(self.rules.map(<[u8]>::to_vec));
         items.sent_by(self.sender);
-        items.across(self.touch, &action.encoded(), &steps, watches);
+        add(&mut items);
         items.note(self.seen);
         items
     }

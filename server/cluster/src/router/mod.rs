@@ -9,3 +9,5 @@ mod merge;
 pub(crate) mod pipeline;
 mod plan;
 pub(crate) mod query;
+mod questions;
+pub(crate) mod session;

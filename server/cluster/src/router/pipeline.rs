@@ -10,8 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
+use holdfast_engine::CommandError;
 use holdfast_engine::handler::Spread;
-use holdfast_engine::{CommandError, Reply};
+use holdfast_engine::slots::SlotRange;
 use holdfast_raft::runtime::tasks::{self, random};
 use holdfast_raft::types::GroupId;
 use smallvec::SmallVec;
@@ -19,11 +20,13 @@ use tokio::time::Instant;
 
 use super::job::{Form, Job};
 use super::plan::{self, ONE_GROUP_ONLY};
+use super::session::{Access, Position};
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::groups::map::{Map, Route};
-use crate::groups::table::Groups;
+use crate::groups::table::Cluster;
 use crate::groups::table::PipelineOrder;
+use crate::replica::node::RaftNode;
 use crate::state::ledger::Needs;
 
 /// Maximum time for which a command is routed again.
@@ -43,14 +46,19 @@ const FOLLOWS_UNKNOWN: CommandError = CommandError::known(
 /// How a job has ended.
 pub(crate) type End = Result<Outcome, Refusal>;
 
-fn is_unknown(end: &End) -> bool {
-    matches!(end, Err(Refusal::Unknown))
+/// How the commands of one batch run.
+pub(super) struct Pipeline<'a> {
+    pub(super) order: PipelineOrder,
+    pub(super) access: Access,
+    pub(super) position: &'a mut Position,
 }
 
-/// Whether a script was stopped at the limit on instructions, which is lower in the log.
-fn exceeds_instructions(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Reply { reply: Reply::Error(error), .. }
-        if error.text().contains("exceeded lua-instruction-limit"))
+fn is_bounced(end: &End) -> bool {
+    matches!(end, Ok(Outcome::Bounced(_)))
+}
+
+fn is_unknown(end: &End) -> bool {
+    matches!(end, Err(Refusal::Unknown))
 }
 
 /// Where a job runs.
@@ -64,7 +72,7 @@ enum Target {
 
 fn target(needs: &Needs, map: &Map) -> Target {
     let is_ready = |route: &Route| route.view.leader != 0;
-    if needs.all {
+    if needs.all && map.routes().iter().all(|route| route.view.slots != SlotRange::ALL) {
         let are_ready = map.is_complete() && map.routes().iter().all(is_ready);
         return if are_ready { Target::Several } else { Target::Unknown };
     }
@@ -91,51 +99,96 @@ pub(crate) async fn pause(tries: u32) {
     tokio::time::sleep(Duration::from_millis(delay_ms)).await;
 }
 
-impl Groups {
-    /// Runs a client's proposals and reads. Returns one result for each; none is a bounce.
-    pub fn run(self: &Arc<Self>, items: Items) -> BoxFuture<'_, Vec<Result<Outcome, Refusal>>> {
-        self.run_in(self.machine.order(), items)
+impl Cluster {
+    /// Runs a batch of a session at `position`. Returns one result for each command; none is a bounce.
+    pub fn run<'a>(
+        self: &'a Arc<Self>,
+        position: &'a mut Position,
+        access: Access,
+        items: Items,
+    ) -> BoxFuture<'a, Vec<Result<Outcome, Refusal>>> {
+        Box::pin(self.run_in(Pipeline { order: self.machine.order(), access, position }, items))
     }
 
-    /// As [`Groups::run`], in a given order.
-    pub(crate) fn run_in(
+    /// Runs one command that belongs to no session.
+    ///
+    /// # Errors
+    /// After [`Refusal::Unknown`] it may have run; after the others it has not.
+    pub async fn run_one(
         self: &Arc<Self>,
-        order: PipelineOrder,
+        access: Access,
+        item: Items,
+    ) -> Result<Outcome, Refusal> {
+        self.run(&mut Position::default(), access, item).await.pop().ok_or(Refusal::Unknown)?
+    }
+
+    pub(super) async fn run_in(
+        self: &Arc<Self>,
+        mut pipeline: Pipeline<'_>,
         items: Items,
-    ) -> BoxFuture<'_, Vec<End>> {
-        Box::pin(async move {
-            let mut ends = vec![Err(Refusal::NoQuorum); items.count()];
-            let bytes = items.into_bytes();
-            let Ok(jobs) = Job::all(&bytes, self.home.surroundings.engine().table()) else {
-                return ends;
-            };
-            let mut left: VecDeque<usize> = (0..jobs.len()).collect();
-            // Without this, each of their batches would wait for a leader again.
-            let mut down = BTreeSet::new();
-            while let Some(&first) = left.front() {
-                let is_held_up =
-                    self.run_batches(order, &jobs, &mut left, &mut ends, &mut down).await;
-                let after = left.front().copied().unwrap_or(jobs.len());
-                let mut is_known = !ends[first..after].iter().any(is_unknown);
-                if is_held_up && let Some(nth) = left.pop_front() {
-                    // In a task, so that a transaction ends although its client disconnects.
-                    let alone = tasks::detach(Arc::clone(self).run_alone(jobs[nth].bytes.to_vec()));
-                    ends[nth] = alone.await.unwrap_or(Err(Refusal::Unknown));
-                    is_known &= !is_unknown(&ends[nth]);
+    ) -> Vec<End> {
+        let mut ends = Vec::with_capacity(items.count());
+        // A batch for a group that owns all slots need not be decoded.
+        if !self.are_several() && items.count() > 0 {
+            let written = pipeline.position.of(0);
+            match self.send((&self.home, SlotRange::ALL), (pipeline.access, written), &items).await
+            {
+                Ok((next, outcomes)) => {
+                    pipeline.position.raise(0, next);
+                    ends.extend(outcomes.into_iter().map(Ok));
                 }
-                if order == PipelineOrder::Total && !is_known {
-                    left.drain(..).for_each(|nth| ends[nth] = Ok(FOLLOWS_UNKNOWN.into()));
+                Err(Refusal::NotLeader) => {}
+                Err(refusal) => ends.resize(items.count(), Err(refusal)),
+            }
+        }
+        ends.resize(items.count(), Ok(Outcome::Bounced(Bounce::Moved)));
+        if ends.iter().any(is_bounced) {
+            Box::pin(self.route_all(&mut pipeline, items.bytes(), &mut ends)).await;
+        }
+        ends
+    }
+
+    /// Runs the jobs in `bytes` whose end is a bounce so far.
+    async fn route_all(
+        self: &Arc<Self>,
+        pipeline: &mut Pipeline<'_>,
+        bytes: &[u8],
+        ends: &mut [End],
+    ) {
+        let mut left: VecDeque<usize> =
+            (0..ends.len()).filter(|nth| is_bounced(&ends[*nth])).collect();
+        left.iter().for_each(|nth| ends[*nth] = Err(Refusal::NoQuorum));
+        let Ok(jobs) = Job::all(bytes, self.home.surroundings.engine().table()) else { return };
+        // Without this, each of their batches would wait for a leader again.
+        let mut down = BTreeSet::new();
+        while let Some(&first) = left.front() {
+            let is_held_up = self.run_batches(pipeline, &jobs, &mut left, ends, &mut down).await;
+            let after = left.front().copied().unwrap_or(jobs.len());
+            let mut is_known = !ends[first..after].iter().any(is_unknown);
+            if is_held_up && let Some(nth) = left.pop_front() {
+                ends[nth] = match jobs[nth].with_script_text(self.home.surroundings.engine()) {
+                    // In a task, so that a transaction ends although its client disconnects.
+                    Ok(item) => tasks::detach(Arc::clone(self).run_alone(item))
+                        .await
+                        .unwrap_or(Err(Refusal::Unknown)),
+                    Err(error) => Ok(error.into()),
+                };
+                is_known &= !is_unknown(&ends[nth]);
+                for route in self.map().routes().iter().filter(|_| !jobs[nth].is_read()) {
+                    pipeline.position.raise(route.view.id, route.raft.applied().answered());
                 }
             }
-            ends
-        })
+            if pipeline.order == PipelineOrder::Total && !is_known {
+                left.drain(..).for_each(|nth| ends[nth] = Ok(FOLLOWS_UNKNOWN.into()));
+            }
+        }
     }
 
     /// Runs the first jobs of `left` that have one group each and may run side by side. Bounced ones
     /// stay in `left`. Returns whether its first job must now run alone.
     async fn run_batches(
         &self,
-        order: PipelineOrder,
+        pipeline: &mut Pipeline<'_>,
         jobs: &[Job<'_>],
         left: &mut VecDeque<usize>,
         ends: &mut [End],
@@ -151,7 +204,7 @@ impl Groups {
             if down.contains(&map.routes()[place].view.id) {
                 ends[*nth] = Err(Refusal::NoQuorum);
                 left.pop_front();
-            } else if order == PipelineOrder::PerGroup
+            } else if pipeline.order == PipelineOrder::PerGroup
                 || batches.keys().all(|other| *other == place)
             {
                 batches.entry(place).or_default().extend(left.pop_front());
@@ -160,12 +213,23 @@ impl Groups {
                 break;
             }
         }
-        let sent =
-            batches.iter().map(|(place, batch)| self.send(&map.routes()[*place], jobs, batch));
+        let sent = batches.iter().map(|(place, batch)| {
+            let (route, jobs) = (&map.routes()[*place], batch.iter().map(|nth| &jobs[*nth]));
+            let access = match pipeline.access {
+                Access::Write if jobs.clone().all(Job::is_read) => Access::Read,
+                access => access,
+            };
+            let bytes = jobs.map(|job| job.bytes).collect::<Vec<_>>().concat();
+            let (items, written) =
+                (Items::from_parts(bytes, batch.len()), pipeline.position.of(route.view.id));
+            async move { self.send_by(route, (access, written), &items).await }
+        });
+        let sent = join_all(sent).await;
         let mut bounced = Vec::new();
-        for ((place, batch), outcomes) in batches.iter().zip(join_all(sent).await) {
+        for ((place, batch), outcomes) in batches.iter().zip(sent) {
             match outcomes {
-                Ok(outcomes) => {
+                Ok((next, outcomes)) => {
+                    pipeline.position.raise(map.routes()[*place].view.id, next);
                     for (nth, outcome) in batch.iter().zip(outcomes) {
                         match outcome {
                             Outcome::Bounced(_) => bounced.push(*nth),
@@ -186,21 +250,35 @@ impl Groups {
         !bounced.is_empty() || !changes_group
     }
 
-    /// Sends some jobs to one group.
+    /// Sends a batch to the group that is believed to own `slots`, for a session whose writes there are
+    /// below the index `written`. Returns that index afterwards, and the outcomes.
     async fn send(
         &self,
-        route: &Route,
-        jobs: &[Job<'_>],
-        batch: &[usize],
-    ) -> Result<Vec<Outcome>, Refusal> {
-        let mut bytes = Vec::with_capacity(batch.iter().map(|nth| jobs[*nth].bytes.len()).sum());
-        batch.iter().for_each(|nth| bytes.extend_from_slice(jobs[*nth].bytes));
-        let items = Items::from_parts(bytes, batch.len());
-        if !batch.iter().all(|nth| jobs[*nth].is_read()) {
-            return self.propose(route, items).await;
+        (raft, slots): (&RaftNode, SlotRange),
+        (access, written): (Access, u64),
+        items: &Items,
+    ) -> Result<(u64, Vec<Outcome>), Refusal> {
+        if access != Access::Write {
+            return Ok((written, self.query((raft, slots), (access, written), items).await?));
         }
-        let read = Box::pin(self.query(route, items, &jobs[batch[0]].calls)).await;
-        read.or_else(|refusal| self.bounce_if_outdated(route, refusal, batch.len()))
+        let (next, outcomes) = Box::pin(raft.propose_as(items, false)).await?;
+        raft.applied().note_answered(next);
+        Ok((next, outcomes))
+    }
+
+    /// As [`Self::send`]. A refusal becomes bounces if nothing was done, and there is a new way to the group.
+    async fn send_by(
+        &self,
+        route: &Route,
+        how: (Access, u64),
+        items: &Items,
+    ) -> Result<(u64, Vec<Outcome>), Refusal> {
+        let bounced = || Ok((0, vec![Outcome::Bounced(Bounce::Moved); items.count()]));
+        match self.send((&route.raft, route.view.slots), how, items).await {
+            Err(Refusal::NotLeader) => bounced(),
+            Err(Refusal::NoQuorum) if self.map().group(route.view.id) != Some(route) => bounced(),
+            end => end,
+        }
     }
 
     /// Proposes in one group. Invariant: a proposal runs at most once.
@@ -209,54 +287,33 @@ impl Groups {
         route: &Route,
         items: Items,
     ) -> Result<Vec<Outcome>, Refusal> {
-        let count = items.count();
-        match route.raft.propose(items).await {
-            Ok((next, outcomes)) => {
-                route.raft.applied().note_answered(next);
-                Ok(outcomes)
-            }
-            Err(refusal) => self.bounce_if_outdated(route, refusal, count),
-        }
-    }
-
-    /// Turns a refusal into bounces if nothing was done, and there is a new way to the group.
-    fn bounce_if_outdated(
-        &self,
-        route: &Route,
-        refusal: Refusal,
-        count: usize,
-    ) -> Result<Vec<Outcome>, Refusal> {
-        let has_changed = self.map().group(route.view.id) != Some(route);
-        if refusal == Refusal::NotLeader || refusal == Refusal::NoQuorum && has_changed {
-            return Ok(vec![Outcome::Bounced(Bounce::Moved); count]);
-        }
-        Err(refusal)
+        Ok(self.send_by(route, (Access::Write, 0), &items).await?.1)
     }
 
     /// Runs one job, again and again until it is not bounced.
-    async fn run_alone(self: Arc<Self>, bytes: Vec<u8>) -> End {
-        let jobs = Job::all(&bytes, self.home.surroundings.engine().table());
-        let Ok(jobs @ [job]) = jobs.as_deref() else { return Err(Refusal::NoQuorum) };
+    async fn run_alone(self: Arc<Self>, item: Items) -> End {
+        let jobs = Job::all(item.bytes(), self.home.surroundings.engine().table());
+        let Ok([job]) = jobs.as_deref() else { return Err(Refusal::NoQuorum) };
         let (began, mut tries) = (Instant::now(), 0);
-        let mut fits_log = job.is_read() && job.is_script();
         loop {
             let map = self.map();
             let outcome = match target(&job.needs, &map) {
                 Target::One(place) => {
                     let route = &map.routes()[place];
                     self.wait_for_slots(route, &job.needs).await;
-                    // Transactions could disturb a slow read for ever, but not one in the log.
-                    let by_log = fits_log && tries >= UNLOCKED_READS_MAX;
-                    let sent = match by_log {
-                        true => self.propose(route, Items::from_parts(bytes.clone(), 1)).await,
-                        false => self.send(route, jobs, &[0]).await,
+                    // Transactions could disturb a slow read for ever, but not one that runs as a write.
+                    let is_disturbed =
+                        job.is_script() && tries >= UNLOCKED_READS_MAX && self.home.logs_records();
+                    let access = if job.is_read() && !is_disturbed {
+                        Access::LeaderRead
+                    } else {
+                        Access::Write
                     };
-                    let outcome = sent?.pop().ok_or(Refusal::Unknown)?;
-                    if by_log && exceeds_instructions(&outcome) {
-                        fits_log = false;
-                        continue;
-                    }
-                    outcome
+                    self.send_by(route, (access, 0), &item)
+                        .await?
+                        .1
+                        .pop()
+                        .ok_or(Refusal::Unknown)?
                 }
                 Target::Several => self.run_across(job, &map, (began, tries)).await?,
                 Target::Unknown => Outcome::Bounced(Bounce::Moved),

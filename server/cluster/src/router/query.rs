@@ -1,11 +1,11 @@
-//! Linearizable reads in a cluster of several groups.
+//! Reads, which need no entry in the log.
 //!
 //! A read runs on this node's replica if it has one, and otherwise on the leader. It is bounced if
 //! a transaction has locked one of its slots, because that transaction may be committed already.
 //! A read of several slots is also bounced if one of them is locked while it runs: it may then see
 //! a write that follows the transaction, and not the transaction itself.
 
-use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};
@@ -21,90 +21,75 @@ use holdfast_raft::runtime::threads::LongWork;
 use super::job::{Call, Form, Job};
 use super::merge;
 use super::plan::Part;
+use super::session::Access;
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::{Decoder, Items};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
-use crate::groups::map::Route;
 use crate::groups::message::Message;
-use crate::groups::table::Groups;
-use crate::groups::table::PipelineOrder;
+use crate::groups::table::Cluster;
 use crate::remote::{ReadPoint, Response};
 use crate::replica::node::RaftNode;
 
-impl Groups {
-    /// WATCH: the versions of keys.
-    ///
-    /// # Errors
-    /// When the group of a key cannot be read.
-    pub fn watch<'a>(
-        self: &'a Arc<Self>,
-        db: DbIndex,
-        keys: Args<'a>,
-    ) -> BoxFuture<'a, Result<Vec<Watch>, CommandError>> {
-        Box::pin(async move {
-            let (mut watches, mut items) = (watches_of(db, keys), Items::default());
-            for watch in watches.chunks(1) {
-                items.across(Touch::No, &Action::Versions.encoded(), &[], watch);
-            }
-            for (watch, end) in
-                watches.iter_mut().zip(self.run_in(PipelineOrder::PerGroup, items).await)
-            {
-                match answer_of(end)? {
-                    Answer::Numbers { numbers } if numbers.len() == 1 => watch.version = numbers[0],
-                    _ => return Err(Refusal::NoQuorum.into()),
-                }
-            }
-            Ok(watches)
-        })
-    }
+/// A read that may be stale waits at most this long for the writes of its own client.
+const OWN_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
 
-    /// The arguments with which a blocking read waits: `$` is replaced by the last id.
-    ///
-    /// # Errors
-    /// When the group of its keys cannot be read.
-    pub fn arguments_of_wait<'a>(
-        self: &'a Arc<Self>,
-        db: DbIndex,
-        args: Args<'a>,
-    ) -> BoxFuture<'a, Result<Vec<Vec<u8>>, CommandError>> {
-        Box::pin(async move {
-            let mut items = Items::default();
-            items.across(Touch::No, &Action::Arguments.encoded(), &[(db, args)], &[]);
-            match self.run(items).await.pop().map(answer_of).transpose()? {
-                Some(Answer::Arguments { args }) => Ok(args.into_iter().map(Vec::from).collect()),
-                _ => Err(Refusal::NoQuorum.into()),
-            }
-        })
-    }
-
-    /// Runs reads in one group. `calls` are those of the first read, which decide where all run.
-    pub(crate) async fn query(
+impl Cluster {
+    /// Runs reads in one group, for a session whose writes there are below the index `written`.
+    pub(super) async fn query(
         &self,
-        route: &Route,
-        items: Items,
-        calls: &[Call<'_>],
+        (raft, slots): (&RaftNode, SlotRange),
+        (access, written): (Access, u64),
+        items: &Items,
     ) -> Result<Vec<Outcome>, Refusal> {
-        let (raft, slots) = (&*route.raft, route.view.slots);
-        let (count, items) = (items.count(), Bytes::from(items.into_bytes()));
-        let needs_leader = calls.iter().any(|call| call.row.flags.has(Flags::LEADER));
-        if raft.running().is_some()
-            && (raft.leads() || !needs_leader)
-            && let ReadPoint::Here(now) = raft.read().await?
-        {
-            return self.query_here(raft, slots, &items, now).await;
+        let is_stale = access == Access::StaleRead && raft.may_read_stale();
+        let point = match access {
+            _ if raft.running().is_none() => ReadPoint::AtLeader,
+            Access::LeaderRead if !raft.leads() => ReadPoint::AtLeader,
+            _ if is_stale => {
+                let own = tokio::time::timeout(OWN_WRITES_TIMEOUT, raft.applied().reaches(written));
+                Box::pin(own)
+                    .await
+                    .map_or(ReadPoint::AtLeader, |()| ReadPoint::Here(raft.applied().floor()))
+            }
+            _ => raft.read().await?,
+        };
+        if let ReadPoint::Here(now) = point {
+            return self.query_here((raft, slots), access, items.bytes(), now).await;
         }
-        match raft.ask_leader(&Message::Query { slots, items }.request(), true).await? {
-            Response::Done(_, outcomes) if outcomes.len() == count => Ok(outcomes),
-            _ => Err(Refusal::NoQuorum),
-        }
+        let request =
+            Message::Query { slots, items: Bytes::copy_from_slice(items.bytes()) }.request();
+        Box::pin(raft.read_at_leader(&request, items.count())).await
+    }
+
+    /// Runs the reads that another node has sent to the leader of the group with these slots.
+    pub fn serve_reads<'a>(
+        &'a self,
+        raft: &'a RaftNode,
+        slots: SlotRange,
+        items: &'a [u8],
+    ) -> BoxFuture<'a, Response> {
+        Box::pin(async move {
+            let read = async {
+                self.query_here((raft, slots), Access::Read, items, raft.read_barrier().await?)
+                    .await
+            };
+            read.await.map_or_else(Response::Refused, |all| Response::Done(0, all))
+        })
+    }
+
+    /// Runs the reads of one part of a command.
+    async fn query_part(&self, part: &Part<'_>, items: Items) -> Result<Vec<Outcome>, Refusal> {
+        let needs_leader = part.calls.iter().any(|call| call.row.flags.has(Flags::LEADER));
+        let access = if needs_leader { Access::LeaderRead } else { Access::Read };
+        self.query((&part.route.raft, part.route.view.slots), (access, 0), &items).await
     }
 
     /// Runs reads on a replica that has passed a read barrier and is believed to own `slots`.
-    pub(crate) async fn query_here(
+    async fn query_here(
         &self,
-        raft: &RaftNode,
-        slots: SlotRange,
+        (raft, slots): (&RaftNode, SlotRange),
+        access: Access,
         items: &[u8],
         now: UnixMillis,
     ) -> Result<Vec<Outcome>, Refusal> {
@@ -126,7 +111,15 @@ impl Groups {
                 Form::Question(action) => {
                     question(raft, action, &job, now).map_or_else(Outcome::from, Outcome::from)
                 }
-                _ if job.is_read() => self.machine.read(raft, &decoder, now),
+                _ if job.is_read() => {
+                    let (outcome, has_met_expiry) = self.machine.read(raft, &decoder, now);
+                    // A command that is running at the leader may renew the key.
+                    let is_early = has_met_expiry
+                        && access != Access::StaleRead
+                        && !raft.leads()
+                        && now > raft.applied().floor();
+                    if is_early { Outcome::Bounced(Bounce::Locked) } else { outcome }
+                }
                 _ => NO_READ.into(),
             };
             marked = marked.max(match &job.calls[..] {
@@ -169,7 +162,7 @@ impl Groups {
             before = try_join_all(parts.iter().map(|part| {
                 let mut items = Items::default();
                 versions(&mut items, &part.calls[0]);
-                self.query(part.route, items, &[])
+                self.query_part(part, items)
             }))
             .await?;
         }
@@ -180,7 +173,7 @@ impl Groups {
             if !job.needs.all {
                 versions(&mut items, call);
             }
-            self.query(part.route, items, &part.calls)
+            self.query_part(part, items)
         }));
         let mut replies = Vec::new();
         for (before, after) in before.into_iter().zip(after.await?) {
@@ -199,7 +192,7 @@ impl Groups {
 
 const NO_READ: CommandError = CommandError::known("ERR only reads run without the log");
 
-fn watches_of(db: DbIndex, keys: Args<'_>) -> Vec<Watch> {
+pub(super) fn watches_of(db: DbIndex, keys: Args<'_>) -> Vec<Watch> {
     keys.iter().map(|key| Watch { db, key: key.to_vec(), version: 0 }).collect()
 }
 

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_engine::time::UnixMillis;
-use holdfast_raft::peers::versions::OURS;
+use holdfast_raft::peers::versions::{OURS, RECORDS_SINCE};
 use holdfast_raft::types::{Leader, LogId, StoredMembership};
 use tokio::sync::{oneshot, watch};
 
@@ -84,6 +84,8 @@ pub struct Applied {
     pub(crate) comparisons: Comparisons,
     /// How often this replica was deposed as the leader with changes that the log lacks.
     pub(crate) reloads: AtomicU64,
+    /// Whether this process has applied changes, or loaded a snapshot, from before there were records.
+    pub(crate) has_older_data: AtomicBool,
     /// Whether this node has proposed the entry that is being applied.
     pub(crate) is_proposer: AtomicBool,
     /// The changed keys, for nodes without a replica.
@@ -110,6 +112,7 @@ impl Default for Applied {
             gate: Gate::default(),
             comparisons: Comparisons::default(),
             reloads: AtomicU64::default(),
+            has_older_data: AtomicBool::default(),
             is_proposer: AtomicBool::default(),
             feed: Feed::default(),
             disturbances: Disturbances::default(),
@@ -207,6 +210,9 @@ impl Applied {
         }
         self.now_ms.store(position.now_ms, Release);
         self.raise_protocol(position.protocol);
+        if position.protocol < RECORDS_SINCE && position.sequence > 0 {
+            self.has_older_data.store(true, Relaxed);
+        }
         let next = position.last.map_or(0, |last| last.index + 1);
         // Sequentially consistent, as in `reaches`: either this thread sees the new waiter, or the
         // waiter sees the new index.

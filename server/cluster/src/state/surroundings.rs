@@ -17,9 +17,11 @@ use holdfast_engine::host::{
 use holdfast_engine::keyspace::Candidate;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, CommandResult};
+use tokio::sync::oneshot;
 
 use super::tenure::Tenure;
 use crate::entry::batch::{Seen, Sender};
+use crate::entry::first_release;
 use crate::remote::turns::Turns;
 use crate::remote::{Park, Request, Response};
 
@@ -50,6 +52,13 @@ pub trait Surroundings: Any + Send + Sync {
 
     /// Sends the effects of an entry to the clients of this node, and empties `effects`.
     fn deliver(&self, effects: &mut Effects);
+
+    /// As [`Self::deliver`], for effects that only make keys ready. The channel, if there is one, ends once
+    /// the clients that wait for them are served.
+    fn wake(&self, effects: &mut Effects) -> Option<oneshot::Receiver<()>> {
+        self.deliver(effects);
+        None
+    }
 
     /// The sender of a proposal, if it is a client of this node.
     fn tracked_client(&self, sender: Sender) -> Option<Arc<dyn TrackedClient + '_>>;
@@ -296,6 +305,10 @@ impl Host for Replica<'_> {
         None
     }
 
+    fn limits_script_garbage(&self) -> bool {
+        self.is_replica() && !first_release::has_written(self.instruction_limit)
+    }
+
     fn is_replica(&self) -> bool {
         self.leading.is_none()
     }
@@ -348,10 +361,13 @@ impl Host for Replica<'_> {
     }
 
     fn limits_scripts(&self) -> bool {
-        self.rules.is_some()
+        self.rules.is_some() || first_release::has_written(self.instruction_limit)
     }
 
     fn script_may_call(&self, args: &[&[u8]]) -> Result<(), CommandError> {
+        if first_release::has_written(self.instruction_limit) {
+            first_release::admit(args)?;
+        }
         self.rules.map_or(Ok(()), |rules| self.node.rules_admit(rules, args))
     }
 

@@ -55,7 +55,7 @@ pub(crate) async fn run(node: Arc<RaftNode>) {
             node.look_at_versions();
         }
         if is_look && node.leads() {
-            digests.step(&node);
+            digests.step(&node).await;
             let node = Arc::clone(&node);
             tasks::spawn(async move {
                 node.finish_change().await;

@@ -36,7 +36,11 @@ pub fn with_vm_for<T>(
     (host, protocol): (&dyn Host, u8),
     work: impl FnOnce(&Vm) -> T,
 ) -> T {
-    with(limits, (protocol, limits.lua_counts_allocations() != 0 && host.is_replica()), work)
+    with(
+        limits,
+        (protocol, limits.lua_counts_allocations() != 0 && host.limits_script_garbage()),
+        work,
+    )
 }
 
 fn with<T>(

@@ -301,7 +301,7 @@ mod tests {
             let mut bytes = Vec::new();
             put_append(
                 &mut bytes,
-                &AppendEntriesRequest { vote, prev_log_id, leader_commit, entries },
+                &AppendEntriesRequest::<TypeConfig> { vote, prev_log_id, leader_commit, entries },
             );
             bytes
         };

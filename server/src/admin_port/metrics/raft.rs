@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_cluster::RaftNode;
-use holdfast_cluster::groups::{Groups, Route};
+use holdfast_cluster::groups::{Cluster, Route};
 use holdfast_cluster::membership::status::{MemberStatus, Status};
 use holdfast_cluster::peers::contacts::Lag;
 
@@ -155,7 +155,7 @@ fn members(status: &Status, out: &mut Families) {
 }
 
 /// The other metrics of Raft are those of group 0.
-fn groups(groups: &Groups, out: &mut Families) {
+fn groups(groups: &Cluster, out: &mut Families) {
     let map = groups.map();
     let mut gauge = |name, help, value: &dyn Fn(&Route) -> u64| {
         let sample = |route: &Route| {
@@ -180,7 +180,7 @@ fn groups(groups: &Groups, out: &mut Families) {
 }
 
 /// Only for the groups that this node holds: a 0 would look like a replica that is far behind.
-fn replicas(groups: &Groups, out: &mut Families) {
+fn replicas(groups: &Cluster, out: &mut Families) {
     let all: Vec<_> = groups.replicas().into_iter().map(|raft| (raft.status(), raft)).collect();
     let mut gauge = |name, help, value: &dyn Fn(&Status, &RaftNode) -> Option<u64>| {
         let samples = all.iter().filter_map(|(status, raft)| {

@@ -1,22 +1,20 @@
 //! A client's connection on a node that runs Raft.
 //!
-//! Commands from the front of the pipeline form a group. The group is proposed as a whole, or read
-//! after one read barrier, and the replies are sent in order. Commands that touch only the session
-//! run between groups. The session stays on this node, whichever node leads: proposals go to the
-//! leader, and reads run on this node's data once it has applied the index that the leader names.
+//! Commands from the front of the pipeline form a batch. The cluster runs the batch, and the replies are
+//! sent in order. Commands that touch only the session run between batches. The session stays on this
+//! node, whichever node leads.
 
-mod groups;
+mod elsewhere;
 mod scripts;
 mod settle;
 mod waits;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
 
-use holdfast_cluster::RaftNode;
 use holdfast_cluster::entry::batch::Items;
 use holdfast_cluster::remote::Publication;
+use holdfast_cluster::{Access, Cluster, RaftNode};
 use holdfast_engine::command::Flags;
 use holdfast_engine::{CommandError, Reply};
 
@@ -28,11 +26,9 @@ use crate::route::exec::{self, Transaction};
 use crate::route::{self, At, CommandEntry, Flow, Waiting, admit};
 use crate::session::Session;
 
-/// A group is complete once it has this many commands, or the bytes below.
-const GROUP_COUNT_MAX: usize = 1024;
-const GROUP_LEN_AIM: usize = 1 << 20;
-/// Delay before retrying commands that reached a node which has just lost leadership.
-const RETRY: Duration = Duration::from_millis(2);
+/// A batch is complete once it has this many commands, or the bytes below.
+const BATCH_COUNT_MAX: usize = 1024;
+const BATCH_LEN_AIM: usize = 1 << 20;
 /// The error of a node that has neither founded nor joined a cluster.
 const NO_CLUSTER: CommandError = CommandError::known(
     "CLUSTERDOWN This node belongs to no cluster yet: RAFT.CLUSTER INIT or JOIN",
@@ -42,7 +38,7 @@ const NO_CLUSTER: CommandError = CommandError::known(
 const CROSS_SLOT: CommandError =
     CommandError::known("CROSSSLOT Keys in request don't hash to the same slot");
 
-/// One command of a group.
+/// One command of a batch.
 enum Slot {
     /// Its reply is known already.
     Known(Reply),
@@ -52,19 +48,13 @@ enum Slot {
     Transaction(&'static CommandEntry, OwnedCommand, Transaction),
 }
 
-/// How the commands of a group run.
+/// How the commands of a batch run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 enum Way {
-    /// Proposals, perhaps with reads between them.
-    Log,
-    /// Linearizable reads of this node's data.
-    #[default]
-    Read,
-    /// Reads of this node's data, which may be stale.
-    Stale,
-    /// Reads that only the leader can answer.
-    AtLeader,
+    /// On keys.
+    Run(Access),
     /// Messages to subscribers.
+    #[default]
     Publish,
 }
 
@@ -86,16 +76,16 @@ impl Gathered {
             return true;
         }
         match (self.way, way) {
-            (Way::Log, Way::Read) => true,
-            (Way::Read, Way::Log) => {
-                self.way = Way::Log;
+            (Way::Run(Access::Write), Way::Run(Access::Read)) => true,
+            (Way::Run(Access::Read), Way::Run(Access::Write)) => {
+                self.way = Way::Run(Access::Write);
                 true
             }
             (all, one) => all == one,
         }
     }
 
-    /// Adds a command to the group. Returns whether the group must end with it.
+    /// Adds a command to the batch. Returns whether the batch must end with it.
     fn add(
         &mut self,
         node: &Arc<Node>,
@@ -144,7 +134,7 @@ impl Gathered {
                 Err(reply) => Slot::Known(reply),
             },
             Kind::Local | Kind::OnLeader | Kind::Watch | Kind::AfterBarrier => {
-                unreachable!("Invariant: these run between groups")
+                unreachable!("Invariant: these run between batches")
             }
         };
         self.slots.push(slot);
@@ -157,7 +147,9 @@ pub(super) enum Wait {
     /// Something that servers without a cluster wait for, too.
     For(Waiting),
     /// A read barrier. Then the command runs on this node.
-    Barrier(Kind),
+    Barrier,
+    /// The versions of the keys of WATCH.
+    Versions,
     /// The leader, which runs the command.
     Leader,
     /// Until this node has all scripts that other nodes have loaded. Then the command is submitted
@@ -174,15 +166,15 @@ pub(super) enum Wait {
 
 /// Sends commands through the log of a cluster.
 pub(super) struct ThroughLog {
-    raft: Arc<RaftNode>,
-    group: Gathered,
+    cluster: Arc<Cluster>,
+    batch: Gathered,
     /// Whether this node has caught up as far as the next command requires.
     caught_up: bool,
 }
 
 impl ThroughLog {
-    pub(super) fn new(raft: Arc<RaftNode>) -> Self {
-        Self { raft, group: Gathered::default(), caught_up: false }
+    pub(super) fn new(cluster: Arc<Cluster>) -> Self {
+        Self { cluster, batch: Gathered::default(), caught_up: false }
     }
 }
 
@@ -195,15 +187,17 @@ fn run_here(parts: Parts<'_>, entry: &'static CommandEntry, args: &[&[u8]]) -> S
     }
 }
 
-/// Returns how the group of this command must run. `None` if the command joins no group.
-fn way_of(raft: &RaftNode, node: &Node, session: &Session, kind: Kind) -> Option<Way> {
+/// Returns how the batch of this command must run. `None` if the command joins no batch.
+fn way_of(node: &Node, session: &Session, kind: Kind) -> Option<Way> {
     match kind {
         Kind::Local | Kind::OnLeader | Kind::Watch | Kind::AfterBarrier => None,
         Kind::Publish => Some(Way::Publish),
-        Kind::ReadAtLeader => Some(Way::AtLeader),
-        Kind::Read if reads_stale(raft, node, session) => Some(Way::Stale),
-        Kind::Read => Some(Way::Read),
-        Kind::Write | Kind::Exec | Kind::Once | Kind::Script => Some(Way::Log),
+        Kind::ReadAtLeader => Some(Way::Run(Access::LeaderRead)),
+        Kind::Read if session.readonly && node.settings.raft_stale_reads() => {
+            Some(Way::Run(Access::StaleRead))
+        }
+        Kind::Read => Some(Way::Run(Access::Read)),
+        Kind::Write | Kind::Exec | Kind::Once | Kind::Script => Some(Way::Run(Access::Write)),
     }
 }
 
@@ -215,44 +209,38 @@ impl Lane for ThroughLog {
     }
 
     fn submit(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Wait> {
-        let (node, raft) = (parts.node, &*self.raft);
+        let (node, raft) = (parts.node, &**self.cluster.home());
         let entry = match route::admit(node, parts.session, args) {
             Ok(entry) => entry,
-            // The replies of the group must be sent before the error.
-            Err(_) if !self.group.slots.is_empty() => return Submitted::Later,
+            // The replies of the batch must be sent before the error.
+            Err(_) if !self.batch.slots.is_empty() => return Submitted::Later,
             Err(refusal) => {
                 route::refuse(node, parts.session, args, refusal, parts.output);
                 return Submitted::Done;
             }
         };
         let kind = cluster::classify(node, parts.session, entry, args);
-        let way = way_of(raft, node, parts.session, kind);
-        // With several groups, leading group 0 says nothing about a command.
-        let has_groups = node.several_groups().is_some();
-        let leads = raft.leads() && !has_groups;
-        let is_alone = way.is_none()
-            || kind == Kind::Script
-            || !leads && !has_groups && parts.session.moves
-            || node.pause.any();
-        if !self.group.slots.is_empty() && is_alone
-            || way.is_some_and(|way| !self.group.admits(way))
+        let way = way_of(node, parts.session, kind);
+        let is_alone = way.is_none() || kind == Kind::Script || node.pause.any();
+        if !self.batch.slots.is_empty() && is_alone
+            || way.is_some_and(|way| !self.batch.admits(way))
         {
             return Submitted::Later;
         }
         if node.source.is_set()
             && let Some(error) = cluster::refused_on_replica(node, parts.session, (kind, entry))
         {
-            if !self.group.slots.is_empty() {
+            if !self.batch.slots.is_empty() {
                 return Submitted::Later;
             }
             refuse_and_keep_transaction_state(parts, kind, error);
             return Submitted::Done;
         }
         if kind == Kind::Local {
-            if has_groups && !self.caught_up && entry.at == At::Tracking {
+            if !self.caught_up && entry.at == At::Tracking {
                 return Submitted::Wait(Wait::Feeds);
             }
-            if !leads && !self.caught_up && must_catch_up(node, raft, parts.session, entry) {
+            if !self.caught_up && must_catch_up(&self.cluster, parts.session, entry) {
                 return Submitted::Wait(Wait::OwnWrites);
             }
             self.caught_up = false;
@@ -273,16 +261,14 @@ impl Lane for ThroughLog {
         }
         if !node.settings.cross_slot() && cluster::crosses_slots(parts.session, (kind, entry), args)
         {
-            if !self.group.slots.is_empty() {
+            if !self.batch.slots.is_empty() {
                 return Submitted::Later;
             }
             refuse_and_keep_transaction_state(parts, kind, CROSS_SLOT);
             return Submitted::Done;
         }
-        if !leads
-            && let Some(reply) = cluster::moved(node, parts.session, raft, (kind, entry), args)
-        {
-            if !self.group.slots.is_empty() {
+        if let Some(reply) = cluster::moved(node, parts.session, raft, (kind, entry), args) {
+            if !self.batch.slots.is_empty() {
                 return Submitted::Later;
             }
             route::send(node, parts.session, &reply, parts.output);
@@ -294,8 +280,11 @@ impl Lane for ThroughLog {
             return Submitted::Wait(Wait::For(Waiting::Pause));
         }
         match kind {
-            Kind::Watch | Kind::AfterBarrier => return Submitted::Wait(Wait::Barrier(kind)),
-            Kind::OnLeader if raft.leads() || has_groups && entry.at == At::OnlyLeader => {
+            Kind::Watch => return Submitted::Wait(Wait::Versions),
+            Kind::AfterBarrier => return Submitted::Wait(Wait::Barrier),
+            Kind::OnLeader
+                if raft.leads() || entry.at == At::OnlyLeader && self.cluster.are_several() =>
+            {
                 return run_here(parts, entry, args);
             }
             Kind::OnLeader => return Submitted::Wait(Wait::Leader),
@@ -305,7 +294,7 @@ impl Lane for ThroughLog {
         if !self.caught_up
             && cluster::names_unknown_script(node, parts.session, (kind, entry), args)
         {
-            return match self.group.slots.is_empty() {
+            return match self.batch.slots.is_empty() {
                 true => Submitted::Wait(Wait::Scripts),
                 false => Submitted::Later,
             };
@@ -315,18 +304,18 @@ impl Lane for ThroughLog {
             node.monitors.show_client(node.now(), parts.session, entry.row, args);
         }
         let sender = cluster::track(node, parts.session, (kind, entry), args);
-        self.group.items.sent_by(sender);
-        let blocks = self.group.add(node, parts.session, (kind, entry), args);
-        let is_full = self.group.slots.len() >= GROUP_COUNT_MAX
-            || self.group.items.len_bytes() >= GROUP_LEN_AIM;
+        self.batch.items.sent_by(sender);
+        let blocks = self.batch.add(node, parts.session, (kind, entry), args);
+        let is_full = self.batch.slots.len() >= BATCH_COUNT_MAX
+            || self.batch.items.len_bytes() >= BATCH_LEN_AIM;
         if blocks || is_full { Submitted::Last } else { Submitted::Done }
     }
 
     async fn settle(&mut self, connection: &mut Connection) -> Result<bool, End> {
-        let group = std::mem::take(&mut self.group);
-        let has_commands = !group.slots.is_empty();
+        let batch = std::mem::take(&mut self.batch);
+        let has_commands = !batch.slots.is_empty();
         if has_commands {
-            connection.settle(&self.raft, group).await?;
+            connection.settle(&self.cluster, batch).await?;
         }
         connection.session.client.shown.in_flight.store(false, Relaxed);
         Ok(has_commands)
@@ -338,16 +327,14 @@ impl Lane for ThroughLog {
         wait: Wait,
         command: OwnedCommand,
     ) -> Result<(), End> {
-        let raft = &self.raft;
+        let (cluster, raft) = (&self.cluster, self.cluster.home());
         match wait {
             Wait::For(Waiting::Replicas { wanted: Some(wanted), timeout, .. }) => {
-                connection.wait_for_followers(raft, wanted, timeout).await
+                connection.wait_for_followers(cluster, wanted, timeout).await
             }
             Wait::For(waiting) => connection.wait(waiting, command).await,
-            Wait::Barrier(Kind::Watch) if connection.node.several_groups().is_some() => {
-                connection.watch_in_groups(command).await
-            }
-            Wait::Barrier(kind) => connection.after_barrier(raft, kind, command).await,
+            Wait::Versions => connection.watch(cluster, command).await,
+            Wait::Barrier => connection.after_barrier(raft, command).await,
             Wait::Leader => connection.run_at_leader(raft, command).await,
             Wait::Scripts => {
                 match connection.learn_scripts(raft).await? {
@@ -368,7 +355,7 @@ impl Lane for ThroughLog {
                 connection.aside.push_front(command);
                 self.caught_up = true;
                 connection.waiting_for(route::feeds::begin(Arc::clone(&connection.node))).await?;
-                connection.catch_up(raft).await
+                connection.catch_up(cluster).await
             }
             Wait::Clock => {
                 match connection.waiting_for(raft.learn_time()).await? {
@@ -380,7 +367,7 @@ impl Lane for ThroughLog {
             Wait::OwnWrites => {
                 connection.aside.push_front(command);
                 self.caught_up = true;
-                connection.catch_up(raft).await
+                connection.catch_up(cluster).await
             }
         }
     }
@@ -389,20 +376,12 @@ impl Lane for ThroughLog {
 /// Whether a server command must wait until this node has delivered all writes that the leader has
 /// acknowledged to this node's clients. Otherwise SUBSCRIBE could receive messages that were
 /// published before it.
-fn must_catch_up(node: &Node, raft: &RaftNode, session: &Session, entry: &CommandEntry) -> bool {
+fn must_catch_up(cluster: &Cluster, session: &Session, entry: &CommandEntry) -> bool {
     let is_behind = |raft: &RaftNode| !raft.applied().has_delivered_answered();
     session.queue.is_none()
         && !entry.is_of_engine()
         && !entry.row.flags.has(Flags::NOT_QUEUED)
-        && match node.several_groups() {
-            Some(groups) => groups.voting().iter().any(|raft| is_behind(raft)),
-            None => is_behind(raft),
-        }
-}
-
-/// Whether the client reads this node's data although it may be stale.
-fn reads_stale(raft: &RaftNode, node: &Node, session: &Session) -> bool {
-    session.readonly && node.settings.raft_stale_reads() && raft.may_read_stale()
+        && cluster.voting().iter().any(|raft| is_behind(raft))
 }
 
 /// Whether CLIENT PAUSE holds a command back.

@@ -43,8 +43,8 @@ fn only_key<'a>(commands: &Commands<'a>) -> Option<(&'a [u8], Group)> {
 
 /// Prefetches what the commands will probably read. Changes nothing.
 pub fn prefetch(node: &Node, session: &Session, commands: &Commands<'_>) {
-    if node.several_groups().is_some() {
-        // Most keys are in other keyspaces.
+    if node.groups.get().is_some() {
+        // The commands run later, and perhaps on another node.
         return;
     }
     let keyspace = node.replica.engine.keyspace();

@@ -56,8 +56,8 @@ impl Connection {
             log_in_by_certificate(&self.node, &self.stream, &mut self.session);
         }
         if matches!(end, Ok(Next::Lane)) {
-            end = match self.node.replica.raft().map(Arc::clone) {
-                Some(raft) => self.serve(ThroughLog::new(raft)).await,
+            end = match self.node.groups.get().map(Arc::clone) {
+                Some(cluster) => self.serve(ThroughLog::new(cluster)).await,
                 None => self.serve(AtOnce::default()).await,
             };
         }

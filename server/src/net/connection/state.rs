@@ -83,8 +83,6 @@ pub struct Connection {
     pub(super) must_be_durable: u64,
     /// Where in the output the replies begin that may acknowledge changes which are not on disk.
     pub(super) held_from: Option<usize>,
-    /// Whether it has written in one of several Raft groups since it last published.
-    pub(super) wrote_in_groups: bool,
     /// For `gather`: in which window of its worker it was last served.
     pub(super) served_in: u32,
 }
@@ -115,7 +113,6 @@ impl Connection {
             overflowed: false,
             must_be_durable: 0,
             held_from: None,
-            wrote_in_groups: false,
             served_in: u32::MAX,
         }
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::entry::batch::Items;
+use holdfast_cluster::{Access, Position};
 use holdfast_commands::keys::basic::TOUCH;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
@@ -41,8 +42,8 @@ async fn send(node: Arc<Node>) {
         by_db.entry(*db).or_insert_with(|| vec![TOUCH.name.as_bytes()]).push(key);
     }
     by_db.iter().for_each(|(db, args)| items.command(*db, Touch::Counts, args));
-    if let Some(raft) = node.replica.raft().filter(|_| !used.is_empty()) {
+    if let Some(cluster) = node.groups.get().filter(|_| !used.is_empty()) {
         // If it is lost, some keys only look older than they are.
-        let _ = raft.read_at_leader(items).await;
+        cluster.run(&mut Position::default(), Access::LeaderRead, items).await;
     }
 }

@@ -12,6 +12,8 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
 use holdfast_cluster::entry::batch::Items;
 use holdfast_cluster::{Outcome, Refusal};
 use holdfast_commands::lock;
@@ -23,6 +25,7 @@ use holdfast_engine::record::Record;
 use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::DbIndex;
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 
 use super::super::{cluster, rights, tally};
 use crate::node::Node;
@@ -38,6 +41,15 @@ struct Claim {
     db: DbIndex,
     items: Items,
     member: Option<MemberTurns>,
+}
+
+type End = Result<Vec<Outcome>, Refusal>;
+
+/// A waiting command that has had its turn.
+enum Running {
+    Ended(End),
+    /// It has run, so the next one may. Its outcome waits for the commit.
+    Commits(BoxFuture<'static, End>),
 }
 
 /// Result of serving one waiting client.
@@ -58,8 +70,13 @@ enum Turn {
 }
 
 impl Blocked {
-    /// [`Blocked::serve`] in a cluster. Returns at once; the work runs in tasks.
-    pub(super) fn serve_through_log(&self, node: &Arc<Node>, ready: Vec<Key>) {
+    /// [`Blocked::serve`] in a cluster. Returns at once; the work runs in tasks. The channel ends with
+    /// that for other keys than locks.
+    pub(crate) fn serve_through_log(
+        &self,
+        node: &Arc<Node>,
+        ready: Vec<Key>,
+    ) -> Option<oneshot::Receiver<()>> {
         if node.replica.engine.keyspace().is_partial() {
             self.send_on_strays(node, &ready);
         }
@@ -67,7 +84,7 @@ impl Blocked {
             // Some clients may have blocked just after this node stepped down.
             self.move_away();
             self.serve_reads(node, &ready);
-            return;
+            return None;
         }
         let others: Vec<Key> =
             ready.iter().filter(|key| self.is_awaited_by_others(key)).cloned().collect();
@@ -78,17 +95,21 @@ impl Blocked {
             }
         }
         if others.is_empty() {
-            return;
+            return None;
         }
         self.through_log.begun.fetch_add(1, SeqCst);
-        let node = Arc::clone(node);
+        let (node, (done, served)) = (Arc::clone(node), oneshot::channel());
         tokio::spawn(async move {
-            let serving = node.replica.blocked.through_log.serving.lock().await;
-            node.replica.blocked.serve_others(&node, others).await;
+            let blocked = &node.replica.blocked;
+            let serving = blocked.through_log.serving.lock().await;
+            let commits = blocked.serve_others(&node, others).await;
             drop(serving);
-            node.replica.blocked.through_log.ended.fetch_add(1, SeqCst);
-            node.replica.blocked.through_log.turned.notify_waiters();
+            join_all(commits).await;
+            blocked.through_log.ended.fetch_add(1, SeqCst);
+            blocked.through_log.turned.notify_waiters();
+            drop(done);
         });
+        Some(served)
     }
 
     /// Makes the clients that wait for keys of another Raft group continue there.
@@ -111,7 +132,8 @@ impl Blocked {
     }
 
     /// Waits, 1 s at most, until all keys that are ready now, and those that become ready by that,
-    /// have been served. Locks are not waited for.
+    /// have been served. Locks are not waited for. Only for commands that every member runs: a batch
+    /// that runs ahead waits for just the clients that it has woken.
     pub async fn served(&self) {
         const PATIENCE: Duration = Duration::from_secs(1);
         /// Stop after this many rounds, because other clients may make keys ready all the time.
@@ -139,7 +161,9 @@ impl Blocked {
         }
     }
 
-    async fn serve_others(&self, node: &Arc<Node>, ready: Vec<Key>) {
+    /// Runs the waiting commands in order. Returns the tasks that answer them at their commit.
+    async fn serve_others(&self, node: &Arc<Node>, ready: Vec<Key>) -> Vec<JoinHandle<()>> {
+        let mut commits = Vec::new();
         for key in ready {
             let arrivals: Vec<u64> =
                 self.inner().by_key.get(&key).into_iter().flatten().copied().collect();
@@ -152,13 +176,28 @@ impl Blocked {
                     continue;
                 }
                 let Some(claim) = self.claim(node, arrival, Turn::Key(group)) else { continue };
-                if let Served::No(Some(Wait { retry_at: Some(at), .. })) =
-                    self.propose(node, claim).await
-                {
-                    self.locks.look_by(&key, at);
+                match self.run_claim(node, &claim).await {
+                    Running::Ended(end) => {
+                        if let Served::No(Some(Wait { retry_at: Some(at), .. })) =
+                            self.answer(node, claim, end)
+                        {
+                            self.locks.look_by(&key, at);
+                        }
+                    }
+                    Running::Commits(end) => {
+                        let node = Arc::clone(node);
+                        commits.push(tokio::spawn(async move {
+                            let blocked = &node.replica.blocked;
+                            if let Served::No(_) = blocked.answer(&node, claim, end.await) {
+                                // Rounds may have passed it by meanwhile.
+                                blocked.serve_later(&node, arrival);
+                            }
+                        }));
+                    }
                 }
             }
         }
+        commits
     }
 
     /// Serves the reads that wait on this node while another node is the leader.
@@ -301,17 +340,39 @@ impl Blocked {
 
     /// Proposes a waiting command. The client then gets the reply or keeps waiting.
     async fn propose(&self, node: &Arc<Node>, claim: Claim) -> Served {
-        let Claim { arrival, row, args, db, items, member } = claim;
-        let outcome = match (member, node.replica.raft()) {
-            (Some(member), _) => {
-                let (tell, told) = oneshot::channel();
-                // If the member is gone, the channel is closed and the client is removed.
-                let _ = member.send(tell);
-                told.await.unwrap_or(Err(Refusal::Unknown))
-            }
-            (None, Some(raft)) => raft.submit(&items).await,
-            (None, None) => return Served::Yes,
+        let end = match self.run_claim(node, &claim).await {
+            Running::Ended(end) => end,
+            Running::Commits(end) => end.await,
         };
+        self.answer(node, claim, end)
+    }
+
+    /// Runs a waiting command, or lets its member do that.
+    async fn run_claim(&self, node: &Node, claim: &Claim) -> Running {
+        if let Some(member) = &claim.member {
+            let (used, (tell, told)) = (self.through_log.turn_used.notified(), oneshot::channel());
+            // If the member is gone, the channel is closed and the client is removed.
+            let _ = member.send(tell);
+            let mut told = told.map(|told| told.unwrap_or(Err(Refusal::Unknown))).boxed();
+            return tokio::select! {
+                biased;
+                end = &mut told => Running::Ended(end),
+                () = used => Running::Commits(told),
+            };
+        }
+        let Some(raft) = node.replica.raft().map(Arc::clone) else {
+            return Running::Ended(Err(Refusal::NotLeader));
+        };
+        match raft.begin(&claim.items).await.map(|begun| (begun.wait(), begun)) {
+            Ok((Some(wait), _)) => Running::Ended(Ok(vec![Outcome::Wait(wait)])),
+            Ok((None, begun)) => Running::Commits(async move { raft.finish(begun).await }.boxed()),
+            Err(refusal) => Running::Ended(Err(refusal)),
+        }
+    }
+
+    /// Gives a client the reply of its command, or lets it keep waiting.
+    fn answer(&self, node: &Arc<Node>, claim: Claim, outcome: End) -> Served {
+        let Claim { arrival, row, args, db, .. } = claim;
         let has_failed = !matches!(outcome.as_deref(), Ok([Outcome::Reply { .. }]));
         if has_failed && matches!(row.handler, Handler::Wait(_)) {
             // A read keeps waiting on this node, whoever leads.

@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::clients::{insist, numbers, send_to};
-use super::cluster::Cluster;
+use super::cluster::Nodes;
 use super::progress::{key_in, with_one_and_several};
 use super::server::MESSAGES;
 use crate::membership::status::DataCounts;
@@ -24,12 +24,12 @@ const SECOND: Duration = Duration::from_secs(1);
 
 type Answer = oneshot::Receiver<Result<Vec<usize>, Failure>>;
 
-fn begin(cluster: &Arc<Cluster>, id: NodeId, lines: String) -> Answer {
+fn begin(cluster: &Arc<Nodes>, id: NodeId, lines: String) -> Answer {
     let cluster = Arc::clone(cluster);
     on(OUTSIDE, async move { send_to(&cluster, id, &lines).await.map(|reply| numbers(&reply)) })
 }
 
-fn counts(cluster: &Cluster, id: NodeId) -> DataCounts {
+fn counts(cluster: &Nodes, id: NodeId) -> DataCounts {
     DataCounts::of(&cluster.node(id).replicas())
 }
 

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use holdfast_commands::table;
 use holdfast_engine::Reply;
 use holdfast_engine::context::Touch;
 use holdfast_engine::time::DbIndex;
@@ -15,7 +16,8 @@ use holdfast_raft::sim::executor::{OUTSIDE, below, on, sleep_below};
 use holdfast_raft::types::NodeId;
 use tokio::sync::oneshot;
 
-use super::cluster::Cluster;
+use super::cluster::Nodes;
+use crate::Access;
 use crate::entry::batch::Items;
 use crate::membership::status::DataCounts;
 use crate::{Outcome, Refusal};
@@ -40,7 +42,7 @@ struct History {
 }
 
 pub(super) struct Clients {
-    cluster: Arc<Cluster>,
+    cluster: Arc<Nodes>,
     history: Mutex<History>,
 }
 
@@ -62,12 +64,12 @@ pub(super) fn numbers(reply: &Reply) -> Vec<usize> {
 }
 
 /// Runs a command on a random node, or several that are separated by `;` as a transaction.
-pub(super) async fn send(cluster: &Cluster, lines: &str) -> Result<Reply, Failure> {
+pub(super) async fn send(cluster: &Nodes, lines: &str) -> Result<Reply, Failure> {
     send_to(cluster, cluster.any_id(), lines).await
 }
 
 /// As [`send`], on this node.
-pub(super) async fn send_to(cluster: &Cluster, id: NodeId, lines: &str) -> Result<Reply, Failure> {
+pub(super) async fn send_to(cluster: &Nodes, id: NodeId, lines: &str) -> Result<Reply, Failure> {
     let commands: Vec<Vec<&[u8]>> =
         lines.split(';').map(|line| line.split(' ').map(str::as_bytes).collect()).collect();
     let steps: Vec<_> = commands.iter().map(|args| (DbIndex(0), &args[..])).collect();
@@ -77,18 +79,10 @@ pub(super) async fn send_to(cluster: &Cluster, id: NodeId, lines: &str) -> Resul
         _ => items.transaction(DbIndex(0), Touch::No, &steps, &[]),
     }
     let node = cluster.running().get(&id).map(Arc::clone).ok_or(Failure::Refused)?;
-    if !node.are_several() {
-        // Nothing else keeps the map of a single group up to date.
-        node.look();
-    }
-    // The router takes a command on leases for a transaction, which a single group never sees.
-    let is_routed = node.are_several() || !lines.starts_with("lease");
-    let end = on(id, async move {
-        match is_routed {
-            true => node.run(items).await.remove(0),
-            false => node.home().propose(items).await.map(|(_, mut all)| all.remove(0)),
-        }
-    });
+    let is_read =
+        matches!(steps[..], [(_, args)] if table().row_of(args).is_some_and(|row| !row.is_write()));
+    let access = if is_read { Access::Read } else { Access::Write };
+    let end = on(id, async move { node.run_one(access, items).await });
     let end = tokio::time::timeout(ANSWER_LIMIT, end);
     match end.await.unwrap_or_else(|_| panic!("node {id} does not answer {lines}")) {
         Err(_) | Ok(Err(Refusal::Unknown)) => Err(Failure::Unknown),
@@ -104,7 +98,7 @@ pub(super) async fn send_to(cluster: &Cluster, id: NodeId, lines: &str) -> Resul
 }
 
 /// Sends commands that may run twice, until they are answered. A connection may still be broken.
-pub(super) async fn insist(cluster: &Cluster, lines: &str) -> Reply {
+pub(super) async fn insist(cluster: &Nodes, lines: &str) -> Reply {
     for _ in 0..5 {
         if let Ok(reply) = send(cluster, lines).await {
             return reply;
@@ -122,7 +116,7 @@ fn count_piles() -> String {
 }
 
 impl Clients {
-    pub(super) async fn begin(cluster: &Arc<Cluster>) -> Arc<Self> {
+    pub(super) async fn begin(cluster: &Arc<Nodes>) -> Arc<Self> {
         let fill = format!("mset a 0 b 0 c 0;del pile0;rpush pile0{}", " x".repeat(ELEMENTS));
         insist(cluster, &fill).await;
         let clients = Arc::new(Self { cluster: Arc::clone(cluster), history: Mutex::default() });

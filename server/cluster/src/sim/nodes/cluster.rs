@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 
 use super::server::{Process, States};
 use crate::RaftNode;
-use crate::groups::{GroupView, Groups, Machine};
+use crate::groups::{Cluster, GroupView, Machine};
 use crate::listener::server;
 use crate::replica::node::Options;
 
@@ -30,27 +30,27 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(60);
 /// How often each kind of event has happened.
 pub(super) type Counts = BTreeMap<&'static str, u64>;
 
-pub(super) struct Cluster {
+pub(super) struct Nodes {
     began: Instant,
     /// The wall time of each node at `began`.
     clocks: BTreeMap<NodeId, Arc<AtomicI64>>,
     /// How much too fast the monotonic clock of a node runs from its next start on, in ppm.
     pub(super) drifts_ppm: Mutex<BTreeMap<NodeId, i64>>,
-    running: Mutex<BTreeMap<NodeId, Arc<Groups>>>,
+    running: Mutex<BTreeMap<NodeId, Arc<Cluster>>>,
     states: Arc<States>,
     counts: Mutex<Counts>,
     dir: TempDir,
     snapshot_log_len: u64,
 }
 
-impl Cluster {
+impl Nodes {
     /// Founds a cluster as an operator does. The first three nodes hold all groups.
     pub(super) async fn form(nodes: u64, groups: usize) -> Arc<Self> {
         // So short that a member that lags a little needs a snapshot.
         Self::form_with_logs(nodes, groups, 4 << 10).await
     }
 
-    /// As [`Cluster::form`]. A replica makes a snapshot whenever its log has this many bytes.
+    /// As [`Nodes::form`]. A replica makes a snapshot whenever its log has this many bytes.
     pub(super) async fn form_with_logs(
         nodes: u64,
         groups: usize,
@@ -87,7 +87,7 @@ impl Cluster {
     }
 
     /// Starts a node from its files.
-    pub(super) async fn start(&self, id: NodeId) -> Arc<Groups> {
+    pub(super) async fn start(&self, id: NodeId) -> Arc<Cluster> {
         let options = Options {
             dir: self.dir_of(id),
             secret: Secret::new(b""),
@@ -107,7 +107,7 @@ impl Cluster {
             let around = process.surroundings(Arc::default());
             let home = RaftNode::start(options, Arc::default(), around).await?;
             process.attach(&home);
-            Groups::start(home, Box::new(Arc::clone(&process))).await.inspect(|groups| {
+            Cluster::start(home, Box::new(Arc::clone(&process))).await.inspect(|groups| {
                 let _ = process.groups.set(Arc::downgrade(groups));
                 tasks::spawn(listen(id, Arc::clone(groups)));
             })
@@ -130,7 +130,7 @@ impl Cluster {
         self.count("crashes");
     }
 
-    pub(super) fn running(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<Groups>>> {
+    pub(super) fn running(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<Cluster>>> {
         self.running.lock().expect("the nodes")
     }
 
@@ -139,13 +139,13 @@ impl Cluster {
     }
 
     /// A node that runs.
-    pub(super) fn node(&self, id: NodeId) -> Arc<Groups> {
+    pub(super) fn node(&self, id: NodeId) -> Arc<Cluster> {
         Arc::clone(&self.running()[&id])
     }
 
     /// The node that leads a group in the latest term, if any believes to.
     pub(super) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
-        let term = |node: &Groups| node.replica(group).filter(|of| of.leads()).map(|of| of.term());
+        let term = |node: &Cluster| node.replica(group).filter(|of| of.leads()).map(|of| of.term());
         self.running().iter().filter_map(|(id, node)| Some((term(node)?, *id))).max().map(|of| of.1)
     }
 
@@ -171,7 +171,7 @@ impl Cluster {
     }
 
     /// A random node, unless that one is down.
-    pub(super) fn any(&self) -> Option<(NodeId, Arc<Groups>)> {
+    pub(super) fn any(&self) -> Option<(NodeId, Arc<Cluster>)> {
         let id = self.any_id();
         Some((id, Arc::clone(self.running().get(&id)?)))
     }
@@ -216,7 +216,7 @@ impl Cluster {
 
     fn settled(&self) -> Result<Vec<GroupView>, String> {
         let nodes = self.running();
-        let views_of = |node: &Groups| -> Vec<GroupView> {
+        let views_of = |node: &Cluster| -> Vec<GroupView> {
             node.look().routes().iter().map(|route| route.view.clone()).collect()
         };
         let views = nodes.values().next().map(|node| views_of(node)).unwrap_or_default();
@@ -253,7 +253,7 @@ impl crate::replica::node::Running {
     }
 }
 
-async fn listen(id: NodeId, groups: Arc<Groups>) {
+async fn listen(id: NodeId, groups: Arc<Cluster>) {
     let (listener, mut sockets) = mpsc::unbounded_channel();
     network::with(|network| network.listeners.insert(id, listener));
     while let Some(socket) = sockets.recv().await {

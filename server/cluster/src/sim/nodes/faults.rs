@@ -8,12 +8,12 @@ use holdfast_raft::sim::network;
 use holdfast_raft::types::NodeId;
 use tokio::time::sleep;
 
-use super::cluster::Cluster;
+use super::cluster::Nodes;
 
 const HOUR_MS: i64 = 3_600_000;
 
 /// Gives a random command of an operator, and does not wait for its end.
-pub(super) fn operate(cluster: &Arc<Cluster>) {
+pub(super) fn operate(cluster: &Arc<Nodes>) {
     let (Some((id, node)), cluster) = (cluster.any(), Arc::clone(cluster)) else { return };
     drop(on(id, async move {
         let map = node.look();
@@ -32,7 +32,7 @@ pub(super) fn operate(cluster: &Arc<Cluster>) {
 }
 
 /// Begins a random fault.
-pub(super) async fn strike(cluster: &Cluster) {
+pub(super) async fn strike(cluster: &Nodes) {
     let id = cluster.any_id();
     let cut = |ways: &dyn Fn(NodeId) -> Vec<(NodeId, NodeId)>| {
         network::with(|network| network.cut.extend(cluster.ids().into_iter().flat_map(ways)));
@@ -52,7 +52,7 @@ pub(super) async fn strike(cluster: &Cluster) {
 }
 
 /// Crashes the leader of a coordinator between a prepare and its decision, if there is one soon.
-pub(super) async fn crash_coordinator(cluster: &Cluster) {
+pub(super) async fn crash_coordinator(cluster: &Nodes) {
     for _ in 0..200 {
         if let Some(id) = undecided_coordinator(cluster) {
             cluster.count("coordinators crashed");
@@ -62,7 +62,7 @@ pub(super) async fn crash_coordinator(cluster: &Cluster) {
     }
 }
 
-fn undecided_coordinator(cluster: &Cluster) -> Option<NodeId> {
+fn undecided_coordinator(cluster: &Nodes) -> Option<NodeId> {
     let replicas = cluster.running().values().flat_map(|node| node.replicas()).collect::<Vec<_>>();
     let leaders = replicas.iter().filter(|raft| raft.leads());
     leaders.clone().find_map(|raft| {
@@ -74,7 +74,7 @@ fn undecided_coordinator(cluster: &Cluster) -> Option<NodeId> {
 }
 
 /// Plays rounds of commands and faults. Some faults last into the next round.
-pub(super) async fn play(cluster: &Arc<Cluster>) {
+pub(super) async fn play(cluster: &Arc<Nodes>) {
     for _ in 0..6 {
         operate(cluster);
         // Often so soon that the fault meets the command half done.

@@ -9,14 +9,14 @@ use holdfast_raft::types::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::clients::send;
-use super::cluster::Cluster;
-use crate::groups::{GroupView, Groups};
+use super::cluster::Nodes;
+use crate::groups::{Cluster, GroupView};
 
 const IDLE_S: u64 = 10;
 
 /// A balanced cluster whose groups rest.
-async fn resting(nodes: u64, groups: usize) -> (Arc<Cluster>, Vec<GroupView>) {
-    let cluster = Cluster::form(nodes, groups).await;
+async fn resting(nodes: u64, groups: usize) -> (Arc<Nodes>, Vec<GroupView>) {
+    let cluster = Nodes::form(nodes, groups).await;
     let first = Arc::clone(&cluster.running()[&1]);
     let balanced = on(1, async move {
         if nodes > 10 {
@@ -33,7 +33,7 @@ async fn resting(nodes: u64, groups: usize) -> (Arc<Cluster>, Vec<GroupView>) {
 }
 
 /// Moves all groups off the first three nodes at once. A rebalance would take one step at a time.
-async fn spread(first: &Groups, nodes: u64) {
+async fn spread(first: &Cluster, nodes: u64) {
     let map = first.map();
     let moves = map.routes()[1..].iter().map(|route| async move {
         for from in [3, 2, 1] {
@@ -45,7 +45,7 @@ async fn spread(first: &Groups, nodes: u64) {
 }
 
 /// Prints what an idle cluster does per second. Returns the packets of an average node.
-async fn packets_per_second(cluster: &Cluster) -> u64 {
+async fn packets_per_second(cluster: &Nodes) -> u64 {
     let syncs = || -> u64 {
         let nodes = cluster.running();
         nodes.values().filter_map(|node| Some(node.home().log_syncs()?.counts().count())).sum()
@@ -70,7 +70,7 @@ async fn packets_per_second(cluster: &Cluster) -> u64 {
 }
 
 /// Lets a node hang. Returns when all others know new leaders of its groups, and how long that took.
-async fn fail_over(cluster: &Cluster, lost: NodeId) -> Duration {
+async fn fail_over(cluster: &Nodes, lost: NodeId) -> Duration {
     executor::hang(lost);
     let began = Instant::now();
     while cluster.running().iter().any(|(id, node)| {

@@ -7,7 +7,7 @@ use holdfast_raft::sim::executor::{self, on};
 use holdfast_raft::sim::network;
 use tokio::time::sleep;
 
-use super::cluster::Cluster;
+use super::cluster::Nodes;
 use crate::entry::batch::Items;
 
 async fn pass(ms: u64) {
@@ -16,7 +16,7 @@ async fn pass(ms: u64) {
 
 /// Returns whether the deposed leader lets a read pass.
 async fn reads_after_late_answers() -> bool {
-    let cluster = Cluster::form(3, 1).await;
+    let cluster = Nodes::form(3, 1).await;
     let home = |id| Arc::clone(cluster.running()[&id].home());
     pass(500).await;
     network::with(|network| network.stalled = [(2, 1), (3, 1)].into());

@@ -20,7 +20,7 @@ mod weather;
 use std::sync::Mutex;
 
 use clients::Clients;
-use cluster::{Cluster, Counts};
+use cluster::{Counts, Nodes};
 use holdfast_raft::sim::executor::{self, below};
 use holdfast_raft::sim::network;
 
@@ -30,7 +30,7 @@ const SEEDS: u64 = 20;
 /// Runs one seed. Panics if a check fails.
 fn run(seed: u64) -> Counts {
     executor::run(seed, async {
-        let cluster = Cluster::form(4 + below(2), 2 + below(2) as usize).await;
+        let cluster = Nodes::form(4 + below(2), 2 + below(2) as usize).await;
         let clients = Clients::begin(&cluster).await;
         faults::play(&cluster).await;
         clients.end().await;

@@ -15,7 +15,7 @@ use openraft::raft::VoteRequest;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::clients::{numbers, send_to};
-use super::cluster::Cluster;
+use super::cluster::Nodes;
 use crate::groups::GroupView;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -37,12 +37,7 @@ pub(super) fn hubs(view: &GroupView, working: &BTreeSet<NodeId>) -> Vec<NodeId> 
 }
 
 /// Waits until a new client of a node has written to a group, and has read from it.
-pub(super) async fn assert_serves(
-    cluster: &Cluster,
-    id: NodeId,
-    view: &GroupView,
-    limit: Duration,
-) {
+pub(super) async fn assert_serves(cluster: &Nodes, id: NodeId, view: &GroupView, limit: Duration) {
     let key = key_in(view, "progress");
     let (write, read) = (format!("incr {key}"), format!("get {key}"));
     let served = async {
@@ -70,7 +65,7 @@ pub(super) async fn assert_serves(
 
 /// Asserts that each group serves through each of its hubs. Returns how many those are.
 pub(super) async fn assert_hubs_serve(
-    cluster: &Cluster,
+    cluster: &Nodes,
     views: &[GroupView],
     working: &BTreeSet<NodeId>,
     limit: Duration,
@@ -82,7 +77,7 @@ pub(super) async fn assert_hubs_serve(
 }
 
 /// Replaces the cut links by random ones, some of them in one direction only.
-pub(super) fn cut_at_random(cluster: &Cluster) {
+pub(super) fn cut_at_random(cluster: &Nodes) {
     let (ids, percent) = (cluster.ids(), 10 + below(50));
     let ways = ids.iter().flat_map(|from| ids.iter().map(|to| (*from, *to)));
     let cut = ways.filter(|(from, to)| from != to && below(100) < percent).collect();
@@ -90,7 +85,7 @@ pub(super) fn cut_at_random(cluster: &Cluster) {
 }
 
 /// Cuts all links but these.
-fn keep_only(cluster: &Cluster, links: &[(NodeId, NodeId)]) {
+fn keep_only(cluster: &Nodes, links: &[(NodeId, NodeId)]) {
     let ids = cluster.ids();
     let ways = ids.iter().flat_map(|from| ids.iter().map(|to| (*from, *to)));
     let cut =
@@ -99,7 +94,7 @@ fn keep_only(cluster: &Cluster, links: &[(NodeId, NodeId)]) {
 }
 
 /// Writes and reads through a node for a while, and asserts that nothing fails and nothing runs twice.
-async fn work_without_errors(cluster: &Cluster, id: NodeId, views: &[GroupView], time: Duration) {
+async fn work_without_errors(cluster: &Nodes, id: NodeId, views: &[GroupView], time: Duration) {
     let (began, mut count) = (Instant::now(), 0);
     while began.elapsed() < time {
         // Without a pause a test would take minutes of real time.
@@ -115,27 +110,27 @@ async fn work_without_errors(cluster: &Cluster, id: NodeId, views: &[GroupView],
     }
 }
 
-async fn all_work_without_errors(cluster: &Cluster, views: &[GroupView], time: Duration) {
+async fn all_work_without_errors(cluster: &Nodes, views: &[GroupView], time: Duration) {
     let clients = cluster.ids().into_iter().map(|id| work_without_errors(cluster, id, views, time));
     futures_util::future::join_all(clients).await;
 }
 
 /// Plays a scenario with a few seeds, with one group and with several.
-pub(super) fn with_one_and_several<F>(nodes: u64, play: fn(Arc<Cluster>, Vec<GroupView>) -> F)
+pub(super) fn with_one_and_several<F>(nodes: u64, play: fn(Arc<Nodes>, Vec<GroupView>) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
     with_logs(nodes, 4 << 10, play);
 }
 
-fn with_logs<F>(nodes: u64, log_len: u64, play: fn(Arc<Cluster>, Vec<GroupView>) -> F)
+fn with_logs<F>(nodes: u64, log_len: u64, play: fn(Arc<Nodes>, Vec<GroupView>) -> F)
 where
     F: Future<Output = ()> + Send + 'static,
 {
     for (seed, groups) in [(1, 1), (2, 1), (3, 3), (4, 3)] {
         println!("seed {seed}, {groups} groups");
         executor::run(seed, async move {
-            let cluster = Cluster::form_with_logs(nodes, groups, log_len).await;
+            let cluster = Nodes::form_with_logs(nodes, groups, log_len).await;
             sleep(SECOND).await;
             let views = cluster.settle().await;
             play(cluster, views).await;

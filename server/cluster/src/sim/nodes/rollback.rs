@@ -9,7 +9,7 @@ use holdfast_raft::types::{GroupId, NodeId};
 use tokio::time::{Instant, sleep};
 
 use super::clients::{insist, numbers, send_to};
-use super::cluster::Cluster;
+use super::cluster::Nodes;
 use super::progress::{key_in, with_one_and_several};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -35,12 +35,12 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Copies the directory of a node, as it would be after a crash now.
-pub(super) fn back_up(cluster: &Cluster, id: NodeId) {
+pub(super) fn back_up(cluster: &Nodes, id: NodeId) {
     copy(&cluster.dir_of(id), &cluster.dir_of(id).with_extension("old"));
 }
 
 /// Crashes a node, and starts it with that copy.
-pub(super) async fn roll_back(cluster: &Cluster, id: NodeId, restore: Restore) {
+pub(super) async fn roll_back(cluster: &Nodes, id: NodeId, restore: Restore) {
     let (dir, old) = (cluster.dir_of(id), cluster.dir_of(id).with_extension("old"));
     cluster.crash(id);
     if restore == Restore::Disk {
@@ -53,7 +53,7 @@ pub(super) async fn roll_back(cluster: &Cluster, id: NodeId, restore: Restore) {
 }
 
 /// Waits until a node has noticed that it had forgotten something, and has been repaired.
-pub(super) async fn assert_repaired(cluster: &Cluster, id: NodeId) {
+pub(super) async fn assert_repaired(cluster: &Nodes, id: NodeId) {
     let began = Instant::now();
     for is_raised in [true, false] {
         while cluster.node(id).home().doubt.is_raised() != is_raised {
@@ -115,7 +115,7 @@ fn an_older_copy_elects_nobody_who_lacks_what_it_has_forgotten() {
     });
 }
 
-async fn move_replica(cluster: &Cluster, group: GroupId, (from, to): (NodeId, NodeId)) {
+async fn move_replica(cluster: &Nodes, group: GroupId, (from, to): (NodeId, NodeId)) {
     let node = cluster.node(3);
     let moved = on(3, async move { node.move_replica(group, (from, to)).await }).await;
     moved.expect("no crash").expect("moved");
@@ -126,7 +126,7 @@ async fn move_replica(cluster: &Cluster, group: GroupId, (from, to): (NodeId, No
 fn an_older_copy_gets_the_replicas_that_have_come_to_its_node_since() {
     for (seed, restore) in (0..4).zip([Restore::Files, Restore::Disk].into_iter().cycle()) {
         executor::run(seed, async move {
-            let cluster = Cluster::form(4, 3).await;
+            let cluster = Nodes::form(4, 3).await;
             let views = cluster.settle().await;
             let (back, gone) = (&views[1], &views[2]);
             // Node 4 has never held a replica of these; node 1 remembers that one has left it.

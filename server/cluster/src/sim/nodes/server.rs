@@ -22,7 +22,7 @@ use holdfast_raft::types::{GroupId, NodeId};
 use tokio::time::Instant;
 
 use crate::entry::batch::{Decoder, Items, Seen};
-use crate::groups::{Groups, Machine};
+use crate::groups::{Cluster, Machine};
 use crate::remote::turns::Turns;
 use crate::remote::{Park, Request, Response};
 use crate::state::applied::Applied;
@@ -47,7 +47,7 @@ pub(super) struct Process {
     /// How much faster than real time its monotonic clock runs, in parts per million.
     pub(super) drift_ppm: i64,
     pub(super) states: Arc<States>,
-    pub(super) groups: OnceLock<Weak<Groups>>,
+    pub(super) groups: OnceLock<Weak<Cluster>>,
 }
 
 impl Machine for Arc<Process> {
@@ -63,10 +63,11 @@ impl Machine for Arc<Process> {
 
     fn started(&self, _: &Arc<RaftNode>) {}
 
-    fn read(&self, raft: &RaftNode, decoder: &Decoder<'_>, now: UnixMillis) -> Outcome {
+    fn read(&self, raft: &RaftNode, decoder: &Decoder<'_>, now: UnixMillis) -> (Outcome, bool) {
         let (row, effects) = (table().row_of(&decoder.args), &mut Effects::new(EventClass::NONE));
         let (engine, context) = (raft.surroundings().engine(), Context::in_db(decoder.db, now));
-        engine.run(row.expect("a command"), &decoder.args, context, &Alone, effects).reply.into()
+        let read = engine.run(row.expect("a command"), &decoder.args, context, &Alone, effects);
+        (read.reply.into(), read.lookups.overdue)
     }
 
     fn blocks(&self, _: &Command, _: Args<'_>) -> bool {

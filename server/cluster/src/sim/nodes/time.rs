@@ -13,7 +13,7 @@ use holdfast_raft::sim::network;
 use tokio::time::{Instant, sleep};
 
 use super::clients::{insist, numbers, send, send_to};
-use super::cluster::Cluster;
+use super::cluster::Nodes;
 use super::faults;
 use super::progress::{assert_serves, key_in, with_one_and_several};
 use crate::groups::GroupView;
@@ -27,7 +27,7 @@ const SEEDS: u64 = 16;
 /// Takes a lock or a key with a TTL, calls `then`, and takes it again as soon as that is possible.
 /// Monotonic clocks may be too fast by `drift_ppm`.
 pub(super) async fn assert_lasts(
-    cluster: &Cluster,
+    cluster: &Nodes,
     view: &GroupView,
     drift_ppm: u64,
     then: impl Future<Output = ()>,
@@ -59,7 +59,7 @@ pub(super) async fn assert_lasts(
 }
 
 /// Asks each node for the time, until the simulation ends.
-async fn watch_time(cluster: Arc<Cluster>) {
+async fn watch_time(cluster: Arc<Nodes>) {
     let mut told = BTreeMap::new();
     loop {
         sleep(Duration::from_millis(37)).await;
@@ -71,13 +71,13 @@ async fn watch_time(cluster: Arc<Cluster>) {
     }
 }
 
-async fn restart(cluster: &Cluster, id: u64) {
+async fn restart(cluster: &Nodes, id: u64) {
     cluster.crash(id);
     sleep_below(300).await;
     cluster.start(id).await;
 }
 
-async fn play(cluster: Arc<Cluster>) {
+async fn play(cluster: Arc<Nodes>) {
     drop(on(OUTSIDE, watch_time(Arc::clone(&cluster))));
     // One node is far away, so that the clocks that it follows and leads are behind.
     network::with(|network| network.delays.insert(cluster.any_id(), Duration::from_millis(60)));
@@ -110,7 +110,7 @@ fn many_seeds() {
     let played = crate::sim::play_seeds(SEEDS, |seed| {
         let count = executor::run(seed, async move {
             let (nodes, groups) = if seed % 2 == 0 { (3, 1) } else { (4, 2) };
-            let cluster = Cluster::form(nodes, groups).await;
+            let cluster = Nodes::form(nodes, groups).await;
             play(Arc::clone(&cluster)).await;
             cluster.counts().get("locks outlived").copied().unwrap_or(0)
         });
@@ -251,7 +251,7 @@ fn after_an_outage_dates_are_right_and_locks_and_leases_are_lengthened() {
 #[test]
 fn a_key_that_changes_its_group_keeps_its_expiry() {
     executor::run(1, async {
-        let cluster = Cluster::form(3, 2).await;
+        let cluster = Nodes::form(3, 2).await;
         sleep(2 * SECOND).await;
         let views = cluster.settle().await;
         let (a, b) = (key_in(&views[0], "a"), key_in(&views[1], "b"));

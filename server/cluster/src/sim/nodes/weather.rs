@@ -10,7 +10,7 @@ use holdfast_raft::types::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::clients::Clients;
-use super::cluster::{Cluster, Counts};
+use super::cluster::{Counts, Nodes};
 use super::progress::{assert_hubs_serve, cut_at_random};
 use super::rollback::{Restore, assert_repaired, back_up, roll_back};
 use super::time::assert_lasts;
@@ -34,7 +34,7 @@ enum Fault {
 }
 
 impl Fault {
-    fn random(cluster: &Cluster) -> Self {
+    fn random(cluster: &Nodes) -> Self {
         let leader = cluster.leader_of(0).filter(|_| below(2) == 0);
         let id = leader.unwrap_or_else(|| cluster.any_id());
         match below(9) {
@@ -71,7 +71,7 @@ impl Fault {
 }
 
 /// Puts exactly these faults in force. The cut links stay as they are.
-async fn impose(cluster: &Cluster, faults: &VecDeque<Fault>) {
+async fn impose(cluster: &Nodes, faults: &VecDeque<Fault>) {
     let longest = |time: fn(&Fault) -> Option<Duration>| faults.iter().filter_map(time).max();
     let delay = longest(|fault| if let Fault::Distance(time) = fault { Some(*time) } else { None });
     let sync = longest(|fault| if let Fault::SlowDisks(time) = fault { Some(*time) } else { None });
@@ -97,7 +97,7 @@ async fn impose(cluster: &Cluster, faults: &VecDeque<Fault>) {
     }
 }
 
-async fn play(cluster: &Arc<Cluster>) {
+async fn play(cluster: &Arc<Nodes>) {
     for id in cluster.ids() {
         let drift_ppm = below(2 * DRIFT_PPM) as i64 - DRIFT_PPM as i64;
         cluster.drifts_ppm.lock().expect("the drifts").insert(id, drift_ppm);
@@ -153,7 +153,7 @@ fn many_seeds() {
     let played = crate::sim::play_seeds(SEEDS, |seed| {
         let counts = executor::run(seed, async move {
             let (nodes, groups) = ([3, 5][seed as usize % 2], [1, 3][seed as usize / 2 % 2]);
-            let cluster = Cluster::form(nodes, groups).await;
+            let cluster = Nodes::form(nodes, groups).await;
             let clients = Clients::begin(&cluster).await;
             play(&cluster).await;
             clients.end().await;

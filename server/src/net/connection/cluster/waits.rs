@@ -1,34 +1,27 @@
-//! Waiting in a cluster: for keys, for followers, for the leader.
+//! Blocking commands in a cluster.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use holdfast_cluster::entry::batch::Items;
-use holdfast_cluster::remote::{Park, ReadPoint, Standing};
-use holdfast_cluster::{Outcome, RaftNode, Refusal};
+use holdfast_cluster::remote::{Park, Standing};
+use holdfast_cluster::{Access, Cluster, Outcome, RaftNode, Refusal};
 use holdfast_commands::lock::acquire::aged;
+use holdfast_engine::Reply;
 use holdfast_engine::effects::Wait;
 use holdfast_engine::handler::Handler;
-use holdfast_engine::{CommandError, Reply};
 use tokio::time::Instant;
 
-use super::super::lane::Parts;
 use super::super::state::{Connection, End, Event, OwnedCommand};
 use super::super::waits::{deadline, unblocked_error};
-use super::refuse_and_keep_transaction_state;
 use crate::node::Node;
-use crate::route::cluster::{self, Kind};
-use crate::route::{self, CommandEntry, Flow, groups};
+use crate::route::cluster;
+use crate::route::{self, CommandEntry, groups};
 use crate::session::client::Unblock;
 
-/// How often WAIT checks how far the followers are.
-const WAIT_STEP: Duration = Duration::from_millis(2);
 /// Delay before a client queues again after a change of leader.
 const REPARK: Duration = Duration::from_millis(20);
-/// Limit on the wait until this node has applied what the leader had.
-const CATCH_UP_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The outcome of a wait for keys.
 enum Waited {
@@ -53,6 +46,7 @@ impl Connection {
     /// replies.
     pub(super) async fn park(
         &mut self,
+        cluster: &Arc<Cluster>,
         entry: &'static CommandEntry,
         command: &OwnedCommand,
         timeout: Option<Duration>,
@@ -62,10 +56,10 @@ impl Connection {
         self.session.client.shown.timed.store(until.is_some(), Relaxed);
         let reads = matches!(entry.row.handler, Handler::Wait(_));
         let mut fixed = None;
-        if reads && let Some(groups) = self.node.several_groups().map(Arc::clone) {
-            // The wait may begin anew in another group, and `$` must keep its meaning.
+        if reads {
+            // The wait may begin anew, or on a replica that is behind, and `$` must keep its meaning.
             let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-            match self.waiting_for(groups.arguments_of_wait(self.session.db, &args)).await? {
+            match self.waiting_for(cluster.arguments_of_wait(self.session.db, &args)).await? {
                 Ok(args) => fixed = Some(args),
                 Err(error) => {
                     self.reply_in_order(&Reply::error(error));
@@ -84,7 +78,7 @@ impl Connection {
             };
             let waited = match groups::raft_of_keys(&self.node, entry.row, &borrowed) {
                 Some(raft) if raft.leads() || reads && raft.running().is_some() => {
-                    self.wait_here(&raft, entry, &command, (until, reads)).await?
+                    self.wait_here(&raft, entry, &command, until).await?
                 }
                 Some(raft) if !reads => self.wait_at_leader(&raft, entry, &command, until).await?,
                 // A read of a group that this node does not hold is repeated until it finds something.
@@ -150,24 +144,9 @@ impl Connection {
         raft: &Arc<RaftNode>,
         entry: &'static CommandEntry,
         command: &OwnedCommand,
-        (until, reads): (Option<Instant>, bool),
+        until: Option<Instant>,
     ) -> Result<Waited, End> {
         let node = groups::node_of(raft);
-        if reads && raft.group() == 0 {
-            // If this node were behind the leader, `$` would stand for an older id, and XREAD BLOCK
-            // would return entries that were there before it.
-            let next = self.session.seen_index;
-            let caught_up =
-                || tokio::time::timeout(CATCH_UP_PATIENCE, raft.applied().reaches(next));
-            // While a snapshot is loaded there is no stream at all, and `$` would be its beginning.
-            while self.waiting_for(caught_up()).await?.is_err()
-                && raft.applied().disturbances.mark().is_none()
-            {
-                if until.is_some_and(|until| Instant::now() >= until) || self.is_ending() {
-                    return Ok(Waited::TimedOut);
-                }
-            }
-        }
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         let (client, db) = (Arc::clone(&self.session.client), self.session.db);
         let touch = self.session.touch;
@@ -274,19 +253,17 @@ impl Connection {
         items.sent_by(cluster::sender_of_waiting(&self.node, self.session.client.id));
         items.command(self.session.db, self.session.touch, &args);
         self.session.client.hold_pushes(true);
-        let Some(raft) = turn.or(self.node.replica.raft()).map(Arc::clone) else {
-            return Ok(Ran::NotNow);
-        };
-        let (proposing, is_turn) = (Arc::clone(&raft), turn.is_some());
-        let groups = self.node.several_groups().map(Arc::clone);
+        let Some(cluster) = self.node.groups.get().map(Arc::clone) else { return Ok(Ran::NotNow) };
+        let (turn, mut position) = (turn.map(Arc::clone), self.session.position.clone());
         let mut proposed = tokio::spawn(async move {
-            match groups {
-                _ if is_turn => proposing.propose_turn(items).await,
-                Some(groups) => {
-                    Ok((0, groups.run(items).await.into_iter().collect::<Result<_, _>>()?))
-                }
-                None => proposing.propose(items).await,
-            }
+            let Some(raft) = turn else {
+                let ends = cluster.run(&mut position, Access::Write, items).await;
+                return Ok((position, ends.into_iter().collect::<Result<_, _>>()?));
+            };
+            let (next, outcomes) = raft.propose_turn(items).await?;
+            raft.applied().note_answered(next);
+            position.raise(raft.group(), next);
+            Ok((position, outcomes))
         });
         let told = match self.waiting_for(&mut proposed).await {
             Ok(told) => told,
@@ -302,11 +279,8 @@ impl Connection {
             }
         };
         let ran = match told.unwrap_or(Err(Refusal::Unknown)) {
-            Ok((next, outcomes)) => {
-                if raft.group() == 0 {
-                    self.session.seen_index = self.session.seen_index.max(next);
-                }
-                raft.applied().note_answered(next);
+            Ok((position, outcomes)) => {
+                self.session.position = position;
                 match outcomes.into_iter().next() {
                     Some(Outcome::Reply { reply, took_us, .. }) => {
                         let client = &self.session.client;
@@ -324,106 +298,6 @@ impl Connection {
             self.session.client.hold_pushes(false);
         }
         Ok(ran)
-    }
-
-    /// WAIT: waits until `wanted` followers have what this client wrote. Replies with their number.
-    pub(super) async fn wait_for_followers(
-        &mut self,
-        raft: &Arc<RaftNode>,
-        wanted: u64,
-        timeout: Option<Duration>,
-    ) -> Result<(), End> {
-        let until = deadline(timeout);
-        self.session.client.shown.timed.store(until.is_some(), Relaxed);
-        self.session.client.begin_block();
-        let mut rafts = self.all_rafts(raft);
-        let mut found;
-        let ended = loop {
-            found = self.least_acked(&mut rafts).await?;
-            let now = Instant::now();
-            if found >= wanted || self.is_ending() || until.is_some_and(|until| now >= until) {
-                break self.session.client.end_block();
-            }
-            let step = now + WAIT_STEP;
-            self.wait_until(Some(until.map_or(step, |until| until.min(step)))).await?;
-            if self.session.client.is_unblocked() {
-                break self.session.client.end_block();
-            }
-        };
-        self.session.client.end_block();
-        match ended {
-            Some(Unblock::Error) => self.reply_in_order(&unblocked_error()),
-            _ => self.reply_in_order(&Reply::Integer(i64::try_from(found).unwrap_or(i64::MAX))),
-        }
-        Ok(())
-    }
-
-    /// Runs a command of the server on the leader.
-    pub(super) async fn run_at_leader(
-        &mut self,
-        raft: &Arc<RaftNode>,
-        command: OwnedCommand,
-    ) -> Result<(), End> {
-        match self.waiting_for(raft.run_at_leader(command.clone())).await? {
-            Ok(reply) => self.reply_in_order(&reply),
-            Err(Refusal::NotLeader) => self.aside.push_front(command),
-            Err(refusal) => {
-                self.reply_in_order(&Reply::error(CommandError::from(refusal)));
-            }
-        }
-        Ok(())
-    }
-
-    /// Runs a command on this node after a read barrier.
-    pub(super) async fn after_barrier(
-        &mut self,
-        raft: &Arc<RaftNode>,
-        kind: Kind,
-        command: OwnedCommand,
-    ) -> Result<(), End> {
-        let point = self.waiting_for(raft.read()).await?;
-        let mark = raft.applied().disturbances.mark();
-        let node_has_groups = self.node.groups.get().is_some();
-        let parts = Parts {
-            node: &self.node,
-            session: &mut self.session,
-            scratch: &mut self.scratch,
-            output: &mut self.output,
-        };
-        match point {
-            Ok(ReadPoint::Here(_)) => {
-                let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-                let Parts { node, session, scratch, output } = parts;
-                if let Flow::Wait(waiting) = route::dispatch(node, session, &args, scratch, output)
-                {
-                    self.wait(*waiting, command).await?;
-                }
-                // The next leader may give a version that was never committed to another change.
-                if kind == Kind::Watch && raft.settle_reads(mark, u64::MAX).await.is_err() {
-                    self.session.lose_watches();
-                }
-            }
-            // This node is too far behind, or is loading its data: the leader tells the versions.
-            Ok(ReadPoint::AtLeader) if kind == Kind::Watch && node_has_groups => {
-                return self.watch_in_groups(command).await;
-            }
-            Ok(ReadPoint::AtLeader) => {
-                refuse_and_keep_transaction_state(parts, kind, Refusal::NoQuorum.into())
-            }
-            Err(refusal) => {
-                refuse_and_keep_transaction_state(parts, kind, CommandError::from(refusal))
-            }
-        }
-        Ok(())
-    }
-
-    /// Waits, 5 s at most, until this node has delivered the messages of its clients' writes.
-    pub(super) async fn catch_up(&mut self, raft: &Arc<RaftNode>) -> Result<(), End> {
-        let rafts =
-            self.node.several_groups().map_or_else(|| vec![Arc::clone(raft)], |all| all.voting());
-        let caught_up = join_all(rafts.iter().map(|raft| raft.applied().delivers_answered()));
-        let _ = self.waiting_for(tokio::time::timeout(CATCH_UP_PATIENCE, caught_up)).await?;
-        Ok(())
     }
 }
 

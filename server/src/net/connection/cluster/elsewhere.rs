@@ -1,0 +1,147 @@
+//! Commands that need other nodes and join no batch: WATCH, WAIT, and those of the server.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures_util::future::{join_all, try_join_all};
+use holdfast_cluster::remote::ReadPoint;
+use holdfast_cluster::{Cluster, RaftNode, Refusal};
+use holdfast_engine::{CommandError, Reply};
+use tokio::time::Instant;
+
+use super::super::state::{Connection, End, OwnedCommand};
+use super::super::waits::{deadline, unblocked_error};
+use crate::route::{self, Flow};
+use crate::session::client::Unblock;
+
+/// How often WAIT checks how far the followers are.
+const WAIT_STEP: Duration = Duration::from_millis(2);
+/// Limit on the wait until this node has applied what the leader had.
+const CATCH_UP_PATIENCE: Duration = Duration::from_secs(5);
+
+impl Connection {
+    /// WATCH. If a group cannot be read, the next EXEC fails.
+    pub(super) async fn watch(
+        &mut self,
+        cluster: &Arc<Cluster>,
+        command: OwnedCommand,
+    ) -> Result<(), End> {
+        let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+        let (node, db) = (Arc::clone(&self.node), self.session.db);
+        let Ok(entry) = route::table().resolve(&args) else {
+            return Err(End::Gone);
+        };
+        let mut keys = args[1..].to_vec();
+        // A key that is already watched keeps the version of its first WATCH.
+        keys.retain(|key| !self.session.watches.iter().any(|one| one.db == db && one.key == *key));
+        let reply = match self.waiting_for(cluster.watch(db, &keys)).await? {
+            Ok(watches) => {
+                self.session.watches.extend(watches);
+                self.session.publish();
+                Reply::Ok
+            }
+            Err(error) => {
+                self.session.lose_watches();
+                Reply::error(error)
+            }
+        };
+        self.scratch.tally.record(&node, entry.id, 0, reply.is_error());
+        if node.monitors.any() {
+            node.monitors.show_client(node.now(), &self.session, entry.row, &args);
+        }
+        self.reply_in_order(&reply);
+        Ok(())
+    }
+
+    /// WAIT: waits until `wanted` followers have what this client wrote. Replies with their number.
+    pub(super) async fn wait_for_followers(
+        &mut self,
+        cluster: &Cluster,
+        wanted: u64,
+        timeout: Option<Duration>,
+    ) -> Result<(), End> {
+        let until = deadline(timeout);
+        self.session.client.shown.timed.store(until.is_some(), Relaxed);
+        self.session.client.begin_block();
+        let mut rafts: Vec<_> =
+            cluster.map().routes().iter().map(|route| (Arc::clone(&route.raft), 0)).collect();
+        let mut found;
+        let ended = loop {
+            found = self.least_acked(&mut rafts).await?;
+            let now = Instant::now();
+            if found >= wanted || self.is_ending() || until.is_some_and(|until| now >= until) {
+                break self.session.client.end_block();
+            }
+            let step = now + WAIT_STEP;
+            self.wait_until(Some(until.map_or(step, |until| until.min(step)))).await?;
+            if self.session.client.is_unblocked() {
+                break self.session.client.end_block();
+            }
+        };
+        self.session.client.end_block();
+        match ended {
+            Some(Unblock::Error) => self.reply_in_order(&unblocked_error()),
+            _ => self.reply_in_order(&Reply::Integer(i64::try_from(found).unwrap_or(i64::MAX))),
+        }
+        Ok(())
+    }
+
+    /// The least number of followers that have a group's log up to its index. An index of 0 is
+    /// replaced by the last one.
+    pub(super) async fn least_acked(
+        &mut self,
+        rafts: &mut [(Arc<RaftNode>, u64)],
+    ) -> Result<u64, End> {
+        let asked = rafts.iter_mut().map(|(raft, index)| async move {
+            let (at, count) = raft.acked_at(*index).await?;
+            *index = at;
+            Ok::<_, Refusal>(count)
+        });
+        // Without a leader the number is unknown, and 0 is assumed.
+        Ok(self.waiting_for(try_join_all(asked)).await?.into_iter().flatten().min().unwrap_or(0))
+    }
+
+    /// Runs a command of the server on the leader.
+    pub(super) async fn run_at_leader(
+        &mut self,
+        raft: &Arc<RaftNode>,
+        command: OwnedCommand,
+    ) -> Result<(), End> {
+        match self.waiting_for(raft.run_at_leader(command.clone())).await? {
+            Ok(reply) => self.reply_in_order(&reply),
+            Err(Refusal::NotLeader) => self.aside.push_front(command),
+            Err(refusal) => {
+                self.reply_in_order(&Reply::error(CommandError::from(refusal)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits, 5 s at most, until this node has delivered the messages of its clients' writes.
+    pub(super) async fn catch_up(&mut self, cluster: &Cluster) -> Result<(), End> {
+        let rafts = cluster.voting();
+        let caught_up = join_all(rafts.iter().map(|raft| raft.applied().delivers_answered()));
+        let _ = self.waiting_for(tokio::time::timeout(CATCH_UP_PATIENCE, caught_up)).await?;
+        Ok(())
+    }
+
+    /// Runs a command on this node after a read barrier.
+    pub(super) async fn after_barrier(
+        &mut self,
+        raft: &RaftNode,
+        command: OwnedCommand,
+    ) -> Result<(), End> {
+        let point = self.waiting_for(raft.read()).await?;
+        if !matches!(point, Ok(ReadPoint::Here(_))) {
+            self.reply_in_order(&Reply::error(point.err().unwrap_or(Refusal::NoQuorum).into()));
+            return Ok(());
+        }
+        let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+        let Self { node, session, scratch, output, .. } = self;
+        match route::dispatch(node, session, &args, scratch, output) {
+            Flow::Wait(waiting) => self.wait(*waiting, command).await,
+            Flow::Done => Ok(()),
+        }
+    }
+}
