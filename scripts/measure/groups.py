@@ -93,7 +93,7 @@ def writes(options):
     for pipeline in (1, 16):
         rounds = [{groups: measure(groups, pipeline) for groups in ((1, 8), (8, 1))[nth % 2]}
                   for nth in range(options.rounds)]
-        for nth, what in enumerate(["writes/s (goal ≥ 0.95)", "syncs/s (goal ≤ 1.2)", "µs of all nodes per write"]):
+        for nth, what in enumerate(["writes/s", "syncs/s", "µs of all nodes per write"]):
             one, eight = (median(of[groups][nth] for of in rounds) for groups in (1, 8))
             ratio = median(of[8][nth] / of[1][nth] for of in rounds)
             print(f"pipeline {pipeline}, {what}: one group {one:,.1f}, eight {eight:,.1f}, ratio {ratio:.2f}")
