@@ -300,7 +300,7 @@ impl Node {
     #[must_use]
     pub fn is_full(&self) -> bool {
         let max = self.settings.maxmemory();
-        max != 0 && holdfast_alloc::used_memory() > max && self.is_full_without_log(max)
+        max != 0 && holdfast_alloc::used_memory() > max && self.uses_more_than(max)
     }
 
     /// What has happened to the data of this node's replicas.
@@ -312,7 +312,7 @@ impl Node {
 
     /// Each eviction adds to the Raft log, so its entries in memory must not cause further ones.
     #[cold]
-    fn is_full_without_log(&self, max: u64) -> bool {
+    pub(crate) fn uses_more_than(&self, max: u64) -> bool {
         let log =
             if eviction::evicts(&self.settings) { holdfast_cluster::log::cached_len() } else { 0 };
         holdfast_alloc::used_memory().saturating_sub(log) > max

@@ -9,6 +9,7 @@ mod across;
 pub(crate) mod ahead;
 pub(crate) mod digest;
 pub mod held;
+mod limits;
 mod prefetch;
 mod records;
 mod reload;
@@ -41,8 +42,8 @@ use crate::state::directory::Directory;
 use crate::state::shared::{self, Shared};
 use crate::state::snapshot::{Builder, Store};
 use crate::state::surroundings::Surroundings;
+use limits::{LimitChanges, limits_of, set_limits};
 use prefetch::{PREFETCHED, prefetch};
-use reload::{LimitChanges, limits_of, set_limits};
 use run::{GroupState, Run, reply};
 
 /// Maximum number of keys removed after an entry that advanced the time. This keeps expired keys

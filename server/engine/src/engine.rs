@@ -12,7 +12,7 @@ pub use apply::Unappliable;
 use crate::command::{Args, Flags};
 use crate::context::Context;
 use crate::dump::journal::Act;
-use crate::effects::Effects;
+use crate::effects::{Effects, EventClass};
 use crate::error::CommandError;
 use crate::handler::{Command, CommandTable, Handler, Runner, ScriptError, ScriptHandler};
 use crate::host::{Alone, Host};
@@ -267,7 +267,7 @@ impl Engine {
             .look(key)
             .is_some_and(|record| record.access() == candidate.access && !is_lock(record));
         let refused = view.refusal().is_some();
-        if refused || !unused || !apply::evict(&mut view, key, effects) {
+        if refused || !unused || !evict(&mut view, key, effects) {
             return false;
         }
         if view.hooks() & hooks::LOG != 0 {
@@ -442,4 +442,16 @@ fn lock_mode(row: &Command) -> LockMode {
 /// The error for a write command while changes are refused.
 fn refusal(row: &Command, view: &View<'_>) -> Option<CommandError> {
     if row.flags.has(Flags::WRITE) { view.refusal() } else { None }
+}
+
+/// Removes a key as evicted. Returns whether it existed.
+fn evict(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> bool {
+    if !view.remove(key, effects) {
+        return false;
+    }
+    effects.event(EventClass::EVICTED, "evicted", view.db(), key);
+    if view.hooks() & hooks::FEED != 0 {
+        view.retell_call(View::note_write, |view, (), told| told.value(view.db(), key, None));
+    }
+    true
 }

@@ -10,7 +10,7 @@ use holdfast_engine::slots::slot_of;
 
 use crate::node::Node;
 use crate::route::groups::node_of;
-use crate::route::{census, feeds};
+use crate::route::{census, feeds, memory};
 
 /// How often a leader asks all nodes for the holders of locks.
 const HOLDERS_EVERY: Duration = Duration::from_millis(500);
@@ -20,6 +20,7 @@ pub fn start(home: &Arc<Node>) {
     if let Some(groups) = home.groups.get() {
         tokio::spawn(feeds::run(Arc::clone(home), Arc::clone(groups)));
         tokio::spawn(Arc::clone(groups).watch_for_missed_messages());
+        tokio::spawn(memory::relieve(Arc::clone(home), Arc::clone(groups)));
         tokio::spawn(census::run(Arc::clone(home), Arc::clone(groups)));
         tokio::spawn(follow_holders(Arc::clone(home), Arc::clone(groups)));
     }

@@ -299,6 +299,10 @@ impl Surroundings for Member {
         memory::make_room_by(&self.node, evict)
     }
 
+    fn evict_keys(&self, count: u32, evict: &mut dyn FnMut(&Candidate) -> bool) -> u32 {
+        memory::evict_keys(&self.node, count, evict)
+    }
+
     fn instruction_limit(&self) -> u64 {
         match self.node.settings.lua_instruction_limit() {
             0 => INSTRUCTION_LIMIT_MAX,

@@ -11,7 +11,9 @@ pub mod uses;
 use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
+use holdfast_cluster::Cluster;
 use holdfast_config::settings::EvictionPolicy;
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::Effects;
@@ -23,6 +25,11 @@ use super::live::Live;
 use crate::context;
 use crate::node::{Node, eviction};
 use crate::observe::stats::Counter;
+
+/// How often a node with several groups looks whether it is full.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// Meanwhile it may exceed `maxmemory` by this part of it.
+const EXCESS_PARTS: u64 = 16;
 
 /// Candidates for eviction that a thread keeps from one eviction to the next.
 #[derive(Debug, Default)]
@@ -90,13 +97,70 @@ fn evict_for_a_while(node: &Arc<Node>, evict: &mut dyn FnMut(&Candidate) -> bool
         return true;
     }
     let limit_us = limit_us(node.settings.maxmemory_eviction_tenacity());
+    // Several groups share the memory, see `relieve`. A leader helps only if that does not keep up.
+    let is_shared = node.replica.engine.keyspace().is_partial();
+    let max = node.settings.maxmemory();
+    let max = max.saturating_add(if is_shared { max / EXCESS_PARTS } else { 0 });
+    let goes_on = |_| node.uses_more_than(max) && node.clock.monotonic_us() - began_us <= limit_us;
+    let (_, found) = evict_while(node, by, goes_on, evict);
+    let threshold_ms = node.settings.latency_monitor_threshold_ms();
+    let elapsed_ms = (node.clock.monotonic_us() - began_us) / 1000;
+    let unix_s = node.clock.now_ms() / 1000;
+    node.observe.latency.record(threshold_ms, "eviction-cycle", unix_s, elapsed_ms);
+    if is_shared {
+        return !node.is_exhausted();
+    }
+    let room = found || !node.is_full();
+    node.eviction.exhausted.store(!room, Relaxed);
+    room
+}
+
+/// Evicts up to `count` keys for another node. Returns how many.
+pub fn evict_keys(node: &Node, count: u32, evict: &mut dyn FnMut(&Candidate) -> bool) -> u32 {
+    /// Keys may be drawn again and again although a transaction keeps them.
+    const LIMIT_US: u64 = 10_000;
+    let Some(by) = order(node.settings.maxmemory_policy()) else { return 0 };
+    let (began_us, tries) = (node.clock.monotonic_us(), Cell::new(0));
+    let is_early = || {
+        tries.replace(tries.get() + 1) < 2 * count
+            || node.clock.monotonic_us() - began_us < LIMIT_US
+    };
+    evict_while(node, by, |evicted| evicted < count && is_early(), evict).0
+}
+
+/// Keeps a node with several groups within `maxmemory`. Runs until the process ends.
+pub async fn relieve(home: Arc<Node>, cluster: Arc<Cluster>) {
+    loop {
+        let is_needed = eviction::evicts(&home.settings) && cluster.are_several();
+        if is_needed {
+            let has_room =
+                !home.is_full() || cluster.home().logs_records() && cluster.relieve().await;
+            home.eviction.exhausted.store(!has_room, Relaxed);
+        }
+        tokio::time::sleep(if is_needed && !home.is_exhausted() {
+            LOOK_EVERY
+        } else {
+            10 * LOOK_EVERY
+        })
+        .await;
+    }
+}
+
+/// Evicts while `goes_on` says so for the number of keys so far. Returns that number, and whether any
+/// key is left to be evicted.
+fn evict_while(
+    node: &Node,
+    by: (Among, First),
+    goes_on: impl Fn(u32) -> bool,
+    evict: &mut dyn FnMut(&Candidate) -> bool,
+) -> (u32, bool) {
     let (evictable, samples) = (node.settings.evictable_keys(), node.settings.maxmemory_samples());
     let mut drawn = DRAWN.take();
     if drawn.by.replace(by) != Some(by) {
         drawn.pool.clear();
     }
-    let mut found = true;
-    while node.is_full() && node.clock.monotonic_us() - began_us <= limit_us {
+    let (mut count, mut found) = (0, true);
+    while goes_on(count) {
         let now = node.now();
         let random = context::new(DbIndex(0), now, Touch::No).seed;
         let keyspace = node.replica.engine.keyspace();
@@ -106,6 +170,7 @@ fn evict_for_a_while(node: &Arc<Node>, evict: &mut dyn FnMut(&Candidate) -> bool
             evicted = evict(&candidate);
         }
         if evicted {
+            count += 1;
             node.observe.stats.count(Counter::EvictedKeys);
             holdfast_alloc::settle();
         } else if !found {
@@ -113,13 +178,7 @@ fn evict_for_a_while(node: &Arc<Node>, evict: &mut dyn FnMut(&Candidate) -> bool
         }
     }
     DRAWN.set(drawn);
-    let threshold_ms = node.settings.latency_monitor_threshold_ms();
-    let elapsed_ms = (node.clock.monotonic_us() - began_us) / 1000;
-    let unix_s = node.clock.now_ms() / 1000;
-    node.observe.latency.record(threshold_ms, "eviction-cycle", unix_s, elapsed_ms);
-    let room = found || !node.is_full();
-    node.eviction.exhausted.store(!room, Relaxed);
-    room
+    (count, found)
 }
 
 /// How long one command, or one round of the periodic work, may evict. Same as in Redis.

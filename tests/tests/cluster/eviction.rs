@@ -46,6 +46,8 @@ fn assert_no_job_and_no_lock_is_lost(mut cluster: Cluster, policy: &str, rooms: 
     assert_eq!(client.line("KEYS lock:*").elements().len(), batches, "{policy}");
     let cached = client.line("KEYS cache:*").elements().len() * VALUE_LEN;
     assert!((ROOM / 8..ROOM).contains(&cached), "{policy}: {cached} bytes are cached");
+    let latest = client.line(&format!("KEYS cache:{}:*", batches - 2)).elements().len();
+    assert!(policy != "allkeys-lru" || latest >= BATCH - 2, "only {latest} recent keys are left");
     cluster.assert_groups_alike();
 }
 

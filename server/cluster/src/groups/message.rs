@@ -40,6 +40,8 @@ pub(crate) enum Message {
     Missed { node: NodeId, ms: u64 },
     /// For any node: for how many milliseconds it has been running.
     Uptime {},
+    /// For the leader: evict up to this many keys, because the sender is full.
+    Evict { keys: u32 },
 }
 
 /// Messages from one node for the subscribers of another.
@@ -112,6 +114,7 @@ wire_enum!(Message:
     10 => Publish { delivery },
     11 => Missed { node, ms },
     12 => Uptime {},
+    13 => Evict { keys },
 );
 
 impl Message {

@@ -325,6 +325,12 @@ impl Cluster {
                 Ok(Message::Query { slots, items }) => {
                     return self.serve_reads(raft, slots, &items).await;
                 }
+                Ok(Message::Evict { keys }) => {
+                    let evicted = raft.evict(keys).await;
+                    return evicted.map_or_else(Response::Refused, |count| {
+                        Response::Acked(raft.applied().next_index(), count.into())
+                    });
+                }
                 Ok(Message::Order { .. }) if !raft.leads() => {
                     return Response::Refused(Refusal::NotLeader);
                 }

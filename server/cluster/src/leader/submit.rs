@@ -314,6 +314,20 @@ impl RaftNode {
         }
     }
 
+    /// As the leader, evicts up to `keys` keys. Returns how many, once that is committed.
+    pub(crate) async fn evict(&self, keys: u32) -> Result<u32, Refusal> {
+        self.prepare_tenure().await;
+        let (entrance, mut count) = (self.applied.gate.entrance.read().await, 0);
+        let running = self.may_propose()?;
+        let Some(tenure) = self.applied.gate.tenure() else { return Ok(0) };
+        let ran = self.run_ahead(running, &tenure, None, |ahead| {
+            count = self.surroundings.evict_keys(keys, &mut |candidate| ahead.evict(candidate));
+        })?;
+        drop(entrance);
+        let settled = timeout(self.wait_timeout(), tenure.settled(ran.seen)).await;
+        settled.map(|_| count).map_err(|_| Refusal::NoQuorum)
+    }
+
     /// Begins a tenure, unless there is one or there can be none.
     pub(crate) async fn prepare_tenure(&self) {
         if let Ok(running) = self.may_propose()

@@ -217,6 +217,9 @@ pub(crate) async fn run(node: Arc<RaftNode>) {
     let Some(running) = node.running() else { return };
     let (mut since, mut luck) = (Instant::now(), random());
     loop {
+        if node.leads() {
+            node.end_failed_term(running).await;
+        }
         let is_alone = node.pulses.ballots().is_none() && running.voter_ids() == [running.id];
         let due = if is_alone { since } else { node.election_due(since, luck) };
         if Instant::now() < due {
@@ -228,7 +231,6 @@ pub(crate) async fn run(node: Arc<RaftNode>) {
                 sleep(node.heartbeat_interval()).await;
             }
         } else if node.leads() {
-            node.end_failed_term(running).await;
             sleep(node.election_timeout()).await;
             since = Instant::now() - node.election_timeout();
         } else {

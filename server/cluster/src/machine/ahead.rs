@@ -244,7 +244,7 @@ impl<'a> Ahead<'a> {
         node.make_room(&mut |candidate| self.evict(candidate))
     }
 
-    fn evict(&mut self, candidate: &Candidate) -> bool {
+    pub(crate) fn evict(&mut self, candidate: &Candidate) -> bool {
         let (engine, tenure) = (self.node.engine(), self.log.tenure);
         let mut needs = Needs::default();
         needs.add_key(&candidate.key);

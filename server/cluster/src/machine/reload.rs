@@ -4,7 +4,6 @@
 //! Meanwhile the node votes, stores the log and forwards its clients. Settings, users and scripts change
 //! only at commits, so they stay as they are.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,7 +12,6 @@ use std::time::Duration;
 
 use holdfast_engine::context::Context;
 use holdfast_engine::effects::Notice;
-use holdfast_engine::limits::Limits;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_raft::log::LogStore;
 use holdfast_raft::runtime::tasks;
@@ -22,6 +20,7 @@ use openraft::EntryPayload;
 use tokio::time::{Instant, sleep};
 
 use super::StateMachine;
+use super::limits::{limits_of, set_limits};
 use crate::state::snapshot::Loaded;
 use crate::state::tenure::Rest;
 
@@ -162,22 +161,5 @@ impl StateMachine {
             Ok(Some(copy))
         })
         .await
-    }
-}
-
-/// The engine's limits before and after each change of them, by its entry and its place there.
-pub(super) type LimitChanges = BTreeMap<(u64, u64), (Values, Values)>;
-
-type Values = Vec<(&'static str, i64)>;
-
-pub(super) fn limits_of(limits: &Limits) -> Values {
-    let mut values = Vec::new();
-    limits.each(|name, value| values.push((name, value)));
-    values
-}
-
-pub(super) fn set_limits(limits: &Limits, values: &Values) {
-    if limits_of(limits) != *values {
-        values.iter().for_each(|(name, value)| _ = limits.set(name, *value));
     }
 }

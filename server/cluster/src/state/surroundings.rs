@@ -87,6 +87,11 @@ pub trait Surroundings: Any + Send + Sync {
         true
     }
 
+    /// Lets `evict` remove up to `count` keys, whether or not this node is full. Returns how many it has.
+    fn evict_keys(&self, _count: u32, _evict: &mut dyn FnMut(&Candidate) -> bool) -> u32 {
+        0
+    }
+
     /// Maximum number of instructions for a script that every member runs.
     fn instruction_limit(&self) -> u64;
 

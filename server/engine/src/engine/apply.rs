@@ -2,15 +2,15 @@
 
 use smallvec::SmallVec;
 
-use super::Engine;
+use super::{Engine, evict};
 use crate::command::{Args, Group, Scope};
 use crate::context::Context;
 use crate::dump::journal::{Act, Facts, Reader};
-use crate::effects::{Effects, EventClass};
+use crate::effects::Effects;
 use crate::error::CommandError;
 use crate::handler::{Command, Handler};
 use crate::host::Host;
-use crate::keyspace::{LockMode, Plan, ShardId, View, hooks};
+use crate::keyspace::{LockMode, Plan, ShardId, View};
 use crate::time::DbIndex;
 
 /// Why a record was not applied. Nothing of it was.
@@ -36,18 +36,6 @@ impl std::fmt::Display for Unappliable {
 
 /// A call of a record: its row unless it is a removal, and where its arguments are.
 type Call = (Facts, Option<&'static Command>, std::ops::Range<usize>);
-
-/// Removes a key as evicted. Returns whether it existed.
-pub(super) fn evict(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> bool {
-    if !view.remove(key, effects) {
-        return false;
-    }
-    effects.event(EventClass::EVICTED, "evicted", view.db(), key);
-    if view.hooks() & hooks::FEED != 0 {
-        view.retell_call(View::note_write, |view, (), told| told.value(view.db(), key, None));
-    }
-    true
-}
 
 impl Engine {
     /// Makes the changes of a record, all at once. `context` has its sequence number.

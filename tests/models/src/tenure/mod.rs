@@ -1,11 +1,6 @@
 //! Checks the write path of a cluster: the leader runs commands, and the log keeps what changed.
+//! `docs/internals/architecture.md` has the design.
 //! `--nocapture` prints the number of states and the counterexamples.
-//!
-//! A leader that has applied all entries of earlier terms opens a *tenure*, at most one in a term.
-//! It runs commands at once on its own data, and each change becomes a numbered record. An entry
-//! counts only if it was appended in the term of its records' tenure and continues the numbering;
-//! otherwise it is void on every node. A reply waits for the records that it may have seen, and
-//! without a record of its own also for a confirmation of the tenure's term.
 //!
 //! A tenure ends at an entry of a later term, at a void entry *of its own*, or at a snapshot from
 //! another node. Then no further record of it can count, so the commands that have no reply may be

@@ -1,5 +1,15 @@
 //! Entries are read as they were written, and members pass on nothing else than proposals.
 
+use bytes::Bytes;
+use holdfast_engine::CommandError;
+use holdfast_engine::context::Touch;
+use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::transaction::Watch;
+
+use super::layout::{
+    Header, READS_TRACKED, RECORDS, RELATIVE, SCRIPT_FLUSH, SCRIPT_LOAD, SETTINGS, SKIP, Seen,
+    Sender, StepArgs, TICKET, TICKET_LEN_MAX, TRANSACTION, Tag, USER,
+};
 use super::*;
 
 const HEADER: Header =

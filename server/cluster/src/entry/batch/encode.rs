@@ -1,0 +1,331 @@
+//! Writes proposals and entries.
+
+use bytes::Bytes;
+use holdfast_engine::CommandError;
+use holdfast_engine::command::Args;
+use holdfast_engine::context::Touch;
+use holdfast_engine::source_time::SourceTime;
+use holdfast_engine::time::DbIndex;
+use holdfast_engine::transaction::Watch;
+use holdfast_raft::wire::Malformed;
+
+use super::decode::{Decoder, Proposal};
+use super::layout::{
+    ACROSS, COMMAND, FLAGS_OFFSET, HAS_RULES, HAS_SENDER, HEADER_LEN, Header, IS_FULL, MUST_QUEUE,
+    NEW_MEMBER, NO_TOUCH, OF_SOURCE, ONCE, RAISE_TOKENS, READS_TRACKED, RECORDS, RELATIVE,
+    SCRIPT_FLUSH, SCRIPT_LOAD, SETTINGS, SKIP, Seen, Sender, StepArgs, TICKET, TICKET_LEN_MAX,
+    TRANSACTION, Tag, USER,
+};
+use crate::entry::record::{Mark, Records};
+use crate::entry::tickets::Ticket;
+
+/// Proposals on their way to the log, in order.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct Items {
+    bytes: Vec<u8>,
+    count: usize,
+    /// Offset of the last proposal's flags.
+    flags_at: usize,
+    /// The ACL rules that limit the scripts of the next proposal.
+    rules: Option<Vec<u8>>,
+    /// The sender of the next proposal.
+    sender: Option<Sender>,
+    /// Set if the further proposals come from the server that the cluster replicates.
+    source: Option<SourceTime>,
+    /// The ticket of all of them.
+    ticket: Option<Ticket>,
+}
+
+fn put_len(out: &mut Vec<u8>, len: usize) {
+    let mut left = len as u64;
+    while left >= 0x80 {
+        out.push(left as u8 | 0x80);
+        left >>= 7;
+    }
+    out.push(left as u8);
+}
+
+fn put_args(out: &mut Vec<u8>, args: Args<'_>) {
+    put_len(out, args.len());
+    for arg in args {
+        put_len(out, arg.len());
+        out.extend_from_slice(arg);
+    }
+}
+
+impl Items {
+    /// The number of proposals.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.count
+    }
+
+    /// The encoded proposals.
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Their length in bytes.
+    #[must_use]
+    pub fn len_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn begin(&mut self, kind: u8, db: DbIndex, touch: Touch) {
+        self.count += 1;
+        self.bytes.push(kind);
+        self.bytes.extend_from_slice(&db.0.to_le_bytes());
+        self.flags_at = self.bytes.len();
+        self.bytes.push(if touch == Touch::No { NO_TOUCH } else { 0 });
+        if let Some(rules) = self.rules.take() {
+            self.bytes[self.flags_at] |= HAS_RULES;
+            put_len(&mut self.bytes, rules.len());
+            self.bytes.extend_from_slice(&rules);
+        }
+        if let Some(sender) = self.sender.take() {
+            self.bytes[self.flags_at] |= HAS_SENDER;
+            self.bytes[self.flags_at] |= if sender.reads_tracked { READS_TRACKED } else { 0 };
+            self.bytes.extend_from_slice(&sender.node.to_le_bytes());
+            self.bytes.extend_from_slice(&sender.client.to_le_bytes());
+        }
+        if let Some(source) = self.source {
+            self.bytes[self.flags_at] |= OF_SOURCE;
+            let ms = if let SourceTime::After(at) = source { at.0 } else { RELATIVE };
+            self.bytes.extend_from_slice(&ms.to_le_bytes());
+        }
+    }
+
+    /// No proposals yet. All that follow come from the server that the cluster replicates.
+    #[must_use]
+    pub fn of_source(time: SourceTime) -> Self {
+        Self { source: Some(time), ..Self::default() }
+    }
+
+    /// Limits what the scripts of the next proposal may call, by a user's ACL rules.
+    pub fn bind(&mut self, rules: Option<Vec<u8>>) {
+        self.rules = rules;
+    }
+
+    /// Sets the sender of the next proposal.
+    pub fn sent_by(&mut self, sender: Option<Sender>) {
+        self.sender = sender;
+    }
+
+    /// Adds to the last proposal what the leader saw.
+    pub fn note(&mut self, seen: Seen) {
+        let Some(flags) = self.bytes.get_mut(self.flags_at) else { return };
+        *flags |= if seen.must_queue { MUST_QUEUE } else { 0 };
+        *flags |= if seen.is_full { IS_FULL } else { 0 };
+    }
+
+    /// Appends a command.
+    pub fn command(&mut self, db: DbIndex, touch: Touch, args: Args<'_>) {
+        self.begin(COMMAND, db, touch);
+        put_args(&mut self.bytes, args);
+    }
+
+    /// Appends a command that a client of `user` has tagged with a number. It runs at most once.
+    ///
+    /// The client is identified by the user's name, a zero byte, and the client's own name. User
+    /// names contain no zero byte, so nobody can get the reply to another user's command.
+    pub fn once(
+        &mut self,
+        (db, touch): (DbIndex, Touch),
+        user: &[u8],
+        (client, number): Tag<'_>,
+        args: Args<'_>,
+    ) {
+        self.begin(ONCE, db, touch);
+        put_len(&mut self.bytes, user.len() + 1 + client.len());
+        self.bytes.extend_from_slice(user);
+        self.bytes.push(0);
+        self.bytes.extend_from_slice(client);
+        self.bytes.extend_from_slice(&number.to_le_bytes());
+        put_args(&mut self.bytes, args);
+    }
+
+    /// Appends a transaction, with the versions of the watched keys.
+    pub fn transaction(
+        &mut self,
+        db: DbIndex,
+        touch: Touch,
+        steps: &[StepArgs<'_>],
+        watches: &[Watch],
+    ) {
+        self.begin(TRANSACTION, db, touch);
+        self.put_steps(steps, watches);
+    }
+
+    /// Appends an encoded action of one of several groups, with the steps and watches that it is about.
+    pub(crate) fn across(
+        &mut self,
+        touch: Touch,
+        action: &[u8],
+        steps: &[StepArgs<'_>],
+        watches: &[Watch],
+    ) {
+        self.begin(ACROSS, DbIndex(0), touch);
+        put_len(&mut self.bytes, action.len());
+        self.bytes.extend_from_slice(action);
+        self.put_steps(steps, watches);
+    }
+
+    fn put_steps(&mut self, steps: &[StepArgs<'_>], watches: &[Watch]) {
+        put_len(&mut self.bytes, watches.len());
+        for watch in watches {
+            self.bytes.extend_from_slice(&watch.db.0.to_le_bytes());
+            self.bytes.extend_from_slice(&watch.version.to_le_bytes());
+            put_len(&mut self.bytes, watch.key.len());
+            self.bytes.extend_from_slice(&watch.key);
+        }
+        put_len(&mut self.bytes, steps.len());
+        for (db, args) in steps {
+            self.bytes.extend_from_slice(&db.0.to_le_bytes());
+            put_args(&mut self.bytes, args);
+        }
+    }
+
+    /// Appends a SCRIPT LOAD.
+    pub fn script_load(&mut self, body: &[u8]) {
+        self.begin(SCRIPT_LOAD, DbIndex(0), Touch::No);
+        put_len(&mut self.bytes, body.len());
+        self.bytes.extend_from_slice(body);
+    }
+
+    /// Appends a SCRIPT FLUSH.
+    pub fn script_flush(&mut self) {
+        self.begin(SCRIPT_FLUSH, DbIndex(0), Touch::No);
+    }
+
+    /// Appends a change of settings that all members share. `pairs` alternates names and values.
+    pub fn settings(&mut self, pairs: Args<'_>) {
+        self.begin(SETTINGS, DbIndex(0), Touch::No);
+        put_args(&mut self.bytes, pairs);
+    }
+
+    /// Appends a change of a user: its name, then its new rules as in ACL SETUSER. Without rules
+    /// the user is removed.
+    pub fn user(&mut self, name_and_rules: Args<'_>) {
+        self.begin(USER, DbIndex(0), Touch::No);
+        put_args(&mut self.bytes, name_and_rules);
+    }
+
+    /// Appends a request for the id of a new member.
+    pub fn new_member(&mut self) {
+        self.begin(NEW_MEMBER, DbIndex(0), Touch::No);
+    }
+
+    /// Appends the decision that all members skip the entry at `index`, see [`crate::machine::held`].
+    pub fn skip(&mut self, index: u64) {
+        self.begin(SKIP, DbIndex(0), Touch::No);
+        self.bytes.extend_from_slice(&index.to_le_bytes());
+    }
+
+    /// Appends a gap of `by` in the tokens of locks, see [`crate::membership::disaster`].
+    pub fn raise_tokens(&mut self, by: u64) {
+        self.begin(RAISE_TOKENS, DbIndex(0), Touch::No);
+        self.bytes.extend_from_slice(&by.to_le_bytes());
+    }
+
+    /// Creates `count` proposals from their encoded form.
+    #[must_use]
+    pub fn from_parts(bytes: Vec<u8>, count: usize) -> Self {
+        Self { bytes, count, ..Self::default() }
+    }
+
+    /// The ticket that the proposals share, if they have one.
+    pub(crate) fn ticket(&self) -> Option<Ticket> {
+        self.ticket
+    }
+
+    /// Sets the ticket that the proposals share.
+    #[must_use]
+    pub fn with_ticket(self, ticket: Ticket) -> Self {
+        Self { ticket: Some(ticket), ..self }
+    }
+
+    /// The encoded proposals, as they are sent to another member.
+    #[must_use]
+    pub fn into_bytes(self) -> Vec<u8> {
+        self.bytes
+    }
+
+    /// Reads proposals that another member has encoded, but ignores whether it saw a queue. For
+    /// each one, `judge` returns what this node sees, or why it refuses the proposal. Refused
+    /// proposals are left out. The returned list has one item per proposal: its error, if it was
+    /// refused.
+    ///
+    /// # Errors
+    /// When the bytes are malformed, or contain a proposal that members must not forward.
+    pub fn from_member(
+        bytes: &[u8],
+        mut judge: impl FnMut(&Proposal<'_>, &Decoder<'_>) -> Result<Seen, CommandError>,
+    ) -> Result<(Self, Vec<Option<CommandError>>), Malformed> {
+        let mut items = Self { bytes: Vec::with_capacity(bytes.len()), ..Self::default() };
+        let mut refused = Vec::new();
+        let mut decoder = Decoder::over(bytes);
+        loop {
+            let start = bytes.len() - decoder.rest().len();
+            let Some(item) = decoder.next()? else { break };
+            if matches!(
+                item,
+                Proposal::NewMember
+                    | Proposal::Skip(_)
+                    | Proposal::RaiseTokens(_)
+                    | Proposal::Ticket(..)
+            ) {
+                return Err(Malformed("proposal: members do not pass this on"));
+            }
+            match judge(&item, &decoder) {
+                Ok(seen) => {
+                    let end = bytes.len() - decoder.rest().len();
+                    items.flags_at = items.bytes.len() + FLAGS_OFFSET;
+                    items.bytes.extend_from_slice(&bytes[start..end]);
+                    // Only the leader knows who waits. Memory may be full at either of the two.
+                    items.bytes[items.flags_at] &= !MUST_QUEUE;
+                    items.count += 1;
+                    items.note(seen);
+                    refused.push(None);
+                }
+                Err(error) => refused.push(Some(error)),
+            }
+        }
+        Ok((items, refused))
+    }
+}
+
+/// Encodes an entry that holds `items`. An entry without items only advances the log's time.
+#[must_use]
+pub fn encode<'a>(header: Header, items: impl Iterator<Item = &'a Items> + Clone) -> Bytes {
+    encode_with(header, None, items)
+}
+
+/// As [`encode`], with records before the items.
+pub(crate) fn encode_with<'a>(
+    header: Header,
+    records: Option<(Mark, &[Vec<u8>])>,
+    items: impl Iterator<Item = &'a Items> + Clone,
+) -> Bytes {
+    let len: usize = items.clone().map(|items| items.len_bytes() + TICKET_LEN_MAX).sum();
+    let records_len = records.map_or(0, |(_, records)| Records::len_of(records));
+    let mut out = Vec::with_capacity(HEADER_LEN + len + records_len + TICKET_LEN_MAX);
+    out.push(header.protocol);
+    out.extend_from_slice(&header.stamp.0.to_le_bytes());
+    out.extend_from_slice(&header.seed.to_le_bytes());
+    out.extend_from_slice(&header.instruction_limit.to_le_bytes());
+    if let Some((mark, records)) = records {
+        out.push(RECORDS);
+        put_len(&mut out, records_len);
+        Records::put(mark, records, &mut out);
+    }
+    for items in items {
+        if let Some(ticket) = items.ticket {
+            out.extend_from_slice(&[TICKET, 0, 0, 0]);
+            out.extend_from_slice(&ticket.number.to_le_bytes());
+            out.extend_from_slice(&ticket.term.to_le_bytes());
+            put_len(&mut out, items.count);
+        }
+        out.extend_from_slice(&items.bytes);
+    }
+    out.into()
+}
