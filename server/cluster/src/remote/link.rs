@@ -210,6 +210,8 @@ async fn write(
         run_copy(request.len_bytes(), || {
             writer.push(msg::REQUEST, |out| put_with_id(out, id, |out| request.put(out)))
         })?;
+        // So that the other tasks that are ready share the packet.
+        tokio::task::yield_now().await;
         while writer.pushed_len() < WRITE_LEN_AIM
             && let Ok((id, request)) = requests.try_recv()
         {
@@ -227,6 +229,8 @@ pub(crate) async fn write_answers(
 ) -> io::Result<()> {
     while let Some((id, answer)) = answers.recv().await {
         push_answer(&mut writer, id, &answer)?;
+        // So that the other tasks that are ready share the packet.
+        tokio::task::yield_now().await;
         while writer.pushed_len() < WRITE_LEN_AIM
             && let Ok((id, answer)) = answers.try_recv()
         {

@@ -4,6 +4,7 @@
 //! a busy cluster syncs once for hundreds of writes, and an idle one syncs each write at once.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
@@ -120,13 +121,14 @@ pub(crate) struct Proposer {
     pub(crate) applied: Arc<Applied>,
     pub(crate) tickets: Arc<Tickets>,
     pub(crate) log: LogStore,
+    /// Tells the network that another entry will follow the next commit.
+    pub(crate) has_backlog: Arc<AtomicBool>,
     /// From the proposal of each entry to its outcome.
     pub(crate) commits: Arc<Durations>,
 }
 
 impl Proposer {
-    /// Proposes until the node is dropped. `note_use` is called for each entry with proposals, if the
-    /// group is one that can rest.
+    /// Proposes until the node is dropped. `note_use` is called for each entry with proposals.
     pub(crate) async fn run(
         self,
         mut submissions: mpsc::UnboundedReceiver<Submission>,
@@ -134,7 +136,7 @@ impl Proposer {
     ) {
         let mut in_flight = FuturesOrdered::new();
         let (mut group, mut under_way) = (Gathered::default(), Size::default());
-        let gate = &self.applied.gate;
+        let (gate, mut has_yielded) = (&self.applied.gate, false);
         let take = |group: &mut Gathered, next: Submission| match next.items.ticket() {
             Some(ticket) if gate.is_revoked(ticket) => {
                 drop(next.done.send(Err(Refusal::NotLeader)))
@@ -150,13 +152,19 @@ impl Proposer {
             let ready = gate.tenure().map(|tenure| tenure.ready()).unwrap_or_default();
             let is_full =
                 group.is_full() || ready.count >= ENTRY_COUNT_MAX || ready.len >= ENTRY_LEN_AIM;
-            // Several groups keep disk and network busy together, and share the proposals of a node.
-            let is_only_group = !self.node.engine().keyspace().is_partial();
+            let count = group.count + ready.count;
+
             let is_due = in_flight.is_empty()
-                || in_flight.len() < IN_FLIGHT_MAX
-                    && (is_full || is_only_group && group.count + ready.count >= under_way.count);
-            if (!group.items.is_empty() || ready.count > 0) && is_due {
-                if !is_only_group && group.count + ready.count > 0 {
+                || in_flight.len() < IN_FLIGHT_MAX && (is_full || count >= under_way.count);
+            self.has_backlog.store(count > 0, Relaxed);
+            if (!group.items.is_empty() || count > 0) && is_due {
+                if !is_full && !std::mem::replace(&mut has_yielded, true) {
+                    // The requests that have arrived meanwhile can share this entry.
+                    tokio::task::yield_now().await;
+                    continue;
+                }
+                has_yielded = false;
+                if count > 0 {
                     note_use();
                 }
                 if let Some((size, told)) =

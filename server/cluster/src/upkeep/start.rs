@@ -209,6 +209,7 @@ impl RaftNode {
             spoken: self.spoken.clone(),
             reach: Arc::clone(&self.reach),
             round_trips: self.round_trips.clone(),
+            has_backlog: Arc::default(),
             protocol: Arc::clone(&self.applied.protocol),
             log: log.clone(),
         };
@@ -239,6 +240,7 @@ impl RaftNode {
             applied: Arc::clone(&self.applied),
             tickets: Arc::clone(&self.tickets),
             log: log.clone(),
+            has_backlog: Arc::clone(&network.has_backlog),
             commits: Arc::clone(&self.commits),
         };
         let node = Arc::clone(self);

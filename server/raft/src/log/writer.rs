@@ -29,6 +29,8 @@ const FRAME_LEN_MAX: usize = 16 << 20;
 /// After a frame of at most this many bytes, zeros are written ahead: so many at a time.
 const SMALL_FRAME_MAX: u64 = 16 << 10;
 const ZEROS_STEP: u64 = 256 << 10;
+/// More than the headers of a frame and of a record take.
+const HEADERS_LEN_MAX: usize = 64;
 /// Maximum delay of records that need no sync.
 const LAZY_AFTER: Duration = Duration::from_millis(200);
 /// Delay before a full disk is tried again.
@@ -200,7 +202,9 @@ impl Writer {
         if self.offset >= segment::full_len() {
             self.rotate()?;
         }
-        let mut buffer = Vec::new();
+        let lens =
+            group.iter().flat_map(|order| &order.records).map(|of| len_of(of) + HEADERS_LEN_MAX);
+        let mut buffer = Vec::with_capacity(lens.sum());
         record::begin_frame(&mut buffer);
         let mut entries: Vec<(LogNumber, LogId, Range<usize>)> = Vec::new();
         let mut of = 0;
@@ -241,7 +245,10 @@ impl Writer {
         }
         self.offset += buffer.len() as u64;
         self.next_frame += 1;
-        self.spares.prepare_in_time(self.offset);
+        // For large frames, zeros would only double what is written.
+        if self.offset / (self.next_frame - self.segment).max(1) <= SMALL_FRAME_MAX {
+            self.spares.prepare_in_time(self.offset);
+        }
         Ok(())
     }
 

@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
@@ -27,6 +28,8 @@ use crate::{extra_time, wire};
 /// An append without an answer for this long ends the stream. A slow disk answers within this time.
 /// Large entries have [`extra_time`].
 pub const ACK_DEADLINE: Duration = Duration::from_secs(2);
+/// A commit is announced by itself after this time, if the entry that should carry it has not come.
+const COMMIT_DELAY_MAX: Duration = Duration::from_millis(1);
 /// Maximum number of appends in flight.
 const WINDOW: usize = 32;
 
@@ -42,19 +45,22 @@ struct Pending {
 }
 
 /// The state of a stream of appends.
-pub(super) struct Appends<'s, S> {
+pub(super) struct Appends<'s, S: Stream> {
     peer: &'s mut Peer,
     connection: Option<Connection>,
     input: S,
     input_ended: bool,
     /// The unanswered appends.
     pending: VecDeque<Pending>,
+    /// A request that only announces a commit, and when it must be sent.
+    held: Option<(S::Item, Instant)>,
     over: bool,
 }
 
 enum Next<C: Types> {
     Request(Option<AppendEntriesRequest<C>>),
     Response(io::Result<Option<(u8, bytes::BytesMut)>>),
+    Due,
     Late,
 }
 
@@ -64,7 +70,7 @@ where
 {
     pub(super) fn new(peer: &'s mut Peer, input: S) -> Self {
         let pending = VecDeque::new();
-        Self { peer, connection: None, input, input_ended: false, pending, over: false }
+        Self { peer, connection: None, input, input_ended: false, pending, held: None, over: false }
     }
 
     /// Returns the next answer, and the stream that follows it.
@@ -135,10 +141,24 @@ where
         request.entries.is_empty() && next_index < self.peer.network.log.first_index()
     }
 
+    /// Whether a request only announces a commit, which an entry is about to do as well.
+    fn is_followed(&self, request: &AppendEntriesRequest<C>) -> bool {
+        request.entries.is_empty()
+            && self.peer.traffic == Traffic::Entries
+            && self.peer.network.has_backlog.load(Relaxed)
+    }
+
     /// Sends the next request. `None` is the end of the requests.
     async fn take(&mut self, request: Option<AppendEntriesRequest<C>>) -> Result<(), RPCError<C>> {
         self.input_ended = request.as_ref().is_none_or(|request| self.is_outdated(request));
-        match request {
+        // Each request also says all that an earlier one without entries does.
+        let (held, due) = self.held.take().unzip();
+        match request.or(held) {
+            Some(request) if !self.input_ended && self.is_followed(&request) => {
+                self.held =
+                    Some((request, due.unwrap_or_else(|| Instant::now() + COMMIT_DELAY_MAX)));
+                Ok(())
+            }
             Some(request) => self.send_next(&request).await,
             None => Ok(()),
         }
@@ -184,10 +204,13 @@ where
             let takes_requests = self.has_room();
             let Some(Connection { reader, .. }) = &mut self.connection else { return Ok(None) };
             let late = self.pending.front().map(|sent| sent.deadline);
+            let due = self.held.as_ref().map(|(_, due)| *due);
             let next = tokio::select! {
                 biased;
                 answer = reader.next(), if !self.pending.is_empty() => Next::Response(answer),
                 request = self.input.next(), if takes_requests => Next::Request(request),
+                () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some()
+                    => Next::Due,
                 () = tokio::time::sleep_until(late.unwrap_or_else(Instant::now)), if late.is_some()
                     => Next::Late,
             };
@@ -203,6 +226,11 @@ where
                     return Err(broken(&io::ErrorKind::UnexpectedEof.into()));
                 }
                 Next::Response(Err(error)) => return Err(broken(&error)),
+                Next::Due => {
+                    if let Some((request, _)) = self.held.take() {
+                        self.send_next(&request).await?;
+                    }
+                }
                 Next::Late => return Err(unreachable(&io::ErrorKind::TimedOut.into())),
             }
         }

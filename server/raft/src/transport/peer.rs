@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
 use std::time::Duration;
 
 use openraft::errors::{NetworkError, RPCError, Unreachable};
@@ -41,6 +41,8 @@ pub struct Network {
     pub spoken: Spoken,
     /// The version of the log's entries.
     pub protocol: Arc<AtomicU8>,
+    /// Set while writes wait for the next entry.
+    pub has_backlog: Arc<AtomicBool>,
     /// The group's log.
     pub log: LogStore,
     /// Learns which appends the members have answered.
