@@ -110,7 +110,10 @@ pub fn other_releases() -> Vec<PathBuf> {
 /// Runs a check on each kind of server that this machine has, one after the other.
 pub fn each(args: &[&str], mut check: impl FnMut(&mut Server)) {
     for kind in available() {
-        check(&mut Server::start(kind, args));
+        // Clients run side by side even on a machine of two cores.
+        let workers: &[&str] =
+            if kind == Kind::Ours { &["--worker-threads-min", "2"] } else { &[] };
+        check(&mut Server::start(kind, &[args, workers].concat()));
     }
 }
 

@@ -75,6 +75,12 @@ pub(super) fn ttls(one: &mut Side, other: &mut Side, context: Context) {
         assert!(passed < 1000, "expiry comes to an end");
     }
     assert!(!one.engine.keyspace().has_due(context.now));
+    // As the server does. Until then a set whose members have all expired keeps its key.
+    for side in [&mut *one, &mut *other] {
+        for (db, key) in side.engine.keyspace().hashes_to_sweep(context.now, usize::MAX) {
+            ask(side, Context { db, ..context }, &[b"hsweep", &key]);
+        }
+    }
     for context in databases(context) {
         let found = keys(one, context);
         assert_eq!(found, keys(other, context), "keys differ");

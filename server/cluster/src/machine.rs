@@ -42,7 +42,7 @@ use crate::state::directory::Directory;
 use crate::state::shared::{self, Shared};
 use crate::state::snapshot::{Builder, Store};
 use crate::state::surroundings::Surroundings;
-use limits::{LimitChanges, limits_of, set_limits};
+use limits::{Change, LimitChanges, limits_of, set_limits};
 use prefetch::{PREFETCHED, prefetch};
 use run::{GroupState, Run, reply};
 
@@ -253,7 +253,10 @@ impl StateMachine {
                 }
                 Proposal::Settings if is_replay => {
                     let change = self.replay.as_ref().and_then(|of| of.get(&(id.index, number)));
-                    change.inspect(|(_, after)| set_limits(keyspace.limits(), after));
+                    if let Some(change) = change {
+                        set_limits(keyspace.limits(), &change.after);
+                        keyspace.locks().raise_token(change.token);
+                    }
                     None
                 }
                 Proposal::ScriptLoad(_) | Proposal::ScriptFlush | Proposal::User if is_replay => {
@@ -283,11 +286,13 @@ impl StateMachine {
                     Some(reply(Reply::Ok))
                 }
                 Proposal::Settings => {
-                    let before = limits_of(keyspace.limits());
+                    let (before, token_before) =
+                        (limits_of(keyspace.limits()), keyspace.locks().token());
                     let changed = run.node.change_settings(&decoder.args);
-                    let after = limits_of(keyspace.limits());
-                    if before != after {
-                        self.limit_changes.insert((id.index, number), (before, after));
+                    let (after, token) = (limits_of(keyspace.limits()), keyspace.locks().token());
+                    if before != after || token != token_before {
+                        self.limit_changes
+                            .insert((id.index, number), Change { before, after, token });
                     }
                     match &changed {
                         Ok(()) => self.shared.note_settings(&decoder.args, |one, other| {

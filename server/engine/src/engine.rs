@@ -12,7 +12,7 @@ pub use apply::Unappliable;
 use crate::command::{Args, Flags};
 use crate::context::Context;
 use crate::dump::journal::Act;
-use crate::effects::{Effects, EventClass};
+use crate::effects::{Effects, EventClass, Notice};
 use crate::error::CommandError;
 use crate::handler::{Command, CommandTable, Handler, Runner, ScriptError, ScriptHandler};
 use crate::host::{Alone, Host};
@@ -401,8 +401,10 @@ impl Engine {
             Err(error)
         } else if view.hooks() & hooks::JOURNAL != 0 {
             view.note_call(args, |view| {
+                let before = effects.notices.len();
                 let result = self.call_and_tell(row, args, view, effects);
-                if row.flags.has(Flags::PUBSUB) && result.is_ok() {
+                let is_miss = |of: &Notice| matches!(of, Notice::Event(event) if event.class == EventClass::KEY_MISS);
+                if row.flags.has(Flags::PUBSUB) && result.is_ok() || effects.notices.iter().skip(before).any(is_miss) {
                     view.note_message();
                 }
                 result

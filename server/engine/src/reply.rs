@@ -67,6 +67,23 @@ pub enum Reply {
 }
 
 impl Reply {
+    /// About how many bytes it holds.
+    #[must_use]
+    pub fn weight(&self) -> usize {
+        let content = match self {
+            Self::Bulk(bytes) | Self::Verbatim(bytes) => bytes.len(),
+            Self::Bulks(all) | Self::BulkMap(all) | Self::BulkSet(all) => all.packed_len(),
+            Self::Array(all) | Self::Set(all) | Self::Push(all) => {
+                all.iter().map(Self::weight).sum()
+            }
+            Self::Map(all) | Self::Pairs(all) | Self::PairMap(all) => {
+                all.iter().map(|(first, second)| first.weight() + second.weight()).sum()
+            }
+            _ => 0,
+        };
+        size_of::<Self>() + content
+    }
+
     /// A bulk reply that copies `bytes`.
     #[inline]
     #[must_use]

@@ -6,16 +6,16 @@ _holdfast_server_options() {
     echo --check --check-migration --repair-journal --restore --force-new-cluster --version --help \
         --bind --port --admin-port --admin-bind --admin-token --metrics-token --tcp-backlog \
         --tcp-keepalive --timeout --unixsocket --unixsocketperm --protected-mode --worker-threads \
-        --daemonize --supervised --pidfile --loglevel --logfile --log-format --syslog-enabled \
-        --syslog-ident --syslog-facility --compat-version --databases --disable-thp \
-        --shutdown-on-sigint --shutdown-on-sigterm --shutdown-timeout --enable-protected-configs \
-        --enable-debug-command --requirepass --maxclients --client-query-buffer-limit \
-        --client-output-buffer-limit --proto-max-bulk-len --notify-keyspace-events \
-        --tracking-table-max-keys --aclfile --acl-pubsub-default --acllog-max-len --maxmemory \
-        --maxmemory-policy --evictable-keys --maxmemory-samples --maxmemory-eviction-tenacity \
-        --lfu-log-factor --lfu-decay-time --active-expire-effort --hz --busy-reply-threshold \
-        --busy-reply-scope --lua-instruction-limit --lua-memory-limit --lock-quarantine \
-        --lock-quarantine-scope --lock-token-floor --hash-max-listpack-entries \
+        --worker-threads-min --daemonize --supervised --pidfile --loglevel --logfile --log-format \
+        --syslog-enabled --syslog-ident --syslog-facility --compat-version --databases \
+        --disable-thp --shutdown-on-sigint --shutdown-on-sigterm --shutdown-timeout \
+        --enable-protected-configs --enable-debug-command --requirepass --maxclients \
+        --client-query-buffer-limit --client-output-buffer-limit --proto-max-bulk-len \
+        --notify-keyspace-events --tracking-table-max-keys --aclfile --acl-pubsub-default \
+        --acllog-max-len --maxmemory --maxmemory-policy --evictable-keys --maxmemory-samples \
+        --maxmemory-eviction-tenacity --lfu-log-factor --lfu-decay-time --active-expire-effort \
+        --hz --busy-reply-threshold --busy-reply-scope --lua-instruction-limit --lua-memory-limit \
+        --lock-quarantine --lock-quarantine-scope --lock-token-floor --hash-max-listpack-entries \
         --hash-max-listpack-value --list-max-listpack-size --set-max-intset-entries \
         --set-max-listpack-entries --set-max-listpack-value --zset-max-listpack-entries \
         --zset-max-listpack-value --hll-sparse-max-bytes --stream-node-max-bytes \
@@ -30,12 +30,12 @@ _holdfast_server_options() {
         --replica-priority --repl-ping-replica-period --repl-timeout --repl-backlog-size \
         --repl-backlog-ttl --min-replicas-to-write --raft --raft-port --raft-secret \
         --raft-secret-alternate --raft-client-mode --raft-tls --raft-announce \
-        --raft-election-timeout --raft-wait-timeout --raft-snapshot-log-size --raft-stale-reads \
-        --raft-replicas --raft-ordered-pipelines --cross-slot --sentinel --sentinel-port \
-        --sentinel-master-name --tls-port --tls-replication --tls-cluster --tls-auth-clients \
-        --tls-auth-clients-user --tls-cert-file --tls-key-file --tls-client-cert-file \
-        --tls-client-key-file --tls-ca-cert-file --tls-ca-cert-dir --tls-protocols \
-        --tls-ciphersuites
+        --raft-election-timeout --raft-wait-timeout --raft-compare-interval \
+        --raft-snapshot-log-size --raft-stale-reads --raft-replicas --raft-ordered-pipelines \
+        --cross-slot --sentinel --sentinel-port --sentinel-master-name --tls-port \
+        --tls-replication --tls-cluster --tls-auth-clients --tls-auth-clients-user --tls-cert-file \
+        --tls-key-file --tls-client-cert-file --tls-client-key-file --tls-ca-cert-file \
+        --tls-ca-cert-dir --tls-protocols --tls-ciphersuites
 }
 
 _holdfast_server_values() {

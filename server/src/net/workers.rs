@@ -45,6 +45,7 @@ pub struct Workers {
     handles: Vec<Handle>,
     /// How many serve clients, from the first on.
     used: Arc<AtomicUsize>,
+    processors: usize,
 }
 
 /// The runtimes behind [`Workers`]. They end with this value.
@@ -79,7 +80,11 @@ impl Runtimes {
     /// Runs the server on the first one. `work` gets the threads for its clients.
     pub fn run<F: Future>(&self, work: impl FnOnce(Arc<Workers>) -> F) -> F::Output {
         let handles = self.all.iter().map(|runtime| runtime.handle().clone()).collect();
-        let workers = Workers { handles, used: Arc::clone(&self.used) };
+        let workers = Workers {
+            handles,
+            used: Arc::clone(&self.used),
+            processors: holdfast_os::processors(),
+        };
         self.all[0].block_on(work(Arc::new(workers)))
     }
 
@@ -93,7 +98,7 @@ impl Workers {
     /// All clients are served by the runtime that `handle` belongs to.
     #[must_use]
     pub fn alone(handle: Handle) -> Self {
-        Self { handles: vec![handle], used: Arc::new(AtomicUsize::new(1)) }
+        Self { handles: vec![handle], used: Arc::new(AtomicUsize::new(1)), processors: 1 }
     }
 
     /// The worker for a new client.
@@ -129,7 +134,9 @@ impl Workers {
             return;
         }
         let least = node.settings.worker_threads_min().min(count);
-        let used = balance.follow(node.clock.monotonic_us(), self.busy_us(), least..=count);
+        // One processor is left to the kernel's network stack and to clients on this machine.
+        let most = self.processors.saturating_sub(1).clamp(least, count);
+        let used = balance.follow(node.clock.monotonic_us(), self.busy_us(), least..=most);
         node.spare_workers.store(count - used, Relaxed);
         if self.used.swap(used, Relaxed) != used {
             move_clients(node, used);

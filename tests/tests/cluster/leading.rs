@@ -162,6 +162,22 @@ fn waiting_clients_do_not_wait_for_the_commits_of_one_another() {
     assert!(entries < 15, "{entries} entries");
 }
 
+#[test]
+fn reads_with_long_replies_are_all_answered_in_order() {
+    for groups in [1, 4].into_iter().filter(|_| is_available(Kind::Ours)) {
+        let args = [CALM, &["--raft-ordered-pipelines", "no"]].concat();
+        let cluster = Cluster::with_groups(&vec![Place::default(); 2], groups, &args);
+        let (mut client, value) =
+            (cluster.nodes[1].client(), |nth: usize| nth.to_string().repeat(300_000));
+        (0..10)
+            .for_each(|nth| assert!(client.cmd(&["SET", &nth.to_string(), &value(nth)]).is_ok()));
+        let reads: Vec<_> = (0..40).map(|nth| format!("GET {}\r\n", nth % 10)).collect();
+        client.send_raw(reads.concat().as_bytes()).unwrap();
+        (0..40).for_each(|nth| assert!(client.read().text() == value(nth % 10), "reply {nth}"));
+        assert_eq!(client.line("PING").text(), "PONG");
+    }
+}
+
 fn crashing(how: &str) -> [String; 4] {
     let script = format!("redis.call('SET', KEYS[1], 'half done') redis.call('DEBUG', '{how}')");
     ["EVAL", &script, "1", "poisoned"].map(str::to_owned)
@@ -177,11 +193,13 @@ fn a_command_that_panics_ends_a_term_and_leaves_nothing() {
         let leader = cluster.leader();
         let mut client = cluster.nodes[(leader + 1) % count].client();
         assert!(client.line("SET k v").is_ok());
+        assert!(client.line("CONFIG SET lock-token-floor 500").is_ok());
         let reply = client.cmd(&crashing("PANIC"));
         assert!(reply.is_error("ERR the command has met a bug"), "{reply:?}");
         assert!(client.line("GET poisoned").is_nil());
         assert_eq!(client.line("GETSET k w").text(), "v");
         wait_until("it has loaded its data", || cluster.nodes[leader].number("raft_reloads") == 1);
+        assert_eq!(client.line("LOCK.ACQUIRE lock owner 60000").elements()[0].int(), 501);
         cluster.assert_alike();
     }
 }

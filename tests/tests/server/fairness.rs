@@ -9,7 +9,7 @@ use holdfast_tests::client::Client;
 use holdfast_tests::server::{self, Kind, Server};
 use holdfast_tests::wire::Reply;
 
-const TWO_WORKERS: [&str; 2] = ["--worker-threads", "2"];
+const TWO_WORKERS: [&str; 4] = ["--worker-threads", "2", "--worker-threads-min", "2"];
 const ELEMENTS: usize = 1_000_000;
 /// Time limit. Only a server that serves nobody else meanwhile takes this long.
 const SOON: Duration = Duration::from_secs(60);

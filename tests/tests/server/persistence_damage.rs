@@ -309,10 +309,7 @@ fn check_refuses_what_a_start_would() {
     let dir = server.dir().to_str().unwrap().to_owned();
     let mut checks = vec![
         (vec!["--maxmemory", "100mb"], None),
-        (
-            vec!["--raft", "yes", "--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"],
-            Some("maxmemory-policy"),
-        ),
+        (vec!["--raft", "yes", "--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"], None),
         (vec!["--raft", "yes", "--rename-command", "GET", "OTHER"], Some("rename-command")),
         (vec!["--raft", "yes", "--port", "60000"], Some("Raft port")),
         (vec!["--rename-command", "NOSUCH", "OTHER"], Some("No such command")),

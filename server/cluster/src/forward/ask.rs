@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use holdfast_engine::CommandError;
 use holdfast_engine::Reply;
 use holdfast_raft::peers::contacts::Report;
-use holdfast_raft::peers::versions::{PROBES_SINCE, RECORDS_SINCE};
+use holdfast_raft::peers::versions::PROBES_SINCE;
 use holdfast_raft::runtime::threads::run_copy;
 use holdfast_raft::transport::message as msg;
 use holdfast_raft::types::{Member, NodeId};
@@ -483,16 +483,16 @@ impl RaftNode {
         let given_up = async {
             let mut until = Instant::now() + patience;
             if let Request::Submit(ticket, _) = request {
-                // A script may run for longer than anybody waits for a commit.
-                while Instant::now() + ANSWER_MARGIN < until {
-                    sleep(ANSWER_MARGIN).await;
-                    if self.applied().protocol() >= RECORDS_SINCE
-                        && let Ok(Ok(answer)) =
-                            timeout_at(until, link.ask(Request::Runs(ticket.number))).await
-                        && answer == Response::Counts(vec![1])
-                    {
+                // A script may run for longer than anybody waits for a commit. The questions also show whether
+                // the connection still carries anything.
+                sleep(ANSWER_MARGIN).await;
+                while Instant::now() < until && self.home().logs_records() {
+                    let next = until.min(Instant::now() + self.answer_timeout());
+                    let answer = timeout_at(next, link.ask(Request::Runs(ticket.number))).await;
+                    if answer == Ok(Ok(Response::Counts(vec![1]))) {
                         until = Instant::now() + patience;
                     }
+                    tokio::time::sleep_until(next).await;
                 }
             }
             tokio::time::sleep_until(until).await;

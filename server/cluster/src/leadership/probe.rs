@@ -30,6 +30,8 @@ const PERIOD_MIN: Duration = Duration::from_millis(100);
 const PERIOD_PER_NODE: Duration = Duration::from_millis(10);
 /// After a link was silent for this long, TCP takes too long to send again what was lost.
 const RENEW_AFTER: Duration = Duration::from_secs(1);
+/// For this many timeouts of a probe after that, each connection must answer in time.
+const RENEW_ROUNDS: usize = 3;
 /// Connections leave a relay once the direct link has had no gap for this long.
 const STEADY_AFTER: Duration = Duration::from_secs(2);
 
@@ -215,10 +217,13 @@ impl Prober {
     /// After a link was down, each waits for its own next retransmission, which may be seconds away.
     fn renew_silent_connections(&self) {
         let (breakers, patience) = (self.home.reach.direct_breakers(self.id), self.timeout());
-        breakers.iter().for_each(|breaker| breaker.suspect());
         tasks::spawn(async move {
-            sleep(patience).await;
-            breakers.iter().for_each(|breaker| breaker.trip_if_suspect());
+            // More than once, because an answer from before the gap says nothing of the other direction.
+            for _ in 0..RENEW_ROUNDS {
+                breakers.iter().for_each(|breaker| breaker.suspect());
+                sleep(patience).await;
+                breakers.iter().for_each(|breaker| breaker.trip_if_suspect());
+            }
         });
     }
 

@@ -4,8 +4,16 @@ use std::collections::BTreeMap;
 
 use holdfast_engine::limits::Limits;
 
-/// The engine's limits before and after each change of them, by its entry and its place there.
-pub(super) type LimitChanges = BTreeMap<(u64, u64), (Values, Values)>;
+/// What each change of settings has done to the engine, by its entry and its place there.
+pub(super) type LimitChanges = BTreeMap<(u64, u64), Change>;
+
+#[derive(Debug, Clone)]
+pub(super) struct Change {
+    pub(super) before: Values,
+    pub(super) after: Values,
+    /// The last token afterwards, which `lock-token-floor` raises.
+    pub(super) token: u64,
+}
 
 type Values = Vec<(&'static str, i64)>;
 

@@ -35,6 +35,7 @@ impl StateMachine {
             let context = Context::at(applied.now(), applied.numbers().0);
             // The effects hold the old tables. Nobody is told of them, because the data will be back.
             drop(keyspace.take_over(&keyspace.stage(), context));
+            keyspace.locks().reset_tokens();
             applied.gate.forget();
         }
     }
@@ -129,8 +130,8 @@ impl StateMachine {
         }
         let (from, until) = (copy.applied.next_index(), self.applied.next_index());
         let changes = self.limit_changes.split_off(&(from, 0));
-        if let Some((_, (before, _))) = changes.first_key_value() {
-            set_limits(keyspace.limits(), before);
+        if let Some((_, first)) = changes.first_key_value() {
+            set_limits(keyspace.limits(), &first.before);
         }
         self.limit_changes.clone_from(&changes);
         (copy.replay, copy.shared) = (Some(changes), self.shared.clone());

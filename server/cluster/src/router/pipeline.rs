@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::job::{Form, Job};
 use super::plan::{self, ONE_GROUP_ONLY};
-use super::session::{Access, Position};
+use super::session::{Access, Demand, Position};
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::groups::map::{Map, Route};
@@ -31,6 +31,9 @@ use crate::state::ledger::Needs;
 
 /// Maximum time for which a command is routed again.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Reads are answered in parts of about this many bytes, so that the limits on output hold.
+const REPLIES_LEN_AIM: usize = 1 << 20;
 
 /// A read across groups takes locks after its keys have changed under it this often.
 const UNLOCKED_READS_MAX: u32 = 2;
@@ -51,6 +54,14 @@ pub(super) struct Pipeline<'a> {
     pub(super) order: PipelineOrder,
     pub(super) access: Access,
     pub(super) position: &'a mut Position,
+}
+
+impl Pipeline<'_> {
+    fn demand(&self, group: GroupId) -> Demand {
+        let replies_len_max =
+            if self.access == Access::Write { usize::MAX } else { REPLIES_LEN_AIM };
+        Demand { access: self.access, written: self.position.of(group), replies_len_max }
+    }
 }
 
 fn is_bounced(end: &End) -> bool {
@@ -101,11 +112,12 @@ pub(crate) async fn pause(tries: u32) {
 
 impl Cluster {
     /// Runs a batch of a session at `position`. Returns one result for each command; none is a bounce.
+    /// Of reads with long replies only the first ones are answered, and the others must be sent again.
     pub fn run<'a>(
         self: &'a Arc<Self>,
         position: &'a mut Position,
         access: Access,
-        items: Items,
+        items: &'a Items,
     ) -> BoxFuture<'a, Vec<Result<Outcome, Refusal>>> {
         Box::pin(self.run_in(Pipeline { order: self.machine.order(), access, position }, items))
     }
@@ -119,20 +131,18 @@ impl Cluster {
         access: Access,
         item: Items,
     ) -> Result<Outcome, Refusal> {
-        self.run(&mut Position::default(), access, item).await.pop().ok_or(Refusal::Unknown)?
+        self.run(&mut Position::default(), access, &item).await.pop().ok_or(Refusal::Unknown)?
     }
 
     pub(super) async fn run_in(
         self: &Arc<Self>,
         mut pipeline: Pipeline<'_>,
-        items: Items,
+        items: &Items,
     ) -> Vec<End> {
         let mut ends = Vec::with_capacity(items.count());
         // A batch for a group that owns all slots need not be decoded.
         if !self.are_several() && items.count() > 0 {
-            let written = pipeline.position.of(0);
-            match self.send((&self.home, SlotRange::ALL), (pipeline.access, written), &items).await
-            {
+            match self.send((&self.home, SlotRange::ALL), pipeline.demand(0), items).await {
                 Ok((next, outcomes)) => {
                     pipeline.position.raise(0, next);
                     ends.extend(outcomes.into_iter().map(Ok));
@@ -141,7 +151,9 @@ impl Cluster {
                 Err(refusal) => ends.resize(items.count(), Err(refusal)),
             }
         }
-        ends.resize(items.count(), Ok(Outcome::Bounced(Bounce::Moved)));
+        if ends.is_empty() {
+            ends.resize(items.count(), Ok(Outcome::Bounced(Bounce::Moved)));
+        }
         if ends.iter().any(is_bounced) {
             Box::pin(self.route_all(&mut pipeline, items.bytes(), &mut ends)).await;
         }
@@ -153,7 +165,7 @@ impl Cluster {
         self: &Arc<Self>,
         pipeline: &mut Pipeline<'_>,
         bytes: &[u8],
-        ends: &mut [End],
+        ends: &mut Vec<End>,
     ) {
         let mut left: VecDeque<usize> =
             (0..ends.len()).filter(|nth| is_bounced(&ends[*nth])).collect();
@@ -163,7 +175,7 @@ impl Cluster {
         let mut down = BTreeSet::new();
         while let Some(&first) = left.front() {
             let is_held_up = self.run_batches(pipeline, &jobs, &mut left, ends, &mut down).await;
-            let after = left.front().copied().unwrap_or(jobs.len());
+            let after = left.front().copied().unwrap_or(ends.len());
             let mut is_known = !ends[first..after].iter().any(is_unknown);
             if is_held_up && let Some(nth) = left.pop_front() {
                 ends[nth] = match jobs[nth].with_script_text(self.home.surroundings.engine()) {
@@ -191,7 +203,7 @@ impl Cluster {
         pipeline: &mut Pipeline<'_>,
         jobs: &[Job<'_>],
         left: &mut VecDeque<usize>,
-        ends: &mut [End],
+        ends: &mut Vec<End>,
         down: &mut BTreeSet<GroupId>,
     ) -> bool {
         // One map for all, so that two jobs on one key cannot take different ways.
@@ -220,16 +232,17 @@ impl Cluster {
                 access => access,
             };
             let bytes = jobs.map(|job| job.bytes).collect::<Vec<_>>().concat();
-            let (items, written) =
-                (Items::from_parts(bytes, batch.len()), pipeline.position.of(route.view.id));
-            async move { self.send_by(route, (access, written), &items).await }
+            let (items, demand) =
+                (Items::from_parts(bytes, batch.len()), pipeline.demand(route.view.id));
+            async move { self.send_by(route, Demand { access, ..demand }, &items).await }
         });
         let sent = join_all(sent).await;
-        let mut bounced = Vec::new();
+        let (mut bounced, mut answered) = (Vec::new(), ends.len());
         for ((place, batch), outcomes) in batches.iter().zip(sent) {
             match outcomes {
                 Ok((next, outcomes)) => {
                     pipeline.position.raise(map.routes()[*place].view.id, next);
+                    answered = batch.get(outcomes.len()).map_or(answered, |nth| answered.min(*nth));
                     for (nth, outcome) in batch.iter().zip(outcomes) {
                         match outcome {
                             Outcome::Bounced(_) => bounced.push(*nth),
@@ -247,19 +260,23 @@ impl Cluster {
         }
         bounced.sort_unstable();
         bounced.iter().rev().for_each(|nth| left.push_front(*nth));
+        if answered < ends.len() {
+            ends.truncate(answered);
+            left.retain(|nth| *nth < answered);
+        }
         !bounced.is_empty() || !changes_group
     }
 
-    /// Sends a batch to the group that is believed to own `slots`, for a session whose writes there are
-    /// below the index `written`. Returns that index afterwards, and the outcomes.
+    /// Sends a batch to the group that is believed to own `slots`. Returns an index above its writes,
+    /// and the outcomes.
     async fn send(
         &self,
         (raft, slots): (&RaftNode, SlotRange),
-        (access, written): (Access, u64),
+        demand: Demand,
         items: &Items,
     ) -> Result<(u64, Vec<Outcome>), Refusal> {
-        if access != Access::Write {
-            return Ok((written, self.query((raft, slots), (access, written), items).await?));
+        if demand.access != Access::Write {
+            return Ok((0, self.query((raft, slots), demand, items).await?));
         }
         let (next, outcomes) = Box::pin(raft.propose_as(items, false)).await?;
         raft.applied().note_answered(next);
@@ -270,11 +287,11 @@ impl Cluster {
     async fn send_by(
         &self,
         route: &Route,
-        how: (Access, u64),
+        demand: Demand,
         items: &Items,
     ) -> Result<(u64, Vec<Outcome>), Refusal> {
         let bounced = || Ok((0, vec![Outcome::Bounced(Bounce::Moved); items.count()]));
-        match self.send((&route.raft, route.view.slots), how, items).await {
+        match self.send((&route.raft, route.view.slots), demand, items).await {
             Err(Refusal::NotLeader) => bounced(),
             Err(Refusal::NoQuorum) if self.map().group(route.view.id) != Some(route) => bounced(),
             end => end,
@@ -287,7 +304,7 @@ impl Cluster {
         route: &Route,
         items: Items,
     ) -> Result<Vec<Outcome>, Refusal> {
-        Ok(self.send_by(route, (Access::Write, 0), &items).await?.1)
+        Ok(self.send_by(route, Access::Write.into(), &items).await?.1)
     }
 
     /// Runs one job, again and again until it is not bounced.
@@ -309,7 +326,7 @@ impl Cluster {
                     } else {
                         Access::Write
                     };
-                    self.send_by(route, (access, 0), &item)
+                    self.send_by(route, access.into(), &item)
                         .await?
                         .1
                         .pop()

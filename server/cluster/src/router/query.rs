@@ -21,7 +21,7 @@ use holdfast_raft::runtime::threads::LongWork;
 use super::job::{Call, Form, Job};
 use super::merge;
 use super::plan::Part;
-use super::session::Access;
+use super::session::{Access, Demand};
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::{Decoder, Items};
 use crate::entry::codec::Wire;
@@ -35,13 +35,14 @@ use crate::replica::node::RaftNode;
 const OWN_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Cluster {
-    /// Runs reads in one group, for a session whose writes there are below the index `written`.
+    /// Runs reads in one group.
     pub(super) async fn query(
         &self,
         (raft, slots): (&RaftNode, SlotRange),
-        (access, written): (Access, u64),
+        demand: Demand,
         items: &Items,
     ) -> Result<Vec<Outcome>, Refusal> {
+        let Demand { access, written, .. } = demand;
         let is_stale = access == Access::StaleRead && raft.may_read_stale();
         let point = match access {
             _ if raft.running().is_none() => ReadPoint::AtLeader,
@@ -55,7 +56,7 @@ impl Cluster {
             _ => raft.read().await?,
         };
         if let ReadPoint::Here(now) = point {
-            return self.query_here((raft, slots), access, items.bytes(), now).await;
+            return self.query_here((raft, slots), demand, items.bytes(), now).await;
         }
         let request =
             Message::Query { slots, items: Bytes::copy_from_slice(items.bytes()) }.request();
@@ -71,8 +72,13 @@ impl Cluster {
     ) -> BoxFuture<'a, Response> {
         Box::pin(async move {
             let read = async {
-                self.query_here((raft, slots), Access::Read, items, raft.read_barrier().await?)
-                    .await
+                self.query_here(
+                    (raft, slots),
+                    Access::Read.into(),
+                    items,
+                    raft.read_barrier().await?,
+                )
+                .await
             };
             read.await.map_or_else(Response::Refused, |all| Response::Done(0, all))
         })
@@ -82,21 +88,24 @@ impl Cluster {
     async fn query_part(&self, part: &Part<'_>, items: Items) -> Result<Vec<Outcome>, Refusal> {
         let needs_leader = part.calls.iter().any(|call| call.row.flags.has(Flags::LEADER));
         let access = if needs_leader { Access::LeaderRead } else { Access::Read };
-        self.query((&part.route.raft, part.route.view.slots), (access, 0), &items).await
+        self.query((&part.route.raft, part.route.view.slots), access.into(), &items).await
     }
 
     /// Runs reads on a replica that has passed a read barrier and is believed to own `slots`.
     async fn query_here(
         &self,
         (raft, slots): (&RaftNode, SlotRange),
-        access: Access,
+        Demand { access, replies_len_max, .. }: Demand,
         items: &[u8],
         now: UnixMillis,
     ) -> Result<Vec<Outcome>, Refusal> {
         let (whole, mut marked) = (raft.applied().disturbances.mark(), 0);
         let (mut decoder, mut outcomes) = (Decoder::over(items), Vec::new());
         let mut work = LongWork::new(raft.surroundings.monotonic_us());
-        while let Ok(Some(job)) = Job::next(&mut decoder, raft.surroundings.engine().table()) {
+        let mut replies_len = 0;
+        while replies_len < replies_len_max
+            && let Ok(Some(job)) = Job::next(&mut decoder, raft.surroundings.engine().table())
+        {
             work.go_on(raft.surroundings.monotonic_us());
             let disturbances = &raft.applied().disturbances;
             // Taken before the locks are looked at, so that no lock falls between the two.
@@ -113,6 +122,9 @@ impl Cluster {
                 }
                 _ if job.is_read() => {
                     let (outcome, has_met_expiry) = self.machine.read(raft, &decoder, now);
+                    if let Outcome::Reply { reply, .. } = &outcome {
+                        replies_len += reply.weight();
+                    }
                     // A command that is running at the leader may renew the key.
                     let is_early = has_met_expiry
                         && access != Access::StaleRead

@@ -36,7 +36,7 @@ impl Cluster {
             let position = &mut Position::default();
             let pipeline =
                 Pipeline { order: PipelineOrder::PerGroup, access: Access::Read, position };
-            for (watch, end) in watches.iter_mut().zip(self.run_in(pipeline, items).await) {
+            for (watch, end) in watches.iter_mut().zip(self.run_in(pipeline, &items).await) {
                 match answer_of(end)? {
                     Answer::Numbers { numbers } if numbers.len() == 1 => watch.version = numbers[0],
                     _ => return Err(Refusal::NoQuorum.into()),

@@ -54,3 +54,19 @@ impl Position {
         }
     }
 }
+
+/// What a session needs of one group for one batch.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Demand {
+    pub(super) access: Access,
+    /// Its earlier writes there are below this index.
+    pub(super) written: u64,
+    /// Reads on this node end early once their replies hold this many bytes.
+    pub(super) replies_len_max: usize,
+}
+
+impl From<Access> for Demand {
+    fn from(access: Access) -> Self {
+        Self { access, written: 0, replies_len_max: usize::MAX }
+    }
+}

@@ -156,6 +156,7 @@ fn hsetex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         // All fields would expire at once, so no key is created. Redis reports one that comes and
         // goes.
         if allowed {
+            view.note_message();
             effects.event(EventClass::NEW, "new", db, key);
             effects.event(EventClass::HASH, "hset", db, key);
             effects.event(EventClass::HASH, "hdel", db, key);

@@ -49,6 +49,9 @@ const FIXTURE: &[&str] = &[
 const EXAMPLES: &[&str] = &[
     "RESTORE string1 0 PAYLOAD REPLACE",
     "RESTORE-ASKING string1 2 PAYLOAD REPLACE",
+    "HSETEX missing EXAT 1 FIELDS 1 a b",
+    "ZRANGESTORE sortedset2 sortedset1 0 1",
+    "ZREMRANGEBYLEX sortedset1 - +",
     "SPOP set1 14",
     "SPOP set1 3",
     "XTRIM stream1 MAXLEN ~ 2",
@@ -204,6 +207,10 @@ impl Members {
         let (records, now) = (records.0.into_inner().unwrap(), self.leader.now);
         let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         self.recorded.extend(records.first().and(table().row_of(&args)).map(Command::full_name));
+        assert!(
+            !records.is_empty() || self.leader.events().is_empty(),
+            "{line} has events and no record"
+        );
         for follower in [&mut self.twin, &mut self.other] {
             follower.now = now;
             for record in &records {

@@ -123,7 +123,7 @@ pub(super) const RAFT: &[Directive] = &[
              CLUSTERDOWN, or UNKNOWN if it is in the log already.",
     ),
     Directive::int("raft-compare-interval", "60", 0, 86_400).about(
-        "Seconds after which the leader again logs digests of its data, if that has changed, with \
+        "Seconds between two comparisons of the members' data, if it has changed. They take \
              1 % of a processor at most. A member whose data differs takes the leader's snapshot. \
              0 turns this off.",
     ),

@@ -105,6 +105,12 @@ impl Locks {
         self.tokens.fetch_max(token, Relaxed);
     }
 
+    /// Counts tokens from the beginning again. Only for a replica that is about to load all its data: it
+    /// may have drawn tokens that were never committed, and its log must draw the same ones as before.
+    pub fn reset_tokens(&self) {
+        self.tokens.store(0, Relaxed);
+    }
+
     /// Adds a lease; `false` if there are too many. Expired leases are removed first.
     pub fn add_lease(&self, id: u64, ttl_ms: i64, now: UnixMillis) -> bool {
         let mut leases = self.leases();

@@ -54,6 +54,14 @@ fn put_args(out: &mut Vec<u8>, args: Args<'_>) {
 }
 
 impl Items {
+    /// The proposals after the first `count`.
+    #[must_use]
+    pub fn after(&self, count: usize) -> Self {
+        let mut decoder = Decoder::over(&self.bytes);
+        (0..count).for_each(|_| drop(decoder.next()));
+        Self::from_parts(decoder.rest().to_vec(), self.count - count)
+    }
+
     /// The number of proposals.
     #[must_use]
     pub fn count(&self) -> usize {

@@ -6,10 +6,6 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Watch;
 
-use super::layout::{
-    Header, READS_TRACKED, RECORDS, RELATIVE, SCRIPT_FLUSH, SCRIPT_LOAD, SETTINGS, SKIP, Seen,
-    Sender, StepArgs, TICKET, TICKET_LEN_MAX, TRANSACTION, Tag, USER,
-};
 use super::*;
 
 const HEADER: Header =

@@ -73,6 +73,8 @@ fn a_deposed_leader_keeps_nothing_that_the_log_lacks_not_even_in_a_snapshot() {
         network::with(|all| {
             all.cut = others.iter().flat_map(|id| [(leader, *id), (*id, leader)]).collect()
         });
+        // Its token must be forgotten too.
+        begin(&cluster, leader, format!("lock.acquire {} owner 1", key_in(&views[0], "lock")));
         let answer = begin(&cluster, leader, format!("incrby {key} 10"));
         sleep(SECOND / 20).await;
         assert!(old.applied().gate.tenure().is_some_and(|tenure| tenure.is_ahead()));

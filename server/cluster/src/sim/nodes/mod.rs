@@ -8,6 +8,7 @@
 mod ahead;
 mod clients;
 mod cluster;
+mod deposals;
 mod faults;
 mod idle;
 mod late_answers;
@@ -41,16 +42,22 @@ fn run(seed: u64) -> Counts {
     })
 }
 
-#[test]
-fn many_seeds() {
+/// Plays seeds. Returns their number, and the sum of their events.
+fn count_seeds(usual: u64, run: impl Fn(u64) -> Counts + Sync) -> (u64, Counts) {
     let all = Mutex::new(Counts::new());
-    let played = super::play_seeds(SEEDS, |seed| {
+    let played = super::play_seeds(usual, |seed| {
         for (event, count) in run(seed) {
             *all.lock().expect("the counts").entry(event).or_default() += count;
         }
     });
     let all = all.into_inner().expect("the counts");
     println!("{played} seeds: {all:?}");
+    (played, all)
+}
+
+#[test]
+fn many_seeds() {
+    let (played, all) = count_seeds(SEEDS, run);
     // Each kind of event must have happened many times, or the seeds prove little.
     let rare = ["coordinators crashed", "crashes before a split was saved", "transfers", "unknown"];
     for event in ["answered", "locks", "moves", "partitions", "splits"].iter().chain(&rare) {

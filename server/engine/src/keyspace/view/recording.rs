@@ -32,8 +32,9 @@ impl<'k> View<'k> {
         }
     }
 
-    /// Notes that the current call has sent a message. Other members deliver it from its record.
-    pub(crate) fn note_message(&mut self) {
+    /// Notes that the current call sends a message or an event, even if it changes nothing. Other members
+    /// deliver that from its record.
+    pub fn note_message(&mut self) {
         self.has_sent = self.hooks & hooks::LOG != 0;
     }
 

@@ -23,17 +23,29 @@ impl Connection {
         cluster: &Arc<Cluster>,
         batch: Gathered,
     ) -> Result<(), End> {
-        let Gathered { items, slots, publications, way } = batch;
+        let Gathered { mut items, mut slots, publications, way } = batch;
         let Way::Run(access) = way else { return self.publish(cluster, publications, slots).await };
-        let mut position = std::mem::take(&mut self.session.position);
-        let ends = cluster.run(&mut position, access, items);
-        let ends =
-            if self.may_message_itself() { ends.await } else { self.waiting_for(ends).await? };
-        self.session.position = position;
-        if access == Access::Write {
-            self.follow_writes(cluster).await?;
+        loop {
+            let mut position = std::mem::take(&mut self.session.position);
+            let ends = cluster.run(&mut position, access, &items);
+            let ends =
+                if self.may_message_itself() { ends.await } else { self.waiting_for(ends).await? };
+            self.session.position = position;
+            if access == Access::Write {
+                self.follow_writes(cluster).await?;
+            }
+            if ends.len() == items.count() {
+                drop(items);
+                return self.answer(cluster, slots, ends).await;
+            }
+            items = items.after(ends.len());
+            let mut sent = (0..slots.len()).filter(|nth| !matches!(slots[*nth], Slot::Known(_)));
+            let answered = sent.nth(ends.len()).unwrap_or(slots.len());
+            Box::pin(self.answer(cluster, slots.drain(..answered).collect(), ends)).await?;
+            if self.overflowed {
+                return Ok(());
+            }
         }
-        self.answer(cluster, slots, ends).await
     }
 
     /// Waits for what must precede the replies to writes.

@@ -257,7 +257,7 @@ impl Connection {
         let (turn, mut position) = (turn.map(Arc::clone), self.session.position.clone());
         let mut proposed = tokio::spawn(async move {
             let Some(raft) = turn else {
-                let ends = cluster.run(&mut position, Access::Write, items).await;
+                let ends = cluster.run(&mut position, Access::Write, &items).await;
                 return Ok((position, ends.into_iter().collect::<Result<_, _>>()?));
             };
             let (next, outcomes) = raft.propose_turn(items).await?;
