@@ -1,6 +1,7 @@
 //! Returns memory to the system that the process has but does not use.
 //!
-//! A purge can miss free memory: another thread may be freeing or purging at the same moment. What remains can
+//! A purge can miss free memory: another thread may be freeing or purging at the same moment, and a
+//! thread that has left its clients to another one keeps its pages until it ends. What remains can
 //! also be fragments, which no purge returns. So a large remainder is tried again, more and more rarely.
 
 use std::time::Duration;
@@ -48,9 +49,6 @@ impl Excess {
     pub(super) async fn give_back(&mut self, workers: &Workers, is_idle: bool) {
         if self.is_due(Memory::now(), is_idle) {
             purge_all(workers).await;
-            if Memory::now().excess() > BYTES_MIN {
-                purge_former_workers().await;
-            }
             self.left_bytes = Memory::now().excess();
         }
     }
@@ -102,17 +100,6 @@ async fn purge_all(workers: &Workers) {
             return;
         }
     }
-}
-
-/// A thread that has left its clients to another one keeps its pages, and waits among those for blocking
-/// work. This gives several of them such work at once.
-async fn purge_former_workers() {
-    const THREADS: usize = 8;
-    let purge = || {
-        let _ = holdfast_alloc::purge_if_asked();
-        std::thread::sleep(Duration::from_millis(5));
-    };
-    futures_util::future::join_all([purge; THREADS].map(tokio::task::spawn_blocking)).await;
 }
 
 #[cfg(test)]

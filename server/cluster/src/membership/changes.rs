@@ -1,4 +1,4 @@
-//! Changes of the members, which only the leader makes. New members come through `joining`.
+//! Changes of the members, which only the leader makes. New members come through `admission`.
 //!
 //! Invariant: a change is proposed only while a majority of the voters before it and a majority of
 //! the voters after it answer. A change takes effect as soon as it is in the log. If no majority

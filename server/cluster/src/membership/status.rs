@@ -1,5 +1,5 @@
-//! Operators' commands: found a cluster, and show its status. For changes of the members see `members`
-//! and `joining`.
+//! Operators' commands: found a cluster, and show its status. For changes of the members see `changes`
+//! and `admission`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

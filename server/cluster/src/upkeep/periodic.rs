@@ -34,7 +34,7 @@ pub(crate) async fn run(node: Arc<RaftNode>) {
     let mut written_at_snapshot = 0;
     let (mut purged_to, mut digests) = (0, Rounds::new());
     let mut slow_ticks = node.ticks(RESTING_HEARTBEAT);
-    let (mut seen_next, mut looked) = (0, Instant::now());
+    let (mut seen_next, mut looked, mut next_at_look) = (0, Instant::now(), 0);
     // The end of the slots when their keys were last sorted, and at the last snapshot.
     let (mut sorted_end, mut saved_end) = (0, node.slots().end);
     loop {
@@ -53,6 +53,9 @@ pub(crate) async fn run(node: Arc<RaftNode>) {
             looked = Instant::now();
             node.pace.note(&running.log.syncs().counts(), Instant::now());
             node.look_at_versions();
+            if std::mem::replace(&mut next_at_look, next) == next {
+                running.log.shrink_cache();
+            }
         }
         if is_look && node.leads() {
             digests.step(&node).await;

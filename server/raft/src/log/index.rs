@@ -12,8 +12,8 @@ use crate::wire;
 /// Approximate number of bytes of entries kept in memory.
 pub(super) const CACHE_LEN_MAX: usize = 64 << 20;
 
-/// The same for each log of a node that has several.
-const SHARED_CACHE_LEN_MAX: usize = 2 << 20;
+/// The same for each log of a node that has several, and for an idle one.
+pub(super) const SHARED_CACHE_LEN_MAX: usize = 2 << 20;
 
 static CACHED_LEN: AtomicUsize = AtomicUsize::new(0);
 
@@ -132,8 +132,12 @@ impl Index {
         if let Some(slot) = self.slot(id.index).filter(|slot| slot.log_id == id) {
             slot.place = Some(place);
         }
+        self.shrink_cache(if self.is_shared { SHARED_CACHE_LEN_MAX } else { CACHE_LEN_MAX });
+    }
+
+    /// Drops the oldest written entries from memory, down to `len_max` bytes.
+    pub(super) fn shrink_cache(&mut self, len_max: usize) {
         self.cached_from = self.cached_from.max(self.first());
-        let len_max = if self.is_shared { SHARED_CACHE_LEN_MAX } else { CACHE_LEN_MAX };
         while self.cached_len.0 > len_max {
             let from = self.cached_from;
             let Some(slot) = self.slot(from).filter(|slot| slot.place.is_some()) else { return };

@@ -255,6 +255,12 @@ impl LogStore {
         }
     }
 
+    /// Frees most entries that are in memory, and with them the allocator's pages around them. Members that
+    /// still lack them get them from the disk.
+    pub fn shrink_cache(&self) {
+        locked(&self.index).shrink_cache(index::SHARED_CACHE_LEN_MAX);
+    }
+
     fn send(&self, mut records: Vec<Record>, done: Option<writer::Done>) -> io::Result<()> {
         // Locked until the order is sent, so that commit indexes keep their order.
         let mut index = locked(&self.index);

@@ -1,7 +1,7 @@
 //! The logs of several replicas in one sequence of segments, with one writer and one sync.
 //!
 //! A segment is deleted once every log has purged its entries in it. The replica of a log that holds
-//! the oldest segment back makes a snapshot, see `upkeep`.
+//! the oldest segment back makes a snapshot.
 
 use std::io;
 use std::sync::Arc;
