@@ -275,6 +275,8 @@ impl RaftNode {
         let position = self.applied.position();
         let leader = position.last.map(|last| last.leader_id);
         let leader = leader.filter(|of| of.node_id == running.id && self.leads_in(of.term));
+        // Raft would refuse its records, and the data would have to be loaded again.
+        let leader = leader.filter(|of| self.pulses.handed_over(of.term).is_none());
         let (leader, now) = (leader.ok_or(Refusal::NotLeader)?, UnixMillis(position.now_ms));
         self.surroundings.engine().keyspace().use_log();
         let tenure = Tenure::new(leader, (position.records, position.sequence), now);

@@ -20,6 +20,11 @@ pub(super) const STALLED_AFTER: Duration = Duration::from_millis(500);
 /// The syncs of the members that take over from a stalled disk are this many times as fast.
 const FASTER_BY: u32 = 4;
 
+/// The error of a hand-over that has cost an election in vain.
+pub(crate) fn not_taken_over(target: NodeId) -> String {
+    refused(format!("node {target} has not taken over in time"))
+}
+
 impl RaftNode {
     /// Whether a write to the log takes much longer than a sync should.
     pub(crate) fn has_stalled_disk(&self) -> bool {
@@ -78,6 +83,11 @@ impl RaftNode {
                 Some(id) if !others.contains(&id) => {
                     return Err(refused(format!("node {id} is no voter of this cluster")));
                 }
+                Some(id) if self.reach.vitals(id, |vitals| vitals.is_in_doubt) == Some(true) => {
+                    return Err(refused(format!(
+                        "node {id} is being repaired: wait for its raft_caught_up:yes"
+                    )));
+                }
                 Some(id) => id,
                 None => *others.first().ok_or_else(|| refused("there is no other voter"))?,
             };
@@ -89,8 +99,7 @@ impl RaftNode {
             let is_wanted = |id: NodeId| id == target || (to.is_none() && id != running.id);
             let moved = async { *leader.wait_for(|id| id.is_some_and(is_wanted)).await.ok()? };
             let moved = tokio::time::timeout(HAND_OVER_TIMEOUT + self.term_start_time(), moved);
-            let late = || refused(format!("node {target} has not taken over in time"));
-            moved.await.ok().flatten().ok_or_else(late)
+            moved.await.ok().flatten().ok_or_else(|| not_taken_over(target))
         })
     }
 

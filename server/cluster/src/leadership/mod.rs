@@ -11,6 +11,6 @@
 pub(crate) mod clock;
 pub(crate) mod election;
 mod fitness;
-mod hand_over;
+pub(crate) mod hand_over;
 pub(crate) mod probe;
 pub(crate) mod timers;

@@ -32,6 +32,8 @@ const PERIOD_PER_NODE: Duration = Duration::from_millis(10);
 const RENEW_AFTER: Duration = Duration::from_secs(1);
 /// For this many timeouts of a probe after that, each connection must answer in time.
 const RENEW_ROUNDS: usize = 3;
+/// A node that lacks the time takes it from no older answer.
+const READING_AGE_MAX: Duration = Duration::from_secs(1);
 /// Connections leave a relay once the direct link has had no gap for this long.
 const STEADY_AFTER: Duration = Duration::from_secs(2);
 
@@ -88,9 +90,6 @@ impl RaftNode {
         if let Some(Mark { run, frame }) = vitals.remembered {
             self.doubt.compare(id, run, frame);
         }
-        if self.reading().is_none() {
-            self.note_hearsay(vitals.clock);
-        }
         self.reach.note_vitals(id, vitals);
         Ok(())
     }
@@ -142,6 +141,10 @@ impl Prober {
         if connection.version >= PROBES_SINCE {
             let answer = connection.ask(msg::PROBE, |out| vitals.put(out)).await;
             home.note_vitals(self.id, &msg::expect(answer, msg::PROBED)?)?;
+            // Only here the age of a reading is known. One may wait for seconds at a node that is loading.
+            if home.reading().is_none() && began.elapsed() < READING_AGE_MAX {
+                home.note_hearsay(home.reach.vitals(self.id, |of| of.clock).flatten());
+            }
         } else {
             // The last release answers this at once, and it changes nothing.
             let request = VoteRequest::<TypeConfig>::new(Vote::new(0, 0), None);

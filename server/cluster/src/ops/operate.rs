@@ -24,6 +24,7 @@ use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::groups::map::{GroupView, Map};
 use crate::groups::message::{Message, Order};
 use crate::groups::table::Cluster;
+use crate::leadership::hand_over::not_taken_over;
 use crate::remote::Response;
 use crate::replica::node::RaftNode;
 use crate::replica::node::refused;
@@ -343,12 +344,18 @@ impl Cluster {
 
     /// Repeats an order until it is carried out, and this node's map shows that.
     async fn order(&self, group: GroupId, order: Order) -> Result<(), String> {
-        let (began, mut failures) = (Instant::now(), 0);
+        let (began, mut failures, mut has_cost_term) = (Instant::now(), 0, false);
+        let costs_term =
+            |text: &str| matches!(order, Order::Lead { node } if text == not_taken_over(node));
         loop {
             match self.step(group, order).await {
                 Ok(Reply::Ok) => break,
                 Ok(_) if began.elapsed() < ORDER_PATIENCE => sleep(STEP).await,
                 Ok(_) => return Err(text_of(Refusal::Unknown)),
+                // Each further attempt would stop the group again.
+                Err(text) if costs_term(&text) && std::mem::replace(&mut has_cost_term, true) => {
+                    return Err(text);
+                }
                 Err(text) if failures == FAILURES_MAX => return Err(text),
                 Err(_) => {
                     failures += 1;

@@ -163,3 +163,19 @@ fn a_cluster_starts_from_copies_of_all_its_directories() {
         assert_eq!(numbers(&insist(&cluster, "get kept").await), [7]);
     });
 }
+
+#[test]
+fn a_transfer_to_a_member_that_is_being_repaired_costs_no_election() {
+    with_one_and_several(3, |cluster, views| async move {
+        let (leader, forgetful) = (views[0].leader, views[0].leader % 3 + 1);
+        back_up(&cluster, forgetful);
+        insist(&cluster, &format!("set {} 1", key_in(&views[0], "seen"))).await;
+        roll_back(&cluster, forgetful, Restore::Files).await;
+        executor::slow_down_disk(forgetful, Duration::MAX);
+        sleep(SECOND).await;
+        let node = cluster.node(leader);
+        let end = on(leader, async move { node.transfer(0, forgetful).await }).await;
+        assert!(end.expect("no crash").is_err_and(|text| text.contains("is being repaired")));
+        assert!(cluster.node(leader).home().leads_in(views[0].term));
+    });
+}
