@@ -106,7 +106,9 @@ impl Machines {
     fn change_life(&mut self, at: usize, (old, new): (Life, Life), random: &mut Random) {
         if old >= Life::Terminated && new < Life::Terminated {
             self.cluster.nodes[at].kill();
-            if !self.status[at].has_copy || random.below(3) == 0 {
+            // A node that was wiped may have been killed before it has joined.
+            let has_data = self.cluster.nodes[at].dir().join("raft").exists();
+            if has_data && (!self.status[at].has_copy || random.below(3) == 0) {
                 self.cluster.nodes[at].copy_data();
                 self.status[at].has_copy = true;
             }

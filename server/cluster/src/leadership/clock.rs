@@ -60,7 +60,9 @@ impl RaftNode {
         if self.running().is_none() {
             return Some(self.clock());
         }
-        self.reading()?;
+        if !self.knows_time() {
+            return None;
+        }
         let now_ms = self.clock().0;
         Some(UnixMillis(self.told_ms.fetch_max(now_ms, AcqRel).max(now_ms)))
     }
@@ -84,6 +86,10 @@ impl RaftNode {
     #[must_use]
     pub fn clock_offset_ms(&self) -> i64 {
         self.clock().0.saturating_sub(self.surroundings.wall_ms())
+    }
+
+    pub(crate) fn knows_time(&self) -> bool {
+        self.applied.clock.is_current(self.surroundings.monotonic_us())
     }
 
     pub(crate) fn reading(&self) -> Option<Reading> {

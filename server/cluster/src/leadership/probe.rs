@@ -142,7 +142,7 @@ impl Prober {
             let answer = connection.ask(msg::PROBE, |out| vitals.put(out)).await;
             home.note_vitals(self.id, &msg::expect(answer, msg::PROBED)?)?;
             // Only here the age of a reading is known. One may wait for seconds at a node that is loading.
-            if home.reading().is_none() && began.elapsed() < READING_AGE_MAX {
+            if !home.knows_time() && began.elapsed() < READING_AGE_MAX {
                 home.note_hearsay(home.reach.vitals(self.id, |of| of.clock).flatten());
             }
         } else {

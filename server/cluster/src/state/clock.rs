@@ -22,6 +22,9 @@ const SLEW_PARTS: i64 = 2_000;
 /// corrects a monotonic clock that runs too fast, and a reading that was delayed does little harm.
 const SET_BACK_PARTS: i64 = 3;
 
+/// A clock that is set back by more than this needs a second opinion before TIME tells it.
+const DOUBTED_FROM_US: i64 = 1_000_000;
+
 /// What a replica may do with its clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Role {
@@ -44,6 +47,8 @@ struct State {
     /// The last reading of that leader. Without one, the time is only known from entries, which may
     /// be old.
     heard_us: Option<i64>,
+    /// Whether a message has set the time far back. It may have waited while this process was paused.
+    is_doubted: bool,
     /// Set while this replica is that leader.
     is_own: bool,
     /// The time to slew toward, less the monotonic clock.
@@ -67,7 +72,9 @@ impl State {
     }
 
     fn follow(&mut self, leader: Leader, unix_us: i64) {
+        let is_doubted = self.is_doubted || self.unix_us.saturating_sub(unix_us) > DOUBTED_FROM_US;
         *self = Self { unix_us, read_us: self.read_us, leader: Some(leader), ..Self::default() };
+        self.is_doubted = is_doubted;
     }
 }
 
@@ -97,6 +104,12 @@ impl Clock {
     pub(crate) fn reading(&self, monotonic_us: u64) -> Option<Reading> {
         let state = self.at(monotonic_us);
         state.heard_us.and(state.leader).map(|leader| Reading { leader, unix_us: state.unix_us })
+    }
+
+    /// Whether there is a reading, and no reason to think it old.
+    pub(crate) fn is_current(&self, monotonic_us: u64) -> bool {
+        let state = self.at(monotonic_us);
+        state.heard_us.is_some() && !state.is_doubted
     }
 
     /// Notes the log's time after an entry of `leader`.
@@ -132,6 +145,7 @@ impl Clock {
         if Some(reading.leader) == state.leader && !state.is_own {
             state.unix_us = state.unix_us.max(reading.unix_us);
             state.heard_us.get_or_insert(reading.unix_us);
+            state.is_doubted = false;
         }
     }
 
@@ -143,7 +157,7 @@ impl Clock {
         }
         let unix_us = state.unix_us.max(least.0.saturating_mul(1000));
         state.follow(leader, unix_us);
-        (state.heard_us, state.is_own) = (Some(unix_us), true);
+        (state.heard_us, state.is_own, state.is_doubted) = (Some(unix_us), true, false);
         drop(state);
         self.role.send_replace(Role::Stamps);
     }
@@ -236,5 +250,19 @@ mod tests {
             (0..10 * SECOND_US).step_by(500).for_each(|at_us| _ = clock.now(at_us));
             assert_eq!(seconds(&clock, 10), wanted);
         }
+    }
+
+    #[test]
+    fn pulses_that_waited_through_a_pause_need_a_second_opinion() {
+        let (clock, resumed_us) = (Clock::default(), 15 * SECOND_US);
+        clock.note_reading(reading(1, 100), 0);
+        assert!(clock.is_current(0));
+        for old in [101, 102] {
+            clock.note_reading(reading(2, old), resumed_us);
+            assert!(!clock.is_current(resumed_us));
+        }
+        clock.note_hearsay(reading(2, 115), resumed_us);
+        assert!(clock.is_current(resumed_us));
+        assert_eq!(clock.reading(resumed_us), Some(reading(2, 115)));
     }
 }
