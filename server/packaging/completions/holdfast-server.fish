@@ -120,7 +120,7 @@ complete --command holdfast-server --long-option raft-tls --exclusive --argument
 complete --command holdfast-server --long-option raft-announce --require-parameter --description 'Host that other members are told to connect to'
 complete --command holdfast-server --long-option raft-election-timeout --require-parameter --description 'Base of the timers between members, in milliseconds'
 complete --command holdfast-server --long-option raft-wait-timeout --require-parameter --description 'Milliseconds for which a command waits for a leader and a majority'
-complete --command holdfast-server --long-option raft-compare-interval --require-parameter --description 'Seconds after which the leader again logs digests of its data, if that has changed, with 1 % of a processor at most'
+complete --command holdfast-server --long-option raft-compare-interval --require-parameter --description 'Seconds between two comparisons of the members'\'' data, if it has changed'
 complete --command holdfast-server --long-option raft-snapshot-log-size --require-parameter --description 'Bytes appended to the Raft log after which a snapshot is taken'
 complete --command holdfast-server --long-option raft-stale-reads --exclusive --arguments 'yes no' --description 'Let READONLY clients read a follower'\''s data without asking the leader'
 complete --command holdfast-server --long-option raft-replicas --require-parameter --description 'Number of nodes that hold each Raft group'
