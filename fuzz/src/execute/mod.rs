@@ -95,7 +95,21 @@ impl Side {
             Notice::StreamExpired(..) => true,
             _ => false,
         };
-        self.effects.notices.iter().filter(|notice| !expiry(notice)).collect()
+        let mut told: Vec<&Notice> = Vec::new();
+        for notice in self.effects.notices.iter().filter(|notice| !expiry(notice)) {
+            match (told.last(), notice) {
+                // A hash that expires with its last field says so by these two.
+                (Some(Notice::Event(first)), Notice::Event(second))
+                    if first.name == "hexpired"
+                        && second.name == "del"
+                        && first.key == second.key =>
+                {
+                    told.pop();
+                }
+                _ => told.push(notice),
+            }
+        }
+        told
     }
 }
 

@@ -1,7 +1,7 @@
 //! The proposals of one log entry, as bytes.
 //!
 //! `version u8 | stamp ms i64 | seed u64 | instruction limit u64 | records? | item*`. For the records see
-//! [`super::record`]. An item is one proposal:
+//! `record`. An item is one proposal:
 //! `kind u8 | db u16 | flags u8 | …`, where `flags` holds flags. Lengths inside items are LEB128.
 //! Connections encode their items themselves, so that the proposer only concatenates them. Frozen:
 //! logs on disk contain these numbers. What a later release adds needs a new version of the
