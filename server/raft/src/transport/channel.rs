@@ -1,7 +1,7 @@
 //! Channels: many streams of bytes in one connection, which is called their trunk.
 //!
 //! What the channels have written by the time the trunk's task runs leaves as one frame of
-//! [`Piece`]s. Long writes are cut into pieces and take turns, so that none holds up the others.
+//! `Piece`s. Long writes are cut into pieces and take turns, so that none holds up the others.
 //! A channel has no window of its own: its users bound what they have in flight.
 
 use std::collections::BTreeMap;
