@@ -35,6 +35,17 @@ pub enum Bounce {
     Locked,
 }
 
+impl Outcome {
+    /// About how many bytes it holds.
+    pub(crate) fn weight(&self) -> usize {
+        match self {
+            Self::Reply { reply, .. } => reply.weight(),
+            Self::Transaction(Some((all, _))) => all.replies.iter().map(Reply::weight).sum(),
+            Self::Transaction(None) | Self::Wait(_) | Self::Bounced(_) => 0,
+        }
+    }
+}
+
 impl From<Reply> for Outcome {
     fn from(reply: Reply) -> Self {
         Self::Reply { reply, hits: 0, misses: 0, took_us: 0 }

@@ -359,11 +359,9 @@ impl<'a> Ahead<'a> {
         if let Some(ticket) = self.ticket {
             let (mut encoded, new) = (Vec::new(), &self.ran.outcomes[self.answered..]);
             for outcome in new {
-                let len = encoded.len();
-                put_outcome(&mut encoded, outcome);
-                if encoded.len() > ANSWER_LEN_MAX {
-                    encoded.truncate(len);
-                    put_outcome(&mut encoded, &CommandError::from(Refusal::Unknown).into());
+                match encoded.len() + outcome.weight() > ANSWER_LEN_MAX {
+                    true => put_outcome(&mut encoded, &CommandError::from(Refusal::Unknown).into()),
+                    false => put_outcome(&mut encoded, outcome),
                 }
             }
             let (total, count, encoded) = (total as u32, new.len() as u32, encoded.into());

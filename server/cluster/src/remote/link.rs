@@ -207,19 +207,23 @@ async fn write(
     mut requests: mpsc::UnboundedReceiver<(u64, Request)>,
 ) -> io::Result<()> {
     while let Some((id, request)) = requests.recv().await {
-        run_copy(request.len_bytes(), || {
-            writer.push(msg::REQUEST, |out| put_with_id(out, id, |out| request.put(out)))
-        })?;
+        push_request(&mut writer, id, &request)?;
         // So that the other tasks that are ready share the packet.
         tokio::task::yield_now().await;
         while writer.pushed_len() < WRITE_LEN_AIM
             && let Ok((id, request)) = requests.try_recv()
         {
-            writer.push(msg::REQUEST, |out| put_with_id(out, id, |out| request.put(out)))?;
+            push_request(&mut writer, id, &request)?;
         }
         writer.flush().await?;
     }
     Ok(())
+}
+
+fn push_request(writer: &mut FrameWriter, id: u64, request: &Request) -> io::Result<()> {
+    run_copy(request.len_bytes(), || {
+        writer.push(msg::REQUEST, |out| put_with_id(out, id, |out| request.put(out)))
+    })
 }
 
 /// Sends answers as they become ready, several per write.
@@ -242,7 +246,9 @@ pub(crate) async fn write_answers(
 }
 
 fn push_answer(writer: &mut FrameWriter, id: u64, answer: &Response) -> io::Result<()> {
-    let pushed = writer.push(msg::ANSWER, |out| put_with_id(out, id, |out| answer.put(out)));
+    let pushed = run_copy(answer.weight(), || {
+        writer.push(msg::ANSWER, |out| put_with_id(out, id, |out| answer.put(out)))
+    });
     pushed.or_else(|_| {
         // The change has been made; only its reply is too long to be sent.
         let text = "the command was executed, but its reply is too large to send between members";

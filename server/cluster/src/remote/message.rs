@@ -488,6 +488,15 @@ pub(crate) fn outcome(from: &mut Reader<'_>) -> Result<Outcome, Malformed> {
 }
 
 impl Response {
+    /// About how many bytes its replies hold.
+    pub(crate) fn weight(&self) -> usize {
+        match self {
+            Self::Done(_, outcomes) => outcomes.iter().map(Outcome::weight).sum(),
+            Self::Reply(reply) => reply.weight(),
+            _ => 0,
+        }
+    }
+
     /// Appends kind and body.
     pub fn put(&self, out: &mut Vec<u8>) {
         match self {
