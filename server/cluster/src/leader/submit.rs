@@ -175,15 +175,16 @@ impl RaftNode {
             if way == Way::AtCommit {
                 continue;
             }
-            if tenure.waiting_len() > WAITING_LEN_MAX {
+            let Some(claim) = tenure.claim(items.len_bytes(), WAITING_LEN_MAX) else {
                 drop(entrance);
-                if self.wait_left(since).is_zero() {
+                if self.wait_left(since + extra_time(tenure.waiting_len())).is_zero() {
                     return Err(Refusal::NoQuorum.into());
                 }
                 sleep(LOOK_EVERY).await;
                 continue;
-            }
+            };
             let ran = self.run_ahead(running, &tenure, items.ticket(), |ahead| ahead.run(items))?;
+            drop(claim);
             return Ok(Begun {
                 ran,
                 tenure: Some(tenure),

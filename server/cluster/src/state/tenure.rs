@@ -67,6 +67,18 @@ pub(crate) struct Running {
     ticket: Option<u64>,
 }
 
+/// See [`Tenure::claim`].
+pub(crate) struct Claim<'a> {
+    waiting_len: &'a AtomicU64,
+    len: u64,
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        self.waiting_len.fetch_sub(self.len, Relaxed);
+    }
+}
+
 /// The place of a record. It is taken while the shards are locked, and filled once the reply is known.
 struct Slot {
     began: UnixMillis,
@@ -156,6 +168,14 @@ impl Tenure {
 
     pub(crate) fn waiting_len(&self) -> usize {
         self.waiting_len.load(Relaxed) as usize
+    }
+
+    /// Counts `len` bytes as waiting until the result is dropped, unless more than `most` wait already.
+    /// So batches that run at the same time see one another before they have records.
+    pub(crate) fn claim(&self, len: usize, most: usize) -> Option<Claim<'_>> {
+        let add = |waiting: u64| (waiting <= most as u64).then_some(waiting + len as u64);
+        self.waiting_len.fetch_update(Relaxed, Relaxed, add).ok()?;
+        Some(Claim { waiting_len: &self.waiting_len, len: len as u64 })
     }
 
     /// The record that a read must wait for, if its shards name the record `marked`.

@@ -80,8 +80,7 @@ fn what_waits_for_a_commit_is_bounded_in_bytes() {
     }
     let replies = clients.each_mut().map(|client| client.read());
     let taken = replies.iter().filter(|reply| reply.is_error("UNKNOWN")).count();
-    // Each worker may admit one more.
-    assert!((1..=64 / VALUE_MIB + 2).contains(&taken), "{replies:?}");
+    assert!((1..=64 / VALUE_MIB).contains(&taken), "{replies:?}");
     followers.iter().for_each(|node| slow_disk::set_delay(node.dir(), 0));
     wait_until("it serves again", || clients[0].line("SET first 2").is_ok());
     for (nth, reply) in replies.iter().enumerate().filter(|(_, reply)| !reply.is_error("UNKNOWN")) {
