@@ -1,8 +1,7 @@
 //! Returns memory to the system that the process has but does not use.
 //!
-//! A purge can miss free memory: another thread may be freeing or purging at the same moment, and a
-//! thread that has left its clients to another one keeps its pages until it ends. What remains can
-//! also be fragments, which no purge returns. So a large remainder is tried again, more and more rarely.
+//! A purge can miss free memory: another thread may be freeing or purging at the same moment. What remains
+//! can also be fragments, which no purge returns. So a large remainder is tried again, more and more rarely.
 
 use std::time::Duration;
 
@@ -48,7 +47,9 @@ impl Excess {
     /// Purges if that may return enough. To be called every few seconds.
     pub(super) async fn give_back(&mut self, workers: &Workers, is_idle: bool) {
         if self.is_due(Memory::now(), is_idle) {
-            purge_all(workers).await;
+            holdfast_alloc::ask_all_to_purge();
+            purge_workers(workers).await;
+            purge_spare_threads(workers).await;
             self.left_bytes = Memory::now().excess();
         }
     }
@@ -72,7 +73,7 @@ impl Excess {
 
 /// Makes each worker thread return its free memory. A task cannot choose its thread. So each task
 /// occupies its thread for a moment, and other threads take the other tasks.
-async fn purge_all(workers: &Workers) {
+async fn purge_workers(workers: &Workers) {
     /// Long enough for another worker to take a task over.
     const HELD: Duration = Duration::from_micros(500);
     const ROUNDS_MAX: usize = 8;
@@ -80,7 +81,6 @@ async fn purge_all(workers: &Workers) {
     let threads: Vec<&Handle> = handles
         .flat_map(|handle| std::iter::repeat_n(handle, handle.metrics().num_workers()))
         .collect();
-    holdfast_alloc::ask_all_to_purge();
     let mut purged = 0;
     for _ in 0..ROUNDS_MAX {
         let tasks: Vec<_> = threads
@@ -98,6 +98,17 @@ async fn purge_all(workers: &Workers) {
         }
         if purged >= threads.len() {
             return;
+        }
+    }
+}
+
+/// Makes the threads that wait for blocking work return their free memory. They were workers once, and
+/// never end while any work comes now and then. They take tasks in turn.
+async fn purge_spare_threads(workers: &Workers) {
+    for handle in workers.handles() {
+        while handle.spawn_blocking(holdfast_alloc::purge_if_asked).await.unwrap_or(false) {
+            // Otherwise the same thread would take the next task, before it has gone to sleep.
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
 }
