@@ -6,6 +6,8 @@ async function main() {
   const sentinels = process.argv.slice(2).map((port) => ({ host: "127.0.0.1", port: Number(port) }));
   const r = new Redis({ sentinels, name: "mymaster", failoverDetector: true });
   r.on("error", (error) => console.error(error.message));
+  // ioredis gives up for good if +switch-master arrives while it asks a Sentinel for the master.
+  r.on("end", () => r.connect().catch(() => {}));
   for await (const question of readline.createInterface({ input: process.stdin })) {
     try {
       await r.set(...question.split(" "));
