@@ -27,6 +27,7 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Cluster;
+use crate::entry::codec::Wire;
 use crate::entry::config::TypeConfig;
 use crate::replica::node::{RaftNode, Running};
 
@@ -54,11 +55,34 @@ impl RaftNode {
         VoteResponse::new(vote, last, is_confirmed && vote.leader_id == before)
     }
 
-    async fn ask_to_vouch(&self, running: &Running, id: NodeId) -> Option<Answer> {
+    /// As [`Self::vouch`], but passes the leader's answer on if that is not among the nodes that the member
+    /// has `asked`. It may have joined after the member's copy was made.
+    pub(crate) async fn vouch_by_leader(
+        &self,
+        running: &Running,
+        asked: &BTreeSet<NodeId>,
+    ) -> Answer {
+        let leader = self.leadership().leader.map(|(id, _)| id);
+        if let Some(id) = leader.filter(|id| !asked.contains(id) && self.answers_probes(*id))
+            && let Some(answer) = self.ask_to_vouch(running, id, &[]).await
+            && answer.vote_granted
+        {
+            return answer;
+        }
+        self.vouch(running).await
+    }
+
+    async fn ask_to_vouch(&self, running: &Running, id: NodeId, body: &[u8]) -> Option<Answer> {
         let (mut peer, limit) = (running.network.peer(id, None), 2 * self.answer_timeout());
         if self.spoken.with(id)? >= PROBES_SINCE {
             return peer
-                .ask(msg::VOUCH, msg::VOTED, limit, |_| {}, msg::voted::<TypeConfig>)
+                .ask(
+                    msg::VOUCH,
+                    msg::VOTED,
+                    limit,
+                    |out| out.extend_from_slice(body),
+                    msg::voted::<TypeConfig>,
+                )
                 .await
                 .ok();
         }
@@ -78,7 +102,9 @@ impl RaftNode {
         let is_known = !voters.is_empty();
         voters.extend(self.leadership().leader.map(|(id, _)| id));
         voters.remove(&running.id);
-        let asked = voters.iter().map(|id| self.ask_to_vouch(running, *id));
+        let reached = voters.iter().copied().filter(|id| self.answers_probes(*id));
+        let body = BTreeSet::from_iter(reached.chain([running.id])).encoded();
+        let asked = voters.iter().map(|id| self.ask_to_vouch(running, *id, &body));
         let mut asked: FuturesUnordered<_> = asked.collect();
         let (mut highest, mut floor) = (running.voted_for(), running.log.end().1);
         let mut is_complete = is_known;

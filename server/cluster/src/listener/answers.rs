@@ -149,7 +149,10 @@ pub(crate) async fn control(
                 return relay::serve((connection, hello), &bytes, addr_of, credentials).await;
             }
             msg::VOUCH => {
-                let answer = node.vouch(running).await;
+                let answer = match bytes.is_empty() {
+                    true => node.vouch(running).await,
+                    false => node.vouch_by_leader(running, &Wire::decoded(&bytes)?).await,
+                };
                 writer.send(msg::VOTED, |out| msg::put_voted(out, &answer)).await?;
             }
             msg::REVOKE => {

@@ -67,7 +67,8 @@ pub const PROBED: u8 = 23;
 pub const RELAY: u8 = 24;
 /// Answers [`RELAY`] with the version that this other member speaks.
 pub const RELAYED: u8 = 25;
-/// A member that may have forgotten votes asks what the receiver knows. Answered by [`VOTED`].
+/// A member that may have forgotten votes asks what the receiver knows. It may name the nodes
+/// that it asks itself. Answered by [`VOTED`].
 pub const VOUCH: u8 = 26;
 /// Asks the leader not to propose what has this ticket, unless it has done so.
 pub const REVOKE: u8 = 27;

@@ -248,3 +248,29 @@ fn init_over_loopback_records_a_usable_address_or_join_names_the_directive() {
     assert!(cluster.nodes[1].client().line("SET k v").is_ok());
     cluster.assert_alike();
 }
+
+#[test]
+fn an_older_copy_is_repaired_under_a_leader_that_it_has_never_known() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let mut cluster = Cluster::new(3, &[]);
+    cluster.catch_up();
+    cluster.nodes[2].kill();
+    cluster.nodes[2].copy_data();
+    cluster.nodes[2].start();
+    cluster.catch_up();
+    let (new, gone) = (cluster.add(&[]), cluster.nodes[1].id());
+    let transfer = format!("RAFT.GROUP TRANSFER 0 {}", cluster.nodes[new].id());
+    for line in [transfer, format!("RAFT.NODE REMOVE {gone}")] {
+        let reply = cluster.nodes[new].operate(&line);
+        assert!(reply.text().starts_with("OK"), "{line}: {reply:?}");
+    }
+    drop(cluster.nodes.remove(1));
+    let old = &mut cluster.nodes[1];
+    old.kill();
+    old.roll_back();
+    old.start();
+    wait_until("it is repaired", || old.log().contains("is a full member again"));
+    cluster.assert_alike();
+}
