@@ -70,6 +70,16 @@ impl RaftNode {
         }
     }
 
+    /// Whether a node answers probes. One that has just started gets a moment for its first answer.
+    async fn answers_soon(&self, id: NodeId) -> bool {
+        let answers = async {
+            while !self.answers_probes(id) {
+                tokio::time::sleep(self.heartbeat_interval()).await;
+            }
+        };
+        tokio::time::timeout(self.answer_timeout(), answers).await.is_ok()
+    }
+
     /// RAFT.TRANSFER_LEADER: hands leadership to `to`, or to the voter with most of the log.
     ///
     /// # Errors
@@ -87,6 +97,10 @@ impl RaftNode {
                     return Err(refused(format!(
                         "node {id} is being repaired: wait for its raft_caught_up:yes"
                     )));
+                }
+                // The attempt would cost a term.
+                Some(id) if !self.answers_soon(id).await => {
+                    return Err(refused(format!("node {id} does not answer")));
                 }
                 Some(id) => id,
                 None => *others.first().ok_or_else(|| refused("there is no other voter"))?,
