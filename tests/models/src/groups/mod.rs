@@ -2,14 +2,17 @@
 //! `--nocapture` prints the number of states and the counterexamples.
 //!
 //! [`split`] cuts a group in two, and the new half moves to another node. [`commit`] is two-phase
-//! commit of transactions over several groups. Both take Raft itself for granted: a committed entry
+//! commit of transactions over several groups, and [`program`] runs scripts across them.
+//! All take Raft itself for granted: a committed entry
 //! stays, and all members apply the same entries in the same order. Then each part of the design is
 //! left out in turn, and the search must find a counterexample.
 
 mod commit;
+mod program;
 mod split;
 
 use commit::Commit;
+use program::Programs;
 use split::Split;
 
 use crate::search::{assert_holds, assert_refuted};
@@ -62,5 +65,26 @@ fn every_part_of_two_phase_commit_is_needed() {
     ] {
         let model = Commit::<2> { omission: Some(omission) };
         assert_refuted(&format!("two-phase commit without {omission:?}"), model, property);
+    }
+}
+
+#[test]
+fn programs_over_groups_are_atomic_and_isolated() {
+    assert_holds("programs", Programs { omission: None });
+}
+
+#[test]
+fn every_part_of_programs_is_needed() {
+    use program::Omission::{Adoption, Fence, GuardedCancel, KeptResults, LateRelease, Turns};
+    for (omission, property) in [
+        (Turns, program::ENDS),
+        (KeptResults, program::ONCE),
+        (Fence, program::ONCE),
+        (LateRelease, program::WHOLE),
+        (Adoption, program::ENDS),
+        (GuardedCancel, program::WHOLE),
+    ] {
+        let model = Programs { omission: Some(omission) };
+        assert_refuted(&format!("programs without {omission:?}"), model, property);
     }
 }
