@@ -4,8 +4,8 @@ use holdfast_engine::reply::BulkList;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::wire::{self, Malformed, Reader};
 
-/// Maximum nesting of replies.
-const DEPTH_MAX: u32 = 128;
+/// Maximum nesting of replies. That of a script ends at 1,000 levels.
+const DEPTH_MAX: u32 = 1_010;
 
 pub(crate) const OK: u8 = 0;
 const SIMPLE: u8 = 1;
