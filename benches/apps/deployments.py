@@ -122,14 +122,14 @@ class Deployment:
 
 
 class Cluster(Deployment):
-    """Holdfast with one Raft group."""
+    """Holdfast with one Raft group, or with as many as HOLDFAST_BENCH_GROUPS says. The first node leads all."""
 
     def __init__(self, site: Site, command: Sequence[str]) -> None:
         raft = [*command, *SYNCED, "--raft", "yes", "--raft-secret", secrets.token_hex(16)]
         super().__init__([Node(site, host, [*raft, "--raft-port", str(Server.free_port())])
                           for host in site.network.nodes])
         first, *others = self.nodes
-        first.ask("RAFT.CLUSTER", "INIT")
+        first.ask("RAFT.CLUSTER", "INIT", "GROUPS", os.environ.get("HOLDFAST_BENCH_GROUPS", "1"))
         for node in others:
             node.ask("RAFT.CLUSTER", "JOIN", f"{first.host.address}:{first.port}")
         wait_until("one node leads and the others vote", lambda: sorted(

@@ -107,6 +107,21 @@ def transaction(options):
         print(f"p50 of SET {single:.2f} ms, of MSET in two groups {both:.2f} ms, ratio {both / single:.2f} (goal ≤ 3)")
 
 
+def move(options):
+    with cluster(options, 3, 8) as one:
+        send = one.first.one
+        for _ in range(300):
+            send("RPUSH", "a", *["job"] * 1000)
+
+        def move_ms(source):
+            send("RPUSH", source, "job")
+            return took_ms(send, "LMOVE", source, "c", "LEFT", "RIGHT")
+
+        long, short = map(median, zip(*((move_ms("a"), move_ms("{a}short")) for _ in range(500))))
+        print(f"p50 of LMOVE across groups from a short list {short:.2f} ms, from one of 300,000 {long:.2f} ms,",
+              f"ratio {long / short:.2f} (goal ≤ 1.5)")
+
+
 def longest_waits_ms(keys, event):
     """Writes each key again and again during `event`. Returns the longest time between two replies for each."""
     longest, is_over = dict.fromkeys(keys, 0), threading.Event()
@@ -184,7 +199,7 @@ def failover(options):
 
 
 def run(options):
-    for row in (writes, transaction, split, idle, memory, failover):
+    for row in (writes, transaction, move, split, idle, memory, failover):
         if any(fnmatch.fnmatch(row.__name__, pattern) for pattern in options.only.split(",")):
             row(options)
             sys.stdout.flush()

@@ -1,6 +1,6 @@
 """Workers of job queues on a cluster, through one follower, while leaders are killed and hang.
 
-Usage: workers.py SERVER_BINARY. Starts three nodes, then the workers of RQ, Celery and, with node
+Usage: workers.py SERVER_BINARY [GROUPS]. Starts three nodes, then the workers of RQ, Celery and, with node
 and BullMQ in NODE_PATH, BullMQ. No worker may exit, and every job must run.
 """
 import importlib.util
@@ -60,9 +60,9 @@ class Node:
 
 
 class Cluster:
-    def __init__(self, binary, *options):
+    def __init__(self, binary, *options, groups="1"):
         self.nodes = [Node(binary, options) for _ in range(3)]
-        self.nodes[0].client.execute_command("RAFT.CLUSTER", "INIT")
+        self.nodes[0].client.execute_command("RAFT.CLUSTER", "INIT", "GROUPS", groups)
         for node in self.nodes[1:]:
             node.client.execute_command("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{self.nodes[0].port}")
 
@@ -138,8 +138,8 @@ class Worker:
             sys.exit(f"workers: exited: {when}")
 
 
-def main():
-    cluster = Cluster(sys.argv[1])
+def main(binary, groups="1"):
+    cluster = Cluster(binary, groups=groups)
     leader = cluster.leader()
     follower = next(node for node in cluster.nodes if node is not leader)
     os.environ["WORKERS_PORT"] = str(follower.port)
@@ -196,4 +196,4 @@ def main():
 
 
 if __name__ == "__main__":
-    main()
+    main(*sys.argv[1:])

@@ -37,6 +37,7 @@ struct Shared {
     ticks: AtomicUsize,
     done: AtomicUsize,
     is_idle: AtomicBool,
+    has_scripts: AtomicBool,
     pause: Mutex<Duration>,
 }
 
@@ -72,6 +73,13 @@ impl Appends {
             std::thread::spawn(move || work(&nodes, Random::new(seed * CLIENTS + number), &shared))
         });
         Self { threads: threads.collect(), shared }
+    }
+
+    /// Lets some transactions be scripts, and some moves block. The last release refuses both across groups.
+    #[must_use]
+    pub fn with_scripts(self) -> Self {
+        self.shared.has_scripts.store(true, SeqCst);
+        self
     }
 
     /// Paces the clients like others that pause so long between single commands. With `None` they send nothing.
@@ -195,7 +203,8 @@ fn work(nodes: &[SocketAddr], mut random: Random, shared: &Shared) -> Vec<Transa
             let pause = *shared.pause.lock().expect("the pause");
             std::thread::sleep(ROUND_COST * pause);
             let one = transact(&mut client, &mut random, shared);
-            let goes_on = one.lens.is_ok() && borrow(&mut client, &mut random, one.called).is_ok();
+            let goes_on =
+                one.lens.is_ok() && borrow(&mut client, &mut random, shared, one.called).is_ok();
             all.push(one);
             if !goes_on {
                 break;
@@ -211,6 +220,7 @@ fn transact(client: &mut Client, random: &mut Random, shared: &Shared) -> Transa
     let one = Transaction::random(called, LISTS, |bound| random.below(bound));
     let lines = one.commands();
     let reply = match &lines[..] {
+        _ if shared.has_scripts.load(SeqCst) && random.below(4) == 0 => send(client, &one.script()),
         [only] => send(client, only),
         _ => send(client, &format!("MULTI;{};EXEC", lines.join(";"))),
     };
@@ -218,11 +228,19 @@ fn transact(client: &mut Client, random: &mut Random, shared: &Shared) -> Transa
     Transaction { returned, lens: reply.map(|reply| numbers(&reply)), ..one }
 }
 
-fn borrow(client: &mut Client, random: &mut Random, value: usize) -> Result<(), Failure> {
+fn borrow(
+    client: &mut Client,
+    random: &mut Random,
+    shared: &Shared,
+    value: usize,
+) -> Result<(), Failure> {
     let (from, to) = (random.below(PILES), random.below(PILES));
     match random.below(4) {
         0 => send(client, &format!("MSET a {value} b {value} c {value}")).map(drop),
         1 => send(client, &format!("LMOVE pile{from} pile{to} LEFT RIGHT")).map(drop),
+        2 if shared.has_scripts.load(SeqCst) => {
+            send(client, &format!("BLMOVE pile{from} pile{to} LEFT RIGHT 0.05")).map(drop)
+        }
         _ => send(client, "MGET a b c").map(|values| assert_equal(&values)),
     }
 }

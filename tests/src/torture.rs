@@ -173,7 +173,8 @@ pub fn run(plan: &Plan) -> Report {
 }
 
 fn torment(plan: &Plan, machines: &mut Machines, shared: &Shared, report: &mut Report) {
-    let appends = (plan.groups > 1).then(|| Appends::begin(&shared.addrs, plan.seed));
+    let appends =
+        (plan.groups > 1).then(|| Appends::begin(&shared.addrs, plan.seed).with_scripts());
     if let Some(appends) = &appends {
         appends.set_pause(Some(plan.pause));
     }

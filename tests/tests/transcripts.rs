@@ -38,6 +38,18 @@ const NOT_IN_A_CLUSTER: &[(&str, &str)] = &[(
     "a cluster refuses the directive, because all members must know the same names",
 )];
 
+/// The same for several groups.
+const NOT_ACROSS_GROUPS: &[(&str, &str)] = &[
+    ("lock-queue", "it names tokens, which each group counts for itself"),
+    ("locks", "the same; and LEASE.INFO lists keys by group"),
+    ("streams-queues", "dead letters need the hash tag of their stream"),
+    ("tracking", "FLUSHALL sends an invalidation for each group"),
+];
+
+/// These ask for statistics or settings of the node that holds their keys.
+const NOT_WITHOUT_REPLICAS: &[&str] =
+    &["expiry", "keys", "scripting-statistics", "server", "usage", "waiting-clients"];
+
 /// Transcripts that a server with a journal need not follow, because their replies say whether
 /// there is one.
 const NOT_WITH_A_JOURNAL: &[&str] = &["admin", "config", "server"];
@@ -57,25 +69,14 @@ fn a_follower_follows_the_transcripts() {
     play_to_ours(Way::Follower);
 }
 
-/// Transcripts with commands on several keys, and with nothing that several groups refuse.
-const ACROSS_GROUPS: &[&str] = &[
-    "bitmaps",
-    "geo",
-    "sets",
-    "streams-watch",
-    "strings",
-    "transactions",
-    "wrong-type",
-    "zset-algebra",
-];
-
 #[test]
 fn several_groups_follow_the_transcripts() {
-    if is_available(Kind::Ours) {
-        let mut corpus = corpus();
-        corpus.retain(|t| ACROSS_GROUPS.contains(&t.name.as_str()));
-        play_all(Kind::Ours, Way::Groups, corpus);
-    }
+    play_to_ours(Way::Groups);
+}
+
+#[test]
+fn a_node_without_replicas_follows_the_transcripts() {
+    play_to_ours(Way::Outsider);
 }
 
 fn play_to_ours(way: Way) {
@@ -83,9 +84,12 @@ fn play_to_ours(way: Way) {
         return;
     }
     let mut corpus = corpus();
-    let in_cluster = matches!(way, Way::Leader | Way::Follower);
+    let in_cluster = way != Way::Journal;
     corpus.retain(|t| !in_cluster || NOT_IN_A_CLUSTER.iter().all(|(name, _)| t.name != *name));
     corpus.retain(|t| way != Way::Journal || !NOT_WITH_A_JOURNAL.contains(&t.name.as_str()));
+    let has_groups = matches!(way, Way::Groups | Way::Outsider);
+    corpus.retain(|t| !has_groups || NOT_ACROSS_GROUPS.iter().all(|(name, _)| t.name != *name));
+    corpus.retain(|t| way != Way::Outsider || !NOT_WITHOUT_REPLICAS.contains(&t.name.as_str()));
     play_all(Kind::Ours, way, corpus);
 }
 
@@ -102,13 +106,15 @@ enum Way {
     Follower,
     /// A cluster of one node with four Raft groups.
     Groups,
+    /// A second node of such a cluster, which holds only group 0.
+    Outsider,
 }
 
 impl Way {
     fn player(self, kind: Kind) -> Player {
         match self {
             Self::Alone | Self::Journal => kind.into(),
-            Self::Leader | Self::Follower | Self::Groups => Player::Member,
+            Self::Leader | Self::Follower | Self::Groups | Self::Outsider => Player::Member,
         }
     }
 
@@ -118,7 +124,7 @@ impl Way {
             Self::Alone => &[],
             Self::Journal => &["--appendonly", "yes", "--appendfsync", "always"],
             // A long timeout, so that no leader loses its leadership on a busy machine.
-            Self::Leader | Self::Follower | Self::Groups => {
+            Self::Leader | Self::Follower | Self::Groups | Self::Outsider => {
                 &["--raft", "yes", "--raft-election-timeout", "2000"]
             }
         }
@@ -140,12 +146,14 @@ fn start(kind: Kind, way: Way, args: &[&str]) -> (Server, Option<Server>) {
         assert!(reply.text().starts_with("OK"), "{reply:?}");
     };
     let leader = Server::start(kind, args);
-    if way == Way::Groups {
-        tell(&leader, &["RAFT.CLUSTER", "INIT", "GROUPS", "4"]);
-        return (leader, None);
+    match way {
+        Way::Groups | Way::Outsider => {
+            tell(&leader, &["RAFT.CLUSTER", "INIT", "GROUPS", "4"]);
+            tell(&leader, &["CONFIG", "SET", "raft-replicas", "1"]);
+        }
+        _ => tell(&leader, &["RAFT.CLUSTER", "INIT"]),
     }
-    tell(&leader, &["RAFT.CLUSTER", "INIT"]);
-    if way == Way::Leader {
+    if matches!(way, Way::Leader | Way::Groups) {
         return (leader, None);
     }
     let follower = Server::start(kind, args);

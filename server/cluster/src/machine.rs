@@ -15,6 +15,7 @@ mod records;
 mod reload;
 mod run;
 mod split;
+mod steps;
 mod storage;
 
 use std::io;
@@ -33,7 +34,7 @@ use holdfast_raft::types::{Entry, LogId, NodeId, SnapshotMeta, StoredMembership}
 use openraft::EntryPayload;
 
 use crate::entry::batch::{self, Decoder, Proposal};
-use crate::entry::outcome::Outcome;
+use crate::entry::outcome::{Bounce, Outcome};
 use crate::entry::record::Records;
 use crate::entry::tickets::{Ticket, Tickets};
 use crate::machine::held::Guard;
@@ -85,8 +86,9 @@ impl std::fmt::Debug for StateMachine {
     }
 }
 
-const FIXED_SETTING: CommandError =
-    CommandError::known("ERR this setting cannot be changed in a cluster of several Raft groups");
+const FIXED_SETTING: CommandError = CommandError::known(
+    "ERR this setting cannot be changed with several Raft groups until all nodes are upgraded",
+);
 
 /// Proposals with one ticket.
 #[derive(Default)]
@@ -329,6 +331,9 @@ impl StateMachine {
                     Some(reply(Reply::Ok))
                 }
             };
+            if outcome == Some(Outcome::Bounced(Bounce::Strayed)) {
+                bounced = Some(Bounce::Moved);
+            }
             if let Some(client) = run.client.take() {
                 client.deliver(run.effects);
             }

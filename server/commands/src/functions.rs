@@ -277,6 +277,14 @@ fn call(
     effects: &mut Effects,
     mode: Mode,
 ) -> Result<Reply, ScriptError> {
+    if engine.is_across_groups() {
+        // By a call, so that a node which takes the function over runs the same code.
+        let dump: Args<'_> = &[b"FUNCTION", b"DUMP"];
+        let row = engine.find(dump).expect("Invariant: this file has the row");
+        if let Reply::Bulk(all) = engine.call_in_view(row, dump, view, effects)? {
+            restore(view, &[b"FUNCTION", b"RESTORE", &all, b"FLUSH"], effects)?;
+        }
+    }
     let libraries = view.libraries();
     let (library, function) =
         libraries.function(args[1]).ok_or(CommandError::known("ERR Function not found"))?;

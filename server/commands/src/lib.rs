@@ -21,6 +21,7 @@ pub mod scripting;
 pub mod server;
 pub mod set;
 pub mod sorted_set;
+mod stepwise;
 pub mod stream;
 pub mod string;
 #[cfg(test)]

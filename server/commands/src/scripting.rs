@@ -3,17 +3,20 @@
 //! A script starts with the shards of its declared keys locked. If it accesses another key, that
 //! shard is locked too if it is free. If it is busy and the script has changed nothing yet, the
 //! script starts again with every shard locked, and so do all later runs of it.
+//!
+//! In one of several Raft groups a script has only the slots of its declared keys. If it needs another one,
+//! it is undone, and the cluster runs it across groups.
 
 use std::sync::Arc;
 
 use holdfast_engine::command::{
     Access, Args, Begin, Find, Flags, Group, KeySpec, Reach, Scope, ScriptFlags,
 };
-use holdfast_engine::effects::Effects;
+use holdfast_engine::effects::{Effects, Straying};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::{Command, Runner, ScriptError, ScriptName};
 use holdfast_engine::host::{CallEnd, ScriptKind, ScriptProgress};
-use holdfast_engine::keyspace::{Plan, View};
+use holdfast_engine::keyspace::{Copies, Plan, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::script::{
     Caller, Interrupt, RespVersion, Sha, Shebang, Vm, compile, with_vm_for,
@@ -187,6 +190,12 @@ impl Run<'_> {
         let read_only = mode == Mode::ReadOnly || flags.is_some_and(|flags| flags.no_writes);
         let selected = view.db();
         host.script_progress(ScriptProgress::Begin(self.kind))?;
+        if effects.straying == Straying::Allowed {
+            view.begin_undo(
+                if self.reach.is_trusted() { Copies::Small } else { Copies::All },
+                effects,
+            );
+        }
         let mut caller = ScriptCaller {
             engine,
             view,
@@ -200,16 +209,25 @@ impl Run<'_> {
             published: false,
             unordered: false,
             starts_again: false,
+            has_strayed: false,
             slots: Vec::new(),
         };
         let result = with_vm_for(limits, (host, caller.view.context().protocol), |vm| {
             start(vm, &mut caller)
         });
-        let starts_again = caller.starts_again;
+        let (starts_again, has_strayed) = (caller.starts_again, caller.has_strayed);
         // The host must learn that the script has ended, even if it failed.
         let ended = host.script_progress(ScriptProgress::End);
         view.select(selected);
         effects.wait = None;
+        if has_strayed {
+            self.reach.note_strayed();
+            view.undo(effects);
+            return Err(OTHER_SLOT.into());
+        }
+        if effects.straying == Straying::Allowed && view.wrote() {
+            self.reach.note_confined_write();
+        }
         if starts_again {
             return Err(ScriptError::NeedsEverything);
         }
@@ -237,8 +255,10 @@ struct ScriptCaller<'a, 'k> {
     published: bool,
     /// Whether a command has returned data whose order may differ on other nodes.
     unordered: bool,
-    /// Whether the script must start again with every shard locked. Its further calls are ignored.
+    /// Whether the script must start again. Its further calls are ignored.
     starts_again: bool,
+    /// Whether that is across Raft groups, and not here with every shard locked.
+    has_strayed: bool,
     /// The slots of the declared keys, sorted. Filled on first use.
     slots: Vec<u16>,
 }
@@ -261,7 +281,7 @@ impl ScriptCaller<'_, '_> {
         let ran = self.admit(args).and_then(|callee| match callee {
             Callee::Select(index) => Ok(self.select(index).into()),
             Callee::Engine(row) => Ok(self.run(row, args)),
-            Callee::Server => host.server_command(args),
+            Callee::Server => self.view.showing_sizes(|| host.server_command(args)),
         });
         let took_ns = host.monotonic_ns().saturating_sub(began_ns);
         match ran {
@@ -319,7 +339,11 @@ impl ScriptCaller<'_, '_> {
                 "ERR Write commands are not allowed from read-only scripts.",
             ));
         }
-        if row.is_write() && self.unordered && self.view.host().is_replica() {
+        if row.is_write()
+            && self.unordered
+            && self.view.host().is_replica()
+            && !self.engine.is_across_groups()
+        {
             return Err(CommandError::known(
                 "ERR Write commands are not allowed in a cluster after a command whose reply has \
                  no order (KEYS, SCAN, RANDOMKEY, ...)",
@@ -352,6 +376,8 @@ impl ScriptCaller<'_, '_> {
         row.each_named_key(args, |key| {
             is_allowed &= self.slots.binary_search(&slot_of(key)).is_ok()
         });
+        self.has_strayed = !is_allowed && self.effects.straying == Straying::Allowed;
+        self.starts_again = self.has_strayed;
         if is_allowed { Ok(()) } else { Err(OTHER_SLOT) }
     }
 
@@ -456,6 +482,9 @@ impl Caller for ScriptCaller<'_, '_> {
     fn interrupt(&mut self, instructions: u64) -> Interrupt {
         if self.starts_again {
             return Interrupt::Kill(CommandError::known("ERR the script starts again"));
+        }
+        if let Some(error) = self.engine.failure() {
+            return Interrupt::Kill(error);
         }
         let wrote = self.view.wrote();
         let progress = ScriptProgress::Running { instructions, wrote, args: self.args };

@@ -150,6 +150,19 @@ impl Wait {
     }
 }
 
+/// What happens to a script in one of several Raft groups that *strays*: it needs another slot than those
+/// of its declared keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum Straying {
+    /// That call fails.
+    #[default]
+    Refused,
+    /// The script ends, and its command or transaction is undone.
+    Allowed,
+    /// That has happened.
+    Happened,
+}
+
 /// The effects of the commands of one proposal, besides their replies.
 #[derive(Debug)]
 pub struct Effects {
@@ -162,6 +175,8 @@ pub struct Effects {
     pub expired_keys: u64,
     /// Set by a blocking command that found nothing.
     pub wait: Option<Wait>,
+    /// Set by the caller before a command, and by a script that strays.
+    pub straying: Straying,
     /// Large values, to be freed after the command.
     pub garbage: Vec<Garbage>,
 }
@@ -176,6 +191,7 @@ impl Effects {
             changes: 0,
             expired_keys: 0,
             wait: None,
+            straying: Straying::Refused,
             garbage: Vec::new(),
         }
     }

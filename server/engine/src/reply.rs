@@ -67,6 +67,14 @@ pub enum Reply {
 }
 
 impl Reply {
+    /// Itself, unless it is an error.
+    ///
+    /// # Errors
+    /// That error.
+    pub fn into_result(self) -> CommandResult {
+        if let Self::Error(error) = self { Err(*error) } else { Ok(self) }
+    }
+
     /// About how many bytes it holds.
     #[must_use]
     pub fn weight(&self) -> usize {

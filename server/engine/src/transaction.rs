@@ -5,12 +5,12 @@ use smallvec::SmallVec;
 
 use crate::command::{Args, Flags};
 use crate::context::Context;
-use crate::effects::Effects;
+use crate::effects::{Effects, Straying};
 use crate::engine::{CommandOutcome, Engine};
 use crate::error::CommandError;
 use crate::handler::{Command, Handler};
 use crate::host::Host;
-use crate::keyspace::{LONG_STEPS, LockMode, Lookups, Plan, ShardId, View};
+use crate::keyspace::{Copies, LONG_STEPS, LockMode, Lookups, Plan, ShardId, View};
 use crate::reply::{CommandResult, Reply};
 use crate::time::DbIndex;
 
@@ -68,7 +68,8 @@ fn run_condition(step: &Step<'_>, view: &View<'_>) -> Option<CommandResult> {
 }
 
 /// Whether the error means that a condition does not hold. Other errors are about its arguments.
-fn is_refusal(error: &CommandError) -> bool {
+#[must_use]
+pub fn is_refusal(error: &CommandError) -> bool {
     matches!(error.code(), "FENCED" | "WRONGTYPE")
 }
 
@@ -130,6 +131,11 @@ impl Engine {
             .all(|step| matches!(step.row.handler, Handler::Read(_) | Handler::Wait(_)));
         let mode = if reads_only { LockMode::Read } else { LockMode::Write };
         let mut view = View::lock(self.keyspace(), &plan, mode, context, host)?;
+        let mut scripts = steps.iter().filter(|of| matches!(of.row.handler, Handler::Script(_)));
+        if effects.straying == Straying::Allowed && scripts.clone().next().is_some() {
+            let is_trusted = scripts.all(|of| self.trusts(of.row, of.args));
+            view.begin_undo(if is_trusted { Copies::Small } else { Copies::All }, effects);
+        }
         Ok(may_run(steps, watches, &mut view).then(|| self.run_in_view(steps, &mut view, effects)))
     }
 
@@ -149,6 +155,9 @@ impl Engine {
             }
             let before = view.lookups();
             let reply = Reply::from(self.call_in_view(step.row, step.args, view, effects));
+            if effects.straying == Straying::Happened {
+                break;
+            }
             let after = view.lookups();
             let (hits, misses) = (after.hits - before.hits, after.misses - before.misses);
             outcomes.push(CommandOutcome { reply, lookups: Lookups { hits, misses, ..after } });

@@ -71,6 +71,9 @@ fn set(call: &mut Call<'_>) -> Answer {
         let pairs: Vec<&[u8]> = split.shared.iter().map(Vec::as_slice).collect();
         shared::add_settings(&node, &mut items, &pairs);
         shared::propose(&raft, items).await?;
+        if let Some(cluster) = node.groups.get() {
+            cluster.spread_settings().await;
+        }
         if !split.own.is_empty() {
             let pairs: Vec<&[u8]> = split.own.iter().map(Vec::as_slice).collect();
             commands::set(&node.config, &pairs, origin)?;

@@ -113,4 +113,7 @@ pub(crate) fn hand_over(node: &Node, settings: &Settings) {
         let known = limits.set(name, value);
         debug_assert!(known, "the engine has no limit {name}");
     }
+    for raft in node.groups.get().iter().flat_map(|cluster| cluster.replicas()) {
+        raft.take_own_limits();
+    }
 }

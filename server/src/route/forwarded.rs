@@ -122,7 +122,7 @@ async fn submit(
         return Response::Refused(Refusal::NotLeader);
     }
     let now_us = node.clock.monotonic_us();
-    let (mut is_paused, mut is_of_lock) = (false, false);
+    let (mut is_paused, mut is_of_lock, mut is_of_program) = (false, false, false);
     let judge = |item: &Proposal<'_>, decoder: &Decoder<'_>| {
         let commands = commands(item, decoder);
         let flagged = |flag| commands.iter().any(|(_, entry, _)| entry.row.flags.has(flag));
@@ -137,7 +137,8 @@ async fn submit(
         {
             return Err(CommandError::READ_ONLY);
         }
-        if flagged(Flags::DENYOOM) && !memory::has_room(node) {
+        is_of_program |= item.is_of_program();
+        if flagged(Flags::DENYOOM) && !memory::has_room(node) && !is_of_program {
             return Err(match item {
                 Proposal::Transaction { .. } => CommandError::EXEC_OUT_OF_MEMORY,
                 _ => CommandError::OUT_OF_MEMORY,
@@ -174,7 +175,7 @@ async fn submit(
         Err(refusal) => Err(refusal),
     };
     // Clients that wait for the pushed keys are served before the client that pushed them.
-    if node.replica.blocked.any() && !is_turn && !raft.runs_ahead() {
+    if node.replica.blocked.any() && !is_turn && !is_of_program && !raft.runs_ahead() {
         node.replica.blocked.served().await;
     }
     let mut outcomes = match outcomes {

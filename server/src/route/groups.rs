@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use holdfast_cluster::entry::batch::Decoder;
 use holdfast_cluster::groups::{Machine, PipelineOrder};
 use holdfast_cluster::state::applied::Applied;
-use holdfast_cluster::{Bounce, Outcome, RaftNode, Refusal, Surroundings};
+use holdfast_cluster::{Bounce, Cluster, Outcome, RaftNode, Refusal, Surroundings};
 use holdfast_commands::would_wait;
 use holdfast_engine::CommandError;
 use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::context::Touch;
-use holdfast_engine::effects::Effects;
-use holdfast_engine::handler::{Command, Handler};
+use holdfast_engine::effects::{Effects, Straying, Wait};
+use holdfast_engine::handler::{Command, Handler, Spread};
 use holdfast_engine::keyspace::DbSize;
 use holdfast_engine::keyspace::locks::LockCounts;
 use holdfast_engine::script::Sha;
@@ -122,6 +122,38 @@ pub fn raft_of_keys(node: &Node, row: &Command, args: Args<'_>) -> Option<Arc<Ra
     node.groups.get()?.owner_of(&slots)
 }
 
+/// Where a blocking command on keys of several groups waits: each group that may serve it, with the command
+/// for that group's keys. `None` if an owner is not known.
+#[must_use]
+pub fn queues_of(cluster: &Cluster, row: &Command, args: Args<'_>) -> Option<Vec<Queue>> {
+    let (map, mut keys) = (cluster.map(), Vec::new());
+    row.each_named_key(args, |key| keys.push(key));
+    if row.spread != Spread::AnyKey {
+        // A move waits only for its source.
+        let (source, mut alone) =
+            (keys.first()?, args.iter().map(|arg| arg.to_vec()).collect::<Vec<_>>());
+        let _ = row.each_key(args, |index, _| alone[index] = source.to_vec());
+        return Some(vec![(Arc::clone(&map.owner(slot_of(source))?.raft), alone)]);
+    }
+    let queues = map.routes().iter().filter_map(|route| {
+        let owns = |key: &[u8]| route.view.slots.contains(slot_of(key));
+        let queue = || (Arc::clone(&route.raft), row.narrowed(args, |_, key| owns(key)));
+        keys.iter().any(|key| owns(key)).then(queue)
+    });
+    (map.is_complete() && !keys.is_empty()).then(|| queues.collect())
+}
+
+/// A group, and the command that waits at its leader.
+pub type Queue = (Arc<RaftNode>, Vec<Vec<u8>>);
+
+/// How a waiting command goes on whose slot a transaction has locked. It keeps its place.
+#[must_use]
+pub fn wait_for_slot(node: &Node) -> Wait {
+    const DELAY_MS: i64 = 3;
+    let now = node.proposal_time();
+    Wait { timeout_ms: None, retry_at: now.checked_add_ms(DELAY_MS) }
+}
+
 /// This process, as its groups see it.
 #[derive(Debug)]
 pub struct Server {
@@ -167,10 +199,16 @@ impl Machine for Server {
             .map(|rules| (member.user_of(rules), forwarded::stand_in(node, String::new())));
         let context = context::new(decoder.db, now, decoder.touch);
         let mut effects = Effects::new(deliver::wanted_events(node));
+        if raft.logs_records() {
+            effects.straying = Straying::Allowed;
+        }
         let began_us = node.clock.monotonic_us();
         let live = Live::new(node).by(caller);
         let read = node.replica.engine.run(entry.row, args, context, &live, &mut effects);
         let took_us = node.clock.monotonic_us().saturating_sub(began_us);
+        if effects.straying == Straying::Happened {
+            return (Outcome::Bounced(Bounce::Strayed), false);
+        }
         if let Some(wait) = effects.wait.take() {
             return (Outcome::Wait(wait), read.lookups.overdue);
         }
@@ -197,6 +235,14 @@ impl Machine for Server {
 
     fn replicas(&self) -> usize {
         self.home.settings.raft_replicas() as usize
+    }
+
+    fn token_floor(&self) -> u64 {
+        self.home.settings.lock_token_floor()
+    }
+
+    fn crosses_slots(&self) -> bool {
+        self.home.settings.cross_slot()
     }
 
     fn order(&self) -> PipelineOrder {

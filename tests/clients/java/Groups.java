@@ -116,8 +116,6 @@ public class Groups {
         var url = "redis://127.0.0.1:" + args[0];
         Config plain = new Config(), cluster = new Config();
         plain.useSingleServer().setAddress(url).setTimeout(TIMEOUT_MS).setConnectionMinimumIdleSize(2);
-        // Otherwise one script renews all locks. Across groups it gets CROSSSLOT, and they expire.
-        plain.setLockWatchdogBatchSize(1);
         cluster.useClusterServers().addNodeAddress(url).setTimeout(TIMEOUT_MS).setScanInterval(1000)
             .setMasterConnectionMinimumIdleSize(2).setSlaveConnectionMinimumIdleSize(2);
         var locks = redisson("Redisson", plain);

@@ -50,6 +50,18 @@ impl Transaction {
         let lines = self.appends.iter().map(|list| format!("RPUSH list{list} {}", self.called));
         lines.chain(self.reads.iter().map(|list| format!("LLEN list{list}"))).collect()
     }
+
+    /// The same as one EVAL, whose script has no spaces. It declares only its first key, and writes a random
+    /// number after each command.
+    #[must_use]
+    pub fn script(&self) -> String {
+        let call = |line: &String| format!("call('{}')", line.replace(' ', "','"));
+        let calls = self.commands().iter().map(call).collect::<Vec<_>>().join(",");
+        let first = self.appends.first().unwrap_or_else(|| &self.reads[0]);
+        let luck = "redis.call('set','{'..KEYS[1]..'}luck',math.random(1e9))";
+        let call = format!("function(...)return({{redis.call(...),{luck}}})[1]end");
+        format!("EVAL return(function(call)return{{{calls}}}end)({call}) 1 list{first}")
+    }
 }
 
 /// Checks a history of `ticks` ticks by the final lists.

@@ -6,6 +6,7 @@ mod clients;
 mod faults;
 mod operations;
 mod order;
+mod programs;
 mod tracking;
 
 use std::net::SocketAddr;

@@ -250,3 +250,33 @@ fn writes_in_flight_at_the_loss_of_the_majority_get_true_replies() {
         cluster.assert_alike();
     });
 }
+
+#[test]
+fn the_deepest_reply_of_a_script_passes_through_a_follower_and_the_log() {
+    with_server(|| {
+        let mut cluster = Cluster::new(3, &[]);
+        let follower = (cluster.leader() + 1) % 3;
+        let mut client = cluster.nodes[follower].client();
+        let script = "local t = {redis.call('incr', 'runs')} t[2] = t return t";
+        let lines = [&["EVAL", script, "0"][..], &["RAFT.ONCE", "me", "1", "EVAL", script, "0"]];
+        for (runs, line) in (1..).zip(lines) {
+            assert_eq!(client.cmd(line).elements()[0].int(), runs);
+        }
+        cluster.assert_alike();
+    });
+}
+
+#[test]
+fn a_follower_that_has_just_joined_sends_invalidations_before_later_replies() {
+    with_server(|| {
+        let cluster = Cluster::new(2, &[]);
+        let [mut reader, mut writer] = [(); 2].map(|()| cluster.nodes[1].client());
+        reader.line("HELLO 3");
+        assert!(reader.line("CLIENT TRACKING on BCAST").is_ok());
+        for count in 1..=200 {
+            assert_eq!(writer.line("INCR key").int(), count);
+            assert!(matches!(reader.line("PING"), Reply::Push(_)), "after {count} writes");
+            assert_eq!(reader.read().text(), "PONG");
+        }
+    });
+}

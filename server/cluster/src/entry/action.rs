@@ -8,9 +8,10 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_engine::transaction::Replies;
 use holdfast_raft::types::GroupId;
 
-use super::batch::Items;
+use super::batch::{Items, Proposal};
 use super::codec::{Wire, wire_enum, wire_struct};
 use super::outcome::Outcome;
+use super::program::{Kept, Move};
 
 /// One attempt at a transaction across groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +69,10 @@ pub(crate) enum Action {
     /// Lengthen locks and leases by as much as this entry advances the time. Also for a cluster of one
     /// group, and only since version 2 of the protocol.
     StepClock,
+    /// A part of a program across groups.
+    Program { step: Move },
+    /// Set these limits of the engine, and raise the token counter. Since version 2 of the protocol.
+    Adjust { limits: Vec<(String, i64)>, token: u64 },
 }
 
 /// What the coordinator learns from the prepared groups and from the client.
@@ -119,6 +124,9 @@ pub(crate) enum Answer {
     Arguments {
         args: Vec<Bytes>,
     },
+    Stepped {
+        kept: Kept,
+    },
     /// There is nothing to say, or nothing was left to do.
     Done,
 }
@@ -139,6 +147,8 @@ wire_enum!(Action:
     10 => Arguments {},
     11 => Freeze { attempt, slots },
     16 => StepClock {},
+    17 => Program { step },
+    18 => Adjust { limits, token },
 );
 wire_enum!(Answer:
     1 => Prepared { loans, token },
@@ -151,6 +161,7 @@ wire_enum!(Answer:
     8 => Numbers { numbers },
     9 => Arguments { args },
     10 => Done {},
+    11 => Stepped { kept },
 );
 
 impl Action {
@@ -159,6 +170,20 @@ impl Action {
         let mut items = Items::default();
         items.across(Touch::No, &self.encoded(), &[], &[]);
         items
+    }
+}
+
+impl From<Move> for Action {
+    fn from(step: Move) -> Self {
+        Self::Program { step }
+    }
+}
+
+impl Proposal<'_> {
+    /// Whether it is a part of a program across groups. That has begun, so it must not be refused.
+    #[must_use]
+    pub fn is_of_program(&self) -> bool {
+        matches!(self, Self::Across { action: [17, ..], .. })
     }
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod codec;
 pub mod config;
 pub mod first_release;
 pub mod outcome;
+pub(crate) mod program;
 pub(crate) mod record;
 pub(crate) mod reply;
 pub mod tickets;

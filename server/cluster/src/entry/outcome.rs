@@ -33,6 +33,8 @@ pub enum Bounce {
     Moved,
     /// A transaction across groups has locked one of its slots.
     Locked,
+    /// Its script needs a slot that it has not declared.
+    Strayed,
 }
 
 impl Outcome {

@@ -10,6 +10,7 @@ use holdfast_engine::CommandError;
 use holdfast_engine::Reply;
 use holdfast_raft::peers::contacts::Report;
 use holdfast_raft::peers::versions::PROBES_SINCE;
+use holdfast_raft::runtime::tasks;
 use holdfast_raft::runtime::threads::run_copy;
 use holdfast_raft::transport::message as msg;
 use holdfast_raft::types::{Member, NodeId};
@@ -25,7 +26,7 @@ use crate::entry::tickets::{Fate, Open, Ticket};
 use crate::remote::link::{Link, Lost};
 use crate::remote::links::Target;
 use crate::remote::message::{self, Park, Request, Response};
-use crate::remote::parked::Parked;
+use crate::remote::parked::{Line, Parked};
 use crate::remote::read_point::ReadPoint;
 use crate::replica::node::RaftNode;
 
@@ -368,21 +369,16 @@ impl RaftNode {
     /// there.
     ///
     /// # Errors
-    /// [`Refusal::NotLeader`] if this node leads. Then the command must wait here.
+    /// When there is no leader.
     pub fn park<'a>(&'a self, park: Park) -> BoxFuture<'a, Result<Parked, Refusal>> {
         Box::pin(async move {
             let until = Instant::now() + self.wait_left(Instant::now());
-            let request = Request::Park(park);
             loop {
-                if self.leads() {
-                    return Err(Refusal::NotLeader);
-                }
                 let left = until.saturating_duration_since(Instant::now());
                 if let Some((id, member)) = self.wait_for_leader(left).await.leader
-                    && let Ok(link) = self.link(id, &member, &request).await
-                    && let Ok((place, answers)) = link.follow(request.clone())
+                    && let Some(line) = self.line_to((id, &member), park.clone()).await
                 {
-                    let mut parked = Parked::new(link, place, answers, self.follow_leader(), id);
+                    let mut parked = Parked::new(line, self.follow_leader(), id);
                     if timeout_at(until, parked.is_placed()).await == Ok(true) {
                         return Ok(parked);
                     }
@@ -393,6 +389,18 @@ impl RaftNode {
                 sleep(RETRY).await;
             }
         })
+    }
+
+    async fn line_to(&self, (id, member): (NodeId, &Member), park: Park) -> Option<Line> {
+        if self.leads() {
+            let (line, turns) = Line::local();
+            tasks::spawn(Arc::clone(&self.surroundings).park(park, turns));
+            return Some(line);
+        }
+        let request = Request::Park(park);
+        let link = self.link(id, member, &request).await.ok()?;
+        let (place, answers) = link.follow(request).ok()?;
+        Some(Line::Remote { link, place, answers })
     }
 
     /// Asks every other member. Returns the answers that arrive in time.

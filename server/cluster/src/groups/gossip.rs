@@ -41,6 +41,7 @@ impl Cluster {
         self.home.trunks.begin_use();
         tasks::spawn(Arc::clone(&self).keep_replicas());
         tasks::spawn(Arc::clone(&self).measure());
+        tasks::spawn(Arc::clone(&self).adopt_programs());
         tasks::spawn(Arc::clone(&self).tend(Arc::clone(&self.home)));
         let mut ticks = self.home.ticks(TELL_EVERY);
         let (mut map, led) = (self.look(), watch::Sender::new(Vec::new()));

@@ -42,6 +42,8 @@ pub(crate) enum Message {
     Uptime {},
     /// For the leader: evict up to this many keys, because the sender is full.
     Evict { keys: u32 },
+    /// For any node: whether it is running this program.
+    Drives { number: u64 },
 }
 
 /// Messages from one node for the subscribers of another.
@@ -115,6 +117,7 @@ wire_enum!(Message:
     11 => Missed { node, ms },
     12 => Uptime {},
     13 => Evict { keys },
+    14 => Drives { number },
 );
 
 impl Message {

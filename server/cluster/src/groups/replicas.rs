@@ -68,12 +68,13 @@ impl RaftNode {
         &*self.surroundings
     }
 
-    /// The number of transactions across groups that are prepared in this replica, and the number
-    /// of decisions that it keeps for other groups.
+    /// The number of transactions across groups that lock slots in this replica, and the number
+    /// of decisions and programs that it keeps for other groups.
     #[must_use]
     pub fn open_transactions(&self) -> (usize, usize) {
         let ledger = self.applied.ledger();
-        (ledger.prepared.len(), ledger.decided.len())
+        let (holds, queued) = (ledger.programs.hold.is_some(), ledger.programs.queue.len());
+        (ledger.prepared.len() + usize::from(holds), ledger.decided.len() + queued)
     }
 
     /// Runs a task until it ends or the replica leaves this node.

@@ -1,6 +1,6 @@
 //! The groups of a node: its replicas, its map, and what it has heard from other nodes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -15,7 +15,7 @@ use holdfast_engine::time::UnixMillis;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{GroupId, Member, NodeId};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 
 use super::map::{GroupView, Map, Route};
@@ -62,6 +62,16 @@ pub trait Machine: Send + Sync {
     /// How many nodes should hold each group.
     fn replicas(&self) -> usize;
 
+    /// `lock-token-floor`
+    fn token_floor(&self) -> u64 {
+        0
+    }
+
+    /// Whether a command may access several slots.
+    fn crosses_slots(&self) -> bool {
+        true
+    }
+
     /// In which order the commands of a client's pipeline take effect.
     fn order(&self) -> PipelineOrder {
         PipelineOrder::Total
@@ -98,6 +108,10 @@ pub struct Cluster {
     pub(crate) queues: Queues,
     /// The last known epoch of each coordinator.
     pub(crate) epochs: Mutex<BTreeMap<GroupId, u64>>,
+    /// The programs that this node drives.
+    pub(crate) driven: Mutex<BTreeSet<u64>>,
+    /// Limits how many programs of this node wait in the queue. Each runs even if the node is lost.
+    pub(crate) queue_places: Semaphore,
     /// The snapshots that backups are fetching from this node.
     pub(crate) captures: Mutex<BTreeMap<(u64, GroupId), Capture>>,
     pub(crate) failed: OnceLock<String>,
@@ -138,6 +152,8 @@ impl Cluster {
                 met: Mutex::default(),
                 queues: Queues::default(),
                 epochs: Mutex::default(),
+                driven: Mutex::default(),
+                queue_places: Semaphore::new(2),
                 captures: Mutex::default(),
                 failed: OnceLock::new(),
                 views: Mutex::default(),
@@ -207,7 +223,12 @@ impl Cluster {
     #[must_use]
     pub fn voting(&self) -> Vec<Arc<RaftNode>> {
         let map = self.map();
-        let rafts = map.routes().iter().filter(|route| self.is_up(route)).map(|route| &route.raft);
+        // A node that has just joined has pulses before it has heard how the others are.
+        let has_pulse =
+            |raft: &RaftNode| raft.last_pulse().is_some_and(|at| at.elapsed() < raft.lost_after());
+        let served =
+            map.routes().iter().filter(|route| has_pulse(&route.raft) || self.is_up(route));
+        let rafts = served.map(|route| &route.raft);
         rafts.filter(|raft| raft.running().is_some()).map(Arc::clone).collect()
     }
 
@@ -361,6 +382,9 @@ impl Cluster {
                 Ok(Message::Missed { node, ms }) => {
                     self.tell_missed(node, ms);
                     Ok(Reply::Ok)
+                }
+                Ok(Message::Drives { number }) => {
+                    Ok(Reply::Bool(locked(&self.driven).contains(&number)))
                 }
                 Ok(Message::Uptime {}) => {
                     Ok(Reply::Integer(self.home.started.elapsed().as_millis() as i64))

@@ -225,8 +225,11 @@ impl RaftNode {
             let own = match item {
                 _ if decoder.source.is_some() => Way::AtCommit,
                 Proposal::Command | Proposal::Once(_) | Proposal::Transaction { .. } => Way::Shared,
+                _ if item.is_of_program() => Way::Alone,
                 Proposal::Across { action, .. } => match Action::decoded(action) {
-                    Ok(Action::Split { .. } | Action::StepClock) => Way::AtCommit,
+                    Ok(Action::Split { .. } | Action::StepClock | Action::Adjust { .. }) => {
+                        Way::AtCommit
+                    }
                     _ => Way::Alone,
                 },
                 Proposal::ScriptLoad(_)

@@ -13,6 +13,7 @@ use holdfast_engine::context::Context;
 use holdfast_engine::slots::{SlotRange, slot_of};
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::{Step, Watch};
+use holdfast_raft::peers::versions::RECORDS_SINCE;
 
 use super::run::{GroupState, Run};
 use crate::entry::action::{Action, Answer, Attempt, Commit, Votes};
@@ -55,9 +56,11 @@ impl Run<'_> {
         applied.ledger().holds_up(&needs).then_some(Bounce::Locked)
     }
 
-    /// Whether one of these settings cannot change any more. `pairs` alternates names and values.
+    /// Whether one of these settings cannot change, because other groups would not follow.
+    /// `pairs` alternates names and values.
     pub(super) fn fixes_any(&self, pairs: Args<'_>) -> bool {
-        self.node.engine().keyspace().is_partial()
+        self.header.protocol < RECORDS_SINCE
+            && self.node.engine().keyspace().is_partial()
             && pairs.iter().step_by(2).any(|name| self.node.decides_entries(name))
     }
 
@@ -119,6 +122,16 @@ impl Run<'_> {
                     (self.node.engine().keyspace(), self.now.ms_since(context.now));
                 let lengthened = keyspace.lengthen_locks(by_ms, context, &host, self.effects);
                 lengthened.map_err(|error| io::Error::other(error.to_string()))?;
+                Ok(Answer::Done)
+            }
+            Ok(Action::Program { step }) => match self.steps_of(work) {
+                Ok(steps) => self.make_move(&mut state, step, (&steps, work.1), context),
+                Err(error) => Err(error.into()),
+            },
+            Ok(Action::Adjust { limits, token }) => {
+                let keyspace = self.node.engine().keyspace();
+                limits.iter().for_each(|(name, value)| _ = keyspace.limits().set(name, *value));
+                keyspace.locks().raise_token(token);
                 Ok(Answer::Done)
             }
             Ok(Action::Versions | Action::Arguments) | Err(_) => Err(UNKNOWN.into()),

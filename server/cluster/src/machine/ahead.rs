@@ -21,6 +21,7 @@ use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
 use super::run::{GroupState, Run};
+use crate::entry::action::Action;
 use crate::entry::batch::{self, Decoder, Header, Items, Proposal};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
@@ -122,6 +123,15 @@ impl Log for Recorder<'_> {
         self.reserve(Kind::Calls, write)
     }
 
+    fn spoil(&self) {
+        tracing::warn!(
+            "a script has changed a large value, and then needed a key that it had not declared: this node \
+             ends its term and loads its data again, and the script runs across groups. Declare all keys in \
+             KEYS to avoid that"
+        );
+        self.tenure.spoil();
+    }
+
     fn at_commit(&self, work: Box<dyn FnOnce() + Send>) {
         self.pending().work.push(work);
     }
@@ -138,6 +148,7 @@ pub(crate) struct Ahead<'a> {
     ran: Ran,
     /// How many outcomes are in records.
     answered: usize,
+    is_of_program: bool,
 }
 
 impl<'a> Ahead<'a> {
@@ -148,7 +159,16 @@ impl<'a> Ahead<'a> {
     ) -> Self {
         let log = Recorder { applied, tenure, batch, pending: Mutex::default() };
         let effects = Effects::new(node.wanted_events());
-        Self { node, snapshots, log, ticket, effects, ran: Ran::default(), answered: 0 }
+        Self {
+            node,
+            snapshots,
+            log,
+            ticket,
+            effects,
+            ran: Ran::default(),
+            answered: 0,
+            is_of_program: false,
+        }
     }
 
     /// Runs proposals in order, up to the first one that must be sent again.
@@ -291,6 +311,8 @@ impl<'a> Ahead<'a> {
             Proposal::Command | Proposal::Once(_) => new_script(args),
             _ => None,
         };
+        self.is_of_program |= item.is_of_program();
+        let token = engine.keyspace().locks().token();
         let outcome = match item {
             Proposal::Command => run.command(args, context),
             Proposal::Transaction { steps, watches } => {
@@ -306,7 +328,7 @@ impl<'a> Ahead<'a> {
                     let used = (context.sequence, context.now);
                     notes.once = Some(Tagged { client, number, used, reply });
                 }
-                if !log.has_record() {
+                if !log.has_record() && notes.once.is_some() {
                     log.pending().sequence = context.sequence;
                     log.reserve(Kind::Calls, |_| {});
                 }
@@ -328,6 +350,16 @@ impl<'a> Ahead<'a> {
             _ => Some(Outcome::Bounced(Bounce::Moved)),
         };
         *now_us = run.ended_us;
+        if outcome == Some(Outcome::Bounced(Bounce::Strayed)) {
+            // The tokens that it has drawn are not taken back, so the other members must pass them too.
+            if let Some(token) = Some(engine.keyspace().locks().token()).filter(|now| *now > token)
+            {
+                let items = Action::Adjust { limits: Vec::new(), token }.items();
+                let phase = batch::encode(header, std::iter::once(&items));
+                log.reserve(Kind::Phase, |out| out.extend(&phase));
+            }
+            return Outcome::Bounced(Bounce::Strayed);
+        }
         notes.tracked = run.take_tracked();
         notes.script = script.filter(|of| engine.scripts().find(&of.0).is_some()).map(|of| of.1);
         let has_reads = notes.tracked.as_ref().is_some_and(|of| !of.commands.is_empty());
@@ -398,7 +430,8 @@ impl<'a> Ahead<'a> {
         }
         applied.is_proposer.store(true, Relaxed);
         self.effects.notices.retain(|of| matches!(of, Notice::Ready(..) | Notice::ReadyDb(_)));
-        self.ran.woken = self.node.wake(&mut self.effects);
+        // The clients that a program has woken may need the next program.
+        self.ran.woken = self.node.wake(&mut self.effects).filter(|_| !self.is_of_program);
         self.ran
     }
 }

@@ -6,18 +6,19 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::{Context, Touch};
-use holdfast_engine::effects::Effects;
+use holdfast_engine::effects::{Effects, Straying};
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::host::{Host, Log};
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Step;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::peers::versions::RECORDS_SINCE;
 use holdfast_raft::types::NodeId;
 
 use crate::entry::batch::{Header, Seen, Sender, Tag};
 use crate::entry::first_release;
-use crate::entry::outcome::Outcome;
+use crate::entry::outcome::{Bounce, Outcome};
 use crate::entry::record::Tracked;
 use crate::state::applied::Applied;
 use crate::state::directory::Directory;
@@ -218,6 +219,20 @@ impl<'a> Run<'a> {
         self.ended_us.saturating_sub(began_us)
     }
 
+    /// Lets `work` run these steps. `None` if a script among them strays: then nothing is logged.
+    fn confined<T>(&mut self, steps: &[Step<'_>], work: impl FnOnce(&mut Self) -> T) -> Option<T> {
+        let engine = self.node.engine();
+        if !engine.keyspace().is_partial() || self.header.protocol < RECORDS_SINCE {
+            return Some(work(self));
+        }
+        if self.log.is_some() && steps.iter().any(|of| engine.has_strayed(of.row, of.args)) {
+            return None;
+        }
+        self.effects.straying = Straying::Allowed;
+        let done = work(self);
+        (std::mem::take(&mut self.effects.straying) != Straying::Happened).then_some(done)
+    }
+
     pub(super) fn command(&mut self, args: Args<'_>, context: Context) -> Option<Outcome> {
         let Some(row) = self.row_of(args) else {
             return Some(reply(Reply::error(CommandError::new(format!(
@@ -241,8 +256,10 @@ impl<'a> Run<'a> {
         let began_us = self.ended_us;
         let context = self.context_for(&[Step { row, args, db: context.db }], context);
         let (engine, is_script) = (self.node.engine(), matches!(row.handler, Handler::Script(_)));
-        let outcome = self
-            .with_host(!is_script, |host, effects| engine.run(row, args, context, host, effects));
+        let outcome = self.confined(&[Step { row, args, db: context.db }], |run| {
+            run.with_host(!is_script, |host, effects| engine.run(row, args, context, host, effects))
+        });
+        let Some(outcome) = outcome else { return Some(Outcome::Bounced(Bounce::Strayed)) };
         self.is_overdue |= outcome.lookups.overdue;
         let took_us = self.took_since(began_us);
         if let Some(wait) = self.effects.wait.take() {
@@ -268,7 +285,7 @@ impl<'a> Run<'a> {
         let outcome = self.command(args, context);
         self.answers = answers;
         let outcome = match outcome {
-            Some(done @ Outcome::Reply { .. }) => done,
+            Some(done @ (Outcome::Reply { .. } | Outcome::Bounced(_))) => done,
             _ => reply(Reply::Nil),
         };
         if let Outcome::Reply { reply, .. } = &outcome {
@@ -301,9 +318,12 @@ impl<'a> Run<'a> {
         let began_us = self.ended_us;
         let context = self.context_for(&rows, context);
         let engine = self.node.engine();
-        let done = self.with_host(false, |host, effects| {
-            engine.transaction(&rows, watches, context, host, effects)
+        let done = self.confined(&rows, |run| {
+            run.with_host(false, |host, effects| {
+                engine.transaction(&rows, watches, context, host, effects)
+            })
         });
+        let Some(done) = done else { return Outcome::Bounced(Bounce::Strayed) };
         let last = done.as_ref().ok().and_then(|outcomes| outcomes.as_ref()?.last());
         self.is_overdue |= last.is_some_and(|outcome| outcome.lookups.overdue);
         self.effects.wait = None;

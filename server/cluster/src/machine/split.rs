@@ -22,7 +22,7 @@ use super::run::{GroupState, Run};
 use crate::entry::outcome::Outcome;
 use crate::state::applied::{Applied, Position};
 use crate::state::directory::{FIRST_ENTRY, Half};
-use crate::state::ledger::{Ledger, Needs, Saved};
+use crate::state::ledger::{Needs, Saved};
 use crate::state::shared::Shared;
 use crate::state::snapshot::Loaded;
 
@@ -96,7 +96,7 @@ impl Run<'_> {
                 records: 0,
             };
             let mut shared = Shared::default();
-            shared.group = Saved::of(upper.keyspace(), &Ledger::default());
+            shared.group = Saved::of(upper.keyspace(), &state.applied.ledger().of_half());
             let content = Loaded { position, once: state.once.clone(), shared, data: upper };
             state.snapshots.pin();
             let half = Half { content, old_snapshots: Arc::clone(state.snapshots) };

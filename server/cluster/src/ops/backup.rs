@@ -33,7 +33,7 @@ use crate::groups::table::{Cluster, locked};
 use crate::remote::Response;
 use crate::replica::node::RaftNode;
 use crate::replica::node::refused;
-use crate::router::pipeline::pause;
+use crate::router::retry::pause;
 
 /// If the node that makes the backup dies, the groups go on after this time.
 const FROZEN_MAX: Duration = Duration::from_secs(3);
@@ -137,6 +137,8 @@ impl Cluster {
         if !map.is_complete() || !map.routes().iter().all(|route| self.is_up(route)) {
             return Err(io::Error::other("a Raft group does not serve: see RAFT.GROUP LIST"));
         }
+        // A program would hold one group while it waits for another that is frozen.
+        let turn = if self.home.logs_records() { self.hold_programs().await } else { None };
         let attempt = self.attempt(0, FROZEN_MAX);
         let begun = async {
             let mut frozen = Vec::new();
@@ -149,6 +151,9 @@ impl Cluster {
         };
         let (begun, thaw) = (begun.await, Action::Finish { id: attempt.id, commit: None });
         join_all(map.routes().iter().map(|route| self.act(route.view.id, &thaw))).await;
+        if let Some(turn) = turn {
+            turn.end().await;
+        }
         if begun.is_err() {
             let (nodes, cancel) = (self.nodes(), Message::Cancel { id: attempt.id });
             join_all(nodes.keys().map(|node| self.send_to(*node, &cancel))).await;

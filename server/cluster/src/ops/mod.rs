@@ -8,5 +8,6 @@ mod balance;
 mod evict;
 mod operate;
 mod orders;
+mod settings;
 
 pub use operate::GROUPS_MAX;

@@ -28,8 +28,8 @@ use crate::leadership::hand_over::not_taken_over;
 use crate::remote::Response;
 use crate::replica::node::RaftNode;
 use crate::replica::node::refused;
-use crate::router::pipeline::{PATIENCE, STAYS_LOCKED};
 use crate::router::query::answer_of;
+use crate::router::retry::{PATIENCE, STAYS_LOCKED};
 
 /// Maximum number of groups in a cluster.
 pub const GROUPS_MAX: usize = 64;
@@ -77,7 +77,12 @@ impl Cluster {
                 let at = (nth + 1) * usize::from(SLOTS) / count;
                 self.cut(&self.view(0).await?, at as u16, *id).await?;
             }
-            self.wait_until_served(&ids).await
+            self.wait_until_served(&ids).await?;
+            // Until then every member runs scripts, with the limits of that.
+            let is_saved =
+                |raft: &Arc<RaftNode>| raft.running().is_none_or(|of| raft.can_reload(of));
+            self.wait_for_map(SNAPSHOT_PATIENCE, |_| self.replicas().iter().all(is_saved)).await;
+            Ok(())
         })
     }
 
@@ -260,9 +265,8 @@ impl Cluster {
     }
 
     async fn check_answers(&self, node: NodeId) -> Result<(), String> {
-        // The nodes of a cluster of one group send no news.
-        let answers = self
-            .wait_for_map(self.home.lost_after(), |_| !self.are_several() || self.answers(node));
+        let answers = |_: &Map| self.answers(node) || self.home.answers_probes(node);
+        let answers = self.wait_for_map(self.home.lost_after(), answers);
         if answers.await { Ok(()) } else { Err(silent(node)) }
     }
 
@@ -316,7 +320,7 @@ impl Cluster {
         while began.elapsed() < PATIENCE {
             let map = self.map();
             let Some(route) = map.group(view.id) else { break };
-            let end = self.propose(route, split.items()).await;
+            let end = self.propose(route, &split.items()).await;
             match end.and_then(|mut outcomes| outcomes.pop().ok_or(Refusal::Unknown)) {
                 Ok(Outcome::Bounced(Bounce::Locked)) => sleep(STEP).await,
                 // It cannot run twice, because the group has other slots afterwards.

@@ -40,12 +40,15 @@ impl Cluster {
         let mut ticks = raft.ticks(TEND_EVERY);
         loop {
             ticks.tick().await;
+            raft.take_own_limits();
             if !raft.leads() || !raft.has_quorum() || raft.held().is_some() {
                 continue;
             }
             tokio::join!(
                 self.resolve_overdue(&raft),
                 self.forget_finished(&raft),
+                self.release_ended(&raft),
+                self.follow_settings(&raft),
                 self.tend_learners(&raft)
             );
         }
@@ -100,7 +103,6 @@ impl Cluster {
                 return raft.change(Change::Remove(node)).await.map(|()| Reply::Ok);
             }
             Order::Lead { node } if node == running.id => return Ok(Reply::Ok),
-            Order::Lead { node } if self.are_several() && !self.answers(node) => Err(silent(node)),
             Order::Lead { node } => raft.hand_over(Some(node)).await.map(drop),
         };
         stepped.map(|()| NOT_YET)

@@ -437,6 +437,7 @@ const OUTCOME_TRANSACTION: u8 = 3;
 const OUTCOME_CHANGED: u8 = 4;
 const OUTCOME_MOVED: u8 = 5;
 const OUTCOME_LOCKED: u8 = 6;
+const OUTCOME_STRAYED: u8 = 7;
 
 pub(crate) fn put_outcome(out: &mut Vec<u8>, outcome: &Outcome) {
     match outcome {
@@ -462,6 +463,7 @@ pub(crate) fn put_outcome(out: &mut Vec<u8>, outcome: &Outcome) {
         Outcome::Transaction(None) => out.push(OUTCOME_CHANGED),
         Outcome::Bounced(Bounce::Moved) => out.push(OUTCOME_MOVED),
         Outcome::Bounced(Bounce::Locked) => out.push(OUTCOME_LOCKED),
+        Outcome::Bounced(Bounce::Strayed) => out.push(OUTCOME_STRAYED),
     }
 }
 
@@ -483,6 +485,7 @@ pub(crate) fn outcome(from: &mut Reader<'_>) -> Result<Outcome, Malformed> {
         OUTCOME_CHANGED => Outcome::Transaction(None),
         OUTCOME_MOVED => Outcome::Bounced(Bounce::Moved),
         OUTCOME_LOCKED => Outcome::Bounced(Bounce::Locked),
+        OUTCOME_STRAYED => Outcome::Bounced(Bounce::Strayed),
         _ => return Err(Malformed("outcome")),
     })
 }

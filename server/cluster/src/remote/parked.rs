@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::link::Link;
 use super::message::{Request, Response};
+use super::turns::Turns;
 
 /// News for a parked command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,24 +24,46 @@ pub enum Standing {
     Lost,
 }
 
+/// The way to the leader's end of a parked command.
+pub(crate) enum Line {
+    Remote {
+        link: Arc<Link>,
+        place: u64,
+        answers: mpsc::UnboundedReceiver<Response>,
+    },
+    /// This node leads.
+    Local {
+        standings: mpsc::UnboundedSender<Option<Wait>>,
+        answers: mpsc::UnboundedReceiver<(u64, Response)>,
+    },
+}
+
+impl Line {
+    /// Both ends of a line within this node.
+    pub(crate) fn local() -> (Self, Turns) {
+        let ((tell, answers), (report, standings)) =
+            (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        (Self::Local { standings: report, answers }, Turns { answers: tell, place: 0, standings })
+    }
+
+    async fn next(&mut self) -> Option<Response> {
+        match self {
+            Self::Remote { answers, .. } => answers.recv().await,
+            Self::Local { answers, .. } => Some(answers.recv().await?.1),
+        }
+    }
+}
+
 /// A place in the leader's queues, released on drop.
 pub struct Parked {
-    link: Arc<Link>,
-    place: u64,
-    answers: mpsc::UnboundedReceiver<Response>,
+    line: Line,
     leader: watch::Receiver<Option<NodeId>>,
     at: NodeId,
 }
 
 impl Parked {
-    pub(crate) fn new(
-        link: Arc<Link>,
-        place: u64,
-        answers: mpsc::UnboundedReceiver<Response>,
-        leader: watch::Receiver<Option<NodeId>>,
-        at: NodeId,
-    ) -> Self {
-        Self { link, place, answers, leader, at }
+    pub(crate) fn new(line: Line, leader: watch::Receiver<Option<NodeId>>, at: NodeId) -> Self {
+        Self { line, leader, at }
     }
 
     /// Waits until the command has its place. Returns whether it got one.
@@ -48,7 +71,7 @@ impl Parked {
         let at = self.at;
         tokio::select! {
             biased;
-            answer = self.answers.recv() => answer == Some(Response::Placed),
+            answer = self.line.next() => answer == Some(Response::Placed),
             _ = self.leader.wait_for(|known| *known != Some(at)) => false,
         }
     }
@@ -61,7 +84,7 @@ impl Parked {
         let at = self.at;
         tokio::select! {
             biased;
-            answer = self.answers.recv() => match answer {
+            answer = self.line.next() => match answer {
                 Some(Response::Turn) => Standing::Turn,
                 _ => Standing::Lost,
             },
@@ -71,13 +94,18 @@ impl Parked {
 
     /// Tells the leader that the command ran, must wait on, and keeps its place.
     pub fn waits_on(&self, wait: Wait) {
-        self.link.say(self.place, Request::Parked(Some(wait)));
+        match &self.line {
+            Line::Remote { link, place, .. } => link.say(*place, Request::Parked(Some(wait))),
+            Line::Local { standings, .. } => _ = standings.send(Some(wait)),
+        }
     }
 }
 
 impl Drop for Parked {
     fn drop(&mut self) {
-        self.link.say(self.place, Request::Parked(None));
-        self.link.forget(self.place);
+        if let Line::Remote { link, place, .. } = &self.line {
+            link.say(*place, Request::Parked(None));
+            link.forget(*place);
+        }
     }
 }

@@ -23,10 +23,12 @@ use tokio::time::Instant;
 
 use super::job::{Form, Job};
 use super::merge;
-use super::pipeline::{End, pause};
 use super::plan::Part;
+use super::retry::{End, pause};
 use crate::entry::action::{Action, Answer, Attempt, Commit, Votes};
+use crate::entry::batch::Items;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::groups::map::Route;
 use crate::groups::table::{Cluster, locked};
 use crate::replica::node::RaftNode;
 
@@ -49,10 +51,7 @@ impl Cluster {
     /// that nothing was done.
     pub(crate) async fn commit(&self, job: &Job<'_>, parts: &[Part<'_>], spent: Duration) -> End {
         let Some((last, others)) = parts.split_last() else { return Ok(AGAIN) };
-        // Slots of healthy groups must not be locked while this waits for one that is down.
-        for part in parts.iter().filter(|part| !self.is_up(part.route)) {
-            self.act(part.route.view.id, &Action::List).await.ok_or(Refusal::NoQuorum)?;
-        }
+        self.check_up(parts.iter().map(|part| part.route).collect()).await?;
         let patience = PREPARED_PATIENCE
             + spent
             + PATIENCE_PER_GROUP * parts.len() as u32
@@ -111,6 +110,16 @@ impl Cluster {
         end
     }
 
+    /// Fails if one of these groups is down. Slots of healthy ones must not be locked while a job waits for it.
+    pub(super) async fn check_up(&self, routes: Vec<&Route>) -> Result<(), Refusal> {
+        for route in routes {
+            if !self.is_up(route) {
+                self.act(route.view.id, &Action::List).await.ok_or(Refusal::NoQuorum)?;
+            }
+        }
+        Ok(())
+    }
+
     /// A new attempt.
     pub(crate) fn attempt(&self, coordinator: GroupId, patience: Duration) -> Attempt {
         let epoch = locked(&self.epochs).get(&coordinator).copied().unwrap_or(0);
@@ -128,8 +137,10 @@ impl Cluster {
         let mut tries = 0;
         loop {
             let items = job.items(action, &part.calls, &part.watches);
-            let outcome = self.propose(part.route, items).await?.pop().ok_or(Refusal::Unknown)?;
-            if outcome != Outcome::Bounced(Bounce::Locked) || began.elapsed() > LOCKED_PATIENCE {
+            let outcome = self.propose(part.route, &items).await?.pop().ok_or(Refusal::Unknown)?;
+            // A program takes slots in any order, and cannot give them up.
+            let yields = began.elapsed() > LOCKED_PATIENCE || self.has_programs();
+            if outcome != Outcome::Bounced(Bounce::Locked) || yields {
                 return Ok(outcome);
             }
             tries += 1;
@@ -140,8 +151,13 @@ impl Cluster {
 
     /// Proposes an action that does no harm if it runs twice. `None` if there is no answer.
     pub(crate) async fn act(&self, group: GroupId, action: &Action) -> Option<Answer> {
+        self.act_with(group, &action.items()).await
+    }
+
+    /// As [`Self::act`], for the proposal of an action.
+    pub(super) async fn act_with(&self, group: GroupId, items: &Items) -> Option<Answer> {
         for _ in 0..TRIES_MAX {
-            match self.propose(self.map().group(group)?, action.items()).await.as_deref() {
+            match self.propose(self.map().group(group)?, items).await.as_deref() {
                 Ok([Outcome::Bounced(_)]) | Err(Refusal::Unknown) => {}
                 Ok([outcome]) => return Answer::of(outcome),
                 _ => return None,

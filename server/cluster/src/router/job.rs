@@ -44,7 +44,7 @@ pub(crate) struct Job<'a> {
     pub(crate) watches: Vec<Watch>,
     pub(crate) needs: Needs,
     pub(crate) touch: Touch,
-    seen: Seen,
+    pub(super) seen: Seen,
     pub(crate) rules: Option<&'a [u8]>,
     sender: Option<Sender>,
 }
@@ -121,7 +121,7 @@ impl<'a> Job<'a> {
     }
 
     /// The proposal that `add` appends, on behalf of this job's client.
-    fn encode(&self, add: impl FnOnce(&mut Items)) -> Items {
+    pub(super) fn encode(&self, add: impl FnOnce(&mut Items)) -> Items {
         let mut items = Items::default();
         items.bind(self.rules.map(<[u8]>::to_vec));
         items.sent_by(self.sender);

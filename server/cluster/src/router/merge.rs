@@ -46,7 +46,7 @@ pub(crate) fn outcome(
     Outcome::Reply { reply: replies.next().unwrap_or(Reply::Nil), hits, misses, took_us: 0 }
 }
 
-fn merge(how: Merge, pieces: Vec<Piece<'_>>, keyspace: &Keyspace) -> Reply {
+pub(super) fn merge(how: Merge, pieces: Vec<Piece<'_>>, keyspace: &Keyspace) -> Reply {
     let (mut replies, positions): (Vec<Reply>, Vec<&[usize]>) = pieces.into_iter().unzip();
     if let Some(failed) = replies.iter().position(Reply::is_error) {
         return replies.swap_remove(failed);

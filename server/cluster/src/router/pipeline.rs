@@ -13,13 +13,14 @@ use futures_util::future::{BoxFuture, join_all};
 use holdfast_engine::CommandError;
 use holdfast_engine::handler::Spread;
 use holdfast_engine::slots::SlotRange;
-use holdfast_raft::runtime::tasks::{self, random};
+use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::GroupId;
 use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::job::{Form, Job};
 use super::plan::{self, ONE_GROUP_ONLY};
+use super::retry::{End, PATIENCE, STAYS_LOCKED, pause};
 use super::session::{Access, Demand, Position};
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
@@ -29,25 +30,19 @@ use crate::groups::table::PipelineOrder;
 use crate::replica::node::RaftNode;
 use crate::state::ledger::Needs;
 
-/// Maximum time for which a command is routed again.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
-
 /// Reads are answered in parts of about this many bytes, so that the limits on output hold.
 const REPLIES_LEN_AIM: usize = 1 << 20;
 
 /// A read across groups takes locks after its keys have changed under it this often.
 const UNLOCKED_READS_MAX: u32 = 2;
 
-pub(crate) const STAYS_LOCKED: CommandError = CommandError::known(
-    "TRYAGAIN A transaction across Raft groups keeps a slot locked; nothing was done",
+const OTHER_SLOT: CommandError = CommandError::known(
+    "CROSSSLOT With 'cross-slot no' a script can access only the slots of its declared keys; nothing was done",
 );
 
 const FOLLOWS_UNKNOWN: CommandError = CommandError::known(
     "TRYAGAIN An earlier command of the pipeline may still be executed; nothing was done",
 );
-
-/// How a job has ended.
-pub(crate) type End = Result<Outcome, Refusal>;
 
 /// How the commands of one batch run.
 pub(super) struct Pipeline<'a> {
@@ -100,14 +95,6 @@ fn target(needs: &Needs, map: &Map) -> Target {
     } else {
         Target::Unknown
     }
-}
-
-/// Waits before the next try. The time is random, so that those who wait for one slot do not all
-/// come at once, and it hardly grows, so that none of them starves.
-pub(crate) async fn pause(tries: u32) {
-    const DELAY_MS_MAX: u32 = 16;
-    let delay_ms = u64::from(tries > 1) + random() % u64::from(tries.clamp(1, DELAY_MS_MAX));
-    tokio::time::sleep(Duration::from_millis(delay_ms)).await;
 }
 
 impl Cluster {
@@ -302,9 +289,9 @@ impl Cluster {
     pub(crate) async fn propose(
         &self,
         route: &Route,
-        items: Items,
+        items: &Items,
     ) -> Result<Vec<Outcome>, Refusal> {
-        Ok(self.send_by(route, Access::Write.into(), &items).await?.1)
+        Ok(self.send_by(route, Access::Write.into(), items).await?.1)
     }
 
     /// Runs one job, again and again until it is not bounced.
@@ -335,10 +322,17 @@ impl Cluster {
                 Target::Several => self.run_across(job, &map, (began, tries)).await?,
                 Target::Unknown => Outcome::Bounced(Bounce::Moved),
             };
+            let outcome = match outcome {
+                Outcome::Bounced(Bounce::Strayed) if !self.machine.crosses_slots() => {
+                    OTHER_SLOT.into()
+                }
+                Outcome::Bounced(Bounce::Strayed) => self.run_program(job.bytes).await?,
+                outcome => outcome,
+            };
             match outcome {
                 Outcome::Bounced(_) if began.elapsed() < PATIENCE => tries += 1,
                 Outcome::Bounced(Bounce::Locked) => return Ok(STAYS_LOCKED.into()),
-                Outcome::Bounced(Bounce::Moved) => return Err(Refusal::NoQuorum),
+                Outcome::Bounced(_) => return Err(Refusal::NoQuorum),
                 outcome => return Ok(outcome),
             }
             let mut maps = self.map.subscribe();
@@ -367,20 +361,42 @@ impl Cluster {
         let _ = tokio::time::timeout(WAIT_MAX, unlocked).await;
     }
 
-    async fn run_across(&self, job: &Job<'_>, map: &Map, (began, tries): (Instant, u32)) -> End {
-        let only = job.calls.first().filter(|_| job.form != Form::Transaction);
-        if only.is_some_and(|call| self.machine.blocks(call.row, &call.args)) {
-            return Ok(ONE_GROUP_ONLY.into());
+    async fn run_across(
+        self: &Arc<Self>,
+        job: &Job<'_>,
+        map: &Map,
+        (began, tries): (Instant, u32),
+    ) -> End {
+        if matches!(job.form, Form::Question(_)) {
+            // A split has just divided its keys.
+            return Err(Refusal::NoQuorum);
         }
-        let parts =
-            match plan::parts(job, map, self.home.surroundings.engine().keyspace().databases()) {
-                Ok(parts) => parts,
-                Err(error) => return Ok(error.into()),
+        let only = job.calls.first().filter(|_| job.form != Form::Transaction);
+        let parts = match only.is_some_and(|call| self.machine.blocks(call.row, &call.args)) {
+            true => Err(ONE_GROUP_ONLY),
+            false => plan::parts(job, map, self.home.surroundings.engine().keyspace().databases()),
+        };
+        // A transaction yields to programs, so it could starve while one follows the other.
+        let starves = tries > UNLOCKED_READS_MAX && self.has_programs();
+        if self.home.logs_records() && (parts.is_err() || starves || plan::needs_program(job, map))
+        {
+            if let Some(outcome) = self.shortcut(job, map).await? {
+                return Ok(outcome);
+            }
+            let is_needed = |route: &&Route| {
+                job.needs.all || job.needs.slots.iter().any(|slot| route.view.slots.contains(*slot))
             };
+            self.check_up(map.routes().iter().filter(is_needed).collect()).await?;
+            return self.run_program(job.bytes).await;
+        }
+        let parts = match parts {
+            Ok(parts) => parts,
+            Err(error) => return Ok(error.into()),
+        };
         let needs_no_locks = only.is_some_and(|call| match call.row.spread {
             Spread::Everywhere(_) => !call.row.is_write(),
             Spread::EachKey(_) => job.is_read() && tries < UNLOCKED_READS_MAX,
-            Spread::Together => false,
+            Spread::Together | Spread::AnyKey => false,
         });
         if !needs_no_locks {
             return self.commit(job, &parts, began.elapsed()).await;

@@ -11,7 +11,7 @@ use holdfast_engine::CommandError;
 use holdfast_engine::across::Loan;
 use holdfast_engine::command::{Group, Scope};
 use holdfast_engine::handler::options::is;
-use holdfast_engine::handler::{Handler, NamedDatabases, Spread};
+use holdfast_engine::handler::{Handler, Spread};
 use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::Watch;
@@ -64,11 +64,24 @@ struct Piece<'a> {
     place: Option<usize>,
 }
 
+/// Whether a job has a script, or a command whose values need not be borrowed whole.
+pub(crate) fn needs_program(job: &Job<'_>, map: &Map) -> bool {
+    let is_stepwise = |call: &Call<'_>| {
+        let mut places = BTreeSet::new();
+        call.row.each_named_key(&call.args, |key| _ = places.insert(map.place_of(slot_of(key))));
+        places.len() > 1
+    };
+    job.calls.iter().any(|call| {
+        matches!(call.row.handler, Handler::Script(_))
+            || call.row.stepwise.is_some() && is_stepwise(call)
+    })
+}
+
 /// The parts of a job in the order of their slots. The last one is the coordinator's. The map must
 /// know the owners of all slots that the job needs.
 ///
 /// # Errors
-/// `CROSSSLOT …` if the job cannot run across groups.
+/// `CROSSSLOT …` if the job needs a program, which version 1 of the protocol lacks.
 pub(crate) fn parts<'a>(
     job: &Job<'a>,
     map: &'a Map,
@@ -98,7 +111,7 @@ pub(crate) fn parts<'a>(
             if job.needs.all || !can_borrow(&call) {
                 return Err(ENTANGLED);
             }
-            let dbs = databases_of(&call, databases);
+            let dbs = call.row.databases_of(&call.args, call.db, databases);
             for (key, slot) in keys.into_iter().filter(|(_, slot)| place_of(*slot) != coordinator) {
                 parts[nth(place_of(slot))].lends.extend(dbs.iter().map(|db| (*db, key)));
             }
@@ -154,7 +167,7 @@ fn pieces<'a>(
                 }
                 pieces.extend(by_place.into_values());
             }
-            Spread::EachKey(_) | Spread::Together => {
+            Spread::EachKey(_) | Spread::AnyKey | Spread::Together => {
                 let mut owners = keys.iter().map(|(_, slot)| place_of(*slot));
                 let first = owners.next().or(places.last().copied());
                 let place = first.filter(|first| owners.all(|other| other == *first));
@@ -205,14 +218,4 @@ fn can_borrow(call: &Call<'_>) -> bool {
         || may_tie
         || call.row.group == Group::Lock
         || matches!(call.row.handler, Handler::Script(_)))
-}
-
-/// The databases in which a call may access its keys.
-fn databases_of(call: &Call<'_>, databases: u16) -> Vec<DbIndex> {
-    let named = match (call.row.databases)(&call.args) {
-        NamedDatabases::These(named) => named,
-        NamedDatabases::None | NamedDatabases::All => [None; 2],
-    };
-    let named = named.into_iter().filter_map(|db| u16::try_from(db?).ok());
-    named.filter(|db| *db < databases).map(DbIndex).chain([call.db]).collect()
 }

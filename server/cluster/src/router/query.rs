@@ -2,8 +2,8 @@
 //!
 //! A read runs on this node's replica if it has one, and otherwise on the leader. It is bounced if
 //! a transaction has locked one of its slots, because that transaction may be committed already.
-//! A read of several slots is also bounced if one of them is locked while it runs: it may then see
-//! a write that follows the transaction, and not the transaction itself.
+//! It is also bounced if one of them is locked while it runs, because it may then see a part of the
+//! transaction.
 
 use std::time::Duration;
 

@@ -6,6 +6,7 @@ use futures_util::future::BoxFuture;
 use holdfast_engine::CommandError;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
+use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::Watch;
 
@@ -56,6 +57,20 @@ impl Cluster {
         args: Args<'a>,
     ) -> BoxFuture<'a, Result<Vec<Vec<u8>>, CommandError>> {
         Box::pin(async move {
+            let row =
+                self.home.surroundings.engine().table().row_of(args).ok_or(CommandError::SYNTAX)?;
+            let mut slots = Vec::new();
+            row.each_named_key(args, |key| slots.push(slot_of(key)));
+            if slots.len() > 1 && self.owner_of(&slots).is_none() {
+                let mut fixed: Vec<Vec<u8>> =
+                    args[..args.len() - slots.len()].iter().map(|arg| arg.to_vec()).collect();
+                for nth in 0..slots.len() {
+                    let alone = row.narrowed(args, |other, _| other == nth);
+                    let alone: Vec<&[u8]> = alone.iter().map(Vec::as_slice).collect();
+                    fixed.extend(self.arguments_of_wait(db, &alone).await?.pop());
+                }
+                return Ok(fixed);
+            }
             let mut items = Items::default();
             items.across(Touch::No, &Action::Arguments.encoded(), &[(db, args)], &[]);
             match answer_of(self.run_one(Access::Read, items).await)? {

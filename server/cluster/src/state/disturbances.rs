@@ -46,13 +46,9 @@ impl Disturbances {
         replacements.is_multiple_of(2).then_some(Mark { replacements, locks: 0 })
     }
 
-    /// The mark of a read of these slots. Locks do not disturb a read of one slot: nothing changes
-    /// a locked slot, so the read sees it as it was before the lock or after the transaction.
+    /// The mark of a read of these slots.
     pub(crate) fn mark_of(&self, needs: &Needs) -> Option<Mark> {
         let mark = self.mark()?;
-        if needs.slots.iter().all(|slot| *slot == needs.slots[0]) {
-            return Some(mark);
-        }
         let locks = self.counters(needs).chain([&self.locks_of_all]);
         Some(Mark { locks: locks.map(|count| u64::from(count.load(SeqCst))).sum(), ..mark })
     }
@@ -90,14 +86,15 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_disturbs_reads_of_its_slot_together_with_another() {
+    fn a_lock_disturbs_reads_of_its_slot() {
         let disturbances = Disturbances::default();
         let reads = [needs(&[1, 2]), needs(&[1, 1]), needs(&[2, 3])];
         let before = reads.each_ref().map(|read| disturbances.mark_of(read));
         disturbances.note_locks(&needs(&[1]));
         let after = reads.each_ref().map(|read| disturbances.mark_of(read));
         assert_ne!(before[0], after[0]);
-        assert_eq!(before[1..], after[1..]);
+        assert_ne!(before[1], after[1]);
+        assert_eq!(before[2], after[2]);
         disturbances.note_locks(&Needs { all: true, ..Needs::default() });
         assert_ne!(disturbances.mark_of(&reads[2]), after[2]);
     }

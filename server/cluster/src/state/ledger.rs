@@ -12,8 +12,10 @@ use holdfast_engine::keyspace::Keyspace;
 use holdfast_engine::slots::{SlotRange, slot_of};
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::types::GroupId;
+use holdfast_raft::wire::{Malformed, Reader};
 use smallvec::SmallVec;
 
+use super::programs::Programs;
 use crate::entry::action::{Attempt, Commit};
 use crate::entry::codec::{Wire, wire_struct};
 use crate::entry::outcome::Bounce;
@@ -82,7 +84,7 @@ impl Decided {
 }
 
 /// The transactions of a group.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Ledger {
     pub(crate) prepared: BTreeMap<u64, Prepared>,
     /// Kept until no group is prepared for them any more.
@@ -95,17 +97,37 @@ pub(crate) struct Ledger {
     locked: BTreeSet<u16>,
     are_all_locked: bool,
     reserved_until_ms: i64,
+    pub(crate) programs: Programs,
 }
 
 impl Ledger {
     /// Whether a transaction has locked a slot of one of the keys, or all slots.
     pub(crate) fn holds_up(&self, needs: &Needs) -> bool {
-        self.are_all_locked || needs.slots.iter().any(|slot| self.locked.contains(slot))
+        self.are_all_locked
+            || needs.slots.iter().any(|slot| self.locked.contains(slot))
+            || self.programs.hold.as_ref().is_some_and(|hold| hold.has_any(&needs.slots))
+    }
+
+    /// Checks that the running program can have these slots too.
+    pub(crate) fn claim_for_step(&mut self, needs: &Needs, now: UnixMillis) -> Result<(), Bounce> {
+        let hold = self.programs.hold.take();
+        // Otherwise a split would wait for ever while one program follows the other.
+        let yields = hold.is_none() && !needs.all && self.is_reserved(now);
+        let claimed = if yields { Err(Bounce::Locked) } else { self.claim(needs, now) };
+        self.programs.hold = hold;
+        claimed
+    }
+
+    /// The ledger of a group that is split from this one.
+    pub(crate) fn of_half(&self) -> Self {
+        let programs = Programs { ended: self.programs.ended, ..Programs::default() };
+        Self { programs, ..Self::default() }
     }
 
     /// Checks that an action can have its slots to itself.
     pub(crate) fn claim(&mut self, needs: &Needs, now: UnixMillis) -> Result<(), Bounce> {
-        let is_free = if needs.all { self.prepared.is_empty() } else { !self.holds_up(needs) };
+        let is_idle = self.prepared.is_empty() && self.programs.hold.is_none();
+        let is_free = if needs.all { is_idle } else { !self.holds_up(needs) };
         if needs.all {
             self.reserved_until_ms = if is_free { 0 } else { now.0.saturating_add(RESERVED_MS) };
         }
@@ -140,12 +162,13 @@ impl Ledger {
 
     /// The earliest time at which anything may still run, if the log's time is `now`.
     pub(crate) fn earliest(&self, now: UnixMillis) -> UnixMillis {
+        let now = self.programs.hold.as_ref().map_or(now, |hold| now.min(hold.since));
         self.prepared.values().fold(now, |earliest, prepared| earliest.min(prepared.at))
     }
 }
 
 /// What a snapshot of one of several groups holds besides the data.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Saved {
     slots: SlotRange,
     /// The engine's limits. Only group 0 gets them from the shared settings.
@@ -177,5 +200,31 @@ impl Saved {
 wire_struct!(Needs: slots, all);
 wire_struct!(Prepared: attempt, at, locks, proposal, pieces);
 wire_struct!(Decided: token, returns);
-wire_struct!(Ledger: prepared, decided, epoch, last_group, locked, are_all_locked, reserved_until_ms);
 wire_struct!(Saved: slots, limits, ledger);
+
+/// Nothing follows a ledger. Version 1 of the protocol has no programs, and no bytes for them.
+impl Wire for Ledger {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.prepared.put(out);
+        self.decided.put(out);
+        (self.epoch, self.last_group).put(out);
+        self.locked.put(out);
+        (self.are_all_locked, self.reserved_until_ms).put(out);
+        if self.programs != Programs::default() {
+            self.programs.put(out);
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Ok(Self {
+            prepared: Wire::read(from)?,
+            decided: Wire::read(from)?,
+            epoch: Wire::read(from)?,
+            last_group: Wire::read(from)?,
+            locked: Wire::read(from)?,
+            are_all_locked: Wire::read(from)?,
+            reserved_until_ms: Wire::read(from)?,
+            programs: if from.is_empty() { Programs::default() } else { Wire::read(from)? },
+        })
+    }
+}

@@ -10,6 +10,7 @@ pub mod feed;
 pub(crate) mod gate;
 pub(crate) mod ledger;
 pub(crate) mod once;
+pub(crate) mod programs;
 pub(crate) mod shared;
 pub mod snapshot;
 pub mod surroundings;

@@ -27,7 +27,7 @@ pub(crate) fn warn_of_user(name: &[u8], error: &CommandError) {
 }
 
 /// Settings and users by name. A user without rules was removed.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Shared {
     settings: BTreeMap<Vec<u8>, Vec<u8>>,
     users: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,

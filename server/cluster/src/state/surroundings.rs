@@ -173,8 +173,7 @@ pub trait Surroundings: Any + Send + Sync {
     /// When a value cannot be applied.
     fn change_settings(&self, pairs: &[&[u8]]) -> Result<(), CommandError>;
 
-    /// Whether a shared setting decides what entries do. It cannot change once there are several
-    /// groups, because their logs have no common order.
+    /// Whether a shared setting decides what entries do.
     fn decides_entries(&self, _setting: &[u8]) -> bool {
         false
     }

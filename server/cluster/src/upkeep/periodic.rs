@@ -31,7 +31,7 @@ const HASHES_PER_TICK: usize = 256;
 pub(crate) async fn run(node: Arc<RaftNode>) {
     let Some(running) = node.running() else { return };
     let mut ticks = node.ticks(TICK_EVERY);
-    let mut written_at_snapshot = 0;
+    let (mut written_at_snapshot, mut is_untried) = (0, true);
     let (mut purged_to, mut digests) = (0, Rounds::new());
     let mut slow_ticks = node.ticks(RESTING_HEARTBEAT);
     let (mut seen_next, mut looked, mut next_at_look) = (0, Instant::now(), 0);
@@ -93,7 +93,10 @@ pub(crate) async fn run(node: Arc<RaftNode>) {
         // After a split, the last snapshot has keys that a restart or a new member need not load.
         let was_split = is_free && std::mem::replace(&mut saved_end, node.slots().end) > saved_end;
         // Until a new group has a snapshot, the old one must keep its log.
-        let is_new = is_look && !node.can_reload(running) && next > 0;
+        let is_new = !node.can_reload(running)
+            && next > 0
+            && !running.snapshots.is_building()
+            && (is_look || std::mem::take(&mut is_untried));
         if was_split || is_free && (is_new || written.saturating_sub(written_at_snapshot) > due) {
             // It fails while a script runs for long, or nothing is committed.
             if node.begin_snapshot().await.is_ok() {

@@ -9,8 +9,8 @@ use std::cmp::Ordering;
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec, Scope};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{Options, integer, is};
+use holdfast_engine::handler::{Command, Stepper};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::record::Value;
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
@@ -149,6 +149,20 @@ impl Wish<'_> {
         // `#` has a meaning only in GET. In BY it is a pattern without `*`.
         matches!(self.by, Some(Pattern::Constant | Pattern::Element))
     }
+}
+
+/// With several Raft groups: finds out which keys the patterns name, and borrows them.
+fn sort_stepwise(steps: &mut dyn Stepper, args: Args<'_>) -> CommandResult {
+    steps.call_on_nothing(args).into_result()?;
+    let (wish, mut keys) = (parse(args, Store::Allowed)?, Vec::new());
+    if let Reply::Bulks(elements) = steps.call(&[b"SORT_RO", args[1], b"ALPHA"]) {
+        for pattern in wish.by.iter().chain(&wish.get) {
+            if let Pattern::Key { before, after, .. } = *pattern {
+                keys.extend(elements.iter().flatten().map(|one| [before, one, after].concat()));
+            }
+        }
+    }
+    steps.call_with(args, &keys.iter().map(Vec::as_slice).collect::<Vec<_>>()).into_result()
 }
 
 /// The value by which an element is sorted.
@@ -381,7 +395,7 @@ const FLAGS: Flags = Flags::MOVABLE_KEYS.with(Flags::DANGEROUS).with(Flags::COLL
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("sort", -2, Group::Generic, sort)
+    Command::write("sort", -2, Group::Generic, sort).stepwise(sort_stepwise)
         .keys(&[
             KeySpec::one(1, Access::Read),
             KeySpec::unknown(patterns, Access::Read),
@@ -396,7 +410,7 @@ pub const ROWS: &[Command] = &[
             "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA] [STORE destination]",
             "Sorts the elements in a list, a set, or a sorted set, optionally storing the result.",
         ),
-    Command::read("sort_ro", -2, Group::Generic, sort_ro)
+    Command::read("sort_ro", -2, Group::Generic, sort_ro).stepwise(sort_stepwise)
         .keys(&[KeySpec::one(1, Access::Read), KeySpec::unknown(patterns, Access::Read)])
         .flags(FLAGS)
         .scope(Scope::KeysUnlessPatterns)

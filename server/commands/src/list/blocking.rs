@@ -7,7 +7,7 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, Wait};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::{Command, Retold};
+use holdfast_engine::handler::{Command, Retold, Spread};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::value::list::End;
@@ -15,6 +15,7 @@ use holdfast_engine::value::number::parse_f64;
 
 use super::end_of;
 use super::moves::{ListEnd, MOVE_KEYS, ManyPop, move_element, pop_first};
+use crate::stepwise;
 
 /// Parses a timeout in seconds and rounds it up to milliseconds. 0 means no timeout.
 ///
@@ -105,25 +106,25 @@ const MOVE_FLAGS: Flags = Flags::DENYOOM.with(Flags::BLOCKING);
 
 /// The rows of this file. Redis 7.2 removed NOSCRIPT from all of them.
 pub const ROWS: &[Command] = &[
-    Command::write("blpop", -3, Group::List, blpop).retold(Retold::Same).keys(POP_KEYS).flags(Flags::BLOCKING).doc(
+    Command::write("blpop", -3, Group::List, blpop).spread(Spread::AnyKey).stepwise(stepwise::pop).retold(Retold::Same).keys(POP_KEYS).flags(Flags::BLOCKING).doc(
         "2.0.0",
         "O(N) where N is the number of provided keys.",
         "key [key ...] timeout",
         "Removes and returns the first element in a list. Blocks until an element is available otherwise. Deletes the list if the last element was popped.",
     ),
-    Command::write("brpop", -3, Group::List, brpop).retold(Retold::Same).keys(POP_KEYS).flags(Flags::BLOCKING).doc(
+    Command::write("brpop", -3, Group::List, brpop).spread(Spread::AnyKey).stepwise(stepwise::pop).retold(Retold::Same).keys(POP_KEYS).flags(Flags::BLOCKING).doc(
         "2.0.0",
         "O(N) where N is the number of provided keys.",
         "key [key ...] timeout",
         "Removes and returns the last element in a list. Blocks until an element is available otherwise. Deletes the list if the last element was popped.",
     ),
-    Command::write("blmove", 6, Group::List, blmove).retold(Retold::Same).keys(MOVE_KEYS).flags(MOVE_FLAGS).doc(
+    Command::write("blmove", 6, Group::List, blmove).stepwise(stepwise::lmove).retold(Retold::Same).keys(MOVE_KEYS).flags(MOVE_FLAGS).doc(
         "6.2.0",
         "O(1)",
         "source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout",
         "Pops an element from a list, pushes it to another list and returns it. Blocks until an element is available otherwise. Deletes the list if the last element was moved.",
     ),
-    Command::write("brpoplpush", 4, Group::List, brpoplpush).retold(Retold::Same)
+    Command::write("brpoplpush", 4, Group::List, brpoplpush).stepwise(stepwise::rpoplpush).retold(Retold::Same)
         .keys(MOVE_KEYS)
         .flags(MOVE_FLAGS)
         .doc(
@@ -132,7 +133,7 @@ pub const ROWS: &[Command] = &[
             "source destination timeout",
             "Pops an element from a list, pushes it to another list and returns it. Block until an element is available otherwise. Deletes the list if the last element was popped.",
         ),
-    Command::write("blmpop", -5, Group::List, blmpop).retold(Retold::Same)
+    Command::write("blmpop", -5, Group::List, blmpop).spread(Spread::AnyKey).stepwise(stepwise::pop_many::<2>).retold(Retold::Same)
         .keys(&[KeySpec::counted(2, Access::Take)])
         .flags(Flags::BLOCKING.with(Flags::MOVABLE_KEYS))
         .doc(

@@ -3,13 +3,14 @@
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::{Command, Retold, options};
+use holdfast_engine::handler::{Command, Retold, Spread, options};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::value::integer_text;
 use holdfast_engine::value::list::End;
 
 use super::{change, end_of, ends, find, pop_event, push, push_event, removed};
+use crate::stepwise;
 
 /// One end of one list.
 #[derive(Debug, Clone, Copy)]
@@ -184,13 +185,13 @@ pub(super) const MOVE_KEYS: &[KeySpec] =
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("lmove", 5, Group::List, lmove).retold(Retold::Same).keys(MOVE_KEYS).flags(Flags::DENYOOM).doc(
+    Command::write("lmove", 5, Group::List, lmove).stepwise(stepwise::lmove).retold(Retold::Same).keys(MOVE_KEYS).flags(Flags::DENYOOM).doc(
         "6.2.0",
         "O(1)",
         "source destination <LEFT | RIGHT> <LEFT | RIGHT>",
         "Returns an element after popping it from one list and pushing it to another. Deletes the list if the last element was moved.",
     ),
-    Command::write("rpoplpush", 3, Group::List, rpoplpush).retold(Retold::Same)
+    Command::write("rpoplpush", 3, Group::List, rpoplpush).stepwise(stepwise::rpoplpush).retold(Retold::Same)
         .keys(MOVE_KEYS)
         .flags(Flags::DENYOOM)
         .doc(
@@ -199,7 +200,7 @@ pub const ROWS: &[Command] = &[
             "source destination",
             "Returns the last element of a list after removing and pushing it to another list. Deletes the list if the last element was popped.",
         ),
-    Command::write("lmpop", -4, Group::List, lmpop).retold(Retold::Same)
+    Command::write("lmpop", -4, Group::List, lmpop).spread(Spread::AnyKey).stepwise(stepwise::pop_many::<1>).retold(Retold::Same)
         .keys(&[KeySpec::counted(1, Access::Take)])
         .flags(Flags::MOVABLE_KEYS)
         .doc(

@@ -10,6 +10,7 @@ use holdfast_engine::value::mortal::Perishable;
 use holdfast_engine::value::set::Set;
 
 use super::{edit_set, remove_emptied, set_at, set_of};
+use crate::stepwise;
 
 /// Adds members to the set at `key`, which is created if it does not exist. Returns the number of
 /// new members.
@@ -174,7 +175,7 @@ pub const ROWS: &[Command] = &[
             "key member [member ...]",
             "Removes one or more members from a set. Deletes the set if the last member was removed.",
         ),
-    Command::write("smove", 4, Group::Set, smove).retold(Retold::Same)
+    Command::write("smove", 4, Group::Set, smove).stepwise(stepwise::smove).retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Take), KeySpec::one(2, Access::Insert)])
         .flags(Flags::FAST)
         .doc(

@@ -7,7 +7,7 @@ use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass, Wait};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::is;
-use holdfast_engine::handler::{Command, Retold};
+use holdfast_engine::handler::{Command, Retold, Spread};
 use holdfast_engine::keyspace::{Edit, View};
 use holdfast_engine::reply::{BulkList, CommandResult, Reply};
 use holdfast_engine::value::number::parse_f64;
@@ -16,6 +16,7 @@ use holdfast_engine::value::sorted_set::Direction;
 use super::{Run, edit_sorted_set, positive, sorted_set_at};
 use crate::set::random::positive_count;
 use crate::set::remove_emptied;
+use crate::stepwise;
 
 /// Popped members with their scores.
 type Popped = Vec<(Reply, Reply)>;
@@ -259,7 +260,7 @@ pub const ROWS: &[Command] = &[
             "key [count]",
             "Returns the highest-scoring members from a sorted set after removing them. Deletes the sorted set if the last member was popped.",
         ),
-    Command::write("zmpop", -4, Group::SortedSet, zmpop).retold(Retold::Same)
+    Command::write("zmpop", -4, Group::SortedSet, zmpop).spread(Spread::AnyKey).stepwise(stepwise::pop_many::<1>).retold(Retold::Same)
         .keys(&[KeySpec::counted(1, Access::Take)])
         .flags(Flags::MOVABLE_KEYS)
         .doc(
@@ -268,7 +269,7 @@ pub const ROWS: &[Command] = &[
             "numkeys key [key ...] <MIN | MAX> [COUNT count]",
             "Returns the highest- or lowest-scoring members from one or more sorted sets after removing them. Deletes the sorted set if the last member was popped.",
         ),
-    Command::write("bzpopmin", -3, Group::SortedSet, bzpopmin).retold(Retold::Same)
+    Command::write("bzpopmin", -3, Group::SortedSet, bzpopmin).spread(Spread::AnyKey).stepwise(stepwise::pop).retold(Retold::Same)
         .keys(KEYS_BEFORE_TIMEOUT)
         .flags(Flags::BLOCKING.with(Flags::FAST))
         .doc(
@@ -277,7 +278,7 @@ pub const ROWS: &[Command] = &[
             "key [key ...] timeout",
             "Removes and returns the member with the lowest score from one or more sorted sets. Blocks until a member is available otherwise. Deletes the sorted set if the last element was popped.",
         ),
-    Command::write("bzpopmax", -3, Group::SortedSet, bzpopmax).retold(Retold::Same)
+    Command::write("bzpopmax", -3, Group::SortedSet, bzpopmax).spread(Spread::AnyKey).stepwise(stepwise::pop).retold(Retold::Same)
         .keys(KEYS_BEFORE_TIMEOUT)
         .flags(Flags::BLOCKING.with(Flags::FAST))
         .doc(
@@ -286,7 +287,7 @@ pub const ROWS: &[Command] = &[
             "key [key ...] timeout",
             "Removes and returns the member with the highest score from one or more sorted sets. Blocks until a member available otherwise.  Deletes the sorted set if the last element was popped.",
         ),
-    Command::write("bzmpop", -5, Group::SortedSet, bzmpop).retold(Retold::Same)
+    Command::write("bzmpop", -5, Group::SortedSet, bzmpop).spread(Spread::AnyKey).stepwise(stepwise::pop_many::<2>).retold(Retold::Same)
         .keys(&[KeySpec::counted(2, Access::Take)])
         .flags(Flags::BLOCKING.with(Flags::MOVABLE_KEYS))
         .doc(

@@ -8,7 +8,7 @@ use holdfast_engine::command::{Access, Args, Begin, Find, Flags, Group, KeySpec,
 use holdfast_engine::effects::{Effects, Wait};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{integer, is};
-use holdfast_engine::handler::{Command, Retold};
+use holdfast_engine::handler::{Command, Retold, Spread, Stepper};
 use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
@@ -22,6 +22,7 @@ use super::{
     bookkeeping_event, due_entries, edit_group, entry_reply, ids_in, last_entry_id, last_id,
     no_key_or_group, peek_stream, stream_at, strict_id, tell_group,
 };
+use crate::stepwise;
 
 /// The command whose arguments are parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -270,6 +271,22 @@ fn xread(view: &View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResul
     Ok(found_or_wait(found, wait, effects))
 }
 
+/// A reader of streams in several Raft groups.
+fn read_stepwise(steps: &mut dyn Stepper, args: Args<'_>) -> CommandResult {
+    let (options, streams) = args.split_at(first_key(args).ok_or(CommandError::SYNTAX)?);
+    let (mut rest, mut group) = (&options[1..], None);
+    while let [option, value, ..] = rest {
+        if is(option, "MAXCOUNT") || is(option, "MAXSIZE") {
+            // The streams share a budget.
+            return steps.call(args).into_result();
+        }
+        group = if is(option, "GROUP") { Some(*value) } else { group };
+        rest = &rest[2 + usize::from(is(option, "GROUP")) - usize::from(is(option, "NOACK"))..];
+    }
+    let (keys, ids) = streams.split_at(streams.len() / 2);
+    stepwise::read_streams(steps, [options, keys, ids], group)
+}
+
 /// The wait of a reader that has found nothing. It ends by itself when a delayed message is due.
 fn wait_for_due(view: &View<'_>, keys: Args<'_>, wait: Wait) -> Wait {
     let first_due = |key: &&[u8]| peek_stream(view, key).ok().flatten()?.first_due();
@@ -504,7 +521,7 @@ const GROUP_COMPLEXITY: &str = "For each stream mentioned: O(M) with M being the
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::wait("xread", -4, Group::Stream, xread)
+    Command::wait("xread", -4, Group::Stream, xread).spread(Spread::AnyKey).stepwise(read_stepwise)
         .keys(&[keys(1)])
         .flags(Flags::MOVABLE_KEYS)
         .waits_with(with_last_ids)
@@ -515,7 +532,7 @@ pub const ROWS: &[Command] = &[
             "Returns messages from multiple streams with IDs greater than the ones requested. Blocks until a message is available otherwise.",
         )
         .differs("Has the id +, as Redis 7.4. Has MAXCOUNT and MAXSIZE, as Redis 8.10; the size is an estimate."),
-    Command::write("xreadgroup", -7, Group::Stream, xreadgroup).retold(Retold::With(tell_read))
+    Command::write("xreadgroup", -7, Group::Stream, xreadgroup).spread(Spread::AnyKey).stepwise(read_stepwise).retold(Retold::With(tell_read))
         .keys(&[keys(4)])
         .scope(Scope::KeysUnlessClaims)
         .flags(Flags::BLOCKING.with(Flags::MOVABLE_KEYS))

@@ -90,6 +90,10 @@ impl Log for Records {
         1
     }
 
+    fn spoil(&self) {
+        panic!("no script strays in one group");
+    }
+
     fn at_commit(&self, _: Box<dyn FnOnce() + Send>) {}
 }
 

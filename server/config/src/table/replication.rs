@@ -135,8 +135,7 @@ pub(super) const RAFT: &[Directive] = &[
         .inert("workers sleep until the next entry arrives, and never poll"),
     Directive::yes_no("raft-stale-reads", "no").shared().about(
         "Let READONLY clients read a follower's data without asking the leader. Such a read \
-             may miss the latest writes of other clients. It has no effect with several Raft \
-             groups.",
+             may miss the latest writes of other clients.",
     ),
     Directive::int("raft-replicas", "3", 1, 9)
         .shared()

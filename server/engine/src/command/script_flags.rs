@@ -1,7 +1,7 @@
 //! The flags of scripts and functions, and whether they access undeclared keys.
 
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU8};
 
 /// The flags of a script or function, which decide when it may run. Source:
 /// <https://redis.io/docs/latest/develop/interact/programmability/lua-api/#script-flags>
@@ -48,20 +48,49 @@ impl ScriptFlags {
     }
 }
 
-/// Whether a script has accessed a key that it had not declared. From then on it runs with every
-/// shard locked.
+/// What this process knows of the keys that a script accesses without declaring them.
 #[derive(Debug, Default)]
-pub struct Reach(AtomicBool);
+pub struct Reach {
+    is_undeclared: AtomicBool,
+    has_strayed: AtomicBool,
+    confined_writes: AtomicU8,
+}
 
 impl Reach {
-    /// Records an access to an undeclared key.
+    /// Records an access to an undeclared key. From then on the script runs with every shard locked.
     pub fn note_undeclared(&self) {
-        self.0.store(true, Relaxed);
+        self.is_undeclared.store(true, Relaxed);
     }
 
     /// Whether there was one.
     #[must_use]
     pub fn is_undeclared(&self) -> bool {
-        self.0.load(Relaxed)
+        self.is_undeclared.load(Relaxed)
+    }
+
+    /// Records that it has needed an undeclared slot. From then on it runs across Raft groups.
+    pub fn note_strayed(&self) {
+        self.has_strayed.store(true, Relaxed);
+    }
+
+    /// Whether it has.
+    #[must_use]
+    pub fn has_strayed(&self) -> bool {
+        self.has_strayed.load(Relaxed)
+    }
+
+    /// Records a run that has written within the slots of its declared keys.
+    pub fn note_confined_write(&self) {
+        if !self.is_trusted() {
+            self.confined_writes.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Whether it is so unlikely to stray that large values are not worth copying. A key is in a declared
+    /// slot by chance only once in thousands of runs, so few runs tell.
+    #[must_use]
+    pub fn is_trusted(&self) -> bool {
+        const RUNS: u8 = 4;
+        self.confined_writes.load(Relaxed) >= RUNS
     }
 }

@@ -73,6 +73,18 @@ impl Engine {
         self.look_at_script(row, args, |_, reach| reach.is_undeclared()).unwrap_or(false)
     }
 
+    /// Whether a script or function is not expected to stray.
+    pub(crate) fn trusts(&self, row: &Command, args: Args<'_>) -> bool {
+        self.look_at_script(row, args, |_, reach| reach.is_trusted()).unwrap_or(false)
+    }
+
+    /// Whether a command is a script or function that has strayed here before.
+    #[must_use]
+    pub fn has_strayed(&self, row: &Command, args: Args<'_>) -> bool {
+        matches!(row.handler, Handler::Script(_))
+            && self.look_at_script(row, args, |_, reach| reach.has_strayed()).unwrap_or(false)
+    }
+
     /// The flags that a command's script or function declares. `None` if it declares none, or if
     /// the command calls no known script or function.
     #[must_use]

@@ -5,7 +5,7 @@ use std::ops::Range;
 use crate::command::Args;
 use crate::error::CommandError;
 use crate::keyspace::{Told, View};
-use crate::reply::Reply;
+use crate::reply::{CommandResult, Reply};
 
 /// How a command names the script that it runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -93,9 +93,28 @@ pub enum Spread {
     Together,
     /// Each group runs it for its own keys. All its arguments are keys, and it cannot fail.
     EachKey(Merge),
+    /// As `Together`, but each of its keys can serve it alone: see [`narrowed`](super::Command::narrowed).
+    AnyKey,
     /// Every group runs it.
     Everywhere(Merge),
 }
+
+/// Runs the commands of which one on keys of several Raft groups is made. Nothing comes between them.
+pub trait Stepper {
+    /// Runs a command where its keys are.
+    fn call(&mut self, args: Args<'_>) -> Reply {
+        self.call_with(args, &[])
+    }
+
+    /// Runs a command that also reads the keys `further`, in one group that borrows those of the others.
+    fn call_with(&mut self, args: Args<'_>, further: Args<'_>) -> Reply;
+
+    /// Runs a command as if no key existed. That checks its arguments.
+    fn call_on_nothing(&mut self, args: Args<'_>) -> Reply;
+}
+
+/// Runs a command on keys of several Raft groups, without moving their whole values.
+pub type Stepwise = fn(&mut dyn Stepper, Args<'_>) -> CommandResult;
 
 /// How the replies of several Raft groups become one reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

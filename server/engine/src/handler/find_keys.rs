@@ -1,10 +1,11 @@
 //! Finding the keys among a command's arguments.
 
 use super::arguments::Spread;
-use super::row::Command;
+use super::row::{Command, NamedDatabases};
 use crate::command::Args;
 use crate::command::Flags;
 use crate::command::{Access, Begin, Find, KeySpec, KeysError, Scope};
+use crate::time::DbIndex;
 
 impl Command {
     /// The index of the key if the command has exactly one, at a fixed position. Nearly all
@@ -99,6 +100,40 @@ impl Command {
                 found(args[index]);
             }
         });
+    }
+
+    /// The same command for those of its keys that `keeps` accepts, by their number and name. Only for
+    /// [`Spread::AnyKey`].
+    #[must_use]
+    pub fn narrowed(&self, args: Args<'_>, keeps: impl Fn(usize, &[u8]) -> bool) -> Vec<Vec<u8>> {
+        let mut places = Vec::new();
+        let _ = self.each_key(args, |index, _| places.push(index));
+        let (first, count) = (places.first().copied().unwrap_or(args.len()), places.len());
+        places.retain(|index| keeps(index - first, args[*index]));
+        let mut narrowed: Vec<Vec<u8>> = args[..first].iter().map(|arg| arg.to_vec()).collect();
+        narrowed.extend(places.iter().map(|index| args[*index].to_vec()));
+        match self.keys[0].find {
+            // The keys are followed by one argument for each.
+            Find::Range { limit: 2, .. } => {
+                narrowed.extend(places.iter().map(|index| args[index + count].to_vec()));
+                return narrowed;
+            }
+            Find::Count { .. } => narrowed[first - 1] = places.len().to_string().into_bytes(),
+            Find::Range { .. } => {}
+        }
+        narrowed.extend(args[first + count..].iter().map(|arg| arg.to_vec()));
+        narrowed
+    }
+
+    /// Those of `count` databases in which it may access its keys, if `selected` is selected.
+    #[must_use]
+    pub fn databases_of(&self, args: Args<'_>, selected: DbIndex, count: u16) -> Vec<DbIndex> {
+        let named = match (self.databases)(args) {
+            NamedDatabases::These(named) => named,
+            NamedDatabases::None | NamedDatabases::All => [None; 2],
+        };
+        let named = named.into_iter().filter_map(|db| u16::try_from(db?).ok());
+        named.filter(|db| *db < count).map(DbIndex).chain([selected]).collect()
     }
 
     /// Whether it accesses data that its keys do not name, and that any Raft group may own.

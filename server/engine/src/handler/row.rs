@@ -1,7 +1,8 @@
 //! A row of the command table: a command and the function that runs it.
 
 use super::arguments::{
-    Channels, KeyUse, Passwords, ReadsUnnamed, Retold, ScriptName, Spread, UseOfKey, Waits,
+    Channels, KeyUse, Passwords, ReadsUnnamed, Retold, ScriptName, Spread, Stepwise, UseOfKey,
+    Waits,
 };
 use super::options::ExpiryForm;
 use crate::command::Flags;
@@ -36,6 +37,16 @@ pub trait Runner {
         view: &mut View<'_>,
         effects: &mut Effects,
     ) -> CommandResult;
+
+    /// Whether each call runs in the Raft group of its keys, which keeps its reply. The view is empty then.
+    fn is_across_groups(&self) -> bool {
+        false
+    }
+
+    /// The error that ends the script, if no further call can run.
+    fn failure(&self) -> Option<CommandError> {
+        None
+    }
 }
 
 /// Why a script ended without a reply.
@@ -135,6 +146,8 @@ pub struct Command {
     pub deadline: Option<ExpiryForm>,
     /// How it runs in a cluster of several Raft groups.
     pub spread: Spread,
+    /// Runs it if several of those groups own its keys.
+    pub stepwise: Option<Stepwise>,
     /// The version of Redis (or `holdfast 0.1`) that introduced it.
     pub since: &'static str,
     /// The version of the protocol between members in which it exists, see
@@ -173,6 +186,7 @@ impl Command {
             retold: Retold::Values,
             deadline: None,
             spread: Spread::Together,
+            stepwise: None,
             since: "1.0.0",
             protocol: 1,
             complexity: "O(1)",
@@ -332,6 +346,13 @@ impl Command {
     #[must_use]
     pub const fn spread(mut self, spread: Spread) -> Self {
         self.spread = spread;
+        self
+    }
+
+    /// Sets what runs it if several Raft groups own its keys.
+    #[must_use]
+    pub const fn stepwise(mut self, run: Stepwise) -> Self {
+        self.stepwise = Some(run);
         self
     }
 

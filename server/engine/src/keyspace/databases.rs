@@ -1,5 +1,6 @@
 //! The databases of a node, each a table of many shards.
 
+use std::cell::Cell;
 use std::hash::Hasher;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, TryLockError};
@@ -84,6 +85,25 @@ impl Db {
         }
     }
 
+    /// The number of keys in a shard, and the bytes of its table.
+    fn measure(&self, shard: usize) -> (usize, usize) {
+        // This thread may hold the shard, or another one that its holder waits for.
+        while Keyspace::is_held_by_caller() {
+            let side = &self.sides[shard];
+            if let Some(size) = side.inner().shown.last() {
+                return *size;
+            }
+            match self.map.shards()[shard].try_read() {
+                Some(table) if side.is_uncut(&table) => break,
+                Some(table) => return measure(&table),
+                // The length of the wait changes neither stored data nor replies.
+                #[allow(clippy::disallowed_methods)]
+                None => std::thread::sleep(std::time::Duration::from_micros(100)),
+            }
+        }
+        measure(&self.read(shard))
+    }
+
     /// Reads one shard after the other.
     pub(super) fn tables(&self) -> impl Iterator<Item = RwLockReadGuard<'_, Table>> {
         (0..SHARDS).map(|shard| self.read(shard))
@@ -100,6 +120,14 @@ impl Db {
             }
         }
     }
+}
+
+pub(super) fn measure(table: &Table) -> (usize, usize) {
+    (table.len(), table_bytes(table))
+}
+
+thread_local! {
+    pub(super) static HOLDS_SHARDS: Cell<bool> = const { Cell::new(false) };
 }
 
 /// The size of a database, for INFO keyspace.
@@ -271,12 +299,13 @@ impl Keyspace {
             let Some(db) = db.get() else { continue };
             let mut size = DbSize::default();
             let mut remaining_ms = 0i128;
-            for (table, side) in db.tables().zip(&db.sides) {
-                size.keys += table.len();
+            for (shard, side) in db.sides.iter().enumerate() {
+                let (keys, bytes) = db.measure(shard);
+                size.keys += keys;
                 let (expires, sum_ms) = side.expiry_totals();
                 size.expires += expires;
                 size.expired += side.due_count(now);
-                size.table_bytes += table_bytes(&table) + size_of::<Side>();
+                size.table_bytes += bytes + size_of::<Side>();
                 size.expiry_bytes += expires * size_of::<(UnixMillis, u64)>();
                 remaining_ms += sum_ms - i128::from(now.0) * expires as i128;
             }
@@ -326,6 +355,12 @@ fn table_bytes(table: &Table) -> usize {
 }
 
 impl Keyspace {
+    /// Whether this thread runs a command of the server for a script. It must then wait for no shard.
+    #[must_use]
+    pub fn is_held_by_caller() -> bool {
+        HOLDS_SHARDS.get()
+    }
+
     /// The current libraries.
     #[must_use]
     pub fn libraries(&self) -> Arc<Libraries> {

@@ -10,3 +10,5 @@ pub(crate) const FEED: u8 = 8;
 pub(crate) const REFUSE: u8 = 4;
 /// Record changes for the host's log, if it has one.
 pub(crate) const LOG: u8 = 16;
+/// Save old records, because the changes may be taken back. Only a view has this one.
+pub(crate) const UNDO: u8 = 32;

@@ -7,6 +7,7 @@
 //! SCAN.
 
 mod capture;
+mod copies;
 mod databases;
 mod deadlines;
 mod digest;
@@ -31,6 +32,7 @@ mod turns;
 mod view;
 mod walk;
 
+pub use copies::Copies;
 pub use databases::{DbSize, Keyspace};
 pub(crate) use digest::value_digest;
 pub use evict::{Among, Candidate, First, Pool};

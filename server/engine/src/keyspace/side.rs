@@ -95,6 +95,8 @@ pub(super) struct Inner {
     pub(super) evictable: Option<Box<Index>>,
     /// What the shard has yet to contribute to a snapshot.
     pub(super) capture: Option<Box<super::capture::Capture>>,
+    /// The size of the table, once for each script that holds the shard and calls the server.
+    pub(super) shown: Vec<(usize, usize)>,
     /// Set from a split until the shard is first used. Its table and its expiries are empty meanwhile.
     pub(super) uncut: Option<Box<dyn Uncut>>,
 }

@@ -11,11 +11,13 @@ mod look;
 mod pace;
 mod recording;
 mod shelf;
+mod undo;
 mod whole;
 
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 
+use super::copies::Undo;
 use super::databases::Keyspace;
 use super::feed::Told;
 use super::hooks;
@@ -124,6 +126,8 @@ pub struct View<'k> {
     drawn: Cell<u64>,
     /// Whether a script has stopped, and must run again with all shards.
     wants_everything: bool,
+    /// See [`View::begin_undo`].
+    undo: Option<Box<Undo>>,
     /// See [`View::keep`].
     shelf: OnceCell<Box<shelf::Shelf>>,
 }
@@ -158,6 +162,7 @@ impl<'k> View<'k> {
             hooks: 0,
             changes: Changes::default(),
             told: None,
+            undo: None,
             drawn: Cell::new(0),
             shelf: OnceCell::new(),
             keyspace,
@@ -399,7 +404,12 @@ impl<'k> View<'k> {
         if self.keyspace.limits().use_recorded() != FREQUENCY {
             return Uses::Clock(self.context.access_clock());
         }
-        Uses::Counter(self.context.now, self.random(), Rates::of(self.keyspace.limits()))
+        // Members may differ in their policy, so there it must not change what a command draws next.
+        let luck = match self.host.is_replica() {
+            true => crate::random::next(&mut (self.random.get() ^ self.context.sequence)),
+            false => self.random(),
+        };
+        Uses::Counter(self.context.now, luck, Rates::of(self.keyspace.limits()))
     }
 }
 

@@ -6,7 +6,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 #[cfg(any(test, feature = "simulation"))]
 use crate::sim::executor;
@@ -51,6 +51,35 @@ pub async fn blocking<T: Send + 'static>(
     match tokio::runtime::Handle::try_current() {
         Ok(runtime) => runtime.spawn_blocking(work).await.map_err(io::Error::other)?,
         Err(_) => work(),
+    }
+}
+
+/// Starts work that blocks on another thread. What it sends arrives through [`Questions::next`].
+pub fn converse<Q: Send + 'static>(work: impl FnOnce(&dyn Fn(Q)) + Send + 'static) -> Questions<Q> {
+    let (ask, questions) = mpsc::unbounded_channel();
+    let work = move || work(&|question| drop(ask.send(question)));
+    if is_simulated() {
+        std::thread::spawn(work);
+    } else {
+        tokio::task::spawn_blocking(work);
+    }
+    Questions(questions)
+}
+
+/// See [`converse`].
+#[derive(Debug)]
+pub struct Questions<Q>(mpsc::UnboundedReceiver<Q>);
+
+impl<Q> Questions<Q> {
+    /// The next one; `None` once the work has ended. In the simulation the work takes no time.
+    pub async fn next(&mut self) -> Option<Q> {
+        while is_simulated() {
+            match self.0.try_recv() {
+                Err(mpsc::error::TryRecvError::Empty) => std::thread::yield_now(),
+                next => return next.ok(),
+            }
+        }
+        self.0.recv().await
     }
 }
 

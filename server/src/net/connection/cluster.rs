@@ -375,11 +375,11 @@ impl Lane for ThroughLog {
 
 /// Whether a server command must wait until this node has delivered all writes that the leader has
 /// acknowledged to this node's clients. Otherwise SUBSCRIBE could receive messages that were
-/// published before it.
+/// published before it, and the PING of a tracking client could overtake an invalidation.
 fn must_catch_up(cluster: &Cluster, session: &Session, entry: &CommandEntry) -> bool {
     let is_behind = |raft: &RaftNode| !raft.applied().has_delivered_answered();
     session.queue.is_none()
-        && !entry.is_of_engine()
+        && (!entry.is_of_engine() || session.tracking.is_some())
         && !entry.row.flags.has(Flags::NOT_QUEUED)
         && cluster.voting().iter().any(|raft| is_behind(raft))
 }

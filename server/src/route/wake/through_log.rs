@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use holdfast_cluster::entry::batch::Items;
-use holdfast_cluster::{Outcome, Refusal};
+use holdfast_cluster::{Bounce, Outcome, Refusal};
 use holdfast_commands::lock;
 use holdfast_engine::Reply;
 use holdfast_engine::command::{Flags, Group};
@@ -27,7 +27,7 @@ use holdfast_engine::time::DbIndex;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::super::{cluster, rights, tally};
+use super::super::{cluster, groups, rights, tally};
 use crate::node::Node;
 use crate::node::waiters::{Blocked, Key, MemberTurns, Waiter};
 use crate::session::Kill;
@@ -97,6 +97,9 @@ impl Blocked {
         if others.is_empty() {
             return None;
         }
+        // Nobody waits for a round on keys that are gone: the pop that emptied them may be another round's.
+        let exists = |(db, key): &Key| node.replica.engine.group_of(*db, key, node.now()).is_some();
+        let is_awaited = self.locks.is_empty() || others.iter().any(exists);
         self.through_log.begun.fetch_add(1, SeqCst);
         let (node, (done, served)) = (Arc::clone(node), oneshot::channel());
         tokio::spawn(async move {
@@ -109,7 +112,7 @@ impl Blocked {
             blocked.through_log.turned.notify_waiters();
             drop(done);
         });
-        Some(served)
+        is_awaited.then_some(served)
     }
 
     /// Makes the clients that wait for keys of another Raft group continue there.
@@ -386,6 +389,10 @@ impl Blocked {
         let (reply, took_us) = match outcome {
             Ok(outcomes) => match outcomes.into_iter().next() {
                 Some(Outcome::Reply { reply, took_us, .. }) => (reply, took_us),
+                Some(Outcome::Bounced(Bounce::Locked)) => {
+                    self.unclaim(arrival);
+                    return Served::No(Some(groups::wait_for_slot(node)));
+                }
                 Some(Outcome::Bounced(_)) => {
                     self.send_on(arrival);
                     return Served::Yes;

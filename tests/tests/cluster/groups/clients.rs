@@ -109,12 +109,12 @@ fn scripts(node: &Node, other: &Node) {
     let client = &mut node.client();
     let sha = other.client().cmd(&["SCRIPT", "LOAD", "return redis.call('incr', ARGV[1])"]).text();
     expect(client, &format!("EVALSHA {sha} 1 a {{a}}undeclared"), "1");
-    expect(client, &format!("EVALSHA {sha} 1 a c"), "-CROSSSLOT");
-    expect(client, &format!("EVALSHA {sha} 2 a c a"), "-CROSSSLOT");
-    expect(client, &format!("MULTI;EVALSHA {sha} 1 a a;EVALSHA {sha} 1 c c;EXEC"), "1 1");
+    expect(client, &format!("EVALSHA {sha} 1 a c"), "1");
+    expect(client, &format!("EVALSHA {sha} 2 a c a"), "1");
+    expect(client, &format!("MULTI;EVALSHA {sha} 1 a a;EVALSHA {sha} 1 c c;EXEC"), "2 2");
     let library = "#!lua name=l\nredis.register_function('f', function(k) return redis.call('incr', k[1]) end)";
     assert_eq!(other.client().cmd(&["FUNCTION", "LOAD", "REPLACE", library]).text(), "l");
-    expect(client, "FCALL f 1 a;FCALL f 1 d;MGET a d", "2 1");
+    expect(client, "FCALL f 1 a;FCALL f 2 d a;MGET a d", "3 1");
 }
 
 fn blocking(node: &Node, other: &Node) {
@@ -127,7 +127,23 @@ fn blocking(node: &Node, other: &Node) {
     wait_until_blocked(&mut node.client(), 1);
     expect(client, "XADD d 1-1 f v", "1-1");
     assert_eq!(flat(&reader.read()), "d 1-1 f v");
-    expect(client, "BLPOP a c 0", "-CROSSSLOT");
+    expect(client, "RPUSH a 1;RPUSH c 2;BLPOP b c a 0", "c 2");
+    expect(client, "BLPOP b c a 0", "a 1");
+    let lines = ["BLPOP a c 0", "BLMOVE c b LEFT LEFT 0", "BLMPOP 0 2 a c LEFT"];
+    let mut waiters = Vec::new();
+    for line in lines {
+        waiters.push(begin(node, line));
+        wait_until_blocked(&mut node.client(), waiters.len() as _);
+    }
+    expect(client, "RPUSH c x y z", "3");
+    assert_eq!(
+        waiters.iter_mut().map(|one| flat(&one.read())).collect::<Vec<_>>(),
+        ["c x", "y", "c z"]
+    );
+    let mut reader = begin(node, "XREAD BLOCK 0 STREAMS a d $ $");
+    wait_until_blocked(&mut node.client(), 1);
+    expect(client, "XADD d 2-1 f v", "2-1");
+    assert_eq!(flat(&reader.read()), "d 2-1 f v");
 }
 
 fn locks(node: &Node, other: &Node) {
@@ -190,7 +206,6 @@ fn refusals(node: &Node) {
         "SYNC",
         "PSYNC ? -1",
         "CLUSTER COUNTKEYSINSLOT 16000",
-        "CONFIG SET hash-max-ziplist-entries 1",
         "RAFT.GROUP SPLIT 9",
         "RAFT.GROUP MOVE 1 FROM 1 TO 99",
         "RAFT.GROUP TRANSFER 1 99",
@@ -198,8 +213,8 @@ fn refusals(node: &Node) {
     ] {
         expect(client, line, "-ERR");
     }
-    expect(client, "SORT d BY weight*", "-CROSSSLOT");
     expect(client, "CONFIG SET cross-slot no;MGET a b", "-CROSSSLOT");
     expect(client, "MULTI;INCR a;INCR b;EXEC", "-CROSSSLOT");
+    expect(client, "EVAL redis.call('incr','a')redis.call('incr','b') 1 a", "-CROSSSLOT");
     expect(client, "MGET a {a}b", "1 nil");
 }

@@ -111,7 +111,7 @@ fn the_power_fails_on_all_nodes_after_a_split() {
     alone(|| {
         let Some(place) = crate::power::place() else { return };
         let mut cluster = Cluster::with_groups(&vec![place; 3], 2, CALM);
-        let appends = Appends::begin(&addrs(&cluster), 4);
+        let appends = Appends::begin(&addrs(&cluster), 4).with_scripts();
         operate(&cluster.nodes[0], "RAFT.GROUP SPLIT 1");
         appends.goes_on();
         cluster.nodes.iter().for_each(|node| node.signal("STOP"));
@@ -130,5 +130,49 @@ fn transactions_are_serializable_under_faults_splits_and_moves() {
         println!("{report:?}");
         report.assert_sound();
         assert!(report.transactions.done > 0, "{report:?}");
+    });
+}
+
+#[test]
+fn every_group_follows_shared_settings_also_one_that_was_down() {
+    alone(|| {
+        let mut cluster = form(3, 4, &[CALM, &["--raft-replicas", "1"]].concat());
+        operate(
+            &cluster.nodes[0],
+            &format!("RAFT.GROUP MOVE 3 FROM 1 TO {}", cluster.nodes[2].id()),
+        );
+        cluster.groups();
+        cluster.nodes[2].kill();
+        let client = &mut cluster.nodes[1].client();
+        wait_until("its slots fail", || {
+            client.line("CLUSTER INFO").text().contains("slots_fail:4096")
+        });
+        expect(client, "CONFIG SET lock-token-floor 5000 hash-max-listpack-entries 0", "OK");
+        expect(client, "HSET d f v;OBJECT ENCODING d", "hashtable");
+        assert!(client.line("LOCK.ACQUIRE c me 1000").elements()[0].int() > 5000);
+        cluster.nodes[2].start();
+        cluster.groups();
+        wait_until("it has the settings", || {
+            let replies =
+                ["DEL {a}x", "HSET {a}x f v", "OBJECT ENCODING {a}x"].map(|line| client.line(line));
+            flat(&replies[2]) == "hashtable"
+        });
+        assert!(client.line("LOCK.ACQUIRE a me 1000").elements()[0].int() > 5000);
+    });
+}
+
+#[test]
+fn a_transfer_to_a_dead_node_costs_no_term() {
+    alone(|| {
+        let mut cluster = form(3, 1, CALM);
+        let (dead, term) = (cluster.nodes[2].id(), cluster.nodes[0].number("raft_term"));
+        cluster.nodes[2].kill();
+        // Longer than a probe may take.
+        std::thread::sleep(Duration::from_secs(4));
+        for line in ["RAFT.GROUP TRANSFER 0", "RAFT.TRANSFER_LEADER"] {
+            let reply = cluster.nodes[1].operate(&format!("{line} {dead}"));
+            assert!(reply.text().contains("does not answer"), "{reply:?}");
+        }
+        assert_eq!(cluster.nodes[0].number("raft_term"), term);
     });
 }

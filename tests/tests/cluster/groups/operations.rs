@@ -24,7 +24,7 @@ fn one_group_is_split_under_its_clients() {
             wait_until_blocked(&mut cluster.nodes[place].client(), 1);
             waiter
         });
-        let appends = Appends::begin(&addrs(&cluster), 1);
+        let appends = Appends::begin(&addrs(&cluster), 1).with_scripts();
         for (node, which) in cluster.nodes.iter().zip(["0", "0 AT 5000", "1"]) {
             appends.goes_on();
             operate(node, &format!("RAFT.GROUP SPLIT {which}"));

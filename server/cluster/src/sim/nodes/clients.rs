@@ -1,6 +1,6 @@
 //! Clients of random nodes, and what they must see.
 //!
-//! Their transactions on lists must be strictly serializable ([`serializable`]). MGET sees each MSET
+//! Their transactions and scripts on lists must be strictly serializable ([`serializable`]). MGET sees each MSET
 //! whole, LMOVE neither loses nor doubles an element, and the tokens of a lock grow.
 
 use std::collections::BTreeSet;
@@ -149,7 +149,8 @@ impl Clients {
 
     async fn transact(&self) -> Result<(), Failure> {
         let mut one = Transaction::random(self.tick(), LISTS, below);
-        let reply = send(&self.cluster, &one.commands().join(";")).await;
+        let lines = if below(3) == 0 { one.script() } else { one.commands().join(";") };
+        let reply = send(&self.cluster, &lines).await;
         (one.returned, one.lens) = (self.tick(), reply.as_ref().map(numbers).map_err(|why| *why));
         self.history().transactions.push(one);
         reply.map(drop)

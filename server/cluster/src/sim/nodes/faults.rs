@@ -38,7 +38,7 @@ pub(super) async fn strike(cluster: &Nodes) {
         network::with(|network| network.cut.extend(cluster.ids().into_iter().flat_map(ways)));
         cluster.count("partitions");
     };
-    match below(11) {
+    match below(13) {
         0 | 1 => cluster.crash(id),
         2 => cluster.ids().into_iter().for_each(|id| cluster.crash(id)),
         3 | 4 => crash_coordinator(cluster).await,
@@ -47,15 +47,37 @@ pub(super) async fn strike(cluster: &Nodes) {
         7 => cut(&|other| vec![if below(2) == 0 { (id, other) } else { (other, id) }]),
         8 => cut(&|other| vec![(other, cluster.any_id())]),
         9 => network::with(|network| network.is_flaky = true),
+        10 | 11 => crash_driver(cluster).await,
         _ => cluster.set_clock(id, if below(2) == 0 { HOUR_MS } else { -HOUR_MS }),
     }
 }
 
 /// Crashes the leader of a coordinator between a prepare and its decision, if there is one soon.
 pub(super) async fn crash_coordinator(cluster: &Nodes) {
+    crash_soon(cluster, undecided_coordinator, "coordinators crashed").await;
+}
+
+/// Crashes the driver of a program that has written, if there is one soon.
+async fn crash_driver(cluster: &Nodes) {
+    let driver = |cluster: &Nodes| {
+        cluster.running().values().flat_map(|node| node.replicas()).find_map(|raft| {
+            let hold = raft
+                .applied()
+                .ledger()
+                .programs
+                .hold
+                .clone()
+                .filter(|of| !of.written.is_empty())?;
+            Some(raft.home().applied().ledger().programs.queue.get(&hold.number)?.driver)
+        })
+    };
+    crash_soon(cluster, driver, "drivers crashed").await;
+}
+
+async fn crash_soon(cluster: &Nodes, find: fn(&Nodes) -> Option<NodeId>, event: &'static str) {
     for _ in 0..200 {
-        if let Some(id) = undecided_coordinator(cluster) {
-            cluster.count("coordinators crashed");
+        if let Some(id) = find(cluster) {
+            cluster.count(event);
             return cluster.crash(id);
         }
         sleep(Duration::from_millis(2)).await;

@@ -60,7 +60,10 @@ fn many_seeds() {
     let (played, all) = count_seeds(SEEDS, run);
     // Each kind of event must have happened many times, or the seeds prove little.
     let rare = ["coordinators crashed", "crashes before a split was saved", "transfers", "unknown"];
-    for event in ["answered", "locks", "moves", "partitions", "splits"].iter().chain(&rare) {
+    for event in ["answered", "drivers crashed", "locks", "moves", "partitions", "splits"]
+        .iter()
+        .chain(&rare)
+    {
         assert!(all.get(event).copied().unwrap_or(0) >= played / 10, "too few {event}");
     }
 }

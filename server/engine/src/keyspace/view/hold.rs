@@ -1,7 +1,7 @@
 //! The shards that a view has locked, and locking more.
 
 use super::View;
-use crate::keyspace::databases::Keyspace;
+use crate::keyspace::databases::{HOLDS_SHARDS, Keyspace, measure};
 use crate::keyspace::hooks;
 use crate::keyspace::lock::{HeldShard, Shards, all_places, try_shard};
 use crate::keyspace::place::{Plan, ShardId};
@@ -58,7 +58,9 @@ impl<'k> View<'k> {
                 // If the view held no shard before, a snapshot may have begun since the hooks were
                 // read.
                 let logged = if self.log().is_some() { hooks::LOG | hooks::JOURNAL } else { 0 };
-                self.hooks = self.keyspace.hooks_for(self.mode) & !hooks::LOG | logged;
+                self.hooks = self.keyspace.hooks_for(self.mode) & !hooks::LOG
+                    | logged
+                    | self.hooks & hooks::UNDO;
                 true
             }
             None => false,
@@ -83,6 +85,18 @@ impl<'k> View<'k> {
         }
         self.held.everything = Some(creating);
         true
+    }
+
+    /// Runs a command of the server, which may ask for the sizes of the shards that this view holds.
+    pub fn showing_sizes<T>(&self, command: impl FnOnce() -> T) -> T {
+        let shards =
+            || self.held.shards.iter().enumerate().map(|(nth, held)| (self.side(nth), held));
+        shards().for_each(|(side, held)| side.inner().shown.push(measure(held.guard.table())));
+        HOLDS_SHARDS.set(true);
+        let done = command();
+        HOLDS_SHARDS.set(false);
+        shards().for_each(|(side, _)| _ = side.inner().shown.pop());
+        done
     }
 
     /// Puts this view before all other commands that wait for these shards, until the turn is
@@ -135,7 +149,7 @@ impl<'k> View<'k> {
 
     #[inline(always)]
     pub(super) fn shard_mut(&mut self, hash: u64) -> &mut HeldShard<'k> {
-        if self.only_shard(hash).is_some() && self.hooks & hooks::CAPTURE == 0 {
+        if self.only_shard(hash).is_some() && self.hooks & (hooks::CAPTURE | hooks::UNDO) == 0 {
             return &mut self.held.shards[0];
         }
         self.prepare_shard(hash)
@@ -153,6 +167,9 @@ impl<'k> View<'k> {
                 let shard = &mut self.held.shards[index];
                 if self.hooks & hooks::CAPTURE != 0 {
                     save_before_change(self.keyspace, shard, hash);
+                }
+                if let Some(undo) = &mut self.undo {
+                    undo.save(self.keyspace, shard, hash);
                 }
                 shard
             }

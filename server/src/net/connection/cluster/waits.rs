@@ -4,9 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures_util::future::{select_all, try_join_all};
 use holdfast_cluster::entry::batch::Items;
 use holdfast_cluster::remote::{Park, Standing};
-use holdfast_cluster::{Access, Cluster, Outcome, RaftNode, Refusal};
+use holdfast_cluster::{Access, Bounce, Cluster, Outcome, RaftNode, Refusal};
 use holdfast_commands::lock::acquire::aged;
 use holdfast_engine::Reply;
 use holdfast_engine::effects::Wait;
@@ -80,10 +81,18 @@ impl Connection {
                 Some(raft) if raft.leads() || reads && raft.running().is_some() => {
                     self.wait_here(&raft, entry, &command, until).await?
                 }
-                Some(raft) if !reads => self.wait_at_leader(&raft, entry, &command, until).await?,
-                // A read of a group that this node does not hold is repeated until it finds something.
+                Some(raft) if !reads => {
+                    self.wait_at_leaders(vec![(raft, command.clone())], entry, &command, until)
+                        .await?
+                }
+                None if !reads => match groups::queues_of(cluster, entry.row, &borrowed) {
+                    Some(queues) => self.wait_at_leaders(queues, entry, &command, until).await?,
+                    None => Waited::Again,
+                },
+                // A read of several groups, or of one that this node does not hold, is repeated until it
+                // finds something.
                 _ => {
-                    has_polled = reads;
+                    has_polled = true;
                     Waited::Again
                 }
             };
@@ -175,33 +184,29 @@ impl Connection {
         })
     }
 
-    /// Waits in the leader's queues, and runs the command when its turn comes.
-    async fn wait_at_leader(
+    /// Waits in the queues of these groups' leaders, and runs the command when its turn comes in one.
+    async fn wait_at_leaders(
         &mut self,
-        raft: &Arc<RaftNode>,
+        queues: Vec<groups::Queue>,
         entry: &'static CommandEntry,
         command: &OwnedCommand,
         until: Option<Instant>,
     ) -> Result<Waited, End> {
-        let park = Park {
-            db: self.session.db,
-            addr: self.session.client.addr.clone(),
-            args: command.clone(),
-        };
         let away = Arc::clone(&self.node);
         let _away = away.replica.blocked.is_away(entry.row);
-        let placed = {
-            let raft = Arc::clone(raft);
-            self.waiting_for(async move { raft.park(park).await }).await?
-        };
+        let (db, addr) = (self.session.db, &self.session.client.addr);
+        let park = |args: &OwnedCommand| Park { db, addr: addr.clone(), args: args.clone() };
+        let placing: Vec<_> = queues.iter().map(|(raft, args)| raft.park(park(args))).collect();
+        let placed = self.waiting_for(try_join_all(placing)).await?;
         let Ok(mut parked) = placed else { return Ok(Waited::Again) };
         // CLIENT LIST shows the client as blocked from here on. A client that blocks after that must
         // be served after it, so it needs its place in the queue first.
         self.session.client.begin_block();
         loop {
-            let standing = tokio::select! {
+            let news: Vec<_> = parked.iter_mut().map(|one| Box::pin(one.next())).collect();
+            let (standing, nth) = tokio::select! {
                 biased;
-                standing = parked.next() => standing,
+                (standing, nth, _) = select_all(news) => (standing, nth),
                 event = self.event_or_end(until) => match event {
                     Ok(Event::Unblocked | Event::Deadline) => {
                         let ended = self.session.client.end_block();
@@ -221,12 +226,14 @@ impl Connection {
                 self.session.client.end_block();
                 return Ok(Waited::Again);
             }
-            match self.run_waiting(Some(raft), entry, command).await? {
+            // For a command on keys of several groups, a turn is only a hint.
+            let (raft, queued) = &queues[nth];
+            match self.run_waiting((queued == command).then_some(raft), entry, command).await? {
                 Ran::Reply(reply) => {
                     self.session.client.end_block();
                     return Ok(Waited::Served(reply));
                 }
-                Ran::Waits(wait) => parked.waits_on(wait),
+                Ran::Waits(wait) => parked[nth].waits_on(wait),
                 Ran::NotNow => {
                     self.session.client.end_block();
                     return Ok(Waited::Again);
@@ -288,6 +295,9 @@ impl Connection {
                         Ran::Reply(reply)
                     }
                     Some(Outcome::Wait(wait)) => Ran::Waits(wait),
+                    Some(Outcome::Bounced(Bounce::Locked)) => {
+                        Ran::Waits(groups::wait_for_slot(&self.node))
+                    }
                     Some(Outcome::Transaction(_) | Outcome::Bounced(_)) | None => Ran::NotNow,
                 }
             }

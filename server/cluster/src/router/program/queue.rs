@@ -1,0 +1,185 @@
+//! The queue of programs in group 0: how one gets its turn, and who takes it over from a lost driver.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::types::NodeId;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::drive::Driver;
+use crate::entry::action::{Action, Answer};
+use crate::entry::outcome::{Outcome, Refusal};
+use crate::entry::program::{Move, Program};
+use crate::groups::message::Message;
+use crate::groups::table::{Cluster, locked};
+use crate::remote::Response;
+use crate::replica::node::RaftNode;
+use crate::router::retry::{End, PATIENCE};
+use crate::state::programs::Programs;
+
+/// How often the leader of group 0 looks whether the first program is still the same.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// A program that has lost this many drivers may be what crashes them.
+const LOSSES_MAX: u8 = 4;
+
+const NO_TURN: CommandError = CommandError::known(
+    "TRYAGAIN Earlier scripts across Raft groups take too long, or wait for a group that is down; nothing \
+     was done",
+);
+
+impl Cluster {
+    /// Whether a program runs or waits, as far as this node knows.
+    pub(crate) fn has_programs(&self) -> bool {
+        !self.home.applied().ledger().programs.queue.is_empty()
+    }
+
+    /// Runs a client's job as a program.
+    pub(crate) async fn run_program(self: &Arc<Self>, job: &[u8]) -> End {
+        let (cluster, job, until) =
+            (Arc::clone(self), Bytes::copy_from_slice(job), Instant::now() + PATIENCE);
+        let (client, answer) = oneshot::channel();
+        // In a task, because it goes on after the client has learned that its outcome is unknown.
+        tasks::spawn(async move {
+            let turn = match timeout_at(until, cluster.queue_places.acquire()).await {
+                Ok(_place) => cluster.wait_for_turn(job, until).await,
+                Err(_) => Err(Ok(NO_TURN.into())),
+            };
+            match turn {
+                Ok((number, program)) => {
+                    Driver::new(&cluster, number, Some(client)).run(program).await
+                }
+                Err(end) => drop(client.send(end)),
+            }
+        });
+        answer.await.unwrap_or(Err(Refusal::Unknown))
+    }
+
+    /// Keeps all programs waiting until [`Driver::end`], if it can.
+    pub(crate) async fn hold_programs(&self) -> Option<Driver<'_>> {
+        let (number, _) = self.wait_for_turn(Bytes::new(), Instant::now() + PATIENCE).await.ok()?;
+        Some(Driver::new(self, number, None))
+    }
+
+    /// Queues a job, and waits until it is the first. Fails with the answer for its client.
+    async fn wait_for_turn(&self, job: Bytes, until: Instant) -> Result<(u64, Program), End> {
+        let begin = Action::from(Move::Begin { job, driver: self.id() }).items();
+        let (next, mut outcomes) = self.home.propose(begin).await.map_err(Err)?;
+        let outcome: Outcome = outcomes.pop().ok_or(Err(Refusal::Unknown))?;
+        let Some(Answer::Numbers { numbers }) = Answer::of(&outcome) else {
+            return Err(Ok(outcome));
+        };
+        let (number, applied) =
+            (*numbers.first().ok_or(Err(Refusal::Unknown))?, self.home.applied());
+        let turn = async {
+            applied.reaches(next).await;
+            loop {
+                let next = applied.next_index();
+                let look = |of: &Programs| {
+                    let is_due = of.queue.keys().next().is_none_or(|first| *first >= number);
+                    is_due.then(|| of.queue.get(&number).cloned())
+                };
+                if let Some(program) = self.committed(look).await {
+                    return program;
+                }
+                // A reload of the data moves no index.
+                let _ = timeout_at(Instant::now() + LOOK_EVERY, applied.reaches(next + 1)).await;
+            }
+        };
+        match timeout_at(until, turn).await {
+            Ok(Some(program)) => Ok((number, program)),
+            Err(_) if self.cancel(number).await => Err(Ok(NO_TURN.into())),
+            _ => Err(Err(Refusal::Unknown)),
+        }
+    }
+
+    /// What `look` finds in this node's copy of the queue, once that is committed.
+    async fn committed<T>(&self, look: impl FnOnce(&Programs) -> Option<T>) -> Option<T> {
+        let applied = self.home.applied();
+        let mark = applied.disturbances.mark();
+        let found = look(&applied.ledger().programs)?;
+        self.home.settle_reads(mark, 0).await.ok().map(|()| found)
+    }
+
+    /// Returns whether a program that has written nothing is known to be dropped.
+    pub(super) async fn cancel(&self, number: u64) -> bool {
+        matches!(self.act(0, &Move::Cancel { number }.into()).await, Some(Answer::Numbers { .. }))
+    }
+
+    /// As the leader of a group: releases a program that is over, in case its driver is gone.
+    pub(crate) async fn release_ended(&self, raft: &RaftNode) {
+        let held = raft.applied().ledger().programs.hold.as_ref().map(|hold| hold.number);
+        if let Some(number) = self.committed(|of| held.filter(|number| of.is_over(*number))).await {
+            self.act(raft.group, &Move::Release { number }.into()).await;
+        }
+    }
+
+    /// Runs until the process ends. While this node leads group 0, it runs the programs of lost drivers.
+    pub(crate) async fn adopt_programs(self: Arc<Self>) {
+        let first =
+            |of: &Programs| of.queue.first_key_value().map(|(number, one)| (*number, one.clone()));
+        let mut seen = (0, Instant::now());
+        loop {
+            let next = self.home.applied().next_index();
+            if !self.has_programs() {
+                self.home.applied().reaches(next + 1).await;
+            }
+            sleep(LOOK_EVERY).await;
+            while self.home.leads()
+                && let Some((number, program)) = self.committed(first).await
+            {
+                if seen.0 != number {
+                    seen = (number, Instant::now());
+                }
+                if self.may_drive(program.driver, seen).await || !self.adopt(number, program).await
+                {
+                    break;
+                }
+            }
+        }
+    }
+
+    /// Whether a node may be running the program that has been the first since then.
+    async fn may_drive(&self, node: NodeId, (number, since): (u64, Instant)) -> bool {
+        if node != self.id() && !self.home.answers_probes(node) {
+            return false;
+        }
+        // It may not have learned of its turn yet.
+        since.elapsed() < self.home.lost_after()
+            || match node == self.id() {
+                true => locked(&self.driven).contains(&number),
+                false => {
+                    let answer = self.ask_node(node, &Message::Drives { number }.request()).await;
+                    answer == Some(Response::Reply(Reply::Bool(true)))
+                }
+            }
+    }
+
+    /// Runs a program in the place of its driver. Returns whether it could take it over.
+    async fn adopt(&self, number: u64, program: Program) -> bool {
+        // A program that waits for a group may outlast any number of drivers.
+        let is_loss = self.map().routes().iter().all(|route| self.is_up(route));
+        let adopt = Action::from(Move::Adopt { number, driver: self.id(), is_loss });
+        // Once, because each try would count as a loss.
+        let adopted = self.home.propose(adopt.items()).await;
+        let answer = adopted.ok().and_then(|(_, outcomes)| Answer::of(outcomes.first()?));
+        if !matches!(answer, Some(Answer::Numbers { .. })) {
+            return false;
+        }
+        let (driver, lost) = (Driver::new(self, number, None), program.driver);
+        if program.losses + 1 < LOSSES_MAX {
+            tracing::info!("this node finishes a script across groups that node {lost} has begun");
+            driver.run(program).await;
+        } else {
+            tracing::error!(
+                "{LOSSES_MAX} nodes were lost while they ran one script across groups, which may be its \
+                 fault: it ends here, and its calls so far stay in effect. Please report this"
+            );
+            driver.end().await;
+        }
+        true
+    }
+}

@@ -1,0 +1,157 @@
+//! Scripts and moves across groups. With four groups, `b`, `c`, `d` and `a` are in groups 0 to 3.
+
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
+use holdfast_tests::client::Client;
+use holdfast_tests::cluster::Cluster;
+use holdfast_tests::wait::wait_until;
+use holdfast_tests::wire::Reply;
+
+use super::{CALM, alone, expect, flat, form, operate};
+
+const TAKE: &str = "return redis.call('rpush', ARGV[1], redis.call('lpop', KEYS[1]))";
+
+fn fill(client: &mut Client, key: &str) {
+    let script = "for i = 1, 300 do redis.call('rpush', KEYS[1], i .. string.rep(' ', 10000)) end";
+    assert!(client.cmd(&["EVAL", script, "1", key]).is_nil());
+}
+
+fn reloads(cluster: &Cluster) -> u64 {
+    cluster.nodes.iter().map(|node| node.number("raft_reloads")).sum()
+}
+
+#[test]
+fn a_script_that_meets_another_slot_is_undone_and_runs_once() {
+    alone(|| {
+        let mut cluster = form(3, 4, CALM);
+        let (client, listener) = (&mut cluster.nodes[1].client(), &mut cluster.nodes[2].client());
+        fill(client, "a");
+        assert_eq!(client.cmd(&["EVAL", TAKE, "1", "a", "c"]).int(), 1);
+        expect(listener, "SUBSCRIBE news", "subscribe news 1");
+        let script = "redis.call('publish', 'news', 'once')
+            local token = redis.call('lock.acquire', '{a}lock', 'me', 600000)[1]
+            redis.call('set', '{a}new', 1, 'px', 600000) redis.call('del', '{a}new')
+            return {redis.call('getdel', '{a}old'), redis.call('incr', 'd'), token > 0}";
+        expect(client, "SET {a}old x EX 600;WATCH {a}new {a}old;MULTI;INCR {a}count", "QUEUED");
+        client.cmd(&["EVAL", script, "1", "a"]);
+        expect(client, "EXEC", "1 x 1 1");
+        client.line("PUBLISH news next");
+        assert_eq!(
+            [(); 2].map(|()| flat(&listener.read())),
+            ["message news once", "message news next"]
+        );
+        assert_eq!(reloads(&cluster), 0);
+
+        // Large values are no longer copied for a script that has kept to its slot.
+        let trusted = format!("{TAKE} -- another");
+        for count in 1..=5 {
+            assert_eq!(client.cmd(&["EVAL", &trusted, "1", "a", "{a}near"]).int(), count);
+        }
+        expect(client, "CONFIG SET raft-wait-timeout 20000", "OK");
+        assert_eq!(client.cmd(&["EVAL", &trusted, "1", "a", "c"]).int(), 2);
+        expect(client, "LLEN a", "293");
+        wait_until("the leader has loaded its data again", || reloads(&cluster) == 1);
+        cluster.assert_groups_alike();
+    });
+}
+
+#[test]
+fn a_script_outlives_its_driver_and_a_snapshot() {
+    alone(|| {
+        let mut cluster = form(3, 4, CALM);
+        let script = "for i = 1, 1500 do local luck = math.random(1e9)
+            redis.call('rpush', 'c', luck) redis.call('rpush', 'a', luck) end";
+        let mut sender = cluster.nodes[1].client();
+        sender.send(&["EVAL", script, "0"]).unwrap();
+        wait_until("it has both slots", || {
+            cluster.nodes[2].number("raft_transactions_prepared") == 2
+        });
+        cluster.nodes[1].kill();
+        for node in [0, 2] {
+            cluster.nodes[node].client().line("BGREWRITEAOF");
+        }
+        wait_until("another node goes on", || cluster.nodes[0].log().contains("finishes a script"));
+        cluster.nodes[0].kill();
+        cluster.nodes[..2].iter_mut().for_each(|node| node.start());
+        let (client, mut len) = (&mut cluster.nodes[2].client(), Reply::Nil);
+        wait_until("its slots are free", || {
+            len = client.line("LLEN a");
+            !len.is_error("")
+        });
+        assert_eq!(len.int(), 1500);
+        assert_eq!(client.line("LRANGE a 0 -1"), client.line("LRANGE c 0 -1"));
+        cluster.assert_groups_alike();
+    });
+}
+
+#[test]
+fn a_script_waits_for_a_group_that_is_down_only_if_it_has_written() {
+    alone(|| {
+        let mut cluster = form(3, 4, &[CALM, &["--raft-replicas", "1"]].concat());
+        operate(
+            &cluster.nodes[0],
+            &format!("RAFT.GROUP MOVE 3 FROM 1 TO {}", cluster.nodes[2].id()),
+        );
+        cluster.groups();
+        let client = &mut cluster.nodes[1].client();
+        expect(client, "CONFIG SET raft-wait-timeout 1000;RPUSH c x y", "2");
+        cluster.nodes[2].kill();
+        expect(client, "EVAL redis.call('llen','c')redis.call('llen','a') 0", "-CLUSTERDOWN");
+        expect(client, "LMOVE c d LEFT LEFT", "x");
+        assert!(client.cmd(&["EVAL", TAKE, "1", "c", "a"]).is_error("UNKNOWN"));
+        expect(client, "MSET b 1 {d}other 1", "OK");
+        cluster.nodes[2].start();
+        wait_until("the script ends", || flat(&client.line("LRANGE a 0 -1")) == "y");
+        expect(client, "LLEN c", "0");
+        cluster.assert_groups_alike();
+    });
+}
+
+#[test]
+fn scripts_in_a_row_starve_nothing() {
+    alone(|| {
+        let (mut cluster, is_over) = (form(3, 4, CALM), AtomicBool::new(false));
+        let client = &mut cluster.nodes[1].client();
+        expect(client, "RPUSH a 1 2 3 4;RPUSH c 5 6 7 8", "4");
+        std::thread::scope(|scope| {
+            for node in &cluster.nodes {
+                let (mut client, is_over) = (node.client(), &is_over);
+                scope.spawn(move || {
+                    while !is_over.load(SeqCst) {
+                        for (from, to) in [("a", "c"), ("c", "a")] {
+                            assert!(client.cmd(&["EVAL", TAKE, "1", from, to]).int() > 0);
+                        }
+                    }
+                });
+            }
+            let lines = [
+                "LLEN a",
+                "MSET {a}x 1 {c}x 1",
+                "LEASE.GRANT 1000",
+                "SAVE",
+                "RAFT.GROUP SPLIT 3",
+                "SWAPDB 1 2",
+            ];
+            let replies = lines.map(|line| cluster.nodes[1].operate(line));
+            is_over.store(true, SeqCst);
+            assert!(replies.iter().all(|reply| !reply.is_error("")), "{replies:?}");
+        });
+        expect(client, "MULTI;LLEN a;LLEN c;EXEC", "4 4");
+        cluster.assert_groups_alike();
+    });
+}
+
+#[test]
+fn an_endless_script_ends_at_its_limit_and_frees_its_slots() {
+    alone(|| {
+        let cluster = form(1, 64, &[CALM, &["--lua-instruction-limit", "1000000"]].concat());
+        let client = &mut cluster.nodes[0].client();
+        let reply = client.cmd(&["EVAL", "redis.call('dbsize') while true do end", "0"]);
+        assert!(reply.is_error("ERR script exceeded lua-instruction-limit"), "{reply:?}");
+        assert_eq!(cluster.nodes[0].number("raft_transactions_prepared"), 0);
+        expect(client, "SETRANGE a 9999999 x", "10000000");
+        let reply = client.cmd(&["EVAL", "while true do redis.pcall('get', 'a') end", "0"]);
+        assert!(reply.is_error(""), "{reply:?}");
+        expect(client, "DEL a", "1");
+    });
+}
