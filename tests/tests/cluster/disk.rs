@@ -13,7 +13,7 @@ use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::skip_loudly;
 use holdfast_tests::slow_disk;
-use holdfast_tests::wait::{TIME_LIMIT, wait_until, wait_until_within};
+use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until, wait_until_within};
 
 /// Every client must get a reply within this time, whatever the disk does.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(8);
@@ -151,7 +151,10 @@ fn fill_disk(node: &Node) -> Vec<String> {
     let mut acknowledged = Vec::new();
     let deadline = Instant::now() + Duration::from_secs(90);
     for turn in 0.. {
-        if node.info("raft_error").is_some_and(|error| error.contains("No space left")) {
+        let has_room =
+            || !node.info("raft_error").is_some_and(|error| error.contains("No space left"));
+        // A snapshot that fails gives its room back.
+        if !is_true_within(Duration::from_secs(1), has_room) {
             println!("full after {turn} MB");
             return acknowledged;
         }

@@ -35,6 +35,14 @@ fn form(nodes: usize, groups: usize, args: &[&str]) -> Cluster {
     cluster
 }
 
+/// Three nodes and four groups, of which only the last node holds the last.
+fn form_with_lone_group() -> Cluster {
+    let mut cluster = form(3, 4, &[CALM, &["--raft-replicas", "1"]].concat());
+    operate(&cluster.nodes[0], &format!("RAFT.GROUP MOVE 3 FROM 1 TO {}", cluster.nodes[2].id()));
+    cluster.groups();
+    cluster
+}
+
 fn addrs(cluster: &Cluster) -> Vec<SocketAddr> {
     cluster.nodes.iter().map(Node::addr).collect()
 }

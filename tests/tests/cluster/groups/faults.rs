@@ -9,7 +9,7 @@ use holdfast_tests::torture::{Plan, run};
 use holdfast_tests::wait::{is_true_within, wait_until};
 use holdfast_tests::wire::Reply;
 
-use super::{CALM, addrs, alone, begin, expect, flat, form, operate};
+use super::{CALM, addrs, alone, begin, expect, flat, form, form_with_lone_group, operate};
 
 #[test]
 fn groups_go_on_while_another_has_no_majority() {
@@ -136,12 +136,7 @@ fn transactions_are_serializable_under_faults_splits_and_moves() {
 #[test]
 fn every_group_follows_shared_settings_also_one_that_was_down() {
     alone(|| {
-        let mut cluster = form(3, 4, &[CALM, &["--raft-replicas", "1"]].concat());
-        operate(
-            &cluster.nodes[0],
-            &format!("RAFT.GROUP MOVE 3 FROM 1 TO {}", cluster.nodes[2].id()),
-        );
-        cluster.groups();
+        let mut cluster = form_with_lone_group();
         cluster.nodes[2].kill();
         let client = &mut cluster.nodes[1].client();
         wait_until("its slots fail", || {

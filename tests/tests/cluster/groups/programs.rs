@@ -7,7 +7,7 @@ use holdfast_tests::cluster::Cluster;
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
-use super::{CALM, alone, expect, flat, form, operate};
+use super::{CALM, alone, expect, flat, form, form_with_lone_group};
 
 const TAKE: &str = "return redis.call('rpush', ARGV[1], redis.call('lpop', KEYS[1]))";
 
@@ -87,12 +87,7 @@ fn a_script_outlives_its_driver_and_a_snapshot() {
 #[test]
 fn a_script_waits_for_a_group_that_is_down_only_if_it_has_written() {
     alone(|| {
-        let mut cluster = form(3, 4, &[CALM, &["--raft-replicas", "1"]].concat());
-        operate(
-            &cluster.nodes[0],
-            &format!("RAFT.GROUP MOVE 3 FROM 1 TO {}", cluster.nodes[2].id()),
-        );
-        cluster.groups();
+        let mut cluster = form_with_lone_group();
         let client = &mut cluster.nodes[1].client();
         expect(client, "CONFIG SET raft-wait-timeout 1000;RPUSH c x y", "2");
         cluster.nodes[2].kill();
