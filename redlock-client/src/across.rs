@@ -1,6 +1,6 @@
 //! Acquires several resources that belong to different Raft groups of a cluster.
 //!
-//! No script runs across groups, but a transaction does. It takes the keys on condition that they
+//! The server refuses our script across groups, where a transaction is much faster. That takes the keys on condition that they
 //! have not changed since all were seen to be free. Each group grants tokens from its own counter.
 //! The greatest is then fenced on every key, so the lock has one token, which grows for each key.
 

@@ -378,8 +378,8 @@ impl Cluster {
         };
         // A transaction yields to programs, so it could starve while one follows the other.
         let starves = tries > UNLOCKED_READS_MAX && self.has_programs();
-        if self.home.logs_records() && (parts.is_err() || starves || plan::needs_program(job, map))
-        {
+        let may_step = self.home.logs_records() && !plan::wants_refusal(job);
+        if may_step && (parts.is_err() || starves || plan::needs_program(job, map)) {
             if let Some(outcome) = self.shortcut(job, map).await? {
                 return Ok(outcome);
             }

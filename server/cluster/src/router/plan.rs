@@ -64,6 +64,12 @@ struct Piece<'a> {
     place: Option<usize>,
 }
 
+/// Whether a job is the script by which `redlock-client` takes several locks. That library answers CROSSSLOT
+/// with one transaction, and its timeouts do not allow for two steps per key.
+pub(crate) fn wants_refusal(job: &Job<'_>) -> bool {
+    job.is_script() && job.calls[0].args[1].starts_with(b"-- redlock:lock-take\n")
+}
+
 /// Whether a job has a script, or a command whose values need not be borrowed whole.
 pub(crate) fn needs_program(job: &Job<'_>, map: &Map) -> bool {
     let is_stepwise = |call: &Call<'_>| {
