@@ -150,3 +150,20 @@ fn an_endless_script_ends_at_its_limit_and_frees_its_slots() {
         expect(client, "DEL a", "1");
     });
 }
+
+#[test]
+fn a_lock_whose_release_is_undone_stays_in_its_lease() {
+    alone(|| {
+        let cluster = form(1, 4, &[CALM, &["--cross-slot", "no"]].concat());
+        let client = &mut cluster.nodes[0].client();
+        let lease = client.line("LEASE.GRANT 600000").int();
+        client.line(&format!("LOCK.ACQUIRE a me LEASE {lease}"));
+        expect(
+            client,
+            "EVAL redis.call('lock.release','a','me')redis.call('get','c') 1 a",
+            "-CROSSSLOT",
+        );
+        expect(client, "EXISTS a", "1");
+        expect(client, &format!("LEASE.REVOKE {lease};EXISTS a"), "0");
+    });
+}

@@ -8,6 +8,9 @@ use super::garbage::drop_later;
 use crate::effects::{Effects, Straying};
 use crate::keyspace::copies::{Before, Copies, Undo};
 use crate::keyspace::hooks;
+use crate::record::Value;
+use crate::time::UnixMillis;
+use crate::value::lock::Lock;
 
 impl View<'_> {
     /// Prepares for [`View::undo`], unless that was done before. Nothing may have changed yet.
@@ -45,6 +48,15 @@ impl View<'_> {
             drop_later(new, effects);
         }
         for old in records {
+            if let Value::Object(object) = old.value()
+                && let Some(lock) = Lock::of(object)
+            {
+                // A release has taken the key out of its lease.
+                let holders = lock.holders(UnixMillis(i64::MAX), UnixMillis(i64::MIN));
+                holders
+                    .filter_map(|of| of.lease)
+                    .for_each(|id| _ = keyspace.locks().tie(id, db, old.key()));
+            }
             side.set_expiry(hash, (None, old.expires_at()), 0);
             side.note_fields(hash, None, old.first_field_expiry());
             table.insert(hash, (old, SharedValue::new(())), |(of, _)| keyspace.hash(of.key()));
