@@ -280,3 +280,18 @@ fn a_follower_that_has_just_joined_sends_invalidations_before_later_replies() {
         }
     });
 }
+
+#[test]
+fn a_bulk_load_may_exceed_the_query_buffer_limit() {
+    const COUNT: usize = 50_000;
+    with_server(|| {
+        let cluster = Cluster::new(2, &[]);
+        let load = encode(&["SET", "key", &"x".repeat(200)]).repeat(COUNT);
+        for node in &cluster.nodes {
+            let mut client = node.client();
+            assert!(client.line("CONFIG SET client-query-buffer-limit 2mb").is_ok());
+            client.send_raw(&load).unwrap();
+            assert!((0..COUNT).all(|_| client.read().is_ok()));
+        }
+    });
+}

@@ -148,7 +148,9 @@ impl Connection {
             if self.input.len() + room < LARGE_LEN_MIN {
                 self.input.reserve(room);
             } else {
-                // `reserve` doubles the capacity, and a stored value would keep all of it.
+                // `reserve` doubles the capacity, and a stored value would keep all of it. Growth by
+                // an eighth keeps the copying linear while input piles up behind a blocked command.
+                let room = room.max(self.input.len() / 8);
                 let mut roomy = BytesMut::with_capacity(self.input.len() + room);
                 roomy.extend_from_slice(&self.input);
                 self.input = roomy;

@@ -273,12 +273,16 @@ impl Connection {
 
     /// Waits for `work`, reading and writing meanwhile.
     pub(super) async fn waiting_for<T>(&mut self, work: impl Future<Output = T>) -> Result<T, End> {
+        /// A bulk load arrives faster than it commits. The rest stays in the socket, which slows the
+        /// client down before it reaches `client-query-buffer-limit`, 1 MB at least.
+        const READ_AHEAD_MAX: usize = 256 << 10;
         let mut work = pin!(work);
         loop {
+            let read = self.input.len() < READ_AHEAD_MAX;
             tokio::select! {
                 biased;
                 done = &mut work => return Ok(done),
-                event = self.event(None, true) => {
+                event = self.event(None, read) => {
                     event?;
                 }
             }
