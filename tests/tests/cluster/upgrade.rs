@@ -121,6 +121,11 @@ fn members_of_eight_groups_are_upgraded_under_transactions() {
         appends.goes_on();
     }
     println!("{:?}", appends.end(addrs[0]));
+    for node in &cluster.nodes {
+        wait_until("scripts run across groups", || {
+            !node.operate("EVAL return(1) 2 a c").is_any_error()
+        });
+    }
     cluster.assert_groups_alike();
 }
 

@@ -13,6 +13,7 @@ use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 
 use crate::VERSION;
+use crate::entry::batch::Items;
 use crate::replica::node::RaftNode;
 
 impl RaftNode {
@@ -110,17 +111,26 @@ impl RaftNode {
     /// As the leader, begins a newer version of entries once every member speaks it.
     pub(crate) fn look_at_versions(&self) {
         let Some(running) = self.running().filter(|_| self.leads()) else { return };
-        let by_all = {
+        let (by_all, has_followers) = {
             let metrics = running.raft.metrics();
             let seen = metrics.borrow_watched();
             let members = seen.membership_config.membership().nodes().map(|(id, _)| *id);
-            self.spoken.by_all(members.filter(|id| *id != running.id))
+            let mut followers = members.filter(|id| *id != running.id).peekable();
+            let has_followers = followers.peek().is_some();
+            (self.spoken.by_all(followers), has_followers)
         };
+        // Any node may forward to a group, and only group 0 has them all.
+        let of_all_nodes = self.home.as_ref().map_or(u8::MAX, |home| home.applied().protocol());
+        let by_all = by_all.map(|version| version.min(of_all_nodes));
         if let Some(version) = by_all.filter(|version| *version > self.applied().protocol()) {
             tracing::info!(
                 "all members speak version {version} of their protocol: entries have it now"
             );
             self.applied().raise_protocol(version);
+            if has_followers {
+                // They learn it from an entry, and the group may be idle.
+                drop(running.propose(Items::default(), None));
+            }
         }
     }
 
