@@ -101,17 +101,16 @@ fn crash_from_script(node: &Node, args: Args<'_>) {
 }
 
 /// Answers a script's call of DEBUG, if DEBUG SET-DISABLE-DENY-SCRIPTS has allowed it. In a cluster
-/// members may not differ in what a script may call, so DEBUG PROTOCOL, whose replies are constant,
-/// is always allowed there, and nothing else.
+/// the script may run on another node, so DEBUG PROTOCOL, whose replies are constant, is always allowed.
 fn from_script(node: &Arc<Node>, args: Args<'_>, runner: Runner) -> Option<Reply> {
     crash_from_script(node, args);
-    let on_every_member = runner == Runner::EveryMember;
-    if !is_debug(args) || !on_every_member && !node.debug_in_scripts.load(Relaxed) {
+    let is_allowed = runner == Runner::ThisNode && node.debug_in_scripts.load(Relaxed);
+    if !is_debug(args) || !is_allowed && node.replica.log_time().is_none() {
         return None;
     }
     let answer = match (args[1].to_ascii_lowercase().as_slice(), &args[2..]) {
         (b"protocol", [what]) => protocol(what),
-        (b"sleep", [seconds]) if !on_every_member => sleep(seconds, true),
+        (b"sleep", [seconds]) if is_allowed => sleep(seconds, true),
         _ => return None,
     };
     match answer {

@@ -299,6 +299,14 @@ impl Lane for ThroughLog {
                 false => Submitted::Later,
             };
         }
+        // Otherwise a write that was answered before would invalidate what this reads.
+        if kind == Kind::Read
+            && !self.caught_up
+            && self.batch.slots.is_empty()
+            && must_catch_up(&self.cluster, parts.session, entry)
+        {
+            return Submitted::Wait(Wait::OwnWrites);
+        }
         self.caught_up = false;
         if kind != Kind::Exec && node.monitors.any() {
             node.monitors.show_client(node.now(), parts.session, entry.row, args);
