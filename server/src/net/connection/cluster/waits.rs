@@ -9,9 +9,10 @@ use holdfast_cluster::entry::batch::Items;
 use holdfast_cluster::remote::{Park, Standing};
 use holdfast_cluster::{Access, Bounce, Cluster, Outcome, RaftNode, Refusal};
 use holdfast_commands::lock::acquire::aged;
-use holdfast_engine::Reply;
+use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::effects::Wait;
-use holdfast_engine::handler::Handler;
+use holdfast_engine::handler::{Command, Handler};
+use holdfast_engine::{CommandError, Reply};
 use tokio::time::Instant;
 
 use super::super::state::{Connection, End, Event, OwnedCommand};
@@ -114,6 +115,7 @@ impl Connection {
             }
             // A key may have appeared while the client was in no queue.
             match self.run_waiting(None, entry, &command).await? {
+                Ran::Reply(reply) if waits_for_its_type(entry.row, &borrowed, &reply) => {}
                 Ran::Reply(reply) => break reply,
                 Ran::Waits(_) | Ran::NotNow => {}
             }
@@ -309,6 +311,15 @@ impl Connection {
         }
         Ok(ran)
     }
+}
+
+/// Whether a waiting command has only found a value of another type at its key, which wakes no client in
+/// a queue. With several keys, the error may concern another key than one that is ready.
+fn waits_for_its_type(row: &Command, args: &[&[u8]], reply: &Reply) -> bool {
+    let mut keys = 0;
+    row.each_named_key(args, |_| keys += 1);
+    let wakes_by_any = row.group == Group::Lock || row.flags.has(Flags::ENDS_WITH_KEY);
+    keys == 1 && !wakes_by_any && *reply == Reply::error(CommandError::WRONG_TYPE)
 }
 
 /// Releases a lock that was granted to a client which has disconnected.
