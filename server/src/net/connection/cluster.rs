@@ -244,6 +244,8 @@ impl Lane for ThroughLog {
                 return Submitted::Wait(Wait::OwnWrites);
             }
             self.caught_up = false;
+            // What was delivered since the connection last looked comes before the reply.
+            parts.session.client.take_pushes(|bytes| parts.output.push(&bytes));
             if cluster::reads_no_data(entry) {
                 match raft.time() {
                     Some(now) => parts.scratch.tally.set_now(now),
@@ -308,6 +310,9 @@ impl Lane for ThroughLog {
             return Submitted::Wait(Wait::OwnWrites);
         }
         self.caught_up = false;
+        if self.batch.slots.is_empty() {
+            parts.session.client.take_pushes(|bytes| parts.output.push(&bytes));
+        }
         if kind != Kind::Exec && node.monitors.any() {
             node.monitors.show_client(node.now(), parts.session, entry.row, args);
         }
