@@ -183,7 +183,7 @@ fn a_cluster_of_the_first_release_is_upgraded_all_at_once() {
         cluster.nodes.push(node);
     }
     let token = cluster.nodes[0].operate("LOCK.ACQUIRE lock owner 1000000").elements()[0].int();
-    let garbage = "for i = 1, 1200 do local s = string.rep('x', 500000) .. i end return redis.call('set', 'k', 1)";
+    let garbage = "local x = string.rep('x', 500000) for i = 1, 2400 do local s = x .. i end return redis.call('set', 'k', 1)";
     assert!(cluster.nodes[0].client().cmd(&["EVAL", garbage, "0"]).is_ok());
     assert!(cluster.nodes[0].operate("DELEX k IFDNE 0000000000000000").is_any_error());
 
