@@ -24,7 +24,7 @@ use holdfast_raft::types::{GroupId, Leader, NodeId};
 use holdfast_raft::wire::Reader;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, timeout};
 
 use super::table::{Cluster, locked};
 use crate::entry::codec::Wire;
@@ -43,7 +43,8 @@ impl Cluster {
             // At the same moments as the node's other timers.
             let period = self.home.heartbeat_interval();
             let passed_us = self.home.started.elapsed().as_micros() % period.as_micros();
-            sleep(period - Duration::from_micros(passed_us as u64)).await;
+            let left = period - Duration::from_micros(passed_us as u64);
+            let _ = timeout(left, self.home.pulses.due.notified()).await;
             let resting = self.home.started.elapsed().as_millis() / RESTING_HEARTBEAT.as_millis();
             let is_for_all = std::mem::replace(&mut last_resting, resting) != resting;
             let (now, mut pulses) = (Instant::now(), BTreeMap::new());

@@ -160,6 +160,7 @@ impl RaftNode {
         self.look_at_versions();
         let least = match self.reading() {
             Some(_) => UnixMillis(0),
+            None if clock.has_kept_time(self.surroundings.monotonic_us()) => UnixMillis(0),
             None if applied.now() == UnixMillis(0) => {
                 UnixMillis(self.aim_us().map_or(self.surroundings.wall_ms(), |us| us / 1000))
             }
@@ -171,6 +172,8 @@ impl RaftNode {
             },
         };
         clock.take_over(leader, least.max(applied.now()), self.surroundings.monotonic_us());
+        // Followers that knew this clock only from its entries would lose the time until they apply those.
+        self.home().pulses.due.notify_one();
     }
 
     /// Sets the log's time forward after all members were down. Returns the time now; `None` if the

@@ -47,6 +47,8 @@ struct State {
     /// The last reading of that leader. Without one, the time is only known from entries, which may
     /// be old.
     heard_us: Option<i64>,
+    /// Whether it has had a reading of any leader since this process began.
+    has_run: bool,
     /// Whether a message has set the time far back. It may have waited while this process was paused.
     is_doubted: bool,
     /// Set while this replica is that leader.
@@ -73,8 +75,9 @@ impl State {
 
     fn follow(&mut self, leader: Leader, unix_us: i64) {
         let is_doubted = self.is_doubted || self.unix_us.saturating_sub(unix_us) > DOUBTED_FROM_US;
+        let has_run = self.has_run || self.heard_us.is_some();
         *self = Self { unix_us, read_us: self.read_us, leader: Some(leader), ..Self::default() };
-        self.is_doubted = is_doubted;
+        (self.is_doubted, self.has_run) = (is_doubted, has_run);
     }
 }
 
@@ -110,6 +113,13 @@ impl Clock {
     pub(crate) fn is_current(&self, monotonic_us: u64) -> bool {
         let state = self.at(monotonic_us);
         state.heard_us.is_some() && !state.is_doubted
+    }
+
+    /// Whether this clock has run with an earlier leader's, and was not set far back since. A leader that dies
+    /// before its first pulse leaves such clocks: they have no reading, but there was no outage.
+    pub(crate) fn has_kept_time(&self, monotonic_us: u64) -> bool {
+        let state = self.at(monotonic_us);
+        state.has_run && !state.is_doubted
     }
 
     /// Notes the log's time after an entry of `leader`.
@@ -218,6 +228,18 @@ mod tests {
         clock.note_reading(reading(1, 106), 6 * SECOND_US);
         clock.note_hearsay(reading(1, 106), 6 * SECOND_US);
         assert_eq!(seconds(&clock, 6), 100.0);
+    }
+
+    #[test]
+    fn a_leader_that_has_sent_only_entries_is_no_outage() {
+        let clock = Clock::default();
+        clock.note_entry(leader(1), UnixMillis(100_000), 0);
+        assert!(!clock.has_kept_time(0));
+        clock.note_reading(reading(1, 100), 0);
+        clock.note_entry(leader(2), UnixMillis(105_400), 6 * SECOND_US);
+        assert!(clock.reading(0).is_none() && clock.has_kept_time(0));
+        clock.note_entry(leader(3), UnixMillis(110_000), 3600 * SECOND_US);
+        assert!(!clock.has_kept_time(0));
     }
 
     #[test]

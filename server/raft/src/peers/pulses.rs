@@ -32,6 +32,8 @@ pub struct Pulses {
     state: Mutex<State>,
     /// Notified by the first pulse of a leader.
     pub new_leader: Notify,
+    /// Makes the node send its next pulses at once.
+    pub due: Notify,
 }
 
 impl Pulses {
