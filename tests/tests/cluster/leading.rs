@@ -220,7 +220,25 @@ fn a_command_that_crashes_the_process_ends_one_leader() {
     cluster.assert_alike();
 }
 
-/// A follower cannot tell such a crash from any other, so it tries one more leader.
+/// The test stands in for the kernel, which kills a process whose script has filled the memory.
+#[test]
+fn a_long_command_whose_leader_is_killed_goes_to_no_other() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let mut cluster =
+        Cluster::new(3, &["--busy-reply-threshold", "2000", "--raft-election-timeout", "1000"]);
+    let leader = cluster.leader();
+    let [mut runner, mut other] = [1, 2].map(|nth| cluster.nodes[(leader + nth) % 3].client());
+    runner.send(&["EVAL", "while true do end", "1", "held"]).unwrap();
+    wait_until("the script holds its key", || other.line("SET held v").is_error("BUSY"));
+    cluster.nodes[leader].kill();
+    let reply = runner.read();
+    assert!(reply.is_error("TRYAGAIN a leader was lost"), "{reply:?}");
+    assert!(runner.line("SET held w").is_ok());
+}
+
+/// A follower cannot tell a sudden crash from any other, so it tries one more leader.
 #[test]
 fn a_follower_sends_a_command_to_two_leaders_at_most() {
     if !is_available(Kind::Ours) {
@@ -232,7 +250,7 @@ fn a_follower_sends_a_command_to_two_leaders_at_most() {
     // So that it does not become the leader itself.
     assert!(client.line("CONFIG SET raft-election-timeout 3000").is_ok());
     let reply = client.cmd(&crashing("SEGFAULT"));
-    assert!(reply.is_error("TRYAGAIN two leaders"), "{reply:?}");
+    assert!(reply.is_error("TRYAGAIN a leader was lost"), "{reply:?}");
     assert!(client.line("GET poisoned").is_nil());
     assert_eq!(cluster.nodes.iter_mut().map(|node| usize::from(node.is_alive())).sum::<usize>(), 3);
 }

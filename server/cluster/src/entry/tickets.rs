@@ -11,7 +11,7 @@
 //!
 //! This is no replicated state: a node remembers only its own tickets that are not answered yet.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -52,6 +52,7 @@ pub(crate) enum Fate {
 struct Fates {
     next: Option<u64>,
     open: HashMap<u64, Fate>,
+    suspected: BTreeSet<u64>,
 }
 
 /// The tickets of this node that are not answered yet.
@@ -136,6 +137,12 @@ impl Tickets {
         }
     }
 
+    /// Notes that a leader was lost in the middle of a group that had run for long, as one does that fills
+    /// all memory.
+    pub(crate) fn suspect(&self, number: u64) {
+        self.fates().suspected.insert(number);
+    }
+
     /// Notes that this node's data comes from a snapshot now.
     pub(crate) fn lose(&self) {
         for fate in self.fates().open.values_mut().filter(|fate| !matches!(fate, Fate::Ran(..))) {
@@ -145,6 +152,10 @@ impl Tickets {
 }
 
 impl Open<'_> {
+    pub(crate) fn is_suspected(&self) -> bool {
+        self.tickets.fates().suspected.contains(&self.number)
+    }
+
     /// What is known of the group by now.
     pub(crate) fn fate(&self) -> Fate {
         let mut fates = self.tickets.fates();
@@ -157,7 +168,9 @@ impl Open<'_> {
 
 impl Drop for Open<'_> {
     fn drop(&mut self) {
-        self.tickets.fates().open.remove(&self.number);
+        let mut fates = self.tickets.fates();
+        fates.open.remove(&self.number);
+        fates.suspected.remove(&self.number);
         self.tickets.count.fetch_sub(1, AcqRel);
     }
 }

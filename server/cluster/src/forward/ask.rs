@@ -1,6 +1,7 @@
 //! Sends requests to the leader, or to any member, on behalf of this node's clients.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,6 +33,8 @@ use crate::replica::node::RaftNode;
 
 /// A follower waits this much longer for the outcome of a proposal than the leader does.
 const ANSWER_MARGIN: Duration = Duration::from_secs(1);
+/// After this time a follower asks whether its proposals are still running.
+const LONG_RUN: Duration = Duration::from_millis(500);
 /// How long to wait for the answer of a leader that has lost leadership, if nobody else can tell.
 const OLD_LEADER_PATIENCE: Duration = Duration::from_millis(500);
 /// A request that changes nothing is sent again if there is no answer within this time.
@@ -56,7 +59,7 @@ enum IfLost {
 
 /// Commands that crash a leader must not be sent to one node after the other.
 const SUSPECTED: CommandError = CommandError::known(
-    "TRYAGAIN two leaders were lost while they had this command, which may be its fault; nothing was done",
+    "TRYAGAIN a leader was lost while it had this command, which may be its fault; nothing was done",
 );
 
 /// The outcomes in the records of a batch, and the number of its proposals.
@@ -162,7 +165,8 @@ impl RaftNode {
                         Some(_) => return Err(Refusal::Unknown),
                         None if self.term() > ticket.term
                             && self.are_commands(&bytes)
-                            && std::mem::replace(&mut has_lost_leader, true) =>
+                            && (std::mem::replace(&mut has_lost_leader, true)
+                                || open.is_suspected()) =>
                         {
                             return Ok((
                                 self.applied().next_index(),
@@ -487,16 +491,19 @@ impl RaftNode {
         patience: Duration,
     ) -> Result<Response, Lost> {
         let link = self.link(id, member, request).await?;
-        let heard = link.heard();
+        let (heard, is_running) = (link.heard(), AtomicBool::new(false));
         let given_up = async {
             let mut until = Instant::now() + patience;
             if let Request::Submit(ticket, _) = request {
                 // A script may run for longer than anybody waits for a commit. The questions also show whether
                 // the connection still carries anything.
-                sleep(ANSWER_MARGIN).await;
+                sleep(LONG_RUN).await;
                 while Instant::now() < until && self.home().logs_records() {
                     let next = until.min(Instant::now() + self.answer_timeout());
                     let answer = timeout_at(next, link.ask(Request::Runs(ticket.number))).await;
+                    if let Ok(Ok(Response::Counts(runs))) = &answer {
+                        is_running.store(runs == &[1], Relaxed);
+                    }
                     if answer == Ok(Ok(Response::Counts(vec![1]))) {
                         until = Instant::now() + patience;
                     }
@@ -507,7 +514,15 @@ impl RaftNode {
         };
         tokio::select! {
             biased;
-            answered = link.ask(request.clone()) => answered,
+            answered = link.ask(request.clone()) => {
+                if let Request::Submit(ticket, _) = request
+                    && answered.is_err()
+                    && is_running.load(Relaxed)
+                {
+                    self.tickets.suspect(ticket.number);
+                }
+                answered
+            }
             () = given_up => {
                 // Only this connection is lost. If the member hangs or is cut off, its connections are
                 // kept for the requests that wait on them, until the probes find a better one.
