@@ -224,11 +224,17 @@ impl Node {
         Self { replica, process: Arc::clone(&self.process) }
     }
 
+    /// The cluster, once this node knows who owns its slots.
+    #[must_use]
+    pub fn cluster(&self) -> Option<&Arc<Cluster>> {
+        self.groups.get().filter(|cluster| !cluster.map().routes().is_empty())
+    }
+
     /// The Raft groups, if there is more than one.
     #[inline]
     #[must_use]
     pub fn several_groups(&self) -> Option<&Arc<Cluster>> {
-        self.groups.get().filter(|groups| groups.are_several())
+        self.groups.get().filter(|groups| groups.home().is_partial())
     }
 
     /// Whether this node tells its clients that it is a node of a Redis Cluster.

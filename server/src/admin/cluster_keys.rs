@@ -239,7 +239,7 @@ fn scan_slots(call: &Call<'_>) -> Result<Answer, CommandError> {
         return Err(CommandError::known("ERR Cursor slot mismatch with SLOT argument"));
     }
     let tag = tag.map_or_else(|| tag_of(slot.unwrap_or(0)), <[u8]>::to_vec);
-    if let Some(groups) = call.node.several_groups().map(Arc::clone) {
+    if let Some(groups) = call.node.cluster().filter(|_| !call.in_transaction).map(Arc::clone) {
         let mut items = Items::default();
         items.command(call.session.db, Touch::No, &args);
         return Ok(Answer::Wait(Waiting::Later(Later(Box::pin(async move {

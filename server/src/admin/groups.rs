@@ -81,7 +81,7 @@ fn transfer(call: &Call<'_>) -> Answered {
     Ok(later(async move { groups.transfer(id, node).await.map(|()| Reply::Ok) }))
 }
 
-/// The lines of INFO's section `raft` in a cluster of several groups.
+/// The lines of INFO's section `raft` about groups.
 pub(super) fn info(groups: &Cluster, out: &mut String) {
     let (map, replicas) = (groups.map(), groups.replicas());
     let open = replicas.iter().map(|replica| replica.open_transactions());

@@ -371,7 +371,7 @@ fn cluster(node: &Node, out: &mut String) {
 fn raft(node: &Node, out: &mut String) {
     if let Some(raft) = node.replica.raft() {
         super::raft::info(node, raft, out);
-        if let Some(groups) = node.several_groups() {
+        if let Some(groups) = node.cluster() {
             super::groups::info(groups, out);
         }
         let of_members = groups::sum(node, |replica| replica.blocked.of_members());
@@ -400,7 +400,7 @@ fn locks(node: &Node, out: &mut String) {
 
 fn keyspace(node: &Node, out: &mut String) {
     let own = || node.replica.engine.keyspace().sizes(node.now());
-    for (db, size) in node.several_groups().map_or_else(own, |groups| groups.sizes()) {
+    for (db, size) in node.cluster().map_or_else(own, |groups| groups.sizes()) {
         let _ = write!(
             out,
             "db{}:keys={},expires={},avg_ttl={}\r\n",

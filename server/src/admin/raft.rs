@@ -372,7 +372,7 @@ pub(super) fn replication(node: &Node, status: &Status, out: &mut String) {
         lines!(out, "role": "master", "connected_slaves": 0);
     } else if status.role == "leader" {
         // Clients pass this number to WAIT, which counts the followers that every group has.
-        let waitable = node.several_groups().map_or(usize::MAX, |groups| groups.followers_min());
+        let waitable = node.cluster().map_or(usize::MAX, |groups| groups.followers_min());
         let others = status.members.iter().filter(|other| other.id != status.id);
         let others: Vec<_> = others.filter(|other| !other.is_lost).take(waitable).collect();
         let _ = write!(out, "role:master\r\nconnected_slaves:{}\r\n", others.len());

@@ -131,7 +131,7 @@ pub fn evict_keys(node: &Node, count: u32, evict: &mut dyn FnMut(&Candidate) -> 
 /// Keeps a node with several groups within `maxmemory`. Runs until the process ends.
 pub async fn relieve(home: Arc<Node>, cluster: Arc<Cluster>) {
     loop {
-        let is_needed = eviction::evicts(&home.settings) && cluster.are_several();
+        let is_needed = eviction::evicts(&home.settings) && cluster.home().is_partial();
         if is_needed {
             let has_room =
                 !home.is_full() || cluster.home().logs_records() && cluster.relieve().await;

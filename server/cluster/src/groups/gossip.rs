@@ -31,14 +31,13 @@ const MEASURE_EVERY: Duration = Duration::from_secs(1);
 const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
 
 impl Cluster {
-    /// Keeps the map up to date, and starts the tasks of several groups once there are several.
+    /// Keeps the map up to date, and starts the tasks of a member once this node is one.
     pub(crate) async fn follow(self: Arc<Self>) {
         let mut changes = self.home.directory.changes();
-        while !self.are_several() || self.home.running().is_none() {
+        while self.home.running().is_none() {
             self.look();
             let _ = changes.changed().await;
         }
-        self.home.trunks.begin_use();
         tasks::spawn(Arc::clone(&self).keep_replicas());
         tasks::spawn(Arc::clone(&self).measure());
         tasks::spawn(Arc::clone(&self).adopt_programs());
@@ -119,22 +118,29 @@ impl Cluster {
         id == self.id() || self.home.contacts().has_news_within(id, self.home.lost_after())
     }
 
-    /// The least number of followers that answer in any group.
+    /// The least number of followers that answer in the groups that are not on every node.
     #[must_use]
     pub fn followers_min(&self) -> usize {
         let answering =
             |route: &Route| route.view.voters.iter().filter(|id| self.answers(**id)).count();
-        self.map().routes().iter().map(answering).min().unwrap_or(0).saturating_sub(1)
+        self.map()
+            .routes()
+            .iter()
+            .skip(1)
+            .map(answering)
+            .min()
+            .unwrap_or(usize::MAX)
+            .saturating_sub(1)
     }
 
     /// Whether a group has a leader that reaches a majority, as far as this node knows.
     #[must_use]
     pub fn is_up(&self, route: &Route) -> bool {
         let (group, leader) = (route.view.id, route.view.leader);
-        if !self.are_several() {
-            return self.home.sees_quorum();
-        }
+
+        // Members of protocol 1 send no news before the first split.
         serves(&route.raft)
+            || group == 0 && self.home.sees_quorum() && self.home.held().is_none()
             || self.answers(leader)
                 && locked(&self.heard).get(&leader).is_some_and(|of| of.serves.contains_key(&group))
     }

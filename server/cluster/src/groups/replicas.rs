@@ -106,8 +106,9 @@ impl RaftNode {
         self.surroundings.engine().keyspace().slots()
     }
 
-    /// Whether it is one of several groups.
-    pub(crate) fn is_partial(&self) -> bool {
+    /// Whether it lacks some slots.
+    #[must_use]
+    pub fn is_partial(&self) -> bool {
         self.slots() != SlotRange::ALL
     }
 
@@ -147,7 +148,6 @@ impl Cluster {
             }
         }
         for place in places {
-            self.are_several.store(true, Release);
             match place.stage {
                 Stage::Gone => self.remove_files(&place),
                 Stage::New | Stage::Started => self.start_replica(place).await?,
@@ -278,6 +278,12 @@ impl Cluster {
     pub(crate) async fn keep_replicas(self: Arc<Self>) {
         let mut changes = self.home.directory.changes();
         let mut removed_at = BTreeMap::new();
+        while self.map().routes().iter().all(|route| route.view.slots == SlotRange::ALL)
+            && !self.home.is_partial()
+            && self.replicas().len() == 1
+        {
+            let _ = changes.changed().await;
+        }
         if let Err(error) = with_room(|| self.with_places(Places::create)).await {
             return drop(self.failed.set(error.to_string()));
         }

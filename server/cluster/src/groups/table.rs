@@ -92,7 +92,6 @@ pub struct Cluster {
     pub(crate) home: Arc<RaftNode>,
     pub(crate) machine: Box<dyn Machine>,
     pub(crate) map: watch::Sender<Arc<Map>>,
-    pub(crate) are_several: AtomicBool,
     /// The replicas whose Raft runs.
     pub(crate) replicas: Mutex<BTreeMap<GroupId, Arc<RaftNode>>>,
     /// Locked while a replica is created or discarded.
@@ -144,7 +143,6 @@ impl Cluster {
                 home,
                 machine,
                 map: watch::Sender::default(),
-                are_several: AtomicBool::new(false),
                 placing: tokio::sync::Mutex::default(),
                 balancing: Arc::default(),
                 heard: Mutex::default(),
@@ -171,13 +169,6 @@ impl Cluster {
     #[must_use]
     pub fn home(&self) -> &Arc<RaftNode> {
         &self.home
-    }
-
-    /// Whether this node knows that the cluster has more than one group.
-    #[inline]
-    #[must_use]
-    pub fn are_several(&self) -> bool {
-        self.are_several.load(Acquire) || self.home.is_partial()
     }
 
     /// The current map.
@@ -239,16 +230,15 @@ impl Cluster {
         let map = self.map();
         let mut voting = map.routes().iter().filter(|route| route.view.voters.contains(&self.id()));
         self.home.has_caught_up()
-            && (!self.are_several()
-                || map.is_complete() && voting.all(|route| route.raft.has_caught_up()))
+            && map.is_complete()
+            && voting.all(|route| route.raft.has_caught_up())
     }
 
     /// Whether this node has a replica of every group in which it votes, as far as it can know.
     pub(crate) fn holds_all_replicas(&self) -> bool {
         let map = self.map();
         let mut voting = map.routes().iter().filter(|route| route.view.voters.contains(&self.id()));
-        !self.are_several()
-            || map.is_complete() && voting.all(|route| self.replica(route.view.id).is_some())
+        map.is_complete() && voting.all(|route| self.replica(route.view.id).is_some())
     }
 
     /// Why a replica has stopped or could not start, if one has.
@@ -316,7 +306,7 @@ impl Cluster {
         }
         self.map.send_replace(Arc::new(map));
         if views.values().any(|view| view.slots != SlotRange::ALL) {
-            self.are_several.store(true, Release);
+            self.home.trunks.begin_use();
         }
         drop(views);
         self.home.directory.announce();

@@ -210,9 +210,7 @@ impl Cluster {
             let node = self.id();
             let is_member = |_: &Map| GroupView::of(&self.home).is_some_and(|view| view.has(node));
             self.wait_for_map(PATIENCE, is_member).await;
-            if !self.are_several() {
-                return Ok(());
-            }
+
             let mut views = self.views().await?;
             views.retain(|view| view.id != 0 && view.voters.len() < self.machine.replicas());
             let orders = stream::iter(views).map(|view| self.order(view.id, Order::Add { node }));

@@ -128,7 +128,7 @@ impl Cluster {
     ) -> Vec<End> {
         let mut ends = Vec::with_capacity(items.count());
         // A batch for a group that owns all slots need not be decoded.
-        if !self.are_several() && items.count() > 0 {
+        if !self.home.is_partial() && items.count() > 0 {
             match self.send((&self.home, SlotRange::ALL), pipeline.demand(0), items).await {
                 Ok((next, outcomes)) => {
                     pipeline.position.raise(0, next);

@@ -85,7 +85,7 @@ pub(super) fn collect(node: &Node, raft: &RaftNode, out: &mut Families) {
         counts.differences,
     );
     members(&status, out);
-    if let Some(all) = node.several_groups() {
+    if let Some(all) = node.cluster() {
         groups(all, out);
         replicas(all, out);
     }
