@@ -41,13 +41,22 @@ const NOT_IN_A_CLUSTER: &[(&str, &str)] = &[(
 /// The same for several groups.
 const NOT_ACROSS_GROUPS: &[(&str, &str)] = &[
     ("lock-queue", "it names tokens, which each group counts for itself"),
-    ("locks", "the same; and LEASE.INFO lists keys by group"),
-    ("streams-queues", "dead letters need the hash tag of their stream"),
+    ("locks", "the same"),
     ("tracking", "FLUSHALL sends an invalidation for each group"),
 ];
 
-/// These ask for statistics or settings of the node that holds their keys.
-const NOT_WITHOUT_REPLICAS: &[&str] =
+/// These commands tell statistics or settings of the node that holds a key.
+const OF_THE_HOLDER: &[&str] = &[
+    "> INFO",
+    "> DEBUG OBJECT",
+    "> MEMORY STATS",
+    "> CLUSTER SLOT-STATS",
+    "> OBJECT FREQ",
+    "> OBJECT IDLETIME",
+];
+
+/// In these transcripts, a node without replicas may answer those commands differently.
+const ASKING_THE_HOLDER: &[&str] =
     &["expiry", "keys", "scripting-statistics", "server", "usage", "waiting-clients"];
 
 /// Transcripts that a server with a journal need not follow, because their replies say whether
@@ -89,7 +98,6 @@ fn play_to_ours(way: Way) {
     corpus.retain(|t| way != Way::Journal || !NOT_WITH_A_JOURNAL.contains(&t.name.as_str()));
     let has_groups = matches!(way, Way::Groups | Way::Outsider);
     corpus.retain(|t| !has_groups || NOT_ACROSS_GROUPS.iter().all(|(name, _)| t.name != *name));
-    corpus.retain(|t| way != Way::Outsider || !NOT_WITHOUT_REPLICAS.contains(&t.name.as_str()));
     play_all(Kind::Ours, way, corpus);
 }
 
@@ -201,7 +209,13 @@ fn play_all(kind: Kind, way: Way, corpus: Vec<Transcript>) {
                         Way::Journal => Socket::lasting(&mut server, args.clone()),
                         _ => Socket::new(&mut server),
                     };
-                    let outcome = play(&transcript, way.player(kind), &mut socket);
+                    let mut outcome = play(&transcript, way.player(kind), &mut socket);
+                    if way == Way::Outsider && ASKING_THE_HOLDER.contains(&transcript.name.as_str())
+                    {
+                        outcome.failures.retain(|step| {
+                            !OF_THE_HOLDER.iter().any(|it| step.sent.starts_with(it))
+                        });
+                    }
                     results.lock().unwrap().push(outcome);
                 }
             });

@@ -9,10 +9,12 @@ mod across;
 pub(crate) mod ahead;
 pub(crate) mod digest;
 pub mod held;
+mod lease;
 mod limits;
 mod prefetch;
 mod records;
 mod reload;
+mod relocate;
 mod run;
 mod split;
 mod steps;
@@ -234,11 +236,12 @@ impl StateMachine {
             (run.seen, run.rules, run.source) = (decoder.seen, decoder.rules, decoder.source);
             run.note_sender(decoder.sender);
             let context = run.context(decoder.db, decoder.touch, sequence);
-            if keyspace.is_partial() {
+            if keyspace.was_divided() {
                 if tenure.is_none() {
                     self.applied.once().is_partial = true;
                 }
-                bounced = bounced.or_else(|| run.bounce(&self.applied, &item, &decoder.args));
+                bounced = bounced
+                    .or_else(|| run.bounce(&self.applied, &item, (decoder.db, &decoder.args)));
             }
             let outcome = match item {
                 Proposal::Command | Proposal::Once(_) | Proposal::Transaction { .. }
@@ -253,6 +256,8 @@ impl StateMachine {
                     let state = GroupState { applied, once, directory, snapshots, sender };
                     Some(run.across(state, action, (&steps, &watches), context)?)
                 }
+                // A second driver of a batch must not set the position in the source back.
+                Proposal::Settings if run.is_end_repeated && run.source.is_some() => None,
                 Proposal::Settings if is_replay => {
                     let change = self.replay.as_ref().and_then(|of| of.get(&(id.index, number)));
                     if let Some(change) = change {
@@ -331,6 +336,7 @@ impl StateMachine {
                     Some(reply(Reply::Ok))
                 }
             };
+            sequence = sequence.max(run.last_sequence);
             if outcome == Some(Outcome::Bounced(Bounce::Strayed)) {
                 bounced = Some(Bounce::Moved);
             }
@@ -367,9 +373,9 @@ impl StateMachine {
             self.effects.garbage.clear();
             return Ok(outcomes);
         }
-        if has_time_passed && !self.node.has_source() {
+        if has_time_passed && !self.applied.has_source(&*self.node) {
             // A prepared transaction runs at the time of its prepare, and needs the keys of then.
-            let is_partial = keyspace.is_partial();
+            let is_partial = keyspace.was_divided();
             let floor = if is_partial { self.applied.ledger().earliest(floor) } else { floor };
             if keyspace.has_due(floor) {
                 keyspace.expire_due(floor, EXPIRE_PER_ENTRY, &mut self.effects);

@@ -22,7 +22,6 @@ use holdfast_engine::script::{
     Caller, Interrupt, RespVersion, Sha, Shebang, Vm, compile, with_vm_for,
 };
 use holdfast_engine::scripts::Script;
-use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::integer_text;
 
@@ -221,7 +220,6 @@ impl Run<'_> {
         view.select(selected);
         effects.wait = None;
         if has_strayed {
-            self.reach.note_strayed();
             view.undo(effects);
             return Err(OTHER_SLOT.into());
         }
@@ -366,17 +364,28 @@ impl ScriptCaller<'_, '_> {
     /// Refuses a command on other slots than those of the script's declared keys. Only these are
     /// known to belong to this Raft group, and to be locked by no transaction across groups.
     #[cold]
-    fn check_slots(&mut self, row: &Command, args: Args<'_>) -> Result<(), CommandError> {
+    fn check_slots(&mut self, row: &'static Command, args: Args<'_>) -> Result<(), CommandError> {
         let (declared, _) = split(self.args, CommandError::NOT_AN_INTEGER)?;
+        let colocation = self.view.keyspace().colocation();
         if self.slots.is_empty() {
-            self.slots = declared.iter().map(|key| slot_of(key)).collect();
+            self.slots = declared.iter().map(|key| colocation.slot_of(key)).collect();
             self.slots.sort_unstable();
         }
         let mut is_allowed = !row.needs_all_slots(args);
         row.each_named_key(args, |key| {
-            is_allowed &= self.slots.binary_search(&slot_of(key)).is_ok()
+            is_allowed &= self.slots.binary_search(&colocation.slot_of(key)).is_ok()
         });
-        self.has_strayed = !is_allowed && self.effects.straying == Straying::Allowed;
+        let may_stray = self.effects.straying == Straying::Allowed;
+        if may_stray && is_allowed && row.may_bury(args) {
+            self.hold_what_it_needs(row, args)?;
+            is_allowed = self.view.far_dead_letters(row, args).is_empty();
+        }
+        if may_stray && !is_allowed {
+            self.reach.note_strayed(&colocation);
+        }
+        // This says nothing about its next run, which finds the copy of the lease.
+        is_allowed &= !(may_stray && self.view.keyspace().lacks_lease(row, args, self.view.now()));
+        self.has_strayed = !is_allowed && may_stray;
         self.starts_again = self.has_strayed;
         if is_allowed { Ok(()) } else { Err(OTHER_SLOT) }
     }

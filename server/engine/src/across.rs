@@ -4,6 +4,9 @@
 //! coordinator, which borrows the other groups' keys and returns those that have changed. Each
 //! function here locks its shards once, so no read sees a borrowed key or half of a part.
 
+mod reach;
+mod relocate;
+
 use bytes::Bytes;
 
 use crate::context::Context;

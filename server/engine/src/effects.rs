@@ -161,6 +161,8 @@ pub enum Straying {
     Allowed,
     /// That has happened.
     Happened,
+    /// It is a step of a program, which has locked or borrowed all that it reaches.
+    Provided,
 }
 
 /// The effects of the commands of one proposal, besides their replies.

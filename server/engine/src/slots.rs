@@ -1,5 +1,9 @@
 //! The hash slots of Redis Cluster: CRC16 of the key, or of the hash tag in braces.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
+
 /// Number of hash slots.
 pub const SLOTS: u16 = 16_384;
 
@@ -24,6 +28,18 @@ impl SlotRange {
         (self.first..self.end).contains(&slot)
     }
 
+    /// Whether there is no slot.
+    #[must_use]
+    pub fn is_empty(self) -> bool {
+        self.first >= self.end
+    }
+
+    /// Whether a slot is in both ranges.
+    #[must_use]
+    pub fn overlaps(self, other: Self) -> bool {
+        self.first.max(other.first) < self.end.min(other.end)
+    }
+
     /// The last slot.
     #[must_use]
     pub fn last(self) -> u16 {
@@ -37,7 +53,37 @@ impl std::fmt::Display for SlotRange {
     }
 }
 
-/// The slot of a key.
+/// Prefixes whose keys all have the slot of the prefix itself. None of them begins with another.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Colocation(Option<Arc<[Bytes]>>);
+
+impl Colocation {
+    /// The rules for these prefixes.
+    #[must_use]
+    pub fn of(prefixes: &[Bytes]) -> Self {
+        Self((!prefixes.is_empty()).then(|| prefixes.into()))
+    }
+
+    /// The prefixes, the oldest first.
+    #[must_use]
+    pub fn prefixes(&self) -> &[Bytes] {
+        self.0.as_deref().unwrap_or_default()
+    }
+
+    /// The slot that decides which Raft group has a key.
+    #[inline]
+    #[must_use]
+    pub fn slot_of(&self, key: &[u8]) -> u16 {
+        slot_of(
+            self.prefixes()
+                .iter()
+                .find(|prefix| key.starts_with(prefix))
+                .map_or(key, |prefix| prefix),
+        )
+    }
+}
+
+/// The slot of a key, as clients compute it.
 #[must_use]
 pub fn slot_of(key: &[u8]) -> u16 {
     crc16(tag(key)) % SLOTS

@@ -1,7 +1,6 @@
 //! DEBUG: commands for test suites and for finding faults.
 
 use holdfast_commands::string::basic::SETNX;
-use holdfast_engine::slots::slot_of;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -188,7 +187,10 @@ fn digest_text(digest: u64) -> String {
 }
 
 fn object(call: &Call<'_>, key: &[u8]) -> Answer {
-    let node = match groups::holding(call.node, slot_of(key)) {
+    let node = match groups::holding(
+        call.node,
+        call.node.replica.engine.keyspace().colocation().slot_of(key),
+    ) {
         Ok(node) => node,
         Err(error) => return error.into(),
     };
@@ -217,7 +219,10 @@ fn digest_group(call: &Call<'_>, id: &[u8]) -> Answer {
 
 fn digest_values(call: &Call<'_>, keys: Args<'_>) -> Answer {
     let digests = keys.iter().map(|key| {
-        let node = match groups::holding(call.node, slot_of(key)) {
+        let node = match groups::holding(
+            call.node,
+            call.node.replica.engine.keyspace().colocation().slot_of(key),
+        ) {
             Ok(node) => node,
             Err(error) => return Reply::error(error),
         };

@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
+use bytes::Bytes;
 use holdfast_cluster::groups::{Cluster, Route};
 use holdfast_cluster::types::GroupId;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;
+use holdfast_engine::slots::slot_of;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 
@@ -65,6 +67,40 @@ fn split(call: &Call<'_>) -> Answered {
     Ok(later(async move { groups.split(id, at).await.map(|()| Reply::Ok) }))
 }
 
+/// `RAFT.GROUP MERGE id id`: OK once the lower group has all slots of both.
+fn merge(call: &Call<'_>) -> Answered {
+    let (groups, one, other) = (groups_of(call)?, group_id(call.args[2])?, group_id(call.args[3])?);
+    Ok(later(async move { groups.merge(one, other).await.map(|()| Reply::Ok) }))
+}
+
+/// `RAFT.GROUP RECOVER id`: OK once the group serves with its survivors.
+fn recover(call: &Call<'_>) -> Answered {
+    let (groups, id) = (groups_of(call)?, group_id(call.args[2])?);
+    Ok(later(async move { groups.recover(id).await.map(|()| Reply::Ok) }))
+}
+
+/// `RAFT.CLUSTER COLOCATE prefix`: OK once its keys are in one group. With LIST: the rules.
+pub(super) fn colocate(call: &Call<'_>) -> Answered {
+    let (groups, prefix) = (groups_of(call)?, Bytes::copy_from_slice(call.args[2]));
+    if !is(&prefix, "LIST") {
+        return Ok(later(async move { groups.colocate(prefix).await.map(|()| Reply::Ok) }));
+    }
+    Ok(later(async move {
+        let (prefixes, map) = (groups.colocated().await?, groups.map());
+        let rule = |prefix: &Bytes| {
+            Reply::Map(vec![
+                (Reply::bulk(b"prefix"), Reply::bulk(prefix)),
+                (Reply::bulk(b"slot"), number(slot_of(prefix).into())),
+                (
+                    Reply::bulk(b"group"),
+                    map.owner(slot_of(prefix)).map_or(Reply::Nil, |of| number(of.view.id.into())),
+                ),
+            ])
+        };
+        Ok(Reply::Array(prefixes.iter().map(rule).collect()))
+    }))
+}
+
 /// `RAFT.GROUP MOVE id FROM node TO node`: OK once the first node is no member any more.
 fn move_(call: &Call<'_>) -> Answered {
     let (groups, id) = (groups_of(call)?, group_id(call.args[2])?);
@@ -94,6 +130,9 @@ pub(super) fn info(groups: &Cluster, out: &mut String) {
         "raft_transactions_prepared": prepared,
         "raft_transactions_decided": decided,
     );
+    for (nth, (prefix, count)) in groups.crossings.most().iter().enumerate() {
+        let _ = write!(out, "raft_crossing{nth}:prefix={prefix},commands={count}\r\n");
+    }
     for route @ Route { view, raft } in map.routes() {
         let own = raft.status();
         let _ = write!(
@@ -141,6 +180,16 @@ const GROUP: &[ServerCommand] = &[
         |call| list(call).unwrap_or_else(Answer::from),
     ),
     ServerCommand::new(
+        sub("merge", 4).flags(OPERATOR).doc(
+            "7.2.4",
+            "O(N) with N being the size of the upper group",
+            "id other-id",
+            "Joins two Raft groups whose slots are neighbours.",
+        ),
+        At::Here,
+        |call| merge(call).unwrap_or_else(Answer::from),
+    ),
+    ServerCommand::new(
         sub("move", 7).flags(OPERATOR).doc(
             "7.2.4",
             "O(N) with N being the size of the group",
@@ -149,6 +198,16 @@ const GROUP: &[ServerCommand] = &[
         ),
         At::Here,
         |call| move_(call).unwrap_or_else(Answer::from),
+    ),
+    ServerCommand::new(
+        sub("recover", 3).flags(OPERATOR).doc(
+            "7.2.4",
+            "O(1)",
+            "id",
+            "Revives a Raft group whose majority is lost for good.",
+        ),
+        At::Here,
+        |call| recover(call).unwrap_or_else(Answer::from),
     ),
     ServerCommand::new(
         sub("split", -3).flags(OPERATOR).doc(

@@ -226,6 +226,8 @@ pub(super) const RAFT_CLUSTER: &[&str] = &[
     "    Tell a joining node that knows raft-secret where the leader is. JOIN sends it.",
     "REBALANCE [DRYRUN]",
     "    Spread the replicas and leaders of the Raft groups evenly, or only list the steps.",
+    "COLOCATE (<prefix> | LIST)",
+    "    Keep all keys with a prefix in one Raft group, or list such prefixes.",
     "HELP",
     "    Print this help.",
 ];
@@ -241,6 +243,10 @@ pub(super) const RAFT_GROUP: &[&str] = &[
     "    Move a replica of a group to another node.",
     "TRANSFER <id> <node>",
     "    Make a node the leader of a group.",
+    "MERGE <id> <id>",
+    "    Join two groups whose slots are neighbours.",
+    "RECOVER <id>",
+    "    Revive a group from its survivors. Writes that only its lost nodes had are lost.",
     "HELP",
     "    Print this help.",
 ];

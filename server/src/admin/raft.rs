@@ -437,6 +437,20 @@ pub const ROWS: &[ServerCommand] = &[
             "A container for commands that make a cluster.",
         ),
         &[
+            ServerCommand::new(
+                Command::server("colocate", 3, Group::Cluster)
+                    .of("raft.cluster")
+                    .flags(OPERATOR)
+                    .doc(
+                        "7.2.4",
+                        "O(N) with N being the number of all keys",
+                        "<prefix | LIST>",
+                        "Keeps all keys with a prefix in one Raft group, or lists such prefixes.",
+                    )
+                    .differs("ours"),
+                At::Here,
+                |call| super::groups::colocate(call).unwrap_or_else(Answer::from),
+            ),
             ServerCommand::new(help_of("raft.cluster"), At::Here, help),
             ServerCommand::new(
                 Command::server("init", -2, Group::Cluster)

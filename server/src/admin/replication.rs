@@ -121,7 +121,9 @@ fn choose(call: &Call<'_>, address: Option<Address>) -> Answer {
         replicaof::follow(call.node, address);
         return Reply::Ok.into();
     }
-    if let Some(error) = call.node.needs_one_group("REPLICAOF") {
+    if call.node.replica.raft().is_some_and(|raft| !raft.logs_records())
+        && let Some(error) = call.node.needs_one_group("REPLICAOF during an upgrade")
+    {
         return error.into();
     }
     let node = Arc::clone(call.node);

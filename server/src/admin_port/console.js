@@ -205,6 +205,8 @@ function showStatus(now) {
   if (groups.length) {
     const up = groups.filter((group) => group.quorum).length;
     facts.push(["Groups with a quorum", `${up} of ${groups.length}`, up === groups.length]);
+    const crossings = raft.crossings.map(([prefix, count]) => `${prefix} (${number(count)})`);
+    if (crossings.length) facts.push(["Prefixes across groups", crossings.join(", ")]);
   }
   if (raft) {
     facts.push(

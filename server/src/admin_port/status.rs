@@ -161,6 +161,7 @@ fn raft(node: &Node, raft: &RaftNode) -> Value {
         "commits": timings(commits),
         "forwards": timings([raft.forwarded().took.counts()]),
         "groups": node.groups.get().map(|all| raft_groups(all)),
+        "crossings": node.groups.get().map(|all| all.crossings.most()),
     })
 }
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use holdfast_cluster::groups::{Cluster, Route};
 use holdfast_cluster::remote::{Request, Response};
-use holdfast_engine::slots::slot_of;
 
 use crate::node::Node;
 use crate::route::groups::node_of;
@@ -52,7 +51,7 @@ async fn follow_holders(home: Arc<Node>, groups: Arc<Cluster>) {
             }
         }
         for lock in locks {
-            if let Some(route) = map.owner(slot_of(&lock.key)).filter(is_led) {
+            if let Some(route) = map.owner(groups.slot_of(&lock.key)).filter(is_led) {
                 node_of(&route.raft).replica.holders.note_elsewhere(lock);
             }
         }

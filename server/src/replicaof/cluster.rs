@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use holdfast_cluster::entry::batch::Items;
 use holdfast_engine::context::Touch;
+use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::{CommandError, Reply};
-use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 
 use super::kept::{Kept, Progress, SETTING};
 use super::link;
 use crate::node::source::{Address, Link, Stage};
 use crate::node::{Node, Shutdown};
-use crate::route::shared;
+use crate::route::repropose::{NotCommitted, submit};
 
 /// The shared setting by which followers know the state of the link: `up`, or `down` and why.
 const LINK: &[u8] = b"replicaof-link";
@@ -31,9 +31,8 @@ pub async fn choose(node: Arc<Node>, address: Option<Address>) -> Result<Reply, 
     if address.as_ref().is_some_and(|address| address.host.contains(' ')) {
         return Err(CommandError::known("ERR Invalid master host"));
     }
-    let handle = Handle::current();
     let chosen = tokio::task::spawn_blocking(move || {
-        let mut items = Items::default();
+        let mut items = Items::of_source(SourceTime::Relative);
         if address.is_none() && node.source.is_loading() {
             // The snapshot is incomplete, so nothing of it may be seen.
             items.command(DbIndex(0), Touch::No, &[b"FLUSHALL"]);
@@ -41,13 +40,13 @@ pub async fn choose(node: Arc<Node>, address: Option<Address>) -> Result<Reply, 
         let kept = address.clone().map(|address| Kept { address, progress: Progress::Nothing });
         let text = kept.map(|kept| kept.text()).unwrap_or_default();
         items.settings(&[SETTING, text.as_bytes(), LINK, b""]);
-        let raft = node.replica.raft().map(Arc::clone);
-        let mut proposed = Err(CommandError::known("ERR Raft is off on this node"));
+        let mut proposed = Ok(());
         // Meanwhile the link cannot propose anything.
         node.source.choose(address, node.clock.monotonic_us(), || {
-            if let Some(raft) = raft {
-                proposed = handle.block_on(shared::propose(&raft, items));
-            }
+            proposed = submit(&node, items).map_err(|why| match why {
+                NotCommitted::Refused(refusal) => refusal.into(),
+                NotCommitted::Failed(error) => error,
+            });
         });
         // If the proposal failed, the earlier source is still in force.
         follow_log(&node);

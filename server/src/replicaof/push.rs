@@ -41,6 +41,7 @@ pub(super) fn push(
     let empty = || Items::of_source(SourceTime::After(asked));
     let mut items = empty();
     items.settings(&[SETTING, state(Progress::Loading).as_bytes()]);
+    propose(std::mem::replace(&mut items, empty()))?;
     items.command(DbIndex(0), Touch::No, &[b"FLUSHALL"]);
     let functions = read(staged, DbIndex(0), &[b"FUNCTION", b"DUMP"])?;
     if let Reply::Bulk(payload) = functions {

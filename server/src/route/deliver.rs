@@ -47,13 +47,12 @@ pub fn deliver(node: &Arc<Node>, effects: &mut Effects, by: Option<&Tracked>) {
         match notice {
             Notice::Event(event) => publish_event(node, &event),
             Notice::Message(message) => {
-                relay(node, message.audience, (&message.channel, &message.payload));
-                match message.audience {
-                    Audience::Channel => node.pubsub.publish(&message.channel, &message.payload),
-                    Audience::Shard => {
-                        node.pubsub.publish_shard(&message.channel, &message.payload)
-                    }
-                };
+                publish(
+                    node,
+                    message.audience,
+                    (&message.channel, &message.payload),
+                    Origin::Change,
+                );
             }
             // Some clients wait for a key to disappear: for a lock, or in XREADGROUP.
             Notice::Flushed => {
@@ -71,15 +70,33 @@ pub fn deliver(node: &Arc<Node>, effects: &mut Effects, by: Option<&Tracked>) {
     }
 }
 
-/// Sends a message to the nodes that do not hold this group, and so do not apply its entries.
-fn relay(node: &Node, audience: Audience, (channel, payload): (&[u8], &[u8])) {
+/// What has made a message.
+#[derive(Debug, Clone, Copy)]
+enum Origin {
+    /// A change, which every replica applies.
+    Change,
+    /// A read, which only this node has run.
+    Read,
+}
+
+/// Sends a message to the subscribers of this node, and of the nodes that do not hold its group.
+fn publish(node: &Node, audience: Audience, (channel, payload): (&[u8], &[u8]), origin: Origin) {
     if let (Some(raft), Some(groups)) = (node.replica.raft(), node.groups.get()) {
-        groups.relay(raft, || Publication {
+        let message = || Publication {
             audience,
             channel: Bytes::copy_from_slice(channel),
             payload: Bytes::copy_from_slice(payload),
-        });
+        };
+        match origin {
+            Origin::Read => groups.relay(raft, message),
+            Origin::Change if groups.keep_event(raft, message) => {}
+            Origin::Change => return,
+        }
     }
+    match audience {
+        Audience::Channel => node.pubsub.publish(channel, payload),
+        Audience::Shard => node.pubsub.publish_shard(channel, payload),
+    };
 }
 
 /// Disconnects the subscribers that were connected `ago`, because they may have missed a message that
@@ -145,16 +162,16 @@ fn publish_event(node: &Node, event: &KeyEvent) {
     if !wanted.intersects(event.class) {
         return;
     }
+    let origin =
+        if event.class.intersects(EventClass::KEY_MISS) { Origin::Read } else { Origin::Change };
     if wanted.intersects(EventClass::KEYSPACE) {
         let mut channel = format!("__keyspace@{}__:", event.db.0).into_bytes();
         channel.extend_from_slice(&event.key);
-        node.pubsub.publish(&channel, event.name.as_bytes());
-        relay(node, Audience::Channel, (&channel, event.name.as_bytes()));
+        publish(node, Audience::Channel, (&channel, event.name.as_bytes()), origin);
     }
     if wanted.intersects(EventClass::KEYEVENT) {
         let channel = format!("__keyevent@{}__:{}", event.db.0, event.name);
-        node.pubsub.publish(channel.as_bytes(), &event.key);
-        relay(node, Audience::Channel, (channel.as_bytes(), &event.key));
+        publish(node, Audience::Channel, (channel.as_bytes(), &event.key), origin);
     }
 }
 

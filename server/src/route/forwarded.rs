@@ -133,6 +133,7 @@ async fn submit(
                 node.pause.holds(&node.replica.engine, entry.row, args, now_us)
             });
         if node.persist.is_read_only()
+            && !item.is_of_program()
             && commands.iter().any(|(_, entry, _)| cluster::may_write(entry))
         {
             return Err(CommandError::READ_ONLY);
@@ -248,7 +249,7 @@ async fn publish_behind(
     publish(node, messages)
 }
 
-fn publish(node: &Node, messages: &[Publication]) -> Vec<u64> {
+pub(super) fn publish(node: &Node, messages: &[Publication]) -> Vec<u64> {
     let publish = |message: &Publication| match message.audience {
         Audience::Channel => node.pubsub.publish(&message.channel, &message.payload),
         Audience::Shard => node.pubsub.publish_shard(&message.channel, &message.payload),
@@ -282,9 +283,7 @@ pub fn look_for_listeners(node: &Node, asked: &Listeners) -> Response {
 pub async fn park(node: &Arc<Node>, park: Park, mut turns: Turns) {
     let leads = node.replica.raft().is_some_and(|raft| raft.leads());
     let args: Vec<&[u8]> = park.args.iter().map(Vec::as_slice).collect();
-    let entry = table().resolve(&args).ok().filter(|entry| {
-        entry.row.flags.has(Flags::BLOCKING) && !matches!(entry.row.handler, Handler::Wait(_))
-    });
+    let entry = table().resolve(&args).ok().filter(|entry| entry.row.flags.has(Flags::BLOCKING));
     let Some(entry) = entry.filter(|_| leads) else {
         turns.refuse(Refusal::NotLeader);
         return;

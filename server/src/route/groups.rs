@@ -17,7 +17,7 @@ use holdfast_engine::handler::{Command, Handler, Spread};
 use holdfast_engine::keyspace::DbSize;
 use holdfast_engine::keyspace::locks::LockCounts;
 use holdfast_engine::script::Sha;
-use holdfast_engine::slots::{SlotRange, slot_of};
+use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 
 use super::live::Live;
@@ -117,9 +117,9 @@ pub fn holding(home: &Arc<Node>, slot: u16) -> Result<Arc<Node>, CommandError> {
 /// The Raft in which a blocking command waits. `None` if no single group is known to own its keys.
 #[must_use]
 pub fn raft_of_keys(node: &Node, row: &Command, args: Args<'_>) -> Option<Arc<RaftNode>> {
-    let mut slots = Vec::new();
-    row.each_named_key(args, |key| slots.push(slot_of(key)));
-    node.groups.get()?.owner_of(&slots)
+    let (cluster, mut slots) = (node.groups.get()?, Vec::new());
+    row.each_named_key(args, |key| slots.push(cluster.slot_of(key)));
+    cluster.owner_of(&slots)
 }
 
 /// Where a blocking command on keys of several groups waits: each group that may serve it, with the command
@@ -133,10 +133,10 @@ pub fn queues_of(cluster: &Cluster, row: &Command, args: Args<'_>) -> Option<Vec
         let (source, mut alone) =
             (keys.first()?, args.iter().map(|arg| arg.to_vec()).collect::<Vec<_>>());
         let _ = row.each_key(args, |index, _| alone[index] = source.to_vec());
-        return Some(vec![(Arc::clone(&map.owner(slot_of(source))?.raft), alone)]);
+        return Some(vec![(Arc::clone(&map.owner(cluster.slot_of(source))?.raft), alone)]);
     }
     let queues = map.routes().iter().filter_map(|route| {
-        let owns = |key: &[u8]| route.view.slots.contains(slot_of(key));
+        let owns = |key: &[u8]| route.view.slots.contains(cluster.slot_of(key));
         let queue = || (Arc::clone(&route.raft), row.narrowed(args, |_, key| owns(key)));
         keys.iter().any(|key| owns(key)).then(queue)
     });
@@ -235,6 +235,10 @@ impl Machine for Server {
 
     fn replicas(&self) -> usize {
         self.home.settings.raft_replicas() as usize
+    }
+
+    fn has_source(&self) -> bool {
+        !self.home.settings.replicaof_state().is_empty()
     }
 
     fn token_floor(&self) -> u64 {

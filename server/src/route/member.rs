@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use holdfast_cluster::entry::batch::Sender;
 use holdfast_cluster::entry::first_release::INSTRUCTION_LIMIT_MAX;
 use holdfast_cluster::remote::turns::Turns;
-use holdfast_cluster::remote::{Park, Request, Response};
+use holdfast_cluster::remote::{Park, Publication, Request, Response};
 use holdfast_cluster::state::feed::{Changes, Feed};
 use holdfast_cluster::threads::hold_thread;
 use holdfast_cluster::{RaftNode, Surroundings, TrackedClient};
@@ -339,6 +339,10 @@ impl Surroundings for Member {
     fn is_same_setting(&self, one: &[u8], other: &[u8]) -> bool {
         use holdfast_config::table::{find, rows};
         find(one).is_some_and(|index| rows()[index].is_named(other))
+    }
+
+    fn publish(&self, message: &Publication) {
+        forwarded::publish(&self.node, std::slice::from_ref(message));
     }
 
     fn missed_messages(&self, ago: Duration) {

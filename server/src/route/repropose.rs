@@ -1,7 +1,8 @@
 //! Proposes the commands that the source of a cluster sends, as [`replay`](super::replay) runs them
 //! on one server.
 //!
-//! The commands of a batch and the position that follows them are in one entry of the log. So
+//! The commands of a batch and the position that follows them are in one entry of the log, or in
+//! one program across groups. So
 //! whichever node leads next continues exactly there.
 
 use std::sync::Arc;
@@ -165,12 +166,12 @@ pub enum NotCommitted {
 /// # Errors
 /// If the batch was refused, or one of its commands failed.
 pub fn submit(node: &Node, items: Items) -> Result<(), NotCommitted> {
-    let Some(raft) = node.replica.raft() else {
+    let Some(cluster) = node.groups.get() else {
         return Err(NotCommitted::Refused(Refusal::NotLeader));
     };
-    let (raft, (tell, told)) = (std::sync::Arc::clone(raft), tokio::sync::oneshot::channel());
+    let (cluster, (tell, told)) = (Arc::clone(cluster), tokio::sync::oneshot::channel());
     tokio::runtime::Handle::current()
-        .spawn(async move { drop(tell.send(raft.submit(&items).await)) });
+        .spawn(async move { drop(tell.send(cluster.replicate(items).await)) });
     let told = told.blocking_recv().unwrap_or(Err(Refusal::Unknown));
     for outcome in told.map_err(NotCommitted::Refused)? {
         let failed = match outcome {

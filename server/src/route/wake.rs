@@ -22,7 +22,6 @@ use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::{Effects, EventClass, Notice};
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::Alone;
-use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 
 use super::live::Live;
@@ -145,8 +144,7 @@ impl Blocked {
         if row.group != Group::Lock && !row.flags.has(Flags::ENDS_WITH_KEY) {
             let engine = &node.replica.engine;
             keys.retain(|(_, key)| {
-                engine.group_of(db, key, context.now).is_some()
-                    || !engine.keyspace().slots().contains(slot_of(key))
+                engine.group_of(db, key, context.now).is_some() || !engine.keyspace().owns(key)
             });
         }
         self.serve(node, keys);

@@ -196,7 +196,7 @@ impl<'a> Nemesis<'a> {
         self.machines.ids.iter().position(|id| *id == group.leader)
     }
 
-    /// Begins to split or move a group or its leadership, and does not wait for the end.
+    /// Begins to split, merge or move a group or its leadership, and does not wait for the end.
     fn regroup(&mut self) {
         let (views, working) = (Views::gather(self.machines), self.machines.working());
         let groups = views.groups();
@@ -208,6 +208,11 @@ impl<'a> Nemesis<'a> {
         let may_split = self.plan.groups > 1 && groups.len() < self.plan.groups + SPLITS_MAX;
         let (name, line) = if may_split && self.random.below(8) == 0 {
             ("group split", format!("RAFT.GROUP SPLIT {id}"))
+        } else if let Some(next) = groups.iter().find(|next| next.slots.0 == group.slots.1 + 1)
+            && groups.len() > 2
+            && self.random.below(8) == 0
+        {
+            ("groups merged", format!("RAFT.GROUP MERGE {id} {}", next.id))
         } else if group.voters.contains(&to) {
             ("leadership moved", format!("RAFT.GROUP TRANSFER {id} {to}"))
         } else {

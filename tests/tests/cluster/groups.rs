@@ -4,9 +4,13 @@
 mod bad_input;
 mod clients;
 mod faults;
+mod leases;
 mod operations;
 mod order;
+mod outsider;
 mod programs;
+mod recovery;
+mod relocation;
 mod tracking;
 
 use std::net::SocketAddr;

@@ -1,7 +1,7 @@
 //! A cluster as a replica of Redis, and Redis as a replica of a member.
 #![allow(clippy::unwrap_used)]
 
-use holdfast_tests::cluster::Cluster;
+use holdfast_tests::cluster::{Cluster, Place};
 use holdfast_tests::samples::{assert_alike, catch_up, renew_while_the_link_is_down, write_all};
 use holdfast_tests::server::{Kind, Server, available, is_available};
 use holdfast_tests::wait::wait_until;
@@ -9,12 +9,21 @@ use holdfast_tests::wire::Reply;
 
 #[test]
 fn the_next_leader_goes_on_where_the_last_one_was() {
+    replicate_through_failovers(1);
+}
+
+#[test]
+fn several_groups_replicate_a_server() {
+    replicate_through_failovers(4);
+}
+
+fn replicate_through_failovers(groups: usize) {
     if !is_available(Kind::Ours) || !available().contains(&Kind::Oracle) {
         return;
     }
     let at_once = ["--save", "", "--repl-diskless-sync-delay", "0"];
     let source = Server::start(Kind::Oracle, &at_once);
-    let mut cluster = Cluster::new(3, &[]);
+    let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], groups, &[]);
     let mut theirs = source.client();
     write_all(&mut theirs);
     cluster.client().line("SET old data");
@@ -27,6 +36,8 @@ fn the_next_leader_goes_on_where_the_last_one_was() {
     let mut ours = cluster.nodes[follower].client();
     catch_up(&mut theirs, &mut ours);
     renew_while_the_link_is_down(&mut theirs, &mut ours);
+    theirs.line("FLUSHALL");
+    write_all(&mut theirs);
     for round in 1..=2 {
         theirs.line("INCR rounds");
         let leader = cluster.leader();
@@ -43,7 +54,12 @@ fn the_next_leader_goes_on_where_the_last_one_was() {
     assert_alike(&mut theirs, &mut ours);
     assert!(ours.line("REPLICAOF NO ONE").is_ok());
     assert!(ours.line("SET k v").is_ok());
-    cluster.assert_alike();
+    let expired = cluster.nodes[0].client().info("stats", "expired_keys");
+    assert!(ours.line("SET a v PX 1").is_ok());
+    wait_until("keys expire again", || {
+        cluster.nodes[0].client().info("stats", "expired_keys") != expired
+    });
+    cluster.assert_groups_alike();
 }
 
 /// Sentinel sends its REPLICAOF inside MULTI, to every node that has ever led.

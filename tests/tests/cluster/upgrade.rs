@@ -7,6 +7,7 @@
 use std::io::Write;
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use holdfast_tests::appends::Appends;
 use holdfast_tests::cluster::{Cluster, Node, Place};
@@ -127,6 +128,39 @@ fn members_of_eight_groups_are_upgraded_under_transactions() {
         });
     }
     cluster.assert_groups_alike();
+}
+
+#[test]
+fn a_transaction_that_the_last_release_has_prepared_ends_whole() {
+    let Some(previous) = previous_release().filter(|_| is_available(Kind::Ours)) else { return };
+    let args = ["--raft-replicas", "1", "--raft-election-timeout", "1500"];
+    let mut cluster = Cluster::with_groups(&places(Some(previous)), 4, &args);
+    assert!(
+        cluster.nodes[0]
+            .operate(&format!("RAFT.GROUP MOVE 3 FROM 1 TO {}", cluster.nodes[2].id()))
+            .is_ok()
+    );
+    let [prepared, driver, coordinator] = &cluster.nodes[..] else { unreachable!() };
+    wait_until("a transaction is prepared", || {
+        coordinator.signal("CONT");
+        wait_until("the groups serve", || {
+            driver.groups().iter().all(|one| one.is_steady)
+                && driver.operate("MSET c 1 a 1").is_ok()
+        });
+        coordinator.signal("STOP");
+        let mut client = driver.client();
+        client.send(&["MSET", "c", "2", "a", "2"]).unwrap();
+        client.receive(Duration::from_millis(500));
+        prepared.number("raft_transactions_prepared") == 1
+    });
+    cluster.nodes.iter_mut().for_each(|node| {
+        node.kill();
+        node.use_program(None);
+    });
+    cluster.start_all();
+    cluster.assert_groups_alike();
+    let values = cluster.nodes[0].operate("MGET c a").texts();
+    assert!(values == ["1", "1"] || values == ["2", "2"], "{values:?}");
 }
 
 #[test]

@@ -12,6 +12,9 @@ use super::batch::{Items, Proposal};
 use super::codec::{Wire, wire_enum, wire_struct};
 use super::outcome::Outcome;
 use super::program::{Kept, Move};
+use crate::entry::layout::Goal;
+use crate::entry::lease::LeaseStep;
+use crate::entry::program::Work;
 
 /// One attempt at a transaction across groups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,6 +76,16 @@ pub(crate) enum Action {
     Program { step: Move },
     /// Set these limits of the engine, and raise the token counter. Since version 2 of the protocol.
     Adjust { limits: Vec<(String, i64)>, token: u64 },
+    /// Only as the job of a program.
+    Relocate { goal: Goal },
+    /// In group 0: note that a group has given all its slots away, and nobody needs its log any more.
+    Retire { group: GroupId },
+    /// Do a part of the work on a lease, and lock nothing.
+    Lease { slots: SlotRange, step: LeaseStep },
+    /// Leave out the numbers that entries may have used which were lost with a majority.
+    Recover,
+    /// Let keys expire again, because the cluster replicates no server any more.
+    LeaveSource,
 }
 
 /// What the coordinator learns from the prepared groups and from the client.
@@ -149,6 +162,11 @@ wire_enum!(Action:
     16 => StepClock {},
     17 => Program { step },
     18 => Adjust { limits, token },
+    19 => Relocate { goal },
+    20 => Retire { group },
+    21 => Lease { slots, step },
+    22 => Recover {},
+    23 => LeaveSource {},
 );
 wire_enum!(Answer:
     1 => Prepared { loans, token },
@@ -165,6 +183,19 @@ wire_enum!(Answer:
 );
 
 impl Action {
+    /// Whether a leader must not run it ahead of the log.
+    pub(crate) fn waits_for_commit(&self) -> bool {
+        matches!(
+            self,
+            Self::Split { .. }
+                | Self::StepClock
+                | Self::LeaveSource
+                | Self::Adjust { .. }
+                | Self::Retire { .. }
+                | Self::Program { step: Move::Step { work: Work::Place { .. }, .. } }
+        )
+    }
+
     /// The proposal of an action without steps.
     pub(crate) fn items(&self) -> Items {
         let mut items = Items::default();

@@ -9,6 +9,8 @@ use holdfast_engine::time::UnixMillis;
 use holdfast_raft::types::NodeId;
 
 use super::codec::{Wire, wire_enum, wire_struct};
+use crate::entry::layout::{Leaving, Placement};
+use crate::entry::lease::LeaseStep;
 
 /// The results of a program's steps may take this many bytes.
 pub(crate) const KEPT_LEN_MAX: usize = 256 << 20;
@@ -64,6 +66,16 @@ pub(crate) enum Work {
     Keep { reply: Bytes },
     /// Look a tag of RAFT.ONCE up: the reply is nil, or an array of the first reply. Or note an encoded one.
     Once { client: Bytes, tag: u64, reply: Option<Bytes> },
+    /// Lock all slots, and read the keys that will leave. The reply is their encoded luggage.
+    Pack { leaving: Leaving },
+    /// Own other keys. Applied only at its commit, because the maps of all nodes follow it.
+    Place { placement: Placement },
+    /// Do a part of the work on a lease.
+    Lease { step: LeaseStep },
+    /// Reply with the streams in other slots that get the command's dead letters.
+    Letters {},
+    /// Run commands of the source, each on one slot. The reply is their first error, or OK.
+    Replay {},
 }
 
 /// The result of a step.
@@ -109,4 +121,9 @@ wire_enum!(Work:
     3 => Return { loans },
     4 => Keep { reply },
     5 => Once { client, tag, reply },
+    6 => Pack { leaving },
+    7 => Place { placement },
+    8 => Lease { step },
+    9 => Letters {},
+    10 => Replay {},
 );

@@ -6,7 +6,6 @@
 //! node also looks for the times at which one may have gone on without it.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
@@ -16,9 +15,7 @@ use holdfast_raft::types::{GroupId, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::outbox::LATE_AFTER;
-use crate::groups::map::Route;
 use crate::groups::message::{Delivery, Message};
-use crate::groups::queues::Unrelayed;
 use crate::groups::table::{Cluster, locked};
 use crate::remote::{Publication, Request, Response};
 use crate::replica::node::RaftNode;
@@ -29,8 +26,6 @@ const BEHIND_TIMEOUT: Duration = Duration::from_secs(5);
 const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
 /// How often a node checks whether it was paused or cut off.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// After this time a leader has relayed a message, or has reported it as missed.
-const RELAYED_WITHIN: Duration = Duration::from_secs(15);
 
 impl Cluster {
     /// Sends messages to this node's subscribers, after those of the log entries below the indices
@@ -48,7 +43,12 @@ impl Cluster {
             let map = self.map();
             let delivered = behind.iter().filter_map(|(group, next)| {
                 let raft = if *group == 0 { &self.home } else { &map.group(*group)?.raft };
-                raft.running().map(|_| raft.applied().delivers(*next))
+                Some(async move {
+                    self.stream(*group).reaches(*next).await;
+                    if raft.running().is_some() {
+                        raft.applied().delivers(*next).await;
+                    }
+                })
             });
             if timeout(BEHIND_TIMEOUT, join_all(delivered)).await.is_err() {
                 node.missed_messages(Duration::ZERO);
@@ -86,21 +86,15 @@ impl Cluster {
         }
     }
 
-    /// Sends a message of the entry that `raft` is applying to the nodes without a replica. Only
-    /// the node that proposed the entry does so, so that no subscriber gets it twice.
+    /// Sends a message that no entry of the log has to the nodes without a replica of a group.
     pub fn relay(self: &Arc<Self>, raft: &RaftNode, message: impl Fn() -> Publication) {
-        let map = self.map();
-        let Some(route) = map.group(raft.group).filter(|_| raft.group != 0) else { return };
-        if raft.applied().is_proposer.load(Relaxed) {
-            self.nodes_outside(route).into_iter().for_each(|id| self.pass_on(id, message()));
-        } else {
-            let unrelayed = Unrelayed { at: Instant::now(), is_inherited: raft.leads() };
-            locked(&self.queues.unrelayed).insert(raft.group, unrelayed);
+        if raft.group != 0
+            && let Some(route) = self.map().group(raft.group)
+        {
+            let outside: Vec<_> =
+                locked(&self.met).keys().copied().filter(|id| !route.view.has(*id)).collect();
+            outside.into_iter().for_each(|id| self.pass_on(id, message()));
         }
-    }
-
-    fn nodes_outside(&self, route: &Route) -> Vec<NodeId> {
-        locked(&self.met).keys().copied().filter(|id| !route.view.has(*id)).collect()
     }
 
     /// Looks for messages that nobody will report as missed, until the process ends.
@@ -126,7 +120,6 @@ impl Cluster {
                     is_cut_off = true;
                     self.home.surroundings.missed_messages(Duration::ZERO);
                 }
-                self.look_at_unrelayed();
             }
         })
     }
@@ -137,27 +130,6 @@ impl Cluster {
         if !self.all_have_run_since(began).await {
             self.home.surroundings.missed_messages(ended.elapsed());
         }
-    }
-
-    /// As a new leader: reports the last messages of its predecessor, unless they were relayed.
-    fn look_at_unrelayed(self: &Arc<Self>) {
-        let map = self.map();
-        locked(&self.queues.unrelayed).retain(|group, Unrelayed { at, is_inherited }| {
-            let Some(route) = map.group(*group).filter(|_| at.elapsed() < RELAYED_WITHIN) else {
-                return false;
-            };
-            if !route.raft.leads() {
-                return true;
-            }
-            let (groups, outside) = (Arc::clone(self), self.nodes_outside(route));
-            let (at, is_inherited) = (*at, *is_inherited);
-            tasks::spawn(async move {
-                if !outside.is_empty() && (is_inherited || !groups.all_have_run_since(at).await) {
-                    outside.into_iter().for_each(|id| groups.outbox(id).note_missed(at));
-                }
-            });
-            false
-        });
     }
 
     /// Whether all other nodes answer, and none of them was started after `then`.

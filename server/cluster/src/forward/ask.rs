@@ -146,6 +146,7 @@ impl RaftNode {
         let (mut open, mut has_lost_leader) = (self.tickets.open(), false);
         loop {
             let ticket = Ticket { number: open.number, term: self.term() };
+            let from = self.applied().answered();
             let refusal = match self.propose_in_term(ticket, (&bytes, count), is_turn).await {
                 Ok(done) => return Ok(done),
                 Err(refusal) => refusal,
@@ -157,9 +158,9 @@ impl RaftNode {
                     sleep(PAUSED_RETRY).await;
                 }
                 // In a box, as all that is rare here: each proposal would move its bytes.
-                Refusal::Unknown if self.running().is_some() => {
+                Refusal::Unknown if self.can_find_out() => {
                     let by = since + self.wait_timeout() + extra;
-                    match Box::pin(self.find_out(&open, ticket, by)).await? {
+                    match Box::pin(self.find_out(&open, (ticket, from), by)).await? {
                         Some(done) if done.1.len() == count => return Ok(done),
                         // The leader had refused some of them, and only its answer said which.
                         Some(_) => return Err(Refusal::Unknown),
@@ -208,8 +209,7 @@ impl RaftNode {
             true => Request::SubmitTurn(ticket, bytes.clone()),
             false => Request::Submit(ticket, bytes.clone()),
         };
-        // Only a replica can find out what became of a proposal.
-        let if_lost = if self.running().is_some() { IfLost::FindOut } else { IfLost::Unknown };
+        let if_lost = if self.can_find_out() { IfLost::FindOut } else { IfLost::Unknown };
         let answer = match self.leads() && self.is_partial() {
             // The proposals were encoded before their group was known, so nobody has checked them.
             true => Ok(Arc::clone(&self.surroundings).serve(request).await),
@@ -233,6 +233,11 @@ impl RaftNode {
         }
     }
 
+    /// With members of protocol 1, only a replica can find out what became of a proposal.
+    fn can_find_out(&self) -> bool {
+        self.running().is_some() || self.home().logs_records()
+    }
+
     /// Finds out what became of proposals that were sent with this ticket. Returns what
     /// [`RaftNode::propose`] does, or `None` if they have not run and never will.
     ///
@@ -241,7 +246,7 @@ impl RaftNode {
     async fn find_out(
         &self,
         open: &Open<'_>,
-        ticket: Ticket,
+        (ticket, from): (Ticket, u64),
         by: Instant,
     ) -> Result<Option<(u64, Vec<Outcome>)>, Refusal> {
         let mut has_all = false;
@@ -259,6 +264,12 @@ impl RaftNode {
                     }
                 }
                 Fate::Open => {}
+            }
+            if self.running().is_none()
+                && timeout_at(by, self.ask_for_fate(ticket, from)).await.unwrap_or(Ok(false))?
+            {
+                has_all = true;
+                continue;
             }
             if let Ok(Some(next)) = timeout_at(by, self.end_of(ticket)).await
                 && timeout_at(by, self.applied().reaches(next)).await.is_ok()

@@ -14,6 +14,7 @@ use holdfast_engine::time::DbIndex;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{Member, NodeId};
 use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 
 use super::map::{GroupView, Route};
 use super::message::{Message, News, Size};
@@ -42,14 +43,16 @@ impl Cluster {
         tasks::spawn(Arc::clone(&self).measure());
         tasks::spawn(Arc::clone(&self).adopt_programs());
         tasks::spawn(Arc::clone(&self).tend(Arc::clone(&self.home)));
-        let mut ticks = self.home.ticks(TELL_EVERY);
+        let (mut ticks, joined) = (self.home.ticks(TELL_EVERY), Instant::now());
         let (mut map, led) = (self.look(), watch::Sender::new(Vec::new()));
         loop {
-            let views = map.routes().iter().filter(|route| route.raft.leads()).map(|of| &of.view);
-            if !views.clone().eq(&*led.borrow()) {
-                led.send_replace(views.cloned().collect());
+            let views: Vec<_> =
+                map.all().filter(|route| route.raft.leads()).map(|of| of.view.clone()).collect();
+            if views != *led.borrow() {
+                led.send_replace(views);
             }
             self.meet_nodes(&led);
+            self.follow_events(&map, joined);
             self.drop_idle_captures();
             tokio::select! {
                 biased;
@@ -89,7 +92,7 @@ impl Cluster {
         loop {
             let answer = self.ask_node(id, &Message::News { news: self.news() }.request()).await;
             if matches!(answer, Some(Response::Reply(Reply::Nil))) {
-                let views = self.map().routes().iter().map(|route| route.view.clone()).collect();
+                let views = locked(&self.views).values().cloned().collect();
                 self.ask_node(id, &Message::Map { views }.request()).await;
             }
             tokio::select! {

@@ -1,7 +1,7 @@
 //! Which group owns which slots, which nodes hold it, and who leads it, as far as a node knows.
 //!
 //! No log holds the map. Each fact in it is committed in the log of its own group, and only moves in
-//! one direction: a group keeps its first slot and gives up slots at its end, and leaders and
+//! one direction: between two shifts by a merge a group only gives up slots at its end, and shifts, leaders and
 //! memberships are ordered. So nodes can merge what they know in any order, and a group stays
 //! reachable while any other has no majority, also group 0.
 
@@ -10,8 +10,9 @@ use std::sync::Arc;
 
 use holdfast_engine::slots::{SLOTS, SlotRange};
 use holdfast_raft::types::{GroupId, LogId, NodeId};
+use holdfast_raft::wire::{Malformed, Reader};
 
-use crate::entry::codec::{Wire, wire_struct};
+use crate::entry::codec::Wire;
 use crate::replica::node::RaftNode;
 
 /// What is known of a group.
@@ -31,9 +32,39 @@ pub struct GroupView {
     pub learners: BTreeSet<NodeId>,
     /// The committed entry that names these members.
     pub(crate) members_at: LogId,
+    /// How often a merge had shifted its slots.
+    pub(crate) shifts: u32,
 }
 
-wire_struct!(GroupView: id, slots, term, leader, voters, learners, members_at);
+/// Set in the encoded id if the number of shifts follows, which version 1 of the protocol lacks.
+const SHIFTED: GroupId = 1 << 31;
+
+impl Wire for GroupView {
+    fn put(&self, out: &mut Vec<u8>) {
+        match self.shifts {
+            0 => self.id.put(out),
+            shifts => (self.id | SHIFTED, shifts).put(out),
+        }
+        (self.slots, (self.term, self.leader)).put(out);
+        self.voters.put(out);
+        self.learners.put(out);
+        self.members_at.put(out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let id = GroupId::read(from)?;
+        Ok(Self {
+            id: id & !SHIFTED,
+            shifts: if id & SHIFTED == 0 { 0 } else { Wire::read(from)? },
+            slots: Wire::read(from)?,
+            term: Wire::read(from)?,
+            leader: Wire::read(from)?,
+            voters: Wire::read(from)?,
+            learners: Wire::read(from)?,
+            members_at: Wire::read(from)?,
+        })
+    }
+}
 
 impl GroupView {
     /// What a replica knows of its group; `None` while it has no data.
@@ -41,9 +72,11 @@ impl GroupView {
         let members = replica.applied().position().membership;
         let known = replica.leadership();
         let (term, leader) = known.leader.map_or((0, 0), |(id, _)| (known.term, id));
+        let (shifts, slots) = replica.surroundings.engine().keyspace().shifted_slots();
         Some(Self {
             id: replica.group,
-            slots: Some(replica.slots()).filter(|slots| *slots != SlotRange::NONE)?,
+            shifts,
+            slots: Some(slots).filter(|slots| *slots != SlotRange::NONE)?,
             term,
             leader,
             voters: members.membership().voter_ids().collect(),
@@ -60,7 +93,9 @@ impl GroupView {
 
     /// Takes over what is newer in another view of the same group.
     pub(crate) fn merge(&mut self, other: Self) {
-        self.slots.end = self.slots.end.min(other.slots.end);
+        if (other.shifts, self.slots.end) > (self.shifts, other.slots.end) {
+            (self.shifts, self.slots) = (other.shifts, other.slots);
+        }
         (self.term, self.leader) = (self.term, self.leader).max((other.term, other.leader));
         if other.members_at > self.members_at {
             self.members_at = other.members_at;
@@ -88,6 +123,8 @@ impl PartialEq for Route {
 #[derive(Debug, Default, PartialEq)]
 pub struct Map {
     routes: Vec<Route>,
+    /// Groups that a merge has left without slots. They still tell their decisions.
+    emptied: Vec<Route>,
     /// A checksum of the views.
     pub(crate) sum: u32,
 }
@@ -95,15 +132,16 @@ pub struct Map {
 impl Map {
     pub(crate) fn new(mut routes: Vec<Route>) -> Self {
         routes.sort_by_key(|route| route.view.slots.first);
+        let mut bytes = Vec::new();
+        routes.iter().for_each(|route| route.view.put(&mut bytes));
+        let emptied = routes.extract_if(.., |route| route.view.slots.is_empty()).collect();
         let mut end = SLOTS;
         for route in routes.iter_mut().rev() {
             // A new group proves that the old one has given up its slots.
             route.view.slots.end = route.view.slots.end.min(end);
             end = route.view.slots.first;
         }
-        let mut bytes = Vec::new();
-        routes.iter().for_each(|route| route.view.put(&mut bytes));
-        Self { routes, sum: crc32fast::hash(&bytes) }
+        Self { routes, emptied, sum: crc32fast::hash(&bytes) }
     }
 
     /// The groups.
@@ -112,10 +150,15 @@ impl Map {
         &self.routes
     }
 
+    /// The groups, and those without slots.
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Route> {
+        self.routes.iter().chain(&self.emptied)
+    }
+
     /// The group with this id.
     #[must_use]
     pub fn group(&self, id: GroupId) -> Option<&Route> {
-        self.routes.iter().find(|route| route.view.id == id)
+        self.all().find(|route| route.view.id == id)
     }
 
     /// The group that owns a slot.

@@ -1,6 +1,6 @@
 //! The content of [`Request::Groups`].
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use holdfast_engine::effects::Audience;
@@ -10,6 +10,7 @@ use holdfast_raft::types::{GroupId, LogId, NodeId};
 
 use super::map::GroupView;
 use crate::entry::codec::{Wire, wire_enum, wire_struct};
+use crate::groups::stream::Wish;
 use crate::remote::{Publication, Request};
 
 /// A request of another node.
@@ -44,6 +45,14 @@ pub(crate) enum Message {
     Evict { keys: u32 },
     /// For any node: whether it is running this program.
     Drives { number: u64 },
+    /// For any node: the last entry of its log of a group.
+    LogEnd { group: GroupId },
+    /// For the survivor with the longest log: go on with these voters alone.
+    Revive { group: GroupId, voters: BTreeSet<NodeId> },
+    /// For the node that leads a group: the next messages of its log.
+    Events { group: GroupId, wish: Wish },
+    /// For the leader: the answers that its log has for a ticket, from this index on. There will be no more.
+    Fate { number: u64, term: u64, from: u64 },
 }
 
 /// Messages from one node for the subscribers of another.
@@ -118,6 +127,10 @@ wire_enum!(Message:
     12 => Uptime {},
     13 => Evict { keys },
     14 => Drives { number },
+    15 => LogEnd { group },
+    16 => Revive { group, voters },
+    17 => Events { group, wish },
+    18 => Fate { number, term, from },
 );
 
 impl Message {

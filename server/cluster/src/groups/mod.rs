@@ -3,6 +3,7 @@
 //! `map` says where they are, and `gossip` keeps it up to date. `replicas` are those on this node.
 //! `pulse` joins the heartbeats of all groups.
 
+pub mod crossings;
 mod gossip;
 pub(crate) mod map;
 pub(crate) mod message;
@@ -10,6 +11,7 @@ mod pulse;
 pub(crate) mod queues;
 pub(crate) mod replicas;
 pub(crate) mod rollback;
+pub(crate) mod stream;
 pub(crate) mod table;
 
 pub use map::{GroupView, Map, Route};

@@ -8,6 +8,7 @@ use holdfast_raft::types::{GroupId, NodeId};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use super::stream::Stream;
 use crate::remote::Publication;
 
 /// A queue that has grown beyond this many bytes is dropped.
@@ -20,19 +21,11 @@ const REQUEST_LEN_AIM: usize = 1 << 20;
 pub(crate) struct Queues {
     pub(crate) outboxes: Mutex<BTreeMap<NodeId, Arc<Outbox>>>,
     pub(crate) inboxes: Mutex<BTreeMap<NodeId, Arc<Inbox>>>,
-    pub(crate) unrelayed: Mutex<BTreeMap<GroupId, Unrelayed>>,
+    pub(crate) streams: Mutex<BTreeMap<GroupId, Arc<Stream>>>,
 }
 
 /// The run and the number of a node's last request. Locked while one is delivered.
 type Inbox = tokio::sync::Mutex<(u64, u64)>;
-
-/// The last message of a replica that another node had to relay.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Unrelayed {
-    pub(crate) at: Instant,
-    /// Whether this node led already, so that its predecessor may not have applied the entry.
-    pub(crate) is_inherited: bool,
-}
 
 /// Messages that were published together.
 pub(crate) struct Waiting {

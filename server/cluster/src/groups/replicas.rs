@@ -1,11 +1,11 @@
 //! Starts and discards this node's replicas of all groups but 0.
 //!
 //! A replica comes from a split, from a leader that has made this node a learner, or from the map,
-//! if this node has missed the split. It is discarded once a committed membership lacks this node.
+//! if this node has missed the split. It is discarded once a committed membership lacks this node,
+//! or its group has retired.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::Ordering::Release;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -307,7 +307,7 @@ impl Cluster {
         let _placing = self.placing.lock().await;
         self.start_halves().await?;
         let is_missing = |route: &Route| self.lacks(&route.view);
-        if self.map().routes().iter().any(is_missing) {
+        if self.map().all().any(is_missing) {
             for place in self.with_places(|places| self.missing_places(places))? {
                 let doubt = &self.home.doubt;
                 if place.generation > 0 || doubt.was_raised() {
@@ -317,15 +317,22 @@ impl Cluster {
                 self.start_replica(place).await?;
             }
         }
-        for view in self.map().routes().iter().map(|route| &route.view) {
-            let Some(replica) = self.replica(view.id).filter(|own| own.is_removed_in(view)) else {
-                removed_at.remove(&view.id);
+        let map = self.map();
+        removed_at.retain(|group, _| self.replica(*group).is_some());
+        for replica in self.replicas() {
+            let view = map
+                .group(replica.group)
+                .map(|route| &route.view)
+                .filter(|view| replica.is_removed_in(view));
+            let retired = || replica.floor().filter(|_| self.is_retired(replica.group));
+            let Some(floor) = view.map(|view| view.members_at).or_else(retired) else {
+                removed_at.remove(&replica.group);
                 continue;
             };
-            if removed_at.entry(view.id).or_insert_with(Instant::now).elapsed() >= LINGER
+            if removed_at.entry(replica.group).or_insert_with(Instant::now).elapsed() >= LINGER
                 && replica.running().is_some_and(|of| !of.snapshots.is_pinned())
             {
-                self.discard(&replica, view.members_at).await?;
+                self.discard(&replica, floor).await?;
             }
         }
         Ok(())
@@ -344,11 +351,12 @@ impl Cluster {
         if !self.home.directory.halves().is_empty() {
             return Ok(new);
         }
-        for view in self.map().routes().iter().map(|route| &route.view) {
+        for view in self.map().all().map(|route| &route.view) {
             if !self.lacks(view) {
                 continue;
             }
-            let will_split = replicas.iter().any(|old| old.slots().contains(view.slots.first));
+            let will_split = !view.slots.is_empty()
+                && replicas.iter().any(|old| old.slots().contains(view.slots.first));
             match places.read(view.id)? {
                 None if !will_split => new.push(Place::first(view.id)),
                 Some(gone) if gone.stage == Stage::Gone && gone.floor < view.members_at => {

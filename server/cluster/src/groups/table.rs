@@ -1,8 +1,6 @@
 //! The groups of a node: its replicas, its map, and what it has heard from other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -24,6 +22,8 @@ use super::queues::Queues;
 use crate::entry::batch::Decoder;
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Outcome, Refusal};
+use crate::entry::tickets::Ticket;
+use crate::groups::crossings::Crossings;
 use crate::remote::Response;
 use crate::replica::node::{Leadership, Options, RaftNode, StartError};
 use crate::state::applied::Applied;
@@ -61,6 +61,11 @@ pub trait Machine: Send + Sync {
 
     /// How many nodes should hold each group.
     fn replicas(&self) -> usize;
+
+    /// Whether the settings name a server that the cluster replicates.
+    fn has_source(&self) -> bool {
+        false
+    }
 
     /// `lock-token-floor`
     fn token_floor(&self) -> u64 {
@@ -114,7 +119,10 @@ pub struct Cluster {
     /// The snapshots that backups are fetching from this node.
     pub(crate) captures: Mutex<BTreeMap<(u64, GroupId), Capture>>,
     pub(crate) failed: OnceLock<String>,
-    views: Mutex<BTreeMap<GroupId, GroupView>>,
+    /// Which prefixes have needed several groups.
+    pub crossings: Crossings,
+    /// As their groups have told them. The map cuts ranges that overlap.
+    pub(super) views: Mutex<BTreeMap<GroupId, GroupView>>,
     forwarders: Mutex<BTreeMap<GroupId, Arc<RaftNode>>>,
 }
 
@@ -154,6 +162,7 @@ impl Cluster {
                 queue_places: Semaphore::new(2),
                 captures: Mutex::default(),
                 failed: OnceLock::new(),
+                crossings: Crossings::default(),
                 views: Mutex::default(),
                 forwarders: Mutex::default(),
             });
@@ -169,6 +178,17 @@ impl Cluster {
     #[must_use]
     pub fn home(&self) -> &Arc<RaftNode> {
         &self.home
+    }
+
+    /// The slot that decides which group has a key, as far as this node knows.
+    #[must_use]
+    pub fn slot_of(&self, key: &[u8]) -> u16 {
+        self.home.surroundings.engine().keyspace().colocation().slot_of(key)
+    }
+
+    /// Whether a group was merged into another, and is gone.
+    pub(crate) fn is_retired(&self, group: GroupId) -> bool {
+        group != 0 && self.home.applied().ledger().layout.retired.contains(&group)
     }
 
     /// The current map.
@@ -299,6 +319,7 @@ impl Cluster {
                 None => _ = views.insert(view.id, view),
             }
         }
+        views.retain(|id, _| !self.is_retired(*id));
         let routes = views.values().map(|view| self.route(view, voting.remove(&view.id)));
         let map = Map::new(routes.collect());
         if map == *self.map() {
@@ -375,6 +396,17 @@ impl Cluster {
                 }
                 Ok(Message::Drives { number }) => {
                     Ok(Reply::Bool(locked(&self.driven).contains(&number)))
+                }
+                Ok(Message::LogEnd { group }) => Ok(Reply::bulk(&self.log_end(group).encoded())),
+                Ok(Message::Revive { group, voters }) => {
+                    self.revive(group, voters).await.map(|()| Reply::Ok)
+                }
+                Ok(Message::Events { group, wish }) => self.serve_events(group, wish).await,
+                Ok(Message::Fate { number, term, from }) => {
+                    match raft.recorded_answers(Ticket { number, term }, from).await {
+                        Ok(found) => Ok(Reply::bulk(&found.encoded())),
+                        Err(refusal) => return Response::Refused(refusal),
+                    }
                 }
                 Ok(Message::Uptime {}) => {
                     Ok(Reply::Integer(self.home.started.elapsed().as_millis() as i64))

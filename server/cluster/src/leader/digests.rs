@@ -31,7 +31,10 @@ impl Rounds {
     pub(crate) async fn step(&mut self, node: &RaftNode) {
         let around = &*node.surroundings;
         let (interval, sequence) = (around.compare_interval(), node.applied.numbers().0);
-        if !node.logs_records() || interval == Duration::ZERO || around.has_source() {
+        if !node.logs_records()
+            || interval == Duration::ZERO
+            || node.applied().has_source(node.surroundings())
+        {
             return;
         }
         // Members that ran all commands themselves, under protocol 1, may differ already.

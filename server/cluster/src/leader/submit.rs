@@ -209,7 +209,7 @@ impl RaftNode {
 
     /// Whether these proposals are commands that only the leader runs.
     pub(crate) fn are_commands(&self, items: &[u8]) -> bool {
-        self.logs_records() && self.way_of(items).0 == Way::Shared
+        self.home().logs_records() && self.way_of(items).0 == Way::Shared
     }
 
     /// The way of a batch, and whether it names a script by its hash.
@@ -225,11 +225,9 @@ impl RaftNode {
             let own = match item {
                 _ if decoder.source.is_some() => Way::AtCommit,
                 Proposal::Command | Proposal::Once(_) | Proposal::Transaction { .. } => Way::Shared,
-                _ if item.is_of_program() => Way::Alone,
+
                 Proposal::Across { action, .. } => match Action::decoded(action) {
-                    Ok(Action::Split { .. } | Action::StepClock | Action::Adjust { .. }) => {
-                        Way::AtCommit
-                    }
+                    Ok(action) if action.waits_for_commit() => Way::AtCommit,
                     _ => Way::Alone,
                 },
                 Proposal::ScriptLoad(_)

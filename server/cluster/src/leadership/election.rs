@@ -29,6 +29,14 @@ const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The id of no node. A vote for it only raises the term, and any candidate of that term outranks it.
 const NOBODY: NodeId = 0;
 
+/// The recovery of a group begins an *era* of this many terms. Invariant: a log that lacks the beginning of an
+/// era gets no vote in it. The lost members could otherwise come back, learn the term, and elect one of them.
+pub(crate) const ERA_TERMS: u64 = 1 << 32;
+
+fn is_of_era(last: Option<LogId>, term: u64) -> bool {
+    last.map_or(0, |last| last.leader_id.term) / ERA_TERMS >= term / ERA_TERMS
+}
+
 /// A random time between `least` and a third more.
 fn at_least(least: Duration, luck: u64) -> Duration {
     least + least * (luck % 1024) as u32 / (3 * 1024)
@@ -78,7 +86,10 @@ impl RaftNode {
 
     /// Whether a candidate whose log ends at `last` has all that this replica may once have had.
     fn may_help(&self, last: Option<LogId>) -> bool {
-        last >= self.floor() && self.assurance().is_some_and(|floor| last >= floor)
+        let term = self.running().map_or(0, |running| running.voted_for().term);
+        is_of_era(last, term)
+            && last >= self.floor()
+            && self.assurance().is_some_and(|floor| last >= floor)
     }
 
     /// Answers whether this replica would vote for a candidate. It waits for no disk.
@@ -104,7 +115,9 @@ impl RaftNode {
         running: &Running,
         mut request: VoteRequest<TypeConfig>,
     ) -> io::Result<VoteResponse<TypeConfig>> {
-        if !self.may_help(request.last_log_id) {
+        if !self.may_help(request.last_log_id)
+            || !is_of_era(request.last_log_id, request.vote.leader_id.term)
+        {
             return Err(io::Error::other("the candidate may lack what this node has forgotten"));
         }
         // A majority has missed the leader, or the leader has sent the candidate. This overrides the

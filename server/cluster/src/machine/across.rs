@@ -3,6 +3,7 @@
 //! Invariant: the group's own log decides which slots it owns and which are locked. What a sender
 //! knows of that may be outdated, and only chooses where a proposal goes.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use bytes::Bytes;
@@ -10,10 +11,13 @@ use holdfast_engine::CommandError;
 use holdfast_engine::across::{Loan, Part};
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Context;
-use holdfast_engine::slots::{SlotRange, slot_of};
-use holdfast_engine::time::DbIndex;
+use holdfast_engine::keyspace::{LockMode, View};
+use holdfast_engine::slots::SlotRange;
+use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::{Step, Watch};
+use holdfast_engine::value::stream::group::has_dead_letters;
 use holdfast_raft::peers::versions::RECORDS_SINCE;
+use holdfast_raft::types::GroupId;
 
 use super::run::{GroupState, Run};
 use crate::entry::action::{Action, Answer, Attempt, Commit, Votes};
@@ -31,29 +35,104 @@ type Work<'a> = (&'a [(DbIndex, Vec<&'a [u8]>)], &'a [Watch]);
 /// The answer to an action, or the outcome of one that has changed nothing.
 type Answered = Result<Answer, Outcome>;
 
+/// Entries that were lost with a majority have used fewer sequence numbers, epochs and programs than this.
+const RECOVERY_GAP: u64 = 1 << 40;
+/// The same for the ids of groups.
+const RECOVERY_GROUP_GAP: GroupId = 100;
+
 const UNKNOWN: CommandError = CommandError::known(
     "ERR not every member of the cluster knows all parts of the transaction: upgrade all to one \
      release",
 );
 
 impl Run<'_> {
-    /// Why one of several groups must not run a client's proposal; `None` if it may.
+    /// Why a group of a cluster that was divided must not run a client's proposal; `None` if it may.
     pub(super) fn bounce(
         &self,
         applied: &Applied,
         item: &Proposal<'_>,
-        args: Args<'_>,
+        (db, args): (DbIndex, Args<'_>),
     ) -> Option<Bounce> {
-        let mut needs = Needs::default();
+        let (keyspace, mut needs) = (self.node.engine().keyspace(), Needs::default());
         match item {
-            Proposal::Command | Proposal::Once(_) => needs.add_command(self.row_of(args)?, args),
+            // Nothing locks only some slots of a group that has all.
+            Proposal::Command | Proposal::Once(_) | Proposal::Transaction { .. }
+                if !keyspace.is_partial() =>
+            {
+                return applied.ledger().holds_up(&needs).then_some(Bounce::Locked);
+            }
+            Proposal::Command | Proposal::Once(_) => {
+                needs.add_command(self.row_of(args)?, args, &keyspace.colocation())
+            }
             Proposal::Transaction { steps, watches } => needs = self.needs_of((steps, watches)),
             _ => return None,
         }
-        if needs.all || !needs.are_within(self.node.engine().keyspace().slots()) {
+        if needs.all || !needs.are_within(keyspace.slots()) {
             return Some(Bounce::Moved);
         }
-        applied.ledger().holds_up(&needs).then_some(Bounce::Locked)
+        if applied.ledger().holds_up(&needs) {
+            return Some(Bounce::Locked);
+        }
+        let strays = match item {
+            Proposal::Transaction { steps, .. } => {
+                steps.iter().any(|(db, args)| self.reaches_out(*db, args))
+            }
+            _ => self.reaches_out(db, args),
+        };
+        strays.then_some(Bounce::Strayed)
+    }
+
+    /// Whether a command needs more of other groups than its keys tell.
+    fn reaches_out(&self, db: DbIndex, args: Args<'_>) -> bool {
+        self.row_of(args).filter(|_| self.header.protocol >= RECORDS_SINCE).is_some_and(|row| {
+            self.node.engine().keyspace().lacks_lease(row, args, self.now)
+                || !self.far_dead_letters(&Step { row, args, db }, self.now).is_empty()
+        })
+    }
+
+    /// The streams in other slots to which a command may send dead letters.
+    pub(super) fn far_dead_letters(
+        &self,
+        &Step { row, args, db }: &Step<'_>,
+        now: UnixMillis,
+    ) -> Vec<Bytes> {
+        if !row.may_bury(args) || !has_dead_letters() {
+            return Vec::new();
+        }
+        let (engine, host) = (self.node.engine(), self.host(false));
+        let view = View::lock(
+            engine.keyspace(),
+            &engine.plan(row, args, db),
+            LockMode::Read,
+            Context::in_db(db, now),
+            &host,
+        );
+        view.map(|view| view.far_dead_letters(row, args)).unwrap_or_default()
+    }
+
+    /// Bounces a part of a transaction that was planned before a prefix was colocated, or that reaches out.
+    fn check_part(&self, work: Work<'_>, lent: &[Loan], borrowed: &[Loan]) -> Result<(), Outcome> {
+        let keyspace = self.node.engine().keyspace();
+        if !keyspace.colocation().prefixes().is_empty() {
+            let borrowed: BTreeSet<&[u8]> = borrowed.iter().map(|loan| &loan.key[..]).collect();
+            let mut own = lent
+                .iter()
+                .map(|loan| &loan.key[..])
+                .chain(work.1.iter().map(|watch| &watch.key[..]));
+            let mut fits = own.all(|key| keyspace.owns(key));
+            for Step { row, args, .. } in self.steps_of(work)? {
+                row.each_named_key(args, |key| {
+                    fits &= keyspace.owns(key) != borrowed.contains(key)
+                });
+            }
+            if !fits {
+                return Err(Outcome::Bounced(Bounce::Moved));
+            }
+        }
+        match work.0.iter().any(|(db, args)| self.reaches_out(*db, args)) {
+            true => Err(Outcome::Bounced(Bounce::Strayed)),
+            false => Ok(()),
+        }
     }
 
     /// Whether one of these settings cannot change, because other groups would not follow.
@@ -79,9 +158,11 @@ impl Run<'_> {
         let answered = match Action::decoded(action) {
             Ok(Action::Prepare { attempt, slots, lends }) => self
                 .check_slots(slots)
+                .and_then(|()| self.check_part(work, &lends, &[]))
                 .and_then(|()| self.prepare(&state, (attempt, &lends), work, context)),
             Ok(Action::Decide { attempt, slots, votes }) => self
                 .check_slots(slots)
+                .and_then(|()| self.check_part(work, &[], &votes.loans))
                 .and_then(|()| self.decide(&mut state, (attempt, &votes), work, context)),
             Ok(Action::Finish { id, commit: Some(commit) }) => {
                 self.finish(applied, id, commit, context)
@@ -109,12 +190,16 @@ impl Run<'_> {
                 ledger.last_group += 1;
                 Ok(Answer::Numbers { numbers: vec![ledger.last_group.into()] })
             }
-            Ok(Action::Split { slots, at, group }) => match self.may_split(applied, slots, at) {
-                // A replay begins after the last split. It repeats the check, which may reserve the slots.
-                Ok(()) if self.is_silent => Ok(Answer::Done),
-                Ok(()) => Ok(self.split(&state, (at, group), context).map(|()| Answer::Done)?),
-                Err(outcome) => Err(outcome),
-            },
+            Ok(Action::Split { slots, at, group }) => {
+                match self.may_split(applied, slots, (at, group)) {
+                    // A replay begins after the last split. It repeats the check, which may reserve the slots.
+                    Ok(()) if self.is_silent => Ok(Answer::Done),
+                    Ok(()) => {
+                        Ok(self.split(&state, (at, group), context).map(|()| Answer::Done)?)
+                    }
+                    Err(outcome) => Err(outcome),
+                }
+            }
             Ok(Action::StepClock) => {
                 // The entry's time is published after it.
                 let (context, host) = (Context { now: applied.now(), ..context }, self.host(false));
@@ -134,7 +219,32 @@ impl Run<'_> {
                 keyspace.locks().raise_token(token);
                 Ok(Answer::Done)
             }
-            Ok(Action::Versions | Action::Arguments) | Err(_) => Err(UNKNOWN.into()),
+            Ok(Action::Retire { group }) => {
+                applied.ledger().layout.retired.insert(group);
+                state.announce();
+                Ok(Answer::Done)
+            }
+            Ok(Action::Lease { slots, step }) => self.check_slots(slots).and_then(|()| {
+                self.check_leased_keys(applied, &step)?;
+                Ok(Answer::Stepped {
+                    kept: self.lease(&step, &self.steps_of(work)?, context).into(),
+                })
+            }),
+            Ok(Action::LeaveSource) => {
+                applied.ledger().layout.has_source = false;
+                Ok(Answer::Done)
+            }
+            Ok(Action::Recover) => {
+                let mut ledger = applied.ledger();
+                self.last_sequence = context.sequence + RECOVERY_GAP;
+                ledger.epoch += RECOVERY_GAP;
+                ledger.programs.last += RECOVERY_GAP;
+                ledger.last_group += RECOVERY_GROUP_GAP;
+                Ok(Answer::Done)
+            }
+            Ok(Action::Versions | Action::Arguments | Action::Relocate { .. }) | Err(_) => {
+                Err(UNKNOWN.into())
+            }
         };
         // Inside a transaction a blocking command does not wait.
         self.effects.wait = None;
@@ -145,20 +255,21 @@ impl Run<'_> {
         })
     }
 
-    /// Bounces an action that was planned before a split.
+    /// Bounces an action that was planned before a split or a merge.
     pub(super) fn check_slots(&self, slots: SlotRange) -> Result<(), Outcome> {
-        let is_current = slots == self.node.engine().keyspace().slots();
+        let is_current = !slots.is_empty() && slots == self.node.engine().keyspace().slots();
         if is_current { Ok(()) } else { Err(Outcome::Bounced(Bounce::Moved)) }
     }
 
     fn needs_of(&self, (steps, watches): Work<'_>) -> Needs {
-        let mut needs = Needs::default();
+        let (mut needs, colocation) =
+            (Needs::default(), self.node.engine().keyspace().colocation());
         for (_, args) in steps {
             if let Some(row) = self.row_of(args) {
-                needs.add_command(row, args);
+                needs.add_command(row, args, &colocation);
             }
         }
-        watches.iter().for_each(|watch| needs.add_key(&watch.key));
+        watches.iter().for_each(|watch| needs.add_key(&watch.key, &colocation));
         needs
     }
 
@@ -177,7 +288,7 @@ impl Run<'_> {
     ) -> Answered {
         let (steps, engine) = (self.steps_of(work)?, self.node.engine());
         let mut locks = self.needs_of(work);
-        loans.iter().for_each(|loan| locks.add_key(&loan.key));
+        loans.iter().for_each(|loan| locks.add_key(&loan.key, &engine.keyspace().colocation()));
         state.applied.ledger().claim(&locks, self.now).map_err(Outcome::Bounced)?;
         if state.applied.ledger().is_reserved(self.now) {
             return Err(Outcome::Bounced(Bounce::Locked));
@@ -245,7 +356,7 @@ impl Run<'_> {
         }
         let mut returns = vec![Vec::new(); votes.groups.len()];
         for loan in changed {
-            let slot = slot_of(&loan.key);
+            let slot = engine.keyspace().colocation().slot_of(&loan.key);
             if let Some(at) = votes.groups.iter().position(|(_, slots)| slots.contains(slot)) {
                 returns[at].push(loan);
             }

@@ -267,7 +267,7 @@ impl<'a> Ahead<'a> {
     pub(crate) fn evict(&mut self, candidate: &Candidate) -> bool {
         let (engine, tenure) = (self.node.engine(), self.log.tenure);
         let mut needs = Needs::default();
-        needs.add_key(&candidate.key);
+        needs.add_key(&candidate.key, &engine.keyspace().colocation());
         if self.log.applied.ledger().holds_up(&needs) {
             return false;
         }
@@ -295,7 +295,8 @@ impl<'a> Ahead<'a> {
         (run.seen, run.rules, run.ended_us) = (decoder.seen, decoder.rules, *now_us);
         run.note_sender(decoder.sender);
         let is_partial = engine.keyspace().is_partial();
-        if is_partial && let Some(bounce) = run.bounce(applied, &item, args) {
+        let was_divided = engine.keyspace().was_divided();
+        if was_divided && let Some(bounce) = run.bounce(applied, &item, (decoder.db, args)) {
             return Outcome::Bounced(bounce);
         }
         let context = run.context(decoder.db, decoder.touch, tenure.next_sequence());
@@ -321,7 +322,7 @@ impl<'a> Ahead<'a> {
             Proposal::Once((client, number)) => {
                 // Held until the record has its place, so that all members see tags in one order.
                 let mut once = applied.try_once().unwrap_or_else(|| run_long(|| applied.once()));
-                once.is_partial |= is_partial;
+                once.is_partial |= was_divided;
                 let outcome = run.once(&mut once, (client, number), args, context);
                 if let Outcome::Reply { reply, .. } = &outcome {
                     let (client, reply) = (Bytes::copy_from_slice(client), reply.clone());
@@ -342,7 +343,7 @@ impl<'a> Ahead<'a> {
                 // Every member runs it, and must get the same answers from its host.
                 run.log = None;
                 let (once, snapshots) = (&mut *applied.once(), self.snapshots);
-                once.is_partial |= is_partial;
+                once.is_partial |= was_divided;
                 let (directory, sender) = (None, decoder.sender);
                 let state = GroupState { applied, once, directory, snapshots, sender };
                 run.across(state, action, (&steps, &watches), context).ok()

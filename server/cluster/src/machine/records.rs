@@ -111,7 +111,7 @@ impl StateMachine {
         }
         if let Some(tagged) = notes.once {
             let (mut once, (used, now)) = (self.applied.once(), tagged.used);
-            once.is_partial |= self.node.engine().keyspace().is_partial();
+            once.is_partial |= self.node.engine().keyspace().was_divided();
             if matches!(once.look(&tagged.client, tagged.number, used, now), Seen::New) {
                 once.note(&tagged.client, tagged.number, &tagged.reply, tagged.used);
             }
@@ -142,7 +142,7 @@ impl StateMachine {
             return Err(io::Error::other("it is damaged"));
         };
         let (node, applied, once) = (&*self.node, &*self.applied, &mut *self.applied.once());
-        once.is_partial |= node.engine().keyspace().is_partial();
+        once.is_partial |= node.engine().keyspace().was_divided();
         let mut run = Run::new(node, header, &mut self.effects);
         (run.seen, run.rules, run.is_silent) = (decoder.seen, decoder.rules, self.replay.is_some());
         run.note_sender(decoder.sender);

@@ -70,6 +70,10 @@ pub(super) struct Run<'a> {
     pub(super) is_silent: bool,
     /// Whether a command has met an expired key.
     pub(super) is_overdue: bool,
+    /// Later proposals must have greater sequence numbers than this.
+    pub(super) last_sequence: u64,
+    /// Whether the last end of a program has found it over already.
+    pub(super) is_end_repeated: bool,
 }
 
 /// What the actions of one of several groups need besides the engine.
@@ -79,6 +83,13 @@ pub(super) struct GroupState<'a> {
     pub(super) directory: Option<&'a (Arc<Directory>, NodeId)>,
     pub(super) snapshots: &'a Arc<Store>,
     pub(super) sender: Option<Sender>,
+}
+
+impl GroupState<'_> {
+    /// Tells the node that its map may have changed.
+    pub(super) fn announce(&self) {
+        self.directory.inspect(|(directory, _)| directory.announce());
+    }
 }
 
 pub(super) fn reply(reply: Reply) -> Outcome {
@@ -109,6 +120,8 @@ impl<'a> Run<'a> {
             collector: None,
             is_silent: false,
             is_overdue: false,
+            last_sequence: 0,
+            is_end_repeated: false,
         }
     }
 

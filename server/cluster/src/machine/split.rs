@@ -15,11 +15,13 @@ use holdfast_engine::context::Context;
 use holdfast_engine::effects::Notice;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::DbIndex;
+use holdfast_raft::peers::versions::RECORDS_SINCE;
 use holdfast_raft::runtime::threads::run_long;
 use holdfast_raft::types::{GroupId, StoredMembership};
 
 use super::run::{GroupState, Run};
-use crate::entry::outcome::Outcome;
+use crate::entry::layout::HAS_SOURCE;
+use crate::entry::outcome::{Bounce, Outcome};
 use crate::state::applied::{Applied, Position};
 use crate::state::directory::{FIRST_ENTRY, Half};
 use crate::state::ledger::{Needs, Saved};
@@ -32,15 +34,17 @@ impl Run<'_> {
         &self,
         applied: &Applied,
         slots: SlotRange,
-        at: u16,
+        (at, group): (u16, GroupId),
     ) -> Result<(), Outcome> {
         self.check_slots(slots)?;
+        if applied.ledger().layout.children.contains(&group) {
+            return Err(Outcome::Bounced(Bounce::Moved));
+        }
         if !slots.contains(at) || at == slots.first {
             return Err(CommandError::known("ERR both groups must get a slot").into());
         }
-        if self.node.has_source() {
-            let text = "ERR a cluster that replicates a server has one group: REPLICAOF NO ONE";
-            return Err(CommandError::known(text).into());
+        if applied.has_source(self.node) {
+            return Err(HAS_SOURCE.into());
         }
         let members = applied.position().membership;
         let members = members.membership();
@@ -60,6 +64,9 @@ impl Run<'_> {
         context: Context,
     ) -> io::Result<()> {
         run_long(|| self.cut(state, new, context))?;
+        if self.header.protocol >= RECORDS_SINCE {
+            state.applied.ledger().layout.children.insert(new.1);
+        }
         let gate = &state.applied.gate;
         gate.split_next.store(state.applied.next_index() + 1, Relaxed);
         // No command runs now. The next tenure begins once there is a snapshot of the slots that stay.

@@ -4,15 +4,18 @@ use bytes::Bytes;
 use holdfast_engine::across::Part;
 use holdfast_engine::command::Flags;
 use holdfast_engine::context::Context;
-use holdfast_engine::effects::Notice;
+use holdfast_engine::effects::{Notice, Straying};
 use holdfast_engine::handler::Spread;
-use holdfast_engine::time::DbIndex;
+use holdfast_engine::slots::{Colocation, SlotRange};
+use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::{Step, Watch};
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::runtime::threads::run_long;
 
 use super::run::{GroupState, Run};
 use crate::entry::action::Answer;
 use crate::entry::codec::Wire;
+use crate::entry::layout::NO_NEIGHBOURS;
 use crate::entry::outcome::Outcome;
 use crate::entry::program::{KEPT_LEN_MAX, Kept, Move, Program, StepId, Work};
 use crate::state::applied::Applied;
@@ -70,14 +73,18 @@ impl Run<'_> {
                 }
             }
             Move::End { number } => {
-                if applied.ledger().programs.remove(number, now) {
+                self.is_end_repeated = !applied.ledger().programs.remove(number, now);
+                if !self.is_end_repeated {
                     commands.0.iter().for_each(|message| _ = self.command(message.args, context));
                 }
                 self.release(applied, number);
             }
             Move::Release { number } => self.release(applied, number),
             Move::Step { number, id, slots, work } => {
-                self.check_slots(slots)?;
+                // A merge changes the slots between its steps, and names none.
+                if slots != SlotRange::NONE {
+                    self.check_slots(slots)?;
+                }
                 return self.step(state, (number, id, &work), commands, context);
             }
         }
@@ -111,8 +118,15 @@ impl Run<'_> {
             let kept = if *first == sum { kept.clone() } else { Reply::error(DIFFERS).into() };
             return Ok(Answer::Stepped { kept });
         }
-        let needs = needs_of(work, commands);
+        let keyspace = self.node.engine().keyspace();
+        if keyspace.slots().is_empty() {
+            return Ok(Answer::Stepped { kept: Reply::error(NO_NEIGHBOURS).into() });
+        }
+        let mut needs = needs_of(work, commands, &keyspace.colocation());
+        // Commands in a group with all slots do not tell which they need.
+        needs.all |= !keyspace.is_partial();
         ledger.claim_for_step(&needs, self.now).map_err(Outcome::Bounced)?;
+        ledger.layout.has_source |= self.source.is_some();
         applied.disturbances.note_locks(&needs);
         let hold = ledger.programs.hold.get_or_insert_with(|| Hold::new(number, self.now));
         hold.all = hold.all.or(needs.all.then_some(self.now));
@@ -121,7 +135,9 @@ impl Run<'_> {
         drop(ledger);
 
         let earlier = self.effects.notices.len();
+        self.effects.straying = Straying::Provided;
         let kept = self.work(state, work, commands, Context { now, ..context });
+        self.effects.straying = Straying::Refused;
         let kept = kept
             .and_then(|kept| if kept.weight() > KEPT_LEN_MAX { Err(TOO_LARGE) } else { Ok(kept) });
         let kept = kept.unwrap_or_else(|error| Reply::error(error).into());
@@ -137,7 +153,7 @@ impl Run<'_> {
 
     fn note_written(&self, hold: &mut Hold, work: &Work, steps: &[Step<'_>]) {
         let keyspace = self.node.engine().keyspace();
-        if let Work::Return { loans } = work {
+        if let Work::Return { loans } | Work::Check { lends: loans } = work {
             hold.written.extend(loans.iter().map(|loan| (loan.db, loan.key.clone())));
         }
         for Step { row, args, db } in steps.iter().filter(|step| step.row.is_write()) {
@@ -157,6 +173,14 @@ impl Run<'_> {
         context: Context,
     ) -> Result<Kept, CommandError> {
         let (engine, host) = (self.node.engine(), &self.host(false));
+        let context = match work {
+            Work::Replay {} => context,
+            // Every key that is stored was alive at the source.
+            Work::Check { .. } | Work::Return { .. } if self.source.is_some() => {
+                Context { now: UnixMillis(0), ..context }
+            }
+            _ => self.context_for(steps, context),
+        };
         let part = |loans| Part { steps, watches, loans, context, host };
         let decoded = |reply: &Bytes| {
             Reply::decoded(reply).map_err(|of| CommandError::new(format!("ERR {of}")))
@@ -168,7 +192,11 @@ impl Run<'_> {
             }),
             Work::Run { loans, token, is_first } => {
                 let [step] = steps else { return Err(CommandError::SYNTAX) };
-                if *is_first && self.seen.is_full && step.row.flags.has(Flags::DENYOOM) {
+                if *is_first
+                    && self.source.is_none()
+                    && self.seen.is_full
+                    && step.row.flags.has(Flags::DENYOOM)
+                {
                     return Err(CommandError::OUT_OF_MEMORY);
                 }
                 engine.keyspace().locks().raise_token(*token);
@@ -186,6 +214,34 @@ impl Run<'_> {
             }
             Work::Return { loans } => {
                 engine.finish_part(part(loans), self.effects).map(|_| Reply::Ok.into())
+            }
+            Work::Pack { leaving } => run_long(|| self.pack(state, leaving, context)),
+            Work::Place { placement } => {
+                run_long(|| self.place(state, placement, context)).map(|()| Reply::Ok.into())
+            }
+            Work::Lease { step } => Ok(self.lease(step, steps, context).into()),
+            Work::Replay {} => {
+                let run = |step: &Step<'_>| {
+                    let context = self.context_for(
+                        std::slice::from_ref(step),
+                        Context { db: step.db, ..context },
+                    );
+                    engine.run(step.row, step.args, context, host, self.effects).reply
+                };
+                Ok(steps
+                    .iter()
+                    .map(run)
+                    .filter(Reply::is_error)
+                    .reduce(|first, _| first)
+                    .unwrap_or(Reply::Ok)
+                    .into())
+            }
+            Work::Letters {} => {
+                let far: Vec<_> = steps
+                    .iter()
+                    .flat_map(|step| self.far_dead_letters(step, context.now))
+                    .collect();
+                Ok(Reply::bulk(&far.encoded()).into())
             }
             Work::Keep { reply } => decoded(reply).map(Kept::from),
             Work::Once { client, tag, reply } => {
@@ -207,15 +263,15 @@ impl Run<'_> {
     }
 }
 
-fn needs_of(work: &Work, (steps, watches): Commands<'_>) -> Needs {
-    let mut needs = Needs::default();
+fn needs_of(work: &Work, (steps, watches): Commands<'_>, colocation: &Colocation) -> Needs {
+    let mut needs = Needs { all: matches!(work, Work::Pack { .. }), ..Needs::default() };
     for step in steps {
         needs.all |= matches!(step.row.spread, Spread::Everywhere(_));
-        step.row.each_named_key(step.args, |key| needs.add_key(key));
+        step.row.each_named_key(step.args, |key| needs.add_key(key, colocation));
     }
-    watches.iter().for_each(|watch| needs.add_key(&watch.key));
+    watches.iter().for_each(|watch| needs.add_key(&watch.key, colocation));
     if let Work::Check { lends: loans } | Work::Return { loans } = work {
-        loans.iter().for_each(|loan| needs.add_key(&loan.key));
+        loans.iter().for_each(|loan| needs.add_key(&loan.key, colocation));
     }
     needs
 }

@@ -139,9 +139,14 @@ impl<C: Types<R = Vec<Outcome>>> RaftStateMachine<C> for StateMachine {
                 loaded.data.remember_script(&script.body);
             }
         }
-        // The messages of entries before this node was a member were relayed to it.
+        meta.last_log_id.inspect(|last| self.applied.note_installed(last.index));
+        // Until this node was a voter, it got the messages from the leader. Nobody follows group 0 in that way.
+        let is_of_home = loaded.shared.group.as_ref().is_none_or(Saved::has_slot_0);
         let members = loaded.position.membership.membership();
-        if self.directory.as_ref().is_some_and(|(_, id)| members.get_node(id).is_some()) {
+        if self.directory.as_ref().is_some_and(|(_, id)| {
+            members.voter_ids().any(|voter| voter == *id)
+                || is_of_home && members.get_node(id).is_some()
+        }) {
             self.node.missed_messages(Duration::ZERO);
         }
         self.install(loaded)

@@ -7,7 +7,7 @@
 //! Everything in the survivor's log counts as committed. That may include writes which no client
 //! has been told of; it lacks acknowledged writes that only lost members had.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
@@ -67,8 +67,8 @@ pub fn force_new_cluster(dir: &Path) -> Result<Forced, StartError> {
     }
     if has_groups(dir) {
         return refused(format!(
-            "the node in {} belongs to a cluster of several Raft groups. Its replicas may hold parts \
-             of transactions, or only some of the slots: restore a backup instead",
+            "the node in {} belongs to a cluster that has, or has had, several Raft groups: start all survivors, \
+             and give RAFT.GROUP RECOVER for each group without a majority",
             dir.display()
         ));
     }
@@ -83,20 +83,25 @@ pub fn force_new_cluster(dir: &Path) -> Result<Forced, StartError> {
     identity.save(dir)?;
     let term = vote.map_or(0, |vote| vote.leader_id.term).max(last.leader_id.term) + 1;
     let leader_id = Leader { term, node_id: identity.id };
-    let entries = entries(leader_id, last.index, identity.id, identity.member_then())?;
+    let members = BTreeMap::from([(identity.id, identity.member_then())]);
+    let entries = entries(leader_id, last.index, members, Items::default())?;
     log.append_offline(Vote { leader_id, committed: true }, entries)?;
     Ok(Forced { lost, cluster: identity.cluster, node: identity.id, last_index: last.index })
 }
 
-/// The entries that follow the one at `last`.
-fn entries(leader_id: Leader, last: u64, id: NodeId, member: Member) -> io::Result<Vec<Entry>> {
-    let mut items = Items::default();
+/// The entries that follow the one at `last`: these proposals with a gap in the tokens, then these voters.
+pub(crate) fn entries(
+    leader_id: Leader,
+    last: u64,
+    members: BTreeMap<NodeId, Member>,
+    mut items: Items,
+) -> io::Result<Vec<Entry>> {
     items.raise_tokens(TOKEN_GAP);
     // A stamp of 0 leaves the log's time as it is.
     let (protocol, stamp) = (OURS.oldest, UnixMillis(0));
     let header = Header { protocol, stamp, seed: 0, instruction_limit: 0 };
     let gap = Batch(batch::encode(header, std::iter::once(&items)));
-    let (voters, members) = (BTreeSet::from([id]), BTreeMap::from([(id, member)]));
+    let voters = members.keys().copied().collect();
     let membership = Membership::new(vec![voters], members)
         .map_err(|error| io::Error::other(error.to_string()))?;
     let at = |index| LogId { leader_id, index };

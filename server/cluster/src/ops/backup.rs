@@ -119,7 +119,11 @@ impl Cluster {
         Ok(Written { len: file.end()?, keys: snapshots.iter().map(|begun| begun.keys).sum() })
     }
 
-    async fn send_to(self: &Arc<Self>, node: NodeId, message: &Message) -> io::Result<Reply> {
+    pub(super) async fn send_to(
+        self: &Arc<Self>,
+        node: NodeId,
+        message: &Message,
+    ) -> io::Result<Reply> {
         let answer = match node == self.id() {
             true => Some(self.serve(&self.home, &message.encoded()).await),
             false => self.ask_node(node, &message.request()).await,
@@ -142,11 +146,17 @@ impl Cluster {
         let attempt = self.attempt(0, FROZEN_MAX);
         let begun = async {
             let mut frozen = Vec::new();
-            for route in map.routes() {
-                frozen.push((route, freeze(route, attempt).await?));
+            // Transactions give their locks up while there is a program, so then the order does not matter.
+            for routes in map.routes().chunks(if turn.is_some() { usize::MAX } else { 1 }) {
+                for next in join_all(routes.iter().map(|route| freeze(route, attempt))).await {
+                    frozen.push(next?);
+                }
             }
-            let begun =
-                frozen.into_iter().map(|(route, next)| self.begin_one(attempt, route, next));
+            let begun = map
+                .routes()
+                .iter()
+                .zip(frozen)
+                .map(|(route, next)| self.begin_one(attempt, route, next));
             join_all(begun).await.into_iter().collect::<io::Result<Vec<Begun>>>()
         };
         let (begun, thaw) = (begun.await, Action::Finish { id: attempt.id, commit: None });

@@ -93,6 +93,7 @@ mod tests {
     fn groups_end_up_evenly_spread_and_then_stay() {
         for (groups, before, after) in [(8, 3, 6), (8, 6, 6), (64, 1, 5), (2, 3, 3), (5, 1, 2)] {
             let view = |id| GroupView {
+                shifts: 0,
                 id,
                 slots: SlotRange::ALL,
                 term: 1,

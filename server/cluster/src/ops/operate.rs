@@ -55,9 +55,9 @@ const SPLIT_PATIENCE: Duration = Duration::from_secs(120);
 /// How many groups a joining node receives at a time.
 const FILLED_AT_ONCE: usize = 4;
 
-type Done<'a, T> = BoxFuture<'a, Result<T, String>>;
+pub(super) type Done<'a, T> = BoxFuture<'a, Result<T, String>>;
 
-fn text_of(error: impl Into<CommandError>) -> String {
+pub(super) fn text_of(error: impl Into<CommandError>) -> String {
     error.into().text().to_owned()
 }
 
@@ -278,7 +278,11 @@ impl Cluster {
     }
 
     /// Waits until the map is as wanted. Returns whether it is.
-    async fn wait_for_map(&self, patience: Duration, is_wanted: impl Fn(&Map) -> bool) -> bool {
+    pub(super) async fn wait_for_map(
+        &self,
+        patience: Duration,
+        is_wanted: impl Fn(&Map) -> bool,
+    ) -> bool {
         let began = Instant::now();
         while !is_wanted(&self.look()) {
             if began.elapsed() > patience {
@@ -296,7 +300,7 @@ impl Cluster {
         Ok(self.map().routes().iter().map(|route| route.view.clone()).collect())
     }
 
-    async fn view(&self, group: GroupId) -> Result<GroupView, String> {
+    pub(super) async fn view(&self, group: GroupId) -> Result<GroupView, String> {
         // Another node may have made the group a moment ago.
         self.wait_for_map(RETRY, |map| map.group(group).is_some()).await;
         let view = self.map().group(group).map(|route| route.view.clone());

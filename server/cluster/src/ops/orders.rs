@@ -41,6 +41,7 @@ impl Cluster {
         loop {
             ticks.tick().await;
             raft.take_own_limits();
+            self.trim_events(raft.group);
             if !raft.leads() || !raft.has_quorum() || raft.held().is_some() {
                 continue;
             }
@@ -48,6 +49,7 @@ impl Cluster {
                 self.resolve_overdue(&raft),
                 self.forget_finished(&raft),
                 self.release_ended(&raft),
+                self.retire_if_empty(&raft),
                 self.follow_settings(&raft),
                 self.tend_learners(&raft)
             );

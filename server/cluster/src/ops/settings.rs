@@ -60,6 +60,10 @@ impl Cluster {
 
     /// As the leader of a group: makes up for a change of the settings that it has missed.
     pub(super) async fn follow_settings(&self, raft: &RaftNode) {
+        let has_left = || raft.applied().ledger().layout.has_source && !self.machine.has_source();
+        if has_left() && matches!(self.home.read().await, Ok(ReadPoint::Here(_))) && has_left() {
+            self.act(raft.group, &Action::LeaveSource).await;
+        }
         // This node's own settings may be the older ones.
         if self.adjustment(raft).is_some()
             && matches!(self.home.read().await, Ok(ReadPoint::Here(_)))

@@ -1,7 +1,7 @@
 //! Two-phase commit across groups. The client's node drives it, and may die at any step.
 //!
-//! 1. Each group but the last one *prepares*, in the order of their slots, so that no two
-//!    transactions wait for each other.
+//! 1. Each group but the last one *prepares*, at first side by side and without waiting. After a conflict they
+//!    do so in the order of their slots, so that no two transactions wait for each other.
 //! 2. The last group is the coordinator. One entry of its log runs its part and *decides*.
 //! 3. The prepared groups *finish*, side by side. Then the client gets its reply.
 //!
@@ -40,6 +40,8 @@ const PATIENCE_PER_KEY: Duration = Duration::from_micros(50);
 /// An attempt that is this old and finds a slot locked gives up its own locks, and begins again.
 const LOCKED_PATIENCE: Duration = Duration::from_secs(1);
 
+/// How often a job on all slots prepares its groups side by side.
+const HOPEFUL_TRIES: u32 = 8;
 /// How often an action that can be repeated is proposed, if its outcome stays unknown.
 const TRIES_MAX: u32 = 3;
 
@@ -49,7 +51,12 @@ const AGAIN: Outcome = Outcome::Bounced(Bounce::Moved);
 impl Cluster {
     /// Makes one attempt at a job across groups. Earlier attempts have taken `spent`. A bounce means
     /// that nothing was done.
-    pub(crate) async fn commit(&self, job: &Job<'_>, parts: &[Part<'_>], spent: Duration) -> End {
+    pub(crate) async fn commit(
+        &self,
+        job: &Job<'_>,
+        parts: &[Part<'_>],
+        (spent, tries): (Duration, u32),
+    ) -> End {
         let Some((last, others)) = parts.split_last() else { return Ok(AGAIN) };
         self.check_up(parts.iter().map(|part| part.route).collect()).await?;
         let patience = PREPARED_PATIENCE
@@ -61,16 +68,32 @@ impl Cluster {
         if let Form::Once((client, number)) = job.form {
             votes.tag = Some((Bytes::copy_from_slice(client), number));
         }
+        // One that needs all slots reserves them when it is bounced, so a further try soon succeeds.
+        let is_hopeful = tries == 0 || job.needs.all && tries < HOPEFUL_TRIES;
+        let until = began + LOCKED_PATIENCE;
+        let prepare = |nth: usize, until| async move {
+            // Every node is a member of group 0, so all groups know its version.
+            let (part, protocol) = (&others[nth], self.home.applied().protocol());
+            let prepare = Action::Prepare {
+                attempt,
+                slots: part.route.view.slots,
+                lends: part.lends(protocol),
+            };
+            self.propose_part(job, part, &prepare, until).await
+        };
+        let at_once = if is_hopeful && others.len() > 1 { others.len() } else { 0 };
+        let mut early = join_all((0..at_once).map(|nth| prepare(nth, began))).await.into_iter();
         for (nth, part) in others.iter().enumerate() {
             let (group, slots) = (part.route.view.id, part.route.view.slots);
-            // Every node is a member of group 0, so all groups know its version.
-            let lends = part.lends(self.home.applied().protocol());
-            let prepare = Action::Prepare { attempt, slots, lends };
-            let end = self.propose_part(job, part, &prepare, began).await;
+            let end = match early.next() {
+                Some(end) => end,
+                None => prepare(nth, until).await,
+            };
             let Some(Answer::Prepared { loans, token }) = end.as_ref().ok().and_then(Answer::of)
             else {
                 let may_be_prepared = matches!(end, Err(Refusal::Unknown | Refusal::Failed(_)));
-                self.abort(attempt, &others[..nth + usize::from(may_be_prepared)]).await;
+                self.abort(attempt, &others[..at_once.max(nth + usize::from(may_be_prepared))])
+                    .await;
                 return if end == Err(Refusal::Unknown) { Ok(AGAIN) } else { end };
             };
             votes.groups.push((group, slots));
@@ -78,7 +101,7 @@ impl Cluster {
             votes.token = votes.token.max(token);
         }
         let decide = Action::Decide { attempt, slots: last.route.view.slots, votes };
-        let end = match self.propose_part(job, last, &decide, began).await {
+        let end = match self.propose_part(job, last, &decide, until).await {
             Ok(outcome) => match Answer::of(&outcome) {
                 Some(Answer::Decided { replies, commits }) => {
                     let mut all = self.finish_all(attempt, others, commits).await?;
@@ -111,7 +134,7 @@ impl Cluster {
     }
 
     /// Fails if one of these groups is down. Slots of healthy ones must not be locked while a job waits for it.
-    pub(super) async fn check_up(&self, routes: Vec<&Route>) -> Result<(), Refusal> {
+    pub(crate) async fn check_up(&self, routes: Vec<&Route>) -> Result<(), Refusal> {
         for route in routes {
             if !self.is_up(route) {
                 self.act(route.view.id, &Action::List).await.ok_or(Refusal::NoQuorum)?;
@@ -132,14 +155,14 @@ impl Cluster {
         job: &Job<'_>,
         part: &Part<'_>,
         action: &Action,
-        began: Instant,
+        until: Instant,
     ) -> End {
         let mut tries = 0;
         loop {
             let items = job.items(action, &part.calls, &part.watches);
             let outcome = self.propose(part.route, &items).await?.pop().ok_or(Refusal::Unknown)?;
             // A program takes slots in any order, and cannot give them up.
-            let yields = began.elapsed() > LOCKED_PATIENCE || self.has_programs();
+            let yields = Instant::now() >= until || self.has_programs();
             if outcome != Outcome::Bounced(Bounce::Locked) || yields {
                 return Ok(outcome);
             }
@@ -158,8 +181,8 @@ impl Cluster {
     pub(super) async fn act_with(&self, group: GroupId, items: &Items) -> Option<Answer> {
         for _ in 0..TRIES_MAX {
             match self.propose(self.map().group(group)?, items).await.as_deref() {
-                Ok([Outcome::Bounced(_)]) | Err(Refusal::Unknown) => {}
-                Ok([outcome]) => return Answer::of(outcome),
+                Ok([Outcome::Bounced(_), ..]) | Err(Refusal::Unknown) => {}
+                Ok([outcome, ..]) => return Answer::of(outcome),
                 _ => return None,
             }
         }
@@ -208,6 +231,10 @@ impl Cluster {
         group: GroupId,
         offset: u64,
     ) -> Option<Option<Commit>> {
+        // A group retires only when it has no decisions.
+        if self.is_retired(attempt.coordinator) {
+            return Some(None);
+        }
         match self.act(attempt.coordinator, &Action::Ask { attempt, group, offset }).await? {
             Answer::Decision { commit } => Some(commit),
             _ => None,
@@ -250,7 +277,10 @@ impl Cluster {
             decided.iter().flat_map(|(_, groups)| groups).copied().collect();
         let lists = join_all(groups.iter().map(|group| self.act(*group, &Action::List))).await;
         let lists: BTreeMap<GroupId, Option<Answer>> = groups.into_iter().zip(lists).collect();
-        let has_finished = |group, id| matches!(&lists[group], Some(Answer::Numbers { numbers }) if !numbers.contains(id));
+        let has_finished = |group: &GroupId, id| {
+            self.is_retired(*group)
+                || matches!(&lists[group], Some(Answer::Numbers { numbers }) if !numbers.contains(id))
+        };
         let finished = decided
             .iter()
             .filter(|(id, groups)| groups.iter().all(|group| has_finished(group, id)));

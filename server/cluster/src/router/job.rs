@@ -5,6 +5,8 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::{Command, CommandTable, Handler, ScriptName};
 use holdfast_engine::script::Sha;
+use holdfast_engine::slots::Colocation;
+use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::Watch;
 use holdfast_raft::wire::Malformed;
@@ -12,6 +14,7 @@ use holdfast_raft::wire::Malformed;
 use crate::entry::action::Action;
 use crate::entry::batch::{Decoder, Items, Proposal, Seen, Sender, Tag};
 use crate::entry::codec::Wire;
+use crate::entry::layout::Goal;
 use crate::state::ledger::Needs;
 
 /// One command.
@@ -28,7 +31,7 @@ pub(crate) enum Form<'a> {
     Command,
     Once(Tag<'a>),
     Transaction,
-    /// An encoded [`Action`] that only reads.
+    /// An encoded [`Action`] that only reads, or that a program carries out.
     Question(&'a [u8]),
     /// Something of group 0, such as SCRIPT LOAD.
     Other,
@@ -43,23 +46,29 @@ pub(crate) struct Job<'a> {
     pub(crate) calls: Vec<Call<'a>>,
     pub(crate) watches: Vec<Watch>,
     pub(crate) needs: Needs,
+    /// The rules by which it was given those slots.
+    pub(crate) colocation: Colocation,
     pub(crate) touch: Touch,
     pub(super) seen: Seen,
     pub(crate) rules: Option<&'a [u8]>,
     sender: Option<Sender>,
+    /// Set if it comes from the server that the cluster replicates.
+    pub(super) source: Option<SourceTime>,
 }
 
 impl<'a> Job<'a> {
     /// Decodes all jobs.
-    pub(crate) fn all(bytes: &'a [u8], table: &CommandTable) -> Result<Vec<Self>, Malformed> {
+    pub(crate) fn all(bytes: &'a [u8], engine: &Engine) -> Result<Vec<Self>, Malformed> {
+        let (table, colocation) = (engine.table(), engine.keyspace().colocation());
         let mut decoder = Decoder::over(bytes);
-        std::iter::from_fn(|| Self::next(&mut decoder, table).transpose()).collect()
+        std::iter::from_fn(|| Self::next(&mut decoder, table, &colocation).transpose()).collect()
     }
 
     /// Decodes the next job; `None` after the last.
     pub(crate) fn next(
         decoder: &mut Decoder<'a>,
         table: &CommandTable,
+        colocation: &Colocation,
     ) -> Result<Option<Self>, Malformed> {
         let rest = decoder.rest();
         let Some(proposal) = decoder.next()? else { return Ok(None) };
@@ -79,11 +88,33 @@ impl<'a> Job<'a> {
             _ => (Form::Other, Vec::new(), Vec::new()),
         };
         let mut needs = Needs::default();
-        calls.iter().for_each(|call| needs.add_command(call.row, &call.args));
-        watches.iter().for_each(|watch| needs.add_key(&watch.key));
+        calls.iter().for_each(|call| needs.add_command(call.row, &call.args, colocation));
+        watches.iter().for_each(|watch| needs.add_key(&watch.key, colocation));
         let bytes = &rest[..rest.len() - decoder.rest().len()];
-        let Decoder { touch, seen, rules, sender, .. } = *decoder;
-        Ok(Some(Self { bytes, form, calls, watches, needs, touch, seen, rules, sender }))
+        let Decoder { touch, seen, rules, sender, source, .. } = *decoder;
+        Ok(Some(Self {
+            bytes,
+            form,
+            calls,
+            watches,
+            needs,
+            colocation: colocation.clone(),
+            touch,
+            seen,
+            rules,
+            sender,
+            source,
+        }))
+    }
+
+    pub(crate) fn slot_of(&self, key: &[u8]) -> u16 {
+        self.colocation.slot_of(key)
+    }
+
+    /// Its goal, if it moves keys between groups.
+    pub(crate) fn goal(&self) -> Option<Goal> {
+        let Form::Question(action) = self.form else { return None };
+        if let Ok(Action::Relocate { goal }) = Action::decoded(action) { Some(goal) } else { None }
     }
 
     /// Whether it can run without the log.
@@ -122,7 +153,7 @@ impl<'a> Job<'a> {
 
     /// The proposal that `add` appends, on behalf of this job's client.
     pub(super) fn encode(&self, add: impl FnOnce(&mut Items)) -> Items {
-        let mut items = Items::default();
+        let mut items = self.source.map_or_else(Items::default, Items::of_source);
         items.bind(self.rules.map(<[u8]>::to_vec));
         items.sent_by(self.sender);
         add(&mut items);

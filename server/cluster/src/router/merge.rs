@@ -84,7 +84,7 @@ fn elements(reply: Reply) -> Vec<Reply> {
 
 fn join(one: Reply, other: Reply) -> Reply {
     match (one, other) {
-        (_, nil @ (Reply::Nil | Reply::NilArray)) => nil,
+        (_, Reply::Nil) => Reply::Nil,
         (Reply::Integer(one), Reply::Integer(other)) => Reply::Integer(one.min(other)),
         (Reply::Map(one), Reply::Map(other)) => {
             let fields = one.into_iter().zip(other);
@@ -93,10 +93,19 @@ fn join(one: Reply, other: Reply) -> Reply {
         (one @ (Reply::Array(_) | Reply::Bulks(_)), other) => {
             let mut all = elements(one);
             all.extend(elements(other));
+            // The keys of a lease are listed in order.
+            if all.first().and_then(leased_key).is_some() {
+                all.sort_by(|one, other| leased_key(one).cmp(&leased_key(other)));
+            }
             Reply::Array(all)
         }
         (one, _) => one,
     }
+}
+
+fn leased_key(element: &Reply) -> Option<(i64, &[u8])> {
+    let Reply::Array(pair) = element else { return None };
+    if let [Reply::Integer(db), Reply::Bulk(key)] = &pair[..] { Some((*db, key)) } else { None }
 }
 
 /// All groups keep their keys in the same order, so one cursor serves all of them, also after a

@@ -5,6 +5,7 @@
 
 mod commit;
 mod job;
+mod leases;
 mod merge;
 pub(crate) mod pipeline;
 mod plan;

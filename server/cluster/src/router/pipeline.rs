@@ -19,6 +19,7 @@ use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::job::{Form, Job};
+use super::leases;
 use super::plan::{self, ONE_GROUP_ONLY};
 use super::retry::{End, PATIENCE, STAYS_LOCKED, pause};
 use super::session::{Access, Demand, Position};
@@ -157,7 +158,7 @@ impl Cluster {
         let mut left: VecDeque<usize> =
             (0..ends.len()).filter(|nth| is_bounced(&ends[*nth])).collect();
         left.iter().for_each(|nth| ends[*nth] = Err(Refusal::NoQuorum));
-        let Ok(jobs) = Job::all(bytes, self.home.surroundings.engine().table()) else { return };
+        let Ok(jobs) = Job::all(bytes, self.home.surroundings.engine()) else { return };
         // Without this, each of their batches would wait for a leader again.
         let mut down = BTreeSet::new();
         while let Some(&first) = left.front() {
@@ -165,6 +166,12 @@ impl Cluster {
             let after = left.front().copied().unwrap_or(ends.len());
             let mut is_known = !ends[first..after].iter().any(is_unknown);
             if is_held_up && let Some(nth) = left.pop_front() {
+                if pipeline.access == Access::StaleRead
+                    && let Some(outcome) = self.read_stale(&jobs[nth], pipeline.position).await
+                {
+                    ends[nth] = Ok(outcome);
+                    continue;
+                }
                 ends[nth] = match jobs[nth].with_script_text(self.home.surroundings.engine()) {
                     // In a task, so that a transaction ends although its client disconnects.
                     Ok(item) => tasks::detach(Arc::clone(self).run_alone(item))
@@ -296,10 +303,11 @@ impl Cluster {
 
     /// Runs one job, again and again until it is not bounced.
     async fn run_alone(self: Arc<Self>, item: Items) -> End {
-        let jobs = Job::all(item.bytes(), self.home.surroundings.engine().table());
-        let Ok([job]) = jobs.as_deref() else { return Err(Refusal::NoQuorum) };
-        let (began, mut tries) = (Instant::now(), 0);
+        let (began, mut tries, mut has_strayed) = (Instant::now(), 0, false);
         loop {
+            // Each time, because a prefix may have been colocated.
+            let jobs = Job::all(item.bytes(), self.home.surroundings.engine());
+            let Ok([job]) = jobs.as_deref() else { return Err(Refusal::NoQuorum) };
             let map = self.map();
             let outcome = match target(&job.needs, &map) {
                 Target::One(place) => {
@@ -323,10 +331,17 @@ impl Cluster {
                 Target::Unknown => Outcome::Bounced(Bounce::Moved),
             };
             let outcome = match outcome {
-                Outcome::Bounced(Bounce::Strayed) if !self.machine.crosses_slots() => {
-                    OTHER_SLOT.into()
+                Outcome::Bounced(Bounce::Strayed) => {
+                    let is_first = !std::mem::replace(&mut has_strayed, true);
+                    match if is_first { self.copy_leases(job, &map).await } else { None } {
+                        Some(end) => end?,
+                        None if !self.machine.crosses_slots() => OTHER_SLOT.into(),
+                        None => {
+                            self.note_crossing(job);
+                            self.run_program(job.bytes).await?
+                        }
+                    }
                 }
-                Outcome::Bounced(Bounce::Strayed) => self.run_program(job.bytes).await?,
                 outcome => outcome,
             };
             match outcome {
@@ -361,6 +376,14 @@ impl Cluster {
         let _ = tokio::time::timeout(WAIT_MAX, unlocked).await;
     }
 
+    fn note_crossing(&self, job: &Job<'_>) {
+        let mut first = None;
+        for call in &job.calls {
+            call.row.each_named_key(&call.args, |key| _ = first.get_or_insert(key));
+        }
+        first.inspect(|key| self.crossings.note(key));
+    }
+
     async fn run_across(
         self: &Arc<Self>,
         job: &Job<'_>,
@@ -370,6 +393,15 @@ impl Cluster {
         if matches!(job.form, Form::Question(_)) {
             // A split has just divided its keys.
             return Err(Refusal::NoQuorum);
+        }
+        if job.form == Form::Command
+            && leases::changes_lease(&job.calls[0])
+            && self.home.logs_records()
+        {
+            return self.change_lease(job).await;
+        }
+        if tries == 0 {
+            self.note_crossing(job);
         }
         let only = job.calls.first().filter(|_| job.form != Form::Transaction);
         let parts = match only.is_some_and(|call| self.machine.blocks(call.row, &call.args)) {
@@ -389,7 +421,7 @@ impl Cluster {
             self.check_up(map.routes().iter().filter(is_needed).collect()).await?;
             return self.run_program(job.bytes).await;
         }
-        let parts = match parts {
+        let mut parts = match parts {
             Ok(parts) => parts,
             Err(error) => return Ok(error.into()),
         };
@@ -399,8 +431,9 @@ impl Cluster {
             Spread::Together | Spread::AnyKey => false,
         });
         if !needs_no_locks {
-            return self.commit(job, &parts, began.elapsed()).await;
+            return self.commit(job, &parts, (began.elapsed(), tries)).await;
         }
+        parts.retain(|part| !self.spares(&job.calls[0], part.route));
         match self.read_across(job, &parts).await {
             Ok(outcome) => Ok(outcome.unwrap_or(Outcome::Bounced(Bounce::Locked))),
             Err(refusal) if refusal == Refusal::NotLeader || *self.map() != *map => {

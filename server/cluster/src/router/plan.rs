@@ -9,14 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_engine::CommandError;
 use holdfast_engine::across::Loan;
-use holdfast_engine::command::{Group, Scope};
-use holdfast_engine::handler::options::is;
+use holdfast_engine::command::Group;
 use holdfast_engine::handler::{Handler, Spread};
-use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::Watch;
 
 use super::job::{Call, Form, Job};
+use super::leases;
 use crate::groups::map::{Map, Route};
 
 pub(crate) const ONE_GROUP_ONLY: CommandError = CommandError::known(
@@ -70,15 +69,17 @@ pub(crate) fn wants_refusal(job: &Job<'_>) -> bool {
     job.is_script() && job.calls[0].args[1].starts_with(b"-- redlock:lock-take\n")
 }
 
-/// Whether a job has a script, or a command whose values need not be borrowed whole.
+/// Whether a job has a script, a change of a lease, or a command whose values need not be borrowed whole.
 pub(crate) fn needs_program(job: &Job<'_>, map: &Map) -> bool {
     let is_stepwise = |call: &Call<'_>| {
         let mut places = BTreeSet::new();
-        call.row.each_named_key(&call.args, |key| _ = places.insert(map.place_of(slot_of(key))));
+        call.row
+            .each_named_key(&call.args, |key| _ = places.insert(map.place_of(job.slot_of(key))));
         places.len() > 1
     };
     job.calls.iter().any(|call| {
         matches!(call.row.handler, Handler::Script(_))
+            || leases::changes_lease(call)
             || call.row.stepwise.is_some() && is_stepwise(call)
     })
 }
@@ -127,7 +128,7 @@ pub(crate) fn parts<'a>(
         part.origins.push(origin);
     }
     for watch in &job.watches {
-        parts[nth(place_of(slot_of(&watch.key)))].watches.push(watch.clone());
+        parts[nth(place_of(job.slot_of(&watch.key)))].watches.push(watch.clone());
     }
     Ok(parts)
 }
@@ -142,7 +143,7 @@ fn pieces<'a>(
     let mut counters_differ = false;
     for (nth, call) in job.calls.iter().enumerate() {
         let mut keys = Vec::new();
-        call.row.each_named_key(&call.args, |key| keys.push((key, slot_of(key))));
+        call.row.each_named_key(&call.args, |key| keys.push((key, job.slot_of(key))));
         let piece = |args, keys, place| Piece {
             call: Call { args, ..*call },
             origin: (nth, Vec::new()),
@@ -211,15 +212,9 @@ fn entangle(pieces: &mut [Piece<'_>], is_foreign: impl Fn(u16) -> bool) {
 
 /// Whether a call needs nothing of a group but the keys that it names.
 fn can_borrow(call: &Call<'_>) -> bool {
-    let may_bury = match call.row.scope {
-        Scope::KeysUnlessDeadLetters => true,
-        Scope::KeysUnlessClaims => call.args.iter().any(|arg| is(arg, "CLAIM")),
-        _ => false,
-    };
+    let may_bury = call.row.may_bury(&call.args);
     // The key would be tied to the lease in the wrong group.
-    let may_tie = call.row.group == Group::String
-        && call.row.single_key().is_some()
-        && call.args.iter().skip(3).any(|arg| is(arg, "LEASE"));
+    let may_tie = call.row.tied_lease(&call.args).is_some();
     !(may_bury
         || may_tie
         || call.row.group == Group::Lock

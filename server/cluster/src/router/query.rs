@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};
 use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::context::{Context, Touch};
+use holdfast_engine::handler::Spread;
 use holdfast_engine::host::Alone;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::{DbIndex, UnixMillis};
@@ -20,12 +21,14 @@ use holdfast_raft::runtime::threads::LongWork;
 
 use super::job::{Call, Form, Job};
 use super::merge;
+use super::plan;
 use super::plan::Part;
-use super::session::{Access, Demand};
+use super::session::{Access, Demand, Position};
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::{Decoder, Items};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::groups::map::Route;
 use crate::groups::message::Message;
 use crate::groups::table::Cluster;
 use crate::remote::{ReadPoint, Response};
@@ -102,9 +105,11 @@ impl Cluster {
         let (whole, mut marked) = (raft.applied().disturbances.mark(), 0);
         let (mut decoder, mut outcomes) = (Decoder::over(items), Vec::new());
         let mut work = LongWork::new(raft.surroundings.monotonic_us());
-        let mut replies_len = 0;
+        let (mut replies_len, keyspace) = (0, raft.surroundings.engine().keyspace());
+        let colocation = keyspace.colocation();
         while replies_len < replies_len_max
-            && let Ok(Some(job)) = Job::next(&mut decoder, raft.surroundings.engine().table())
+            && let Ok(Some(job)) =
+                Job::next(&mut decoder, raft.surroundings.engine().table(), &colocation)
         {
             work.go_on(raft.surroundings.monotonic_us());
             let disturbances = &raft.applied().disturbances;
@@ -142,6 +147,11 @@ impl Cluster {
             });
             outcomes.push(match outcome {
                 _ if raft.slots() != slots => Outcome::Bounced(Bounce::Moved),
+                _ if slots != SlotRange::ALL
+                    && (!job.needs.are_within(slots) || keyspace.colocation() != colocation) =>
+                {
+                    Outcome::Bounced(Bounce::Moved)
+                }
                 _ if disturbances.mark_of(&job.needs) != mark => Outcome::Bounced(Bounce::Locked),
                 outcome => outcome,
             });
@@ -150,6 +160,31 @@ impl Cluster {
             Err(Refusal::NotLeader) => Ok(vec![Outcome::Bounced(Bounce::Locked); outcomes.len()]),
             settled => settled.map(|()| outcomes),
         }
+    }
+
+    /// Runs a read of several groups that may be stale, if one of them is down. It may see half of a transaction.
+    pub(super) async fn read_stale(&self, job: &Job<'_>, position: &Position) -> Option<Outcome> {
+        let (map, keyspace) = (self.map(), self.home.surroundings.engine().keyspace());
+        let is_divisible =
+            matches!(job.calls.first()?.row.spread, Spread::EachKey(_) | Spread::Everywhere(_));
+        let parts = (is_divisible && map.is_complete())
+            .then(|| plan::parts(job, &map, keyspace.databases()))?
+            .ok()?;
+        parts.iter().find(|part| !self.is_up(part.route))?;
+        let mut all = Vec::new();
+        for Part { route: Route { view, raft }, calls, .. } in &parts {
+            let items = job.encode(|items| items.command(calls[0].db, job.touch, &calls[0].args));
+            let read = self
+                .query(
+                    (raft, view.slots),
+                    Demand { written: position.of(view.id), ..Access::StaleRead.into() },
+                    &items,
+                )
+                .await;
+            let Outcome::Reply { reply, hits, misses, .. } = read.ok()?.pop()? else { return None };
+            all.push(Replies { replies: vec![reply], hits, misses });
+        }
+        Some(merge::outcome(job, &parts, all, keyspace))
     }
 
     /// Runs a read whose parts are independent, without locks. `None` if it must be tried again.

@@ -6,7 +6,6 @@ use futures_util::future::BoxFuture;
 use holdfast_engine::CommandError;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
-use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::Watch;
 
@@ -60,7 +59,7 @@ impl Cluster {
             let row =
                 self.home.surroundings.engine().table().row_of(args).ok_or(CommandError::SYNTAX)?;
             let mut slots = Vec::new();
-            row.each_named_key(args, |key| slots.push(slot_of(key)));
+            row.each_named_key(args, |key| slots.push(self.slot_of(key)));
             if slots.len() > 1 && self.owner_of(&slots).is_none() {
                 let mut fixed: Vec<Vec<u8>> =
                     args[..args.len() - slots.len()].iter().map(|arg| arg.to_vec()).collect();

@@ -12,6 +12,7 @@ use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::versions::{OURS, RECORDS_SINCE};
 use holdfast_raft::types::{Leader, LogId, StoredMembership};
 use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
 
 use super::clock::Clock;
 use super::disturbances::Disturbances;
@@ -19,6 +20,7 @@ use super::feed::Feed;
 use super::gate::Gate;
 use super::ledger::Ledger;
 use super::once::Once;
+use crate::state::surroundings::Surroundings;
 
 /// The state that an applied entry changes, besides the data.
 #[derive(Debug, Clone, Default)]
@@ -88,6 +90,8 @@ pub struct Applied {
     pub(crate) has_older_data: AtomicBool,
     /// Whether this node has proposed the entry that is being applied.
     pub(crate) is_proposer: AtomicBool,
+    /// The last entry of the last snapshot that was installed, and when. Its messages are unknown here.
+    pub(crate) installed: Mutex<Option<(u64, Instant)>>,
     /// The changed keys, for nodes without a replica.
     pub feed: Feed,
     /// What invalidates reads that are running.
@@ -114,6 +118,7 @@ impl Default for Applied {
             reloads: AtomicU64::default(),
             has_older_data: AtomicBool::default(),
             is_proposer: AtomicBool::default(),
+            installed: Mutex::default(),
             feed: Feed::default(),
             disturbances: Disturbances::default(),
         }
@@ -154,6 +159,11 @@ impl Applied {
     /// The transactions across groups in which this group takes part.
     pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
         locked(&self.ledger)
+    }
+
+    /// Whether only the commands of a source remove what has expired in this group.
+    pub(crate) fn has_source(&self, node: &dyn Surroundings) -> bool {
+        node.has_source() || self.ledger().layout.has_source
     }
 
     /// The replies of tagged commands.
@@ -254,6 +264,15 @@ impl Applied {
             self.release(self.next_index());
         }
         let _ = told.await;
+    }
+
+    /// The index of the first entry whose effects have not all been sent to this node's clients.
+    pub(crate) fn delivered(&self) -> u64 {
+        *self.delivered.borrow()
+    }
+
+    pub(crate) fn note_installed(&self, index: u64) {
+        *locked(&self.installed) = Some((index, Instant::now()));
     }
 
     /// Notes that the effects of all applied entries have been sent to this node's clients.

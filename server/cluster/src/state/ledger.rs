@@ -9,7 +9,7 @@ use bytes::Bytes;
 use holdfast_engine::command::Args;
 use holdfast_engine::handler::Command;
 use holdfast_engine::keyspace::Keyspace;
-use holdfast_engine::slots::{SlotRange, slot_of};
+use holdfast_engine::slots::{Colocation, SlotRange};
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::types::GroupId;
 use holdfast_raft::wire::{Malformed, Reader};
@@ -37,13 +37,13 @@ pub(crate) struct Needs {
 }
 
 impl Needs {
-    pub(crate) fn add_command(&mut self, row: &Command, args: Args<'_>) {
+    pub(crate) fn add_command(&mut self, row: &Command, args: Args<'_>, colocation: &Colocation) {
         self.all |= row.needs_all_slots(args);
-        row.each_named_key(args, |key| self.add_key(key));
+        row.each_named_key(args, |key| self.add_key(key, colocation));
     }
 
-    pub(crate) fn add_key(&mut self, key: &[u8]) {
-        self.slots.push(slot_of(key));
+    pub(crate) fn add_key(&mut self, key: &[u8], colocation: &Colocation) {
+        self.slots.push(colocation.slot_of(key));
     }
 
     /// Whether all its keys are in these slots.
@@ -83,6 +83,28 @@ impl Decided {
     }
 }
 
+/// What a group knows of splits, merges, colocation, and where its keys come from.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Layout {
+    /// How often a merge has shifted a boundary of its slots.
+    pub(crate) shifts: u32,
+    pub(crate) prefixes: Vec<Bytes>,
+    /// The groups that were split from it. After a merge, a late copy of such a split would fit again.
+    pub(crate) children: BTreeSet<GroupId>,
+    /// In group 0: the groups that were merged into others, and are gone.
+    pub(crate) retired: BTreeSet<GroupId>,
+    /// Whether it has got keys from a server that the cluster may still replicate.
+    pub(crate) has_source: bool,
+}
+
+impl Layout {
+    /// Makes a keyspace own these slots, by these rules.
+    pub(crate) fn impose(&self, slots: SlotRange, keyspace: &Keyspace) {
+        keyspace.set_colocation(Colocation::of(&self.prefixes));
+        keyspace.set_shifted_slots(self.shifts, slots);
+    }
+}
+
 /// The transactions of a group.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Ledger {
@@ -98,6 +120,7 @@ pub(crate) struct Ledger {
     are_all_locked: bool,
     reserved_until_ms: i64,
     pub(crate) programs: Programs,
+    pub(crate) layout: Layout,
 }
 
 impl Ledger {
@@ -121,7 +144,8 @@ impl Ledger {
     /// The ledger of a group that is split from this one.
     pub(crate) fn of_half(&self) -> Self {
         let programs = Programs { ended: self.programs.ended, ..Programs::default() };
-        Self { programs, ..Self::default() }
+        let layout = Layout { prefixes: self.layout.prefixes.clone(), ..Layout::default() };
+        Self { programs, layout, ..Self::default() }
     }
 
     /// Checks that an action can have its slots to itself.
@@ -187,9 +211,13 @@ impl Saved {
         is_needed.then(|| Self { slots, limits, ledger: ledger.clone() })
     }
 
+    pub(crate) fn has_slot_0(&self) -> bool {
+        self.slots.contains(0)
+    }
+
     /// Gives a keyspace its slots and limits. Returns the ledger.
     pub(crate) fn restore(self, keyspace: &Keyspace) -> Ledger {
-        keyspace.set_slots(self.slots);
+        self.ledger.layout.impose(self.slots, keyspace);
         for (name, value) in &self.limits {
             keyspace.limits().set(name, *value);
         }
@@ -197,12 +225,13 @@ impl Saved {
     }
 }
 
+wire_struct!(Layout: shifts, prefixes, children, retired, has_source);
 wire_struct!(Needs: slots, all);
 wire_struct!(Prepared: attempt, at, locks, proposal, pieces);
 wire_struct!(Decided: token, returns);
 wire_struct!(Saved: slots, limits, ledger);
 
-/// Nothing follows a ledger. Version 1 of the protocol has no programs, and no bytes for them.
+/// Nothing follows a ledger. Version 1 of the protocol has neither programs nor a layout, and no bytes for them.
 impl Wire for Ledger {
     fn put(&self, out: &mut Vec<u8>) {
         self.prepared.put(out);
@@ -210,8 +239,12 @@ impl Wire for Ledger {
         (self.epoch, self.last_group).put(out);
         self.locked.put(out);
         (self.are_all_locked, self.reserved_until_ms).put(out);
-        if self.programs != Programs::default() {
+        let has_layout = self.layout != Layout::default();
+        if has_layout || self.programs != Programs::default() {
             self.programs.put(out);
+        }
+        if has_layout {
+            self.layout.put(out);
         }
     }
 
@@ -225,6 +258,7 @@ impl Wire for Ledger {
             are_all_locked: Wire::read(from)?,
             reserved_until_ms: Wire::read(from)?,
             programs: if from.is_empty() { Programs::default() } else { Wire::read(from)? },
+            layout: if from.is_empty() { Layout::default() } else { Wire::read(from)? },
         })
     }
 }

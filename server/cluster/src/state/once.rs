@@ -126,6 +126,19 @@ impl Once {
         self.insert(client.to_vec(), Answered { number, reply, used, used_at });
     }
 
+    /// Takes over the later replies of another group, as if proposals after `sequence` had used them. Returns
+    /// the last of those numbers.
+    pub(crate) fn absorb(&mut self, other: Self, mut sequence: u64) -> u64 {
+        for (client, answered) in other.by_client {
+            if self.by_client.get(&client).is_none_or(|own| own.number < answered.number) {
+                sequence += 1;
+                self.forget(&client);
+                self.insert(client, Answered { used: sequence, ..answered });
+            }
+        }
+        sequence
+    }
+
     fn insert(&mut self, client: Vec<u8>, answered: Answered) {
         self.len += client.len() + answered.reply.len();
         self.by_use.insert(answered.used, client.clone());

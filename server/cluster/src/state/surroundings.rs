@@ -23,7 +23,7 @@ use super::tenure::Tenure;
 use crate::entry::batch::{Seen, Sender};
 use crate::entry::first_release;
 use crate::remote::turns::Turns;
-use crate::remote::{Park, Request, Response};
+use crate::remote::{Park, Publication, Request, Response};
 
 /// A tracking client of this node, while its proposal is applied.
 pub trait TrackedClient: Send + Sync {
@@ -182,6 +182,9 @@ pub trait Surroundings: Any + Send + Sync {
     fn is_same_setting(&self, one: &[u8], other: &[u8]) -> bool {
         one == other
     }
+
+    /// Sends a message to the subscribers of this node.
+    fn publish(&self, _message: &Publication) {}
 
     /// Disconnects the subscribers that were connected `ago`, because they may have missed a message
     /// that was published until then.

@@ -165,7 +165,7 @@ async fn free_segments(node: &RaftNode, running: &Running) {
 /// Advances the log's time if a key has expired, removes expired hash fields, and evicts keys.
 async fn expire(node: &RaftNode, running: &Running) {
     let keyspace = node.surroundings.engine().keyspace();
-    if !node.leads() || running.is_held() || node.surroundings.has_source() {
+    if !node.leads() || running.is_held() || node.applied.has_source(&*node.surroundings) {
         return;
     }
     let (now, mut items, sweep) = (node.clock(), Items::default(), node.surroundings.field_sweep());

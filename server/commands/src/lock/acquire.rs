@@ -4,7 +4,7 @@ use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::effects::{Effects, EventClass, Wait};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{Options, integer, is};
-use holdfast_engine::handler::{Command, Retold};
+use holdfast_engine::handler::{Command, LeaseUse, Retold};
 use holdfast_engine::host::{Grant, GrantKind};
 use holdfast_engine::keyspace::{View, locks};
 use holdfast_engine::reply::{CommandResult, Reply};
@@ -379,6 +379,7 @@ fn granted(view: &View<'_>, token: u64, term: &Term) -> Reply {
 /// LOCK.ACQUIRE. Blocked clients are served in the order in which they arrived.
 pub const ACQUIRE: Command = Command::write("lock.acquire", -4, Group::Lock, acquire).retold(Retold::Never)
     .keys(LOCK_KEY)
+    .lease(LeaseUse::Ties)
     .flags(Flags::DENYOOM.with(Flags::BLOCKING).with(Flags::FAST))
     .doc(
         "holdfast 0.1",

@@ -13,7 +13,7 @@ use holdfast_engine::command::{Args, Flags, Group, Scope};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::integer;
-use holdfast_engine::handler::{Command, Merge, Retold, Spread};
+use holdfast_engine::handler::{Command, LeaseUse, Merge, Retold, Spread};
 use holdfast_engine::host::{Grant, GrantKind};
 use holdfast_engine::keyspace::{View, locks};
 use holdfast_engine::record::is_lock;
@@ -170,6 +170,7 @@ fn info(view: &View<'_>, args: Args<'_>) -> CommandResult {
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
     Command::write("lease.grant", 2, Group::Lock, grant)
+        .lease(LeaseUse::Grants)
         .spread(Spread::Everywhere(Merge::Join))
         .retold(Retold::Never)
         .scope(Scope::All)
@@ -182,6 +183,7 @@ pub const ROWS: &[Command] = &[
         )
         .differs("Holdfast's own."),
     Command::write("lease.renew", 2, Group::Lock, renew)
+        .lease(LeaseUse::Renews)
         .spread(Spread::Everywhere(Merge::Join))
         .retold(Retold::Never)
         .scope(Scope::All)
@@ -193,6 +195,7 @@ pub const ROWS: &[Command] = &[
         )
         .differs("Holdfast's own."),
     Command::write("lease.revoke", 2, Group::Lock, revoke)
+        .lease(LeaseUse::Revokes)
         .spread(Spread::Everywhere(Merge::Join))
         .retold(Retold::Never)
         .scope(Scope::All)
@@ -204,6 +207,7 @@ pub const ROWS: &[Command] = &[
         )
         .differs("Holdfast's own."),
     Command::read("lease.info", 2, Group::Lock, info)
+        .lease(LeaseUse::Shows)
         .spread(Spread::Everywhere(Merge::Join))
         .scope(Scope::Free)
         .flags(Flags::FILTERS_KEYS)

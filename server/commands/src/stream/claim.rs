@@ -244,9 +244,14 @@ impl Done {
 }
 
 /// Checks that the group exists.
-fn check_group(view: &View<'_>, key: &[u8], group: &[u8]) -> Result<(), CommandError> {
+fn check_group(
+    view: &View<'_>,
+    key: &[u8],
+    group: &[u8],
+    effects: &Effects,
+) -> Result<(), CommandError> {
     match stream_at(view, key)? {
-        Some(stream) if stream.groups.contains_key(group) => can_bury(view, key, group),
+        Some(stream) if stream.groups.contains_key(group) => can_bury(view, key, group, effects),
         _ => Err(no_key_or_group(key, group, "")),
     }
 }
@@ -256,7 +261,7 @@ fn check_group(view: &View<'_>, key: &[u8], group: &[u8]) -> Result<(), CommandE
 fn xclaim(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let (key, group, consumer) = (args[1], args[2], args[3]);
     let now = view.now();
-    check_group(view, key, group)?;
+    check_group(view, key, group, effects)?;
     let min_idle_ms =
         named_integer(args[4], "ERR Invalid min-idle-time argument for XCLAIM")?.max(0);
     let ids: Vec<StreamId> = args[5..].iter().map_while(|id| StreamId::parse(id, 0)).collect();
@@ -314,7 +319,7 @@ fn xautoclaim(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Com
             _ => return Err(CommandError::SYNTAX),
         };
     }
-    check_group(view, key, group)?;
+    check_group(view, key, group, effects)?;
     let done = edit_group(view, (key, group), effects, |entries, group| {
         let mut claims = Claims::new(entries, group, (consumer, min_idle_ms), now);
         claims.just_id = just_id;

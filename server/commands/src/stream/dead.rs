@@ -3,10 +3,9 @@
 //! Instead of being delivered once more, such an entry is added to the stream that the group names,
 //! and acknowledged. Four more fields say where it came from.
 
-use holdfast_engine::effects::Effects;
+use holdfast_engine::effects::{Effects, Straying};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::keyspace::{Told, View};
-use holdfast_engine::slots::slot_of;
 use holdfast_engine::value::stream::StreamId;
 use holdfast_engine::value::stream::block::Item;
 use holdfast_engine::value::stream::entries::BLOCK_LEN_MAX;
@@ -53,7 +52,8 @@ fn letters_of(
 /// # Errors
 /// `CROSSSLOT …`
 pub(super) fn check_slot(view: &View<'_>, (key, to): (&[u8], &[u8])) -> Result<(), CommandError> {
-    if view.is_partial() && slot_of(key) != slot_of(to) {
+    let colocation = view.keyspace().colocation();
+    if view.is_partial() && colocation.slot_of(key) != colocation.slot_of(to) {
         return Err(CommandError::known(
             "CROSSSLOT With several Raft groups a stream and its dead letters need the same hash tag",
         ));
@@ -65,13 +65,20 @@ pub(super) fn check_slot(view: &View<'_>, (key, to): (&[u8], &[u8])) -> Result<(
 ///
 /// # Errors
 /// If their stream cannot take an entry.
-pub(super) fn can_bury(view: &View<'_>, key: &[u8], group: &[u8]) -> Result<(), CommandError> {
+pub(super) fn can_bury(
+    view: &View<'_>,
+    key: &[u8],
+    group: &[u8],
+    effects: &Effects,
+) -> Result<(), CommandError> {
     let Some(to) = letters_of(view, key, group)? else { return Ok(()) };
     if *to == *key {
         // It was renamed or copied to this key.
         return Err(OWN_LETTERS);
     }
-    check_slot(view, (key, &to))?;
+    if effects.straying != Straying::Provided {
+        check_slot(view, (key, &to))?;
+    }
     if !view.covers(&to) {
         // The group was created after this command had chosen which shards to lock.
         return Err(CommandError::known("BUSY The group has just been created, try again"));

@@ -107,7 +107,10 @@ fn create(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         return Err(bad_subcommand(args));
     }
     if let Some((to, _)) = options.dead_letters {
-        check_slot(view, (key, to))?;
+        // Members of the first version of the protocol cannot send them to another slot.
+        if view.context().protocol < 2 {
+            check_slot(view, (key, to))?;
+        }
         check_dead_letters(view, key, to)?;
     }
     let given = match args[4] {

@@ -335,7 +335,7 @@ fn xreadgroup(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Com
         }
         if let (Some(_), Some(stream)) = (request.claim_idle_ms, stream) {
             view.expects(stream.groups.get(member.group).map_or(0, |group| group.pending().len()))?;
-            can_bury(view, key, member.group)?;
+            can_bury(view, key, member.group, effects)?;
         }
         after.push(match *id {
             [sign @ (b'$' | b'+')] => {

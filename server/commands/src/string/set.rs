@@ -4,7 +4,7 @@ use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{ExpiryArg, ExpiryForm, Options, is};
-use holdfast_engine::handler::{Command, KeyUse, Retold};
+use holdfast_engine::handler::{Command, KeyUse, LeaseUse, Retold};
 use holdfast_engine::host::{Grant, GrantKind};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::record::StringValue;
@@ -302,6 +302,7 @@ pub const ROWS: &[Command] = &[
     Command::write("set", -3, Group::String, set)
         .keys(&[KeySpec::one(1, Access::UpdateVaries)])
         .use_of_key(use_by_set)
+        .lease(LeaseUse::Ties)
         .flags(Flags::DENYOOM)
         .doc(
             "1.0.0",

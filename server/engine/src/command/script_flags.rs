@@ -1,7 +1,9 @@
 //! The flags of scripts and functions, and whether they access undeclared keys.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU8};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize};
+
+use crate::slots::Colocation;
 
 /// The flags of a script or function, which decide when it may run. Source:
 /// <https://redis.io/docs/latest/develop/interact/programmability/lua-api/#script-flags>
@@ -52,7 +54,8 @@ impl ScriptFlags {
 #[derive(Debug, Default)]
 pub struct Reach {
     is_undeclared: AtomicBool,
-    has_strayed: AtomicBool,
+    /// One more than the number of colocated prefixes when it has strayed; 0 if it has not.
+    strayed_under: AtomicUsize,
     confined_writes: AtomicU8,
 }
 
@@ -68,15 +71,15 @@ impl Reach {
         self.is_undeclared.load(Relaxed)
     }
 
-    /// Records that it has needed an undeclared slot. From then on it runs across Raft groups.
-    pub fn note_strayed(&self) {
-        self.has_strayed.store(true, Relaxed);
+    /// Records that it has needed an undeclared slot. It runs across Raft groups until there is a new rule.
+    pub fn note_strayed(&self, rules: &Colocation) {
+        self.strayed_under.store(rules.prefixes().len() + 1, Relaxed);
     }
 
     /// Whether it has.
     #[must_use]
-    pub fn has_strayed(&self) -> bool {
-        self.has_strayed.load(Relaxed)
+    pub fn has_strayed(&self, rules: &Colocation) -> bool {
+        self.strayed_under.load(Relaxed) > rules.prefixes().len()
     }
 
     /// Records a run that has written within the slots of its declared keys.

@@ -82,7 +82,11 @@ impl Engine {
     #[must_use]
     pub fn has_strayed(&self, row: &Command, args: Args<'_>) -> bool {
         matches!(row.handler, Handler::Script(_))
-            && self.look_at_script(row, args, |_, reach| reach.has_strayed()).unwrap_or(false)
+            && self
+                .look_at_script(row, args, |_, reach| {
+                    reach.has_strayed(&self.keyspace.colocation())
+                })
+                .unwrap_or(false)
     }
 
     /// The flags that a command's script or function declares. `None` if it declares none, or if

@@ -99,6 +99,21 @@ pub enum Spread {
     Everywhere(Merge),
 }
 
+/// What a command does with a lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LeaseUse {
+    /// It ties its key to the one that follows the word LEASE.
+    Ties,
+    /// It creates one.
+    Grants,
+    /// It prolongs the one that its first argument names.
+    Renews,
+    /// It ends that one.
+    Revokes,
+    /// It describes that one.
+    Shows,
+}
+
 /// Runs the commands of which one on keys of several Raft groups is made. Nothing comes between them.
 pub trait Stepper {
     /// Runs a command where its keys are.

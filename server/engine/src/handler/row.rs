@@ -1,8 +1,8 @@
 //! A row of the command table: a command and the function that runs it.
 
 use super::arguments::{
-    Channels, KeyUse, Passwords, ReadsUnnamed, Retold, ScriptName, Spread, Stepwise, UseOfKey,
-    Waits,
+    Channels, KeyUse, LeaseUse, Passwords, ReadsUnnamed, Retold, ScriptName, Spread, Stepwise,
+    UseOfKey, Waits,
 };
 use super::options::ExpiryForm;
 use crate::command::Flags;
@@ -148,6 +148,8 @@ pub struct Command {
     pub spread: Spread,
     /// Runs it if several of those groups own its keys.
     pub stepwise: Option<Stepwise>,
+    /// What it does with a lease.
+    pub lease: Option<LeaseUse>,
     /// The version of Redis (or `holdfast 0.1`) that introduced it.
     pub since: &'static str,
     /// The version of the protocol between members in which it exists, see
@@ -187,6 +189,7 @@ impl Command {
             deadline: None,
             spread: Spread::Together,
             stepwise: None,
+            lease: None,
             since: "1.0.0",
             protocol: 1,
             complexity: "O(1)",
@@ -353,6 +356,13 @@ impl Command {
     #[must_use]
     pub const fn stepwise(mut self, run: Stepwise) -> Self {
         self.stepwise = Some(run);
+        self
+    }
+
+    /// Sets what it does with a lease.
+    #[must_use]
+    pub const fn lease(mut self, lease: LeaseUse) -> Self {
+        self.lease = Some(lease);
         self
     }
 

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::hash::Hasher;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU32};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, TryLockError};
 
 use dashmap::{DashMap, RwLockReadGuard};
@@ -18,7 +18,7 @@ use super::side::{Earliest, Side};
 use super::turns::Turns;
 use crate::limits::Limits;
 use crate::record::{Lines, Record, Table};
-use crate::slots::SLOTS;
+use crate::slots::{Colocation, SLOTS};
 use crate::time::{DbIndex, UnixMillis};
 use crate::value::search::SearchStep;
 
@@ -44,8 +44,9 @@ pub struct Keyspace {
     pub(super) libraries: RwLock<Arc<Libraries>>,
     /// Where changes are told while replicas are fed.
     pub(super) feed: OnceLock<Arc<dyn Feed>>,
-    /// The slots that it owns: the first one in the upper half, their end in the lower half.
-    pub(super) slots: AtomicU32,
+    /// The number of shifts, the first slot that it owns, and their end: 32, 16 and 16 bits.
+    pub(super) slots: AtomicU64,
+    pub(super) colocation: RwLock<Colocation>,
 }
 
 /// One database.
@@ -166,7 +167,8 @@ impl Keyspace {
             orphans: Mutex::default(),
             libraries: RwLock::default(),
             feed: OnceLock::new(),
-            slots: AtomicU32::new(SLOTS.into()),
+            slots: AtomicU64::new(SLOTS.into()),
+            colocation: RwLock::default(),
         }
     }
 

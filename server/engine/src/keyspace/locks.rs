@@ -5,12 +5,17 @@
 //! holds the mutex of the leases must not lock anything else. Counter and leases are part of the
 //! state: snapshots contain them ([`Locks::save`]), and so does the digest of the keyspace.
 
+mod copies;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use crate::slots::SlotRange;
 use crate::time::{DbIndex, UnixMillis};
+
+pub use copies::Terms;
 
 /// Tokens stay below this. FENCE lets clients raise the counter, and they must not exhaust it; and
 /// JavaScript clients read integers as doubles, which are exact up to 2^53.
@@ -33,6 +38,8 @@ pub struct Lease {
     /// The keys that end with the lease. Keys that have since left it may still be here: strings
     /// with another expiry, and locks without a holder that depends on this lease.
     pub keys: BTreeSet<LeasedKey>,
+    /// The slots whose Raft groups have a copy of it.
+    pub ranges: Vec<SlotRange>,
 }
 
 /// The leases by id and by expiry.
@@ -40,6 +47,22 @@ pub struct Lease {
 struct Leases {
     by_id: BTreeMap<u64, Lease>,
     by_end: BTreeSet<(UnixMillis, u64)>,
+}
+
+impl Leases {
+    fn remove_expired(&mut self, now: UnixMillis) {
+        while let Some((end, over)) = self.by_end.first().copied()
+            && end <= now
+        {
+            self.by_end.remove(&(end, over));
+            self.by_id.remove(&over);
+        }
+    }
+
+    fn insert(&mut self, id: u64, lease: Lease) {
+        self.by_end.insert((lease.expires_at, id));
+        self.by_id.insert(id, lease);
+    }
 }
 
 /// Statistics for INFO locks. They are not part of the state.
@@ -114,18 +137,15 @@ impl Locks {
     /// Adds a lease; `false` if there are too many. Expired leases are removed first.
     pub fn add_lease(&self, id: u64, ttl_ms: i64, now: UnixMillis) -> bool {
         let mut leases = self.leases();
-        while let Some((end, over)) = leases.by_end.first().copied()
-            && end <= now
-        {
-            leases.by_end.remove(&(end, over));
-            leases.by_id.remove(&over);
-        }
+        leases.remove_expired(now);
         if leases.by_id.len() >= LEASES_MAX {
             return false;
         }
         let expires_at = UnixMillis(now.0.saturating_add(ttl_ms));
-        leases.by_end.insert((expires_at, id));
-        leases.by_id.insert(id, Lease { ttl_ms, expires_at, keys: BTreeSet::new() });
+        leases.insert(
+            id,
+            Lease { ttl_ms, expires_at, keys: BTreeSet::new(), ranges: vec![SlotRange::ALL] },
+        );
         true
     }
 
@@ -190,13 +210,6 @@ impl Locks {
         }
     }
 
-    /// Removes from all leases the keys for which `keeps` returns `false`.
-    pub(super) fn keep_keys(&self, keeps: impl Fn(&[u8]) -> bool) {
-        for lease in self.leases().by_id.values_mut() {
-            lease.keys.retain(|(_, key)| keeps(key));
-        }
-    }
-
     /// Number of leases, including expired ones.
     #[must_use]
     pub fn lease_count(&self) -> usize {
@@ -220,18 +233,21 @@ impl Locks {
 
 /// Version of the format of [`Locks::save`]. The format is persisted: a change needs a new version.
 const VERSION: u8 = 1;
+/// Written only if a lease has no copy in some Raft group, which releases before it do not know.
+const WITH_RANGES: u8 = 2;
 
 impl Locks {
     /// Encodes the counter and the leases for a snapshot: `version u8 | token u64 | count u32 |
     /// lease*`.
     ///
     /// Lease: `id u64 | ttl_ms i64 | expires_at i64 | count u32 | key*`. Key: `db u16 | length u32
-    /// | bytes`. Numbers are little-endian.
+    /// | bytes`. Numbers are little-endian. In version 2 a lease ends with `count u32 | (first u16 | end u16)*`.
     #[must_use]
     pub fn save(&self) -> Vec<u8> {
-        let mut out = vec![VERSION];
-        out.extend_from_slice(&self.token().to_le_bytes());
         let leases = self.leases();
+        let has_ranges = leases.by_id.values().any(|lease| lease.ranges != [SlotRange::ALL]);
+        let mut out = vec![if has_ranges { WITH_RANGES } else { VERSION }];
+        out.extend_from_slice(&self.token().to_le_bytes());
         out.extend_from_slice(&(leases.by_id.len() as u32).to_le_bytes());
         for (id, lease) in &leases.by_id {
             out.extend_from_slice(&id.to_le_bytes());
@@ -243,6 +259,16 @@ impl Locks {
                 out.extend_from_slice(&(key.len() as u32).to_le_bytes());
                 out.extend_from_slice(key);
             }
+            if has_ranges {
+                out.extend_from_slice(&(lease.ranges.len() as u32).to_le_bytes());
+                out.extend(
+                    lease
+                        .ranges
+                        .iter()
+                        .flat_map(|of| [of.first, of.end])
+                        .flat_map(u16::to_le_bytes),
+                );
+            }
         }
         out
     }
@@ -250,7 +276,9 @@ impl Locks {
     /// Loads the result of [`Locks::save`]. Its leases replace the present ones; the counter
     /// becomes the greater of both. Returns `None` and changes nothing if the bytes are invalid.
     pub fn restore(&self, bytes: &[u8]) -> Option<()> {
-        let mut rest = bytes.strip_prefix(&[VERSION])?;
+        let (version @ &(VERSION | WITH_RANGES), mut rest) = bytes.split_first()? else {
+            return None;
+        };
         let token = u64::from_le_bytes(take(&mut rest)?);
         let mut restored = Leases::default();
         for _ in 0..u32::from_le_bytes(take(&mut rest)?) {
@@ -265,8 +293,15 @@ impl Locks {
                 rest = tail;
                 keys.insert((db, key.into()));
             }
-            restored.by_end.insert((expires_at, id));
-            restored.by_id.insert(id, Lease { ttl_ms, expires_at, keys });
+            let mut ranges = vec![SlotRange::ALL];
+            if *version == WITH_RANGES {
+                let count = u32::from_le_bytes(take(&mut rest)?);
+                let mut slot = || take(&mut rest).map(u16::from_le_bytes);
+                ranges = (0..count)
+                    .map(|_| Some(SlotRange { first: slot()?, end: slot()? }))
+                    .collect::<Option<_>>()?;
+            }
+            restored.insert(id, Lease { ttl_ms, expires_at, keys, ranges });
         }
         if !rest.is_empty() {
             return None;

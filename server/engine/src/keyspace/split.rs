@@ -20,7 +20,7 @@ use super::snapshot::save_before_change;
 use crate::error::CommandError;
 use crate::host::Host;
 use crate::record::{Record, Table, extract, iterate};
-use crate::slots::{SlotRange, slot_of};
+use crate::slots::{Colocation, SlotRange};
 use crate::time::UnixMillis;
 
 impl Keyspace {
@@ -28,8 +28,39 @@ impl Keyspace {
     #[inline]
     #[must_use]
     pub fn slots(&self) -> SlotRange {
+        self.shifted_slots().1
+    }
+
+    /// How often a merge has shifted a boundary of its slots, and the slots since then.
+    #[inline]
+    #[must_use]
+    pub fn shifted_slots(&self) -> (u32, SlotRange) {
         let word = self.slots.load(SeqCst);
-        SlotRange { first: (word >> 16) as u16, end: word as u16 }
+        ((word >> 32) as u32, SlotRange { first: (word >> 16) as u16, end: word as u16 })
+    }
+
+    /// Whether other Raft groups own some of the slots, or once have.
+    #[inline]
+    #[must_use]
+    pub fn was_divided(&self) -> bool {
+        self.shifted_slots() != (0, SlotRange::ALL)
+    }
+
+    /// The rules by which its keys have their slots.
+    #[must_use]
+    pub fn colocation(&self) -> Colocation {
+        self.colocation.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Replaces those rules.
+    pub fn set_colocation(&self, colocation: Colocation) {
+        *self.colocation.write().unwrap_or_else(PoisonError::into_inner) = colocation;
+    }
+
+    /// Whether it owns the slot of a key.
+    #[must_use]
+    pub fn owns(&self, key: &[u8]) -> bool {
+        !self.is_partial() || self.slots().contains(self.colocation().slot_of(key))
     }
 
     /// Whether other Raft groups own some of the slots.
@@ -44,7 +75,15 @@ impl Keyspace {
     /// Invariant: a slot is given up before its keys are removed. So a read is valid if the slots
     /// are the same before and after it.
     pub fn set_slots(&self, slots: SlotRange) {
-        self.slots.store(u32::from(slots.first) << 16 | u32::from(slots.end), SeqCst);
+        self.set_shifted_slots(self.shifted_slots().0, slots);
+    }
+
+    /// As [`Keyspace::set_slots`], with the number of shifts.
+    pub fn set_shifted_slots(&self, shifts: u32, slots: SlotRange) {
+        self.slots.store(
+            u64::from(shifts) << 32 | u64::from(slots.first) << 16 | u64::from(slots.end),
+            SeqCst,
+        );
     }
 
     /// The position of a key in the order of SCAN. It is the same in all Raft groups.
@@ -64,15 +103,18 @@ impl Keyspace {
         let mut held = self.lock(&Plan::All, LockMode::Write, host)?;
         upper.set_slots(SlotRange { first: at, ..self.slots() });
         self.set_slots(SlotRange { end: at, ..self.slots() });
-        let hasher = Arc::new(Self::new(1, self.seed));
+        let (hasher, colocation) = (Arc::new(Self::new(1, self.seed)), self.colocation());
+        hasher.set_colocation(colocation.clone());
+        upper.set_colocation(colocation.clone());
         for shard in held.shards.iter_mut() {
             self.split_shard(shard, at, upper, &hasher);
         }
         upper.set_libraries(Libraries::clone(&self.libraries()));
+        self.locks.cover(upper.slots(), &colocation);
         // Cannot fail: these bytes were made by the same code.
         let _ = upper.locks.restore(&self.locks.save());
-        upper.locks.keep_keys(|key| slot_of(key) >= at);
-        self.locks.keep_keys(|key| slot_of(key) < at);
+        upper.locks.narrow(upper.slots(), &colocation);
+        self.locks.narrow(self.slots(), &colocation);
         if let Some(feed) = self.feed.get() {
             self.tell_changes(false);
             feed.replaced();
@@ -95,7 +137,9 @@ impl Keyspace {
             return;
         }
         if self.hooks.load(Relaxed) & hooks::CAPTURE != 0 {
-            let leaving = iterate(shard.guard.table()).filter(|record| slot_of(record.key()) >= at);
+            let colocation = self.colocation();
+            let leaving = iterate(shard.guard.table())
+                .filter(|record| colocation.slot_of(record.key()) >= at);
             for hash in leaving.map(|record| self.hash(record.key())).collect::<Vec<_>>() {
                 save_before_change(self, shard, hash);
             }
@@ -118,7 +162,7 @@ struct Halves {
     halves: [(Table, Inner); 2],
     /// The first upper slot, while all keys are still in the lower half.
     at: Option<u16>,
-    /// An empty keyspace with the same seed.
+    /// An empty keyspace with the same seed and colocation.
     hasher: Arc<Keyspace>,
 }
 
@@ -127,8 +171,12 @@ impl Halves {
         let Some(at) = self.at.take() else { return };
         let [(lower, lower_index), (upper, upper_index)] = &mut self.halves;
         let rehash = |(record, _): &(Record, _)| self.hasher.hash(record.key());
-        let mut leaving = Vec::with_capacity(lower.len());
-        extract(lower, |record| slot_of(record.key()) >= at, |record| leaving.push(record));
+        let (mut leaving, colocation) = (Vec::with_capacity(lower.len()), self.hasher.colocation());
+        extract(
+            lower,
+            |record| colocation.slot_of(record.key()) >= at,
+            |record| leaving.push(record),
+        );
         upper.reserve(leaving.len(), rehash);
         for record in leaving {
             let hash = self.hasher.hash(record.key());

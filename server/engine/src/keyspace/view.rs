@@ -284,6 +284,12 @@ impl<'k> View<'k> {
         self.context.db = db;
     }
 
+    /// The keyspace, for what belongs to no shard.
+    #[must_use]
+    pub fn keyspace(&self) -> &'k Keyspace {
+        self.keyspace
+    }
+
     /// Whether other Raft groups own some of the slots.
     #[inline]
     #[must_use]

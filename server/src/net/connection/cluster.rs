@@ -365,11 +365,11 @@ impl Lane for ThroughLog {
             Wait::Feeds => {
                 connection.aside.push_front(command);
                 self.caught_up = true;
-                connection.waiting_for(route::feeds::begin(Arc::clone(&connection.node))).await?;
+                connection.finishing(route::feeds::begin(Arc::clone(&connection.node))).await?;
                 connection.catch_up(cluster).await
             }
             Wait::Clock => {
-                match connection.waiting_for(raft.learn_time()).await? {
+                match connection.finishing(raft.learn_time()).await? {
                     Ok(()) => connection.aside.push_front(command),
                     Err(refusal) => connection.reply_in_order(&Reply::error(refusal.into())),
                 }

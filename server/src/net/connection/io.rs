@@ -157,7 +157,10 @@ impl Connection {
             }
         }
         match self.stream.poll_read_buf(context, &mut self.input) {
-            Poll::Ready(Ok(0)) => Err(End::Gone),
+            Poll::Ready(Ok(0)) => {
+                self.has_input_ended = true;
+                Err(End::Gone)
+            }
             Poll::Ready(Ok(received)) => {
                 self.scratch.tally.received(received);
                 Ok(Some(Event::Read))

@@ -79,6 +79,8 @@ pub struct Connection {
     pub(super) over_soft_limit: Option<Instant>,
     /// Its output exceeded the limit and was partly dropped, so no reply may follow.
     pub(super) overflowed: bool,
+    /// Whether the last read has found that the client has closed its sending side.
+    pub(super) has_input_ended: bool,
     /// The journal's position after all changes that the replies may acknowledge.
     pub(super) must_be_durable: u64,
     /// Where in the output the replies begin that may acknowledge changes which are not on disk.
@@ -111,6 +113,7 @@ impl Connection {
             missing: 0,
             over_soft_limit: None,
             overflowed: false,
+            has_input_ended: false,
             must_be_durable: 0,
             held_from: None,
             served_in: u32::MAX,

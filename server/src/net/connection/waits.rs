@@ -271,6 +271,16 @@ impl Connection {
         Ok(())
     }
 
+    /// As [`Self::waiting_for`], for work that ends by itself. A client that has closed only its sending side
+    /// still gets its replies.
+    pub(super) async fn finishing<T>(&mut self, work: impl Future<Output = T>) -> Result<T, End> {
+        let mut work = pin!(work);
+        match self.waiting_for(&mut work).await {
+            Err(End::Gone) if std::mem::take(&mut self.has_input_ended) => Ok(work.await),
+            done => done,
+        }
+    }
+
     /// Waits for `work`, reading and writing meanwhile.
     pub(super) async fn waiting_for<T>(&mut self, work: impl Future<Output = T>) -> Result<T, End> {
         /// A bulk load arrives faster than it commits. The rest stays in the socket, which slows the

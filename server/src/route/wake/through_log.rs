@@ -22,7 +22,6 @@ use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::effects::{Effects, EventClass, Wait};
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::record::Record;
-use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::DbIndex;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -117,10 +116,10 @@ impl Blocked {
 
     /// Makes the clients that wait for keys of another Raft group continue there.
     fn send_on_strays(&self, node: &Node, keys: &[Key]) {
-        let slots = node.replica.engine.keyspace().slots();
+        let keyspace = node.replica.engine.keyspace();
         let strays: Vec<u64> = {
             let inner = self.inner();
-            let foreign = keys.iter().filter(|(_, key)| !slots.contains(slot_of(key)));
+            let foreign = keys.iter().filter(|(_, key)| !keyspace.owns(key));
             let arrivals = foreign.filter_map(|key| inner.by_key.get(key)).flatten().copied();
             arrivals
                 .filter(|arrival| inner.waiters.get(arrival).is_some_and(|one| !one.claimed))
@@ -229,7 +228,9 @@ impl Blocked {
     /// made the key ready was committed and applied after the read began to wait. A leader's data may
     /// have more, so there the read runs like a write, whose reply waits for the commit.
     fn serve_read(&self, node: &Arc<Node>, waiting: (u64, &Key)) {
-        if node.replica.raft().is_some_and(|raft| raft.runs_ahead()) {
+        let is_of_member =
+            self.inner().waiters.get(&waiting.0).is_some_and(|one| one.member.is_some());
+        if is_of_member || node.replica.raft().is_some_and(|raft| raft.runs_ahead()) {
             let Some(claim) = self.claim(node, waiting.0, Turn::Key(Some(Group::Stream))) else {
                 // It may be running already, and have missed this change.
                 return self.serve_later(node, waiting.0);

@@ -41,6 +41,7 @@ fn impossible_splits_and_moves_are_refused() {
             })
         });
         expect(client, "RAFT.GROUP SPLIT 1", "-ERR the members of the group are changing");
+        expect(client, "RAFT.GROUP MERGE 0 1", "-ERR a replica of one of the groups is moving");
         cluster.nodes[2].signal("CONT");
         let moved = mover.unwrap().receive(TIME_LIMIT);
         assert!(matches!(moved, Received::Reply(reply) if reply.is_ok()));
@@ -85,5 +86,11 @@ fn a_transaction_covers_64_groups_and_100000_keys() {
         let Received::Reply(reply) = client.receive(4 * TIME_LIMIT) else { panic!("no reply") };
         assert_eq!(reply.elements().iter().filter(|one| one.int() == 2).count(), keys.len());
         expect(client, "RAFT.GROUP SPLIT 1", "-ERR a cluster has at most");
+        // A script on all groups runs to its end although its client is gone.
+        let mut gone = cluster.nodes[0].client();
+        gone.send(&["EVAL", "for i = 0, 499 do redis.call('incr', 'key' .. i) end", "0"]).unwrap();
+        drop(gone);
+        wait_until("the script has run", || client.line("GET key0").text() == "3");
+        expect(client, "MGET key499 key500", "3 2");
     });
 }

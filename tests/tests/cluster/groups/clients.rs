@@ -165,7 +165,7 @@ fn locks(node: &Node, other: &Node) {
         &format!("SET a 1 LEASE {lease};SET d 1 LEASE {lease};LEASE.RENEW {lease}"),
         "600000",
     );
-    assert!(flat(&client.line(&format!("LEASE.INFO {lease}"))).ends_with("keys 0 d 0 a"));
+    assert!(flat(&client.line(&format!("LEASE.INFO {lease}"))).ends_with("keys 0 a 0 d"));
     expect(client, &format!("LEASE.REVOKE {lease};EXISTS a d"), "0");
 }
 
@@ -202,7 +202,6 @@ fn cluster_clients(node: &Node, leader: &Node) {
 fn refusals(node: &Node) {
     let client = &mut node.client();
     for line in [
-        "REPLICAOF 127.0.0.1 1",
         "SYNC",
         "PSYNC ? -1",
         "CLUSTER COUNTKEYSINSLOT 16000",

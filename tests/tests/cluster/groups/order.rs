@@ -90,3 +90,30 @@ fn a_slow_read_sees_a_state_that_has_existed() {
         assert!(["old old", "new old", "new new"].contains(&&*state), "{state}");
     });
 }
+
+#[test]
+fn a_pipeline_whose_client_has_closed_its_side_is_answered_to_its_end() {
+    alone(|| {
+        for groups in [1, 4] {
+            let cluster = form(2, groups, CALM);
+            for node in &cluster.nodes {
+                let mut client = node.client();
+                let lines = [
+                    "MSET a 0 b 0",
+                    "WATCH a",
+                    "MULTI",
+                    "INCR a",
+                    "INCR b",
+                    "EXEC",
+                    "PUBLISH news x",
+                    "INCR a",
+                    "GET b",
+                ];
+                send_at_once(&mut client, &lines);
+                client.finish_sending();
+                let replies = lines.map(|_| super::flat(&client.read()));
+                assert_eq!(replies[5..], ["1 1", "0", "2", "1"]);
+            }
+        }
+    });
+}

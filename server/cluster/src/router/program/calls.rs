@@ -2,20 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
+use futures_util::FutureExt;
 use holdfast_engine::across::Loan;
 use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::context::PROTOCOL;
 use holdfast_engine::handler::Spread;
 use holdfast_engine::keyspace::Keyspace;
-use holdfast_engine::slots::{SlotRange, slot_of};
+use holdfast_engine::slots::SlotRange;
 use holdfast_engine::transaction::Watch;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::types::GroupId;
 
 use crate::entry::batch::Items;
 use crate::entry::codec::Wire;
+use crate::entry::lease::LeaseStep;
 use crate::entry::program::{KEPT_LEN_MAX, Kept, Move, StepId, Work};
 use crate::router::job::{Call, Job};
+use crate::router::leases::{self, Courier, Holders};
 use crate::router::merge::merge;
 
 /// All other programs wait for a program, so a script may take no more rounds than this.
@@ -40,6 +44,8 @@ pub(super) struct Round {
 pub(super) enum Halt {
     /// A group was split. The call must begin again, with these owners.
     Moved(Owners),
+    /// As `Moved`, for a group that was merged into another.
+    Retired(Owners),
     /// The program is over, or this driver has given it up.
     Over,
     /// The call fails, for every driver alike.
@@ -47,7 +53,7 @@ pub(super) enum Halt {
 }
 
 /// What one group does in a round.
-struct Task<'a> {
+pub(super) struct Task<'a> {
     place: usize,
     work: Work,
     calls: Vec<Call<'a>>,
@@ -55,7 +61,7 @@ struct Task<'a> {
 }
 
 impl<'a> Task<'a> {
-    fn new(place: usize, work: Work, call: Option<Call<'a>>) -> Self {
+    pub(super) fn new(place: usize, work: Work, call: Option<Call<'a>>) -> Self {
         Self { place, work, calls: call.into_iter().collect(), watches: Vec::new() }
     }
 }
@@ -75,7 +81,7 @@ pub(super) struct Calls<'a> {
     job: &'a Job<'a>,
     number: u64,
     keyspace: &'a Keyspace,
-    owners: Owners,
+    pub(super) owners: Owners,
     send: &'a dyn Fn(Round) -> Result<Vec<Kept>, Halt>,
     pub(super) id: StepId,
     pub(super) tally: Tally,
@@ -105,7 +111,7 @@ impl<'a> Calls<'a> {
             (self.id, self.tally) = ((nth, 0), tally);
             match call(self) {
                 Ok(kept) => return kept,
-                Err(Halt::Moved(owners)) => self.owners = owners,
+                Err(Halt::Moved(owners) | Halt::Retired(owners)) => self.owners = owners,
                 Err(Halt::Over) => (self.is_over, failure) = (true, Some(TOO_LONG)),
                 Err(Halt::Failed(error)) => failure = Some(error),
             }
@@ -119,25 +125,33 @@ impl<'a> Calls<'a> {
         (self.is_over || rounds >= ROUNDS_MAX || kept_len > KEPT_LEN_MAX).then_some(TOO_LONG)
     }
 
-    fn place_of(&self, slot: u16) -> usize {
+    pub(super) fn place_of(&self, slot: u16) -> usize {
         self.owners.partition_point(|(_, slots)| slots.end <= slot)
     }
 
     /// Whether one group owns all that a command needs.
     pub(super) fn has_one_owner(&self, call: &Call<'_>) -> bool {
         let mut places = BTreeSet::new();
-        call.row.each_named_key(&call.args, |key| _ = places.insert(self.place_of(slot_of(key))));
+        call.row.each_named_key(&call.args, |key| {
+            _ = places.insert(self.place_of(self.job.slot_of(key)))
+        });
         places.len() <= 1 && !call.row.needs_all_slots(&call.args)
     }
 
-    fn round(&mut self, tasks: Vec<Task<'_>>) -> Result<Vec<Kept>, Halt> {
+    pub(super) fn round(&mut self, tasks: Vec<Task<'_>>) -> Result<Vec<Kept>, Halt> {
         self.id.1 += 1;
         if tasks.is_empty() {
             return Ok(Vec::new());
         }
         let may_write = tasks.iter().any(|task| match task.work {
-            Work::Run { .. } => task.calls.iter().any(|call| call.row.is_write()),
-            Work::Return { .. } | Work::Once { reply: Some(_), .. } => true,
+            Work::Run { .. } | Work::Lease { .. } => {
+                task.calls.iter().any(|call| call.row.is_write())
+            }
+            Work::Replay {}
+            | Work::Return { .. }
+            | Work::Place { .. }
+            | Work::Once { reply: Some(_), .. } => true,
+            Work::Pack { .. } | Work::Letters {} => false,
             Work::Check { .. } | Work::Keep { .. } | Work::Once { .. } => false,
         });
         let step = |Task { place, work, calls, watches }| {
@@ -175,10 +189,10 @@ impl<'a> Calls<'a> {
         let mut keys = Vec::new();
         let call = &self.job.calls[0];
         call.row.each_named_key(&call.args, |key| keys.push(key));
-        let last = keys.into_iter().max_by_key(|key| slot_of(key));
+        let last = keys.into_iter().max_by_key(|key| self.job.slot_of(key));
         let place = match self.job.needs.all {
             true => self.owners.len() - 1,
-            false => self.place_of(last.map_or(0, slot_of)),
+            false => self.place_of(last.map_or(0, |key| self.job.slot_of(key))),
         };
         let watches = last.map(|key| Watch { db: call.db, key: key.to_vec(), version: 0 });
         self.step(Task { watches: watches.into_iter().collect(), ..Task::new(place, work, None) })
@@ -189,11 +203,11 @@ impl<'a> Calls<'a> {
         let new = |place| Task::new(place, Work::Check { lends: Vec::new() }, None);
         let mut tasks: Vec<Task<'_>> = (0..self.owners.len()).map(new).collect();
         for watch in &self.job.watches {
-            tasks[self.place_of(slot_of(&watch.key))].watches.push(watch.clone());
+            tasks[self.place_of(self.job.slot_of(&watch.key))].watches.push(watch.clone());
         }
         for call in self.job.calls.iter().filter(|call| call.row.flags.has(Flags::CONDITION)) {
             call.row.each_named_key(&call.args, |key| {
-                tasks[self.place_of(slot_of(key))].calls.push(call.clone());
+                tasks[self.place_of(self.job.slot_of(key))].calls.push(call.clone());
             });
         }
         tasks.retain(|task| task.watches.len() + task.calls.len() > 0);
@@ -203,13 +217,25 @@ impl<'a> Calls<'a> {
 
     /// Runs a command that also reads the keys `further`.
     pub(super) fn run(&mut self, call: &Call<'_>, further: Args<'_>) -> Result<Kept, Halt> {
+        if leases::changes_lease(call) {
+            return at_once(leases::change(self, call)).map(Kept::from);
+        }
+        if let Some(id) = call.row.tied_lease(&call.args) {
+            let (_, slots) = self.owners[self.place_of(self.job.slot_of(call.args[1]))];
+            at_once(leases::copy(self, id, slots))?;
+        }
+        if call.row.may_bury(&call.args) {
+            let far = self.far_dead_letters(call)?;
+            return self.run_together(call, &far.iter().map(Bytes::as_ref).collect::<Vec<_>>());
+        }
         let mut pieces: BTreeMap<usize, (Call<'_>, Vec<usize>)> = BTreeMap::new();
         let (how, token) = match call.row.spread {
             Spread::Together | Spread::AnyKey => return self.run_together(call, further),
             Spread::EachKey(how) => {
                 for (nth, key) in call.args[1..].iter().enumerate() {
                     let new = || (Call { args: vec![call.args[0]], ..*call }, Vec::new());
-                    let piece = pieces.entry(self.place_of(slot_of(key))).or_insert_with(new);
+                    let piece =
+                        pieces.entry(self.place_of(self.job.slot_of(key))).or_insert_with(new);
                     piece.0.args.push(key);
                     piece.1.push(nth);
                 }
@@ -219,7 +245,7 @@ impl<'a> Calls<'a> {
                 pieces.extend(
                     (0..self.owners.len()).map(|place| (place, (call.clone(), Vec::new()))),
                 );
-                // All groups continue from one token, so that they give a new lease the same id.
+                // No group changes before all are locked.
                 let lock = |place: &usize| {
                     Task::new(*place, Work::Check { lends: Vec::new() }, Some(call.clone()))
                 };
@@ -236,12 +262,32 @@ impl<'a> Calls<'a> {
         Ok(merge(how, replies.collect(), self.keyspace).into())
     }
 
+    /// Runs commands of the source in one round. Each comes with its only slot.
+    pub(super) fn replay(&mut self, calls: &[(u16, &Call<'_>)]) -> Result<Kept, Halt> {
+        let mut tasks = BTreeMap::new();
+        for (slot, call) in calls {
+            let place = self.place_of(*slot);
+            tasks
+                .entry(place)
+                .or_insert_with(|| Task::new(place, Work::Replay {}, None))
+                .calls
+                .push((*call).clone());
+        }
+        self.round(tasks.into_values().collect()).map(|_| Reply::Ok.into())
+    }
+
+    fn far_dead_letters(&mut self, call: &Call<'_>) -> Result<Vec<Bytes>, Halt> {
+        let mut place = 0;
+        call.row.each_named_key(&call.args, |key| place = self.place_of(self.job.slot_of(key)));
+        self.step(Task::new(place, Work::Letters {}, Some(call.clone())))?.decoded()
+    }
+
     /// Runs a command in the group of its last slot, which borrows the keys of the others.
     fn run_together(&mut self, call: &Call<'_>, further: Args<'_>) -> Result<Kept, Halt> {
         let mut keys = BTreeSet::new();
         call.row.each_named_key(&call.args, |key| _ = keys.insert(key));
-        let host = self.place_of(keys.iter().map(|key| slot_of(key)).max().unwrap_or(0));
-        keys.retain(|key| self.place_of(slot_of(key)) != host);
+        let host = self.place_of(keys.iter().map(|key| self.job.slot_of(key)).max().unwrap_or(0));
+        keys.retain(|key| self.place_of(self.job.slot_of(key)) != host);
         // Those of the host are read too, which locks them.
         keys.extend(further);
         let dbs = call.row.databases_of(&call.args, call.db, self.keyspace.databases());
@@ -252,7 +298,8 @@ impl<'a> Calls<'a> {
             return Err(Halt::Failed(TOO_LONG));
         }
         let loans = lent.into_iter().flat_map(|kept| kept.loans);
-        let loans = loans.filter(|loan| self.place_of(slot_of(&loan.key)) != host).collect();
+        let loans =
+            loans.filter(|loan| self.place_of(self.job.slot_of(&loan.key)) != host).collect();
         let is_first = !self.tally.has_written && !self.allows_oom;
         let mut ran = self.step(Task::new(
             host,
@@ -270,8 +317,36 @@ impl<'a> Calls<'a> {
     ) -> Vec<Task<'static>> {
         let mut by_place: BTreeMap<usize, Vec<Loan>> = BTreeMap::new();
         loans.for_each(|loan| {
-            by_place.entry(self.place_of(slot_of(&loan.key))).or_default().push(loan)
+            by_place.entry(self.place_of(self.job.slot_of(&loan.key))).or_default().push(loan)
         });
         by_place.into_iter().map(|(place, loans)| Task::new(place, work(loans), None)).collect()
+    }
+}
+
+impl Kept {
+    /// The value that its reply encodes.
+    pub(super) fn decoded<T: Wire>(&self) -> Result<T, Halt> {
+        let bytes = if let Reply::Bulk(bytes) = &self.reply { &bytes[..] } else { &[] };
+        T::decoded(bytes).map_err(|error| Halt::Failed(CommandError::new(format!("ERR {error}"))))
+    }
+}
+
+fn at_once<T>(work: impl Future<Output = T>) -> T {
+    work.now_or_never().expect("Invariant: the steps of a program block its thread")
+}
+
+impl Courier for Calls<'_> {
+    type Error = Halt;
+
+    async fn send(
+        &mut self,
+        to: Holders<'_>,
+        step: LeaseStep,
+        call: Option<&Call<'_>>,
+    ) -> Result<Vec<Reply>, Halt> {
+        let places = (0..self.owners.len()).filter(|place| to.include(self.owners[*place].1));
+        let tasks =
+            places.map(|place| Task::new(place, Work::Lease { step: step.clone() }, call.cloned()));
+        Ok(self.round(tasks.collect())?.into_iter().map(|kept| kept.reply).collect())
     }
 }

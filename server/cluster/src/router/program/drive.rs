@@ -5,6 +5,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use holdfast_engine::slots::Colocation;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::GroupId;
 use tokio::sync::oneshot;
@@ -71,13 +72,16 @@ impl<'a> Driver<'a> {
     pub(super) async fn run(mut self, program: Program) {
         let (cluster, number) = (self.cluster, self.number);
         let (node, owners) = (Arc::clone(&cluster.home.surroundings), self.owners().await);
+        let colocation = Colocation::of(&cluster.home.applied().ledger().layout.prefixes);
         let mut thread = tasks::converse(move |tell| {
             let send = |round| {
                 let (answer, answered) = mpsc::sync_channel(1);
                 tell(Told::Round(round, answer));
                 answered.recv().unwrap_or(Err(Halt::Over))
             };
-            if let Some(finished) = interpret::run(&*node, (number, &program), owners, &send) {
+            if let Some(finished) =
+                interpret::run(&*node, (number, &program), (owners, colocation), &send)
+            {
                 tell(Told::Finished(finished));
             }
         });
@@ -124,6 +128,10 @@ impl<'a> Driver<'a> {
         self.groups.extend(steps.iter().map(|(group, _)| *group));
         let (mut results, mut tries) = (vec![None; steps.len()], 0);
         loop {
+            if steps.iter().any(|(group, _)| cluster.is_retired(*group)) {
+                cluster.look();
+                return Err(Halt::Retired(self.owners().await));
+            }
             let open: Vec<usize> = (0..steps.len()).filter(|nth| results[*nth].is_none()).collect();
             let ends = join_all(open.iter().map(|nth| send(cluster, &steps[*nth]))).await;
             let has_not_run =

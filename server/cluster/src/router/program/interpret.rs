@@ -13,17 +13,19 @@ use holdfast_engine::handler::{Command, Handler, Runner, ScriptError, ScriptHand
 use holdfast_engine::host::{Alone, Host};
 use holdfast_engine::keyspace::{LockMode, Plan, View};
 use holdfast_engine::scripts::Scripts;
+use holdfast_engine::slots::Colocation;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::{Replies, is_refusal};
 use holdfast_engine::{CommandError, CommandResult, Reply};
 
 use super::calls::{Calls, Halt, Owners, Round, Tally};
 use crate::entry::action::Action;
-use crate::entry::batch::{Items, Seen};
+use crate::entry::batch::{Decoder, Items, Seen};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::Outcome;
 use crate::entry::program::{Kept, Move, Program, Work};
 use crate::router::job::{Call, Form, Job};
+use crate::state::ledger::Needs;
 use crate::state::surroundings::{Replica, Surroundings};
 
 /// A program that has made all its calls.
@@ -34,7 +36,7 @@ pub(super) struct Finished {
 }
 
 /// Runs a command as if no key existed.
-pub(super) fn run_on_nothing(
+pub(crate) fn run_on_nothing(
     engine: &Engine,
     call: &Call<'_>,
     now: UnixMillis,
@@ -49,19 +51,22 @@ pub(super) fn run_on_nothing(
 pub(super) fn run(
     node: &dyn Surroundings,
     (number, program): (u64, &Program),
-    owners: Owners,
+    (owners, colocation): (Owners, Colocation),
     send: &dyn Fn(Round) -> Result<Vec<Kept>, Halt>,
 ) -> Option<Finished> {
     let engine = node.engine();
-    let Some(job) = &Job::all(&program.job, engine.table()).ok().and_then(|mut all| all.pop())
-    else {
+    let mut decoder = Decoder::over(&program.job);
+    let jobs: Vec<_> =
+        std::iter::from_fn(|| Job::next(&mut decoder, engine.table(), &colocation).ok()?).collect();
+    let Some(job) = jobs.first() else {
         // It only kept other programs waiting.
         let end = Action::from(Move::End { number }).items();
         return Some(Finished { outcome: Reply::Nil.into(), end });
     };
     let calls = RefCell::new(Calls::new((job, number), engine.keyspace(), owners, send));
     let interpreter = Interpreter { node, job, program, calls, messages: RefCell::default() };
-    let outcome = interpreter.outcome();
+    let outcome =
+        if job.source.is_some() { interpreter.replay(&jobs).into() } else { interpreter.outcome() };
     let messages = interpreter.messages.take();
     let messages = messages.iter().map(|(row, args)| Call {
         db: DbIndex(0),
@@ -69,6 +74,10 @@ pub(super) fn run(
         args: args.iter().map(Vec::as_slice).collect(),
     });
     let end = job.items(&Move::End { number }.into(), &messages.collect::<Vec<_>>(), &[]);
+    // The position in the source moves in the entry that ends its batch.
+    let settings = jobs.iter().filter(|job| job.form == Form::Other).map(|job| job.bytes);
+    let all: Vec<_> = std::iter::once(end.bytes()).chain(settings).collect();
+    let end = Items::from_parts(all.concat(), all.len());
     (!interpreter.calls.into_inner().is_over).then_some(Finished { outcome, end })
 }
 
@@ -86,6 +95,9 @@ struct Interpreter<'a> {
 
 impl Interpreter<'_> {
     fn outcome(&self) -> Outcome {
+        if let Some(goal) = self.job.goal() {
+            return self.calls.borrow_mut().next(|calls| calls.relocate(&goal)).reply.into();
+        }
         let kept = match self.job.form {
             Form::Transaction => return self.transaction(),
             Form::Once((client, tag)) => self.once(&Bytes::copy_from_slice(client), tag),
@@ -94,6 +106,30 @@ impl Interpreter<'_> {
         let Tally { hits, misses, .. } = self.calls.borrow().tally;
         kept.wait
             .map_or(Outcome::Reply { reply: kept.reply, hits, misses, took_us: 0 }, Outcome::Wait)
+    }
+
+    /// Runs a batch of the server that the cluster replicates. The reply is its first error, or OK.
+    fn replay(&self, jobs: &[Job<'_>]) -> Reply {
+        let only_slot = |call: &Call<'_>| {
+            let mut needs = Needs::default();
+            needs.add_command(call.row, &call.args, &self.job.colocation);
+            needs.slots.dedup();
+            let is_plain = !needs.all
+                && needs.slots.len() <= 1
+                && !matches!(call.row.handler, Handler::Script(_));
+            is_plain.then(|| needs.slots.first().copied().unwrap_or(0))
+        };
+        let all: Vec<_> =
+            jobs.iter().flat_map(|job| &job.calls).map(|call| (only_slot(call), call)).collect();
+        let replies = all.chunk_by(|one, next| one.0.is_some() && next.0.is_some()).map(|run| {
+            self.calls.borrow_mut().tally.rounds = 0;
+            match run.iter().map(|(slot, call)| Some(((*slot)?, *call))).collect::<Option<Vec<_>>>()
+            {
+                Some(plain) => self.calls.borrow_mut().next(|calls| calls.replay(&plain)).reply,
+                None => self.command(run[0].1).reply,
+            }
+        });
+        replies.filter(Reply::is_error).reduce(|first, _| first).unwrap_or(Reply::Ok)
     }
 
     fn once(&self, client: &Bytes, tag: u64) -> Kept {

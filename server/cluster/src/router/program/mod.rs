@@ -13,4 +13,7 @@ mod calls;
 mod drive;
 mod interpret;
 mod queue;
+mod relocate;
 mod shortcut;
+
+pub(super) use interpret::run_on_nothing;

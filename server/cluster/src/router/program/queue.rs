@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::NodeId;
@@ -12,13 +13,15 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::drive::Driver;
 use crate::entry::action::{Action, Answer};
+use crate::entry::batch::Items;
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::program::{Move, Program};
 use crate::groups::message::Message;
 use crate::groups::table::{Cluster, locked};
 use crate::remote::Response;
 use crate::replica::node::RaftNode;
-use crate::router::retry::{End, PATIENCE};
+use crate::router::job::Job;
+use crate::router::retry::{End, PATIENCE, STAYS_LOCKED};
 use crate::state::programs::Programs;
 
 /// How often the leader of group 0 looks whether the first program is still the same.
@@ -58,6 +61,43 @@ impl Cluster {
         answer.await.unwrap_or(Err(Refusal::Unknown))
     }
 
+    /// As the leader of group 0, applies a batch of the server that the cluster replicates, with the settings in
+    /// it, after all earlier ones. Returns the outcomes of at least those proposals that have failed first.
+    ///
+    /// # Errors
+    /// The settings tell whether it was applied.
+    pub fn replicate(
+        self: Arc<Self>,
+        items: Items,
+    ) -> BoxFuture<'static, Result<Vec<Outcome>, Refusal>> {
+        Box::pin(async move {
+            if !self.home.is_partial() {
+                return self.home.submit(&items).await;
+            }
+            // Not forwarded, because the next leader may have read the position already.
+            let begun = self.home.submit(&self.beginning(items.into_bytes().into())).await?;
+            let turn = self
+                .wait_in_queue((self.home.applied().next_index(), begun), Instant::now() + PATIENCE)
+                .await;
+            let (number, program) = turn.map_err(|end| end.err().unwrap_or(Refusal::NoQuorum))?;
+            let ((client, answer), cluster) = (oneshot::channel(), Arc::clone(&self));
+            tasks::spawn(
+                async move { Driver::new(&cluster, number, Some(client)).run(program).await },
+            );
+            let outcome = answer.await.unwrap_or(Err(Refusal::Unknown))?;
+            let is_over = self.committed(|of| of.is_over(number).then_some(())).await.is_some();
+            if is_over && outcome != STAYS_LOCKED.into() {
+                Ok(vec![outcome])
+            } else {
+                Err(Refusal::Unknown)
+            }
+        })
+    }
+
+    fn beginning(&self, job: Bytes) -> Items {
+        Action::from(Move::Begin { job, driver: self.id() }).items()
+    }
+
     /// Keeps all programs waiting until [`Driver::end`], if it can.
     pub(crate) async fn hold_programs(&self) -> Option<Driver<'_>> {
         let (number, _) = self.wait_for_turn(Bytes::new(), Instant::now() + PATIENCE).await.ok()?;
@@ -66,8 +106,14 @@ impl Cluster {
 
     /// Queues a job, and waits until it is the first. Fails with the answer for its client.
     async fn wait_for_turn(&self, job: Bytes, until: Instant) -> Result<(u64, Program), End> {
-        let begin = Action::from(Move::Begin { job, driver: self.id() }).items();
-        let (next, mut outcomes) = self.home.propose(begin).await.map_err(Err)?;
+        self.wait_in_queue(self.home.propose(self.beginning(job)).await.map_err(Err)?, until).await
+    }
+
+    async fn wait_in_queue(
+        &self,
+        (next, mut outcomes): (u64, Vec<Outcome>),
+        until: Instant,
+    ) -> Result<(u64, Program), End> {
         let outcome: Outcome = outcomes.pop().ok_or(Err(Refusal::Unknown))?;
         let Some(Answer::Numbers { numbers }) = Answer::of(&outcome) else {
             return Err(Ok(outcome));
@@ -170,12 +216,19 @@ impl Cluster {
             return false;
         }
         let (driver, lost) = (Driver::new(self, number, None), program.driver);
-        if program.losses + 1 < LOSSES_MAX {
+        let jobs = Job::all(&program.job, self.home.surroundings.engine()).unwrap_or_default();
+        // Keys that have moved only half the way would have two owners, and half a batch of a source would run twice.
+        let losses_max = if jobs.iter().any(|job| job.goal().is_some() || job.source.is_some()) {
+            u8::MAX
+        } else {
+            LOSSES_MAX
+        };
+        if program.losses.saturating_add(1) < losses_max {
             tracing::info!("this node finishes a script across groups that node {lost} has begun");
             driver.run(program).await;
         } else {
             tracing::error!(
-                "{LOSSES_MAX} nodes were lost while they ran one script across groups, which may be its \
+                "{losses_max} nodes were lost while they ran one script across groups, which may be its \
                  fault: it ends here, and its calls so far stay in effect. Please report this"
             );
             driver.end().await;

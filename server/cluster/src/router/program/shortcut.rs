@@ -7,7 +7,6 @@ use holdfast_engine::Reply;
 use holdfast_engine::command::Group;
 use holdfast_engine::handler::Spread;
 use holdfast_engine::host::Alone;
-use holdfast_engine::slots::slot_of;
 
 use super::interpret::run_on_nothing;
 use crate::entry::outcome::{Outcome, Refusal};
@@ -38,7 +37,7 @@ impl Cluster {
             for place in
                 BTreeSet::from_iter(places).into_iter().filter(|_| blocks && !row.is_write())
             {
-                let item = narrowed(&|_, key| map.place_of(slot_of(key)) == place);
+                let item = narrowed(&|_, key| map.place_of(job.slot_of(key)) == place);
                 match self.run_one(Access::Write, item).await? {
                     outcome @ Outcome::Wait(_) => wait = Some(outcome),
                     _ => return Ok(None),

@@ -1,7 +1,8 @@
 //! Clients of random nodes, and what they must see.
 //!
 //! Their transactions and scripts on lists must be strictly serializable ([`serializable`]). MGET sees each MSET
-//! whole, LMOVE neither loses nor doubles an element, and the tokens of a lock grow.
+//! whole, LMOVE neither loses nor doubles an element, the tokens of a lock grow, and a renewal
+//! reaches every key of its lease.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -158,13 +159,14 @@ impl Clients {
 
     async fn other(&self) -> Result<(), Failure> {
         let (cluster, value) = (&self.cluster, self.tick());
-        match below(5) {
+        match below(6) {
             0 => drop(send(cluster, &format!("mset a {value} b {value} c {value}")).await?),
             1 => assert_whole(&send(cluster, "mget a b c").await?),
             2 => {
                 let line = format!("lmove pile{} pile{} left right", below(PILES), below(PILES));
                 send(cluster, &line).await?;
             }
+            4 => self.lease(value).await?,
             3 => assert_piles(&send(cluster, &count_piles()).await?),
             _ => {
                 let lock = below(LOCKS as u64) as usize;
@@ -178,6 +180,30 @@ impl Clients {
                 }
             }
         }
+        Ok(())
+    }
+
+    async fn lease(&self, name: usize) -> Result<(), Failure> {
+        const TTL_MS: usize = 600_000;
+        const PAUSE_MS: usize = 100;
+        let cluster = &self.cluster;
+        let id = numbers(&send(cluster, &format!("lease.grant {TTL_MS}")).await?)[0];
+        let keys = [format!("leased{name}"), format!("tied{name}")];
+        send(cluster, &format!("set {} 1 lease {id}", keys[0])).await?;
+        send(cluster, &format!("set {} 1 lease {id};get a", keys[1])).await?;
+        let expiries = format!("pexpiretime {};pexpiretime {}", keys[0], keys[1]);
+        let before = numbers(&send(cluster, &expiries).await?);
+        tokio::time::sleep(Duration::from_millis(PAUSE_MS as u64)).await;
+        let renewal = format!("lease.renew {id}{}", if below(4) == 0 { ";get none" } else { "" });
+        assert_eq!(numbers(&send(cluster, &renewal).await?), [TTL_MS]);
+        let after = numbers(&send(cluster, &expiries).await?);
+        assert!(
+            before.iter().zip(&after).all(|(before, after)| before != after),
+            "{keys:?} are not renewed: {before:?}, {after:?}"
+        );
+        cluster.count("renewals");
+        assert_eq!(send(cluster, &format!("lease.revoke {id}")).await?, Reply::Integer(1));
+        assert_eq!(send(cluster, &format!("exists {}", keys.join(" "))).await?, Reply::Integer(0));
         Ok(())
     }
 

@@ -225,6 +225,15 @@ impl Nodes {
             if views_of(node) != views || !node.map().is_complete() {
                 return Err(format!("node {id} knows {:?}, not {views:?}", views_of(node)));
             }
+            if let Some(left) =
+                node.replicas().iter().find(|raft| views.iter().all(|view| view.id != raft.group()))
+            {
+                return Err(format!(
+                    "node {id} still holds the merged group {}{}",
+                    left.group(),
+                    left.running().map(|of| of.describe()).unwrap_or_default()
+                ));
+            }
             for (route, view) in node.map().routes().iter().zip(&views) {
                 let leader = nodes.get(&view.leader).and_then(|leader| leader.replica(view.id));
                 let state = |raft: &Arc<RaftNode>| {

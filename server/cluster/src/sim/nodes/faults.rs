@@ -21,10 +21,15 @@ pub(super) fn operate(cluster: &Arc<Nodes>) {
         let voter = *view.voters.iter().nth(below(view.voters.len() as u64) as usize)?;
         let others = cluster.ids().into_iter().filter(|id| !view.has(*id));
         let other = others.cycle().nth(below(2) as usize);
-        let (event, end) = match below(8) {
+        let (event, end) = match below(13) {
             0..3 => ("splits", node.split(view.id, None).await),
             3..6 => ("moves", node.move_replica(view.id, (voter, other?)).await),
             6 => ("transfers", node.transfer(view.id, voter).await),
+            7..11 => ("merges", node.merge(view.id, map.owner(view.slots.end)?.view.id).await),
+            11 => (
+                "colocations",
+                node.colocate(["list", "pile", "lock", "leased"][below(4) as usize].into()).await,
+            ),
             _ => ("rebalances", node.rebalance().await.map(drop)),
         };
         end.ok().map(|()| cluster.count(event))

@@ -9,6 +9,7 @@ mod ahead;
 mod clients;
 mod cluster;
 mod deposals;
+mod distance;
 mod faults;
 mod idle;
 mod late_answers;
@@ -59,7 +60,15 @@ fn count_seeds(usual: u64, run: impl Fn(u64) -> Counts + Sync) -> (u64, Counts) 
 fn many_seeds() {
     let (played, all) = count_seeds(SEEDS, run);
     // Each kind of event must have happened many times, or the seeds prove little.
-    let rare = ["coordinators crashed", "crashes before a split was saved", "transfers", "unknown"];
+    let rare = [
+        "coordinators crashed",
+        "crashes before a split was saved",
+        "transfers",
+        "merges",
+        "colocations",
+        "renewals",
+        "unknown",
+    ];
     for event in ["answered", "drivers crashed", "locks", "moves", "partitions", "splits"]
         .iter()
         .chain(&rare)

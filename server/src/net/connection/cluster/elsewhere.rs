@@ -35,7 +35,7 @@ impl Connection {
         let mut keys = args[1..].to_vec();
         // A key that is already watched keeps the version of its first WATCH.
         keys.retain(|key| !self.session.watches.iter().any(|one| one.db == db && one.key == *key));
-        let reply = match self.waiting_for(cluster.watch(db, &keys)).await? {
+        let reply = match self.finishing(cluster.watch(db, &keys)).await? {
             Ok(watches) => {
                 self.session.watches.extend(watches);
                 self.session.publish();
@@ -99,7 +99,7 @@ impl Connection {
             Ok::<_, Refusal>(count)
         });
         // Without a leader the number is unknown, and 0 is assumed.
-        Ok(self.waiting_for(try_join_all(asked)).await?.into_iter().flatten().min().unwrap_or(0))
+        Ok(self.finishing(try_join_all(asked)).await?.into_iter().flatten().min().unwrap_or(0))
     }
 
     /// Runs a command of the server on the leader.
@@ -108,7 +108,7 @@ impl Connection {
         raft: &Arc<RaftNode>,
         command: OwnedCommand,
     ) -> Result<(), End> {
-        match self.waiting_for(raft.run_at_leader(command.clone())).await? {
+        match self.finishing(raft.run_at_leader(command.clone())).await? {
             Ok(reply) => self.reply_in_order(&reply),
             Err(Refusal::NotLeader) => self.aside.push_front(command),
             Err(refusal) => {
@@ -122,7 +122,7 @@ impl Connection {
     pub(super) async fn catch_up(&mut self, cluster: &Cluster) -> Result<(), End> {
         let rafts = cluster.voting();
         let caught_up = join_all(rafts.iter().map(|raft| raft.applied().delivers_answered()));
-        let _ = self.waiting_for(tokio::time::timeout(CATCH_UP_PATIENCE, caught_up)).await?;
+        let _ = self.finishing(tokio::time::timeout(CATCH_UP_PATIENCE, caught_up)).await?;
         Ok(())
     }
 
@@ -132,7 +132,7 @@ impl Connection {
         raft: &RaftNode,
         command: OwnedCommand,
     ) -> Result<(), End> {
-        let point = self.waiting_for(raft.read()).await?;
+        let point = self.finishing(raft.read()).await?;
         if !matches!(point, Ok(ReadPoint::Here(_))) {
             self.reply_in_order(&Reply::error(point.err().unwrap_or(Refusal::NoQuorum).into()));
             return Ok(());

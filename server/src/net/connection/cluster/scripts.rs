@@ -32,13 +32,13 @@ impl Connection {
     ) -> Result<Option<Refusal>, End> {
         let until = Instant::now() + CATCH_UP_TIMEOUT;
         loop {
-            match self.waiting_for(raft.read()).await? {
+            match self.finishing(raft.read()).await? {
                 Ok(ReadPoint::Here(_)) => return Ok(None),
                 // Outside a transaction NOSCRIPT does no harm, because nothing else has run.
                 Ok(ReadPoint::AtLeader)
                     if self.session.queue.is_some() && Instant::now() < until =>
                 {
-                    self.waiting_for(tokio::time::sleep(RETRY)).await?;
+                    self.finishing(tokio::time::sleep(RETRY)).await?;
                 }
                 Ok(ReadPoint::AtLeader) => return Ok(Some(Refusal::NoQuorum)),
                 Err(refusal) => return Ok(Some(refusal)),
@@ -90,10 +90,10 @@ impl Connection {
         let Some(raft) = self.node.replica.raft().map(Arc::clone) else { return Ok(()) };
         let next = raft.applied().answered();
         if changes.contains(&Change::Flush) {
-            let _ = self.waiting_for(timeout(CATCH_UP_TIMEOUT, others_reach(&raft, next))).await?;
+            let _ = self.finishing(timeout(CATCH_UP_TIMEOUT, others_reach(&raft, next))).await?;
         }
         let applied = timeout(CATCH_UP_TIMEOUT, raft.applied().reaches(next));
-        if self.waiting_for(applied).await?.is_err() {
+        if self.finishing(applied).await?.is_err() {
             let engine = &self.node.replica.engine;
             for change in changes {
                 match change {

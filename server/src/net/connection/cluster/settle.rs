@@ -29,7 +29,7 @@ impl Connection {
             let mut position = std::mem::take(&mut self.session.position);
             let ends = cluster.run(&mut position, access, &items);
             let ends =
-                if self.may_message_itself() { ends.await } else { self.waiting_for(ends).await? };
+                if self.may_message_itself() { ends.await } else { self.finishing(ends).await? };
             self.session.position = position;
             if access == Access::Write {
                 self.follow_writes(cluster).await?;
@@ -54,7 +54,7 @@ impl Connection {
         if cluster.home().leads() && self.node.replica.blocked.any() && !cluster.home().runs_ahead()
         {
             let node = Arc::clone(&self.node);
-            self.waiting_for(async move { node.replica.blocked.served().await }).await?;
+            self.finishing(async move { node.replica.blocked.served().await }).await?;
         }
         if self.session.tracking.is_some() {
             for raft in cluster.replicas() {
@@ -74,7 +74,7 @@ impl Connection {
     ) -> Result<(), End> {
         let began_ns = self.scratch.tally.now_ns(&self.node);
         let behind = self.session.position.take_news();
-        let elsewhere = self.waiting_for(cluster.publish_elsewhere(&behind, &messages)).await;
+        let elsewhere = self.finishing(cluster.publish_elsewhere(&behind, &messages)).await;
         // This node comes last, so that a client that receives its own message gets the reply
         // first. Its subscribers get the messages even if the publisher has gone.
         let mut counts = cluster.publish_here(&behind, messages).await;

@@ -70,7 +70,7 @@ impl Connection {
             }
         }
         let command = fixed.as_ref().unwrap_or(command);
-        let mut has_polled = false;
+        let mut was_elsewhere = false;
         let reply = loop {
             let waited_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
             let borrowed: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
@@ -78,22 +78,26 @@ impl Connection {
                 0 => command.clone(),
                 ms => aged(&borrowed, ms).unwrap_or_else(|| command.clone()),
             };
+            let may_park = !reads || cluster.home().logs_records();
             let waited = match groups::raft_of_keys(&self.node, entry.row, &borrowed) {
                 Some(raft) if raft.leads() || reads && raft.running().is_some() => {
                     self.wait_here(&raft, entry, &command, until).await?
                 }
-                Some(raft) if !reads => {
+                Some(raft) if may_park => {
+                    was_elsewhere = true;
                     self.wait_at_leaders(vec![(raft, command.clone())], entry, &command, until)
                         .await?
                 }
-                None if !reads => match groups::queues_of(cluster, entry.row, &borrowed) {
-                    Some(queues) => self.wait_at_leaders(queues, entry, &command, until).await?,
+                None if may_park => match groups::queues_of(cluster, entry.row, &borrowed) {
+                    Some(queues) => {
+                        was_elsewhere = true;
+                        self.wait_at_leaders(queues, entry, &command, until).await?
+                    }
                     None => Waited::Again,
                 },
-                // A read of several groups, or of one that this node does not hold, is repeated until it
-                // finds something.
+                // Leaders of protocol 1 park no reads, so it is repeated until it finds something.
                 _ => {
-                    has_polled = true;
+                    was_elsewhere = true;
                     Waited::Again
                 }
             };
@@ -124,7 +128,7 @@ impl Connection {
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         self.note_reply(entry, &args, &reply);
         self.answer_in_order(entry, &args, &reply);
-        if has_polled && self.session.tracking.is_some() {
+        if reads && was_elsewhere && self.session.tracking.is_some() {
             // The invalidation by the change that ended the wait may have overtaken the reply.
             let (node, id) = (&self.node, self.session.client.id);
             entry
@@ -228,9 +232,10 @@ impl Connection {
                 self.session.client.end_block();
                 return Ok(Waited::Again);
             }
-            // For a command on keys of several groups, a turn is only a hint.
+            // For a read, and for a command on keys of several groups, a turn is only a hint.
             let (raft, queued) = &queues[nth];
-            match self.run_waiting((queued == command).then_some(raft), entry, command).await? {
+            let is_turn = queued == command && !matches!(entry.row.handler, Handler::Wait(_));
+            match self.run_waiting(is_turn.then_some(raft), entry, command).await? {
                 Ran::Reply(reply) => {
                     self.session.client.end_block();
                     return Ok(Waited::Served(reply));

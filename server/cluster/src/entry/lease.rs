@@ -1,0 +1,32 @@
+//! What one of several groups does for a lease. Since version 2 of the protocol.
+
+use holdfast_engine::keyspace::locks::Terms;
+use holdfast_engine::slots::SlotRange;
+use holdfast_engine::time::UnixMillis;
+
+use super::codec::{Wire, wire_enum, wire_struct};
+
+/// "The command" is the client's, which the proposal has. The reply is nil if the lease has ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum LeaseStep {
+    /// In group 0: run the command, whose lease has no copies yet.
+    Grant {},
+    /// In group 0: note that these slots get a copy, and reply with the terms.
+    Register { id: u64, slots: SlotRange },
+    /// Have a copy, and run the command if there is one. Reply with the time.
+    Copy { id: u64, terms: Terms },
+    /// In group 0: run the command as of the time `at`, since which the copies of these ranges were renewed.
+    /// If there are other copies, reply with the terms instead.
+    Renew { id: u64, ranges: Vec<SlotRange>, at: UnixMillis },
+    /// Run the command, and reply with the terms from before.
+    Revoke { id: u64 },
+}
+
+wire_struct!(Terms: ttl_ms, expires_at, ranges);
+wire_enum!(LeaseStep:
+    1 => Grant {},
+    2 => Register { id, slots },
+    3 => Copy { id, terms },
+    4 => Renew { id, ranges, at },
+    5 => Revoke { id },
+);

@@ -1,0 +1,84 @@
+//! Applies one group's part of the work on a lease. `router::leases` has the whole of it.
+
+use holdfast_engine::Reply;
+use holdfast_engine::context::Context;
+use holdfast_engine::transaction::Step;
+
+use super::run::Run;
+use crate::entry::codec::Wire;
+use crate::entry::lease::LeaseStep;
+use crate::entry::outcome::{Bounce, Outcome};
+use crate::state::applied::Applied;
+use crate::state::ledger::Needs;
+
+impl Run<'_> {
+    /// Bounces a step that may change keys which a transaction has locked.
+    pub(super) fn check_leased_keys(
+        &self,
+        applied: &Applied,
+        step: &LeaseStep,
+    ) -> Result<(), Outcome> {
+        let (keyspace, mut needs) = (self.node.engine().keyspace(), Needs::default());
+        if let LeaseStep::Copy { id, .. } | LeaseStep::Renew { id, .. } | LeaseStep::Revoke { id } =
+            step
+            && let Some(lease) = keyspace.locks().lease(*id, self.now)
+        {
+            let colocation = keyspace.colocation();
+            lease.keys.iter().for_each(|(_, key)| needs.add_key(key, &colocation));
+        }
+        if applied.ledger().holds_up(&needs) {
+            Err(Outcome::Bounced(Bounce::Locked))
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(super) fn lease(
+        &mut self,
+        step: &LeaseStep,
+        commands: &[Step<'_>],
+        context: Context,
+    ) -> Reply {
+        let (engine, host, now) = (self.node.engine(), &self.host(false), context.now);
+        let (locks, own) = (engine.keyspace().locks(), engine.keyspace().slots());
+        let mut run = |now| {
+            commands.first().map_or(Reply::Ok, |&Step { row, args, db }| {
+                engine.run(row, args, Context { db, now, ..context }, host, self.effects).reply
+            })
+        };
+        let terms_of =
+            |id| locks.terms(id, now).map_or(Reply::Nil, |terms| Reply::bulk(&terms.encoded()));
+        match step {
+            LeaseStep::Grant {} => {
+                let reply = run(now);
+                if let Reply::Integer(id) = reply {
+                    locks.clear_ranges(id.unsigned_abs());
+                }
+                reply
+            }
+            LeaseStep::Register { id, slots } => {
+                locks.add_range(*id, *slots);
+                terms_of(*id)
+            }
+            LeaseStep::Copy { id, terms } if !locks.copy(*id, terms, now) => Reply::Nil,
+            LeaseStep::Copy { .. } => run(now).into_result().map(|_| Reply::Integer(now.0)).into(),
+            LeaseStep::Renew { id, ranges, at } => match locks.terms(*id, now) {
+                None => Reply::Nil,
+                Some(terms)
+                    if terms.ranges.iter().any(|of| of.end > own.end && !ranges.contains(of)) =>
+                {
+                    terms_of(*id)
+                }
+                // A later renewal has overtaken this one.
+                Some(terms) if terms.expires_at.0 > at.0.saturating_add(terms.ttl_ms) => {
+                    Reply::Integer(terms.ttl_ms)
+                }
+                Some(_) => run(now.min(*at)),
+            },
+            LeaseStep::Revoke { id } => {
+                let before = terms_of(*id);
+                run(now).into_result().map(|_| before).into()
+            }
+        }
+    }
+}

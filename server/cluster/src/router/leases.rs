@@ -1,0 +1,253 @@
+//! Leases across groups, without locks. Group 0 has the original, and a group gets a copy with its first key.
+//!
+//! A renewal goes to the copies first, and a revocation to the original. So whichever node dies, no key ends
+//! while its lease can still be renewed.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
+use holdfast_engine::Reply;
+use holdfast_engine::handler::LeaseUse;
+use holdfast_engine::host::Alone;
+use holdfast_engine::keyspace::locks::Terms;
+use holdfast_engine::slots::SlotRange;
+use holdfast_engine::time::UnixMillis;
+use holdfast_engine::value::integer_text;
+use tokio::time::Instant;
+
+use super::job::{Call, Form, Job};
+use super::program::run_on_nothing;
+use super::retry::{End, PATIENCE, STAYS_LOCKED, pause};
+use crate::entry::action::{Action, Answer};
+use crate::entry::codec::Wire;
+use crate::entry::lease::LeaseStep;
+use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::groups::map::{Map, Route};
+use crate::groups::table::Cluster;
+
+/// The groups that get a step.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Holders<'a> {
+    Original,
+    Copies(&'a [SlotRange]),
+}
+
+impl Holders<'_> {
+    pub(super) fn include(self, slots: SlotRange) -> bool {
+        match self {
+            Self::Original => slots.contains(0),
+            Self::Copies(ranges) => {
+                !slots.contains(0) && ranges.iter().any(|of| of.overlaps(slots))
+            }
+        }
+    }
+}
+
+/// Carries steps to groups: directly, or as parts of a program.
+pub(super) trait Courier {
+    type Error;
+
+    /// Returns the replies, none of which is an error.
+    async fn send(
+        &mut self,
+        to: Holders<'_>,
+        step: LeaseStep,
+        call: Option<&Call<'_>>,
+    ) -> Result<Vec<Reply>, Self::Error>;
+}
+
+/// Whether [`change`] runs a call.
+pub(super) fn changes_lease(call: &Call<'_>) -> bool {
+    matches!(call.row.lease, Some(LeaseUse::Grants | LeaseUse::Renews | LeaseUse::Revokes))
+}
+
+fn id_of(call: &Call<'_>) -> Option<u64> {
+    u64::try_from(integer_text(call.args[1])?).ok()
+}
+
+fn terms_in(replies: &[Reply]) -> Option<Terms> {
+    if let [Reply::Bulk(bytes)] = replies { Terms::decoded(bytes).ok() } else { None }
+}
+
+/// Grants, renews or revokes a lease.
+pub(super) async fn change<C: Courier>(
+    courier: &mut C,
+    call: &Call<'_>,
+) -> Result<Reply, C::Error> {
+    let Some(id) = id_of(call).filter(|_| call.row.lease != Some(LeaseUse::Grants)) else {
+        // A call without an id gets its error in this way.
+        return Ok(courier
+            .send(Holders::Original, LeaseStep::Grant {}, Some(call))
+            .await?
+            .remove(0));
+    };
+    if call.row.lease == Some(LeaseUse::Revokes) {
+        let ended = courier.send(Holders::Original, LeaseStep::Revoke { id }, Some(call)).await?;
+        let Some(terms) = terms_in(&ended) else { return Ok(Reply::Integer(0)) };
+        courier.send(Holders::Copies(&terms.ranges), LeaseStep::Revoke { id }, Some(call)).await?;
+        return Ok(Reply::Integer(1));
+    }
+    let (mut ranges, mut at) = (Vec::new(), UnixMillis(i64::MAX));
+    loop {
+        let mut replies = courier
+            .send(Holders::Original, LeaseStep::Renew { id, ranges, at }, Some(call))
+            .await?;
+        let Some(terms) = terms_in(&replies) else { return Ok(replies.remove(0)) };
+        ranges = terms.ranges.clone();
+        for reply in courier
+            .send(Holders::Copies(&ranges), LeaseStep::Copy { id, terms }, Some(call))
+            .await?
+        {
+            let Reply::Integer(now_ms) = reply else { return Ok(Reply::Nil) };
+            at = at.min(UnixMillis(now_ms));
+        }
+    }
+}
+
+/// Gives the owner of these slots a copy of a lease. Returns whether there is such a lease.
+pub(super) async fn copy<C: Courier>(
+    courier: &mut C,
+    id: u64,
+    slots: SlotRange,
+) -> Result<bool, C::Error> {
+    if slots.contains(0) {
+        return Ok(true);
+    }
+    let known = courier.send(Holders::Original, LeaseStep::Register { id, slots }, None).await?;
+    let Some(terms) = terms_in(&known) else { return Ok(false) };
+    Ok(!courier
+        .send(Holders::Copies(&[slots]), LeaseStep::Copy { id, terms }, None)
+        .await?
+        .contains(&Reply::Nil))
+}
+
+/// Proposes each step by itself.
+struct Direct<'a> {
+    cluster: &'a Cluster,
+    job: &'a Job<'a>,
+}
+
+impl Direct<'_> {
+    /// `None` if the step must be sent again.
+    async fn try_at(
+        &self,
+        route: &Route,
+        step: &LeaseStep,
+        call: Option<&Call<'_>>,
+    ) -> Result<Option<Reply>, End> {
+        let action = Action::Lease { slots: route.view.slots, step: step.clone() };
+        let items = self.job.items(&action, call.cloned().as_slice(), &[]);
+        let outcome = match self.cluster.propose(route, &items).await {
+            // The others may run twice.
+            Err(Refusal::Unknown) if !matches!(step, LeaseStep::Revoke { .. }) => return Ok(None),
+            outcomes => {
+                outcomes.and_then(|mut all| all.pop().ok_or(Refusal::Unknown)).map_err(Err)?
+            }
+        };
+        match (Answer::of(&outcome), outcome) {
+            (Some(Answer::Stepped { kept }), _) => {
+                kept.reply.into_result().map(Some).map_err(|error| Ok(error.into()))
+            }
+            (_, Outcome::Bounced(_)) => Ok(None),
+            (_, outcome) => Err(Ok(outcome)),
+        }
+    }
+
+    async fn send_all(
+        &self,
+        to: Holders<'_>,
+        step: &LeaseStep,
+        call: Option<&Call<'_>>,
+    ) -> Result<Vec<Reply>, End> {
+        let (began, mut tries) = (Instant::now(), 0);
+        // The replies for these slots stay valid, because a lease goes with the keys that move.
+        let (mut reached, mut replies) = (Vec::new(), Vec::new());
+        while began.elapsed() < PATIENCE {
+            let map = self.cluster.map();
+            let open: Vec<_> = map
+                .routes()
+                .iter()
+                .filter(|of| to.include(of.view.slots) && !reached.contains(&of.view.slots))
+                .collect();
+            let ends = join_all(open.iter().map(|route| self.try_at(route, step, call))).await;
+            let mut is_done =
+                if matches!(to, Holders::Original) { !open.is_empty() } else { map.is_complete() };
+            for (route, end) in open.iter().zip(ends) {
+                let reply = end?;
+                is_done &= reply.is_some();
+                reached.extend(reply.is_some().then_some(route.view.slots));
+                replies.extend(reply);
+            }
+            if is_done {
+                return Ok(replies);
+            }
+            tries += 1;
+            pause(tries).await;
+        }
+        Err(Ok(STAYS_LOCKED.into()))
+    }
+}
+
+impl Courier for Direct<'_> {
+    type Error = End;
+
+    async fn send(
+        &mut self,
+        to: Holders<'_>,
+        step: LeaseStep,
+        call: Option<&Call<'_>>,
+    ) -> Result<Vec<Reply>, End> {
+        let is_half_done = matches!((to, &step), (Holders::Copies(_), LeaseStep::Revoke { .. }));
+        self.send_all(to, &step, call)
+            .await
+            .map_err(|end| if is_half_done { Err(Refusal::Unknown) } else { end })
+    }
+}
+
+impl Cluster {
+    /// Runs a job that is one call for [`change`].
+    pub(super) async fn change_lease(&self, job: &Job<'_>) -> End {
+        change(&mut Direct { cluster: self, job }, &job.calls[0])
+            .await
+            .map(Outcome::from)
+            .or_else(|end| end)
+    }
+
+    /// Gives groups the leases that a job ties keys to, and bounces it. `None` if that does not help.
+    pub(super) async fn copy_leases(&self, job: &Job<'_>, map: &Map) -> Option<End> {
+        let tied = |call: &Call<'_>| {
+            Some((call.row.tied_lease(&call.args)?, map.place_of(job.slot_of(call.args[1]))?))
+        };
+        let needed: BTreeSet<_> = job.calls.iter().filter_map(tied).collect();
+        for (id, place) in &needed {
+            match copy(&mut Direct { cluster: self, job }, *id, map.routes()[*place].view.slots)
+                .await
+            {
+                Ok(true) => {}
+                Ok(false) if job.form == Form::Command => {
+                    let engine = self.home.surroundings.engine();
+                    return Some(Ok(run_on_nothing(
+                        engine,
+                        &job.calls[0],
+                        self.home.clock(),
+                        &Alone,
+                    )
+                    .reply
+                    .into()));
+                }
+                Ok(false) => return None,
+                Err(end) => return Some(end),
+            }
+        }
+        (!needed.is_empty()).then_some(Ok(Outcome::Bounced(Bounce::Moved)))
+    }
+
+    /// Whether a call describes a lease that has no copy in a group which is down.
+    pub(super) fn spares(&self, call: &Call<'_>, route: &Route) -> bool {
+        call.row.lease == Some(LeaseUse::Shows) && route.view.id != 0 && !self.is_up(route) && {
+            let locks = self.home.surroundings.engine().keyspace().locks();
+            let terms = id_of(call).and_then(|id| locks.terms(id, UnixMillis(0)));
+            terms.is_none_or(|terms| !Holders::Copies(&terms.ranges).include(route.view.slots))
+        }
+    }
+}

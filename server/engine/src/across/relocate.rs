@@ -1,0 +1,120 @@
+//! Moves keys from one Raft group to another for good. No client is told, because no key changes.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::{Loan, records_of, store};
+use crate::context::Context;
+use crate::dump::packed::{Expiry, pack};
+use crate::effects::{Effects, EventClass};
+use crate::engine::Engine;
+use crate::error::CommandError;
+use crate::host::Host;
+use crate::keyspace::{LockMode, Locks, Plan, View};
+use crate::record::{Record, is_lock};
+use crate::slots::SlotRange;
+use crate::time::{DbIndex, UnixMillis};
+
+impl Engine {
+    /// Reads the keys that `leaves` picks, in all databases. `None` if they take more than `len_max` bytes.
+    ///
+    /// # Errors
+    /// `BUSY …` if the shards could not be locked.
+    pub fn pack_keys(
+        &self,
+        leaves: impl Fn(&[u8]) -> bool,
+        len_max: usize,
+        context: Context,
+        host: &dyn Host,
+    ) -> Result<Option<Vec<Loan>>, CommandError> {
+        let mut view = View::lock(self.keyspace(), &Plan::All, LockMode::Read, context, host)?;
+        let (mut loans, mut len) = (Vec::new(), 0);
+        for db in (0..view.databases()).map(DbIndex) {
+            view.select(db);
+            for record in view.records().filter(|record| leaves(record.key())) {
+                let (key, record) = (
+                    Bytes::copy_from_slice(record.key()),
+                    Bytes::from(pack(Some(record), Expiry::Exact, context.now)),
+                );
+                len += size_of::<Loan>() + key.len() + record.len();
+                if len > len_max {
+                    return Ok(None);
+                }
+                loans.push(Loan { db, key, record });
+            }
+        }
+        Ok(Some(loans))
+    }
+
+    /// The token counter and the leases that go with the keys of these slots, encoded.
+    #[must_use]
+    pub fn pack_locks(&self, slots: SlotRange) -> Vec<u8> {
+        let locks = Locks::default();
+        // Cannot fail: these bytes were made by the same code.
+        let _ = locks.restore(&self.keyspace().locks().save());
+        locks.narrow(slots, &self.keyspace().colocation());
+        locks.save()
+    }
+
+    /// Whether a lease lists one of these keys.
+    #[must_use]
+    pub fn leases_any(&self, loans: &[Loan], now: UnixMillis) -> bool {
+        let keys: BTreeSet<_> = loans.iter().map(|loan| (loan.db, &loan.key[..])).collect();
+        self.keyspace().locks().ties_any(now, |(db, key)| keys.contains(&(*db, &key[..])))
+    }
+
+    /// Stores the results of [`Engine::pack_keys`] and [`Engine::pack_locks`].
+    ///
+    /// # Errors
+    /// If the shards could not be locked or something is damaged. Nothing has changed then.
+    pub fn unpack_keys(
+        &self,
+        loans: &[Loan],
+        locks: &[u8],
+        context: Context,
+        host: &dyn Host,
+    ) -> Result<(), CommandError> {
+        let (records, arriving) = (records_of(loans, context.now)?, Locks::default());
+        arriving
+            .restore(locks)
+            .ok_or(CommandError::known("ERR the leases of another group are damaged"))?;
+        let mut view = View::lock(self.keyspace(), &Plan::All, LockMode::Write, context, host)?;
+        let quiet = &mut Effects::new(EventClass::NONE);
+        loans.iter().zip(records).for_each(|(loan, record)| store(loan, record, &mut view, quiet));
+        for ((db, key), [before, after]) in
+            view.locks().absorb(&arriving, self.keyspace().slots(), context.now)
+        {
+            view.select(db);
+            // A string belongs to its lease only while it has the same expiry.
+            if view
+                .peek(&key)
+                .is_some_and(|record| !is_lock(record) && record.expires_at() == Some(before))
+            {
+                view.set_expiry(&key, Some(after), quiet);
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the keys of slots that this group no longer owns.
+    ///
+    /// # Errors
+    /// `BUSY …` if the shards could not be locked.
+    pub fn drop_foreign_keys(&self, context: Context, host: &dyn Host) -> Result<(), CommandError> {
+        let (slots, colocation) = (self.keyspace().slots(), self.keyspace().colocation());
+        let mut view = View::lock(self.keyspace(), &Plan::All, LockMode::Write, context, host)?;
+        for db in (0..view.databases()).map(DbIndex) {
+            view.select(db);
+            let foreign = view
+                .records()
+                .map(Record::key)
+                .filter(|key| !slots.contains(colocation.slot_of(key)));
+            for key in foreign.map(<[u8]>::to_vec).collect::<Vec<_>>() {
+                view.take(&key, &mut Effects::new(EventClass::NONE));
+            }
+        }
+        view.locks().narrow(slots, &colocation);
+        Ok(())
+    }
+}

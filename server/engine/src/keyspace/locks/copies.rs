@@ -1,0 +1,149 @@
+//! Leases in several Raft groups. The group of slot 0 has the original, with the ranges of slots that have a copy.
+//!
+//! Invariant: another group ties a key to a lease only within those ranges, and its copy does not end before
+//! the original. So a renewal of the original, after one of all copies, has prolonged every key.
+
+use std::collections::BTreeSet;
+
+use super::{Lease, LeasedKey, Locks};
+use crate::slots::{Colocation, SlotRange};
+use crate::time::UnixMillis;
+
+/// A lease without its keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Terms {
+    /// Lifetime from each renewal.
+    pub ttl_ms: i64,
+    /// When it ends.
+    pub expires_at: UnixMillis,
+    /// The slots whose groups have a copy.
+    pub ranges: Vec<SlotRange>,
+}
+
+impl Lease {
+    fn add_range(&mut self, new: SlotRange) {
+        if !self.ranges.iter().any(|old| old.first <= new.first && new.end <= old.end) {
+            self.ranges.push(new);
+        }
+    }
+}
+
+impl Locks {
+    /// The terms of a lease that has not expired at `now`.
+    #[must_use]
+    pub fn terms(&self, id: u64, now: UnixMillis) -> Option<Terms> {
+        let leases = self.leases();
+        let lease = leases.by_id.get(&id).filter(|lease| lease.expires_at > now)?;
+        Some(Terms {
+            ttl_ms: lease.ttl_ms,
+            expires_at: lease.expires_at,
+            ranges: lease.ranges.clone(),
+        })
+    }
+
+    /// Notes that a new lease has no copies.
+    pub fn clear_ranges(&self, id: u64) {
+        self.leases().by_id.entry(id).and_modify(|lease| lease.ranges.clear());
+    }
+
+    /// Notes that the owner of these slots gets a copy.
+    pub fn add_range(&self, id: u64, slots: SlotRange) {
+        self.leases().by_id.entry(id).and_modify(|lease| lease.add_range(slots));
+    }
+
+    /// Makes sure that there is a copy with these ranges. Returns `false` if it has expired.
+    #[must_use]
+    pub fn copy(&self, id: u64, terms: &Terms, now: UnixMillis) -> bool {
+        let mut leases = self.leases();
+        if let Some(lease) = leases.by_id.get_mut(&id) {
+            terms.ranges.iter().for_each(|slots| lease.add_range(*slots));
+            return lease.expires_at > now;
+        }
+        let Terms { ttl_ms, expires_at, ranges } = terms.clone();
+        leases.insert(id, Lease { ttl_ms, expires_at, keys: BTreeSet::new(), ranges });
+        leases.remove_expired(now);
+        expires_at > now
+    }
+
+    /// Whether a lease that has not expired lists one of these keys.
+    pub(crate) fn ties_any(&self, now: UnixMillis, is_one: impl Fn(&LeasedKey) -> bool) -> bool {
+        self.leases()
+            .by_id
+            .values()
+            .any(|lease| lease.expires_at > now && lease.keys.iter().any(&is_one))
+    }
+
+    /// Before a split: gives the leaving slots a copy of each lease that has a key there.
+    pub(crate) fn cover(&self, leaving: SlotRange, colocation: &Colocation) {
+        for lease in self.leases().by_id.values_mut() {
+            let is_bare =
+                |slot| leaving.contains(slot) && !lease.ranges.iter().any(|of| of.contains(slot));
+            if lease.keys.iter().any(|(_, key)| is_bare(colocation.slot_of(key))) {
+                lease.add_range(leaving);
+            }
+        }
+    }
+
+    /// Drops the keys and the copies that the owner of these slots does not have.
+    pub(crate) fn narrow(&self, slots: SlotRange, colocation: &Colocation) {
+        let leases = &mut *self.leases();
+        leases.by_id.retain(|_, lease| {
+            lease.keys.retain(|(_, key)| slots.contains(colocation.slot_of(key)));
+            slots.contains(0) || lease.ranges.iter().any(|of| of.overlaps(slots))
+        });
+        leases.by_end.retain(|(_, id)| leases.by_id.contains_key(id));
+    }
+
+    /// As the owner of `slots`, takes over the token counter and the leases that come with keys of another
+    /// group. Returns the keys whose lease has another expiry here: that from before, and the new one.
+    pub(crate) fn absorb(
+        &self,
+        other: &Self,
+        slots: SlotRange,
+        now: UnixMillis,
+    ) -> Vec<(LeasedKey, [UnixMillis; 2])> {
+        self.raise_token(other.token());
+        let arriving = std::mem::take(&mut other.leases().by_id);
+        let (mut leases, mut changed) = (self.leases(), Vec::new());
+        leases.remove_expired(now);
+        for (id, lease) in arriving {
+            match leases.by_id.get_mut(&id) {
+                Some(own) => {
+                    changed.extend(
+                        lease
+                            .keys
+                            .iter()
+                            .map(|key| (key.clone(), [lease.expires_at, own.expires_at])),
+                    );
+                    own.keys.extend(lease.keys);
+                    lease.ranges.into_iter().for_each(|slots| own.add_range(slots));
+                }
+                // A copy must not bring back an original that has ended.
+                None if slots.contains(0) => {}
+                None => leases.insert(id, lease),
+            }
+        }
+        changed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bytes_of_a_lease_with_ranges_are_frozen() {
+        let locks = Locks::default();
+        assert!(locks.add_lease(7, 5, UnixMillis(1)));
+        assert_eq!(locks.save()[0], 1);
+        locks.clear_ranges(7);
+        locks.add_range(7, SlotRange { first: 3, end: 258 });
+        let bytes =
+            b"\x02\0\0\0\0\0\0\0\0\x01\0\0\0\x07\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x06\0\0\0\0\0\0\0\
+            \0\0\0\0\x01\0\0\0\x03\0\x02\x01";
+        assert_eq!(locks.save(), bytes);
+        let read = Locks::default();
+        assert_eq!(read.restore(bytes), Some(()));
+        assert_eq!(read.lease(7, UnixMillis(1)), locks.lease(7, UnixMillis(1)));
+    }
+}

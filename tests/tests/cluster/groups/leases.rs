@@ -1,0 +1,39 @@
+//! Leases with keys in several groups. `b`, `c`, `d` and `a` are in groups 0, 1, 2 and 3.
+
+use holdfast_tests::wait::wait_until;
+
+use super::{alone, expect, flat, form_with_lone_group};
+
+#[test]
+fn a_group_that_is_down_stops_only_the_leases_that_have_a_key_there() {
+    alone(|| {
+        let mut cluster = form_with_lone_group();
+        let client = &mut cluster.nodes[1].client();
+        let [spared, struck] = [(); 2].map(|()| client.line("LEASE.GRANT 600000").int());
+        expect(client, &format!("SET a 1 LEASE {struck};SET c 1 LEASE {spared}"), "OK");
+        cluster.nodes[2].kill();
+        wait_until("its slots fail", || {
+            client.line("CLUSTER INFO").text().contains("slots_fail:4096")
+        });
+        let before = client.line("PEXPIRETIME c").int();
+        expect(client, &format!("LEASE.RENEW {spared}"), "600000");
+        assert!(client.line("PEXPIRETIME c").int() > before);
+        expect(client, &format!("EVAL return(redis.call('set','d',1,'lease',{spared})) 1 d"), "OK");
+        assert!(flat(&client.line(&format!("LEASE.INFO {spared}"))).ends_with("keys 0 c 0 d"));
+        expect(client, &format!("LEASE.REVOKE {spared};EXISTS c d"), "0");
+        expect(client, &format!("SET c 1 LEASE {spared}"), "-ERR no such lease");
+        assert!(client.line("LEASE.GRANT 1000").int() > struck);
+        expect(
+            client,
+            &format!("CONFIG SET raft-wait-timeout 500;LEASE.RENEW {struck}"),
+            "-CLUSTERDOWN",
+        );
+        cluster.nodes[2].start();
+        cluster.groups();
+        expect(
+            client,
+            &format!("CONFIG SET raft-wait-timeout 5000;MULTI;LEASE.RENEW {struck};GET a;EXEC"),
+            "600000 1",
+        );
+    });
+}
