@@ -1,0 +1,124 @@
+"""Runs the applications through rounds of disturbances. scripts/applications starts it and has the usage."""
+import argparse
+import shutil
+import signal
+import sys
+import tempfile
+import time
+from collections import Counter
+from contextlib import ExitStack
+from pathlib import Path
+
+from redis import RedisError
+
+from catalog import environment, recipes
+from cluster import DISTURBANCES, Cluster, start_node
+from judge import Application
+
+# BullMQ takes up to 60 s to recover a stalled job, and an abandoned lock of Spring expires after 60 s.
+TIMEOUT_S = 90
+PAUSE_S = 1
+
+
+def parse(names, words):
+    def subset_of(known):
+        def subset(text):
+            if not set(text.split(",")) <= set(known):
+                raise argparse.ArgumentTypeError(f"choose from {', '.join(known)}")
+            return [name for name in known if name in text.split(",")]
+        return subset
+
+    parser = argparse.ArgumentParser(prog="scripts/applications")
+    parser.add_argument("binary")
+    parser.add_argument("seconds", nargs="?", type=float, default=60)
+    parser.add_argument("--only", type=subset_of(names), default=names)
+    parser.add_argument("--disturb", type=subset_of(DISTURBANCES), default=DISTURBANCES)
+    parser.add_argument("--single", action="store_true")
+    options = parser.parse_intermixed_args(words)
+    if not shutil.which(options.binary):
+        parser.error(f"{options.binary} is not a program")
+    if options.single:
+        options.disturb = ()
+    return options
+
+
+def wait_for(applications, missing, when):
+    """Waits until `missing` lists nothing for each application. One that takes too long fails; the others go on."""
+    deadline = time.monotonic() + TIMEOUT_S
+    for application in applications:
+        while application.is_working() and (left := missing(application)):
+            if time.monotonic() > deadline:
+                application.stalls.append(f"{when}, waited {TIMEOUT_S} s for {', '.join(left)[:200]}")
+            time.sleep(PAUSE_S)
+
+
+def wait_for_progress(applications, when):
+    before = {one: one.progress() for one in applications}
+    wait_for(applications, lambda one: sorted(set(one.recipe.kinds) - set(one.progress() - before[one])), when)
+
+
+def disturb(cluster, applications, options, counts):
+    """Runs whole rounds until the time is up and the slow kinds of work are done."""
+    began = time.monotonic()
+    while True:
+        for kind in options.disturb:
+            started, clock = time.monotonic(), time.strftime("%X")
+            what = getattr(cluster, kind)()
+            print(f"{clock} {what} ({time.monotonic() - started:.1f} s)")
+            time.sleep(PAUSE_S)
+            cluster.settle()
+            counts[kind] += 1
+        wait_for_progress(applications, f"after {sum(counts.values())} disturbances")
+        working = [one for one in applications if one.is_working()]
+        is_slow_done = all(one.progress()[kind] for one in working for kind in one.recipe.slow_kinds)
+        if not working or time.monotonic() - began > options.seconds + (0 if is_slow_done else TIMEOUT_S):
+            return
+
+
+def run(chosen, peers, options, directory, cleanup):
+    """Returns what has failed."""
+    cluster = None if options.single else Cluster(options.binary, directory, cleanup)
+    gateway = cluster.gateway if cluster else start_node(options.binary, directory, cleanup, "--raft", "no")
+    applications = [Application(name, recipe, directory, environment(peers, gateway.port), cleanup)
+                    for name, recipe in chosen.items()]
+    print(f"{', '.join(chosen)} connect to port {gateway.port}")
+    wait_for_progress(applications, "at the start")
+    failed, counts = [], Counter()
+    try:
+        disturb(cluster, applications, options, counts)
+    except (SystemExit, RedisError) as failure:
+        print(f"FAILED: {failure}")
+        failed.append("a disturbance")
+    for application in applications:
+        application.stop()
+    wait_for(applications, Application.unfinished, "at the end")
+    print("\ndisturbances:", ", ".join(f"{counts[kind]} {kind}" for kind in options.disturb) or "none")
+    for application in applications:
+        application.show()
+    return failed + (cluster.exits() if cluster else []) + [one.name for one in applications if one.faults()]
+
+
+def main(peers, words):
+    sys.stdout.reconfigure(line_buffering=True)
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, signal.default_int_handler)
+    known = recipes(peers)
+    options = parse(list(known), words)
+    skipped = [name for name in options.only if not (peers / known[name].needs / "installed").exists()]
+    for name in skipped:
+        print(f"!!! SKIPPED: {name}: it cannot be installed here ({peers / known[name].needs}.log)", file=sys.stderr)
+    chosen = {name: known[name] for name in options.only if name not in skipped}
+    if not chosen:
+        sys.exit("applications: none can run")
+    directory = Path(tempfile.mkdtemp(prefix="holdfast-applications-"))
+    print(f"the logs are in {directory}, and stay there after a failure")
+    with ExitStack() as cleanup:
+        failed = run(chosen, peers, options, directory, cleanup)
+    print(f"applications: {len(failed)} failed ({', '.join(failed)}), {len(skipped)} skipped ({', '.join(skipped)})")
+    if failed:
+        sys.exit(1)
+    shutil.rmtree(directory)
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), sys.argv[2:])

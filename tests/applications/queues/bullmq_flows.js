@@ -1,0 +1,48 @@
+'use strict';
+// Flows of BullMQ over two queues. Usage: bullmq_flows.js work|produce. Reports as ../events.py describes.
+
+const fs = require('node:fs');
+const { setTimeout: sleep } = require('node:timers/promises');
+const { FlowProducer, Worker } = require('bullmq');
+
+const INTERVAL_MS = 2000;
+const connection = { host: '127.0.0.1', port: Number(process.env.PORT) };
+
+const report = (...words) => fs.appendFileSync(process.env.EVENTS, `${words.join(' ').replaceAll('\n', ' ')}\n`);
+const reportError = (error) => report('error', error.message);
+const childrenOf = (parent) => [`${parent}.0`, `${parent}.1`];
+
+async function child(job) {
+  report('done', 'child', job.name);
+  return job.name;
+}
+
+async function parent(job) {
+  report('done', 'parent', job.name);
+  const results = Object.values(await job.getChildrenValues()).sort();
+  if (results.join() !== childrenOf(job.name).join()) report('fault', `parent ${job.name} got [${results}]`);
+}
+
+function work() {
+  for (const [queue, run] of Object.entries({ child, parent })) {
+    new Worker(queue, run, { connection }).on('error', reportError).on('failed', (_, error) => reportError(error));
+  }
+}
+
+async function produce() {
+  const producer = new FlowProducer({ connection }).on('error', reportError);
+  for (let number = 0; !fs.existsSync(process.env.STOP); number++) {
+    const children = childrenOf(number).map((name) => ({ name, queueName: 'child' }));
+    try {
+      await producer.add({ name: String(number), queueName: 'parent', children });
+      report('acknowledged', 'parent', number);
+      for (const { name } of children) report('acknowledged', 'child', name);
+    } catch (error) {
+      reportError(error);
+    }
+    await sleep(INTERVAL_MS);
+  }
+  await producer.close();
+}
+
+({ work, produce })[process.argv[2]]();
