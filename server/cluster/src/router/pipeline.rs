@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use super::job::{Form, Job};
 use super::leases;
 use super::plan::{self, ONE_GROUP_ONLY};
+use super::program::NO_TURN;
 use super::retry::{End, PATIENCE, STAYS_LOCKED, pause};
 use super::session::{Access, Demand, Position};
 use crate::entry::batch::Items;
@@ -404,7 +405,8 @@ impl Cluster {
             self.note_crossing(job);
         }
         let only = job.calls.first().filter(|_| job.form != Form::Transaction);
-        let parts = match only.is_some_and(|call| self.machine.blocks(call.row, &call.args)) {
+        let blocking = only.filter(|call| self.machine.blocks(call.row, &call.args));
+        let parts = match blocking.is_some() {
             true => Err(ONE_GROUP_ONLY),
             false => plan::parts(job, map, self.home.surroundings.engine().keyspace().databases()),
         };
@@ -419,7 +421,11 @@ impl Cluster {
                 job.needs.all || job.needs.slots.iter().any(|slot| route.view.slots.contains(*slot))
             };
             self.check_up(map.routes().iter().filter(is_needed).collect()).await?;
-            return self.run_program(job.bytes).await;
+            let outcome = self.run_program(job.bytes).await?;
+            // Workers exit on an error, and this one has asked to wait.
+            return Ok(blocking
+                .filter(|_| outcome == NO_TURN.into())
+                .map_or(outcome, |call| self.found_nothing(call)));
         }
         let mut parts = match parts {
             Ok(parts) => parts,

@@ -167,3 +167,20 @@ fn a_lock_whose_release_is_undone_stays_in_its_lease() {
         expect(client, &format!("LEASE.REVOKE {lease};EXISTS a"), "0");
     });
 }
+
+#[test]
+fn a_pop_waits_for_no_script_on_other_keys() {
+    alone(|| {
+        let cluster = form(1, 4, CALM);
+        let (node, client) = (&cluster.nodes[0], &mut cluster.nodes[0].client());
+        let mut runner = node.client();
+        runner
+            .send(&["EVAL", "while true do redis.call('incr', KEYS[1]) end", "2", "b", "d"])
+            .unwrap();
+        wait_until("the script runs", || node.number("raft_transactions_prepared") > 0);
+        expect(client, "RPUSH a x y;BRPOP c a 1", "a y");
+        expect(client, "LMPOP 2 c a LEFT", "a x");
+        expect(client, "RPUSH c z;BLPOP a c 1", "c z");
+        assert!(node.number("raft_transactions_prepared") > 0, "they have waited for its end");
+    });
+}

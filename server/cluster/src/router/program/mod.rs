@@ -17,3 +17,4 @@ mod relocate;
 mod shortcut;
 
 pub(super) use interpret::run_on_nothing;
+pub(super) use queue::NO_TURN;

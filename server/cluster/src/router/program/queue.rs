@@ -29,7 +29,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// A program that has lost this many drivers may be what crashes them.
 const LOSSES_MAX: u8 = 4;
 
-const NO_TURN: CommandError = CommandError::known(
+pub(crate) const NO_TURN: CommandError = CommandError::known(
     "TRYAGAIN Earlier scripts across Raft groups take too long, or wait for a group that is down; nothing \
      was done",
 );

@@ -1,18 +1,25 @@
-//! Answers pops and blocking commands across groups without a program, where one group or mere reads tell.
+//! Answers pops and blocking commands across groups without a program, where reads or a transaction suffice.
+//!
+//! A program may wait for its turn for seconds. A pop whose client has given up meanwhile would lose an element.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_engine::Reply;
 use holdfast_engine::command::Group;
 use holdfast_engine::handler::Spread;
 use holdfast_engine::host::Alone;
+use holdfast_engine::transaction::Watch;
 
 use super::interpret::run_on_nothing;
-use crate::entry::outcome::{Outcome, Refusal};
+use crate::entry::batch::Items;
+use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::groups::map::Map;
 use crate::groups::table::Cluster;
-use crate::router::job::{Form, Job};
+use crate::router::job::{Call, Form, Job};
+use crate::router::plan;
+use crate::router::retry::End;
 use crate::router::session::Access;
 
 impl Cluster {
@@ -57,22 +64,55 @@ impl Cluster {
                 Outcome::Wait(_) | Outcome::Reply { reply: Reply::Nil | Reply::NilArray, .. } => {}
                 outcome => return Ok(Some(outcome)),
             }
-            keys.drain(..count);
         } else {
             // The source of a move.
             keys.truncate(1);
         }
-        // The version of an absent key is odd.
-        if blocks
-            && self
-                .watch(call.db, &keys)
-                .await
-                .is_ok_and(|all| all.iter().all(|of| of.version & 1 == 1))
-        {
-            let kept =
-                run_on_nothing(self.home.surroundings.engine(), call, self.home.clock(), &Alone);
-            return Ok(Some(kept.wait.map_or(kept.reply.into(), Outcome::Wait)));
+        if !blocks && row.spread != Spread::AnyKey {
+            return Ok(None);
         }
-        Ok(None)
+        let Ok(mut watches) = self.watch(call.db, &keys).await else {
+            return Ok(Some(Outcome::Bounced(Bounce::Moved)));
+        };
+        // The version of an absent key is odd.
+        match watches.iter().position(|of| of.version & 1 == 0) {
+            None => Ok(blocks.then(|| self.found_nothing(call))),
+            Some(first)
+                if row.spread == Spread::AnyKey
+                    && row.accepts(call.args.len() - keys.len() + 1) =>
+            {
+                watches.truncate(first);
+                self.pop_if_unchanged(&narrowed(&|nth, _| nth == first), watches, map)
+                    .await
+                    .map(Some)
+            }
+            Some(_) => Ok(None),
+        }
+    }
+
+    /// The outcome of a blocking command whose keys are absent.
+    pub(crate) fn found_nothing(&self, call: &Call<'_>) -> Outcome {
+        let kept = run_on_nothing(self.home.surroundings.engine(), call, self.home.clock(), &Alone);
+        kept.wait.map_or(kept.reply.into(), Outcome::Wait)
+    }
+
+    /// Runs a pop of one key, if the keys before it are still absent. Bounces it otherwise, or if it finds nothing.
+    async fn pop_if_unchanged(&self, pop: &Items, absent: Vec<Watch>, map: &Map) -> End {
+        const AGAIN: Outcome = Outcome::Bounced(Bounce::Locked);
+        let engine = self.home.surroundings.engine();
+        let mut job = Job::all(pop.bytes(), engine)
+            .ok()
+            .and_then(|mut all| all.pop())
+            .ok_or(Refusal::NoQuorum)?;
+        absent.iter().for_each(|watch| job.needs.add_key(&watch.key, &job.colocation));
+        job.watches = absent;
+        let Ok(parts) = plan::parts(&job, map, engine.keyspace().databases()) else {
+            return Ok(AGAIN);
+        };
+        Ok(match self.commit(&job, &parts, (Duration::ZERO, 0)).await? {
+            Outcome::Transaction(None)
+            | Outcome::Reply { reply: Reply::Nil | Reply::NilArray, .. } => AGAIN,
+            outcome => outcome,
+        })
     }
 }

@@ -159,13 +159,14 @@ impl Clients {
 
     async fn other(&self) -> Result<(), Failure> {
         let (cluster, value) = (&self.cluster, self.tick());
-        match below(6) {
+        match below(7) {
             0 => drop(send(cluster, &format!("mset a {value} b {value} c {value}")).await?),
             1 => assert_whole(&send(cluster, "mget a b c").await?),
             2 => {
                 let line = format!("lmove pile{} pile{} left right", below(PILES), below(PILES));
                 send(cluster, &line).await?;
             }
+            5 => self.pop(value).await?,
             4 => self.lease(value).await?,
             3 => assert_piles(&send(cluster, &count_piles()).await?),
             _ => {
@@ -180,6 +181,21 @@ impl Clients {
                 }
             }
         }
+        Ok(())
+    }
+
+    /// Two pops at once must take both elements, and a lone one that of the first key that has any.
+    async fn pop(&self, name: usize) -> Result<(), Failure> {
+        let (cluster, pop) =
+            (&self.cluster, format!("lmpop 3 none{name} high{name} low{name} left"));
+        send(cluster, &format!("rpush high{name} 1 2;rpush low{name} 3")).await?;
+        assert_eq!(texts(&send(cluster, &pop).await?)[1], "1");
+        let (one, other) = tokio::join!(send(cluster, &pop), send(cluster, &pop));
+        assert_eq!(
+            BTreeSet::from([texts(&one?).remove(1), texts(&other?).remove(1)]),
+            ["2".into(), "3".into()].into()
+        );
+        cluster.count("pops");
         Ok(())
     }
 

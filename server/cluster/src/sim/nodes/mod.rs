@@ -67,6 +67,7 @@ fn many_seeds() {
         "merges",
         "colocations",
         "renewals",
+        "pops",
         "unknown",
     ];
     for event in ["answered", "drivers crashed", "locks", "moves", "partitions", "splits"]
