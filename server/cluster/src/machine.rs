@@ -337,7 +337,7 @@ impl StateMachine {
                 }
             };
             sequence = sequence.max(run.last_sequence);
-            if outcome == Some(Outcome::Bounced(Bounce::Strayed)) {
+            if matches!(outcome, Some(Outcome::Bounced(Bounce::Strayed | Bounce::Lacks))) {
                 bounced = Some(Bounce::Moved);
             }
             if let Some(client) = run.client.take() {

@@ -3,13 +3,11 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use bytes::Bytes;
 use holdfast_cluster::groups::{Cluster, Route};
 use holdfast_cluster::types::GroupId;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;
-use holdfast_engine::slots::slot_of;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 
@@ -77,28 +75,6 @@ fn merge(call: &Call<'_>) -> Answered {
 fn recover(call: &Call<'_>) -> Answered {
     let (groups, id) = (groups_of(call)?, group_id(call.args[2])?);
     Ok(later(async move { groups.recover(id).await.map(|()| Reply::Ok) }))
-}
-
-/// `RAFT.CLUSTER COLOCATE prefix`: OK once its keys are in one group. With LIST: the rules.
-pub(super) fn colocate(call: &Call<'_>) -> Answered {
-    let (groups, prefix) = (groups_of(call)?, Bytes::copy_from_slice(call.args[2]));
-    if !is(&prefix, "LIST") {
-        return Ok(later(async move { groups.colocate(prefix).await.map(|()| Reply::Ok) }));
-    }
-    Ok(later(async move {
-        let (prefixes, map) = (groups.colocated().await?, groups.map());
-        let rule = |prefix: &Bytes| {
-            Reply::Map(vec![
-                (Reply::bulk(b"prefix"), Reply::bulk(prefix)),
-                (Reply::bulk(b"slot"), number(slot_of(prefix).into())),
-                (
-                    Reply::bulk(b"group"),
-                    map.owner(slot_of(prefix)).map_or(Reply::Nil, |of| number(of.view.id.into())),
-                ),
-            ])
-        };
-        Ok(Reply::Array(prefixes.iter().map(rule).collect()))
-    }))
 }
 
 /// `RAFT.GROUP MOVE id FROM node TO node`: OK once the first node is no member any more.

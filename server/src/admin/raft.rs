@@ -9,6 +9,7 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use holdfast_cluster::RaftNode;
 use holdfast_cluster::groups::Cluster;
 use holdfast_cluster::membership::status::Status;
@@ -17,6 +18,7 @@ use holdfast_cluster::types::Member;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;
+use holdfast_engine::slots::slot_of;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 
@@ -79,6 +81,29 @@ fn rebalance(call: &mut Call<'_>) -> Answer {
         let steps = if is_dry { groups.plan_rebalance() } else { groups.rebalance() };
         Ok(Reply::Bulks(steps.await?.iter().map(String::as_bytes).collect()))
     })
+}
+
+/// `RAFT.CLUSTER COLOCATE prefix`: OK once its keys are in one group. With LIST: the rules.
+fn colocate(call: &Call<'_>) -> Result<Answer, CommandError> {
+    let (groups, prefix) = (groups_of(call)?, Bytes::copy_from_slice(call.args[2]));
+    if !is(&prefix, "LIST") {
+        return Ok(later(async move { groups.colocate(prefix).await.map(|()| Reply::Ok) }));
+    }
+    Ok(later(async move {
+        let (prefixes, map) = (groups.colocated().await?, groups.map());
+        let rule = |prefix: &Bytes| {
+            Reply::Map(vec![
+                (Reply::bulk(b"prefix"), Reply::bulk(prefix)),
+                (Reply::bulk(b"slot"), Reply::Integer(slot_of(prefix).into())),
+                (
+                    Reply::bulk(b"group"),
+                    map.owner(slot_of(prefix))
+                        .map_or(Reply::Nil, |of| Reply::Integer(of.view.id.into())),
+                ),
+            ])
+        };
+        Ok(Reply::Array(prefixes.iter().map(rule).collect()))
+    }))
 }
 
 /// `RAFT.CLUSTER INIT [GROUPS count]`
@@ -449,7 +474,7 @@ pub const ROWS: &[ServerCommand] = &[
                     )
                     .differs("ours"),
                 At::Here,
-                |call| super::groups::colocate(call).unwrap_or_else(Answer::from),
+                |call| colocate(call).unwrap_or_else(Answer::from),
             ),
             ServerCommand::new(help_of("raft.cluster"), At::Here, help),
             ServerCommand::new(

@@ -35,6 +35,8 @@ pub enum Bounce {
     Locked,
     /// Its script needs a slot that it has not declared.
     Strayed,
+    /// It needs the copy of a lease, or a stream for dead letters in another slot.
+    Lacks,
 }
 
 impl Outcome {

@@ -69,8 +69,9 @@ impl Cluster {
         }
         let (stream, index) = (self.stream(raft.group), raft.applied().delivered());
         let nodes = locked(&self.met).len() + 1;
-        let is_everywhere =
-            self.map().group(raft.group).is_some_and(|of| of.view.voters.len() >= nodes);
+        // A group that is on every node only during a move is about to leave one.
+        let is_everywhere = nodes <= self.machine.replicas()
+            && self.map().group(raft.group).is_some_and(|of| of.view.voters.len() >= nodes);
         let mut kept = locked(&stream.kept);
         if is_everywhere && kept.followed_from.is_none() {
             kept.skip(index, Instant::now());
@@ -146,7 +147,7 @@ impl Cluster {
                 from,
                 age_ms: joined.elapsed().as_millis() as u64,
 
-                // The first answer must come at once, because `forward::fate` needs its index.
+                // The first answer must come at once, because `groups::fate` needs its index.
                 until: 1.max(*awaited.borrow()),
             };
             locked(&stream.kept).trim();

@@ -6,6 +6,5 @@
 //! Invariant: a request is sent again only if it certainly had no effect, or cannot have one.
 
 mod ask;
-mod fate;
 pub(crate) mod reads;
 pub(crate) mod serve;

@@ -4,6 +4,7 @@
 //! `pulse` joins the heartbeats of all groups.
 
 pub mod crossings;
+mod fate;
 mod gossip;
 pub(crate) mod map;
 pub(crate) mod message;

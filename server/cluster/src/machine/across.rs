@@ -73,13 +73,13 @@ impl Run<'_> {
         if applied.ledger().holds_up(&needs) {
             return Some(Bounce::Locked);
         }
-        let strays = match item {
+        let lacks = match item {
             Proposal::Transaction { steps, .. } => {
                 steps.iter().any(|(db, args)| self.reaches_out(*db, args))
             }
             _ => self.reaches_out(db, args),
         };
-        strays.then_some(Bounce::Strayed)
+        lacks.then_some(Bounce::Lacks)
     }
 
     /// Whether a command needs more of other groups than its keys tell.
@@ -130,7 +130,7 @@ impl Run<'_> {
             }
         }
         match work.0.iter().any(|(db, args)| self.reaches_out(*db, args)) {
-            true => Err(Outcome::Bounced(Bounce::Strayed)),
+            true => Err(Outcome::Bounced(Bounce::Lacks)),
             false => Ok(()),
         }
     }

@@ -314,6 +314,7 @@ impl<'a> Ahead<'a> {
         };
         self.is_of_program |= item.is_of_program();
         let token = engine.keyspace().locks().token();
+        let is_phase = matches!(item, Proposal::Across { .. });
         let outcome = match item {
             Proposal::Command => run.command(args, context),
             Proposal::Transaction { steps, watches } => {
@@ -351,7 +352,9 @@ impl<'a> Ahead<'a> {
             _ => Some(Outcome::Bounced(Bounce::Moved)),
         };
         *now_us = run.ended_us;
-        if outcome == Some(Outcome::Bounced(Bounce::Strayed)) {
+        if let Some(Outcome::Bounced(why @ (Bounce::Strayed | Bounce::Lacks))) = outcome
+            && !is_phase
+        {
             // The tokens that it has drawn are not taken back, so the other members must pass them too.
             if let Some(token) = Some(engine.keyspace().locks().token()).filter(|now| *now > token)
             {
@@ -359,7 +362,7 @@ impl<'a> Ahead<'a> {
                 let phase = batch::encode(header, std::iter::once(&items));
                 log.reserve(Kind::Phase, |out| out.extend(&phase));
             }
-            return Outcome::Bounced(Bounce::Strayed);
+            return Outcome::Bounced(why);
         }
         notes.tracked = run.take_tracked();
         notes.script = script.filter(|of| engine.scripts().find(&of.0).is_some()).map(|of| of.1);

@@ -246,6 +246,12 @@ impl<'a> Run<'a> {
         (std::mem::take(&mut self.effects.straying) != Straying::Happened).then_some(done)
     }
 
+    /// The outcome of steps that [`Self::confined`] has stopped.
+    fn undone(&self, steps: &[Step<'_>]) -> Outcome {
+        let has_strayed = steps.iter().any(|of| self.node.engine().has_strayed(of.row, of.args));
+        Outcome::Bounced(if has_strayed { Bounce::Strayed } else { Bounce::Lacks })
+    }
+
     pub(super) fn command(&mut self, args: Args<'_>, context: Context) -> Option<Outcome> {
         let Some(row) = self.row_of(args) else {
             return Some(reply(Reply::error(CommandError::new(format!(
@@ -272,7 +278,9 @@ impl<'a> Run<'a> {
         let outcome = self.confined(&[Step { row, args, db: context.db }], |run| {
             run.with_host(!is_script, |host, effects| engine.run(row, args, context, host, effects))
         });
-        let Some(outcome) = outcome else { return Some(Outcome::Bounced(Bounce::Strayed)) };
+        let Some(outcome) = outcome else {
+            return Some(self.undone(&[Step { row, args, db: context.db }]));
+        };
         self.is_overdue |= outcome.lookups.overdue;
         let took_us = self.took_since(began_us);
         if let Some(wait) = self.effects.wait.take() {
@@ -336,7 +344,7 @@ impl<'a> Run<'a> {
                 engine.transaction(&rows, watches, context, host, effects)
             })
         });
-        let Some(done) = done else { return Outcome::Bounced(Bounce::Strayed) };
+        let Some(done) = done else { return self.undone(&rows) };
         let last = done.as_ref().ok().and_then(|outcomes| outcomes.as_ref()?.last());
         self.is_overdue |= last.is_some_and(|outcome| outcome.lookups.overdue);
         self.effects.wait = None;

@@ -438,6 +438,7 @@ const OUTCOME_CHANGED: u8 = 4;
 const OUTCOME_MOVED: u8 = 5;
 const OUTCOME_LOCKED: u8 = 6;
 const OUTCOME_STRAYED: u8 = 7;
+const OUTCOME_LACKS: u8 = 8;
 
 pub(crate) fn put_outcome(out: &mut Vec<u8>, outcome: &Outcome) {
     match outcome {
@@ -464,6 +465,7 @@ pub(crate) fn put_outcome(out: &mut Vec<u8>, outcome: &Outcome) {
         Outcome::Bounced(Bounce::Moved) => out.push(OUTCOME_MOVED),
         Outcome::Bounced(Bounce::Locked) => out.push(OUTCOME_LOCKED),
         Outcome::Bounced(Bounce::Strayed) => out.push(OUTCOME_STRAYED),
+        Outcome::Bounced(Bounce::Lacks) => out.push(OUTCOME_LACKS),
     }
 }
 
@@ -485,6 +487,7 @@ pub(crate) fn outcome(from: &mut Reader<'_>) -> Result<Outcome, Malformed> {
         OUTCOME_CHANGED => Outcome::Transaction(None),
         OUTCOME_MOVED => Outcome::Bounced(Bounce::Moved),
         OUTCOME_LOCKED => Outcome::Bounced(Bounce::Locked),
+        OUTCOME_LACKS => Outcome::Bounced(Bounce::Lacks),
         OUTCOME_STRAYED => Outcome::Bounced(Bounce::Strayed),
         _ => return Err(Malformed("outcome")),
     })

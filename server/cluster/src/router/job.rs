@@ -1,13 +1,15 @@
 //! A client's proposal or read, decoded so that it can be routed.
 
 use holdfast_engine::CommandError;
-use holdfast_engine::context::Touch;
+use holdfast_engine::context::{Context, Touch};
+use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::{Command, CommandTable, Handler, ScriptName};
+use holdfast_engine::host::Host;
 use holdfast_engine::script::Sha;
 use holdfast_engine::slots::Colocation;
 use holdfast_engine::source_time::SourceTime;
-use holdfast_engine::time::DbIndex;
+use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Watch;
 use holdfast_raft::wire::Malformed;
 
@@ -15,6 +17,7 @@ use crate::entry::action::Action;
 use crate::entry::batch::{Decoder, Items, Proposal, Seen, Sender, Tag};
 use crate::entry::codec::Wire;
 use crate::entry::layout::Goal;
+use crate::entry::program::Kept;
 use crate::state::ledger::Needs;
 
 /// One command.
@@ -160,4 +163,16 @@ impl<'a> Job<'a> {
         items.note(self.seen);
         items
     }
+}
+
+/// Runs a command as if no key existed.
+pub(crate) fn run_on_nothing(
+    engine: &Engine,
+    call: &Call<'_>,
+    now: UnixMillis,
+    host: &dyn Host,
+) -> Kept {
+    let effects = &mut Effects::new(EventClass::NONE);
+    let ran = engine.stage().run(call.row, &call.args, Context::in_db(call.db, now), host, effects);
+    Kept { wait: effects.wait, ..ran.reply.into() }
 }

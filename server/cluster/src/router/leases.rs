@@ -15,8 +15,7 @@ use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::integer_text;
 use tokio::time::Instant;
 
-use super::job::{Call, Form, Job};
-use super::program::run_on_nothing;
+use super::job::{Call, Form, Job, run_on_nothing};
 use super::retry::{End, PATIENCE, STAYS_LOCKED, pause};
 use crate::entry::action::{Action, Answer};
 use crate::entry::codec::Wire;

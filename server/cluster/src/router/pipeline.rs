@@ -332,11 +332,14 @@ impl Cluster {
                 Target::Unknown => Outcome::Bounced(Bounce::Moved),
             };
             let outcome = match outcome {
-                Outcome::Bounced(Bounce::Strayed) => {
+                Outcome::Bounced(Bounce::Strayed) if !self.machine.crosses_slots() => {
+                    OTHER_SLOT.into()
+                }
+                Outcome::Bounced(Bounce::Strayed | Bounce::Lacks) => {
                     let is_first = !std::mem::replace(&mut has_strayed, true);
                     match if is_first { self.copy_leases(job, &map).await } else { None } {
                         Some(end) => end?,
-                        None if !self.machine.crosses_slots() => OTHER_SLOT.into(),
+
                         None => {
                             self.note_crossing(job);
                             self.run_program(job.bytes).await?

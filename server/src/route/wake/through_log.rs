@@ -354,6 +354,13 @@ impl Blocked {
     /// Runs a waiting command, or lets its member do that.
     async fn run_claim(&self, node: &Node, claim: &Claim) -> Running {
         if let Some(member) = &claim.member {
+            // The member reads only what is committed. With an earlier turn it would find nothing, and get no other.
+            if let (Handler::Wait(_), Some(raft)) = (claim.row.handler, node.replica.raft()) {
+                let end = raft.submit(&claim.items).await;
+                if !matches!(end.as_deref(), Ok([Outcome::Reply { .. }])) {
+                    return Running::Ended(end);
+                }
+            }
             let (used, (tell, told)) = (self.through_log.turn_used.notified(), oneshot::channel());
             // If the member is gone, the channel is closed and the client is removed.
             let _ = member.send(tell);

@@ -18,7 +18,10 @@ fn a_group_that_is_down_stops_only_the_leases_that_have_a_key_there() {
         let before = client.line("PEXPIRETIME c").int();
         expect(client, &format!("LEASE.RENEW {spared}"), "600000");
         assert!(client.line("PEXPIRETIME c").int() > before);
+        // A lease is no other slot.
+        expect(client, "CONFIG SET cross-slot no", "OK");
         expect(client, &format!("EVAL return(redis.call('set','d',1,'lease',{spared})) 1 d"), "OK");
+        expect(client, "CONFIG SET cross-slot yes", "OK");
         assert!(flat(&client.line(&format!("LEASE.INFO {spared}"))).ends_with("keys 0 c 0 d"));
         expect(client, &format!("LEASE.REVOKE {spared};EXISTS c d"), "0");
         expect(client, &format!("SET c 1 LEASE {spared}"), "-ERR no such lease");

@@ -79,5 +79,23 @@ fn a_waiting_read_costs_nothing_and_keeps_its_place_through_a_split() {
         });
         expect(client, "XADD a 2-1 new entry", "2-1");
         readers.iter_mut().for_each(|reader| assert_eq!(flat(&reader.read()), "a 2-1 new entry"));
+        // An entry wakes a reader whenever it comes, also one that reads its own replica.
+        for number in 1..200 {
+            readers[0]
+                .send(&[
+                    "XREAD",
+                    "BLOCK",
+                    "0",
+                    "STREAMS",
+                    "a",
+                    "b",
+                    "2-1",
+                    &format!("{}-1", number - 1),
+                ])
+                .unwrap();
+            std::thread::sleep(std::time::Duration::from_micros(number * 30));
+            client.line(&format!("XADD b {number}-1 f v"));
+            assert_eq!(flat(&readers[0].read()), format!("b {number}-1 f v"));
+        }
     });
 }

@@ -36,6 +36,9 @@ pub(super) fn run(section: &str, hosts: &mut Hosts) {
 
     follow(hosts, "From one group to several");
     appends.goes_on();
+    follow(hosts, "Colocate an application");
+    follow(hosts, "Merge groups");
+    appends.goes_on();
     follow(hosts, "Add nodes");
     assert_spread(&mut hosts.cluster, 6);
     appends.goes_on();

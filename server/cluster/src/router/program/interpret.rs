@@ -10,7 +10,7 @@ use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Effects, EventClass, Wait};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::{Command, Handler, Runner, ScriptError, ScriptHandler, Stepper};
-use holdfast_engine::host::{Alone, Host};
+use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{LockMode, Plan, View};
 use holdfast_engine::scripts::Scripts;
 use holdfast_engine::slots::Colocation;
@@ -24,7 +24,7 @@ use crate::entry::batch::{Decoder, Items, Seen};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::Outcome;
 use crate::entry::program::{Kept, Move, Program, Work};
-use crate::router::job::{Call, Form, Job};
+use crate::router::job::{Call, Form, Job, run_on_nothing};
 use crate::state::ledger::Needs;
 use crate::state::surroundings::{Replica, Surroundings};
 
@@ -33,18 +33,6 @@ pub(super) struct Finished {
     pub(super) outcome: Outcome,
     /// The proposal that ends it.
     pub(super) end: Items,
-}
-
-/// Runs a command as if no key existed.
-pub(crate) fn run_on_nothing(
-    engine: &Engine,
-    call: &Call<'_>,
-    now: UnixMillis,
-    host: &dyn Host,
-) -> Kept {
-    let effects = &mut Effects::new(EventClass::NONE);
-    let ran = engine.stage().run(call.row, &call.args, Context::in_db(call.db, now), host, effects);
-    Kept { wait: effects.wait, ..ran.reply.into() }
 }
 
 /// Runs a program. `None` if it is over before its end.

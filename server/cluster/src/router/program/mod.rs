@@ -16,5 +16,4 @@ mod queue;
 mod relocate;
 mod shortcut;
 
-pub(super) use interpret::run_on_nothing;
 pub(super) use queue::NO_TURN;

@@ -12,12 +12,11 @@ use holdfast_engine::handler::Spread;
 use holdfast_engine::host::Alone;
 use holdfast_engine::transaction::Watch;
 
-use super::interpret::run_on_nothing;
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::groups::map::Map;
 use crate::groups::table::Cluster;
-use crate::router::job::{Call, Form, Job};
+use crate::router::job::{Call, Form, Job, run_on_nothing};
 use crate::router::plan;
 use crate::router::retry::End;
 use crate::router::session::Access;

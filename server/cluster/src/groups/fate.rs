@@ -28,7 +28,7 @@ impl RaftNode {
     ///
     /// # Errors
     /// [`Refusal::Unknown`] if its log cannot tell.
-    pub(super) async fn ask_for_fate(
+    pub(crate) async fn ask_for_fate(
         &self,
         Ticket { number, term }: Ticket,
         from: u64,
