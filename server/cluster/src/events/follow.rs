@@ -156,11 +156,13 @@ impl Cluster {
             {
                 break;
             }
+            // Not its slots, or no request would last to its answer during a merge.
+            let way = |of: &Route| (of.view.leader, of.raft.running().is_some());
             let mut maps = self.map.subscribe();
             let page = tokio::select! {
                 biased;
                 page = self.ask_for_events(&route, wish) => page,
-                _ = maps.wait_for(|map| map.group(group) != Some(&route)) => continue,
+                _ = maps.wait_for(|map| map.group(group).map(way) != Some(way(&route))) => continue,
                 _ = awaited.wait_for(|until| *until > from), if wish.until <= from => continue,
             };
             let Some(page) = page else {

@@ -20,7 +20,7 @@ use crate::replica::node::{RaftNode, refused};
 use crate::router::retry::PATIENCE;
 
 /// Each shift visits all keys of the upper group, so a merge has no more shifts than this, if they fit.
-const SHIFTS_AIM: u16 = 64;
+const SHIFTS_AIM: u16 = 16;
 /// The next shift takes twice the slots if one has moved fewer bytes than this.
 const SMALL_LEN: i64 = 1 << 20;
 const PREFIX_LEN_MAX: usize = 256;
