@@ -23,18 +23,29 @@ pub(super) struct Shard<'a> {
 impl<'a> Shard<'a> {
     /// All shards in the order of their slots. `status` is that of group 0.
     pub(super) fn all(node: &Node, status: &'a Status) -> Vec<Self> {
-        let Some(groups) = node.groups.get() else { return Vec::new() };
-        let shard = |route @ Route { view, .. }: &Route| {
-            let follows =
-                |one: &&MemberStatus| one.id != view.leader && view.voters.contains(&one.id);
+        let shard = |slots, leader, is_up, votes: &dyn Fn(&MemberStatus) -> bool| {
+            let members = status.members.iter();
+            let followers = members.clone().filter(|one| one.id != leader && votes(one)).collect();
             Some(Self {
-                slots: view.slots,
-                leader: status.members.iter().find(|one| one.id == view.leader)?,
-                followers: status.members.iter().filter(follows).collect(),
-                is_up: groups.is_up(route),
+                slots,
+                leader: members.clone().find(|one| one.id == leader)?,
+                followers,
+                is_up,
             })
         };
-        groups.look().routes().iter().filter_map(shard).collect()
+        let Some(groups) = node.several_groups() else {
+            let is_up = status.leader.is_some() && status.quorum && status.held.is_none();
+            let only = status
+                .last_leader
+                .and_then(|leader| shard(SlotRange::ALL, leader, is_up, &|one| one.voter));
+            return only.into_iter().collect();
+        };
+        let of_route = |route @ Route { view, .. }: &Route| {
+            shard(view.slots, view.leader, groups.is_up(route), &|one| {
+                view.voters.contains(&one.id)
+            })
+        };
+        groups.map().routes().iter().filter_map(of_route).collect()
     }
 
     /// The leader, then the followers.
