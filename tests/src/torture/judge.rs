@@ -62,11 +62,10 @@ pub(super) enum Verdict {
 
 /// Waits until each group with a connected majority has served a write and a read through a node of
 /// that majority. The faults stay as they are meanwhile. A `forgetful` node has lost data and may not
-/// vote. A step of one of the `merges` locks both its groups, and needs them and group 0 to end.
+/// vote.
 pub(super) fn judge(
     machines: &mut Machines,
     forgetful: Option<usize>,
-    merges: &[[i64; 2]],
     base_grace: Duration,
     timeline: &Timeline,
 ) -> Verdict {
@@ -89,22 +88,12 @@ pub(super) fn judge(
     // A move that was under way may have given a group other voters.
     machines.watch(timeline);
     let views = Views::gather(machines);
-    let is_down = |id: &i64| {
-        views
-            .groups()
-            .iter()
-            .any(|group| group.id == *id && views.hubs(group, machines, forgetful).is_empty())
-    };
-    let is_held =
-        |id| merges.iter().any(|pair| pair.contains(&id) && pair.iter().chain(&[0]).any(is_down));
-    let stuck = due.into_iter().zip(outcomes).filter(|(group, _)| !is_held(group.id)).filter_map(
-        |(group, outcome)| {
-            let (why, hubs) = (outcome.err()?, views.hubs(group, machines, forgetful));
-            let hubs: Vec<i64> = hubs.into_iter().map(|at| machines.ids[at]).collect();
-            let (id, voters) = (group.id, &group.voters);
-            (!hubs.is_empty()).then(|| format!("group {id} of {voters:?} through {hubs:?}: {why}"))
-        },
-    );
+    let stuck = due.into_iter().zip(outcomes).filter_map(|(group, outcome)| {
+        let (why, hubs) = (outcome.err()?, views.hubs(group, machines, forgetful));
+        let hubs: Vec<i64> = hubs.into_iter().map(|at| machines.ids[at]).collect();
+        let (id, voters) = (group.id, &group.voters);
+        (!hubs.is_empty()).then(|| format!("group {id} of {voters:?} through {hubs:?}: {why}"))
+    });
     let stuck = stuck.collect::<Vec<_>>().join("; ");
     if stuck.is_empty() {
         return longest.map_or(Verdict::NoMajority, Verdict::Served);

@@ -52,8 +52,6 @@ pub(super) struct Nemesis<'a> {
     forgetful: Option<Forgetful>,
     /// Whether a majority has been down, and the cluster has not served since.
     is_in_outage: bool,
-    /// The groups of the merges that may be under way.
-    merges: Vec<[i64; 2]>,
 }
 
 impl<'a> Nemesis<'a> {
@@ -74,7 +72,6 @@ impl<'a> Nemesis<'a> {
             faults: Vec::new(),
             forgetful: None,
             is_in_outage: false,
-            merges: Vec::new(),
         }
     }
 
@@ -130,13 +127,7 @@ impl<'a> Nemesis<'a> {
 
     fn judge(&mut self) -> Verdict {
         let (timeline, forgetful) = (&self.shared.timeline, self.forgetful.as_ref());
-        let verdict = judge(
-            self.machines,
-            forgetful.map(|it| it.node),
-            &self.merges,
-            self.plan.grace,
-            timeline,
-        );
+        let verdict = judge(self.machines, forgetful.map(|it| it.node), self.plan.grace, timeline);
         match verdict {
             Verdict::Served(wait) => {
                 if wait >= Duration::from_secs(1) {
@@ -209,9 +200,6 @@ impl<'a> Nemesis<'a> {
     fn regroup(&mut self) {
         let (views, working) = (Views::gather(self.machines), self.machines.working());
         let groups = views.groups();
-        if self.faults.is_empty() {
-            self.merges.retain(|[_, upper]| groups.iter().any(|group| group.id == *upper));
-        }
         let group = groups.get(self.random.index(groups.len().max(1)));
         let Some(group) = group.filter(|group| !group.voters.is_empty()) else { return };
         let (id, from) = (group.id, group.voters[self.random.index(group.voters.len())]);
@@ -224,7 +212,6 @@ impl<'a> Nemesis<'a> {
             && groups.len() > 2
             && self.random.below(8) == 0
         {
-            self.merges.push([id, next.id]);
             ("groups merged", format!("RAFT.GROUP MERGE {id} {}", next.id))
         } else if group.voters.contains(&to) {
             ("leadership moved", format!("RAFT.GROUP TRANSFER {id} {to}"))
