@@ -157,6 +157,7 @@ fn every_node_says_within_two_seconds_whether_there_is_a_majority() {
             assert!(took < SAID_WITHIN + SLACK, "said after {took:?}");
             let state = cluster.nodes[left].client().line("CLUSTER INFO").text();
             assert!(state.contains("cluster_state:fail"), "{state}");
+            assert!(!cluster.nodes[left].groups()[0].is_steady);
             others.iter().for_each(|place| cluster.nodes[*place].signal("CONT"));
             wait_until("all nodes report a quorum again", || {
                 cluster.nodes.iter().all(|node| says(node, "yes"))

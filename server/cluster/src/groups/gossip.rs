@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use holdfast_engine::Reply;
 use holdfast_engine::keyspace::DbSize;
+use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::DbIndex;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{Member, NodeId};
@@ -141,9 +142,11 @@ impl Cluster {
     pub fn is_up(&self, route: &Route) -> bool {
         let (group, leader) = (route.view.id, route.view.leader);
 
-        // Members of protocol 1 send no news before the first split.
+        // News lag behind Raft, and members of protocol 1 send none before the first split.
+        if route.view.slots == SlotRange::ALL {
+            return self.home.sees_quorum();
+        }
         serves(&route.raft)
-            || group == 0 && self.home.sees_quorum() && self.home.held().is_none()
             || self.answers(leader)
                 && locked(&self.heard).get(&leader).is_some_and(|of| of.serves.contains_key(&group))
     }
