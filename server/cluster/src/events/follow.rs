@@ -19,6 +19,7 @@ use crate::groups::stream::{Page, Recent, Stream, Wish};
 use crate::groups::table::{Cluster, locked};
 use crate::remote::{Publication, Response};
 use crate::replica::node::{RaftNode, refused};
+use crate::state::applied::ERA_TERMS;
 
 /// A leader without messages answers after this time.
 const POLL: Duration = Duration::from_secs(1);
@@ -135,6 +136,7 @@ impl Cluster {
         joined: Instant,
     ) {
         let (mut awaited, mut heard) = (stream.awaited.subscribe(), Instant::now());
+        let (mut era, mut since) = (None, joined);
         loop {
             let Some(route) = self.map().group(group).cloned() else {
                 // The group has retired, and its last messages with it.
@@ -143,9 +145,16 @@ impl Cluster {
                 }
                 break;
             };
+            let now = route.view.term / ERA_TERMS;
+            if era.replace(now).is_some_and(|before| before < now) {
+                // A recovery may have shortened the log.
+                (from, since) = (0, Instant::now());
+                stream.awaited.send_replace(0);
+                self.home.surroundings.missed_messages(Duration::ZERO);
+            }
             let wish = Wish {
                 from,
-                age_ms: joined.elapsed().as_millis() as u64,
+                age_ms: since.elapsed().as_millis() as u64,
 
                 // The first answer must come at once, because `groups::fate` needs its index.
                 until: 1.max(*awaited.borrow()),

@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::entry::config::TypeConfig;
 use crate::replica::node::{RaftNode, Running};
+use crate::state::applied::ERA_TERMS;
 
 /// The time for an election grows by a half with each that fails, this many times.
 const GROWTHS_MAX: u32 = 5;
@@ -28,10 +29,6 @@ const GROWTHS_MAX: u32 = 5;
 const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// The id of no node. A vote for it only raises the term, and any candidate of that term outranks it.
 const NOBODY: NodeId = 0;
-
-/// The recovery of a group begins an *era* of this many terms. Invariant: a log that lacks the beginning of an
-/// era gets no vote in it. The lost members could otherwise come back, learn the term, and elect one of them.
-pub(crate) const ERA_TERMS: u64 = 1 << 32;
 
 fn is_of_era(last: Option<LogId>, term: u64) -> bool {
     last.map_or(0, |last| last.leader_id.term) / ERA_TERMS >= term / ERA_TERMS

@@ -18,10 +18,10 @@ use crate::entry::codec::Wire;
 use crate::groups::map::Map;
 use crate::groups::message::Message;
 use crate::groups::table::Cluster;
-use crate::leadership::election::ERA_TERMS;
 use crate::membership::disaster;
 use crate::replica::node::refused;
 use crate::router::retry::PATIENCE;
+use crate::state::applied::ERA_TERMS;
 
 impl Cluster {
     /// RAFT.GROUP RECOVER. Returns once the group serves.

@@ -40,7 +40,7 @@ use crate::machine::StateMachine;
 use crate::machine::held::Hold;
 use crate::remote::read_point::Reading as MemberReading;
 use crate::remote::{Forwarded, Links};
-use crate::state::applied::Applied;
+use crate::state::applied::{Applied, ERA_TERMS};
 use crate::state::clock::Role;
 use crate::state::directory::Directory;
 use crate::state::snapshot::Store;
@@ -248,6 +248,9 @@ impl RaftNode {
             return;
         }
         let lost = place.here && !now.here;
+        if now.term / ERA_TERMS > place.term / ERA_TERMS {
+            self.applied.forget_answered();
+        }
         // Stored before `leads`, because a thread that finds `leads` set then reads the term.
         self.term.store(now.term, Release);
         if place.here != now.here || now.here && place.term != now.term {

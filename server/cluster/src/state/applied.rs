@@ -22,6 +22,10 @@ use super::ledger::Ledger;
 use super::once::Once;
 use crate::state::surroundings::Surroundings;
 
+/// The recovery of a group begins an *era* of this many terms. Invariant: a log that lacks the beginning of an
+/// era gets no vote in it. The lost members could otherwise come back, learn the term, and elect one of them.
+pub(crate) const ERA_TERMS: u64 = 1 << 32;
+
 /// The state that an applied entry changes, besides the data.
 #[derive(Debug, Clone, Default)]
 pub struct Position {
@@ -289,6 +293,11 @@ impl Applied {
     /// Notes that a client of this node knows of the entries below `next`.
     pub fn note_answered(&self, next: u64) {
         self.answered.fetch_max(next, Relaxed);
+    }
+
+    /// Notes that entries which clients know of may have been lost with a majority.
+    pub(crate) fn forget_answered(&self) {
+        self.answered.store(0, Relaxed);
     }
 
     /// The index after the last entry that a client of this node knows of.

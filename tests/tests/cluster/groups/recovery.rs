@@ -1,8 +1,10 @@
 //! Groups whose majority is lost for good.
 
+use holdfast_tests::client::Received;
+use holdfast_tests::wait::TIME_LIMIT;
 use holdfast_tests::wait::wait_until;
 
-use super::{alone, expect, form, operate};
+use super::{alone, expect, flat, form, operate};
 
 #[test]
 fn one_group_is_revived_and_the_others_lose_nothing() {
@@ -13,14 +15,26 @@ fn one_group_is_revived_and_the_others_lose_nothing() {
         let client = &mut cluster.nodes[4].client();
         expect(client, "MSET a 1 b 1;RAFT.GROUP RECOVER 1", "-ERR a majority of group 1 answers");
         cluster.assert_groups_alike();
-        // The survivor misses this grant.
+        // The survivor misses this grant, and these messages.
         cluster.nodes[0].kill();
         let token = client.line("LOCK.ACQUIRE {a}lock one 600000").elements()[0].int();
+        let (publish, mut listener) =
+            ("EVAL redis.call('publish','news','x') 1 a", cluster.nodes[4].client());
+        expect(&mut listener, "SUBSCRIBE news", "subscribe news 1");
+        for _ in 0..30 {
+            client.line(publish);
+            assert_eq!(flat(&listener.read()), "message news x");
+        }
         expect(client, "INCR b", "2");
         cluster.nodes[1..3].iter_mut().for_each(|node| node.kill());
         cluster.nodes[0].start();
         wait_until("it is revived", || cluster.nodes[4].operate("RAFT.GROUP RECOVER 1").is_ok());
         expect(client, "MULTI;INCR a;INCR b;EXEC", "2 3");
+        assert!(matches!(listener.receive(TIME_LIMIT), Received::Closed));
+        let mut listener = cluster.nodes[4].client();
+        expect(&mut listener, "SUBSCRIBE news", "subscribe news 1");
+        client.line(publish);
+        assert_eq!(flat(&listener.read()), "message news x");
         assert!(client.line("LOCK.ACQUIRE {a}lock two 600000").elements()[0].int() > token);
 
         // Nodes that come back against the rules give their replicas up.
