@@ -8,6 +8,8 @@
 pub mod admin;
 #[cfg(feature = "server")]
 pub mod aof;
+#[cfg(feature = "server")]
+pub mod backup;
 pub mod compact;
 #[cfg(feature = "server")]
 pub mod execute;

@@ -12,6 +12,7 @@ const FAMILIES: &[&[ServerCommand]] = &[
     crate::admin::config::ROWS,
     crate::admin::connection::ROWS,
     crate::admin::debug::ROWS,
+    crate::admin::autopilot::ROWS,
     crate::admin::groups::ROWS,
     crate::admin::hot_keys::ROWS,
     crate::admin::info::ROWS,

@@ -8,8 +8,10 @@
 pub mod acl;
 pub mod admin;
 pub mod admin_port;
+pub mod backup;
 pub mod commands;
 pub mod context;
+pub mod forming;
 pub mod lifecycle;
 pub mod net;
 pub mod node;

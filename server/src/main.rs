@@ -11,6 +11,7 @@ use holdfast::net::bind::Listeners;
 use holdfast::net::workers::{Runtimes, Workers};
 use holdfast::node::{Node, Shutdown};
 use holdfast::observe::{daemon, logging, supervise};
+use holdfast::{backup, forming};
 use holdfast_cluster::peers::identity::Identity;
 use holdfast_config::settings::ShutdownFlags;
 use holdfast_config::{Config, Request, Settings};
@@ -29,12 +30,14 @@ const DRAIN: Duration = Duration::from_millis(200);
 
 fn main() -> ExitCode {
     holdfast::commands::install();
+    lifecycle::restart::origin();
     let config = match Config::from_args(std::env::args_os()) {
         Ok(Request::Serve(config)) => *config,
         Ok(Request::RepairJournal(dir)) => return repair_journal(dir),
         Ok(Request::CheckMigration(address)) => return check_migration(&address),
         Ok(Request::Check(config, text)) => return check(&config, &text),
         Ok(Request::Restore(config, file)) => return told(recovery::restore(*config, &file)),
+        Ok(Request::Backup(config, url, task)) => return told(backup::run(*config, &url, &task)),
         Ok(Request::ForceNewCluster(config)) => return told(recovery::force_new_cluster(&config)),
         Ok(Request::Print(text)) => {
             use std::io::Write;
@@ -115,6 +118,10 @@ async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode 
         tracing::error!("Aborting Redis startup because of ACL errors: {error}");
         return ExitCode::FAILURE;
     }
+    if let Err(error) = lifecycle::profile::begin(&node) {
+        tracing::error!("{error}");
+        return ExitCode::FAILURE;
+    }
     if let Err(error) = tls::begin(&node) {
         tracing::error!("Failed to configure TLS: {error}");
         return ExitCode::FAILURE;
@@ -138,6 +145,7 @@ async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode 
     holdfast_alloc::note_start();
     let loader = Arc::clone(&node);
     let mut loading = tokio::task::spawn_blocking(move || {
+        forming::set_aside_if_due(&loader)?;
         lifecycle::load(&loader, || holdfast::replicaof::follow_settings(&loader))
     });
     let Some(mut ends) = Ends::new(&node) else {
@@ -174,7 +182,13 @@ async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode 
     }
     // A cluster member has its locks and tokens in the Raft log, so it has lost none.
     let forgets = node.replica.raft().is_none_or(|raft| raft.running().is_none());
-    if forgets && let Err(error) = locks::open(&node) {
+    // Nor has one that comes back empty, whose old tokens would pass for data.
+    let returns = !node.settings.raft_peers().is_empty()
+        && node.replica.engine.keyspace().is_pristine(node.now());
+    if forgets
+        && !returns
+        && let Err(error) = locks::open(&node)
+    {
         tracing::error!(
             "Can't read what the last run left of its locks: {error}. To start without it, move \
              the file away and give lock-quarantine the longest time to live of your locks in ms, \
@@ -190,6 +204,8 @@ async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode 
     }
     tokio::spawn(holdfast::net::cron::run(Arc::clone(&node), Arc::clone(&workers)));
     tokio::spawn(holdfast::route::wake::timer::run(Arc::clone(&node)));
+    forming::start(&node);
+    backup::start(&node);
     warnings::log_all(&node);
     logging::set_role(logging::Role::Master);
     tracing::info!(
@@ -216,6 +232,7 @@ async fn serve(config: Config, workers: Arc<Workers>, count: usize) -> ExitCode 
     raft::hand_over_before_end(&node).await;
     node.request_shutdown();
     lifecycle::drain::close_clients(&node).await;
+    backup::finish(&node).await;
     // For the answers to other members, and the last changes for replicas.
     tokio::time::sleep(Duration::from_millis(20)).await;
     node.quarantine.refuse();
@@ -262,6 +279,8 @@ fn claim_dirs(settings: &Settings) -> Result<Claims, String> {
     let claims = Claims::at_start(settings, &raft_dir(settings), granted);
     let claims = claims.map_err(|error| error.to_string())?;
     check_raft_dir(settings)?;
+    forming::check(settings)?;
+    backup::check(settings)?;
     Ok(claims)
 }
 
@@ -274,6 +293,8 @@ fn check(config: &Config, text: &str) -> ExitCode {
         .map_err(|error| error.to_string())
         .and_then(|()| enter_dir(settings))
         .and_then(|()| check_raft_dir(settings))
+        .and_then(|()| forming::check(settings))
+        .and_then(|()| backup::check(settings))
         .and_then(|()| match settings.raft() {
             true => raft::acceptable(config).map(drop),
             false => Ok(()),

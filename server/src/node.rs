@@ -4,6 +4,7 @@
 //! `lifecycle` prepares it at the start and saves it at the end.
 
 pub mod backlog;
+pub mod backup;
 pub mod eviction;
 pub mod feeds;
 pub mod holders;
@@ -21,6 +22,7 @@ use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Instant;
 
+use holdfast_cluster::autopilot::Presence;
 use holdfast_cluster::groups::Cluster;
 use holdfast_config::settings::{ClientMode, EvictionPolicy};
 use holdfast_config::{Config, Settings};
@@ -102,6 +104,12 @@ pub struct Process {
     pub settings: Arc<Settings>,
     /// The Raft groups, once Raft has started.
     pub groups: OnceLock<Arc<Cluster>>,
+    /// What this node tells those that have it in `raft-peers`.
+    pub presence: Presence,
+    /// The state of the continuous backup.
+    pub backup: backup::Backup,
+    /// Determines the order in which keys and members are kept.
+    pub hash_seed: u64,
     /// The server that this node replicates, if any (REPLICAOF).
     pub source: Source,
     /// The servers that replicate this one by Redis's protocol, and what they are fed.
@@ -184,6 +192,9 @@ impl Node {
         let process = Process {
             started_unix_s,
             groups: OnceLock::new(),
+            presence: Presence::new(&settings.raft_peers(), settings.raft_expect()),
+            backup: backup::Backup::default(),
+            hash_seed,
             source: Source::default(),
             backlog: Arc::new(Backlog::new(Arc::clone(&settings))),
             clock,
@@ -309,6 +320,18 @@ impl Node {
         max != 0 && holdfast_alloc::used_memory() > max && self.uses_more_than(max)
     }
 
+    /// The time up to which the backup is complete, in Unix milliseconds; 0 if there is none.
+    #[must_use]
+    pub fn backed_up_ms(&self) -> &AtomicI64 {
+        self.replica.raft().map_or(&self.backup.backed_up_ms, |raft| &raft.operations.backed_up_ms)
+    }
+
+    /// The clock of this server, or that of its cluster.
+    #[must_use]
+    pub fn running_time(&self) -> UnixMillis {
+        self.replica.raft().map_or_else(|| self.now(), |raft| raft.clock())
+    }
+
     /// What has happened to the data of this node's replicas.
     #[must_use]
     pub fn data_counts(&self) -> holdfast_cluster::membership::status::DataCounts {
@@ -316,12 +339,15 @@ impl Node {
         holdfast_cluster::membership::status::DataCounts::of(&replicas.unwrap_or_default())
     }
 
-    /// Each eviction adds to the Raft log, so its entries in memory must not cause further ones.
+    /// Each eviction adds to the Raft log, so its entries in memory must not cause further ones. Nor must the
+    /// records that wait for the backup.
     #[cold]
     pub(crate) fn uses_more_than(&self, max: u64) -> bool {
         let log =
             if eviction::evicts(&self.settings) { holdfast_cluster::log::cached_len() } else { 0 };
-        holdfast_alloc::used_memory().saturating_sub(log) > max
+        holdfast_alloc::used_memory()
+            .saturating_sub(log + self.persist.journal.tap.held_len() as u64)
+            > max
     }
 
     /// Whether memory is full and no key can be evicted. Scripts check this, because they evict

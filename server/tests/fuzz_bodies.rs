@@ -8,6 +8,9 @@ mod admin;
 #[path = "../../fuzz/src/aof.rs"]
 mod aof;
 #[allow(unreachable_pub, reason = "the fuzz package exports it")]
+#[path = "../../fuzz/src/backup.rs"]
+mod backup;
+#[allow(unreachable_pub, reason = "the fuzz package exports it")]
 #[path = "../../fuzz/src/compact.rs"]
 mod compact;
 #[allow(unreachable_pub, reason = "the fuzz package exports it")]
@@ -228,4 +231,14 @@ fn lines_at_the_limit() {
 #[test]
 fn an_empty_line_before_a_damaged_command_does_not_move_its_offset() {
     aof::run(b"\0SELECT 3\r\n\r\nSHUTDOWN\r\n");
+}
+
+#[test]
+fn changed_backups_are_restored_or_refused() {
+    (0..2).for_each(|choice| backup::run(&[choice]));
+    for seed in 0..300u32 {
+        backup::run(
+            &[&[seed as u8][..], &crc32fast::hash(&seed.to_le_bytes()).to_le_bytes()].concat(),
+        );
+    }
 }

@@ -125,15 +125,23 @@ impl Node {
 
     fn begin(place: &Place, args: &[&str], environment: &Environment) -> Self {
         expect_started(with_free_ports(|| {
-            let (port, raft_port) = (free_port(), free_port());
-            let mut process = Process::new(&format!("{} {port}", Kind::Ours.name()));
-            let faults = place.environment(process.dir()).expect("the faults of the place");
-            process.environment = preload::together([faults, environment.clone()]);
-            let mut node =
-                Self { port, raft_port, place: place.clone(), args: Vec::new(), process };
+            let mut node = Self::unstarted(place, environment);
             node.set_args(args);
             node.try_start().map(|()| node)
         }))
+    }
+
+    /// A node that has its ports and its directory, and does not run yet.
+    ///
+    /// # Panics
+    /// If this machine lacks a fault of the place.
+    #[must_use]
+    pub fn unstarted(place: &Place, environment: &Environment) -> Self {
+        let (port, raft_port) = (free_port(), free_port());
+        let mut process = Process::new(&format!("{} {port}", Kind::Ours.name()));
+        let faults = place.environment(process.dir()).expect("the faults of the place");
+        process.environment = preload::together([faults, environment.clone()]);
+        Self { port, raft_port, place: place.clone(), args: Vec::new(), process }
     }
 
     /// Starts the process again with the same arguments.

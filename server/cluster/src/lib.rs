@@ -3,6 +3,8 @@
 //! The server calls only this package, and never `holdfast-raft` or openraft. A connection gives its
 //! commands to [`Cluster`].
 
+pub mod archive;
+pub mod autopilot;
 pub mod entry;
 mod events;
 mod forward;

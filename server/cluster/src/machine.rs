@@ -7,7 +7,7 @@
 
 mod across;
 pub(crate) mod ahead;
-pub(crate) mod digest;
+pub mod digest;
 pub mod held;
 mod lease;
 mod limits;

@@ -20,12 +20,25 @@ pub enum Request {
     Print(String),
     /// Write this backup to the data directory, and exit.
     Restore(Box<Config>, PathBuf),
+    /// Do this with the continuous backup at a URL, and exit.
+    Backup(Box<Config>, String, BackupTask),
     /// Make the member in the data directory the only one of a new cluster, and exit.
     ForceNewCluster(Box<Config>),
     /// Truncate the journal in this directory at its first fault, and exit.
     RepairJournal(PathBuf),
     /// Look at the Redis server at this address, say what would not work here, and exit.
     CheckMigration(String),
+}
+
+/// What to do with a continuous backup. The text is that of `--until`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum BackupTask {
+    /// `--restore`
+    Restore(Option<String>),
+    /// `--verify-backup`
+    Verify(Option<String>),
+    /// `--list-backups`
+    List,
 }
 
 impl Config {
@@ -90,7 +103,7 @@ fn read(argv: &[Vec<u8>]) -> Result<Request, ConfigError> {
         }
         _ => options,
     };
-    let (mut backup, mut forces) = (None, false);
+    let (mut backup, mut until, mut forces) = (None, None, false);
     let directives = directives(options)?;
     let restores = directives.iter().any(|words| is(words, "restore"));
     for words in directives {
@@ -98,8 +111,12 @@ fn read(argv: &[Vec<u8>]) -> Result<Request, ConfigError> {
             check = true;
             continue;
         }
-        if is(&words, "restore") {
-            backup = Some(backup_of(&words)?);
+        if ["restore", "verify-backup", "list-backups"].iter().any(|name| is(&words, name)) {
+            backup = Some(words);
+            continue;
+        }
+        if is(&words, "until") {
+            until = Some(words);
             continue;
         }
         if is(&words, "force-new-cluster") {
@@ -122,8 +139,10 @@ fn read(argv: &[Vec<u8>]) -> Result<Request, ConfigError> {
         let text = checked(&config, path);
         return Ok(Request::Check(config.into(), text));
     }
-    if let Some(file) = backup {
-        return Ok(Request::Restore(config.into(), file));
+    match (backup, until) {
+        (Some(words), until) => return backup_request(config.into(), &words, until.as_deref()),
+        (None, Some(words)) => return Err(wrong(&words, UNTIL)),
+        (None, None) => {}
     }
     if forces {
         return Ok(Request::ForceNewCluster(config.into()));
@@ -142,13 +161,36 @@ fn wrong(words: &[Vec<u8>], reason: &'static str) -> ConfigError {
     ConfigError::Line { place: Origin::CommandLine, text, reason: reason.into() }
 }
 
-/// The file of `--restore FILE`.
-fn backup_of(words: &[Vec<u8>]) -> Result<PathBuf, ConfigError> {
-    let [_, file] = words else {
-        return Err(wrong(words, "it takes the path of one backup, an RDB file"));
+const UNTIL: &str =
+    "it goes with --restore or --verify-backup of a URL. An RDB file has only one moment";
+
+/// `--restore`, `--verify-backup` or `--list-backups`.
+fn backup_request(
+    config: Box<Config>,
+    words: &[Vec<u8>],
+    until: Option<&[Vec<u8>]>,
+) -> Result<Request, ConfigError> {
+    let [_, place] = words else {
+        return Err(wrong(
+            words,
+            "it takes the path of one backup, an RDB file, or the URL of a continuous one",
+        ));
     };
-    let path = super::settings::path(file);
-    Ok(std::path::absolute(&path).unwrap_or(path))
+    let (url, time) = (
+        String::from_utf8_lossy(place).into_owned(),
+        until.map(|words| String::from_utf8_lossy(&words[1..].join(&b' ')).into_owned()),
+    );
+    let task = match until {
+        _ if is(words, "verify-backup") => BackupTask::Verify(time),
+        _ if is(words, "restore") && url.contains("://") => BackupTask::Restore(time),
+        Some(words) => return Err(wrong(words, UNTIL)),
+        None if is(words, "list-backups") => BackupTask::List,
+        None => {
+            let path = super::settings::path(place);
+            return Ok(Request::Restore(config, std::path::absolute(&path).unwrap_or(path)));
+        }
+    };
+    Ok(Request::Backup(config, url, task))
 }
 
 /// The answer of `--force-new-cluster yes|no`.

@@ -142,6 +142,16 @@ impl Config {
         changed
     }
 
+    /// The chosen directives that do not have their defaults, with their values as CONFIG GET prints them.
+    pub fn changed(&self, is_chosen: fn(&Directive) -> bool) -> Vec<(&'static str, Vec<u8>)> {
+        let values = self.values.read();
+        let changed = rows()
+            .iter()
+            .zip(values.iter())
+            .filter(|(row, value)| is_chosen(row) && **value != default_of(row));
+        changed.map(|(row, value)| (row.name, row.print(value))).collect()
+    }
+
     /// The host and port in `replicaof`.
     #[must_use]
     pub fn source(&self) -> Option<(String, u16)> {

@@ -46,6 +46,8 @@ pub enum Kind {
     HostPort,
     /// Glob patterns of keys.
     Patterns,
+    /// `host:port` of nodes.
+    Peers,
 }
 
 /// How many addresses `bind` takes, as in Redis.
@@ -65,6 +67,7 @@ impl Kind {
                 | Self::Percentiles
                 | Self::HostPort
                 | Self::Patterns
+                | Self::Peers
         )
     }
 }

@@ -51,8 +51,20 @@ pub const FLAGS: &[Flag] = &[
     Flag::new(
         "restore",
         "FILE",
-        "Write a backup into the directory that --dir names. It must not hold data.",
+        "Write a backup into the directory that --dir names. It must not hold data. FILE is an RDB \
+         file, or the URL of a continuous backup.",
     ),
+    Flag::new(
+        "until",
+        "TIME",
+        "Restore or verify the state of this moment. It is written as 2026-03-01T14:30:00Z.",
+    ),
+    Flag::new(
+        "verify-backup",
+        "URL",
+        "Restore a continuous backup in memory, and compare it with its digests.",
+    ),
+    Flag::new("list-backups", "URL", "Show which moments a continuous backup can restore."),
     Flag::new(
         "force-new-cluster",
         "yes",

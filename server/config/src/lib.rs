@@ -27,7 +27,7 @@ pub mod types;
 pub mod value;
 pub mod words;
 
-pub use args::Request;
+pub use args::{BackupTask, Request};
 pub use config::Config;
 pub use error::{ConfigError, Origin};
 pub use load::Renaming;

@@ -14,196 +14,12 @@ use parking_lot::RwLock;
 use super::types::{BufferLimit, EventFlags, SavePoint};
 use super::value::Value;
 
-/// Whether TLS, or a certificate, is required.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TlsMode {
-    /// It is not used.
-    No,
-    /// Connections without it are refused.
-    Yes,
-    /// It is used if the other side can.
-    Optional,
-}
+mod choices;
 
-/// What a member of a cluster tells its clients that it is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ClientMode {
-    /// A node of a Redis Cluster, whose master is the leader.
-    Cluster,
-    /// One writable Redis.
-    Standalone,
-}
-
-/// What to evict when `maxmemory` is reached.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum EvictionPolicy {
-    /// Keys with a TTL, least recently used first.
-    VolatileLru,
-    /// Keys with a TTL, least frequently used first.
-    VolatileLfu,
-    /// Keys with a TTL, any.
-    VolatileRandom,
-    /// Keys with a TTL, the nearest to expiry first.
-    VolatileTtl,
-    /// Any key, least recently used first.
-    AllKeysLru,
-    /// Any key, least frequently used first.
-    AllKeysLfu,
-    /// Any key.
-    AllKeysRandom,
-    /// Keys with a TTL, least recently changed first.
-    VolatileLrm,
-    /// Any key, least recently changed first.
-    AllKeysLrm,
-    /// Nothing: refuse writes.
-    NoEviction,
-}
-
-impl EvictionPolicy {
-    /// Redis's name.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::VolatileLru => "volatile-lru",
-            Self::VolatileLfu => "volatile-lfu",
-            Self::VolatileRandom => "volatile-random",
-            Self::VolatileTtl => "volatile-ttl",
-            Self::AllKeysLru => "allkeys-lru",
-            Self::AllKeysLfu => "allkeys-lfu",
-            Self::AllKeysRandom => "allkeys-random",
-            Self::VolatileLrm => "volatile-lrm",
-            Self::AllKeysLrm => "allkeys-lrm",
-            Self::NoEviction => "noeviction",
-        }
-    }
-
-    /// Whether the policy evicts by frequency of use instead of by its time.
-    #[must_use]
-    pub const fn is_lfu(self) -> bool {
-        matches!(self, Self::VolatileLfu | Self::AllKeysLfu)
-    }
-
-    /// Whether the policy evicts by the time of the last change, so that reads do not count.
-    #[must_use]
-    pub const fn is_lrm(self) -> bool {
-        matches!(self, Self::VolatileLrm | Self::AllKeysLrm)
-    }
-}
-
-/// How much is logged.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LogLevel {
-    /// Everything.
-    Debug,
-    /// Rarely useful information.
-    Verbose,
-    /// Recommended for production.
-    Notice,
-    /// Only what needs attention.
-    Warning,
-    /// Nothing at all.
-    Nothing,
-}
-
-/// The form of a log line.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LogFormat {
-    /// Redis's: `pid:role time mark message`.
-    Text,
-    /// A JSON object.
-    Json,
-    /// `name=value` pairs.
-    Logfmt,
-}
-
-/// Who may use a protected feature.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Exposure {
-    /// Nobody.
-    No,
-    /// Everybody.
-    Yes,
-    /// Clients of the loopback interface and the Unix socket.
-    Local,
-}
-
-impl Exposure {
-    /// Whether a client may use it.
-    #[must_use]
-    pub const fn admits(self, client: Origin) -> bool {
-        match self {
-            Self::No => false,
-            Self::Yes => true,
-            Self::Local => matches!(client, Origin::Local),
-        }
-    }
-}
-
-/// Where a client connects from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Origin {
-    /// The loopback interface or a Unix socket.
-    Local,
-    /// Anywhere else.
-    Remote,
-}
-
-/// When the journal is synced.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FsyncPolicy {
-    /// Before each reply.
-    Always,
-    /// Once a second.
-    EverySecond,
-    /// When the operating system does it.
-    No,
-}
-
-/// Which clients get BUSY while a script runs for too long.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum BusyScope {
-    /// Those that need keys of the script.
-    Keys,
-    /// All clients, as in Redis, where one thread serves them all.
-    All,
-}
-
-/// How the service manager is notified that the server is ready.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Supervisor {
-    /// Not at all.
-    None,
-    /// Upstart: the process stops itself with SIGSTOP.
-    Upstart,
-    /// systemd, through `$NOTIFY_SOCKET`.
-    Systemd,
-    /// systemd if `$NOTIFY_SOCKET` is set.
-    Auto,
-}
-
-/// How to shut down on a signal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct ShutdownFlags {
-    /// Save even without save points.
-    pub save: bool,
-    /// Do not save.
-    pub nosave: bool,
-    /// Do not wait for replicas.
-    pub now: bool,
-    /// Exit even if saving fails.
-    pub force: bool,
-}
-
-/// Which clients a buffer limit is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ClientClass {
-    /// Clients that send commands.
-    Normal,
-    /// Replicas.
-    Replica,
-    /// Clients with a subscription.
-    PubSub,
-}
+pub use choices::{
+    BusyScope, ClientClass, ClientMode, EvictionPolicy, Exposure, FsyncPolicy, LogFormat, LogLevel,
+    Origin, ShutdownFlags, Supervisor, TlsMode,
+};
 
 /// Converts the bits of an atomic to the getter's type.
 trait FromBits {
@@ -377,6 +193,22 @@ settings! {
         raft_snapshot_log_size: u64 = "raft-snapshot-log-size",
         /// Whether READONLY clients of a follower read its own, perhaps stale, data.
         raft_stale_reads: bool = "raft-stale-reads",
+        /// The number of nodes; 0 for that of the peers.
+        raft_expect_configured: usize = "raft-expect",
+        /// The number of Raft groups at the founding.
+        raft_groups: usize = "raft-groups",
+        /// The silence after which a member is replaced, seconds; 0 for never.
+        raft_replace_after_s: u64 = "raft-replace-after",
+        /// The bytes above which a group is split; 0 for never.
+        raft_split_size: u64 = "raft-split-size",
+        /// Whether the autopilot is paused.
+        raft_autopilot_paused: bool = "raft-autopilot-paused",
+        /// How far the backup may be behind, seconds.
+        backup_lag_s: u64 = "backup-lag",
+        /// The time between its snapshots, seconds.
+        backup_interval_s: u64 = "backup-interval",
+        /// How far back it reaches, seconds; 0 for no limit.
+        backup_retention_s: u64 = "backup-retention",
         /// How many nodes hold each Raft group but group 0.
         raft_replicas: u32 = "raft-replicas",
         /// Whether a command or transaction in a cluster may name keys of several slots.
@@ -578,6 +410,16 @@ settings! {
         raft_secret_alternate = "raft-secret-alternate",
         /// The host announced to other members; empty to use the connection's address.
         raft_announce = "raft-announce",
+        /// The zone of this node, empty for none.
+        availability_zone = "availability-zone",
+        /// Where the backup is, empty for none.
+        backup_url = "backup-url",
+        /// Its S3 server, empty for the default.
+        backup_endpoint = "backup-endpoint",
+        /// Its region, empty for the default.
+        backup_region = "backup-region",
+        /// The file of its key, empty for none.
+        backup_key_file = "backup-key-file",
         /// The source of a cluster, and the position up to which its changes are applied.
         replicaof_state = "replicaof-state",
         /// Whether the leader of a cluster is connected to the source.
@@ -606,6 +448,7 @@ settings! {
 #[derive(Debug, Default)]
 struct Lists {
     bind: RwLock<Arc<[String]>>,
+    peers: RwLock<Arc<[String]>>,
     save: RwLock<Arc<[SavePoint]>>,
     percentiles: RwLock<Arc<[f64]>>,
     evictable: RwLock<Arc<Evictable>>,
@@ -617,6 +460,7 @@ impl Lists {
     fn store(&self, name: &str, value: &Value) {
         match (name, value) {
             ("bind", Value::Addresses(list)) => *self.bind.write() = list.as_slice().into(),
+            ("raft-peers", Value::Addresses(list)) => *self.peers.write() = list.as_slice().into(),
             ("save", Value::SavePoints(points)) => *self.save.write() = points.as_slice().into(),
             (_, Value::Percentiles(list)) => *self.percentiles.write() = list.as_slice().into(),
             (_, Value::Patterns(list)) => *self.evictable.write() = Arc::new(Evictable::new(list)),
@@ -649,6 +493,28 @@ impl Settings {
     #[must_use]
     pub fn bind(&self) -> Arc<[String]> {
         Arc::clone(&self.lists.bind.read())
+    }
+
+    /// `raft-peers`
+    #[must_use]
+    pub fn raft_peers(&self) -> Arc<[String]> {
+        Arc::clone(&self.lists.peers.read())
+    }
+
+    /// The number of nodes that `raft-peers` stands for.
+    #[must_use]
+    pub fn raft_expect(&self) -> usize {
+        self.raft_expect_configured().max(self.raft_peers().len())
+    }
+
+    /// `availability-zone`, as one short line.
+    #[must_use]
+    pub fn zone(&self) -> String {
+        String::from_utf8_lossy(&self.availability_zone())
+            .chars()
+            .filter(|of| !of.is_control())
+            .take(255)
+            .collect()
     }
 
     /// The save points.

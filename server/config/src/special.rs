@@ -95,6 +95,41 @@ pub(super) fn addresses(words: &[&[u8]]) -> Result<Value, Reason> {
     list.map(Value::Addresses).ok_or("a bind address is not valid UTF-8".into())
 }
 
+/// Commas may separate them too, as in the lists of other servers.
+pub(super) fn peers(words: &[&[u8]], before: &Value, lines: Lines) -> Result<Value, Reason> {
+    /// Each node asks all of them several times a second while it waits.
+    const PEERS_MAX: usize = 100;
+    let mut list = match (lines, before) {
+        (Lines::AddUp, Value::Addresses(list)) if words != [b""] => list.clone(),
+        _ => Vec::new(),
+    };
+    let words = words
+        .iter()
+        .flat_map(|word| word.split(|byte| *byte == b',' || byte.is_ascii_whitespace()));
+    for peer in words.filter(|word| !word.is_empty()).map(String::from_utf8_lossy) {
+        let (host, port) = peer.rsplit_once(':').unwrap_or_default();
+        let is_name = (1..=255).contains(&host.len())
+            && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+        if !(is_name || peer.parse::<std::net::SocketAddr>().is_ok())
+            || port.parse::<std::num::NonZeroU16>().is_err()
+        {
+            return Err(format!(
+                "'{}' is no host:port, such as db-1:6379 or [fd00::1]:6379",
+                peer.escape_default()
+            )
+            .into());
+        }
+        if list.len() == PEERS_MAX || list.iter().any(|known| known.eq_ignore_ascii_case(&peer)) {
+            return Err(format!(
+                "'{peer}' is listed twice, or there are more than {PEERS_MAX} peers"
+            )
+            .into());
+        }
+        list.push(peer.into_owned());
+    }
+    Ok(Value::Addresses(list))
+}
+
 pub(super) fn percentiles(words: &[&[u8]]) -> Result<Value, Reason> {
     if let [b""] | [] = words {
         return Ok(Value::Percentiles(Vec::new()));

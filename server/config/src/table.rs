@@ -36,6 +36,7 @@ pub const THEMES: &[Theme] = &[
     Theme { title: "Monitoring", rows: serving::OBSERVING },
     Theme { title: "Snapshots", rows: data::SAVING },
     Theme { title: "Journal", rows: data::JOURNAL },
+    Theme { title: "Backup", rows: data::BACKUP },
     Theme { title: "Replication from and to Redis", rows: replication::REPLICATION },
     Theme { title: "Cluster", rows: replication::RAFT },
     Theme { title: "Redis Cluster", rows: replication::CLUSTER },

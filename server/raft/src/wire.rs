@@ -261,7 +261,7 @@ pub fn stored_membership(from: &mut Reader<'_>) -> Result<StoredMembership, Malf
 }
 
 /// Appends an entry.
-pub(crate) fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
+pub fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
     put_log_id(out, entry.log_id);
     match &entry.payload {
         EntryPayload::Blank => out.push(BLANK),
@@ -289,7 +289,7 @@ pub fn entry(from: &mut Reader<'_>) -> Result<Entry, Malformed> {
 }
 
 /// Approximate size of a stored entry in bytes.
-pub(crate) fn entry_len(entry: &Entry) -> usize {
+pub fn entry_len(entry: &Entry) -> usize {
     const HEADER_LEN: usize = 29;
     match &entry.payload {
         EntryPayload::Blank => HEADER_LEN,

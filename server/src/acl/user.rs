@@ -60,7 +60,7 @@ impl User {
     /// The user `default` without any configuration: enabled, without a password, with all
     /// permissions.
     #[must_use]
-    pub fn new_default(reading: &Reading<'_>) -> Self {
+    pub(crate) fn new_default(reading: &Reading<'_>) -> Self {
         let mut user = Self::new(DEFAULT, reading);
         for rule in ["+@all", "~*", "&*", "on", "nopass"] {
             // These rules cannot fail.

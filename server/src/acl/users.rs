@@ -170,6 +170,11 @@ impl Users {
         Ok(user)
     }
 
+    /// Adds a user, or replaces the one of its name.
+    pub fn insert(&self, user: Arc<User>) {
+        self.change(|by_name| by_name.insert(user.name().to_vec(), user));
+    }
+
     /// Removes a user. Returns whether it existed. `default` is never removed.
     pub fn remove(&self, name: &[u8]) -> bool {
         name != DEFAULT && self.change(|by_name| by_name.remove(name).is_some())

@@ -14,6 +14,7 @@ use holdfast_engine::{CommandError, Reply};
 
 use super::config::{proposed, shared_in_transaction};
 use crate::acl::{Entry, Selector, file};
+use crate::lifecycle::profile;
 use crate::node::{Node, random_hex};
 use crate::route::{Answer, At, Call, ServerCommand, rights, shared};
 use crate::session::Kill;
@@ -252,7 +253,10 @@ fn save(call: &mut Call<'_>) -> Answer {
         return NO_FILE.into();
     }
     match run_long(|| file::save(&call.node.acl, &path(&name))) {
-        Ok(()) => Reply::Ok.into(),
+        Ok(()) => {
+            profile::forget(call.node, profile::USERS);
+            Reply::Ok.into()
+        }
         Err(error) => {
             tracing::warn!("ACL SAVE: {error}");
             CommandError::known(

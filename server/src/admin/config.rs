@@ -11,6 +11,7 @@ use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
 
+use crate::lifecycle::profile;
 use crate::lifecycle::shared_settings;
 use crate::route::waiting::Later;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, lazyfree, shared};
@@ -120,7 +121,13 @@ fn rewrite_file(call: &mut Call<'_>) -> Answer {
         true => crate::acl::file::configuration(&node.acl),
         false => Vec::new(),
     };
-    run_long(|| rewrite(&node.config, &users)).into()
+    let rewritten = run_long(|| rewrite(&node.config, &users));
+    // With Raft the files stay until the log has their content.
+    if rewritten.is_ok() && !node.settings.raft() {
+        profile::forget(node, profile::SETTINGS);
+        node.settings.aclfile().is_empty().then(|| profile::forget(node, profile::USERS));
+    }
+    rewritten.into()
 }
 
 /// `CONFIG HELP`

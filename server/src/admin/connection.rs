@@ -110,7 +110,7 @@ fn hello(call: &mut Call<'_>) -> Answer {
     let version = if protocol == Protocol::Resp3 { 3 } else { 2 };
     let mode = if is_on_own_port(call) { "sentinel" } else { super::server::mode(call.node) };
     let pair = |name: &str, value| (Reply::bulk(name.as_bytes()), value);
-    Reply::Map(vec![
+    let mut fields = vec![
         pair("server", Reply::bulk(b"redis")),
         pair("version", Reply::bulk(redis.as_bytes())),
         pair("proto", Reply::Integer(version)),
@@ -118,8 +118,14 @@ fn hello(call: &mut Call<'_>) -> Answer {
         pair("mode", Reply::bulk(mode.as_bytes())),
         pair("role", Reply::bulk(if follows(call.node) { b"replica" } else { b"master" })),
         pair("modules", Reply::Array(Vec::new())),
-    ])
-    .into()
+    ];
+    // As in Valkey, only if it is set.
+    fields.extend(
+        Some(call.node.settings.zone())
+            .filter(|zone| !zone.is_empty())
+            .map(|zone| pair("availability_zone", Reply::bulk(zone.as_bytes()))),
+    );
+    Reply::Map(fields).into()
 }
 
 /// Whether this node shows itself as a replica: of a source, or of the leader of its cluster.

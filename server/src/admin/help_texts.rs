@@ -281,3 +281,15 @@ pub(super) const RAFT_ENTRY: &[&str] = &[
     "HELP",
     "    Print this help.",
 ];
+
+pub(super) const RAFT_AUTOPILOT: &[&str] = &[
+    "RAFT.AUTOPILOT <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+    "STATUS",
+    "    Return what the autopilot has done, and what it waits for.",
+    "PAUSE",
+    "    Let it begin no further change.",
+    "RESUME",
+    "    Let it go on.",
+    "HELP",
+    "    Print this help.",
+];

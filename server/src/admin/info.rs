@@ -159,6 +159,7 @@ fn server_in_mode(node: &Node, mode: &str, out: &mut String) {
         "lru_clock": (node.now().0 / 1000) & 0x00ff_ffff,
         "executable": executable.display(),
         "config_file": config_file.unwrap_or_default(),
+        "availability_zone": node.settings.zone(),
         "io_threads_active": u8::from(io_threads(node)),
     );
     for (number, listener) in listeners(node).iter().enumerate() {

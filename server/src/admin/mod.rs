@@ -8,6 +8,7 @@ macro_rules! lines {
 }
 
 pub mod acl;
+pub mod autopilot;
 pub mod client;
 mod client_filter;
 pub mod cluster;

@@ -18,6 +18,7 @@ use holdfast_store::rdb::{Expired, ReadOptions};
 
 use super::raft::later;
 use super::server::timeout;
+use crate::backup;
 use crate::lifecycle::limits;
 use crate::lifecycle::saves::{
     After, in_background, kept_by_raft, load_at_start, prepare_end, save_now, save_once,
@@ -346,6 +347,12 @@ pub(super) fn info(node: &Node, out: &mut String) {
             "aof_buffer_length": queued,
             "aof_pending_bio_fsync": u8::from(syncing),
             "aof_delayed_fsync": delayed,
+        );
+    }
+    if let Some(backup) = backup::state(node) {
+        lines!(out,
+            "backup_age_seconds": format_args!("{:.3}", backup.age_s.unwrap_or(-1.0)),
+            "backup_error": backup.error.unwrap_or_default(),
         );
     }
     if loading {

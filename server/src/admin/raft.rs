@@ -22,8 +22,9 @@ use holdfast_engine::slots::slot_of;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 
+use crate::forming;
 use crate::lifecycle::shared_settings::{Entering, enter};
-use crate::node::{Node, steady_us};
+use crate::node::Node;
 use crate::route::cluster::host_and_port;
 use crate::route::waiting::Later;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting};
@@ -116,27 +117,10 @@ fn init(call: &mut Call<'_>) -> Answer {
         Ok(count) => count,
         Err(error) => return error.into(),
     };
-    let left_ms = call.node.quarantine.left_ms(steady_us());
-    if left_ms > 0 && raft.running().is_none() {
-        return CommandError::new(format!(
-            "QUARANTINE {left_ms} locks granted before the restart may still be held, and a \
-             cluster would not know of them"
-        ))
-        .into();
-    }
     let local = call.session.client.local_addr.clone();
     let node = Arc::clone(call.node);
     later(async move {
-        let cluster = enter(&node, Entering::Founds, raft.init(&local)).await?;
-        if node.persist.journal.is_on() {
-            // From here on the Raft log keeps the data set.
-            node.persist.stop_journal(&node.replica.engine);
-        }
-        if let Some(groups) = node.groups.get().filter(|_| count > 1) {
-            let divided = groups.divide(count).await;
-            divided
-                .map_err(|text| format!("UNKNOWN the cluster exists, but lacks groups: {text}"))?;
-        }
+        let cluster = forming::found(&node, &raft, &local, count).await?;
         Ok(Reply::Simple(format!("OK {cluster:016x}").into()))
     })
 }
@@ -174,8 +158,8 @@ fn join(call: &mut Call<'_>) -> Answer {
         let mut tries = 0;
         loop {
             tries += 1;
-            let joined = match locate::ask_for_leader(&node, &raft, &addr).await {
-                Ok(leader) => enter(&node, Entering::Joins, raft.join(&leader)).await,
+            let joined = match forming::locate::ask_for_leader(&node, &raft, &addr).await {
+                Ok(leader) => enter(&node, Entering::Joins, raft.join(&leader, None)).await,
                 Err(text) => Err(text),
             };
             match joined {

@@ -91,6 +91,7 @@ fn status(call: &Call<'_>) -> Result<Reply, CommandError> {
             pair("relay", other.relay.map_or(Reply::Nil, number)),
             pair("groups_held", ids(&|route| route.view.has(other.id))),
             pair("groups_led", ids(&|route| route.view.leader == other.id && is_up(route))),
+            pair("zone", text(&home.zone_of(other.id))),
         ])
     });
     let members = Reply::Array(members.collect());

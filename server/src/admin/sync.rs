@@ -9,18 +9,24 @@ use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use tokio::sync::oneshot;
 
+use crate::lifecycle::profile;
 use crate::lifecycle::saves::snapshot_for_client;
 use crate::node::backlog::{Named, Place};
 use crate::node::source::Stage;
 use crate::node::{Node, random_hex};
 use crate::replicaof::promotion;
+use crate::route::rights;
 use crate::route::waiting::{Feeding, LaterFile};
 use crate::route::{Answer, At, Call, ServerCommand, Waiting};
 
 /// Writes a snapshot. Calls `at_cut` at the moment whose state it holds.
-fn snapshot(node: &Arc<Node>, at_cut: impl FnOnce() + Send + 'static) -> LaterFile {
+fn snapshot(
+    node: &Arc<Node>,
+    profile: String,
+    at_cut: impl FnOnce() + Send + 'static,
+) -> LaterFile {
     let node = Arc::clone(node);
-    let work = tokio::task::spawn_blocking(move || snapshot_for_client(&node, at_cut));
+    let work = tokio::task::spawn_blocking(move || snapshot_for_client(&node, profile, at_cut));
     LaterFile(Box::pin(async {
         let written = work.await.unwrap_or_else(|error| Err(io::Error::other(error)));
         written.map_err(|error| CommandError::new(format!("ERR no snapshot can be sent: {error}")))
@@ -39,7 +45,7 @@ fn begin(call: &Call<'_>, tells_place: bool) -> Answer {
         };
         let _ = tell.send(node.backlog.begin(client, named, record));
     };
-    let file = snapshot(call.node, at_cut);
+    let file = snapshot(call.node, String::new(), at_cut);
     Answer::Wait(Waiting::Feed(Feeding::Begins { place: tells_place.then_some(place), file }))
 }
 
@@ -70,7 +76,22 @@ fn refusal(node: &Node) -> Option<CommandError> {
 /// `redis-cli --rdb`, only the snapshot.
 fn sync(call: &mut Call<'_>) -> Answer {
     if call.session.copier.rdb_only {
-        return Answer::Wait(Waiting::File(snapshot(call.node, || {})));
+        let user = call.node.acl.get(&call.session.client.user());
+        // The file must not show a user what no command would.
+        let may =
+            |args| user.as_deref().is_some_and(|user| rights::user_may_call(user, args).is_ok());
+        let profile = (may(&[b"ACL", b"LIST"]) && may(&[b"CONFIG", b"GET", b"*"]))
+            .then(|| profile::of(call.node));
+        if profile.is_none() {
+            tracing::warn!(
+                "a snapshot is sent without users and settings, because its client may not run ACL LIST and CONFIG GET"
+            );
+        }
+        return Answer::Wait(Waiting::File(snapshot(
+            call.node,
+            profile.unwrap_or_default(),
+            || {},
+        )));
     }
     refusal(call.node).map_or_else(|| begin(call, false), Answer::from)
 }

@@ -19,7 +19,16 @@ pub(super) fn ready(node: &Node) -> Response<Page> {
 }
 
 /// Why the node cannot serve clients now, if it cannot.
-pub(super) fn unready(node: &Node) -> Option<&'static str> {
+pub(super) fn unready(node: &Node) -> Option<String> {
+    match (obstacle(node), node.presence.waits_for()) {
+        (Some(obstacle), Some(what)) => Some(format!("{obstacle}; it waits for {what}")),
+        (obstacle, what) => {
+            obstacle.map(str::to_owned).or(what.map(|what| format!("it waits for {what}")))
+        }
+    }
+}
+
+fn obstacle(node: &Node) -> Option<&'static str> {
     if node.persist.loading.is_active() {
         return Some("it is loading its data");
     }

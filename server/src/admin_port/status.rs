@@ -9,6 +9,8 @@ use holdfast_store::durations::{Counts, Durations};
 use serde_json::{Value, json};
 
 use super::health;
+use crate::admin::autopilot;
+use crate::backup;
 use crate::node::{Node, steady_us};
 use crate::route::groups;
 
@@ -44,6 +46,7 @@ pub(super) fn of(node: &Node) -> Value {
         "refused": refused(node),
         "locks": locks(node),
         "journal": node.persist.journal.is_on().then(|| syncs(&node.persist.journal.syncs)),
+        "backup": backup::state(node).map(|of| json!({ "url": of.url, "age_s": of.age_s, "error": of.error })),
         "raft": node.replica.raft().map(|raft| self::raft(node, raft)),
     })
 }
@@ -120,6 +123,7 @@ fn raft(node: &Node, raft: &RaftNode) -> Value {
             "version": other.own.version,
             "last_contact_ms": other.silent_ms,
             "lost": other.is_lost,
+            "zone": raft.zone_of(other.id),
         })
     });
     let members: Vec<Value> = members.collect();
@@ -154,6 +158,7 @@ fn raft(node: &Node, raft: &RaftNode) -> Value {
         "error": status.failed,
         "protocol": status.protocol,
         "members": members,
+        "autopilot": autopilot_of(node),
         "leader_changes": node.observe.elections.count(),
         "leader_changes_24h": elections.len(),
         "elections": shown,
@@ -163,6 +168,16 @@ fn raft(node: &Node, raft: &RaftNode) -> Value {
         "groups": node.groups.get().map(|all| raft_groups(all)),
         "crossings": node.groups.get().map(|all| all.crossings.most()),
     })
+}
+
+fn autopilot_of(node: &Node) -> Value {
+    let report = autopilot::report(node);
+    let actions: Value = report
+        .actions
+        .iter()
+        .map(|(unix_s, text)| json!({ "unix_s": unix_s, "text": text }))
+        .collect();
+    json!({ "state": autopilot::state(node), "waits_for": report.waits_for, "actions": actions })
 }
 
 /// The groups in the order of their slots. `replica` is null if this node holds none.

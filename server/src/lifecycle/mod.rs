@@ -6,9 +6,11 @@ pub mod drain;
 pub mod groups;
 pub mod limits;
 pub mod locks;
+pub mod profile;
 pub mod raft;
 pub mod recovery;
 pub mod redis_aof;
+pub mod restart;
 pub mod saves;
 pub mod shared_settings;
 mod start;
@@ -16,4 +18,4 @@ pub mod tls;
 mod users;
 pub mod warnings;
 
-pub use start::{is_starting, load, node};
+pub use start::{is_starting, load, node, node_with_seed};

@@ -22,6 +22,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use super::bind_error::advice;
+use super::restart::{Files, restart};
 use super::users::Configured;
 use crate::node::{Node, sentinel};
 use crate::observe::elections::Election;
@@ -129,7 +130,7 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
     let here = Arc::new(Member::new(Arc::clone(node)));
     let raft = RaftNode::start(options, Arc::clone(applied), here).await?;
     node.replica.set_raft(Arc::clone(&raft));
-    let server = Server { home: Arc::clone(node), hash_seed: raft.options().seed, start_tasks };
+    let server = Server { home: Arc::clone(node), start_tasks };
     let groups = Cluster::start(Arc::clone(&raft), Box::new(server)).await?;
     let _ = node.groups.set(Arc::clone(&groups));
     tokio::spawn(follow_elections(Arc::clone(node), raft.follow_leader()));
@@ -137,7 +138,7 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
     for listener in listeners {
         tokio::spawn(server::run(Arc::clone(&groups), listener));
     }
-    if raft.running().is_none() {
+    if raft.running().is_none() && settings.raft_peers().is_empty() {
         tracing::info!("this node belongs to no cluster yet: RAFT.CLUSTER INIT or JOIN");
     }
     Ok(())
@@ -153,6 +154,14 @@ fn start_tasks(raft: &Arc<RaftNode>) {
 /// helps, which a service manager then makes; the other members go on.
 pub fn end_if_stopped(node: &Node) {
     if let Some(why) = node.groups.get().and_then(|groups| groups.failure()) {
+        /// A fault that comes back at once must not make the node restart without a pause.
+        const UPTIME_US_MIN: u64 = 2_000_000;
+        if !node.settings.raft_peers().is_empty() && node.clock.monotonic_us() > UPTIME_US_MIN {
+            tracing::error!(
+                "Raft has stopped: {why}. This node starts again, and checks its files"
+            );
+            restart(Files::Kept);
+        }
         tracing::error!(
             "Raft has stopped: {why}. The process exits. Check the disk, and start it again"
         );

@@ -13,8 +13,10 @@ use holdfast_store::claim::{Claims, lock_inner};
 use holdfast_store::rdb::{self, Expired, Loaded, ReadOptions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 
+use super::profile;
 use super::raft::raft_dir;
 use super::start;
+use crate::node::Node;
 use crate::route::live::Live;
 
 /// `--restore FILE`: loads a backup, and writes it to the data directory as the file from which the
@@ -25,6 +27,44 @@ use crate::route::live::Live;
 /// When the backup is damaged or cut, or the data directory holds data or is in use. Nothing has
 /// changed then.
 pub fn restore(config: Config, file: &Path) -> Result<String, String> {
+    let node = vacant(config)?;
+    let (dir, target) = (node.settings.dir(), node.persist.rdb_path());
+    let engine = &node.replica.engine;
+    let now = UnixMillis(node.clock.now_ms() as i64);
+    let options = ReadOptions::new(now, Expired::Dropped);
+    let named = |what: String| format!("{} cannot be restored: {what}", file.display());
+    let source = File::open(file).map_err(|error| named(error.to_string()))?;
+    let loaded = rdb::read(engine.keyspace(), source, options, |_, _| {})
+        .map_err(|error| named(error.to_string()))?;
+    loaded.join_leases(engine, now).map_err(|error| named(error.to_string()))?;
+    let users = match about(&loaded, profile::FIELD.as_bytes()) {
+        Some(found) => {
+            profile::write(&dir, found.as_bytes()).map_err(|error| named(error.to_string()))?
+        }
+        None => "\nthe file has no users and no settings".to_owned(),
+    };
+    let locks = engine.keyspace().locks();
+    locks.raise_token(locks.token().saturating_add(TOKEN_GAP).min(TOKEN_MAX));
+    let path = SnapshotPath { path: &target, checksum: Checksum::Yes, about: &[] };
+    let written = node.persist.write_snapshot(engine, &Live::new(&node), path, || {});
+    written.map_err(|error| format!("{} cannot be written: {error}", target.display()))?;
+    let mut text = format!("restored {} keys from {}", loaded.keys, file.display());
+    if let (Some(cluster), Some(index)) =
+        (about(&loaded, b"raft-cluster-id"), about(&loaded, b"raft-index"))
+    {
+        text += &format!(", a backup of cluster {cluster} at log entry {index}");
+    }
+    for what in &loaded.lost {
+        text += &format!("\nwarning: without {what}");
+    }
+    Ok(text + &users + &next_step(&dir))
+}
+
+/// A node without data, which has claimed a directory that holds none.
+///
+/// # Errors
+/// A text for the operator.
+pub fn vacant(config: Config) -> Result<Arc<Node>, String> {
     let settings = Arc::clone(config.settings());
     let dir = settings.dir();
     let claims = Claims::default();
@@ -44,33 +84,17 @@ pub fn restore(config: Config, file: &Path) -> Result<String, String> {
             taken.display()
         ));
     }
-    let engine = &node.replica.engine;
-    let now = UnixMillis(node.clock.now_ms() as i64);
-    let options = ReadOptions::new(now, Expired::Dropped);
-    let named = |what: String| format!("{} cannot be restored: {what}", file.display());
-    let source = File::open(file).map_err(|error| named(error.to_string()))?;
-    let loaded = rdb::read(engine.keyspace(), source, options, |_, _| {})
-        .map_err(|error| named(error.to_string()))?;
-    let locks = engine.keyspace().locks();
-    locks.raise_token(locks.token().saturating_add(TOKEN_GAP).min(TOKEN_MAX));
-    let path = SnapshotPath { path: &target, checksum: Checksum::Yes, about: &[] };
-    let written = node.persist.write_snapshot(engine, &Live::new(&node), path, || {});
-    written.map_err(|error| format!("{} cannot be written: {error}", target.display()))?;
-    let mut text = format!("restored {} keys from {}", loaded.keys, file.display());
-    if let (Some(cluster), Some(index)) =
-        (about(&loaded, b"raft-cluster-id"), about(&loaded, b"raft-index"))
-    {
-        text += &format!(", a backup of cluster {cluster} at log entry {index}");
-    }
-    for what in &loaded.lost {
-        text += &format!("\nwarning: without {what}");
-    }
-    text += &format!(
-        "\nA server started with --dir {} loads them. For a new cluster, start it with --raft yes and \
-         run RAFT.CLUSTER INIT",
+    Ok(node)
+}
+
+/// The last line of a restore.
+#[must_use]
+pub fn next_step(dir: &Path) -> String {
+    format!(
+        "\nA server started with --dir {} loads them. For a new cluster, start it with raft-peers beside empty \
+         nodes, or with --raft yes and run RAFT.CLUSTER INIT",
         dir.display()
-    );
-    Ok(text)
+    )
 }
 
 /// A field that the backup's writer has noted about it.

@@ -19,6 +19,7 @@ use holdfast_store::rdb::Written;
 use holdfast_store::save::{Checksum, SnapshotPath};
 use holdfast_store::{Job, JobEnd};
 
+use super::profile;
 use super::{limits, redis_aof};
 use crate::context::next_sequence;
 use crate::node::Node;
@@ -97,17 +98,21 @@ fn between_entries(node: &Node) -> io::Result<Option<(About, Paused)>> {
 
 /// Writes an RDB file. On a member of a cluster it holds the state between two entries of the log.
 /// `at_cut` is called at the moment whose state is saved.
-fn write(node: &Arc<Node>, path: &Path, at_cut: impl FnOnce()) -> io::Result<Written> {
+fn write(
+    node: &Arc<Node>,
+    path: &Path,
+    profile: String,
+    at_cut: impl FnOnce(),
+) -> io::Result<Written> {
+    let mut about = About::from_iter((!profile.is_empty()).then_some((profile::FIELD, profile)));
     node.persist.claim_dir()?;
     if let Some(groups) = node.several_groups() {
         let runtime = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
         at_cut();
-        return files::replace(path, |file| runtime.block_on(groups.back_up(file)));
+        return files::replace(path, |file| runtime.block_on(groups.back_up(&about, file)));
     }
-    let (about, mut paused) = match between_entries(node)? {
-        Some((about, paused)) => (about, Some(paused)),
-        None => (Vec::new(), None),
-    };
+    let (place, mut paused) = between_entries(node)?.unzip();
+    about.extend(place.into_iter().flatten());
     let checksum = if node.settings.rdbchecksum() { Checksum::Yes } else { Checksum::No };
     let file = SnapshotPath { path, checksum, about: &about };
     node.persist.write_snapshot(&node.replica.engine, &Live::new(node), file, || {
@@ -121,7 +126,7 @@ fn write(node: &Arc<Node>, path: &Path, at_cut: impl FnOnce()) -> io::Result<Wri
 pub(crate) fn save_now(node: &Arc<Node>, job: Job, after: After) -> io::Result<()> {
     let path = node.persist.rdb_path();
     let mut changes = 0;
-    let saved = write(node, &path, || {
+    let saved = write(node, &path, profile::of(node), || {
         changes = node.changes.load(Relaxed);
         if after == After::Sealed {
             node.persist.seal(&node.replica.engine, true);
@@ -145,10 +150,14 @@ pub(crate) fn save_now(node: &Arc<Node>, job: Job, after: After) -> io::Result<(
 
 /// Writes a snapshot for a client, as soon as no other job is running. Calls `at_cut` at the moment
 /// whose state it holds. The file has no name any more, so it is gone once it is closed.
-pub(crate) fn snapshot_for_client(node: &Arc<Node>, at_cut: impl FnOnce()) -> io::Result<File> {
+pub(crate) fn snapshot_for_client(
+    node: &Arc<Node>,
+    profile: String,
+    at_cut: impl FnOnce(),
+) -> io::Result<File> {
     wait_for_place(node, Job::Save);
     let path = files::temporary(&node.settings.dir().join("sync.rdb"));
-    let file = write(node, &path, at_cut).and_then(|_| File::open(&path));
+    let file = write(node, &path, profile, at_cut).and_then(|_| File::open(&path));
     let _ = std::fs::remove_file(&path);
     let now_us = node.clock.monotonic_us();
     // Not a save of this server: LASTSAVE stays.

@@ -78,6 +78,10 @@ pub async fn enter<T>(
         }
         return started;
     }
+    if node.persist.journal.is_on() {
+        // From here on the Raft log keeps the data set.
+        node.persist.stop_journal(&node.replica.engine);
+    }
     let early = std::mem::take(&mut *early);
     if how == Entering::Joins || started.is_err() {
         for name in dropped {

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster::state::marks;
 use holdfast_config::Config;
 use holdfast_store::claim::Claims;
 
+use super::restart::{Files, restart};
 use super::{groups, limits, raft, saves};
 use crate::acl::Catalogue;
 use crate::node::{Node, random_u64};
@@ -19,6 +21,11 @@ pub fn node(config: Config, claims: Claims) -> Arc<Node> {
         true => raft::seed(config.settings()).unwrap_or_default(),
         false => random_u64(),
     };
+    node_with_seed(config, claims, hash_seed)
+}
+
+/// As [`node`], with the seed that determines the order of keys.
+pub fn node_with_seed(config: Config, claims: Claims, hash_seed: u64) -> Arc<Node> {
     let commands = (Catalogue::new(table().rows()), table().names().len());
     let node = Arc::new(Node::new(config, claims, hash_seed, commands));
     node.replica.engine.keyspace().feed_to(Arc::clone(&node.backlog) as _);
@@ -35,9 +42,21 @@ pub fn node(config: Config, claims: Claims) -> Arc<Node> {
 /// The reason, as a text for the operator.
 pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> {
     let started = tokio::runtime::Handle::current().block_on(raft::start(node));
+    let has_peers = !node.settings.raft_peers().is_empty();
+    if let Some(error) = started.as_ref().err().filter(|error| has_peers && error.is_damage()) {
+        tracing::error!("Raft could not be started: {error}");
+        tracing::warn!(
+            "with raft-peers no command is needed: this node sets its files aside and joins anew, once the others have a majority"
+        );
+        restart(Files::SetAside);
+    }
     started.map_err(|error| format!("Raft could not be started: {error}"))?;
     groups::start(node);
     before_data();
+    if has_peers && marks::is_returning(&raft::raft_dir(&node.settings)) {
+        // Other files are backups, or from before the node's first membership.
+        return Ok(());
+    }
     saves::load_at_start(node)
         .map_err(|error| format!("Fatal error loading the data set: {error}. Exiting."))
 }

@@ -159,8 +159,6 @@ pub fn wait_for_slot(node: &Node) -> Wait {
 pub struct Server {
     /// The node of group 0.
     pub home: Arc<Node>,
-    /// The seed that determines the order of keys.
-    pub hash_seed: u64,
     /// Starts the tasks of a further replica.
     pub start_tasks: fn(&Arc<RaftNode>),
 }
@@ -169,7 +167,7 @@ impl Machine for Server {
     fn surroundings(&self, applied: Arc<Applied>) -> Arc<dyn Surroundings> {
         let databases = self.home.replica.engine.keyspace().databases();
         let holders = Holders::new(self.home.settings.admin_port() != 0);
-        let replica = Replica::new(databases, self.hash_seed, Some(applied), holders);
+        let replica = Replica::new(databases, self.home.hash_seed, Some(applied), holders);
         Arc::new(Member::new(Arc::new(self.home.with_replica(replica))))
     }
 

@@ -13,6 +13,7 @@ use holdfast_cluster::entry::first_release::INSTRUCTION_LIMIT_MAX;
 use holdfast_cluster::remote::turns::Turns;
 use holdfast_cluster::remote::{Park, Publication, Request, Response};
 use holdfast_cluster::state::feed::{Changes, Feed};
+use holdfast_cluster::state::operations::Autopilot;
 use holdfast_cluster::threads::hold_thread;
 use holdfast_cluster::{RaftNode, Surroundings, TrackedClient};
 use holdfast_commands::hash::expire::HSWEEP;
@@ -285,6 +286,32 @@ impl Surroundings for Member {
 
     fn compare_interval(&self) -> Duration {
         Duration::from_secs(self.node.settings.raft_compare_interval_s())
+    }
+
+    fn autopilot(&self) -> Option<Autopilot> {
+        let settings = &self.node.settings;
+        (!settings.raft_peers().is_empty()).then(|| Autopilot {
+            expect: settings.raft_expect(),
+            replace_after: Some(Duration::from_secs(settings.raft_replace_after_s()))
+                .filter(|time| !time.is_zero()),
+            split_len: settings.raft_split_size(),
+            is_paused: settings.raft_autopilot_paused(),
+        })
+    }
+
+    fn zone(&self) -> String {
+        self.node.settings.zone()
+    }
+
+    fn backup_hold(&self) -> Duration {
+        /// Enough for an election and a few retries of the store.
+        const SPARE_S: u64 = 25;
+        let settings = &self.node.settings;
+        Duration::from_secs(if settings.backup_url().is_empty() {
+            0
+        } else {
+            settings.backup_lag_s() + SPARE_S
+        })
     }
 
     fn with_host(&self, work: &mut dyn FnMut(&dyn Host)) {

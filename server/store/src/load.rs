@@ -209,6 +209,7 @@ impl Persist {
             );
             io::Error::new(io::ErrorKind::InvalidData, reason)
         })?;
+        loaded.join_leases(engine, options.now).map_err(named)?;
         for what in &loaded.lost {
             tracing::warn!("{} is loaded without {what}", path.display());
         }

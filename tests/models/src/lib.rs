@@ -6,13 +6,15 @@
 //! real-time order. `timed` has clocks of equal speed. No two clients may rely on the lock at
 //! once, crashes included. Then each part of the protocol is left out in turn, and the search must
 //! find a counterexample. `groups` does the same for several Raft groups in one cluster, and
-//! `tenure` for a leader that runs commands ahead of its log.
+//! `tenure` for a leader that runs commands ahead of its log, and `founding` for nodes that form a cluster.
 //!
 //! [`serializable`] judges histories of real and of simulated clusters.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::print_stdout))]
 
 #[cfg(test)]
 mod fenced;
+#[cfg(test)]
+mod founding;
 #[cfg(test)]
 mod groups;
 #[cfg(test)]

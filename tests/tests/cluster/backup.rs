@@ -2,6 +2,9 @@
 //! cluster.
 #![allow(clippy::unwrap_used)]
 
+mod continuous;
+mod s3;
+
 use std::path::Path;
 use std::process::{Command, Output};
 use std::sync::Arc;
@@ -9,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::server::{Kind, Server, is_available};
 use holdfast_tests::wait::wait_until;
 
@@ -24,7 +27,7 @@ fn with_server(check: impl FnOnce()) {
 }
 
 /// Runs the server's binary to its end.
-fn run(args: &[&str]) -> Output {
+pub(crate) fn run(args: &[&str]) -> Output {
     Command::new(Kind::Ours.binary().unwrap()).args(args).output().unwrap()
 }
 
@@ -157,6 +160,62 @@ fn sync_sends_a_snapshot_to_clients_that_want_no_more() {
             let file = client.receive_raw(len, PATIENCE);
             assert!(file.starts_with(b"REDIS") && file.len() == len, "{} of {len}", file.len());
             assert_eq!(client.read().text(), "PONG");
+        }
+    });
+}
+
+/// Gives a server one of each thing that is no plain key. Returns the id of a lease.
+fn furnish(client: &mut Client) -> i64 {
+    let lease = client.line("LEASE.GRANT 600000").int();
+    let library = "#!lua name=lib\nredis.register_function('seven', function() return 7 end)";
+    assert!(!client.cmd(&["FUNCTION", "LOAD", library]).is_any_error());
+    let tied = ["t1", "t2", "t3", "t4"].map(|key| format!("SET {key} v LEASE {lease}"));
+    let others = [
+        "ACL SETUSER alice on >wonder ~* +get",
+        "CONFIG SET hash-max-listpack-entries 7",
+        "LOCK.ACQUIRE held me 600000",
+        "XADD later AT 9000000000000 * f v",
+    ];
+    for line in others.into_iter().chain(tied.iter().map(String::as_str)) {
+        assert!(!client.line(line).is_any_error(), "{line}");
+    }
+    lease
+}
+
+fn assert_furnished(client: &mut Client, lease: i64) {
+    assert_eq!(client.line("FCALL seven 0").int(), 7);
+    assert_eq!(client.line("CONFIG GET hash-max-listpack-entries").texts()[1], "7");
+    assert!(client.line("LOCK.ACQUIRE held you 1000").is_nil());
+    assert_eq!(
+        [client.line("XLEN later").int(), client.line("XDEL later 9000000000000-0").int()],
+        [0, 1]
+    );
+    assert_eq!(client.line("EXISTS t1 t2 t3 t4").int(), 4);
+    assert_eq!(client.line(&format!("LEASE.REVOKE {lease}")).int(), 1);
+    assert_eq!(client.line("EXISTS t1 t2 t3 t4").int(), 0);
+    assert!(client.line("AUTH alice wonder").is_ok());
+}
+
+#[test]
+fn a_file_has_users_settings_and_leases_at_any_number_of_groups() {
+    with_server(|| {
+        for groups in [1, 4] {
+            let cluster = Cluster::with_groups(&[Place::default()], groups, &[]);
+            let mut client = cluster.nodes[0].client();
+            let lease = furnish(&mut client);
+            assert!(
+                client.line(&format!("LEASE.RENEW {lease}")).int() > 0
+                    && client.line("SAVE").is_ok()
+            );
+            let mut node = Node::unstarted(&Place::default(), &Vec::new());
+            assert!(restore(&cluster.nodes[0].dir().join("dump.rdb"), node.dir()).status.success());
+            node.start();
+            let mut restored = Cluster::form(std::iter::once(node));
+            wait_until("the log has the users", || {
+                !restored.nodes[0].dir().join("restored.acl").exists()
+            });
+            restored.add(&[]);
+            assert_furnished(&mut restored.nodes[1].client(), lease);
         }
     });
 }

@@ -3,6 +3,7 @@
 //! They are one program, because a program for each module would take minutes to build.
 //! `cargo test --workspace --test cluster disk::` runs one module.
 
+mod autopilot;
 mod backup;
 mod basics;
 mod client_mode;

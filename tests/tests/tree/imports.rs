@@ -20,6 +20,7 @@ const PACKAGES: &[&str] = &[
     "server/engine",
     "server/config",
     "server/resp",
+    "server/backup",
     "server/store",
     "server/tls",
     "server/raft",

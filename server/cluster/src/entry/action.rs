@@ -188,6 +188,7 @@ impl Action {
         matches!(
             self,
             Self::Split { .. }
+                | Self::NewGroup
                 | Self::StepClock
                 | Self::LeaveSource
                 | Self::Adjust { .. }

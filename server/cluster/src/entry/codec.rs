@@ -212,7 +212,7 @@ wire_struct!(Reading: leader, unix_us);
 wire_struct!(Mark: run, frame);
 wire_struct!(
     Vitals: mark, remembered, is_in_doubt, wall_ms, clock, sync_us, unreached, next_index, receives,
-    lock_waiters
+    lock_waiters, zone, is_balancing, backed_up_ms
 );
 
 #[cfg(test)]
@@ -232,6 +232,9 @@ mod tests {
             next_index: 11,
             receives: (12, 13),
             lock_waiters: 14,
+            zone: "a".into(),
+            is_balancing: true,
+            backed_up_ms: 15,
         };
         let words = |all: &[u64]| all.iter().flat_map(|one| one.to_le_bytes()).collect::<Vec<_>>();
         let parts = [
@@ -244,6 +247,8 @@ mod tests {
             words(&[6, 7, 8, 9]),
             vec![1, 0, 0, 0],
             words(&[10, 11, 12, 13, 14]),
+            vec![1, 0, 0, 0, b'a', 1],
+            words(&[15]),
         ];
         let bytes = parts.concat();
         assert_eq!(vitals.encoded(), bytes);

@@ -5,6 +5,7 @@
 //! without a replica of a group learns from this who leads it.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,8 @@ use tokio::time::Instant;
 use super::map::{GroupView, Route};
 use super::message::{Message, News, Size};
 use super::table::{Cluster, locked};
+use crate::entry::codec::Wire;
+use crate::groups::table::Heard;
 use crate::remote::{Request, Response};
 use crate::replica::node::RaftNode;
 
@@ -43,6 +46,10 @@ impl Cluster {
         tasks::spawn(Arc::clone(&self).keep_replicas());
         tasks::spawn(Arc::clone(&self).measure());
         tasks::spawn(Arc::clone(&self).adopt_programs());
+        if self.home.surroundings.autopilot().is_some() {
+            tasks::spawn(Arc::clone(&self).steer());
+            tasks::spawn(Arc::clone(&self).weigh());
+        }
         tasks::spawn(Arc::clone(&self).tend(Arc::clone(&self.home)));
         let (mut ticks, joined) = (self.home.ticks(TELL_EVERY), Instant::now());
         let (mut map, led) = (self.look(), watch::Sender::new(Vec::new()));
@@ -69,6 +76,10 @@ impl Cluster {
         met.retain(|id, _| nodes.contains_key(id));
         for id in nodes.into_keys().filter(|id| *id != self.id()) {
             met.entry(id).or_insert_with(|| {
+                // Its silence counts from now on.
+                locked(&self.heard)
+                    .entry(id)
+                    .or_insert_with(|| Heard { at: Instant::now(), serves: BTreeMap::new() });
                 let (member, removed) = oneshot::channel();
                 let (groups, led) = (Arc::clone(self), led.subscribe());
                 tasks::spawn(async move {
@@ -86,6 +97,44 @@ impl Cluster {
     /// Sends a request to a node; `None` if it does not answer.
     pub(crate) async fn ask_node(&self, id: NodeId, request: &Request) -> Option<Response> {
         self.forwarder(0).ask_member(id, &Member::default(), request, ANSWER_PATIENCE).await.ok()
+    }
+
+    /// Sends a message to a node, which may be this one.
+    pub(crate) async fn send_to(
+        self: &Arc<Self>,
+        node: NodeId,
+        message: &Message,
+    ) -> io::Result<Reply> {
+        let answer = match node == self.id() {
+            true => Some(self.serve(&self.home, &message.encoded()).await),
+            false => self
+                .forwarder(0)
+                .ask_member(
+                    node,
+                    &Member::default(),
+                    &message.request(),
+                    message.timeout().unwrap_or(ANSWER_PATIENCE),
+                )
+                .await
+                .ok(),
+        };
+        match answer {
+            Some(Response::Reply(Reply::Error(error))) => Err(io::Error::other(error.to_string())),
+            Some(Response::Reply(reply)) => Ok(reply),
+            _ => Err(io::Error::other(format!("node {node} does not answer"))),
+        }
+    }
+
+    /// As [`Self::send_to`], for a reply that encodes a value.
+    pub(crate) async fn ask_for<T: Wire>(
+        self: &Arc<Self>,
+        node: NodeId,
+        message: &Message,
+    ) -> io::Result<T> {
+        let Reply::Bulk(bytes) = self.send_to(node, message).await? else {
+            return Err(io::ErrorKind::InvalidData.into());
+        };
+        Ok(T::decoded(&bytes)?)
     }
 
     async fn tell(&self, id: NodeId, mut led: watch::Receiver<Vec<GroupView>>) {

@@ -113,6 +113,13 @@ pub struct Route {
     pub raft: Arc<RaftNode>,
 }
 
+impl Route {
+    /// This node if it has a replica, or else the leader.
+    pub(crate) fn nearest(&self) -> NodeId {
+        self.raft.running().map_or(self.view.leader, |own| own.id)
+    }
+}
+
 impl PartialEq for Route {
     fn eq(&self, other: &Self) -> bool {
         self.view == other.view && Arc::ptr_eq(&self.raft, &other.raft)

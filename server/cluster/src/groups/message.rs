@@ -1,6 +1,7 @@
 //! The content of [`Request::Groups`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_engine::effects::Audience;
@@ -53,6 +54,18 @@ pub(crate) enum Message {
     Events { group: GroupId, wish: Wish },
     /// For the leader: the answers that its log has for a ticket, from this index on. There will be no more.
     Fate { number: u64, term: u64, from: u64 },
+    /// For the leader of group 0: the report of its autopilot.
+    Report {},
+    /// For any node: which of the groups that it leads should be split.
+    Outgrown {},
+    /// For a member: whether its replica cannot begin a snapshot now.
+    Saves { group: GroupId },
+    /// As `Capture`, for a snapshot that entries can follow.
+    Copy { id: u64, group: GroupId, next: u64 },
+    /// For the node that leads a group: an index above all its committed entries.
+    Head { group: GroupId },
+    /// For a member: the first of these committed entries. None if they are gone.
+    Entries { group: GroupId, from: u64, to: u64 },
 }
 
 /// Messages from one node for the subscribers of another.
@@ -101,6 +114,16 @@ pub(crate) struct Size {
     pub(crate) avg_ttl_ms: i64,
 }
 
+/// A group that is too large.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Outgrown {
+    pub(crate) group: GroupId,
+    pub(crate) slots: SlotRange,
+    /// The slot that halves its bytes; `None` if nearly all are in one slot.
+    pub(crate) at: Option<u16>,
+}
+
+wire_struct!(Outgrown: group, slots, at);
 wire_enum!(Audience: 0 => Channel {}, 1 => Shard {},);
 wire_struct!(Publication: audience, channel, payload);
 wire_struct!(Delivery: from, run, number, missed_ms, behind, messages);
@@ -131,9 +154,20 @@ wire_enum!(Message:
     16 => Revive { group, voters },
     17 => Events { group, wish },
     18 => Fate { number, term, from },
+    19 => Report {},
+    20 => Outgrown {},
+    21 => Saves { group },
+    22 => Copy { id, group, next },
+    23 => Head { group },
+    24 => Entries { group, from, to },
 );
 
 impl Message {
+    /// How long its answer may take, if that can be large.
+    pub(crate) fn timeout(&self) -> Option<Duration> {
+        matches!(self, Self::Entries { .. }).then_some(Duration::from_secs(30))
+    }
+
     pub(crate) fn request(&self) -> Request {
         Request::Groups(self.encoded())
     }

@@ -157,7 +157,7 @@ impl Cluster {
     }
 
     fn incomplete(&self, what: &str) -> StartError {
-        StartError::Refused(format!(
+        StartError::Damaged(format!(
             "{what}: remove this node on another member (RAFT.NODE REMOVE {}), delete {} and let it \
              join anew",
             self.id(),

@@ -24,6 +24,7 @@ use crate::entry::codec::Wire;
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::Ticket;
 use crate::groups::crossings::Crossings;
+use crate::groups::message::Outgrown;
 use crate::remote::Response;
 use crate::replica::node::{Leadership, Options, RaftNode, StartError};
 use crate::state::applied::Applied;
@@ -101,8 +102,8 @@ pub struct Cluster {
     pub(crate) replicas: Mutex<BTreeMap<GroupId, Arc<RaftNode>>>,
     /// Locked while a replica is created or discarded.
     pub(crate) placing: tokio::sync::Mutex<()>,
-    /// Locked while this node rebalances the cluster or drains a node.
-    pub(crate) balancing: Arc<tokio::sync::Mutex<()>>,
+    /// The groups that this node leads and that are larger than `raft-split-size`.
+    pub(crate) outgrown: Mutex<Vec<Outgrown>>,
     pub(crate) heard: Mutex<BTreeMap<NodeId, Heard>>,
     /// The sizes of the groups that this node leads, measured periodically.
     pub(crate) sizes: Mutex<BTreeMap<GroupId, Vec<Size>>>,
@@ -152,7 +153,7 @@ impl Cluster {
                 machine,
                 map: watch::Sender::default(),
                 placing: tokio::sync::Mutex::default(),
-                balancing: Arc::default(),
+                outgrown: Mutex::default(),
                 heard: Mutex::default(),
                 sizes: Mutex::default(),
                 met: Mutex::default(),
@@ -407,6 +408,14 @@ impl Cluster {
                         Ok(found) => Ok(Reply::bulk(&found.encoded())),
                         Err(refusal) => return Response::Refused(refusal),
                     }
+                }
+                Ok(Message::Report {}) => Ok(Reply::bulk(&self.home.operations.report().encoded())),
+                Ok(Message::Outgrown {}) => Ok(Reply::bulk(&locked(&self.outgrown).encoded())),
+                Ok(Message::Saves { group }) => Ok(Reply::Bool(self.is_saving(group))),
+                Ok(Message::Copy { id, group, next }) => self.copy((id, group), next).await,
+                Ok(Message::Head { group }) => self.serve_head(group).await,
+                Ok(Message::Entries { group, from, to }) => {
+                    self.serve_entries(group, from..to).await
                 }
                 Ok(Message::Uptime {}) => {
                     Ok(Reply::Integer(self.home.started.elapsed().as_millis() as i64))

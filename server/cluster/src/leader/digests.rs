@@ -39,9 +39,13 @@ impl Rounds {
         }
         // Members that ran all commands themselves, under protocol 1, may differ already.
         let is_upgraded = self.sequence == 0 && node.applied.has_older_data.load(Relaxed);
+        let is_backed_up = || {
+            node.applied.ledger().prepared.values().all(|of| !of.locks.all)
+                && node.applied.comparisons.is_due.swap(false, Relaxed)
+        };
         if self.left.is_empty()
             && sequence != self.sequence
-            && (is_upgraded || self.began.elapsed() >= interval)
+            && (is_upgraded || self.began.elapsed() >= interval || is_backed_up())
         {
             let mut left: Vec<ShardId> = around.engine().keyspace().used_shards().collect();
             left.reverse();

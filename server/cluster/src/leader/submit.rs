@@ -147,6 +147,9 @@ impl RaftNode {
             if way == Way::Aside {
                 return Ok(told(running.propose(copy_of(items), None)).await?.into());
             }
+            if way != Way::AtCommit && self.operations.is_forming.load(Relaxed) {
+                return Err(Refusal::NoQuorum.into());
+            }
             stamp(&self.applied, &*self.surroundings, since).await?;
             if way == Way::AtCommit && gate.tenure().is_some() {
                 let quiet = Box::pin(self.quiet_since(since)).await?.proposing(gate.tenure());

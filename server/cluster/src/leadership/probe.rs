@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -68,6 +69,14 @@ impl RaftNode {
         told.fold(0, u64::saturating_add) as usize
     }
 
+    /// The `availability-zone` of a node; empty if it has none, or has not told it.
+    pub fn zone_of(&self, id: NodeId) -> String {
+        match self.running().is_some_and(|running| running.id == id) {
+            true => self.surroundings.zone(),
+            false => self.reach.vitals(id, |vitals| vitals.zone.clone()).unwrap_or_default(),
+        }
+    }
+
     fn vitals_for(&self, id: NodeId) -> Vitals {
         let Some(running) = self.running() else { return Vitals::default() };
         let others = self.addresses.ids().into_iter().filter(|other| *other != running.id);
@@ -82,6 +91,9 @@ impl RaftNode {
             next_index: self.applied.next_index(),
             receives: running.receiving.progress(),
             lock_waiters: self.surroundings.queued_for_locks() as u64,
+            zone: self.surroundings.zone(),
+            is_balancing: self.operations.is_balancing(),
+            backed_up_ms: self.operations.backed_up_ms.load(Relaxed),
         }
     }
 
@@ -90,6 +102,7 @@ impl RaftNode {
         if let Some(Mark { run, frame }) = vitals.remembered {
             self.doubt.compare(id, run, frame);
         }
+        self.operations.backed_up_ms.fetch_max(vitals.backed_up_ms, Relaxed);
         self.reach.note_vitals(id, vitals);
         Ok(())
     }

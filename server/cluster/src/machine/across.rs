@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use holdfast_engine::CommandError;
@@ -312,6 +313,7 @@ impl Run<'_> {
     fn freeze(&self, applied: &Applied, attempt: Attempt) -> Answered {
         let (locks, mut ledger) = (Needs { all: true, ..Needs::default() }, applied.ledger());
         ledger.claim(&locks, self.now).map_err(Outcome::Bounced)?;
+        applied.comparisons.is_due.store(true, Relaxed);
         ledger.lock(Prepared {
             attempt,
             at: self.now,

@@ -16,9 +16,9 @@ use crate::entry::record::Kind;
 /// A release that hashes anything differently takes the next number. Members compare only equal ones.
 const METHOD: u8 = 1;
 
-/// The body of a record of [`Kind::Digest`]. Frozen.
+/// What a shard amounts to, as logs and backups have it. Frozen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Digest {
+pub struct Digest {
     method: u8,
     placement: u64,
     now: UnixMillis,
@@ -31,7 +31,10 @@ wire_struct!(Digest: method, placement, now, db, shard, sum);
 
 impl Digest {
     /// Whether this node's data gives the digest in a record; `None` if it hashes in another way.
-    pub(crate) fn check(body: &[u8], engine: &Engine) -> Result<Option<(Self, bool)>, Malformed> {
+    ///
+    /// # Errors
+    /// If the bytes are no digest.
+    pub fn check(body: &[u8], engine: &Engine) -> Result<Option<(Self, bool)>, Malformed> {
         let (keyspace, told) = (engine.keyspace(), Self::decoded(body)?);
         if told.db.0 >= keyspace.databases() || !View::all_shards().any(|of| of == told.shard) {
             return Err(Malformed("shard of a digest"));
@@ -55,14 +58,32 @@ impl SimpleHost for Impatient {
     }
 }
 
+/// Gives `take` the digest of a shard as of the time `now`, while the shard is locked.
+///
+/// # Errors
+/// `BUSY …` if a script holds it.
+pub fn of_shard(
+    engine: &Engine,
+    place: ShardId,
+    now: UnixMillis,
+    take: impl FnOnce(&[u8]),
+) -> Result<(), CommandError> {
+    let (keyspace, ShardId { db, shard }) = (engine.keyspace(), place);
+    let view = View::lock(
+        keyspace,
+        &Plan::One(place),
+        LockMode::Read,
+        Context::in_db(db, now),
+        &Impatient,
+    )?;
+    let (placement, now, sum) = (keyspace.placement(), view.now(), view.shard_digest(shard)?);
+    take(&Digest { method: METHOD, placement, now, db, shard, sum }.encoded());
+    Ok(())
+}
+
 /// Logs the digest of a shard.
 pub(crate) fn log(ahead: &Ahead<'_>, engine: &Engine, place: ShardId) -> Result<(), CommandError> {
-    let (keyspace, ShardId { db, shard }) = (engine.keyspace(), place);
-    let context = Context::in_db(db, ahead.now());
-    let view = View::lock(keyspace, &Plan::One(place), LockMode::Read, context, &Impatient)?;
-    let (placement, now, sum) = (keyspace.placement(), view.now(), view.shard_digest(shard)?);
-    ahead.append(Kind::Digest, |out| {
-        Digest { method: METHOD, placement, now, db, shard, sum }.put(out)
-    });
-    Ok(())
+    of_shard(engine, place, ahead.now(), |digest| {
+        ahead.append(Kind::Digest, |out| out.extend(digest))
+    })
 }

@@ -11,7 +11,7 @@
 //! Invariant: only the log decides that an entry is skipped, and then every member skips it. What
 //! one node alone has seen must never decide.
 
-mod applying;
+pub(crate) mod applying;
 mod marks;
 #[cfg(test)]
 mod tests;

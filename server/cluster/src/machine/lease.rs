@@ -2,6 +2,9 @@
 
 use holdfast_engine::Reply;
 use holdfast_engine::context::Context;
+use holdfast_engine::engine::Engine;
+use holdfast_engine::keyspace::{LockMode, Plan, View};
+use holdfast_engine::time::UnixMillis;
 use holdfast_engine::transaction::Step;
 
 use super::run::Run;
@@ -43,7 +46,16 @@ impl Run<'_> {
         let (locks, own) = (engine.keyspace().locks(), engine.keyspace().slots());
         let mut run = |now| {
             commands.first().map_or(Reply::Ok, |&Step { row, args, db }| {
-                engine.run(row, args, Context { db, now, ..context }, host, self.effects).reply
+                let context = Context { db, now, ..context };
+                let view = View::lock(
+                    engine.keyspace(),
+                    &shards_of(engine, step),
+                    LockMode::Write,
+                    context,
+                    host,
+                );
+                view.and_then(|mut view| engine.call_in_view(row, args, &mut view, self.effects))
+                    .into()
             })
         };
         let terms_of =
@@ -81,4 +93,24 @@ impl Run<'_> {
             }
         }
     }
+}
+
+/// The shards of a lease's keys. Its commands lock all shards elsewhere, but here no other write runs beside them.
+fn shards_of(engine: &Engine, step: &LeaseStep) -> Plan {
+    let (LeaseStep::Copy { id, .. } | LeaseStep::Renew { id, .. }) = step else { return Plan::All };
+    let row = engine.table().row_of(&[b"TYPE", b""]).expect("Invariant: every table has TYPE");
+    let keys = engine
+        .keyspace()
+        .locks()
+        .lease(*id, UnixMillis(0))
+        .map(|lease| lease.keys)
+        .unwrap_or_default();
+    let plans = keys.iter().map(|(db, key)| {
+        if let Plan::One(place) = engine.plan(row, &[b"TYPE", key], *db) {
+            Some(place)
+        } else {
+            None
+        }
+    });
+    plans.collect::<Option<_>>().map_or(Plan::All, Plan::Some)
 }

@@ -158,7 +158,7 @@ impl StateMachine {
 
     fn compare(&mut self, id: LogId, body: &[u8]) -> io::Result<()> {
         let comparisons = &self.applied.comparisons;
-        if self.replay.is_some() || comparisons.differs() {
+        if self.replay.is_some() || comparisons.differs() || comparisons.is_off.load(SeqCst) {
             return Ok(());
         }
         let Some((digest, is_equal)) = Digest::check(body, self.node.engine())? else {

@@ -6,6 +6,7 @@
 //! Both groups serve at once. Invariant: until the new group has a snapshot, the old one neither makes
 //! nor installs any. So a restart applies the split again, and cuts off the same keys.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,6 +18,7 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::DbIndex;
 use holdfast_raft::peers::versions::RECORDS_SINCE;
 use holdfast_raft::runtime::threads::run_long;
+use holdfast_raft::types::Membership;
 use holdfast_raft::types::{GroupId, StoredMembership};
 
 use super::run::{GroupState, Run};
@@ -48,7 +50,11 @@ impl Run<'_> {
         }
         let members = applied.position().membership;
         let members = members.membership();
-        if members.get_joint_config().len() > 1 || members.learner_ids().next().is_some() {
+        // Those of group 0 are learners for good, and stay out of the new group.
+        let may_learn = slots.contains(0) && self.header.protocol >= RECORDS_SINCE;
+        if members.get_joint_config().len() > 1
+            || !may_learn && members.learner_ids().next().is_some()
+        {
             let text = "ERR the members of the group are changing: split it afterwards";
             return Err(CommandError::known(text).into());
         }
@@ -92,10 +98,16 @@ impl Run<'_> {
         let cut = engine.keyspace().split_off(at, upper.keyspace(), &self.host(false));
         cut.map_err(|error| io::Error::other(error.to_string()))?;
         let members = old.membership.membership();
-        if members.get_node(node).is_some() {
+        let voters =
+            members.voter_ids().filter_map(|id| Some((id, members.get_node(&id)?.clone())));
+        let members =
+            Membership::new(members.get_joint_config().clone(), BTreeMap::from_iter(voters))
+                .map_err(io::Error::other)?;
+        // A restore is no node, and has all groups.
+        if *node == 0 || members.get_node(node).is_some() {
             let position = Position {
                 last: Some(FIRST_ENTRY),
-                membership: StoredMembership::new(Some(FIRST_ENTRY), members.clone()),
+                membership: StoredMembership::new(Some(FIRST_ENTRY), members),
                 sequence: context.sequence,
                 next_member: 0,
                 now_ms: self.now.0,

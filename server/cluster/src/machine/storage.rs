@@ -35,12 +35,17 @@ impl StateMachine {
         self.snapshots.capture(Arc::clone(&self.node), position, (&self.applied.once(), &shared))
     }
 
-    /// Begins the snapshot that openraft will ask for. No command may run ahead meanwhile.
-    pub(crate) fn prepare_snapshot(&mut self) {
+    /// Begins the snapshot that openraft will ask for, and returns whether it has. No command may run ahead meanwhile.
+    pub(crate) fn prepare_snapshot(&mut self) -> bool {
         let is_ahead = self.applied.gate.tenure().is_some_and(|tenure| tenure.is_ahead());
-        if !is_ahead && !self.snapshots.is_pinned() && !self.snapshots.is_building() {
+        let may_begin = !is_ahead
+            && !self.snapshots.is_pinned()
+            && !self.snapshots.is_building()
+            && !self.applied.comparisons.differs();
+        if may_begin {
             self.prepared = Some(self.capture());
         }
+        may_begin
     }
 
     fn install(&mut self, loaded: Loaded) -> io::Result<()> {

@@ -18,10 +18,13 @@ use tokio::time::{Instant, sleep};
 
 use super::addresses::is_loopback;
 use super::changes::{CHANGE_RETRY, CHANGE_TIMEOUT, Change, NOT_LEADER, told};
+use crate::VERSION;
 use crate::entry::batch::Items;
 use crate::entry::outcome::Outcome;
+use crate::membership::status::MemberStatus;
 use crate::replica::node::refused;
 use crate::replica::node::{RaftNode, Running};
+use crate::state::operations::Autopilot;
 
 /// The leader gives up on a joining node that answers nothing for this long.
 const JOINING_SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -37,6 +40,48 @@ const CAUGHT_UP_WITHIN: Duration = Duration::from_millis(500);
 const CLOCK_OFFSET_MAX_MS: i64 = 10_000;
 
 impl RaftNode {
+    /// Why the autopilot of this leader must change nothing now.
+    pub(crate) fn autopilot_obstacle(&self, pilot: Autopilot) -> Option<&'static str> {
+        let is_other_release = |of: &MemberStatus| {
+            !of.is_lost && !of.own.version.is_empty() && of.own.version != VERSION
+        };
+        if pilot.is_paused {
+            Some("RAFT.AUTOPILOT RESUME")
+        } else if !self.has_quorum() {
+            Some("a majority in group 0")
+        } else if !self.logs_records() || self.status().members.iter().any(is_other_release) {
+            Some("all members to run one release")
+        } else {
+            None
+        }
+    }
+
+    /// Removes the member at whose address an empty node has started, if the autopilot may.
+    async fn make_way(&self, id: NodeId, at: &Member) -> Result<(), String> {
+        let taken = |why: String| {
+            Err(refused(format!("node {id} is at {} already; {why}", at.client_addr)))
+        };
+        let Some(pilot) = self.surroundings.autopilot() else {
+            return taken(format!(
+                "if it is gone for good, remove it first: RAFT.NODE REMOVE {id}"
+            ));
+        };
+        if let Some(obstacle) = self.autopilot_obstacle(pilot) {
+            return taken(format!("the autopilot waits for {obstacle}"));
+        }
+        if id == self.leading()?.id || self.answers_probes(id) {
+            return taken(
+                "it has answered a moment ago. Each node needs an address of its own".into(),
+            );
+        }
+        self.change(Change::Remove(id)).await?;
+        self.operations.note_action(
+            self.clock().0,
+            format!("removed node {id}, because an empty node is at {}", at.client_addr),
+        );
+        Ok(())
+    }
+
     async fn add_learner(&self, running: &Running, id: NodeId, at: &Member) -> Result<(), String> {
         let until = Instant::now() + CHANGE_TIMEOUT;
         loop {
@@ -199,10 +244,7 @@ async fn admit_member(
             && (other.member.raft_addr == member.raft_addr
                 || other.member.client_addr == member.client_addr)
     }) {
-        return Err(refused(format!(
-            "node {} is at {} already; if it is gone for good, remove it first: RAFT.NODE REMOVE {}",
-            other.id, other.member.client_addr, other.id
-        )));
+        node.make_way(other.id, &other.member).await?;
     }
     // A skipped entry stays in the log until a snapshot covers it. It would end the process of a
     // new node, which reads it before the entry that skips it.
@@ -227,6 +269,15 @@ async fn admit_member(
     tracing::info!("node {id} at {} joins as a learner", member.client_addr);
     node.add_learner(running, id, &member).await?;
     node.catch_up(running, id, &member).await?;
+    let (voters, members) = running.voters();
+    if node
+        .surroundings
+        .autopilot()
+        .is_some_and(|pilot| voters.len() >= pilot.voters_among(members.len()))
+    {
+        tracing::info!("node {id} has caught up, and stays a learner in group 0");
+        return Ok(());
+    }
     node.change(Change::Promote(id)).await?;
     tracing::info!("node {id} is a voter now");
     Ok(())

@@ -36,10 +36,19 @@ pub(crate) const NOT_LEADER: &str = "this node does not lead the cluster any lon
 pub(crate) enum Change {
     /// Makes a learner a voter.
     Promote(NodeId),
+    /// Makes a voter a learner.
+    Demote(NodeId),
     /// Removes a member.
     Remove(NodeId),
     /// Finishes what an earlier leader began.
     Finish,
+}
+
+/// What becomes of a member that loses its vote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Former {
+    Learns,
+    Leaves,
 }
 
 impl Change {
@@ -47,7 +56,7 @@ impl Change {
         let mut after = voters.clone();
         match self {
             Self::Promote(id) => _ = after.insert(id),
-            Self::Remove(id) => _ = after.remove(&id),
+            Self::Demote(id) | Self::Remove(id) => _ = after.remove(&id),
             Self::Finish => {}
         }
         after
@@ -56,6 +65,7 @@ impl Change {
     fn request(self, voters: &BTreeSet<NodeId>) -> ChangeMembers<NodeId, Member> {
         match self {
             Self::Promote(id) => ChangeMembers::AddVoterIds(BTreeSet::from([id])),
+            Self::Demote(id) => ChangeMembers::RemoveVoters(BTreeSet::from([id])),
             Self::Remove(id) if voters.contains(&id) => {
                 ChangeMembers::RemoveVoters(BTreeSet::from([id]))
             }
@@ -215,7 +225,7 @@ impl RaftNode {
         }
         let text = format!("{}, for members {}", member.client_addr, member.raft_addr);
         let request = ChangeMembers::SetNodes(BTreeMap::from([(id, member)]));
-        self.propose_change(heard_of, |voters| (voters.clone(), request)).await?;
+        self.propose_change(heard_of, Former::Leaves, |voters| (voters.clone(), request)).await?;
         tracing::warn!("node {id} is at {text} now");
         Ok(())
     }
@@ -223,7 +233,15 @@ impl RaftNode {
     pub(crate) async fn change(&self, change: Change) -> Result<(), String> {
         let plan =
             |voters: &BTreeSet<NodeId>| (change.voters_after(voters), change.request(voters));
-        self.propose_change(&BTreeSet::new(), plan).await
+        // Half a change does not tell which was meant, and a node that has left by mistake would lose its groups.
+        let may_demote =
+            change == Change::Finish && self.group == 0 && self.surroundings.autopilot().is_some();
+        let former = if may_demote || matches!(change, Change::Demote(_)) {
+            Former::Learns
+        } else {
+            Former::Leaves
+        };
+        self.propose_change(&BTreeSet::new(), former, plan).await
     }
 
     /// Changes the members, one change at a time, if that leaves a majority that answers. `plan`
@@ -232,6 +250,7 @@ impl RaftNode {
     async fn propose_change(
         &self,
         heard_of: &BTreeSet<NodeId>,
+        former: Former,
         plan: impl FnOnce(&BTreeSet<NodeId>) -> (BTreeSet<NodeId>, ChangeMembers<NodeId, Member>),
     ) -> Result<(), String> {
         let running = self.leading()?;
@@ -255,7 +274,7 @@ impl RaftNode {
         let work = tasks::detach(async move {
             let _turn = turn;
             loop {
-                match raft.change_membership(request.clone(), false).await {
+                match raft.change_membership(request.clone(), former == Former::Learns).await {
                     Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                         ChangeMembershipError::InProgress(_),
                     ))) => tokio::time::sleep(CHANGE_RETRY).await,

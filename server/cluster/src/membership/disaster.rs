@@ -7,7 +7,7 @@
 //! Everything in the survivor's log counts as committed. That may include writes which no client
 //! has been told of; it lacks acknowledged writes that only lost members had.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
@@ -84,7 +84,8 @@ pub fn force_new_cluster(dir: &Path) -> Result<Forced, StartError> {
     let term = vote.map_or(0, |vote| vote.leader_id.term).max(last.leader_id.term) + 1;
     let leader_id = Leader { term, node_id: identity.id };
     let members = BTreeMap::from([(identity.id, identity.member_then())]);
-    let entries = entries(leader_id, last.index, members, Items::default())?;
+    let entries =
+        entries(leader_id, last.index, ([identity.id].into(), members), Items::default())?;
     log.append_offline(Vote { leader_id, committed: true }, entries)?;
     Ok(Forced { lost, cluster: identity.cluster, node: identity.id, last_index: last.index })
 }
@@ -93,7 +94,7 @@ pub fn force_new_cluster(dir: &Path) -> Result<Forced, StartError> {
 pub(crate) fn entries(
     leader_id: Leader,
     last: u64,
-    members: BTreeMap<NodeId, Member>,
+    (voters, members): (BTreeSet<NodeId>, BTreeMap<NodeId, Member>),
     mut items: Items,
 ) -> io::Result<Vec<Entry>> {
     items.raise_tokens(TOKEN_GAP);
@@ -101,7 +102,7 @@ pub(crate) fn entries(
     let (protocol, stamp) = (OURS.oldest, UnixMillis(0));
     let header = Header { protocol, stamp, seed: 0, instruction_limit: 0 };
     let gap = Batch(batch::encode(header, std::iter::once(&items)));
-    let voters = members.keys().copied().collect();
+
     let membership = Membership::new(vec![voters], members)
         .map_err(|error| io::Error::other(error.to_string()))?;
     let at = |index| LogId { leader_id, index };

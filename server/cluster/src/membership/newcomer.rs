@@ -24,14 +24,19 @@ const LEADER_SILENCE_MAX: Duration = Duration::from_secs(15);
 /// How often a joining node checks these limits.
 const JOINING_LOOK: Duration = Duration::from_millis(500);
 
+pub(crate) const NEW_SEED: &str =
+    "this node has taken over the cluster's hash seed: restart it and let it join again";
+
 impl RaftNode {
-    /// RAFT.CLUSTER JOIN: becomes a voter of the cluster whose leader listens at `leader_raft`.
+    /// RAFT.CLUSTER JOIN: becomes a member of the cluster whose leader listens at `leader_raft`. `own_addr` is
+    /// where `raft-peers` has this node.
     ///
     /// # Errors
     /// A text for the operator.
     pub fn join<'a>(
         self: &'a Arc<Self>,
         leader_raft: &'a str,
+        own_addr: Option<&'a str>,
     ) -> BoxFuture<'a, Result<NodeId, String>> {
         Box::pin(async move {
             let _founding = self.founding.lock().await;
@@ -42,6 +47,15 @@ impl RaftNode {
             }
             let failed =
                 |error: io::Error| refused(format!("joining by {leader_raft} failed: {error}"));
+            if let Some(known) = known.clone()
+                && self.applied.position().membership.voter_ids().any(|id| id == known.id)
+            {
+                // Only the leader's last answer was lost.
+                return Identity { member: true, ..known }
+                    .save(dir)
+                    .map(|()| known.id)
+                    .map_err(failed);
+            }
             let known_id = known.as_ref().map_or(0, |known| known.id);
             let cluster = known.as_ref().map_or(0, |known| known.cluster);
             let (purpose, versions) = (Purpose::Join, self.versions());
@@ -50,7 +64,7 @@ impl RaftNode {
             let opened = open_socket(leader_raft, &hello, self.secret(), encryption).await;
             let (socket, version) = opened.map_err(failed)?;
             let local = socket.local_addr().map(|addr| addr.to_string()).unwrap_or_default();
-            let member = self.member_at(&local);
+            let member = self.member_at(own_addr.unwrap_or(&local));
             let mut connection = Connection::new(socket, version);
             let asked = connection.ask(msg::JOIN, |out| {
                 wire::put_u64(out, known_id);
@@ -78,9 +92,7 @@ impl RaftNode {
                 files::create(&identity)
                     .and_then(|mut file| writeln!(file, "{seed}"))
                     .map_err(failed)?;
-                return Err(refused(
-                    "this node has taken over the cluster's hash seed: restart it and let it join again",
-                ));
+                return Err(refused(NEW_SEED));
             }
             let mut identity = Identity {
                 cluster,

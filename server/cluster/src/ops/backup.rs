@@ -3,9 +3,8 @@
 //! It locks all slots of all groups, like a transaction, so that no other transaction is half done.
 //! While they are locked, one member of each group begins a snapshot. Then clients go on, and the
 //! snapshots are fetched one after the other.
-//!
-//! Leases are left out, because each group has its own expiry for a lease. Their keys keep theirs.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,12 +12,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
 use holdfast_engine::dump::Sink;
-use holdfast_engine::dump::payload::write_libraries;
-use holdfast_engine::dump::record::{Detail, opcode};
+use holdfast_engine::dump::record::Detail;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::Locks;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{GroupId, NodeId};
+use holdfast_store::rdb;
 use holdfast_store::rdb::{Joined, Written};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -27,10 +27,9 @@ use tokio::time::{sleep, timeout};
 use crate::entry::action::{Action, Answer, Attempt};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome};
-use crate::groups::map::Route;
+use crate::groups::map::{Map, Route};
 use crate::groups::message::Message;
 use crate::groups::table::{Cluster, locked};
-use crate::remote::Response;
 use crate::replica::node::RaftNode;
 use crate::replica::node::refused;
 use crate::router::retry::pause;
@@ -39,7 +38,7 @@ use crate::router::retry::pause;
 const FROZEN_MAX: Duration = Duration::from_secs(3);
 
 /// A member answers within this time, so that the request does not count as lost.
-const STEP_MAX: Duration = Duration::from_secs(1);
+pub(crate) const STEP_MAX: Duration = Duration::from_secs(1);
 
 /// How often the groups are frozen before the backup fails, and the delay between two tries. A split,
 /// an election or a member's own snapshot can spoil a try.
@@ -50,94 +49,117 @@ const RETRY: Duration = Duration::from_secs(1);
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
 /// Approximate length of the pieces in which a snapshot is fetched.
-const PIECE_LEN: usize = 1 << 20;
+pub(crate) const PIECE_LEN: usize = 1 << 20;
 
 /// A group that no cluster has. Fetching it only shows that the backup is alive.
 const NO_GROUP: GroupId = GroupId::MAX;
 
 /// A snapshot that has begun.
-struct Begun {
-    group: GroupId,
-    node: NodeId,
-    token: u64,
-    keys: u64,
+pub(crate) struct Begun {
+    pub(crate) group: GroupId,
+    pub(crate) node: NodeId,
+    /// After `Capture` the token counter and the number of keys, after `Copy` the next index and the time.
+    pub(crate) numbers: (u64, u64),
 }
 
+/// Makes the request for a snapshot from the backup's id, the group, and the index after its freezing.
+type Begin = fn(u64, GroupId, u64) -> Message;
+
 impl Cluster {
-    /// Writes a backup to `out`, which may block.
+    /// Writes a backup with these further AUX fields to `out`, which may block.
     ///
     /// # Errors
     /// Errors of `out`, and when a group does not serve.
     pub fn back_up<'a>(
         self: &'a Arc<Self>,
+        aux: &'a [(&'static str, String)],
         out: &'a mut (dyn Write + Send),
     ) -> BoxFuture<'a, io::Result<Written>> {
         Box::pin(async move {
             let mut tries = 0;
             let (id, snapshots) = loop {
                 tries += 1;
-                match self.begin_snapshots().await {
+                match self
+                    .begin_snapshots(&self.map(), |id, group, next| Message::Capture {
+                        id,
+                        group,
+                        next,
+                    })
+                    .await
+                {
                     Ok(begun) => break begun,
                     Err(error) if tries == TRIES_MAX => return Err(error),
                     Err(_) => sleep(RETRY).await,
                 }
             };
-            let alive = &Message::Fetch { id, group: NO_GROUP };
-            let mut writing = std::pin::pin!(self.write_file(id, &snapshots, out));
-            loop {
-                if let Ok(written) = timeout(STEP_MAX, &mut writing).await {
-                    return written;
-                }
-                join_all(snapshots.iter().map(|begun| self.send_to(begun.node, alive))).await;
-            }
+            let _alive = self.keep_alive(id, &snapshots);
+            self.write_file(id, &snapshots, aux, out).await
         })
+    }
+
+    /// Makes the members keep the snapshots of a backup until the result is dropped.
+    pub(crate) fn keep_alive(
+        self: &Arc<Self>,
+        id: u64,
+        snapshots: &[Begun],
+    ) -> oneshot::Sender<()> {
+        let (cluster, (alive, mut dropped)) = (Arc::clone(self), oneshot::channel());
+        let (nodes, sign) = (
+            BTreeSet::from_iter(snapshots.iter().map(|begun| begun.node)),
+            Message::Fetch { id, group: NO_GROUP },
+        );
+        tasks::spawn(async move {
+            while timeout(STEP_MAX, &mut dropped).await.is_err() {
+                join_all(nodes.iter().map(|node| cluster.send_to(*node, &sign))).await;
+            }
+        });
+        alive
+    }
+
+    /// The next piece of a snapshot; an empty one at its end.
+    pub(crate) async fn next_piece(self: &Arc<Self>, id: u64, of: &Begun) -> io::Result<Bytes> {
+        loop {
+            if let Reply::Bulk(piece) =
+                self.send_to(of.node, &Message::Fetch { id, group: of.group }).await?
+            {
+                return Ok(Bytes::copy_from_slice(&piece));
+            }
+        }
     }
 
     async fn write_file(
         self: &Arc<Self>,
         id: u64,
         snapshots: &[Begun],
+        aux: &[(&'static str, String)],
         out: &mut (dyn Write + Send),
     ) -> io::Result<Written> {
         let locks = Locks::default();
-        snapshots.iter().for_each(|begun| locks.raise_token(begun.token));
+        snapshots.iter().for_each(|begun| locks.raise_token(begun.numbers.0));
         let cluster = format!("{:016x}", self.home.running().map_or(0, |running| running.cluster));
         let (count, now) = (snapshots.len().to_string(), self.home.applied().now().0.to_string());
         let about =
             [("raft-cluster-id", &cluster), ("raft-groups", &count), ("raft-time-ms", &now)];
-        let about = about.map(|(name, value)| (name.as_bytes(), value.as_bytes()));
+        let about = about.into_iter().chain(aux.iter().map(|(name, value)| (*name, value)));
+        let about: Vec<_> =
+            about.map(|(name, value)| (name.as_bytes(), value.as_bytes())).collect();
         let mut file = Joined::begin(out, &about, &locks.save())?;
-        for Begun { group, node, .. } in snapshots {
-            loop {
-                match self.send_to(*node, &Message::Fetch { id, group: *group }).await? {
-                    Reply::Bulk(piece) if piece.is_empty() => break,
-                    Reply::Bulk(piece) => file.put(&piece)?,
-                    _ => {}
-                }
+        for begun in snapshots {
+            while let piece = self.next_piece(id, begun).await?
+                && !piece.is_empty()
+            {
+                file.put(&piece)?;
             }
         }
-        Ok(Written { len: file.end()?, keys: snapshots.iter().map(|begun| begun.keys).sum() })
-    }
-
-    pub(super) async fn send_to(
-        self: &Arc<Self>,
-        node: NodeId,
-        message: &Message,
-    ) -> io::Result<Reply> {
-        let answer = match node == self.id() {
-            true => Some(self.serve(&self.home, &message.encoded()).await),
-            false => self.ask_node(node, &message.request()).await,
-        };
-        match answer {
-            Some(Response::Reply(Reply::Error(error))) => Err(io::Error::other(error.to_string())),
-            Some(Response::Reply(reply)) => Ok(reply),
-            _ => Err(io::Error::other(format!("node {node} does not answer"))),
-        }
+        Ok(Written { len: file.end()?, keys: snapshots.iter().map(|begun| begun.numbers.1).sum() })
     }
 
     /// Freezes all groups, begins their snapshots, and lets them go on. Returns the backup's id.
-    async fn begin_snapshots(self: &Arc<Self>) -> io::Result<(u64, Vec<Begun>)> {
-        let map = self.map();
+    pub(crate) async fn begin_snapshots(
+        self: &Arc<Self>,
+        map: &Map,
+        begin: Begin,
+    ) -> io::Result<(u64, Vec<Begun>)> {
         if !map.is_complete() || !map.routes().iter().all(|route| self.is_up(route)) {
             return Err(io::Error::other("a Raft group does not serve: see RAFT.GROUP LIST"));
         }
@@ -152,11 +174,14 @@ impl Cluster {
                     frozen.push(next?);
                 }
             }
-            let begun = map
-                .routes()
-                .iter()
-                .zip(frozen)
-                .map(|(route, next)| self.begin_one(attempt, route, next));
+            let begun = map.routes().iter().zip(frozen).map(|(route, next)| async move {
+                let (group, node) = (route.view.id, route.nearest());
+                Ok(Begun {
+                    group,
+                    node,
+                    numbers: self.ask_for(node, &begin(attempt.id, group, next)).await?,
+                })
+            });
             join_all(begun).await.into_iter().collect::<io::Result<Vec<Begun>>>()
         };
         let (begun, thaw) = (begun.await, Action::Finish { id: attempt.id, commit: None });
@@ -169,20 +194,6 @@ impl Cluster {
             join_all(nodes.keys().map(|node| self.send_to(*node, &cancel))).await;
         }
         Ok((attempt.id, begun?))
-    }
-
-    async fn begin_one(
-        self: &Arc<Self>,
-        attempt: Attempt,
-        route: &Route,
-        next: u64,
-    ) -> io::Result<Begun> {
-        let group = route.view.id;
-        let node = route.raft.running().map_or(route.view.leader, |own| own.id);
-        let reply = self.send_to(node, &Message::Capture { id: attempt.id, group, next }).await?;
-        let Reply::Bulk(numbers) = reply else { return Err(io::ErrorKind::InvalidData.into()) };
-        let (token, keys) = Wire::decoded(&numbers)?;
-        Ok(Begun { group, node, token, keys })
     }
 
     /// Begins the snapshot of a frozen replica. Replies with its token counter and number of keys.
@@ -246,31 +257,16 @@ fn send_snapshot(
     pieces: &mpsc::Sender<Bytes>,
 ) -> Option<()> {
     let keyspace = raft.surroundings.engine().keyspace();
-    let mut snapshot = keyspace.begin_snapshot(Detail::Plain, Sink::plain(), &Alone, || {}).ok()?;
+    let snapshot = keyspace.begin_snapshot(Detail::Plain, Sink::plain(), &Alone, || {}).ok()?;
     // Invariant: the group is still frozen after the cut, so it was at the cut.
     raft.applied().ledger().prepared.get(&id)?;
     let keys = snapshot.sizes().iter().map(|size| size.keys as u64).sum();
     begun.send((keyspace.locks().token(), keys)).ok()?;
-    let mut sink = Sink::plain();
-    if raft.group == 0 {
-        write_libraries(snapshot.libraries().codes(), &mut sink);
-    }
-    while let Some(chunk) = snapshot.next_chunk() {
-        sink.byte(opcode::SELECT_DB);
-        sink.len(chunk.db.0.into());
-        chunk.write(&mut sink);
-        if sink.bytes.len() >= PIECE_LEN {
-            send_pieces(&mut sink, pieces)?;
-        }
-    }
-    drop(snapshot);
-    send_pieces(&mut sink, pieces)?;
+    let send = |bytes: &[u8]| {
+        bytes
+            .chunks(2 * PIECE_LEN)
+            .try_for_each(|piece| pieces.blocking_send(Bytes::copy_from_slice(piece)))
+    };
+    rdb::write_part(snapshot, raft.slots(), PIECE_LEN, send).ok()?;
     pieces.blocking_send(Bytes::new()).ok()
-}
-
-fn send_pieces(sink: &mut Sink, pieces: &mpsc::Sender<Bytes>) -> Option<()> {
-    let bytes = Bytes::from(std::mem::take(&mut sink.bytes));
-    bytes
-        .chunks(2 * PIECE_LEN)
-        .try_for_each(|piece| pieces.blocking_send(bytes.slice_ref(piece)).ok())
 }

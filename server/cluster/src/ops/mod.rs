@@ -4,8 +4,8 @@
 //! groups to one file, and `evict` keeps them within `maxmemory`. `relocate` merges groups and colocates keys,
 //! and `recover` revives a group that has lost its majority.
 
-mod backup;
-mod balance;
+pub(crate) mod backup;
+pub(crate) mod balance;
 mod evict;
 mod operate;
 mod orders;

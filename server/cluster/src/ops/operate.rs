@@ -3,7 +3,6 @@
 //! They run on the node that the operator has reached. If that node dies, each group is left in a
 //! sound state, at worst with one replica too many, and the command can be given again.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use holdfast_engine::slots::SLOTS;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{GroupId, NodeId};
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tokio::time::sleep;
 
@@ -25,6 +24,7 @@ use crate::groups::map::{GroupView, Map};
 use crate::groups::message::{Message, Order};
 use crate::groups::table::Cluster;
 use crate::leadership::hand_over::not_taken_over;
+use crate::ops::balance::{Choice, Zones};
 use crate::remote::Response;
 use crate::replica::node::RaftNode;
 use crate::replica::node::refused;
@@ -197,7 +197,7 @@ impl Cluster {
     /// Whether this node rebalances the cluster or drains a node.
     #[must_use]
     pub fn is_balancing(&self) -> bool {
-        self.balancing.try_lock().is_err()
+        self.home.operations.is_balancing()
     }
 
     /// Gives a node that has just joined a replica of each group that has too few.
@@ -228,10 +228,10 @@ impl Cluster {
             let _turn = self.begin_balancing()?;
             loop {
                 let views = self.views().await?;
-                let mut others = self.voting_nodes();
-                others.retain(|other| *other != node);
+                let mut others = self.joined_nodes();
+                others.remove(&node);
                 let count = others.len();
-                others.retain(|other| self.answers(*other));
+                others.retain(|other, _| self.answers(*other));
                 if others.len() <= count / 2 {
                     return Err(refused("this would leave no majority of nodes that answer"));
                 }
@@ -240,7 +240,7 @@ impl Cluster {
                 };
                 if view.voters.contains(&node)
                     && view.voters.len() <= self.machine.replicas()
-                    && let Some(node) = balance::emptiest(others.difference(&view.voters), &views)
+                    && let Some(node) = (Choice { view, views: &views, nodes: &others }).to_add()
                 {
                     self.order(view.id, Order::Add { node }).await?;
                 }
@@ -249,14 +249,14 @@ impl Cluster {
         })
     }
 
-    fn begin_balancing(&self) -> Result<OwnedMutexGuard<()>, String> {
-        let turn = Arc::clone(&self.balancing).try_lock_owned();
+    fn begin_balancing(&self) -> Result<OwnedSemaphorePermit, String> {
+        let turn = Arc::clone(&self.home.operations.balancing).try_acquire_owned();
         turn.map_err(|_| refused("a rebalance or a removal is under way: see RAFT.GROUP LIST"))
     }
 
     async fn balancing_orders(&self) -> Result<Vec<(GroupId, Order)>, String> {
-        let nodes = self.voting_nodes();
-        for node in &nodes {
+        let nodes = self.joined_nodes();
+        for node in nodes.keys() {
             self.check_answers(*node).await?;
         }
         Ok(balance::orders(&self.views().await?, &nodes, self.machine.replicas()))
@@ -268,9 +268,14 @@ impl Cluster {
         if answers.await { Ok(()) } else { Err(silent(node)) }
     }
 
-    /// The nodes that have finished joining.
-    fn voting_nodes(&self) -> BTreeSet<NodeId> {
-        self.home.running().map(|running| running.voters().0).unwrap_or_default()
+    /// The nodes that have finished joining. Without the autopilot, all of them vote in group 0.
+    fn joined_nodes(&self) -> Zones {
+        let (voters, members) =
+            self.home.running().map(|running| running.voters()).unwrap_or_default();
+        let joined = members
+            .into_keys()
+            .filter(|id| voters.contains(id) || self.home.surroundings.autopilot().is_some());
+        joined.map(|id| (id, self.home.zone_of(id))).collect()
     }
 
     fn check_node(&self, node: NodeId) -> Result<(), String> {
@@ -349,7 +354,7 @@ impl Cluster {
     }
 
     /// Repeats an order until it is carried out, and this node's map shows that.
-    async fn order(&self, group: GroupId, order: Order) -> Result<(), String> {
+    pub(crate) async fn order(&self, group: GroupId, order: Order) -> Result<(), String> {
         let (began, mut failures, mut has_cost_term) = (Instant::now(), 0, false);
         let costs_term =
             |text: &str| matches!(order, Order::Lead { node } if text == not_taken_over(node));

@@ -37,7 +37,7 @@ const NOT_YET: Reply = Reply::Nil;
 impl Cluster {
     /// Does a replica's periodic work whenever it leads.
     pub(crate) async fn tend(self: Arc<Self>, raft: Arc<RaftNode>) {
-        let mut ticks = raft.ticks(TEND_EVERY);
+        let (mut ticks, mut emptied) = (raft.ticks(TEND_EVERY), None);
         loop {
             ticks.tick().await;
             raft.take_own_limits();
@@ -49,7 +49,7 @@ impl Cluster {
                 self.resolve_overdue(&raft),
                 self.forget_finished(&raft),
                 self.release_ended(&raft),
-                self.retire_if_empty(&raft),
+                self.retire_if_empty(&raft, &mut emptied),
                 self.follow_settings(&raft),
                 self.tend_learners(&raft)
             );

@@ -8,13 +8,11 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use holdfast_engine::Reply;
 use holdfast_raft::types::{GroupId, Leader, LogId, NodeId, Vote};
 use openraft::raft::AppendEntriesRequest;
 
 use super::operate::{Done, text_of};
 use crate::entry::action::Action;
-use crate::entry::codec::Wire;
 use crate::groups::map::Map;
 use crate::groups::message::Message;
 use crate::groups::table::Cluster;
@@ -33,11 +31,12 @@ impl Cluster {
             let view = self.view(group).await?;
             self.check_upgraded().map_err(text_of)?;
             let end_at = |node: NodeId| async move {
-                let Reply::Bulk(end) = self.send_to(node, &Message::LogEnd { group }).await.ok()?
-                else {
-                    return None;
-                };
-                Some((Option::<LogId>::decoded(&end).ok()??, node))
+                Some((
+                    self.ask_for::<Option<LogId>>(node, &Message::LogEnd { group })
+                        .await
+                        .ok()??,
+                    node,
+                ))
             };
             let ends: Vec<_> = join_all(view.voters.iter().copied().map(end_at))
                 .await
@@ -102,8 +101,14 @@ impl Cluster {
         let leader_id = Leader { term: (term / ERA_TERMS + 1) * ERA_TERMS, node_id: 0 };
         let last = running.log.end().1.ok_or_else(|| failed(&"its log is empty"))?;
         let mut members = self.nodes();
-        members.retain(|id, _| voters.contains(id));
-        let entries = disaster::entries(leader_id, last.index, members, Action::Recover.items());
+        members
+            .retain(|id, _| voters.contains(id) || group == 0 && !running.voter_ids().contains(id));
+        let entries = disaster::entries(
+            leader_id,
+            last.index,
+            (voters.clone(), members),
+            Action::Recover.items(),
+        );
         let request = AppendEntriesRequest {
             vote: Vote { leader_id, committed: true },
             prev_log_id: Some(last),

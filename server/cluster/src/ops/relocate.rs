@@ -37,7 +37,7 @@ impl Cluster {
             if one == other || views[0].slots.end != views[1].slots.first {
                 return Err(text_of(NO_NEIGHBOURS));
             }
-            if views.iter().any(|view| !view.learners.is_empty()) {
+            if views.iter().any(|view| view.id != 0 && !view.learners.is_empty()) {
                 return Err(refused(
                     "a replica of one of the groups is moving: merge them afterwards",
                 ));
@@ -119,7 +119,11 @@ impl Cluster {
         }
     }
 
-    pub(super) fn check_upgraded(&self) -> Result<(), CommandError> {
+    /// For a command that members of protocol 1 lack.
+    ///
+    /// # Errors
+    /// While there is such a member.
+    pub fn check_upgraded(&self) -> Result<(), CommandError> {
         self.home
             .logs_records()
             .then_some(())
@@ -127,9 +131,14 @@ impl Cluster {
     }
 
     /// As the leader of a group without slots: ends it, once no other group needs a decision or a result of it.
-    pub(super) async fn retire_if_empty(&self, raft: &RaftNode) {
+    pub(super) async fn retire_if_empty(&self, raft: &RaftNode, since: &mut Option<Instant>) {
         let is_emptied = GroupView::of(raft).is_some_and(|view| view.slots.is_empty());
-        if is_emptied && raft.open_transactions() == (0, 0) && !self.is_retired(raft.group) {
+        // The backup needs its last entries.
+        if is_emptied
+            && since.get_or_insert_with(Instant::now).elapsed() >= raft.surroundings.backup_hold()
+            && raft.open_transactions() == (0, 0)
+            && !self.is_retired(raft.group)
+        {
             self.act(0, &Action::Retire { group: raft.group }).await;
         }
     }

@@ -43,6 +43,7 @@ use crate::remote::{Forwarded, Links};
 use crate::state::applied::{Applied, ERA_TERMS};
 use crate::state::clock::Role;
 use crate::state::directory::Directory;
+use crate::state::operations::Operations;
 use crate::state::snapshot::Store;
 use crate::state::surroundings::Surroundings;
 
@@ -83,6 +84,8 @@ pub enum StartError {
     Io(io::Error),
     /// The log cannot be opened.
     Log(LogError),
+    /// Files are damaged or missing, as this text says.
+    Damaged(String),
     /// Any other reason, as a text for the operator.
     Refused(String),
 }
@@ -92,12 +95,27 @@ impl std::fmt::Display for StartError {
         match self {
             Self::Io(error) => write!(f, "{error}"),
             Self::Log(error) => write!(f, "{error}"),
-            Self::Refused(text) => f.write_str(text),
+            Self::Damaged(text) | Self::Refused(text) => f.write_str(text),
         }
     }
 }
 
 impl std::error::Error for StartError {}
+
+impl StartError {
+    /// Whether the files are at fault, and not the configuration or the machine.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Io(error) => {
+                matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
+            }
+            Self::Log(error) => !matches!(error, LogError::Io(..)),
+            Self::Damaged(_) => true,
+            Self::Refused(_) => false,
+        }
+    }
+}
 
 impl From<io::Error> for StartError {
     fn from(error: io::Error) -> Self {
@@ -178,6 +196,8 @@ pub struct RaftNode {
     /// The node's Raft in group 0, unless this is it.
     pub(crate) home: Option<Arc<RaftNode>>,
     pub(crate) directory: Arc<Directory>,
+    /// Shared by all replicas of the node.
+    pub operations: Arc<Operations>,
     /// Candidates whose log ends before this entry get no vote, see [`crate::state::directory`].
     pub(crate) floor: RwLock<Option<LogId>>,
     /// Becomes `true` when the replica leaves this node.

@@ -18,11 +18,14 @@ use tokio::time::Instant;
 use super::job::{Call, Form, Job, run_on_nothing};
 use super::retry::{End, PATIENCE, STAYS_LOCKED, pause};
 use crate::entry::action::{Action, Answer};
+use crate::entry::batch::Items;
 use crate::entry::codec::Wire;
 use crate::entry::lease::LeaseStep;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::entry::program::Kept;
 use crate::groups::map::{Map, Route};
 use crate::groups::table::Cluster;
+use crate::remote::read_point::ReadPoint;
 
 /// The groups that get a step.
 #[derive(Debug, Clone, Copy)]
@@ -210,6 +213,78 @@ impl Cluster {
             .await
             .map(Outcome::from)
             .or_else(|end| end)
+    }
+
+    /// Renews the leases of consecutive jobs with one proposal for each group. A job without a reply must go
+    /// through [`change`].
+    pub(super) async fn renew_together(&self, jobs: &[&Job<'_>]) -> Vec<Option<Reply>> {
+        let (map, mut replies) = (self.map(), vec![None; jobs.len()]);
+        // After this the terms here are as recent as those that the leader would tell.
+        let (Some(home), true, Ok(ReadPoint::Here(now))) =
+            (map.group(0), map.is_complete(), self.home.read().await)
+        else {
+            return replies;
+        };
+        let locks = self.home.surroundings.engine().keyspace().locks();
+        let known = |(nth, job): (usize, &&Job<'_>)| {
+            id_of(&job.calls[0]).and_then(|id| Some((nth, id, locks.terms(id, now)?)))
+        };
+        let leases: Vec<_> = jobs.iter().enumerate().filter_map(known).collect();
+        let copies = map.routes().iter().map(|route| {
+            let held = leases
+                .iter()
+                .filter(|(.., terms)| Holders::Copies(&terms.ranges).include(route.view.slots));
+            self.step_together(
+                route,
+                jobs,
+                held.map(|(nth, id, terms)| {
+                    (*nth, LeaseStep::Copy { id: *id, terms: terms.clone() })
+                })
+                .collect(),
+            )
+        });
+        let mut times = vec![Some(UnixMillis(i64::MAX)); jobs.len()];
+        for (nth, now_ms) in join_all(copies).await.into_iter().flatten() {
+            times[nth] = times[nth].min(now_ms.map(UnixMillis));
+        }
+        let renew = |(nth, id, terms): (usize, u64, Terms)| {
+            Some((nth, LeaseStep::Renew { id, ranges: terms.ranges, at: times[nth]? }))
+        };
+        for (nth, ttl_ms) in
+            self.step_together(home, jobs, leases.into_iter().filter_map(renew).collect()).await
+        {
+            replies[nth] = ttl_ms.map(Reply::Integer);
+        }
+        replies
+    }
+
+    /// Proposes steps for some of the jobs. Returns their replies, as far as those are numbers.
+    async fn step_together(
+        &self,
+        route: &Route,
+        jobs: &[&Job<'_>],
+        steps: Vec<(usize, LeaseStep)>,
+    ) -> Vec<(usize, Option<i64>)> {
+        let (mut bytes, mut places) = (Vec::new(), Vec::new());
+        for (nth, step) in steps {
+            bytes.extend(
+                jobs[nth]
+                    .items(&Action::Lease { slots: route.view.slots, step }, &jobs[nth].calls, &[])
+                    .bytes(),
+            );
+            places.push(nth);
+        }
+        let outcomes = match places.len() {
+            count @ 1.. if self.is_up(route) => {
+                self.propose(route, &Items::from_parts(bytes, count)).await.unwrap_or_default()
+            }
+            _ => Vec::new(),
+        };
+        let number = |at: usize| match Answer::of(outcomes.get(at)?)? {
+            Answer::Stepped { kept: Kept { reply: Reply::Integer(number), .. } } => Some(number),
+            _ => None,
+        };
+        places.into_iter().enumerate().map(|(at, nth)| (nth, number(at))).collect()
     }
 
     /// Gives groups the leases that a job ties keys to, and bounces it. `None` if that does not help.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use holdfast_engine::CommandError;
-use holdfast_engine::handler::Spread;
+use holdfast_engine::handler::{LeaseUse, Spread};
 use holdfast_engine::slots::SlotRange;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::GroupId;
@@ -162,10 +162,34 @@ impl Cluster {
         let Ok(jobs) = Job::all(bytes, self.home.surroundings.engine()) else { return };
         // Without this, each of their batches would wait for a leader again.
         let mut down = BTreeSet::new();
+        // The renewals before this job have been tried together.
+        let mut tried = 0;
         while let Some(&first) = left.front() {
             let is_held_up = self.run_batches(pipeline, &jobs, &mut left, ends, &mut down).await;
             let after = left.front().copied().unwrap_or(ends.len());
             let mut is_known = !ends[first..after].iter().any(is_unknown);
+            if is_held_up && after >= tried && self.home.logs_records() {
+                let is_renewal = |nth: &usize| {
+                    jobs[*nth].form == Form::Command
+                        && jobs[*nth].calls[0].row.lease == Some(LeaseUse::Renews)
+                };
+                let run: Vec<usize> = left.iter().copied().take_while(is_renewal).collect();
+                if let Some(last) = run.last().filter(|_| is_known) {
+                    tried = last + 1;
+                    let replies = self
+                        .renew_together(&run.iter().map(|nth| &jobs[*nth]).collect::<Vec<_>>())
+                        .await;
+                    left.drain(..run.len());
+                    for (nth, reply) in run.into_iter().zip(replies).rev() {
+                        reply.map_or_else(
+                            || left.push_front(nth),
+                            |reply| ends[nth] = Ok(reply.into()),
+                        );
+                    }
+                    self.note_writes(pipeline.position);
+                    continue;
+                }
+            }
             if is_held_up && let Some(nth) = left.pop_front() {
                 if pipeline.access == Access::StaleRead
                     && let Some(outcome) = self.read_stale(&jobs[nth], pipeline.position).await
@@ -181,14 +205,22 @@ impl Cluster {
                     Err(error) => Ok(error.into()),
                 };
                 is_known &= !is_unknown(&ends[nth]);
-                for route in self.map().routes().iter().filter(|_| !jobs[nth].is_read()) {
-                    pipeline.position.raise(route.view.id, route.raft.applied().answered());
+                if !jobs[nth].is_read() {
+                    self.note_writes(pipeline.position);
                 }
             }
             if pipeline.order == PipelineOrder::Total && !is_known {
                 left.drain(..).for_each(|nth| ends[nth] = Ok(FOLLOWS_UNKNOWN.into()));
             }
         }
+    }
+
+    /// Notes that a session may have written in any group.
+    fn note_writes(&self, position: &mut Position) {
+        self.map()
+            .routes()
+            .iter()
+            .for_each(|route| position.raise(route.view.id, route.raft.applied().answered()));
     }
 
     /// Runs the first jobs of `left` that have one group each and may run side by side. Bounced ones

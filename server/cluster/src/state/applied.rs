@@ -54,6 +54,10 @@ pub(crate) struct Comparisons {
     /// The index after the entry at which it has differed; 0 once it is repaired.
     pub(crate) differs_before: AtomicU64,
     pub(crate) found: tokio::sync::Notify,
+    /// Set by a backup, which needs digests after its snapshot even if no key changes.
+    pub(crate) is_due: AtomicBool,
+    /// Set by a restore that is in a hurry.
+    pub(crate) is_off: AtomicBool,
 }
 
 impl Comparisons {

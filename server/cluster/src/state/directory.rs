@@ -162,7 +162,10 @@ impl Places {
         };
         match <(Place, u32)>::decoded(&bytes) {
             Ok((place, sum)) if sum == crc32fast::hash(&place.encoded()) => Ok(Some(place)),
-            _ => Err(io::Error::other(format!("{} is damaged", path.display()))),
+            _ => Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("{} is damaged", path.display()),
+            )),
         }
     }
 

@@ -43,7 +43,8 @@ const BUILT: &str = "build";
 /// Maximum length of the position, which takes a few hundred bytes. A longer one is damaged.
 const POSITION_LEN_MAX: u32 = 1 << 20;
 
-/// The directory of snapshots.
+/// The directory of snapshots. The default has none, for a restore, which writes no snapshot.
+#[derive(Default)]
 pub struct Store {
     dir: PathBuf,
     /// How long changes had to pause for snapshots: when one begins, and when one replaces the
@@ -196,7 +197,16 @@ fn read_file(
     accept: impl FnOnce(&Position) -> io::Result<()>,
 ) -> io::Result<Loaded> {
     verify(&mut file, path)?;
-    let mut from = BufReader::with_capacity(1 << 20, file);
+    read_checked((file, path), engine, accept)
+}
+
+/// As [`read_file`], for bytes that are known to be whole.
+pub(crate) fn read_checked(
+    (from, path): (impl Read, &Path),
+    engine: &Engine,
+    accept: impl FnOnce(&Position) -> io::Result<()>,
+) -> io::Result<Loaded> {
+    let mut from = BufReader::with_capacity(1 << 20, from);
     let (version, position) = read_head(&mut from, path)?;
     let (once, shared) = read_tables(&mut from, path, (version, &position))?;
     accept(&position)?;

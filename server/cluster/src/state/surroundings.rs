@@ -24,6 +24,7 @@ use crate::entry::batch::{Seen, Sender};
 use crate::entry::first_release;
 use crate::remote::turns::Turns;
 use crate::remote::{Park, Publication, Request, Response};
+use crate::state::operations::Autopilot;
 
 /// A tracking client of this node, while its proposal is applied.
 pub trait TrackedClient: Send + Sync {
@@ -108,6 +109,21 @@ pub trait Surroundings: Any + Send + Sync {
     /// `raft-compare-interval`: the least time from one comparison of all data to the next; 0 for none.
     fn compare_interval(&self) -> Duration {
         Duration::from_secs(2)
+    }
+
+    /// The settings of the autopilot; `None` without `raft-peers`.
+    fn autopilot(&self) -> Option<Autopilot> {
+        None
+    }
+
+    /// `availability-zone`
+    fn zone(&self) -> String {
+        String::new()
+    }
+
+    /// How long entries that Raft no longer needs stay readable for the backup.
+    fn backup_hold(&self) -> Duration {
+        Duration::ZERO
     }
 
     /// Called when this node has lost leadership.

@@ -1,6 +1,7 @@
 //! Periodic work of a member: expire keys, and make a snapshot when the log has grown long.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_engine::context::Touch;
@@ -49,6 +50,7 @@ pub(crate) async fn run(node: Arc<RaftNode>) {
         ticks.tick().await;
         let is_look = looked.elapsed() + TICK_EVERY > LOOK_EVERY;
         running.log.flush_commit();
+        running.log.keep_purged_for(node.surroundings.backup_hold());
         if is_look {
             looked = Instant::now();
             node.pace.note(&running.log.syncs().counts(), Instant::now());
@@ -97,7 +99,11 @@ pub(crate) async fn run(node: Arc<RaftNode>) {
             && next > 0
             && !running.snapshots.is_building()
             && (is_look || std::mem::take(&mut is_untried));
-        if was_split || is_free && (is_new || written.saturating_sub(written_at_snapshot) > due) {
+        let is_damaged = is_look && running.network.has_bad_snapshot.swap(false, Relaxed);
+        if was_split
+            || is_free
+                && (is_new || is_damaged || written.saturating_sub(written_at_snapshot) > due)
+        {
             // It fails while a script runs for long, or nothing is committed.
             if node.begin_snapshot().await.is_ok() {
                 written_at_snapshot = written;

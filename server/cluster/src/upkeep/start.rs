@@ -38,6 +38,7 @@ use crate::replica::proposer::Proposer;
 use crate::replica::reader::Rounds;
 use crate::state::applied::Applied;
 use crate::state::directory::Directory;
+use crate::state::marks;
 use crate::state::snapshot::{Loaded, Store};
 use crate::state::surroundings::Surroundings;
 
@@ -52,9 +53,12 @@ impl RaftNode {
         surroundings: Arc<dyn Surroundings>,
     ) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
         Box::pin(async move {
+            let is_forming =
+                surroundings.autopilot().is_some() && marks::resume_founding(&options.dir)?;
             let identity = Identity::load(&options.dir)?;
             let log_dir = options.dir.join("log");
             let node = Self::new(options, applied, surroundings, None);
+            node.operations.is_forming.store(is_forming, Release);
             match identity {
                 Some(identity) if identity.id == 1 && !identity.member => {
                     return Err(StartError::Refused(format!(
@@ -64,15 +68,15 @@ impl RaftNode {
                     )));
                 }
                 Some(identity) => {
-                    if !identity.member {
+                    if !identity.member && node.surroundings.autopilot().is_none() {
                         tracing::warn!(
                             "this node has not finished joining its cluster: RAFT.CLUSTER JOIN again"
                         );
                     }
                     node.run(&identity).await?;
                 }
-                None if log_dir.is_dir() => {
-                    return Err(StartError::Refused(format!(
+                None if log_dir.is_dir() || node.options.dir.join("snapshot").is_dir() => {
+                    return Err(StartError::Damaged(format!(
                         "there is a Raft log in {} but no identity beside it: restore the file \
                      'identity', or move the directory away to begin as a new node",
                         node.options.dir.display()
@@ -96,6 +100,7 @@ impl RaftNode {
         let of_home = home.as_deref();
         let reach: Arc<Reach> = of_home.map(|home| Arc::clone(&home.reach)).unwrap_or_default();
         let addresses: Addresses = of_home.map(|home| home.addresses.clone()).unwrap_or_default();
+        let operations = of_home.map(|home| Arc::clone(&home.operations)).unwrap_or_default();
         let spoken = of_home.map(|home| home.spoken.clone()).unwrap_or_default();
         let (directory, trunks, doubt) = match of_home {
             Some(home) => {
@@ -111,6 +116,7 @@ impl RaftNode {
             group,
             home,
             directory,
+            operations,
             floor: RwLock::default(),
             retired: tokio_watch::Sender::new(false),
             options,
@@ -159,7 +165,7 @@ impl RaftNode {
         }
         let log = LogStore::open(&self.options.dir.join("log"))?;
         if log.is_empty() && identity.member {
-            return Err(StartError::Refused(format!(
+            return Err(StartError::Damaged(format!(
                 "this node's identity says that it is node {} of a cluster, but its Raft log is \
                  empty: a node that has forgotten its votes must not come back under its old \
                  number. Remove it on another member (RAFT.NODE REMOVE {}), delete {} and let it \
@@ -210,6 +216,7 @@ impl RaftNode {
             reach: Arc::clone(&self.reach),
             round_trips: self.round_trips.clone(),
             has_backlog: Arc::default(),
+            has_bad_snapshot: Arc::default(),
             protocol: Arc::clone(&self.applied.protocol),
             log: log.clone(),
         };
@@ -217,7 +224,13 @@ impl RaftNode {
         let raft =
             openraft::Raft::new(identity.id, config, network.clone(), log.clone(), machine).await;
         let raft = raft.map_err(|fatal| {
-            StartError::Refused(format!(
+            // openraft keeps only the text. An error of the system says nothing against the files.
+            let kind = if fatal.to_string().contains("(os error") {
+                StartError::Refused
+            } else {
+                StartError::Damaged
+            };
+            kind(format!(
                 "{fatal}. If {} cannot be mended: remove this node on another member (RAFT.NODE \
                  REMOVE {}), delete the directory and let it join anew",
                 self.options.dir.display(),

@@ -268,3 +268,21 @@ fn plain_journal_dir(value: &Value) -> Result<(), &'static str> {
         Ok(())
     }
 }
+
+pub(super) const BACKUP: &[Directive] = &[
+    Directive::text("backup-url", "").immutable().example("s3://bucket/prefix").about(
+        "Back up continuously to s3://bucket/prefix or file:///path. One server needs 'appendonly \
+         yes' for it. Credentials come from the usual AWS_ variables of the environment.",
+    ),
+    Directive::text("backup-endpoint", "").immutable().example("https://s3.example.com").about("URL of the S3 server, if it is not Amazon's."),
+    Directive::text("backup-region", "").immutable().example("eu-central-1").about("Region of the bucket, if AWS_REGION does not name it."),
+    Directive::text("backup-key-file", "").immutable().example("/etc/holdfast/backup.key").about(
+        "File with the key that encrypts the backup. Make one with 'openssl rand -hex 32', and keep a \
+         copy elsewhere.",
+    ),
+    Directive::int("backup-lag", "5", 1, 300).shared().about("Seconds by which the backup may be behind."),
+    Directive::int("backup-interval", "21600", 1, INT).shared().about(
+        "Seconds between two snapshots of the backup. A restore replays the records since the last one.",
+    ),
+    Directive::int("backup-retention", "604800", 0, INT).shared().about("Seconds for which every moment stays restorable, 0 for ever."),
+];

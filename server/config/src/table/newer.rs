@@ -60,7 +60,6 @@ pub(super) const NEWER: &[Directive] = &[
     yes_no("lua-enable-insecure-api", "no", OLD_LUA),
     text("debug-context", NO_DEBUG),
     text("hash-seed", "the order of keys follows from raft-secret or is random"),
-    text("availability-zone", "INFO does not show it"),
     text("unixsocketgroup", "put the socket into a directory whose set-group-ID bit is set"),
     text("cluster-announce-client-ipv4", NO_BUS),
     text("cluster-announce-client-ipv6", NO_BUS),

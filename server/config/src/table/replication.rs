@@ -83,9 +83,29 @@ pub(super) const REPLICATION: &[Directive] = &[
 /// Holdfast's own directives for Raft.
 pub(super) const RAFT: &[Directive] = &[
     Directive::yes_no("raft", "no").immutable().common().about(
-        "Replicate through Raft. Then run RAFT.CLUSTER INIT once on the first node, and \
-             RAFT.CLUSTER JOIN host:port on each other one. The data is in the directory 'raft' \
-             within dir.",
+        "Replicate through Raft. The nodes in raft-peers form a cluster by themselves; without it, run \
+         RAFT.CLUSTER INIT and JOIN. The data is in the directory 'raft' within dir.",
+    ),
+    Directive::special("raft-peers", Kind::Peers, "").immutable().common().example("db-1:6379 db-2:6379 db-3:6379").about(
+        "Client addresses of all nodes, or one name that has them all. The nodes form a cluster, and \
+         the autopilot keeps it whole. Give every node the same list.",
+    ),
+    Directive::int("raft-expect", "0", 0, 100).immutable().about(
+        "Number of nodes that found a cluster, 0 for the length of raft-peers. If it is greater, \
+         each name there stands for all its addresses. The autopilot never leaves fewer members.",
+    ),
+    Directive::int("raft-groups", "1", 1, 64).immutable().about("Number of Raft groups of a cluster that raft-peers founds."),
+    Directive::int("raft-replace-after", "300", 0, INT).shared().about(
+        "Seconds of silence after which the autopilot gives a member's replicas to a spare node, 0 \
+         for never.",
+    ),
+    Directive::size("raft-split-size", "0", 0, ULONG).shared().example("4gb").about(
+        "Bytes of keys and values above which the autopilot splits a Raft group, 0 for never.",
+    ),
+    Directive::yes_no("raft-autopilot-paused", "no").hidden().set_by_log().about("Set by RAFT.AUTOPILOT PAUSE and RESUME."),
+    Directive::text("availability-zone", "").example("eu-central-1a").about(
+        "Zone of this node. The replicas of a Raft group go to different zones, and INFO and HELLO \
+         tell it to clients that prefer a node nearby.",
     ),
     Directive::int("raft-port", "0", 0, PORT)
         .immutable()

@@ -66,6 +66,8 @@ pub(super) struct EntryPlace {
     pub(super) segment: u64,
     pub(super) offset: u64,
     pub(super) len: u32,
+    /// The checksum of a frame is compared only at the start, and a disk may change bytes later.
+    pub(super) sum: u32,
 }
 
 #[derive(Debug)]

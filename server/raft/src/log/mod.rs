@@ -10,6 +10,7 @@
 
 mod activity;
 mod error;
+mod found;
 mod index;
 pub mod pace;
 mod queue;
@@ -25,22 +26,21 @@ mod writer;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::fs::File;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::time::Duration;
 
+use self::found::{Found, Purged};
 pub(crate) use activity::Activity;
 pub use error::LogError;
 use holdfast_os::durations::Durations;
 use holdfast_os::files;
 pub use index::cached_len;
-use index::{EntryPlace, Greatest, Index, Segments, locked};
+use index::{Greatest, Index, Segments, locked};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};
 use queue::Queue;
@@ -50,7 +50,7 @@ use writer::{Order, Writer};
 
 use crate::runtime::threads::run_copy;
 use crate::types::{Entry, LogId, Types, Vote};
-use crate::wire::{self, Reader};
+use crate::wire;
 
 /// Approximate maximum length of one append to a follower, in bytes.
 const APPEND_LEN_MAX: usize = 4 << 20;
@@ -58,31 +58,13 @@ const APPEND_LEN_MAX: usize = 4 << 20;
 /// Limit on [`LogStore::append_offline`], whose writer would wait for room on a full disk.
 const OFFLINE_PATIENCE: Duration = Duration::from_secs(30);
 
-/// An entry, or where to read it.
-enum Found {
-    Here(Entry),
-    There(Arc<File>, EntryPlace),
-}
-
-impl Found {
-    fn load(self) -> io::Result<Entry> {
-        match self {
-            Self::Here(entry) => Ok(entry),
-            Self::There(file, place) => {
-                let mut bytes = vec![0; place.len as usize];
-                file.read_exact_at(&mut bytes, place.offset)?;
-                Ok(wire::entry(&mut Reader::new(&bytes))?)
-            }
-        }
-    }
-}
-
 /// The log; clones share it.
 #[derive(Clone)]
 pub struct LogStore {
     number: LogNumber,
     segments: Arc<Mutex<Segments>>,
     index: Arc<Mutex<Index>>,
+    purged: Arc<Mutex<Purged>>,
     orders: Arc<Queue>,
     /// Bytes of the entries appended since the start.
     written: Arc<AtomicU64>,
@@ -179,8 +161,8 @@ impl LogStore {
             }
             writer => writer.start().map_err(io)?,
         }
-        let written = Arc::default();
-        Ok(Self { number: 0, segments, index, orders, written, no_room, syncs, activity })
+        let (written, purged) = Default::default();
+        Ok(Self { number: 0, segments, index, purged, orders, written, no_room, syncs, activity })
     }
 
     /// The number of entries in the log, and the bytes of those in memory.
@@ -325,6 +307,46 @@ impl LogStore {
         self.entries(from, to, APPEND_LEN_MAX)
     }
 
+    /// As [`Self::read`], also for entries that were purged lately. None if the first one is gone.
+    ///
+    /// # Errors
+    /// I/O errors.
+    pub fn read_recent(&self, from: u64, to: u64) -> io::Result<Vec<Entry>> {
+        let entries = if self.first_index() <= from { self.read(from, to)? } else { Vec::new() };
+        if entries.first().is_some_and(|first| first.log_id.index == from) {
+            return Ok(entries);
+        }
+        let found = locked(&self.purged).find(from, to, APPEND_LEN_MAX);
+        found.into_iter().map(Found::load).collect()
+    }
+
+    /// Sets how long purged entries stay readable, and drops the older ones. A full disk keeps none.
+    pub fn keep_purged_for(&self, time: Duration) {
+        let mut purged = locked(&self.purged);
+        purged.kept_for = if self.waits_for_room().is_some() { Duration::ZERO } else { time };
+        purged.trim();
+    }
+
+    fn keep_purged(&self, upto: LogId) {
+        let (mut index, mut purged, now) =
+            (locked(&self.index), locked(&self.purged), tokio::time::Instant::now());
+        // A snapshot of the leader may replace entries that were never committed.
+        if purged.kept_for.is_zero()
+            || index.slot(upto.index).is_none_or(|slot| slot.log_id != upto)
+        {
+            return;
+        }
+        let files = locked(&self.segments).files.clone();
+        for slot in index.slots.iter().take_while(|slot| slot.log_id <= upto) {
+            let written = slot.place.and_then(|place| {
+                Some(Found::There(Arc::clone(files.get(&place.segment)?), place))
+            });
+            if let Some(found) = written.or_else(|| slot.entry.clone().map(Found::Here)) {
+                purged.push(slot.log_id.index, now, found);
+            }
+        }
+    }
+
     /// Returns the entries of a range, at least one, until they reach `len_max` bytes.
     fn entries(&self, from: u64, to: u64, len_max: usize) -> io::Result<Vec<Entry>> {
         let mut found = Vec::new();
@@ -449,6 +471,7 @@ where
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
+        self.keep_purged(upto);
         locked(&self.index).purge(upto);
         self.send(vec![Record::Purge(upto)], None)
     }

@@ -189,7 +189,9 @@ fn read_segment(
             // Only used for entries, whose bytes follow a kind (1 byte) and a length (4 bytes).
             let len = (before - after).saturating_sub(5);
             let offset = at + FRAME_HEADER_LEN + records.len() - after - len;
-            let place = EntryPlace { segment: first_frame, offset: offset as u64, len: len as u32 };
+            let sum = crc32fast::hash(&bytes[offset..offset + len]);
+            let place =
+                EntryPlace { segment: first_frame, offset: offset as u64, len: len as u32, sum };
             if let Record::Of(log) = record {
                 of = log;
             }

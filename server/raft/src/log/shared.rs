@@ -15,7 +15,7 @@ impl LogStore {
     /// The log with this number in the same segments. It is empty if it is new.
     pub fn beside(&self, number: LogNumber) -> Self {
         let index = Arc::clone(locked(&self.segments).logs.entry(number).or_default());
-        Self { number, index, written: Arc::default(), ..self.clone() }
+        Self { number, index, written: Arc::default(), purged: Arc::default(), ..self.clone() }
     }
 
     /// The numbers of the logs in the segments, without that of group 0.
@@ -47,6 +47,7 @@ impl LogStore {
     /// Removes this log for good. Its Raft must have ended.
     pub fn discard(&self) -> io::Result<()> {
         *locked(&self.index) = Index::default();
+        self.keep_purged_for(std::time::Duration::ZERO);
         let mut segments = locked(&self.segments);
         segments.logs.remove(&self.number);
         segments.snapshot_lens.remove(&self.number);

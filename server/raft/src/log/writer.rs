@@ -226,7 +226,8 @@ impl Writer {
         let start = self.offset - buffer.len() as u64;
         for (of, id, bytes) in entries {
             let (offset, len) = (start + bytes.start as u64, bytes.len() as u32);
-            self.note_place(of, id, EntryPlace { segment: self.segment, offset, len });
+            let sum = crc32fast::hash(&buffer[bytes]);
+            self.note_place(of, id, EntryPlace { segment: self.segment, offset, len, sum });
         }
         Ok(self.delete_purged()?)
     }

@@ -36,6 +36,12 @@ pub struct Vitals {
     pub receives: (u64, u64),
     /// How many clients wait in the lock queues of the groups that it leads. Only for statistics.
     pub lock_waiters: u64,
+    /// Its `availability-zone`.
+    pub zone: String,
+    /// Whether it rebalances the cluster or drains a node for an operator.
+    pub is_balancing: bool,
+    /// The time up to which the backup is complete, as far as it knows; 0 for none.
+    pub backed_up_ms: i64,
 }
 
 /// What a leader's clock has shown, at the latest when this was sent.

@@ -23,6 +23,8 @@ use crate::wire;
 /// Creates the connections to members.
 #[derive(Debug, Clone)]
 pub struct Network {
+    /// Set when a member has found this replica's snapshot damaged.
+    pub has_bad_snapshot: Arc<AtomicBool>,
     /// Opens them.
     pub trunks: Arc<Trunks>,
     /// The cluster's id.

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use holdfast_engine::Reply;
 
 use super::family::{Families, Sample};
+use crate::backup;
 use crate::node::{Node, steady_us};
 use crate::observe::CommandId;
 use crate::observe::histogram::Histogram;
@@ -34,6 +35,19 @@ pub(super) fn collect(node: &Node, out: &mut Families) {
         "How far the server's clock is behind wall time",
         node.clock.wall_offset_ms() as f64 / 1000.0,
     );
+    if let Some(backup) = backup::state(node) {
+        let age_s = backup.age_s.unwrap_or(node.clock.monotonic_us() as f64 / 1e6);
+        out.gauge(
+            "holdfast_backup_age_seconds",
+            "Time since the backup was last complete, or since the start if it never was",
+            age_s,
+        );
+        out.gauge(
+            "holdfast_backup_lag_target_seconds",
+            "The setting backup-lag",
+            node.settings.backup_lag_s() as f64,
+        );
+    }
     if let Ok(disk) = rustix::fs::statvfs(node.settings.dir()) {
         let bytes = |blocks: u64| blocks as f64 * disk.f_frsize as f64;
         out.gauge("holdfast_disk_free_bytes", "Room on the disk of 'dir'", bytes(disk.f_bavail));

@@ -20,6 +20,13 @@ pub(super) fn collect(node: &Node, raft: &RaftNode, out: &mut Families) {
     // A leader that is cut off keeps its role here. In etcd it steps down, and alerts rely on that.
     let has_leader = yes(status.leader.is_some() && status.quorum);
     out.gauge("holdfast_raft_has_leader", "Whether a leader with a majority is known", has_leader);
+    if !node.settings.raft_peers().is_empty() {
+        out.gauge(
+            "holdfast_autopilot_paused",
+            "Whether the autopilot is paused",
+            yes(node.settings.raft_autopilot_paused()),
+        );
+    }
     let is_leader = yes(status.role == "leader");
     out.gauge("holdfast_raft_is_leader", "Whether this node leads", is_leader);
     out.gauge("holdfast_raft_has_quorum", "Whether a majority answers", yes(status.quorum));

@@ -262,8 +262,8 @@ fn has_zero_sector(bytes: &[u8], offset: u64) -> bool {
     !head.is_empty() && is_zero(head) || rest.chunks(SECTOR_LEN as usize).any(is_zero)
 }
 
-/// The records of a payload.
-pub(super) fn records(mut payload: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
+/// The records of a payload; `None` for one that is cut.
+pub fn records(mut payload: &[u8]) -> impl Iterator<Item = Option<&[u8]>> {
     std::iter::from_fn(move || {
         if payload.is_empty() {
             return None;

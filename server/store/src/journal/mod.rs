@@ -13,11 +13,14 @@ mod manifest;
 mod queue;
 mod repair;
 mod replay;
+mod tap;
 mod writer;
 
+pub use frame::records;
 pub use log_file::LogFile;
 pub use manifest::{Location, Manifest, Names};
 pub use queue::{Journal, OnFailure, Policy, Relay, Stage, Target};
 pub use repair::repair;
 pub(super) use replay::total_len;
 pub use replay::{CLOCK_WAS_SET, Player, Replayed, Replaying, SETTINGS_RECORD, replay};
+pub use tap::Tap;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 use super::log_file::LogFile;
+use super::tap::Tap;
 use crate::durations::Durations;
 
 /// When records are synced (`appendfsync`).
@@ -96,6 +97,8 @@ pub struct Journal {
     pub(super) delayed_syncs: AtomicU64,
     /// How long syncs took.
     pub syncs: Durations,
+    /// The records that the backup lacks.
+    pub tap: Tap,
     pub(super) thread: Mutex<Option<std::thread::JoinHandle<()>>>,
 }
 
@@ -129,6 +132,7 @@ impl Journal {
     /// Syncs everything and stops recording.
     pub fn stop(&self) {
         self.end();
+        self.tap.end();
         self.failing.store(false, Release);
         self.policy.store(OFF, Release);
         self.wake_waiters();
@@ -193,6 +197,11 @@ impl Journal {
     #[must_use]
     pub fn appended(&self) -> u64 {
         self.appended.load(Acquire)
+    }
+
+    /// The position up to which everything is handed to the operating system.
+    pub fn written(&self) -> u64 {
+        self.written.load(Acquire)
     }
 
     /// The position up to which everything is synced.

@@ -76,6 +76,7 @@ pub(super) fn run(journal: &Journal, mut file: LogFile, on_failure: &dyn Fn(bool
             if !write_until_it_works(journal, &mut file, &taken, &mut frames, on_failure) {
                 return;
             }
+            journal.tap.push(journal.written(), &taken);
             journal.written.fetch_add(taken.len() as u64, Release);
             journal.file_len.store(file.len(), Release);
             unsynced = true;

@@ -12,3 +12,6 @@ pub(super) const AUX_LOCKS: &[u8] = b"holdfast-locks";
 
 /// AUX field: the deletion marks of one shard, by which WATCH notices deletions.
 pub(super) const AUX_MARKS: &[u8] = b"holdfast-marks";
+
+/// AUX field: as [`AUX_LOCKS`], of one Raft group. The first one has the originals of the leases.
+pub(super) const AUX_GROUP_LOCKS: &[u8] = b"holdfast-group-locks";

@@ -15,4 +15,4 @@ mod write;
 
 pub use read::{Expired, Loaded, RdbError, ReadOptions, read};
 pub use verify::verify;
-pub use write::{Joined, Written, write};
+pub use write::{Joined, Written, write, write_part};

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use holdfast_engine::context::PROTOCOL;
+use holdfast_engine::context::{Context, PROTOCOL};
 use holdfast_engine::dump::record::{
     AUX_ACTIVE_TIMES, AUX_FIELD_EXPIRIES, AUX_KEYS, AUX_LOCK, AUX_MEMBER_EXPIRIES, AUX_STREAM,
     Beside, complete, opcode, read_lock, skip_module_data,
@@ -10,6 +10,7 @@ use holdfast_engine::dump::record::{
 use holdfast_engine::dump::{
     Decoded, DumpError, Fit, RDB_VERSION_VALKEY, Source, Writer, decode, kind, known,
 };
+use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{Keyspace, Marks};
 use holdfast_engine::record::Record;
@@ -17,7 +18,7 @@ use holdfast_engine::script::{Collision, add_library};
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::value::Object;
 
-use super::fields::{AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT, MAGIC};
+use super::fields::{AUX_GROUP_LOCKS, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT, MAGIC};
 use super::input::Input;
 
 /// What to do with keys that have expired.
@@ -72,6 +73,24 @@ pub struct Loaded {
 }
 
 impl Loaded {
+    /// Gives the engine into which a backup of Raft groups was read their leases, as a merge of all would.
+    ///
+    /// # Errors
+    /// If they are damaged.
+    pub fn join_leases(&self, engine: &Engine, now: UnixMillis) -> std::io::Result<()> {
+        let mut groups =
+            self.aux.iter().filter(|(name, _)| name == AUX_GROUP_LOCKS).map(|(_, locks)| locks);
+        let (locks, damaged) = (engine.keyspace().locks(), || {
+            std::io::Error::other("the field holdfast-group-locks is not valid")
+        });
+        let token = locks.token();
+        groups.next().map_or(Some(()), |originals| locks.restore(originals)).ok_or_else(damaged)?;
+        locks.raise_token(token);
+        groups.try_for_each(|copies| {
+            engine.unpack_keys(&[], copies, Context::at(now, 0), &Alone).map_err(|_| damaged())
+        })
+    }
+
     /// Bytes of memory that the file's writer used; 0 if the file does not say.
     #[must_use]
     pub fn used_memory(&self) -> u64 {

@@ -7,8 +7,9 @@ use holdfast_engine::dump::payload::write_libraries;
 use holdfast_engine::dump::record::{Detail, opcode};
 use holdfast_engine::dump::{RDB_VERSION_WRITTEN, Sink, crc64};
 use holdfast_engine::keyspace::{Keyspace, Snapshot};
+use holdfast_engine::slots::SlotRange;
 
-use super::fields::{AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT, MAGIC};
+use super::fields::{AUX_GROUP_LOCKS, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT, MAGIC};
 
 /// Size of a written snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -116,6 +117,40 @@ pub fn write<W: Write>(
         progress(keys)?;
     }
     Ok(Written { len: out.end()?, keys })
+}
+
+/// Gives `put` what [`Joined`] needs of the Raft group with these slots, in pieces of about `piece_len` bytes.
+///
+/// # Errors
+/// Those of `put`.
+pub fn write_part<E>(
+    mut snapshot: Snapshot<'_>,
+    slots: SlotRange,
+    piece_len: usize,
+    mut put: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<(), E> {
+    let mut sink = Sink::plain();
+    push_aux(&mut sink, AUX_GROUP_LOCKS, snapshot.locks());
+    if slots.contains(0) {
+        write_libraries(snapshot.libraries().codes(), &mut sink);
+    }
+    for size in snapshot.sizes() {
+        sink.byte(opcode::SELECT_DB);
+        sink.len(size.db.0.into());
+        sink.byte(opcode::RESIZE_DB);
+        [size.keys, size.expires].into_iter().for_each(|count| sink.len(count as u64));
+    }
+    while let Some(chunk) = snapshot.next_chunk() {
+        sink.byte(opcode::SELECT_DB);
+        sink.len(chunk.db.0.into());
+        chunk.write(&mut sink);
+        if sink.bytes.len() >= piece_len {
+            put(&sink.bytes)?;
+            sink.bytes.clear();
+        }
+    }
+    drop(snapshot);
+    put(&sink.bytes)
 }
 
 /// Writes one file from the snapshots of several keyspaces that have no key in common.

@@ -13,17 +13,16 @@ use crate::entry::batch::{Decoder, Proposal};
 use crate::entry::outcome::Outcome;
 use crate::machine::StateMachine;
 
-/// Whether an entry decides that the one at `index` is skipped.
-fn leaves_out(entry: &Entry, index: u64) -> bool {
-    let EntryPayload::Normal(batch) = &entry.payload else { return false };
-    let Ok((_, mut decoder)) = Decoder::new(&batch.0) else { return false };
+/// The index of the entry that this one has the cluster skip.
+pub(crate) fn skips(entry: &Entry) -> Option<u64> {
+    let EntryPayload::Normal(batch) = &entry.payload else { return None };
+    let mut decoder = Decoder::new(&batch.0).ok()?.1;
     let _ = decoder.records();
-    while let Ok(Some(proposal)) = decoder.next() {
-        if proposal == Proposal::Skip(index) {
-            return true;
+    loop {
+        if let Proposal::Skip(index) = decoder.next().ok()?? {
+            return Some(index);
         }
     }
-    false
 }
 
 impl StateMachine {
@@ -44,7 +43,7 @@ impl StateMachine {
             if !matches!(entry.payload, EntryPayload::Normal(_)) {
                 return Ok(Some(Vec::new()));
             }
-            if held.why != Why::Crashes || !leaves_out(&entry, held.index) {
+            if held.why != Why::Crashes || skips(&entry) != Some(held.index) {
                 return Ok(None);
             }
             guard.note_left_out(held.index)?;

@@ -26,7 +26,7 @@ use crate::{Outcome, Refusal};
 const CLIENTS: usize = 3;
 const LISTS: u64 = 8;
 const PILES: u64 = 4;
-const ELEMENTS: usize = 6;
+pub(super) const ELEMENTS: usize = 6;
 const LOCKS: usize = 3;
 
 /// Every command must be answered within this time, whatever the faults.
@@ -225,9 +225,18 @@ impl Clients {
 
     /// Ends the clients, lets the cluster settle, and checks its data against their history.
     pub(super) async fn end(&self) {
-        let (cluster, running) = (&self.cluster, std::mem::take(&mut self.history().running));
+        self.stop().await;
+        self.cluster.settle().await;
+        self.judge().await;
+    }
+
+    pub(super) async fn stop(&self) {
+        let running = std::mem::take(&mut self.history().running);
         futures_util::future::join_all(running).await;
-        cluster.settle().await;
+    }
+
+    pub(super) async fn judge(&self) {
+        let cluster = &self.cluster;
         for (id, node) in cluster.running().iter() {
             assert_eq!(DataCounts::of(&node.replicas()).differences, 0, "at node {id}");
         }

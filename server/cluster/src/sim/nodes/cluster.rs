@@ -56,20 +56,7 @@ impl Nodes {
         groups: usize,
         snapshot_log_len: u64,
     ) -> Arc<Self> {
-        network::with(std::mem::take);
-        let clocks = (1..=nodes).map(|id| (id, Arc::new(AtomicI64::new(EPOCH_MS)))).collect();
-        let (drifts_ppm, running, states, counts) = Default::default();
-        let (began, dir) = (Instant::now(), TempDir::in_memory());
-        let cluster = Arc::new(Self {
-            began,
-            clocks,
-            drifts_ppm,
-            running,
-            states,
-            counts,
-            dir,
-            snapshot_log_len,
-        });
+        let cluster = Self::unstarted(nodes, snapshot_log_len);
         for id in 1..=nodes {
             let node = cluster.start(id).await;
             let leader = cluster.running()[&1].home().leadership().leader;
@@ -78,12 +65,21 @@ impl Nodes {
                     node.home().init("").await?;
                     return node.divide(groups).await;
                 };
-                assert_eq!(node.home().join(&leader.raft_addr).await?, id);
+                assert_eq!(node.home().join(&leader.raft_addr, None).await?, id);
                 node.fill().await
             });
             entered.await.expect("no crash").expect("a member");
         }
         cluster
+    }
+
+    /// Nodes with empty directories, of which none runs.
+    pub(super) fn unstarted(nodes: u64, snapshot_log_len: u64) -> Arc<Self> {
+        network::with(std::mem::take);
+        let clocks = (1..=nodes).map(|id| (id, Arc::new(AtomicI64::new(EPOCH_MS)))).collect();
+        let (drifts_ppm, running, states, counts) = Default::default();
+        let (began, dir) = (Instant::now(), TempDir::in_memory());
+        Arc::new(Self { began, clocks, drifts_ppm, running, states, counts, dir, snapshot_log_len })
     }
 
     /// Starts a node from its files.

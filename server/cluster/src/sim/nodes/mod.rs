@@ -6,6 +6,8 @@
 //! keep what was written: the loss of unsynced bytes is tested with real processes.
 
 mod ahead;
+mod autopilot;
+mod backup;
 mod clients;
 mod cluster;
 mod deposals;

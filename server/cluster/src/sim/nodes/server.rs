@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_commands::table;
@@ -26,6 +27,7 @@ use crate::groups::{Cluster, Machine};
 use crate::remote::turns::Turns;
 use crate::remote::{Park, Request, Response};
 use crate::state::applied::Applied;
+use crate::state::operations::Autopilot;
 use crate::tests::no_clients;
 use crate::{Outcome, RaftNode, Refusal, Surroundings};
 
@@ -36,6 +38,9 @@ pub(super) type States = Mutex<BTreeMap<(GroupId, u64), (SlotRange, u64, (usize,
 thread_local! {
     /// How many messages the replicas have delivered.
     pub(super) static MESSAGES: Cell<usize> = const { Cell::new(0) };
+    /// The settings of all nodes, for the tests of the autopilot and of backups.
+    pub(super) static AUTOPILOT: Cell<Option<Autopilot>> = const { Cell::new(None) };
+    pub(super) static BACKUP_HOLD: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     /// A node whose data a test has changed behind the log.
     pub(super) static ALTERED: Cell<Option<NodeId>> = const { Cell::new(None) };
 }
@@ -140,6 +145,14 @@ impl Surroundings for Around {
 
     fn wall_ms(&self) -> i64 {
         self.process.began.1.load(Relaxed) + self.process.began.0.elapsed().as_millis() as i64
+    }
+
+    fn autopilot(&self) -> Option<Autopilot> {
+        AUTOPILOT.get()
+    }
+
+    fn backup_hold(&self) -> Duration {
+        BACKUP_HOLD.get()
     }
 
     fn instruction_limit(&self) -> u64 {

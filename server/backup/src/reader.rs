@@ -1,0 +1,207 @@
+//! Chooses the objects for a moment, and reads them in order. Any that is missing or damaged is an error.
+
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::io::{self, Read};
+
+use bytes::{Buf, Bytes};
+
+use crate::archive::{Archive, decode};
+use crate::error::Error;
+use crate::format::{LATEST, Manifest, SNAPSHOTS, Segment, SegmentId, SnapshotId};
+use crate::time::Time;
+
+/// Objects are fetched ahead of their use: up to this many, and about this many bytes.
+const AHEAD_MAX: usize = 16;
+const AHEAD_LEN_AIM: usize = 16 << 20;
+
+/// The moments that one chain can restore.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Range {
+    /// The first one.
+    pub from: Time,
+    /// The last one.
+    pub until: Time,
+    /// The number of snapshots.
+    pub snapshots: usize,
+}
+
+/// A snapshot and the segments after it.
+pub struct Restore<'a> {
+    archive: &'a Archive,
+    owner: u64,
+    snapshot: SnapshotId,
+    last: SegmentId,
+    /// Of the snapshot.
+    pub manifest: Manifest,
+    /// The greatest fencing token that the whole backup knows of, and its time.
+    pub last_token: (u64, Time),
+    read: Cell<u64>,
+}
+
+impl Archive {
+    /// What can be restored, oldest first. A missing segment ends a range.
+    ///
+    /// # Errors
+    /// If the store fails, or an object at the end of a range cannot be read.
+    pub fn ranges(&self) -> Result<Vec<Range>, Error> {
+        let (mut ranges, mut end) = (Vec::<Range>::new(), None);
+        for snapshot in self.snapshots()? {
+            if let Some(range) = ranges.last_mut().filter(|_| Some(snapshot.after) <= end) {
+                (range.snapshots, range.until) =
+                    (range.snapshots + 1, range.until.max(snapshot.time));
+                continue;
+            }
+            let follows = |last: SegmentId, next: SegmentId| {
+                if next.number - 1 == last.number { next } else { last }
+            };
+            let last = *end.insert(
+                self.segments_after(snapshot.after)?.into_iter().fold(snapshot.after, follows),
+            );
+            ranges.push(Range {
+                from: snapshot.time,
+                until: snapshot.time.max(self.segment(last)?.time),
+                snapshots: 1,
+            });
+        }
+        Ok(ranges)
+    }
+
+    fn outside(&self, time: Time) -> Error {
+        let text = |all: Vec<Range>| {
+            all.iter()
+                .map(|of| format!("{} to {}", of.from, of.until))
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
+        self.ranges().map_or_else(
+            |error| error,
+            |all| {
+                Error::Refused(format!("{time} is outside the backup, which covers {}", text(all)))
+            },
+        )
+    }
+
+    /// Prepares the restore of a moment, or of the latest state.
+    ///
+    /// # Errors
+    /// If the backup does not cover that moment, or cannot be read.
+    pub fn restore(&self, until: Option<Time>) -> Result<Restore<'_>, Error> {
+        // Before the snapshots are listed, because the writer may go on meanwhile.
+        let (latest, snapshots) = (self.latest().map(|(_, id)| id), self.snapshots()?);
+        let Some(&newest) = snapshots.last() else {
+            return Err(match latest {
+                Ok(id) if id.chain > 0 => Error::Missing(format!("{SNAPSHOTS}/{:010}-…", id.chain)),
+                Ok(_) | Err(Error::Missing(_)) => Error::Refused(
+                    "there is no backup, or its first snapshot is not complete".into(),
+                ),
+                Err(error) => error,
+            });
+        };
+        let latest = match latest {
+            // An earlier moment can be restored whatever has happened to the end.
+            latest if until.is_some() => latest.unwrap_or_default(),
+            Ok(id) if id.chain > newest.after.chain => {
+                return Err(Error::Missing(format!("{SNAPSHOTS}/{:010}-…", id.chain)));
+            }
+            Err(Error::Missing(_)) => {
+                return Err(Error::Missing(format!(
+                    "{LATEST}, which tells where the backup ends,"
+                )));
+            }
+            latest => latest?,
+        };
+        let chosen = |time| {
+            snapshots.iter().rfind(|of| of.time <= time).copied().ok_or_else(|| self.outside(time))
+        };
+        let snapshot = until.map_or(Ok(newest), chosen)?;
+        let (owner, manifest) = self.read(&snapshot.name())?;
+        let last = self.end_after(snapshot, latest)?;
+        if let Some(time) = until
+            && self.segment(last).is_ok_and(|end| time > end.time.max(snapshot.time))
+        {
+            return Err(self.outside(time));
+        }
+        let end = self
+            .segment(self.end_after(newest, latest)?)
+            .or_else(|_| self.segment(newest.after))?;
+        Ok(Restore {
+            archive: self,
+            owner,
+            snapshot,
+            last,
+            manifest,
+            last_token: (end.token, end.time),
+            read: Cell::new(0),
+        })
+    }
+}
+
+impl Restore<'_> {
+    /// The time of the snapshot.
+    pub fn snapshot_time(&self) -> Time {
+        self.snapshot.time
+    }
+
+    /// The number of objects that were read, and of all.
+    pub fn progress(&self) -> (u64, u64) {
+        let parts: u64 = self.manifest.parts.iter().copied().map(u64::from).sum();
+        (self.read.get(), parts + u64::from(self.last.number - self.snapshot.after.number))
+    }
+
+    fn objects(
+        &self,
+        mut names: impl Iterator<Item = String>,
+    ) -> impl Iterator<Item = Result<(String, Bytes), Error>> {
+        let (mut ahead, mut count) = (VecDeque::new(), 1usize);
+        std::iter::from_fn(move || {
+            let more = names.by_ref().take(count.saturating_sub(ahead.len()));
+            ahead.extend(more.map(|name| (name.clone(), self.archive.fetch(name))));
+            let (name, fetched) = ahead.pop_front()?;
+            self.read.set(self.read.get() + 1);
+            Some(fetched().and_then(|(owner, content)| {
+                count = (AHEAD_LEN_AIM / content.len().max(1)).clamp(2, AHEAD_MAX);
+                match owner == self.owner {
+                    true => Ok((name, content)),
+                    false => {
+                        Err(Error::Refused(format!("the object {name} belongs to another backup")))
+                    }
+                }
+            }))
+        })
+    }
+
+    /// The files of the snapshot. `before_part` is called before each part is read.
+    pub fn files(&self, before_part: &dyn Fn()) -> impl Iterator<Item = impl Read> {
+        self.manifest.parts.iter().enumerate().map(move |(file, parts)| {
+            let parts = self.objects((0..*parts).map(move |part| self.snapshot.part(file, part)));
+            File { parts: parts.inspect(move |_| before_part()), part: Bytes::new() }
+        })
+    }
+
+    /// The segments after the snapshot.
+    pub fn segments(&self) -> impl Iterator<Item = Result<Segment, Error>> {
+        let names = (self.snapshot.after.number..self.last.number)
+            .map(|before| SegmentId { number: before + 1, ..self.last }.name());
+        self.objects(names).map(|object| {
+            let (segment, records) = object.and_then(|(name, content)| decode(&name, &content))?;
+            Ok(Segment { records, ..segment })
+        })
+    }
+}
+
+struct File<I> {
+    parts: I,
+    part: Bytes,
+}
+
+impl<I: Iterator<Item = Result<(String, Bytes), Error>>> Read for File<I> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.part.is_empty()
+            && let Some(next) = self.parts.next()
+        {
+            self.part = next.map_err(io::Error::other)?.1;
+        }
+        (&mut self.part).reader().read(buffer)
+    }
+}

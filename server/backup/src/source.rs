@@ -1,0 +1,85 @@
+//! What the writer needs of the server or cluster that it backs up.
+
+use std::io::Read;
+use std::time::Duration;
+
+use crate::error::Error;
+use crate::time::Time;
+
+/// The time for which this node writes the backup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Turn {
+    /// The id of the cluster or server.
+    pub owner: u64,
+    /// Differs from that of the node's previous turn.
+    pub number: u64,
+}
+
+/// The operator's settings.
+#[derive(Debug, Clone, Copy)]
+pub struct Schedule {
+    /// How far the backup may be behind.
+    pub lag: Duration,
+    /// The time between two snapshots.
+    pub interval: Duration,
+    /// How far back it must reach; zero for no limit.
+    pub retention: Duration,
+}
+
+/// All data at one moment.
+pub struct Snapshot {
+    /// It has no later write.
+    pub time: Time,
+    /// Where its changes go on.
+    pub position: Vec<u8>,
+    /// What a restore must know before it reads the files.
+    pub about: Vec<u8>,
+    /// A read may wait until the file is written.
+    pub files: Vec<Box<dyn Read + Send>>,
+}
+
+/// What has happened since a position.
+#[derive(Debug)]
+pub struct Changes {
+    /// For the source to decode.
+    pub records: Vec<u8>,
+    /// The position after them. It is the same if nothing has happened.
+    pub position: Vec<u8>,
+    /// They include each write that was acknowledged before this time. `None` if more must follow.
+    pub time: Option<Time>,
+    /// The greatest fencing token so far.
+    pub token: u64,
+}
+
+/// A server or a cluster. It never waits for the writer, and keeps a limited amount of records for it.
+pub trait Source: Sync {
+    /// `None` while this node must not write.
+    fn turn(&self) -> Option<Turn>;
+
+    /// The current settings.
+    fn schedule(&self) -> Schedule;
+
+    /// The current time.
+    fn now(&self) -> Time;
+
+    /// The current users and settings.
+    fn profile(&self) -> Vec<u8>;
+
+    /// Whether changes should be fetched before they are due.
+    fn is_pressing(&self) -> bool;
+
+    /// Begins a snapshot.
+    ///
+    /// # Errors
+    /// If none can be taken now.
+    fn snapshot(&self) -> Result<Snapshot, Error>;
+
+    /// The next changes. The position may come from another node of the cluster, or from an earlier run.
+    ///
+    /// # Errors
+    /// [`Error::Gap`] if they are gone, [`Error::Unavailable`] if they cannot be had now.
+    fn changes(&self, position: &[u8]) -> Result<Changes, Error>;
+
+    /// Called when every write from before this time can be restored.
+    fn note_backed_up(&self, time: Time);
+}

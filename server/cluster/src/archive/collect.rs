@@ -1,0 +1,258 @@
+//! Fetches the committed entries of all groups, in rounds.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures_util::future::{BoxFuture, try_join_all};
+use holdfast_engine::Reply;
+use holdfast_engine::slots::{SLOTS, SlotRange};
+use holdfast_engine::time::UnixMillis;
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::types::{Entry, GroupId};
+use holdfast_raft::wire::entry_len;
+use tokio::time::timeout;
+
+use super::format::{Entries, Progress, Round};
+use crate::entry::codec::{Wire, wire_struct};
+use crate::groups::message::Message;
+use crate::groups::table::Cluster;
+use crate::machine::held::applying::skips;
+use crate::ops::backup::STEP_MAX;
+use crate::replica::node::refused;
+use crate::state::applied::ERA_TERMS;
+use crate::state::directory::FIRST_ENTRY;
+
+/// A segment takes no further entries once it has this many bytes.
+const SEGMENT_LEN_AIM: usize = 8 << 20;
+/// How many groups are asked for entries at a time.
+const ASKED_MAX: usize = 8;
+
+/// The next entries of all groups.
+#[derive(Debug)]
+pub struct Collected {
+    /// For [`Replay::take`](super::Replay::take).
+    pub records: Vec<u8>,
+    /// For the next call, on any node.
+    pub position: Vec<u8>,
+    /// They include each write that was acknowledged before this time. `None` if more must follow.
+    pub time: Option<UnixMillis>,
+    /// The greatest fencing token so far.
+    pub token: u64,
+}
+
+/// Why there are none.
+#[derive(Debug)]
+pub enum Halt {
+    /// A group does not serve now.
+    Unavailable(io::Error),
+    /// The logs do not continue the position, for this reason.
+    Gap(String),
+}
+
+impl From<io::Error> for Halt {
+    fn from(error: io::Error) -> Self {
+        Self::Unavailable(error)
+    }
+}
+
+/// How far a group is.
+#[derive(Debug, Clone, Copy)]
+struct Head {
+    next: u64,
+    slots: SlotRange,
+    era: u64,
+    token: u64,
+}
+
+wire_struct!(Head: next, slots, era, token);
+
+impl Cluster {
+    /// The entries that follow a position.
+    ///
+    /// # Errors
+    /// See [`Halt`].
+    pub fn collect<'a>(
+        self: &'a Arc<Self>,
+        position: &'a [u8],
+    ) -> BoxFuture<'a, Result<Collected, Halt>> {
+        Box::pin(async move {
+            let mut progress =
+                Progress::decoded(position).map_err(|error| Halt::Gap(error.to_string()))?;
+            // Also in the middle of a round, because it finds the gaps.
+            let new = self.begin_round(&mut progress).await?;
+            let (round, mut entries, mut len) =
+                (progress.round.take().unwrap_or(new), Entries::default(), 0);
+            while entries.settled.is_none() && len < SEGMENT_LEN_AIM {
+                let missing = round.until.iter().map(|(group, to)| {
+                    (
+                        *group,
+                        progress.fetched.get(group).map_or(FIRST_ENTRY.index + 1, |of| *of)..*to,
+                    )
+                });
+                let missing: Vec<_> =
+                    missing.filter(|(_, range)| !range.is_empty()).take(ASKED_MAX).collect();
+                entries.settled = missing.is_empty().then(|| round.settled.clone());
+                let fetched = try_join_all(
+                    missing.iter().map(|(group, range)| self.entries(*group, range.clone())),
+                )
+                .await?;
+                for ((group, range), more) in missing.into_iter().zip(fetched) {
+                    if more.iter().any(|entry| skips(entry).is_some()) {
+                        return Err(Halt::Gap(format!("group {group} has skipped an entry")));
+                    }
+                    len += more.iter().map(entry_len).sum::<usize>();
+                    progress.fetched.insert(group, range.start + more.len() as u64);
+                    entries.groups.entry(group).or_default().extend(more);
+                }
+            }
+            let (time, token) = (entries.settled.is_some().then_some(round.time), round.token);
+            if time.is_some() {
+                progress.ended.extend(round.emptied);
+                progress.settled = round.settled;
+            } else {
+                progress.round = Some(round);
+            }
+            let mut records = Vec::with_capacity(len + len / 8);
+            entries.put(&mut records);
+            Ok(Collected { records, position: progress.encoded().into(), time, token })
+        })
+    }
+
+    async fn begin_round(self: &Arc<Self>, progress: &mut Progress) -> Result<Round, Halt> {
+        let time = self.home.clock();
+        let (first, second) = (self.heads(progress).await?, self.heads(progress).await?);
+        if let Some(group) =
+            self.home.applied().ledger().layout.retired.difference(&progress.ended).next()
+        {
+            return Err(Halt::Gap(format!("the log of the merged group {group} is gone")));
+        }
+        if let Some((group, _)) = second
+            .iter()
+            .find(|(group, head)| *progress.eras.entry(**group).or_default() != head.era)
+        {
+            return Err(Halt::Gap(format!("group {group} was recovered")));
+        }
+        // All directories were replaced by older copies.
+        if let Some((group, _)) =
+            second.iter().find(|(group, head)| progress.fetched.get(group) > Some(&head.next))
+        {
+            return Err(Halt::Gap(format!("the log of group {group} is shorter than it was")));
+        }
+        let indexes = |heads: &BTreeMap<GroupId, Head>| {
+            heads.iter().map(|(group, head)| (*group, head.next)).collect()
+        };
+        let emptied = first
+            .iter()
+            .filter(|(_, head)| head.slots.is_empty())
+            .map(|(group, _)| *group)
+            .collect();
+        Ok(Round {
+            time,
+            settled: indexes(&first),
+            until: indexes(&second),
+            emptied,
+            token: second.values().map(|head| head.token).max().unwrap_or(0),
+        })
+    }
+
+    async fn heads(self: &Arc<Self>, progress: &Progress) -> io::Result<BTreeMap<GroupId, Head>> {
+        let map = self.look();
+        let views: Vec<_> = map
+            .all()
+            .map(|route| &route.view)
+            .filter(|view| !progress.ended.contains(&view.id))
+            .collect();
+        let asked = views.iter().map(|view| async {
+            self.ask_for::<Head>(view.leader, &Message::Head { group: view.id })
+                .await
+                .map(|head| (view.id, head))
+        });
+        let mut heads = try_join_all(asked).await?;
+        heads.sort_by_key(|(_, head)| head.slots.first);
+        let end = heads.iter().try_fold(0, |end, (_, head)| {
+            (head.slots.first <= end).then_some(head.slots.end.max(end))
+        });
+        let is_known = |group: &GroupId| {
+            progress.ended.contains(group) || map.group(*group).is_some() || self.is_retired(*group)
+        };
+        match end == Some(SLOTS) && progress.fetched.keys().all(is_known) {
+            true => Ok(heads.into_iter().collect()),
+            false => Err(io::Error::other("the groups are changing")),
+        }
+    }
+
+    /// At least the first of these entries, from any member that has it.
+    async fn entries(
+        self: &Arc<Self>,
+        group: GroupId,
+        range: Range<u64>,
+    ) -> Result<Vec<Entry>, Halt> {
+        let route = self
+            .map()
+            .group(group)
+            .cloned()
+            .ok_or_else(|| io::Error::other("the groups are changing"))?;
+        let mut halt = Halt::Gap(format!("group {group} no longer has entry {}", range.start));
+        for node in [route.nearest()]
+            .into_iter()
+            .chain(route.view.voters.iter().copied().filter(|id| self.home.answers_probes(*id)))
+        {
+            let request = Message::Entries { group, from: range.start, to: range.end };
+            let found = if node == self.id() {
+                self.own_entries(group, range.clone()).await
+            } else {
+                self.ask_for(node, &request).await
+            };
+            match found {
+                Ok(entries) if entries.is_empty() => {}
+                Ok(entries) => return Ok(entries),
+                Err(error) => halt = error.into(),
+            }
+        }
+        Err(halt)
+    }
+
+    async fn own_entries(&self, group: GroupId, range: Range<u64>) -> io::Result<Vec<Entry>> {
+        let behind = || io::Error::other(format!("node {} is behind in group {group}", self.id()));
+        let raft = self.replica(group).ok_or_else(behind)?;
+        timeout(STEP_MAX, raft.applied().reaches(range.start + 1)).await.map_err(|_| behind())?;
+        // Later ones may not be the committed ones.
+        let (log, end) = (
+            raft.running().ok_or_else(behind)?.log.clone(),
+            range.end.min(raft.applied().next_index()),
+        );
+        tasks::blocking(move || log.read_recent(range.start, end)).await
+    }
+
+    /// Answers [`Message::Entries`].
+    pub(crate) async fn serve_entries(
+        &self,
+        group: GroupId,
+        range: Range<u64>,
+    ) -> Result<Reply, String> {
+        let entries =
+            self.own_entries(group, range).await.map_err(|error| refused(error.to_string()))?;
+        Ok(Reply::Bulk(entries.encoded().into()))
+    }
+
+    /// Answers [`Message::Head`].
+    pub(crate) async fn serve_head(&self, group: GroupId) -> Result<Reply, String> {
+        let failed = || refused(format!("group {group} has no leader with a majority"));
+        let raft = self.replica(group).ok_or_else(failed)?;
+        loop {
+            let slots = raft.slots();
+            raft.confirm_leadership().await.map_err(|_| failed())?;
+            let (next, token) = (
+                raft.applied().next_index(),
+                raft.surroundings.engine().keyspace().locks().token(),
+            );
+            if slots == raft.slots() {
+                return Ok(Reply::bulk(
+                    &Head { next, slots, era: raft.term() / ERA_TERMS, token }.encoded(),
+                ));
+            }
+        }
+    }
+}

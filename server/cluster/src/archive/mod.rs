@@ -1,0 +1,14 @@
+//! A cluster's side of continuous backups: the snapshots of all groups at one moment, and then their logs.
+//!
+//! The leader of group 0 fetches both (`snapshots`, `collect`). A restore applies them with the state machine of a
+//! member (`replay`), up to a place in each log at which no transaction is half done (`cut`).
+
+mod collect;
+mod cut;
+mod format;
+mod replay;
+mod snapshots;
+
+pub use collect::{Collected, Halt};
+pub use replay::Replay;
+pub use snapshots::Snapshots;

@@ -1,0 +1,210 @@
+//! Brings a node with `raft-peers` into its cluster, and notices when it has been replaced.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use holdfast_raft::peers::identity::Identity;
+use holdfast_raft::peers::versions::OURS;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::{Instant, sleep};
+
+use super::card::{Card, Peer, Presence, Standing};
+use super::verdict::{self, Verdict};
+use crate::groups::table::Cluster;
+use crate::membership::newcomer::NEW_SEED;
+use crate::replica::node::Running;
+use crate::state::marks;
+
+/// The time between two surveys of a node that is no member, and of one that has lost its leader.
+const ASK_EVERY: Duration = Duration::from_millis(200);
+const WATCH_EVERY: Duration = Duration::from_secs(1);
+
+/// The server, as forming sees it.
+pub trait Site: Send + Sync {
+    /// What this node tells its peers.
+    fn presence(&self) -> &Presence;
+
+    /// Asks each of `raft-peers` for its card, this node too.
+    fn survey(&self) -> BoxFuture<'_, Vec<Peer>>;
+
+    /// As RAFT.CLUSTER INIT, for the node at this address.
+    fn found<'a>(&'a self, own_addr: &'a str) -> BoxFuture<'a, Result<(), String>>;
+
+    /// As RAFT.CLUSTER JOIN, with the leader's address for members.
+    fn join<'a>(
+        &'a self,
+        leader: &'a str,
+        own_addr: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<(), String>>;
+}
+
+/// Why a node must start again.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Restart {
+    /// With its files, for this reason.
+    AsItIs(String),
+    /// Without its files, because the cluster has gone on without it.
+    Replaced,
+}
+
+/// Waits until every group has a majority without this node, whose Raft must not run. Its files may go then.
+pub async fn wait_until_dispensable(site: &dyn Site) {
+    // Twice, because at first the others may still count this node as one that answers.
+    let (own, mut seen) = (site.presence().card(None), 0);
+    loop {
+        let peers = site.survey().await;
+        let obstacle = match verdict::existing(&own, &peers) {
+            Ok(Some((_, of))) if of.protocol > OURS.newest => Some("a later release, as the others have".to_owned()),
+            Ok(Some((_, of))) if of.is_everywhere => None,
+            Ok(_) => Some("a majority of the other members in every group. If that is lost for good, see docs/recovery.md".to_owned()),
+            Err(text) => Some(text),
+        };
+        seen = if obstacle.is_none() { seen + 1 } else { 0 };
+        site.presence().note(obstacle);
+        if seen == 2 {
+            return;
+        }
+        sleep(WATCH_EVERY).await;
+    }
+}
+
+/// A node whose data is loaded.
+pub struct Former<'a> {
+    /// Its groups.
+    pub cluster: &'a Cluster,
+    /// Its server.
+    pub site: &'a dyn Site,
+}
+
+impl Former<'_> {
+    /// Runs for as long as the node need not start again.
+    pub fn run(&self) -> BoxFuture<'_, Restart> {
+        Box::pin(async move {
+            let (home, presence) = (&self.cluster.home, self.site.presence());
+            let (dir, is_empty) = (&home.options.dir, || {
+                home.surroundings.engine().keyspace().is_pristine(home.clock())
+            });
+            let running = loop {
+                presence.set(match home.running() {
+                    Some(running)
+                        if Identity::load(dir).ok().flatten().is_some_and(|of| of.member) =>
+                    {
+                        break running;
+                    }
+                    Some(_) => Standing::Starting,
+                    None if marks::is_returning(dir) => Standing::Returning,
+                    None if is_empty() => Standing::Empty,
+                    None => Standing::HasData,
+                });
+                match self.enter(&presence.card(Some(self.cluster))).await {
+                    Ok(None) => continue,
+                    Ok(Some(restart)) => return restart,
+                    Err(text) => presence.note(Some(text)),
+                }
+                sleep(ASK_EVERY).await;
+            };
+            presence.set(Standing::Starting);
+            self.wait_for_voters().await;
+            self.watch(running).await
+        })
+    }
+
+    /// One attempt to become a member. The error says what to wait for.
+    async fn enter(&self, own: &Card) -> Result<Option<Restart>, String> {
+        let (home, peers) = (&self.cluster.home, self.site.survey().await);
+        let (verdict, own_addr) = (verdict::of(own, &peers)?, verdict::own_addr(own, &peers));
+        let failed =
+            |what: &str, text: &str| format!("{what}: {}", text.trim_start_matches("ERR "));
+        if let Verdict::Join(majority) = verdict {
+            self.site
+                .presence()
+                .note(Some(format!("the data of the leader at {}", majority.leader)));
+            return match self.site.join(&majority.leader, own_addr).await {
+                Err(text) if text.ends_with(NEW_SEED) => {
+                    Ok(Some(Restart::AsItIs("it has taken over the cluster's hash seed".into())))
+                }
+                joined => joined.map(|()| None).map_err(|text| failed("the leader", &text)),
+            };
+        }
+        // Invariant: it says so before it looks again. Of two that would found a cluster, one sees the other.
+        self.site.presence().set(Standing::Founding);
+        let again = self.site.survey().await;
+        if verdict::of(own, &again) != Ok(verdict) {
+            self.site.presence().set(own.standing.clone());
+            return Err("its peers, of which one has just changed".into());
+        }
+        marks::begin_founding(&home.options.dir)
+            .map_err(|error| failed("its disk", &error.to_string()))?;
+        home.operations.is_forming.store(true, Relaxed);
+        match self.site.found(own_addr.unwrap_or_default()).await {
+            Ok(()) => Ok(None),
+            Err(text) if Identity::is_in(&home.options.dir) => {
+                Ok(Some(Restart::AsItIs(failed("founding has failed", &text))))
+            }
+            Err(text) => {
+                home.operations.is_forming.store(false, Relaxed);
+                marks::end_founding(&home.options.dir)
+                    .map_err(|error| failed("its disk", &error.to_string()))?;
+                Err(failed("another try at founding", &text))
+            }
+        }
+    }
+
+    /// As a founder, lets writes in once each of them will be on two nodes.
+    async fn wait_for_voters(&self) {
+        let (cluster, home) = (self.cluster, &self.cluster.home);
+        let copies = self.site.presence().card(None).expect.min(2) as usize;
+        while home.operations.is_forming.load(Relaxed) {
+            let map = cluster.look();
+            let least =
+                |group| if group == 0 { copies } else { copies.min(cluster.machine.replicas()) };
+            if map.is_complete()
+                && map.routes().iter().all(|of| of.view.voters.len() >= least(of.view.id))
+                && marks::end_founding(&home.options.dir).is_ok()
+            {
+                break;
+            }
+            self.site.presence().note(Some("its peers to join".into()));
+            sleep(ASK_EVERY / 10).await;
+        }
+        home.operations.is_forming.store(false, Relaxed);
+    }
+
+    /// Asks the peers whenever this member hears no leader.
+    async fn watch(&self, running: &Running) -> Restart {
+        let (home, presence, mut heard) = (&self.cluster.home, self.site.presence(), None);
+        presence.note(None);
+        loop {
+            if home.sees_quorum() {
+                heard = Some(Instant::now());
+                presence.note(None);
+            } else if heard.unwrap_or(home.started).elapsed() >= WATCH_EVERY {
+                let (own, peers) = (presence.card(Some(self.cluster)), self.site.survey().await);
+                let own_at = *running.metrics.borrow_watched().membership_config.log_id();
+                match verdict::existing(&own, &peers) {
+                    Ok(Some((_, of)))
+                        if Some(of.members_at) >= own_at && !of.members.contains(&running.id) =>
+                    {
+                        break;
+                    }
+                    Ok(Some(_)) => presence.note(None),
+                    Ok(None) => presence.note(verdict::silent(&peers)),
+                    Err(text) => presence.note(Some(text)),
+                }
+            }
+            sleep(if home.sees_quorum() { ASK_EVERY } else { WATCH_EVERY }).await;
+        }
+        // The autopilot removes only a node that has been silent. One that an operator has removed must stay out.
+        let limit = home
+            .surroundings
+            .autopilot()
+            .and_then(|pilot| pilot.replace_after)
+            .unwrap_or(Duration::MAX);
+        if heard.is_some_and(|at| at.elapsed() + home.lost_after() < limit) {
+            presence.note(Some("an operator: it was removed from its cluster. Stop it, or restart it to let it join anew".into()));
+            return std::future::pending().await;
+        }
+        Restart::Replaced
+    }
+}

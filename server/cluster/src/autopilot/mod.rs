@@ -1,0 +1,15 @@
+//! A cluster that runs itself.
+//!
+//! Each node finds its way into the cluster (`forming`) by what its peers tell of themselves (`card`, `verdict`).
+//! From then on the leader of group 0 compares what should be with what is (`plan`), and makes one change at a time
+//! (`pilot`). `weight` finds the groups that have grown too large.
+
+mod card;
+mod forming;
+mod pilot;
+mod plan;
+mod verdict;
+mod weight;
+
+pub use card::{Card, Peer, Presence};
+pub use forming::{Former, Restart, Site, wait_until_dispensable};

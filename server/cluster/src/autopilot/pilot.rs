@@ -1,0 +1,237 @@
+//! The loop at the leader of group 0: it gathers the facts, and takes one step of the plan.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_raft::types::NodeId;
+use tokio::time::{Instant, sleep};
+
+use super::plan::{Facts, Health, Step};
+use crate::groups::map::GroupView;
+use crate::groups::message::{Message, Order, Outgrown};
+use crate::groups::table::Cluster;
+use crate::membership::changes::Change;
+use crate::ops::GROUPS_MAX;
+use crate::state::operations::Autopilot;
+
+const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// How often the other nodes copy the leader's report.
+const COPY_EVERY: Duration = Duration::from_secs(1);
+/// Load moves to a node once it has answered for this long. Each gap doubles that for it, up to the limit.
+const STEADY_AFTER: Duration = Duration::from_secs(2);
+const STEADY_AFTER_MAX: Duration = Duration::from_secs(300);
+/// A node is not behind while it lacks no more entries than this.
+const BEHIND_ENTRIES: u64 = 10_000;
+
+/// What the loop has seen during this node's term. It only delays and orders steps.
+#[derive(Default)]
+struct Seen {
+    /// Since when each node answers, and for how long it must.
+    answering: BTreeMap<NodeId, (Option<Instant>, Duration)>,
+    failed: BTreeMap<Step, (Instant, String)>,
+}
+
+impl Seen {
+    fn note_silence(&mut self, id: NodeId) {
+        if let Some((since, needed)) = self.answering.get_mut(&id)
+            && let Some(since) = since.take()
+        {
+            *needed = if since.elapsed() > STEADY_AFTER_MAX {
+                STEADY_AFTER
+            } else {
+                STEADY_AFTER_MAX.min(2 * *needed)
+            };
+        }
+    }
+
+    fn is_steady(&mut self, id: NodeId) -> bool {
+        let (since, needed) = self.answering.entry(id).or_insert((None, STEADY_AFTER));
+        since.get_or_insert_with(Instant::now).elapsed() >= *needed
+    }
+}
+
+fn describe(step: Step) -> String {
+    match step {
+        Step::Remove(group, node, _) => format!("group {group}: node {node} no longer votes"),
+        Step::Add(group, node) => {
+            format!("group {group}: node {node} votes, because a voter was missing")
+        }
+        Step::Forget(node) => format!("node {node} is replaced, and leaves the cluster"),
+        Step::Spread(group, node) => {
+            format!("group {group}: node {node} votes, to spread the replicas")
+        }
+        Step::Lead(group, node) => format!("group {group}: node {node} leads"),
+        Step::Split(group, at) => format!("group {group}: a new group has the slots from {at} on"),
+    }
+}
+
+impl Cluster {
+    /// Runs until the process ends.
+    pub(crate) async fn steer(self: Arc<Self>) {
+        let (home, mut seen) = (&self.home, Seen::default());
+        while let Some(pilot) = home.surroundings.autopilot() {
+            if !home.leads() {
+                seen = Seen::default();
+                self.copy_report().await;
+                continue;
+            }
+            let (steps, mut waits) = match self.obstacle(pilot) {
+                Some(obstacle) => (Vec::new(), vec![obstacle.to_owned()]),
+                None => self.plan(&self.facts(pilot, &mut seen)).await,
+            };
+            seen.failed.retain(|step, _| steps.contains(step));
+            waits.extend(seen.failed.values().map(|(_, text)| text.clone()));
+            home.operations.note_waits(waits);
+            // One that fails again and again must not keep the others waiting.
+            let Some(step) =
+                steps.into_iter().min_by_key(|step| seen.failed.get(step).map(|(at, _)| *at))
+            else {
+                sleep(LOOK_EVERY).await;
+                continue;
+            };
+            home.operations.report().waits_for.push(format!("the change \"{}\"", describe(step)));
+            let mut leader = home.follow_leader();
+            let taken = tokio::select! {
+                biased;
+                _ = leader.wait_for(|_| !home.leads()) => continue,
+                taken = self.take(step) => taken,
+            };
+            match taken {
+                Ok(()) => home.operations.note_action(home.clock().0, describe(step)),
+                Err(text) => {
+                    seen.failed.insert(
+                        step,
+                        (Instant::now(), format!("another try at \"{}\": {text}", describe(step))),
+                    );
+                    sleep(COPY_EVERY).await;
+                }
+            }
+        }
+    }
+
+    async fn copy_report(self: &Arc<Self>) {
+        let (home, mut changes) = (&self.home, self.home.follow_leader());
+        let leader = home.leadership().leader.map_or(0, |(id, _)| id);
+        match self.ask_for(leader, &Message::Report {}).await {
+            Ok(report) if !home.leads() => *home.operations.report() = report,
+            _ => {
+                home.operations.report().waits_for =
+                    vec!["a leader of group 0 with raft-peers".to_owned()]
+            }
+        }
+        let _ = tokio::time::timeout(COPY_EVERY, changes.changed()).await;
+    }
+
+    fn obstacle(&self, pilot: Autopilot) -> Option<&'static str> {
+        let home = &self.home;
+        let is_balancing = |id: &NodeId| {
+            home.answers_probes(*id) && home.reach.vitals(*id, |of| of.is_balancing) == Some(true)
+        };
+        let is_operated = self.is_balancing() || self.nodes().keys().any(is_balancing);
+        home.autopilot_obstacle(pilot)
+            .or(is_operated.then_some("an operator's REBALANCE or REMOVE to end"))
+            .or((!self.look().is_complete()).then_some("news of all groups"))
+    }
+
+    fn facts(&self, pilot: Autopilot, seen: &mut Seen) -> Facts {
+        let (home, members) = (&self.home, self.nodes());
+        seen.answering.retain(|id, _| members.contains_key(id));
+        let least = home.applied().next_index().saturating_sub(BEHIND_ENTRIES);
+        let mut health_of = |id| {
+            if id != self.id() && !(home.answers_probes(id) && self.answers(id)) {
+                seen.note_silence(id);
+                // The silence may have been this node's own, if it has only just become the leader.
+                let is_lost = home.led_for() > STEADY_AFTER
+                    && !home.answers_probes(id)
+                    && pilot.replace_after.is_some_and(|limit| self.silent_for(id) >= limit);
+                return if is_lost { Health::Lost } else { Health::Silent };
+            }
+            let is_steady = seen.is_steady(id);
+            match home
+                .reach
+                .vitals(id, |of| of.is_in_doubt || of.receives.1 > 0 || of.next_index <= least)
+            {
+                Some(true) => Health::Behind,
+                _ if is_steady => Health::Steady,
+                _ => Health::Recent,
+            }
+        };
+        let nodes = members.into_keys().map(|id| (id, (health_of(id), home.zone_of(id)))).collect();
+        Facts {
+            pilot,
+            replicas: self.machine.replicas(),
+            nodes,
+            views: self.map().routes().iter().map(|of| of.view.clone()).collect(),
+        }
+    }
+
+    /// The possible steps, and what keeps the cluster from being as it should.
+    async fn plan(self: &Arc<Self>, facts: &Facts) -> (Vec<Step>, Vec<String>) {
+        let (map, members) = (self.map(), self.nodes());
+        let obstacle = |view: &GroupView| match view.learners.first().filter(|_| view.id != 0) {
+            _ if !map.group(view.id).is_some_and(|route| self.is_up(route)) => {
+                Some(format!("a majority in group {}", view.id))
+            }
+            learner => learner.map(|node| format!("node {node} to catch up in group {}", view.id)),
+        };
+        let (mut steps, mut waits): (_, Vec<_>) = (
+            facts.steps(|view| obstacle(view).is_none()),
+            facts.views.iter().filter_map(obstacle).collect(),
+        );
+        for (id, member) in &members {
+            let what = match facts.nodes.get(id).map(|of| of.0) {
+                Some(Health::Lost) => "to come back, or for a spare node",
+                Some(Health::Silent) => "to answer",
+                Some(Health::Behind) => "to catch up",
+                Some(Health::Recent) => "to stay up for a while",
+                Some(Health::Steady) | None => continue,
+            };
+            waits.push(format!("node {id} at {} {what}", member.client_addr));
+        }
+        if members.len() < facts.pilot.expect {
+            waits.push(format!(
+                "more nodes: there are {} of {} (raft-expect)",
+                members.len(),
+                facts.pilot.expect
+            ));
+        }
+        if steps.is_empty() && facts.pilot.split_len > 0 && facts.is_calm() {
+            for node in
+                facts.nodes.iter().filter(|(_, of)| of.0 == Health::Steady).map(|(id, _)| *id)
+            {
+                let outgrown: Vec<Outgrown> =
+                    self.ask_for(node, &Message::Outgrown {}).await.unwrap_or_default();
+                for Outgrown { group, at, .. } in outgrown
+                    .into_iter()
+                    .filter(|of| map.group(of.group).is_some_and(|now| now.view.slots == of.slots))
+                {
+                    match at {
+                        _ if facts.views.len() >= GROUPS_MAX => waits.push(format!("group {group} to shrink: there are {GROUPS_MAX} groups already")),
+                        Some(at) => steps.push(Step::Split(group, at)),
+                        None => waits.push(format!("group {group} to shrink: most of it is in one slot, which cannot be split")),
+                    }
+                }
+            }
+        }
+        (steps, waits)
+    }
+
+    async fn take(&self, step: Step) -> Result<(), String> {
+        match step {
+            Step::Add(0, node) | Step::Spread(0, node) => {
+                self.home.change(Change::Promote(node)).await
+            }
+            Step::Remove(0, node, _) => self.home.change(Change::Demote(node)).await,
+            Step::Forget(node) => self.home.change(Change::Remove(node)).await,
+            Step::Add(group, node) | Step::Spread(group, node) => {
+                self.order(group, Order::Add { node }).await
+            }
+            Step::Remove(group, node, voters) => {
+                self.order(group, Order::Remove { node, voters_min: voters as u32 - 1 }).await
+            }
+            Step::Lead(group, node) => self.order(group, Order::Lead { node }).await,
+            Step::Split(group, at) => self.split(group, Some(at)).await,
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! Nodes with `raft-peers` that start in any order, crash while they found, and then lose their disks one by one.
+//! There is one cluster, it becomes whole without a command, and it keeps every acknowledged write.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+use holdfast_raft::peers::identity::Identity;
+use holdfast_raft::sim::executor::{self, below, on, sleep_below};
+use holdfast_raft::sim::network;
+use holdfast_raft::types::NodeId;
+use tokio::time::{Instant, sleep};
+
+use super::clients::{Clients, numbers, send};
+use super::cluster::{Counts, Nodes};
+use super::count_seeds;
+use super::server::AUTOPILOT;
+use crate::autopilot::{Former, Peer, Presence, Site};
+use crate::groups::table::{Cluster, locked};
+use crate::state::operations::Autopilot;
+
+/// Nodes are known by their addresses here, which are not their ids in the cluster.
+struct World {
+    nodes: Arc<Nodes>,
+    groups: usize,
+    presences: Mutex<BTreeMap<NodeId, Arc<Presence>>>,
+    clusters: Mutex<BTreeSet<u64>>,
+}
+
+struct Host {
+    world: Arc<World>,
+    node: Arc<Cluster>,
+    presence: Arc<Presence>,
+}
+
+impl Site for Host {
+    fn presence(&self) -> &Presence {
+        &self.presence
+    }
+
+    fn survey(&self) -> BoxFuture<'_, Vec<Peer>> {
+        let ask = move |at| async move {
+            sleep_below(30).await;
+            let is_cut = network::with(|network| network.cut.contains(&(executor::current(), at)));
+            let node = self.world.nodes.running().get(&at).cloned().filter(|_| !is_cut);
+            let card = node
+                .and_then(|node| Some(locked(&self.world.presences).get(&at)?.card(Some(&node))));
+            sleep_below(30).await;
+            Peer { addr: format!("{at}:1"), card: card.ok_or_else(|| "it is silent".into()) }
+        };
+        Box::pin(join_all(self.world.nodes.ids().into_iter().map(ask)))
+    }
+
+    fn found<'a>(&'a self, own_addr: &'a str) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async {
+            self.node.home().init(own_addr).await?;
+            self.node.divide(self.world.groups).await
+        })
+    }
+
+    fn join<'a>(
+        &'a self,
+        leader: &'a str,
+        own_addr: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move { self.node.home().join(leader, own_addr).await.map(drop) })
+    }
+}
+
+impl World {
+    async fn start(self: &Arc<Self>, at: NodeId) {
+        self.crash(at);
+        let peers: Vec<_> = self.nodes.ids().iter().map(|at| format!("{at}:1")).collect();
+        let host = Host {
+            world: Arc::clone(self),
+            node: self.nodes.start(at).await,
+            presence: Arc::new(Presence::new(&peers, peers.len())),
+        };
+        locked(&self.presences).insert(at, Arc::clone(&host.presence));
+        drop(on(at, async move {
+            panic!(
+                "node {at} must restart: {:?}",
+                Former { cluster: &host.node, site: &host }.run().await
+            )
+        }));
+    }
+
+    fn crash(&self, at: NodeId) {
+        self.assert_one_cluster();
+        self.nodes.crash(at);
+        locked(&self.presences).remove(&at);
+    }
+
+    async fn wipe(self: &Arc<Self>, at: NodeId) {
+        self.crash(at);
+        std::fs::remove_dir_all(self.nodes.dir_of(at)).expect("a directory");
+        self.start(at).await;
+        self.nodes.count("wipes");
+    }
+
+    fn assert_one_cluster(&self) {
+        let identities = self
+            .nodes
+            .ids()
+            .into_iter()
+            .filter_map(|at| Identity::load(&self.nodes.dir_of(at)).expect("an identity"));
+        let mut clusters = locked(&self.clusters);
+        clusters.extend(identities.filter(|of| of.member || of.id > 1).map(|of| of.cluster));
+        assert!(clusters.len() <= 1, "two clusters");
+    }
+
+    /// Crashes or cuts off a node, at a random moment.
+    async fn disturb(self: &Arc<Self>) {
+        sleep_below(400).await;
+        let at = self.nodes.any_id();
+        match below(3) {
+            0 => self.crash(at),
+            1 => network::with(|network| {
+                network.cut.extend(
+                    self.nodes
+                        .ids()
+                        .into_iter()
+                        .filter(|other| *other != at)
+                        .flat_map(|other| [(at, other), (other, at)]),
+                )
+            }),
+            _ => self.start(at).await,
+        }
+    }
+
+    async fn heal(self: &Arc<Self>) {
+        network::with(|network| network.cut.clear());
+        for at in self.nodes.ids().into_iter().filter(|at| !self.nodes.running().contains_key(at)) {
+            self.start(at).await;
+        }
+    }
+
+    async fn become_whole(self: &Arc<Self>) {
+        self.heal().await;
+        let (began, nodes) = (Instant::now(), self.nodes.running().clone());
+        let is_whole = |node: &Arc<Cluster>| {
+            let ids: BTreeSet<_> = nodes.values().map(|node| node.id()).collect();
+            let wanted = |group| if group == 0 && ids.len() >= 5 { 5 } else { 3 };
+            node.has_caught_up()
+                && node.nodes().keys().eq(&ids)
+                && node.look().routes().iter().all(|of| {
+                    node.is_up(of)
+                        && of.view.voters.is_subset(&ids)
+                        && of.view.voters.len() == wanted(of.view.id)
+                })
+        };
+        while !nodes.values().all(is_whole) {
+            let waits = || {
+                nodes
+                    .iter()
+                    .map(|(at, node)| {
+                        format!(
+                            "\n{:?} {:?}",
+                            locked(&self.presences)[at].waits_for(),
+                            node.home().operations.report()
+                        )
+                    })
+                    .collect::<String>()
+            };
+            assert!(
+                began.elapsed() < Duration::from_secs(60),
+                "not whole: {}{}",
+                waits(),
+                self.nodes.describe()
+            );
+            sleep(Duration::from_millis(100)).await;
+        }
+        self.assert_one_cluster();
+    }
+}
+
+fn run(seed: u64) -> Counts {
+    executor::run(seed, async move {
+        let count = 3 + seed % 4;
+        AUTOPILOT.set(Some(Autopilot {
+            expect: count as usize,
+            replace_after: Some(Duration::from_secs(4)),
+            split_len: 0,
+            is_paused: false,
+        }));
+        let (nodes, groups) = (Nodes::unstarted(count, 4 << 10), 1 + below(3) as usize);
+        let world = Arc::new(World {
+            nodes: Arc::clone(&nodes),
+            groups,
+            presences: Mutex::default(),
+            clusters: Mutex::default(),
+        });
+        for _ in 0..5 {
+            world.disturb().await;
+            sleep_below(300).await;
+            world.heal().await;
+        }
+        world.become_whole().await;
+        let clients = Clients::begin(&nodes).await;
+        for _ in 0..2 {
+            world.wipe(nodes.any_id()).await;
+            sleep_below(500).await;
+            world.disturb().await;
+            sleep_below(if below(3) == 0 { 7000 } else { 1000 }).await;
+            world.become_whole().await;
+        }
+        clients.stop().await;
+        clients.judge().await;
+        // All disks but one.
+        let lost: Vec<_> = nodes.ids().into_iter().filter(|at| *at != 1 + seed % count).collect();
+        lost.iter().for_each(|at| world.crash(*at));
+        for at in lost {
+            world.wipe(at).await;
+        }
+        assert!(send(&nodes, "incr a").await.as_ref().map(numbers).is_err());
+        world.assert_one_cluster();
+        nodes.counts().clone()
+    })
+}
+
+#[test]
+fn one_cluster_forms_and_heals_whatever_the_order_and_the_crashes() {
+    count_seeds(8, run);
+}

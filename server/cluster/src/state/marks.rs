@@ -1,0 +1,84 @@
+//! What a node with `raft-peers` keeps in its Raft directory while it founds a cluster, or returns to one.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use holdfast_raft::peers::identity::Identity;
+use holdfast_store::files;
+
+/// Exists from before a cluster is founded until it has other voters.
+const FOUNDING: &str = "founding";
+/// Has the files of the node's last membership.
+const SET_ASIDE: &str = "set-aside";
+
+pub(crate) fn begin_founding(dir: &Path) -> io::Result<()> {
+    files::create_dir(dir)?;
+    files::replace(&dir.join(FOUNDING), |_| Ok(()))
+}
+
+pub(crate) fn end_founding(dir: &Path) -> io::Result<()> {
+    remove(&dir.join(FOUNDING))?;
+    files::sync_dir(dir)
+}
+
+/// Undoes a founding that a crash has interrupted before anybody learned of it. Returns whether there is a cluster
+/// that still lacks voters.
+pub(crate) fn resume_founding(dir: &Path) -> io::Result<bool> {
+    match Identity::load(dir)? {
+        _ if !dir.join(FOUNDING).exists() => Ok(false),
+        Some(identity) if identity.member => Ok(true),
+        Some(_) => {
+            files_of_member(dir)?
+                .iter()
+                .rev()
+                .filter(|path| !path.ends_with(FOUNDING))
+                .try_for_each(|path| remove(path))?;
+            end_founding(dir).map(|()| false)
+        }
+        None => end_founding(dir).map(|()| false),
+    }
+}
+
+/// Whether the node has been a member. It then brings no data, and never founds a cluster.
+#[must_use]
+pub fn is_returning(dir: &Path) -> bool {
+    dir.join(SET_ASIDE).is_dir()
+}
+
+/// Empties the directory of a member that does not run. Returns where its files are now. They replace those of an
+/// earlier time, so that a bad disk does not fill up.
+///
+/// Invariant: `log` exists until all else is moved, so after a crash the directory is still found damaged.
+///
+/// # Errors
+/// I/O errors.
+pub fn set_aside(dir: &Path) -> io::Result<PathBuf> {
+    let place = dir.join(SET_ASIDE);
+    files::create_dir(&place)?;
+    files::create_dir(&dir.join("log"))?;
+    for path in files_of_member(dir)? {
+        let target = place.join(path.file_name().unwrap_or_default());
+        remove(&target)?;
+        files::sync_dir(dir)?;
+        fs::rename(path, target)?;
+    }
+    files::sync_dir(dir).map(|()| place)
+}
+
+/// With the identity first and the log last. The directory itself stays, because it may be a volume.
+fn files_of_member(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths =
+        fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    paths.retain(|path| {
+        ![SET_ASIDE, "lock", "seed", "lost+found"].iter().any(|name| path.ends_with(name))
+    });
+    paths.sort_by_key(|path| (!path.ends_with("identity"), path.ends_with("log")));
+    Ok(paths)
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    match if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}

@@ -1,0 +1,146 @@
+//! One server as the source of a backup: an RDB file, and then the records of its journal.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::sync::{Arc, mpsc};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use holdfast_backup::{Changes, Error, Time};
+use holdfast_cluster::machine::digest;
+use holdfast_engine::keyspace::ShardId;
+use holdfast_engine::time::UnixMillis;
+use holdfast_store::files;
+use parking_lot::Mutex;
+
+use super::format::{Position, Records};
+use crate::lifecycle::saves::snapshot_for_client;
+use crate::node::{Node, random_u64};
+
+/// Has the id by which a backup knows its server.
+const ID_FILE: &str = "holdfast-backup-id";
+/// The time for digests in each segment, and the least time from one round over all shards to the next.
+const DIGEST_TIME: Duration = Duration::from_millis(10);
+const DIGEST_PERIOD: Duration = Duration::from_secs(60);
+/// A digest leaves out the keys that expire this soon, because their removal has no record.
+const EXPIRY_MARGIN_MS: i64 = 60_000;
+const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The id of this server. The first call on a directory chooses it.
+pub(super) fn owner(node: &Node) -> io::Result<u64> {
+    let path = node.settings.dir().join(ID_FILE);
+    if !path.exists() {
+        files::replace(&path, |file| writeln!(file, "{:016x}", random_u64()))?;
+    }
+    u64::from_str_radix(std::fs::read_to_string(&path)?.trim(), 16)
+        .map_err(|_| io::Error::other(format!("{} is damaged", path.display())))
+}
+
+pub(super) struct Journaled {
+    node: Arc<Node>,
+    run: u64,
+    round: Mutex<Round>,
+}
+
+/// A way through all shards.
+#[derive(Default)]
+struct Round {
+    /// When it began, and the journal's position then.
+    began: Option<(Instant, u64)>,
+    left: Vec<ShardId>,
+}
+
+/// A file that another thread is still writing.
+struct Awaited(Option<JoinHandle<io::Result<File>>>, Option<File>);
+
+impl Read for Awaited {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.1 = self.0.take().and_then(|thread| thread.join().ok()).transpose()?.or(self.1.take());
+        self.1
+            .as_mut()
+            .ok_or_else(|| io::Error::other("the snapshot was not written"))?
+            .read(buffer)
+    }
+}
+
+impl Journaled {
+    pub(super) fn new(node: &Arc<Node>) -> Self {
+        Self { node: Arc::clone(node), run: random_u64(), round: Mutex::default() }
+    }
+
+    /// Returns at the cut of a snapshot, with its time, its position and its file.
+    pub(super) fn snapshot(&self) -> io::Result<(UnixMillis, Vec<u8>, Box<dyn Read + Send>)> {
+        let (node, (tell, cut)) = (Arc::clone(&self.node), mpsc::channel());
+        let thread = std::thread::Builder::new().name("snapshot".into()).spawn(move || {
+            snapshot_for_client(&node, String::new(), || {
+                let offset = node.persist.journal.appended();
+                node.persist.journal.tap.begin(offset);
+                node.persist.record_limits(&node.replica.engine);
+                let _ = tell.send((node.now(), offset));
+            })
+        })?;
+        let mut file = Awaited(Some(thread), None);
+        let (time, offset) = cut
+            .recv()
+            .map_err(|gone| file.read(&mut []).err().unwrap_or(io::Error::other(gone)))?;
+        *self.round.lock() = Round::default();
+        Ok((time, Position { run: self.run, offset, digests: 0 }.encode(), Box::new(file)))
+    }
+
+    pub(super) fn changes(&self, position: &[u8]) -> Result<Changes, Error> {
+        let from = Position::decode(position)
+            .ok()
+            .filter(|of| of.run == self.run)
+            .ok_or_else(|| Error::Gap("the server has restarted".into()))?;
+        let (journal, digests) = (&self.node.persist.journal, self.digests());
+        let (time, end, began) = (Time(self.node.now().0), journal.appended(), Instant::now());
+        while journal.written() < end {
+            if began.elapsed() > WRITE_TIMEOUT {
+                return Err(Error::Unavailable("the journal is not being written".into()));
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        let bytes = journal.tap.take(from.offset).ok_or_else(|| {
+            Error::Gap("the store has fallen too far behind, or the journal has begun anew".into())
+        })?;
+        let position = Position {
+            offset: from.offset + bytes.len() as u64,
+            digests: from.digests + digests.len() as u64,
+            ..from
+        }
+        .encode();
+        let records = Records { offset: from.offset, digests, bytes: &bytes }.encode();
+        Ok(Changes {
+            records,
+            position,
+            time: Some(time),
+            token: self.node.replica.engine.keyspace().locks().token(),
+        })
+    }
+
+    fn digests(&self) -> Vec<(u64, Vec<u8>)> {
+        let (node, mut round, mut digests, began) =
+            (&self.node, self.round.lock(), Vec::new(), Instant::now());
+        let (engine, journal) = (&node.replica.engine, &node.persist.journal);
+        if round.left.is_empty()
+            && round.began.is_none_or(|(at, offset)| {
+                at.elapsed() > DIGEST_PERIOD && offset != journal.appended()
+            })
+        {
+            *round = Round {
+                began: Some((began, journal.appended())),
+                left: engine.keyspace().used_shards().collect(),
+            };
+        }
+        while began.elapsed() < DIGEST_TIME
+            && let Some(place) = round.left.last()
+            && digest::of_shard(engine, *place, UnixMillis(node.now().0 + EXPIRY_MARGIN_MS), |of| {
+                digests.push((journal.appended(), of.to_vec()))
+            })
+            .is_ok()
+        {
+            round.left.pop();
+        }
+        digests
+    }
+}

@@ -1,0 +1,291 @@
+//! `--restore URL`, `--verify-backup` and `--list-backups`.
+//!
+//! Invariant: nothing is written before every object has been read and applied.
+
+use std::cell::Cell;
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use holdfast_backup::{Archive, Restore, Time};
+use holdfast_cluster::Surroundings;
+use holdfast_cluster::archive::Replay;
+use holdfast_cluster::groups::Machine;
+use holdfast_cluster::machine::digest::Digest;
+use holdfast_cluster::membership::disaster::TOKEN_GAP;
+use holdfast_config::{BackupTask, Config, Request};
+use holdfast_engine::dump::Sink;
+use holdfast_engine::dump::journal::Reader;
+use holdfast_engine::dump::record::Detail;
+use holdfast_engine::host::Alone;
+use holdfast_engine::keyspace::Locks;
+use holdfast_engine::keyspace::locks::TOKEN_MAX;
+use holdfast_engine::time::UnixMillis;
+use holdfast_store::claim::Claims;
+use holdfast_store::files;
+use holdfast_store::journal::{self, Player};
+use holdfast_store::rdb::{self, Expired, Joined, ReadOptions};
+
+use super::format::{About, Origin, Position, Records};
+use super::upload::archive;
+use crate::lifecycle::{node_with_seed, profile, recovery};
+use crate::node::Node;
+use crate::route::groups::Server;
+use crate::route::member::Member;
+
+const TELL_EVERY: Duration = Duration::from_secs(2);
+const PIECE_LEN: usize = 256 << 10;
+
+/// Every error here is only shown.
+type Done<T> = Result<T, Box<dyn std::error::Error>>;
+
+/// Does a task on the backup at `url`. Returns a text for the operator.
+///
+/// # Errors
+/// Such a text, which names the cause.
+pub fn run(config: Config, url: &str, task: &BackupTask) -> Result<String, String> {
+    let archive = archive(config.settings(), url).map_err(|error| error.to_string())?;
+    let time = |text: &Option<String>| {
+        text.as_deref().map(str::parse::<Time>).transpose().map_err(|error| error.to_string())
+    };
+    match task {
+        BackupTask::List => {
+            list(&archive).map_err(|error| format!("{url} cannot be listed: {error}"))
+        }
+        BackupTask::Verify(until) => verify(&archive, time(until)?)
+            .map_err(|error| format!("{url} cannot be restored: {error}")),
+        BackupTask::Restore(until) => restore(&archive, time(until)?, &*recovery::vacant(config)?)
+            .map_err(|error| format!("{url} cannot be restored: {error}")),
+    }
+}
+
+fn list(archive: &Archive) -> Done<String> {
+    let lines: Vec<_> = archive
+        .ranges()?
+        .iter()
+        .map(|of| format!("{} to {}, snapshots: {}", of.from, of.until, of.snapshots))
+        .collect();
+    // Says why, if there are none or the end is missing.
+    let warning = archive.restore(None).err();
+    match warning {
+        Some(error) if lines.is_empty() => Err(error.into()),
+        _ => Ok(lines.join("\n")
+            + &warning.map_or(String::new(), |error| format!("\nwarning: {error}"))),
+    }
+}
+
+/// Restores in memory, and compares the digests. Returns a text for the operator.
+///
+/// # Errors
+/// If the backup cannot be restored, or the data differs.
+pub fn verify(archive: &Archive, until: Option<Time>) -> Done<String> {
+    let mut loader = Loader::new(archive, until)?;
+    loader.compared = Some(0);
+    let groups = loader.load()?;
+    let digests = match loader.compared.unwrap_or(0) {
+        0 => "no digest follows its snapshot yet".to_owned(),
+        count => format!("{count} digests of shards match"),
+    };
+    Ok(format!(
+        "the backup restores {} keys as of {}: {} objects are whole, and {digests}",
+        key_count(&groups, loader.time),
+        loader.time,
+        loader.restore.progress().0
+    ))
+}
+
+fn restore(archive: &Archive, until: Option<Time>, node: &Node) -> Done<String> {
+    let (mut loader, dir, target) =
+        (Loader::new(archive, until)?, node.settings.dir(), node.persist.rdb_path());
+    let groups = loader.load()?;
+    let ((token, since), locks) = (loader.restore.last_token, Locks::default());
+    let token =
+        groups.iter().map(|group| group.engine().keyspace().locks().token()).fold(token, u64::max);
+    // One more for each microsecond since, so that a second restore also passes the tokens after the first.
+    let passed_us = node.clock.now_ms().saturating_sub(since.0.unsigned_abs()) * 1000;
+    locks.raise_token(token.saturating_add(TOKEN_GAP + passed_us).min(TOKEN_MAX));
+    let users = profile::write(&dir, &loader.profile)?;
+    let written = files::replace(&target, |file| {
+        let (mut file, mut len) = (Joined::begin(file, &[], &locks.save())?, 0);
+        for keyspace in groups.iter().map(|group| group.engine().keyspace()) {
+            let snapshot = keyspace
+                .begin_snapshot(Detail::Plain, Sink::plain(), &Alone, || {})
+                .expect("Invariant: nothing else uses this data");
+            rdb::write_part(snapshot, keyspace.slots(), PIECE_LEN, |piece| {
+                len += piece.len();
+                loader.tell(|| format!("written {len} bytes"));
+                file.put(piece)
+            })?;
+        }
+        file.end()
+    });
+    written.map_err(|error| format!("{} cannot be written: {error}", target.display()))?;
+    let text = format!(
+        "restored {} keys as of {}{users}{}. Give it a new backup-url",
+        key_count(&groups, loader.time),
+        loader.time,
+        recovery::next_step(&dir)
+    );
+    // The process ends now, and freeing millions of keys would take seconds.
+    std::mem::forget(groups);
+    Ok(text)
+}
+
+fn key_count(groups: &[Arc<dyn Surroundings>], time: Time) -> usize {
+    groups
+        .iter()
+        .flat_map(|group| group.engine().keyspace().sizes(UnixMillis(time.0)))
+        .map(|(_, size)| size.keys)
+        .sum()
+}
+
+/// Brings a backup into memory.
+struct Loader<'a> {
+    restore: Restore<'a>,
+    until: Time,
+    /// The time of what is loaded so far, and its users and settings.
+    time: Time,
+    profile: Vec<u8>,
+    /// The number of digests that have matched; `None` if they are skipped.
+    compared: Option<u64>,
+    told: Cell<Instant>,
+}
+
+impl<'a> Loader<'a> {
+    fn new(archive: &'a Archive, until: Option<Time>) -> Done<Self> {
+        let restore = archive.restore(until)?;
+        let (time, profile) = (restore.snapshot_time(), restore.manifest.profile.clone());
+        Ok(Self {
+            restore,
+            until: until.unwrap_or(Time(i64::MAX)),
+            time,
+            profile,
+            compared: None,
+            told: Instant::now().into(),
+        })
+    }
+
+    fn tell(&self, text: impl FnOnce() -> String) {
+        if self.told.get().elapsed() > TELL_EVERY {
+            self.told.set(Instant::now());
+            let _ = writeln!(io::stderr(), "{}", text());
+        }
+    }
+
+    fn tell_objects(&self) {
+        let (read, all) = self.restore.progress();
+        self.tell(|| format!("read {read} of {all} objects, at {}", self.time));
+    }
+
+    /// Returns the groups in the order of their slots.
+    fn load(&mut self) -> Done<Vec<Arc<dyn Surroundings>>> {
+        let About { origin, databases, hash_seed } = About::decode(&self.restore.manifest.about)?;
+        let args = [
+            "",
+            "--raft",
+            if origin == Origin::Cluster { "yes" } else { "no" },
+            "--databases",
+            &databases.to_string(),
+        ];
+        let Request::Serve(config) = Config::from_args(args)? else {
+            unreachable!("Invariant: these are directives")
+        };
+        let node = node_with_seed(*config, Claims::default(), hash_seed);
+        match origin {
+            Origin::Cluster => self.load_cluster(node),
+            Origin::Journal => {
+                self.load_journal(&node).map(|()| vec![Arc::new(Member::new(node)) as _])
+            }
+        }
+    }
+
+    /// Gives `apply` the records of each segment that is needed.
+    fn play(&mut self, mut apply: impl FnMut(&[u8]) -> Done<()>) -> Done<()> {
+        let mut segments = self.restore.segments();
+        while self.time < self.until
+            && let Some(segment) = segments.next().transpose()?
+        {
+            apply(&segment.records)?;
+            let times = self.restore.snapshot_time()..=self.until;
+            if let Some((_, profile)) =
+                segment.profiles.into_iter().rfind(|(time, _)| times.contains(time))
+            {
+                self.profile = profile;
+            }
+            self.time = segment.time.clamp(self.time, self.until);
+            self.tell_objects();
+        }
+        Ok(())
+    }
+
+    fn load_cluster(&mut self, home: Arc<Node>) -> Done<Vec<Arc<dyn Surroundings>>> {
+        let (server, until) = (Server { home, start_tasks: |_| {} }, UnixMillis(self.until.0));
+        let new_group = |group, applied| match group {
+            0 => Arc::new(Member::new(Arc::clone(&server.home))),
+            _ => server.surroundings(applied),
+        };
+        let mut replay = Replay::begin(
+            &self.restore.manifest.position,
+            &mut self
+                .restore
+                .files(&|| self.tell_objects())
+                .map(|file| Box::new(file) as Box<dyn Read>),
+            &new_group,
+        )?;
+        replay.compares = self.compared.is_some();
+        self.play(|records| Ok(replay.take(records, until)?))?;
+        self.time = replay.left_out().map_or(self.time, |first| self.time.min(Time(first.0 - 1)));
+        self.compared = self.compared.map(|_| replay.compared());
+        Ok(replay.finish()?)
+    }
+
+    fn load_journal(&mut self, node: &Node) -> Done<()> {
+        let (engine, until, mut compared) =
+            (&node.replica.engine, UnixMillis(self.until.0), self.compared);
+        let options = ReadOptions::new(UnixMillis(i64::MIN), Expired::Kept);
+        rdb::read(
+            engine.keyspace(),
+            self.restore.files(&|| self.tell_objects()).next().ok_or("its snapshot has no file")?,
+            options,
+            |_, _| {},
+        )?;
+        // `None` from the first record on that is too late.
+        let (mut player, mut next) =
+            (Player::new(engine), Some(Position::decode(&self.restore.manifest.position)?.offset));
+        self.play(|bytes| {
+            let Records { offset, digests, bytes } = Records::decode(bytes)?;
+            let Some(first) = next else { return Ok(()) };
+            let known =
+                first.checked_sub(offset).ok_or("records are missing between two segments")?;
+            let mut records = journal::records(bytes.get(known as usize..).unwrap_or_default());
+            let mut digests = digests.iter().filter(|(at, _)| *at >= first).peekable();
+            while let Some(at) = next {
+                while let Some(count) = &mut compared
+                    && let Some((_, digest)) = digests.next_if(|of| of.0 == at)
+                {
+                    match Digest::check(digest, engine)? {
+                        Some((_, false)) => {
+                            return Err(format!(
+                                "the data differs from the digest at byte {at} of the journal"
+                            )
+                            .into());
+                        }
+                        checked => *count += u64::from(checked.is_some()),
+                    }
+                }
+                let Some(record) =
+                    records.next().map(|record| record.ok_or("a record is cut")).transpose()?
+                else {
+                    break;
+                };
+                next = Reader::new(record)
+                    .is_none_or(|of| of.now() <= until)
+                    .then(|| at.saturating_add(4 + record.len() as u64));
+                next.map_or(Ok(()), |_| player.play(record))?;
+            }
+            Ok(())
+        })?;
+        self.compared = compared;
+        Ok(())
+    }
+}

@@ -1,0 +1,245 @@
+//! Runs the writer of the backup on a thread of its own, and tells how far it is.
+
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use bytes::{Buf, Bytes};
+use holdfast_backup::{
+    Archive, Changes, Error, Key, Location, Schedule, Snapshot, Source, Store, Time, Turn, back_up,
+};
+use holdfast_cluster::Cluster;
+use holdfast_cluster::archive::{Collected, Halt, Snapshots};
+use holdfast_config::Settings;
+use holdfast_config::settings::path;
+use tokio::runtime::Handle;
+
+use super::format::{About, Origin};
+use super::journal::{self, Journaled};
+use crate::lifecycle::profile;
+use crate::node::Node;
+
+/// A journal's records are fetched early once they take this much memory.
+const PRESSING_LEN: usize = 8 << 20;
+/// How long the end of a server waits for its last records.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
+const START_RETRY: Duration = Duration::from_secs(10);
+const NO_JOURNAL: &str =
+    "'backup-url' needs 'appendonly yes' or 'raft yes', whose records it uploads";
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
+fn location(settings: &Settings, url: &str) -> Location {
+    Location {
+        url: url.to_owned(),
+        endpoint: text(&settings.backup_endpoint()),
+        region: text(&settings.backup_region()),
+    }
+}
+
+fn key(settings: &Settings) -> Result<Option<Key>, Error> {
+    Some(settings.backup_key_file())
+        .filter(|name| !name.is_empty())
+        .map(|name| Key::read(&path(&name)))
+        .transpose()
+}
+
+/// The backup at a URL, with the other directives of these settings.
+pub(super) fn archive(settings: &Settings, url: &str) -> Result<Archive, Error> {
+    Ok(Archive::new(Store::at(&location(settings, url))?, key(settings)?))
+}
+
+/// Checks the directives. The store is not asked, because a server must start while that is down.
+///
+/// # Errors
+/// A text for the operator.
+pub fn check(settings: &Settings) -> Result<(), String> {
+    match text(&settings.backup_url()).as_str() {
+        "" => Ok(()),
+        _ if !settings.raft() && !settings.appendonly() => Err(NO_JOURNAL.to_owned()),
+        url => key(settings)
+            .and_then(|_| location(settings, url).check())
+            .map_err(|error| error.to_string()),
+    }
+}
+
+/// What INFO, the metrics and the console show.
+#[derive(Debug)]
+pub struct State {
+    /// `backup-url`
+    pub url: String,
+    /// The time since the moment up to which the backup is complete; `None` if this node knows of none.
+    pub age_s: Option<f64>,
+    /// Only the node that writes the backup knows it.
+    pub error: Option<String>,
+}
+
+/// `None` without `backup-url`.
+pub fn state(node: &Node) -> Option<State> {
+    let url = Some(text(&node.settings.backup_url())).filter(|url| !url.is_empty())?;
+    let age_s = Some(node.backed_up_ms().load(Relaxed))
+        .filter(|ms| *ms > 0)
+        .map(|ms| (node.running_time().0 - ms).max(0) as f64 / 1000.0);
+    let lacks_journal = !node.settings.raft() && !node.settings.appendonly();
+    Some(State {
+        url,
+        age_s,
+        error: lacks_journal.then(|| NO_JOURNAL.to_owned()).or_else(|| node.backup.status.error()),
+    })
+}
+
+/// Begins to back up, if there is a `backup-url`.
+pub fn start(node: &Arc<Node>) {
+    let Some(State { url, .. }) = state(node) else { return };
+    let (node, runtime) = (Arc::clone(node), Handle::current());
+    std::thread::spawn(move || {
+        loop {
+            let Err(error) = write(&node, &url, &runtime);
+            tracing::error!("the backup cannot begin: {error}");
+            std::thread::sleep(START_RETRY);
+        }
+    });
+}
+
+fn write(node: &Arc<Node>, url: &str, runtime: &Handle) -> Result<std::convert::Infallible, Error> {
+    let feed = match node.groups.get() {
+        Some(cluster) => Feed::Cluster(cluster, runtime),
+        None => Feed::Journal(Journaled::new(node), journal::owner(node)?),
+    };
+    let (archive, server) = (archive(&node.settings, url)?, Server { node, feed });
+    loop {
+        back_up(&archive, &server, &node.backup.status);
+    }
+}
+
+/// Gives the last records a moment to reach the store. In a cluster the next leader uploads them.
+pub async fn finish(node: &Node) {
+    let (now, began) = (node.running_time(), Instant::now());
+    node.backup.is_ending.store(true, Relaxed);
+    let writes = || {
+        state(node).is_some_and(|of| of.error.is_none())
+            && node.replica.raft().is_none_or(|raft| raft.leads() && raft.has_quorum())
+    };
+    while writes() && node.backed_up_ms().load(Relaxed) <= now.0 && began.elapsed() < FINISH_TIMEOUT
+    {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}
+
+enum Feed<'a> {
+    Cluster(&'a Arc<Cluster>, &'a Handle),
+    /// With the id of the server.
+    Journal(Journaled, u64),
+}
+
+struct Server<'a> {
+    node: &'a Node,
+    feed: Feed<'a>,
+}
+
+/// The snapshot of one group.
+struct GroupFile {
+    all: Arc<Snapshots>,
+    nth: usize,
+    runtime: Handle,
+    /// `None` at the end.
+    piece: Option<Bytes>,
+}
+
+impl Read for GroupFile {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.piece.as_ref().is_some_and(Bytes::is_empty) {
+            self.piece = Some(self.runtime.block_on(self.all.next_piece(self.nth))?)
+                .filter(|piece| !piece.is_empty());
+        }
+        self.piece.as_mut().map_or(Ok(0), |piece| piece.reader().read(buffer))
+    }
+}
+
+impl Source for Server<'_> {
+    fn turn(&self) -> Option<Turn> {
+        match self.feed {
+            Feed::Cluster(cluster, _) => {
+                let (running, known) = (cluster.home().running()?, cluster.home().leadership());
+                // A founding may still be undone, and its id would keep the URL.
+                (known.here && cluster.home().operations.is_formed())
+                    .then_some(Turn { owner: running.cluster, number: known.term })
+            }
+            Feed::Journal(_, owner) => {
+                self.node.persist.journal.is_on().then_some(Turn { owner, number: 0 })
+            }
+        }
+    }
+
+    fn schedule(&self) -> Schedule {
+        let settings = &self.node.settings;
+        let [lag, interval, retention] =
+            [settings.backup_lag_s(), settings.backup_interval_s(), settings.backup_retention_s()]
+                .map(Duration::from_secs);
+        Schedule { lag, interval, retention }
+    }
+
+    fn now(&self) -> Time {
+        Time(self.node.running_time().0)
+    }
+
+    fn profile(&self) -> Vec<u8> {
+        profile::of(self.node).into_bytes()
+    }
+
+    fn is_pressing(&self) -> bool {
+        self.node.backup.is_ending.load(Relaxed)
+            || self.node.persist.journal.tap.held_len() > PRESSING_LEN
+    }
+
+    fn snapshot(&self) -> Result<Snapshot, Error> {
+        let (origin, time, position, files) = match &self.feed {
+            Feed::Cluster(cluster, runtime) => {
+                let all = Arc::new(runtime.block_on(cluster.snapshots())?);
+                let file = |nth| {
+                    Box::new(GroupFile {
+                        all: Arc::clone(&all),
+                        nth,
+                        runtime: Handle::clone(runtime),
+                        piece: Some(Bytes::new()),
+                    }) as _
+                };
+                (
+                    Origin::Cluster,
+                    all.time,
+                    all.position.clone(),
+                    (0..all.count()).map(file).collect(),
+                )
+            }
+            Feed::Journal(journal, _) => journal
+                .snapshot()
+                .map(|(time, position, file)| (Origin::Journal, time, position, vec![file]))?,
+        };
+        let about = About {
+            origin,
+            databases: self.node.replica.engine.keyspace().databases(),
+            hash_seed: self.node.hash_seed,
+        };
+        Ok(Snapshot { time: Time(time.0), position, about: about.encode(), files })
+    }
+
+    fn changes(&self, position: &[u8]) -> Result<Changes, Error> {
+        match &self.feed {
+            Feed::Cluster(cluster, runtime) => match runtime.block_on(cluster.collect(position)) {
+                Ok(Collected { records, position, time, token }) => {
+                    Ok(Changes { records, position, time: time.map(|time| Time(time.0)), token })
+                }
+                Err(Halt::Unavailable(error)) => Err(error.into()),
+                Err(Halt::Gap(why)) => Err(Error::Gap(why)),
+            },
+            Feed::Journal(journal, _) => journal.changes(position),
+        }
+    }
+
+    fn note_backed_up(&self, time: Time) {
+        self.node.backed_up_ms().fetch_max(time.0, Relaxed);
+    }
+}

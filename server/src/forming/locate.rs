@@ -1,0 +1,149 @@
+//! How a joining node finds the leader: it asks any member at its port for clients.
+//!
+//! It proves that it knows `raft-secret`, and needs no ACL user. The proof can be replayed, so it
+//! opens nothing but addresses. The handshake with the leader admits the node.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use bytes::BytesMut;
+use holdfast_cluster::RaftNode;
+use holdfast_cluster::autopilot::Card;
+use holdfast_cluster::membership::addresses::is_loopback;
+use holdfast_cluster::transport::handshake::Secret;
+use holdfast_cluster::transport::socket::{Encryption, Mode};
+use holdfast_config::special::reason_of;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::node::Node;
+use crate::outbound::{self, Client, put_command};
+
+/// Limit on asking another node for its leader.
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+/// Limit on its answer, which has a few hundred bytes per member.
+const ANSWER_LEN_MAX: usize = 256 << 10;
+pub(crate) const WRONG_SECRET: &str = "WRONGPASS raft-secret must be the same on all members";
+
+pub(crate) fn proof_of(secret: &Secret) -> u64 {
+    secret.derive(b"locate the leader")
+}
+
+/// Asks the node whose clients connect to `addr` where the leader listens for members.
+pub(crate) async fn ask_for_leader(
+    node: &Node,
+    raft: &RaftNode,
+    addr: &str,
+) -> Result<String, String> {
+    let failed = |what: &str| format!("ERR {addr} cannot be asked where the leader is: {what}");
+    let Told { text: answer, error, is_remote } =
+        match tokio::time::timeout(ASK_TIMEOUT, ask(node, raft.secret(), addr)).await {
+            Ok(Ok(answer)) => answer,
+            Ok(Err(error)) => return Err(failed(&error.to_string())),
+            Err(_) => return Err(failed("it does not answer")),
+        };
+    if field(&answer, "run_id") == Some(node.run_id.as_str()) {
+        return Err("ERR a node cannot join itself: RAFT.CLUSTER INIT makes it a cluster".into());
+    }
+    match (field(&answer, "raft_role"), field(&answer, "raft_leader_raft")) {
+        (Some("none"), _) => Err(format!("ERR the node at {addr} belongs to no cluster itself")),
+        (Some(_), Some(leader)) if is_remote && is_loopback(leader) => beside(addr, leader).await,
+        (Some(_), Some(leader)) if !leader.is_empty() => Ok(leader.to_owned()),
+        (Some(_), _) => Err(format!("ERR the node at {addr} knows of no leader")),
+        _ if error.contains(WRONG_SECRET) => Err(failed(
+            "it does not know this node's raft-secret: it must be the same on all members",
+        )),
+        _ => Err(failed(&format!("it does not run Raft, or does not let us in {error}"))),
+    }
+}
+
+/// The address of a leader whose cluster was founded over loopback: on the machine that was asked.
+async fn beside(asked: &str, leader: &str) -> Result<String, String> {
+    let (host, port) = asked.rsplit_once(':').zip(leader.rsplit_once(':')).unwrap_or_default();
+    let leader = format!("{}:{}", host.0, port.1);
+    Encryption::default().open(&leader).await.map(|_| leader.clone()).map_err(|error| {
+        format!(
+            "ERR the leader knows itself only by a loopback address, and cannot be reached at \
+             {leader} ({error}): restart it with a raft-secret, with that address in 'bind', and \
+             with raft-announce set to it"
+        )
+    })
+}
+
+/// The replies of another node.
+struct Told {
+    /// Those that are no errors, one after the other.
+    text: String,
+    /// The first error, with its `-`; empty if there is none.
+    error: String,
+    /// Whether that node is on another machine.
+    is_remote: bool,
+}
+
+fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim)
+}
+
+/// Returns the other node's replies, with the fields of [`locate`] if it tells them.
+async fn ask(node: &Node, secret: &Secret, addr: &str) -> io::Result<Told> {
+    let proofs: Vec<String> = secret.each().map(|one| format!("{:016x}", proof_of(one))).collect();
+    let words = ["RAFT.CLUSTER", "LOCATE"].into_iter().chain(proofs.iter().map(String::as_str));
+    let answer = exchange(node, addr, &[words.map(str::as_bytes).collect()]).await?;
+    if !answer.error.starts_with("-ERR unknown subcommand") {
+        return Ok(answer);
+    }
+    // Members that speak only protocol 1 lack the command, and tell only their users.
+    let password = node.settings.requirepass();
+    let mut commands: Vec<Vec<&[u8]>> = vec![vec![b"INFO", b"server", b"raft"]];
+    if !password.is_empty() {
+        commands.insert(0, vec![b"AUTH", &password]);
+    }
+    exchange(node, addr, &commands).await
+}
+
+/// Sends commands over a new connection, and returns all that comes back.
+async fn exchange(node: &Node, addr: &str, commands: &[Vec<&[u8]>]) -> io::Result<Told> {
+    // The other node is configured like this one.
+    let has_only_tls = node.settings.port() == 0 && node.settings.tls_port() != 0;
+    let mode = if node.settings.tls_cluster() || has_only_tls { Mode::Required } else { Mode::Off };
+    let mut stream = Encryption { mode, tls: Arc::clone(&node.tls) }.open(addr).await?;
+    let is_remote = !stream.is_on_one_machine();
+    let mut request = BytesMut::new();
+    commands.iter().for_each(|command| put_command(&mut request, command));
+    put_command(&mut request, &[b"QUIT"]);
+    stream.write_all(&request).await?;
+    stream.flush().await?;
+    let mut answer = Vec::new();
+    stream.take(ANSWER_LEN_MAX as u64).read_to_end(&mut answer).await?;
+    let mut told = Told { text: String::new(), error: String::new(), is_remote };
+    let mut replies = Client::new(&answer[..]);
+    while let Ok(reply) = replies.reply(ANSWER_LEN_MAX) {
+        match reply {
+            outbound::Reply::Error(error) if told.error.is_empty() => {
+                told.error = format!("-{error}")
+            }
+            outbound::Reply::Text(text) => told.text.extend([&text, "\n"]),
+            _ => {}
+        }
+    }
+    Ok(told)
+}
+
+/// Asks the node whose clients connect to `addr` for its card.
+pub(super) async fn ask_for_card(node: &Node, addr: &str) -> Result<Card, String> {
+    let secret = Secret::new(&node.settings.raft_secret())
+        .with_alternate(&node.settings.raft_secret_alternate());
+    let told = tokio::time::timeout(ASK_TIMEOUT, ask(node, &secret, addr)).await;
+    let told = told.map_err(|_| "it does not answer")?.map_err(|error| reason_of(&error))?;
+    let card = field(&told.text, "raft_card")
+        .and_then(|text| Card::from_bytes(&BASE64_STANDARD.decode(text).ok()?));
+    card.ok_or_else(|| match told.error.as_str() {
+        error if error.contains(WRONG_SECRET) => "it has another raft-secret".to_owned(),
+        error if error.starts_with("-DENIED") => {
+            "it is in protected mode: set requirepass on all nodes".to_owned()
+        }
+        "" => "that is no client port of this release, or only one side uses TLS".to_owned(),
+        error => format!("it answers {:.200}", error.escape_debug().to_string()),
+    })
+}

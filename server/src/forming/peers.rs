@@ -1,0 +1,155 @@
+//! `raft-peers`: asks the nodes in it, and restarts this one when the cluster needs that.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+use holdfast_cluster::RaftNode;
+use holdfast_cluster::autopilot::{Former, Peer, Presence, Restart, Site, wait_until_dispensable};
+use holdfast_cluster::membership::addresses::is_loopback;
+use holdfast_cluster::state::marks;
+use holdfast_config::Settings;
+use holdfast_config::settings::TlsMode;
+
+use super::found::found;
+use super::locate::ask_for_card;
+use crate::lifecycle::raft::raft_dir;
+use crate::lifecycle::restart::{self, Files, restart};
+use crate::lifecycle::shared_settings::{Entering, enter};
+use crate::node::{Node, steady_us};
+
+/// Keeps a fault that a restart does not cure from taking all of a processor.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+
+/// Checks the directives around `raft-peers`.
+///
+/// # Errors
+/// A text for the operator.
+pub fn check(settings: &Settings) -> Result<(), String> {
+    let (peers, expect) = (settings.raft_peers(), settings.raft_expect_configured());
+    let is_open = !settings.raft_secret().is_empty() || settings.raft_tls() == TlsMode::Yes;
+    let why = match &peers[..] {
+        [] if expect > 0 => "'raft-expect' needs 'raft-peers'",
+        [] => return Ok(()),
+        _ if !settings.raft() => "'raft-peers' needs 'raft yes'",
+        [name] if expect == 0 && name.parse::<SocketAddr>().is_err() => {
+            "'raft-peers' is one name, so 'raft-expect' must say how many nodes it stands for"
+        }
+        _ if (1..peers.len()).contains(&expect) => {
+            "'raft-expect' is less than the length of 'raft-peers', so empty nodes could found a cluster beside one \
+             that has data: leave it out"
+        }
+        _ if !is_open && !peers.iter().all(|peer| is_loopback(peer)) => {
+            "'raft-peers' on other machines need 'raft-secret': give all nodes the same one"
+        }
+        _ => return Ok(()),
+    };
+    Err(why.to_owned())
+}
+
+struct Peers<'a>(&'a Node);
+
+impl Peers<'_> {
+    fn raft(&self) -> &Arc<RaftNode> {
+        self.0
+            .replica
+            .raft()
+            .expect("Invariant: a node founds or joins only after its Raft has started")
+    }
+
+    /// Asks the nodes that an entry of the list stands for.
+    async fn ask(&self, entry: &str) -> Vec<Peer> {
+        let ask = |addr: String| async { Peer { card: ask_for_card(self.0, &addr).await, addr } };
+        if self.0.settings.raft_expect() == self.0.settings.raft_peers().len() {
+            return vec![ask(entry.to_owned()).await];
+        }
+        let all: BTreeSet<_> = match tokio::net::lookup_host(entry).await {
+            Ok(all) => all.collect(),
+            Err(error) => {
+                return vec![Peer { addr: entry.to_owned(), card: Err(error.to_string()) }];
+            }
+        };
+        // A node may have an address of each kind, and listen on one.
+        let has_v4 = all.iter().any(SocketAddr::is_ipv4);
+        join_all(
+            all.iter().filter(|addr| addr.is_ipv4() == has_v4).map(|addr| ask(addr.to_string())),
+        )
+        .await
+    }
+}
+
+impl Site for Peers<'_> {
+    fn presence(&self) -> &Presence {
+        &self.0.presence
+    }
+
+    fn survey(&self) -> BoxFuture<'_, Vec<Peer>> {
+        Box::pin(async {
+            join_all(self.0.settings.raft_peers().iter().map(|entry| self.ask(entry)))
+                .await
+                .concat()
+        })
+    }
+
+    fn found<'a>(&'a self, own_addr: &'a str) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async {
+            if self.0.quarantine.left_ms(steady_us()) > 0 {
+                return Err(
+                    "locks from before the restart may still be held (lock-quarantine)".into()
+                );
+            }
+            found(self.0, self.raft(), own_addr, self.0.settings.raft_groups()).await.map(drop)
+        })
+    }
+
+    fn join<'a>(
+        &'a self,
+        leader: &'a str,
+        own_addr: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            enter(self.0, Entering::Joins, self.raft().join(leader, own_addr)).await.map(drop)
+        })
+    }
+}
+
+/// Lets a node whose data is loaded find its cluster, if it has `raft-peers`.
+pub fn start(node: &Arc<Node>) {
+    let Some(cluster) = node.groups.get().filter(|_| !node.settings.raft_peers().is_empty()) else {
+        return;
+    };
+    let (node, cluster) = (Arc::clone(node), Arc::clone(cluster));
+    tokio::spawn(async move {
+        let (why, files) = match (Former { cluster: &cluster, site: &Peers(&node) }).run().await {
+            Restart::AsItIs(why) => (why, Files::Kept),
+            Restart::Replaced => {
+                ("the cluster has removed it while it was away".to_owned(), Files::SetAside)
+            }
+        };
+        tracing::warn!("this node starts again, because {why}");
+        tokio::time::sleep(RESTART_DELAY).await;
+        restart(files)
+    });
+}
+
+/// If the previous start has given up its Raft directory: waits until the others can do without it, sets it aside and
+/// restarts. Blocks its thread, which must have entered the runtime.
+///
+/// # Errors
+/// If the files cannot be moved.
+pub fn set_aside_if_due(node: &Node) -> Result<(), String> {
+    if restart::files() == Files::Kept || node.settings.raft_peers().is_empty() {
+        return Ok(());
+    }
+    tokio::runtime::Handle::current().block_on(wait_until_dispensable(&Peers(node)));
+    let dir = raft_dir(&node.settings);
+    let place = marks::set_aside(&dir)
+        .map_err(|error| format!("the files in {} cannot be set aside: {error}", dir.display()))?;
+    tracing::warn!(
+        "this node joins anew. Its old files are in {}, and may be deleted",
+        place.display()
+    );
+    restart(Files::Kept)
+}

@@ -1,0 +1,165 @@
+//! The users and shared settings in a backup, as lines of text.
+//!
+//! `--restore` writes them to two files in the data directory. At a start they fill in what the server's own
+//! configuration leaves open. Invariant: they never override it, so a backup cannot bring back an old password.
+
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::entry::batch::Items;
+use holdfast_cluster::peers::identity::Identity;
+use holdfast_config::directive::Directive;
+use holdfast_config::settings::Origin;
+use holdfast_config::words;
+use holdfast_store::files;
+
+use super::raft::raft_dir;
+use super::shared_settings;
+use crate::acl::{self, User};
+use crate::node::Node;
+use crate::route::shared;
+
+/// The AUX field of an RDB file.
+pub const FIELD: &str = "holdfast-profile";
+/// The restored users, until ACL SAVE, CONFIG REWRITE or a cluster has them.
+pub const USERS: &str = "restored.acl";
+/// The same for the settings.
+pub const SETTINGS: &str = "restored.conf";
+
+/// Passwords are in a backup only as hashes, and tokens have their own place.
+fn is_backed_up(row: &Directive) -> bool {
+    row.shared && !row.hidden && !row.sensitive && row.name != "lock-token-floor"
+}
+
+fn is_configured(node: &Node, user: &User) -> bool {
+    !user.is_default() || user.line() != User::new_default(&node.acl.reading()).line()
+}
+
+/// What differs from a server without any configuration. Each line is a name and one quoted value.
+pub fn of(node: &Node) -> String {
+    let users = node
+        .acl
+        .all()
+        .into_iter()
+        .filter(|user| is_configured(node, user))
+        .map(|user| ("user", user.line()));
+    let line = |(name, value): (&str, Vec<u8>)| {
+        format!("{name} {}\n", String::from_utf8_lossy(&words::quoted(&value)))
+    };
+    users.chain(node.config.changed(is_backed_up)).map(line).collect()
+}
+
+/// Writes the files for the next start. Returns a line for the operator, or nothing.
+///
+/// # Errors
+/// I/O errors.
+pub fn write(dir: &Path, profile: &[u8]) -> io::Result<String> {
+    let (users, settings): (Vec<_>, Vec<_>) =
+        profile.split_inclusive(|byte| *byte == b'\n').partition(|line| line.starts_with(b"user "));
+    let users: Vec<_> = users
+        .into_iter()
+        .filter_map(|line| Some([&words::split(line.trim_ascii())?.pop()?[..], b"\n"].concat()))
+        .collect();
+    let mut text = String::new();
+    for (name, what, count, bytes) in [
+        (USERS, "users", users.len(), users.concat()),
+        (SETTINGS, "settings", settings.len(), settings.concat()),
+    ] {
+        if count > 0 {
+            files::replace(&dir.join(name), |file| file.write_all(&bytes))?;
+            text += &format!(
+                "\n{what}: {count} in {name}; they apply unless the server's configuration has its own"
+            );
+        }
+    }
+    Ok(text)
+}
+
+/// Removes one of the files, because its content is kept elsewhere now.
+pub fn forget(node: &Node, name: &str) {
+    if std::fs::remove_file(node.settings.dir().join(name)).is_ok() {
+        let _ = files::sync_dir(&node.settings.dir());
+    }
+}
+
+/// Applies the files, if there are any. A node with Raft also gives them to the cluster that it founds.
+///
+/// # Errors
+/// If a file cannot be read, or has a wrong line.
+pub fn begin(node: &Arc<Node>) -> Result<(), String> {
+    let (dir, mut items) = (node.settings.dir(), Items::default());
+    let (users, settings) = (dir.join(USERS), dir.join(SETTINGS));
+    if users.exists() {
+        for user in
+            acl::file::read(&node.acl, &users)?.into_iter().filter(|user| is_configured(node, user))
+        {
+            match node.acl.get(user.name()).filter(|own| is_configured(node, own)) {
+                Some(own) if own.line() == user.line() => {}
+                Some(_) => tracing::warn!(
+                    "the user '{}' in {USERS} is not used: the configuration has its own",
+                    user.shown_name()
+                ),
+                None => {
+                    shared::add_user(&mut items, &user);
+                    node.acl.insert(user);
+                }
+            }
+        }
+    }
+    if settings.exists() {
+        apply_settings(node, &settings, &mut items)
+            .map_err(|why| format!("{}: {why}", settings.display()))?;
+    }
+    if users.exists() || settings.exists() {
+        tracing::info!(
+            "{} users and settings come from the backup that was restored here",
+            items.count()
+        );
+        node.settings.raft().then(|| tokio::spawn(share(Arc::clone(node), items)));
+    }
+    Ok(())
+}
+
+fn apply_settings(node: &Node, path: &Path, items: &mut Items) -> Result<(), String> {
+    let (content, own) = (
+        std::fs::read(path).map_err(|error| error.to_string())?,
+        node.config.changed(is_backed_up),
+    );
+    let lines = words::text_of(&content)?.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    for (number, line) in
+        (1..).zip(lines).filter(|(_, line)| !line.is_empty() && !line.starts_with(b"#"))
+    {
+        let words = words::split(line).unwrap_or_default();
+        let [name, value] = &words[..] else {
+            return Err(format!("line {number} is not a name and one value"));
+        };
+        if own.iter().all(|(other, _)| !name.eq_ignore_ascii_case(other.as_bytes())) {
+            items.settings(&[name, value]);
+            // A member takes settings only from its log.
+            if !Identity::is_in(&raft_dir(&node.settings)) {
+                shared_settings::set(node, &[name, value], Origin::Local)
+                    .map_err(|error| format!("line {number}: {error}"))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn share(node: Arc<Node>, items: Items) {
+    const LOOK_EVERY: Duration = Duration::from_millis(20);
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        // Until then a crash undoes the founding.
+        let is_member =
+            || Identity::load(&raft_dir(&node.settings)).ok().flatten().is_some_and(|of| of.member);
+        let Some(raft) = node.replica.raft().filter(|raft| raft.sees_quorum() && is_member())
+        else {
+            continue;
+        };
+        if items.count() == 0 || raft.propose(items.clone()).await.is_ok() {
+            return [USERS, SETTINGS].into_iter().for_each(|name| forget(&node, name));
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Starts the server again within its process, so that a node with `raft-peers` needs no service manager to heal.
+
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::OnceLock;
+use std::{env, io};
+
+/// Set in the environment of a start that must not use the Raft directory.
+const WITHOUT_FILES: &str = "HOLDFAST_WITHOUT_FILES";
+
+static ORIGIN: OnceLock<io::Result<(PathBuf, PathBuf)>> = OnceLock::new();
+
+/// What becomes of the Raft directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Files {
+    /// The next start uses it.
+    Kept,
+    /// The next start sets it aside, once the other members can do without it.
+    SetAside,
+}
+
+/// The program and the working directory of the first start. The first call must come before either changes.
+pub fn origin() -> &'static io::Result<(PathBuf, PathBuf)> {
+    ORIGIN.get_or_init(|| Ok((env::current_exe()?, env::current_dir()?)))
+}
+
+/// What the previous start has decided.
+#[must_use]
+pub fn files() -> Files {
+    if env::var_os(WITHOUT_FILES).is_some() { Files::SetAside } else { Files::Kept }
+}
+
+/// To the cluster and to clients, this is a crash.
+pub fn restart(files: Files) -> ! {
+    let why = match origin() {
+        _ if env::args_os().any(|arg| arg == "-") => {
+            "its configuration came from standard input".to_owned()
+        }
+        Err(error) => error.to_string(),
+        Ok((program, dir)) => {
+            let mut command = Command::new(program);
+            command.args(env::args_os().skip(1)).current_dir(dir).env_remove(WITHOUT_FILES);
+            command
+                .envs((files == Files::SetAside).then_some((WITHOUT_FILES, "1")))
+                .exec()
+                .to_string()
+        }
+    };
+    tracing::error!("this node cannot restart itself, and exits: {why}");
+    std::process::exit(1)
+}
