@@ -1,0 +1,10 @@
+{{- include "holdfast.validate" . -}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "holdfast.name" . }}
+  {{- include "holdfast.metadata" . | nindent 2 }}
+data:
+  holdfast.conf: |
+    raft-peers {{- range include "holdfast.hosts" . | splitList " " }} {{ . }}:6379{{ end }}
+    {{- include "holdfast.config" . | nindent 4 }}

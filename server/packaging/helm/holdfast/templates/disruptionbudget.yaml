@@ -1,0 +1,10 @@
+# One pod at a time however many there are, because a group of three replicas can spare only one.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ include "holdfast.name" . }}
+  {{- include "holdfast.metadata" . | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {{- include "holdfast.selector" . | nindent 6 }}

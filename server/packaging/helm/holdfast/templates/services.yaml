@@ -1,0 +1,27 @@
+# For clients. Any member serves any client.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "holdfast.name" . }}
+  {{- include "holdfast.metadata" . | nindent 2 }}
+  annotations: {{- toYaml .Values.service.annotations | nindent 4 }}
+spec:
+  type: {{ .Values.service.type }}
+  selector: {{- include "holdfast.selector" . | nindent 4 }}
+  ports:
+    - {name: redis, port: 6379, targetPort: redis}
+---
+# Gives each pod a name. Pods must find one another before they are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "holdfast.name" . }}-members
+  {{- include "holdfast.metadata" . | nindent 2 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {{- include "holdfast.selector" . | nindent 4 }}
+  ports:
+    - {name: redis, port: 6379, targetPort: redis}
+    - {name: raft, port: 16379, targetPort: raft}
+    - {name: admin, port: 9121, targetPort: admin}

@@ -1,0 +1,149 @@
+{{- $name := include "holdfast.name" . -}}
+{{- $secret := include "holdfast.authSecret" . -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  {{- include "holdfast.metadata" . | nindent 2 }}
+spec:
+  serviceName: {{ $name }}-members
+  replicas: {{ .Values.replicas }}
+  # No pod is ready before the others run, so all must start at once. Updates still go one at a time.
+  podManagementPolicy: Parallel
+  # Cluster DNS caches a pod's old address for up to 30 s. The next pod is updated only after that.
+  minReadySeconds: 30
+  selector:
+    matchLabels: {{- include "holdfast.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "holdfast.selector" . | nindent 8 }}
+        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+      annotations:
+        checksum/config: {{ include "holdfast.config" . | sha256sum | quote }}
+        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+    spec:
+      # Time to transfer leadership and to let clients go.
+      terminationGracePeriodSeconds: 120
+      serviceAccountName: {{ $name }}
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      {{- range $field, $value := pick .Values "nodeSelector" "tolerations" "priorityClassName" }}
+      {{- if $value }}{{ dict $field $value | toYaml | nindent 6 }}{{ end }}
+      {{- end }}
+      affinity:
+        podAntiAffinity:
+          {{- if eq .Values.spread.machines "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "holdfast.selector" . | nindent 18 }}
+          {{- else }}
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "holdfast.selector" . | nindent 20 }}
+          {{- end }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: {{ ternary "DoNotSchedule" "ScheduleAnyway" (eq .Values.spread.zones "required") }}
+          labelSelector:
+            matchLabels: {{- include "holdfast.selector" . | nindent 14 }}
+      {{- if .Values.restore.url }}
+      initContainers:
+        - name: restore
+          command: [sh, -c, {{ .Files.Get "files/restore.sh" | quote }}, restore]
+          args:
+            - --restore
+            - {{ quote .Values.restore.url }}
+            {{- with .Values.restore.until }}
+            - --until
+            - {{ quote . }}
+            {{- end }}
+            - --dir
+            - /data
+            {{- range $directive, $value := merge (include "holdfast.store" . | fromYaml) (pick .Values.config "databases") }}
+            - --{{ $directive }}
+            - {{ quote $value }}
+            {{- end }}
+          {{- include "holdfast.container" . | nindent 10 }}
+            - name: PEER_HOSTS
+              value: {{ include "holdfast.hosts" . }}
+      {{- end }}
+      containers:
+        - name: holdfast
+          args:
+            - /etc/holdfast/holdfast.conf
+            - --raft-announce
+            - $(POD_NAME).{{ include "holdfast.domain" . }}
+            - --availability-zone
+            - $(ZONE)
+          {{- include "holdfast.container" . | nindent 10 }}
+            # Kubernetes 1.35 and later copy this label from the machine. Without it the zone is empty.
+            - name: ZONE
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
+            {{- range list "password" "raft-secret" "raft-secret-alternate" "admin-token" "metrics-token" }}
+            - name: HOLDFAST_{{ upper . | replace "-" "_" }}
+              valueFrom:
+                secretKeyRef: {name: {{ $secret }}, key: {{ . }}, optional: {{ eq . "raft-secret-alternate" }}}
+            {{- end }}
+            # For redis-cli in the container.
+            - name: REDISCLI_AUTH
+              value: $(HOLDFAST_PASSWORD)
+          ports:
+            - {name: redis, containerPort: 6379}
+            - {name: raft, containerPort: 16379}
+            - {name: admin, containerPort: 9121}
+          # Live while it loads its data or waits for peers; ready with its data and a leader.
+          startupProbe:
+            httpGet: {path: /health/live, port: admin}
+            periodSeconds: 2
+            timeoutSeconds: 3
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /health/live, port: admin}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /health/ready, port: admin}
+            periodSeconds: 5
+            timeoutSeconds: 3
+          lifecycle:
+            preStop:
+              # Lets the service forget this pod first. The server transfers leadership at SIGTERM.
+              exec: {command: [sleep, "5"]}
+      volumes:
+        - name: config
+          configMap: {name: {{ $name }}}
+        {{- if .Values.tls.enabled }}
+        - name: tls
+          secret: {secretName: {{ include "holdfast.tlsSecret" . }}}
+        {{- end }}
+        {{- with .Values.backup.keySecret }}
+        - name: backup-key
+          secret: {secretName: {{ quote . }}}
+        {{- end }}
+        {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ quote .Values.persistence.size }}

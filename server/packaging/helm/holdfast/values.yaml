@@ -1,0 +1,106 @@
+# Number of nodes. Before you lower it, remove the members of the last pods with RAFT.NODE REMOVE.
+replicas: 3
+
+image:
+  repository: holdfast
+  # Empty for the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# Directives of the server, such as raft-groups or raft-split-size. They override those that the chart
+# sets. A list gives one line for each item. They are stored in a ConfigMap, so put no secret here.
+config:
+  # Below the container's limit, which must also cover snapshots and buffers.
+  maxmemory: 1536mb
+
+resources:
+  requests: {cpu: "1", memory: 2Gi}
+  # No CPU limit: a throttled leader loses its leadership.
+  limits: {memory: 2Gi}
+
+# Kubernetes does not let an upgrade change these.
+persistence:
+  size: 20Gi
+  # Empty for the default class.
+  storageClass: ""
+
+auth:
+  # A Secret with the keys password, raft-secret, admin-token and metrics-token, and during a rotation
+  # raft-secret-alternate. If empty, the chart generates one. Set it if you deploy the output of
+  # `helm template`, as Argo CD does: that generates other values each time.
+  existingSecret: ""
+
+tls:
+  # TLS only, for clients and between members.
+  enabled: false
+  # A Secret with tls.crt, tls.key and ca.crt, valid for both server and client authentication. If empty,
+  # the chart generates one that lasts ten years. Set it if you deploy the output of `helm template`.
+  existingSecret: ""
+  # Whether clients need a certificate as well as the password.
+  requireClientCertificate: false
+
+backup:
+  # s3://bucket/prefix, or file:///path on one of extraVolumes that all pods share. Empty for no backup.
+  url: ""
+  # For stores other than Amazon S3.
+  endpoint: ""
+  region: ""
+  # A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Not needed if the service account has access.
+  credentialsSecret: ""
+  # A Secret whose `key`, of at least 32 characters, encrypts the backup. The chart never generates it,
+  # because it must outlive the Kubernetes cluster.
+  keySecret: ""
+
+# Founds a new cluster from a backup, with the endpoint, region, credentials and key under `backup`.
+restore:
+  # Must differ from backup.url.
+  url: ""
+  # A time in RFC 3339, or empty for the latest state.
+  until: ""
+
+# Resources of the Prometheus operator.
+metrics:
+  podMonitor: false
+  interval: 15s
+  # The text of a rule file, for a PrometheusRule:
+  #   --set-file metrics.rules=server/packaging/monitoring/alerts.yml
+  rules: ""
+  # The labels by which your Prometheus selects both.
+  labels: {}
+
+# Each is `required` or `preferred`.
+spread:
+  # No two pods on one machine.
+  machines: required
+  # Equally many pods in each zone. With `required`, machines without a zone get no pods.
+  zones: preferred
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+serviceAccount:
+  # For example the cloud role that may write the backup.
+  annotations: {}
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 6379
+  runAsGroup: 6379
+  fsGroup: 6379
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+clusterDomain: cluster.local
+# Empty for RELEASE-holdfast, or the release's name if that contains "holdfast".
+fullnameOverride: ""
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
