@@ -52,3 +52,43 @@ tests:
             exp_annotations:
               summary: The cluster's clock is 39 s from the wall clock of a
               description: If only this node says so, set its clock. If all do, EXPIREAT and stream ids are off by as much, until the cluster's clock has slewed, at 1.8 s per hour.
+  # The store of a is down, b has a long backup-lag, and c catches up after a short outage.
+  - interval: 1m
+    input_series:
+      - series: holdfast_backup_age_seconds{instance="a"}
+        values: 0+60x12
+      - series: holdfast_backup_lag_target_seconds{instance="a"}
+        values: 5x12
+      - series: holdfast_backup_age_seconds{instance="b"}
+        values: 0+60x12
+      - series: holdfast_backup_lag_target_seconds{instance="b"}
+        values: 3600x12
+      - series: holdfast_backup_age_seconds{instance="c"}
+        values: 0+60x8 3x3
+      - series: holdfast_backup_lag_target_seconds{instance="c"}
+        values: 5x12
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: HoldfastBackupStale
+        exp_alerts: []
+      - eval_time: 12m
+        alertname: HoldfastBackupStale
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: The backup of a is 12m 0s old
+              description: A restore would lack the writes since then. The console and the log name the cause.
+  - interval: 1m
+    input_series:
+      - series: holdfast_autopilot_paused{instance="a"}
+        values: 1x125
+      - series: holdfast_autopilot_paused{instance="b"}
+        values: 0x60 1x64
+    alert_rule_test:
+      - eval_time: 125m
+        alertname: HoldfastAutopilotPaused
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: The autopilot of a has been paused for two hours
+              description: Lost members are not replaced until RAFT.AUTOPILOT RESUME.

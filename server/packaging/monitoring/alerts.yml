@@ -53,6 +53,14 @@ groups:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: Replace the files and send SIGHUP. No connection is lost.
 
+      - alert: HoldfastBackupStale
+        expr: holdfast_backup_age_seconds > holdfast_backup_lag_target_seconds + 300
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup of {{ $labels.instance }} is {{ $value | humanizeDuration }} old"
+          description: A restore would lack the writes since then. The console and the log name the cause.
+
   - name: holdfast-raft
     rules:
       - alert: HoldfastNoLeader
@@ -85,6 +93,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.addr }} has not answered the leader for {{ $value | humanizeDuration }}"
+
+      - alert: HoldfastAutopilotPaused
+        expr: holdfast_autopilot_paused == 1
+        for: 2h
+        labels: {severity: warning}
+        annotations:
+          summary: "The autopilot of {{ $labels.instance }} has been paused for two hours"
+          description: Lost members are not replaced until RAFT.AUTOPILOT RESUME.
 
       - alert: HoldfastLeaderChanges
         expr: increase(holdfast_raft_leader_changes_seen_total[15m]) > 3
