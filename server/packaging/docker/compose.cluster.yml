@@ -2,9 +2,6 @@
 # Set HOLDFAST_PASSWORD, HOLDFAST_RAFT_SECRET and HOLDFAST_ADMIN_TOKEN, then:
 #
 #   docker compose --file server/packaging/docker/compose.cluster.yml up --detach
-#   docker compose --file server/packaging/docker/compose.cluster.yml exec a redis-cli RAFT.CLUSTER INIT
-#
-# The second command founds the cluster, once. The others join by themselves.
 name: holdfast-cluster
 
 x-member: &member
@@ -12,13 +9,13 @@ x-member: &member
     context: ../../..
     dockerfile: server/packaging/docker/Dockerfile
   image: holdfast
+  command: [--raft, "yes", --raft-peers, "a:6379 b:6379 c:6379", --raft-client-mode, standalone, --admin-port, "9121"]
   environment:
     HOLDFAST_PASSWORD: ${HOLDFAST_PASSWORD:?set a password for the clients}
     HOLDFAST_RAFT_SECRET: ${HOLDFAST_RAFT_SECRET:?set a secret for the members}
     HOLDFAST_ADMIN_TOKEN: ${HOLDFAST_ADMIN_TOKEN:?set a token for the console}
     # For Prometheus. It can only read the metrics.
     HOLDFAST_METRICS_TOKEN: ${HOLDFAST_METRICS_TOKEN:-}
-    HOLDFAST_JOIN: a:6379 b:6379 c:6379
     # For redis-cli in the container.
     REDISCLI_AUTH: ${HOLDFAST_PASSWORD}
   # Healthy is a member that has loaded its data and knows the leader.
@@ -35,17 +32,14 @@ x-member: &member
 services:
   a:
     <<: *member
-    command: [--raft, "yes", --raft-client-mode, standalone, --raft-announce, a, --admin-port, "9121"]
     ports: ["127.0.0.1:7001:6379"]
     volumes: ["a:/data"]
   b:
     <<: *member
-    command: [--raft, "yes", --raft-client-mode, standalone, --raft-announce, b, --admin-port, "9121"]
     ports: ["127.0.0.1:7002:6379"]
     volumes: ["b:/data"]
   c:
     <<: *member
-    command: [--raft, "yes", --raft-client-mode, standalone, --raft-announce, c, --admin-port, "9121"]
     ports: ["127.0.0.1:7003:6379"]
     volumes: ["c:/data"]
 

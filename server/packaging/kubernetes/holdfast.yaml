@@ -5,11 +5,8 @@
 #
 # Give Prometheus the metrics-token. The admin-token can run every command.
 #
-# After it, found the cluster, once. The other members join by themselves:
-#
-#   kubectl exec holdfast-0 -- redis-cli RAFT.CLUSTER INIT
-#
-# For five members set `replicas` to 5, and add their addresses to HOLDFAST_JOIN.
+# The cluster forms once all pods run. For five members set `replicas` to 5, and add their addresses to
+# --raft-peers.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -84,6 +81,8 @@ spec:
   # A member is ready only with a majority, so after an outage all must start at once. Updates go
   # one at a time all the same.
   podManagementPolicy: Parallel
+  # Cluster DNS caches a pod's old address for up to 30 s. The next pod is updated only after that.
+  minReadySeconds: 30
   selector:
     matchLabels: {app.kubernetes.io/name: holdfast}
   template:
@@ -121,7 +120,18 @@ spec:
             - /etc/holdfast/holdfast.conf
             - --raft-announce
             - $(POD_NAME).holdfast-members
+            - --raft-peers
+            - holdfast-0.holdfast-members:6379
+            - holdfast-1.holdfast-members:6379
+            - holdfast-2.holdfast-members:6379
+            - --availability-zone
+            - $(ZONE)
           env:
+            # Kubernetes 1.35 and later copy this label from the machine. Without it the zone is empty.
+            - name: ZONE
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.labels['topology.kubernetes.io/zone']
             - name: POD_NAME
               valueFrom:
                 fieldRef:
@@ -154,11 +164,6 @@ spec:
                   name: holdfast
                   key: raft-secret-alternate
                   optional: true
-            - name: HOLDFAST_JOIN
-              value: >-
-                holdfast-0.holdfast-members:6379
-                holdfast-1.holdfast-members:6379
-                holdfast-2.holdfast-members:6379
             # For redis-cli in the container.
             - name: REDISCLI_AUTH
               value: $(HOLDFAST_PASSWORD)

@@ -92,8 +92,7 @@ fn compose_files_fit_server_and_image() {
                 assert!(volume.ends_with(&data), "{place}: {volume}");
             }
             if value(&config, "raft") == "yes" {
-                assert_eq!(&value(&config, "raft-announce"), service, "{place}");
-                let members = about["environment"]["HOLDFAST_JOIN"].as_str().unwrap();
+                let members = value(&config, "raft-peers");
                 let own = format!("{service}:{port}");
                 assert!(members.split(' ').any(|member| member == own), "{place}: {members}");
                 let probe = strings(&about["healthcheck"]["test"]).pop().unwrap();
@@ -132,6 +131,7 @@ fn kubernetes_manifests_fit_server_and_image() {
     assert_eq!(args[0], format!("{}/holdfast.conf", mounted("config")));
     assert_eq!(mounted("data"), in_image("WORKDIR"));
     args[0] = file.to_str().unwrap().to_owned();
+    let args: Vec<String> = args.iter().map(|arg| arg.replace("$(ZONE)", "zone-a")).collect();
     let config = accepted("kubernetes", &args);
     fs::remove_dir_all(&dir).unwrap();
 
@@ -161,10 +161,8 @@ fn kubernetes_manifests_fit_server_and_image() {
         assert_eq!(container[probe]["httpGet"]["port"].as_str(), Some("admin"), "{probe}");
     }
 
-    // Each member is in the list that a new one tries.
-    let variables = container["env"].as_array().unwrap();
-    let join = variables.iter().find(|it| it["name"].as_str() == Some("HOLDFAST_JOIN")).unwrap();
-    let members: Vec<&str> = join["value"].as_str().unwrap().split(' ').collect();
+    let peers = value(&config, "raft-peers");
+    let members: Vec<&str> = peers.split(' ').collect();
     let service = set["serviceName"].as_str().unwrap();
     let expected: Vec<String> = (0..set["replicas"].as_u64().unwrap())
         .map(|number| format!("holdfast-{number}.{service}:{}", value(&config, "port")))
@@ -187,13 +185,16 @@ fn the_container_passes_secrets_on_unchanged() {
         .env("PATH", format!("{}:{}", dir.display(), std::env::var("PATH").unwrap()))
         .env("HOLDFAST_PASSWORD", password)
         .env("HOLDFAST_RAFT_SECRET", "secret")
+        .env("HOLDFAST_JOIN", "a:6379\nb:6379")
         .output()
         .unwrap();
     assert_eq!(String::from_utf8_lossy(&output.stdout), "--port 7000 -\n", "{output:?}");
-    let config = accepted("entrypoint", &[dir.join("holdfast.conf").display().to_string()]);
+    let file = dir.join("holdfast.conf").display().to_string();
+    let config = accepted("entrypoint", &[file, "--raft".to_owned(), "yes".to_owned()]);
     fs::remove_dir_all(&dir).unwrap();
     assert_eq!(value(&config, "requirepass"), password);
     assert_eq!(value(&config, "raft-secret"), "secret");
+    assert_eq!(value(&config, "raft-peers"), "a:6379 b:6379");
 }
 
 /// `[package.metadata.deb]` of the server's manifest.
@@ -323,8 +324,8 @@ fn dashboard_and_alerts_use_metrics_that_exist() {
     let names: BTreeSet<&str> = used
         .split(|c: char| !c.is_ascii_alphanumeric() && c != '_')
         .filter(|word| word.starts_with("redis_") || word.starts_with("holdfast_"))
-        // Only servers with a certificate have it.
-        .filter(|word| !word.contains("_tls_"))
+        // These need a certificate, a backup-url or raft-peers. `scripts/checks/chart --run` has them.
+        .filter(|word| !["_tls_", "_backup_", "_autopilot_"].iter().any(|it| word.contains(*it)))
         .collect();
     assert!(names.len() > 20, "{names:?}");
     let is_known = |name: &str| {
