@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# For scripts/lint and scripts/api: installs their tools once into the user's cache directory, for
-# all clones, and keeps the results of their steps.
+# For scripts/lint, scripts/api and scripts/checks/chart: installs their tools once into the user's cache
+# directory, for all clones, and keeps the results of their steps.
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}
 failed=() skipped=()
