@@ -1,5 +1,5 @@
-// The console of a cluster in Chromium: the members, a hand-over of leadership, and a removal that
-// must be confirmed by typing.
+// The console of a cluster in Chromium: the members, a hand-over of leadership, a removal that must be
+// confirmed by typing, the autopilot and the backup.
 // Usage: node console_members.js SERVER_BINARY BROWSER [SCREENSHOTS]
 const assert = require("assert");
 const { spawn } = require("child_process");
@@ -24,8 +24,8 @@ async function freePorts() {
   return ports;
 }
 
-/** Starts a node that belongs to no cluster yet. */
-async function startNode() {
+/** Starts an empty node. `more` makes further directives of its port and directory. */
+async function startNode(more = () => ({})) {
   const [port, raftPort, adminPort] = await freePorts();
   const dir = fs.mkdtempSync(path.join(os.tmpdir(), "holdfast-console-"));
   const log = fs.openSync(path.join(dir, "log"), "a");
@@ -33,6 +33,7 @@ async function startNode() {
     port, "raft-port": raftPort, "admin-port": adminPort, "admin-token": TOKEN, dir, raft: "yes", "raft-secret": "console",
     // The start of the browser must not cause an election.
     "raft-election-timeout": 2000,
+    ...more(port, dir),
   };
   const args = Object.entries(options).flatMap(([name, value]) => [`--${name}`, String(value)]);
   const child = spawn(binary, args, { stdio: ["ignore", log, log] });
@@ -40,6 +41,37 @@ async function startNode() {
   client.on("error", () => {}); // It tries again until the node listens.
   nodes.push({ port, adminPort, dir, child, client });
   await client.ping();
+}
+
+/** A cluster of one with raft-peers, a zone and a backup. */
+async function checkAutopilotAndBackup() {
+  await startNode((port, dir) => ({
+    "raft-peers": `127.0.0.1:${port}`, "availability-zone": "<b>west", "backup-url": `file://${dir}/store`, "backup-lag": 1,
+  }));
+  const { adminPort, child, client, dir } = nodes.at(-1);
+  const { page, complaints, close } = await openConsole(browser, adminPort, TOKEN);
+  const shows = (selector, hasText) => page.locator(selector, { hasText }).waitFor();
+  await shows("#verdict", "Healthy");
+  for (const name of ["members", "autopilot", "backup"]) await page.locator(`#${name}-section summary`).click();
+  await shows("#members td", "<b>west");
+  await shows("#autopilot-state", /^on/);
+  await shows("#backup-state", /s old$/);
+  await client.call("RAFT.AUTOPILOT", "PAUSE");
+  await shows("#verdict", "the autopilot is paused");
+
+  // A file takes the place of the store's directory.
+  child.kill("SIGSTOP");
+  fs.renameSync(`${dir}/store`, `${dir}/moved`);
+  fs.writeFileSync(`${dir}/store`, "");
+  child.kill("SIGCONT");
+  await client.set("key", "value");
+  await shows("#verdict", "the backup is failing");
+  await shows("#backup .bad", /./);
+  if (screenshots) await page.screenshot({ path: `${screenshots}/console-autopilot.png`, fullPage: true });
+  await page.setViewportSize({ width: 400, height: 900 });
+  assert.equal(await isWiderThanWindow(page), false, "a narrow window scrolls sideways");
+  assert.deepEqual(complaints, []);
+  await close();
 }
 
 async function main() {
@@ -104,7 +136,8 @@ async function main() {
   assert.equal(await isWiderThanWindow(page), false, "a narrow window scrolls sideways");
   assert.deepEqual(complaints, []);
   await close();
-  console.log("console: members shown, leadership handed over, a member removed");
+  await checkAutopilotAndBackup();
+  console.log("console: members shown, leadership handed over, a member removed, autopilot and backup shown");
 }
 
 main().catch((error) => {

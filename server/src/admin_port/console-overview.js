@@ -2,7 +2,7 @@
 // It only shows what it is given, and sends no request.
 
 /**
- * @typedef {{id: number, addr: string, role: string, lost: boolean}} Member
+ * @typedef {{id: number, addr: string, zone: string, role: string, lost: boolean}} Member
  * @typedef {{error: ?string, held_entry: ?number}} Replica
  * @typedef {{id: number, leader: ?number, quorum: boolean, replica: ?Replica}} Group
  * @typedef {{count: number, sum_ms: number}} Timings
@@ -13,6 +13,7 @@
  * @property {?string} error
  * @property {Member[]} members
  * @property {?Group[]} groups
+ * @property {{state: "off" | "on" | "paused"}} autopilot
  * @property {Timings} commits
  * @property {Timings} forwards
  * @typedef {object} Status What `/status` answers, as far as it is used here.
@@ -23,6 +24,7 @@
  * @property {?{free: number, total: number}} disk
  * @property {{quarantine_left_ms: number, waiting: number}} locks
  * @property {?{timings: Timings}} journal
+ * @property {?{error: ?string}} backup
  * @property {?Raft} raft
  * @typedef {{level: "good" | "warn" | "bad", text: string}} Verdict
  */
@@ -66,7 +68,7 @@ export const severalGroups = (raft) => (raft?.groups && raft.groups.length > 1 ?
  * @param {Status} status
  * @returns {Verdict}
  */
-function judge({ ready, reason, raft, memory, disk, locks }) {
+function judge({ ready, reason, raft, memory, disk, locks, backup }) {
   const groups = severalGroups(raft);
   const down = groups.filter((group) => !group.quorum);
   const stopped = groups.filter((group) => group.replica?.error || group.replica?.held_entry);
@@ -82,6 +84,8 @@ function judge({ ready, reason, raft, memory, disk, locks }) {
     locks.quarantine_left_ms && `no locks are granted for another ${Math.ceil(locks.quarantine_left_ms / 1000)} s (quarantine)`,
     memory.max && memory.used > (1 - FREE_MIN) * memory.max && "memory is at maxmemory",
     disk && disk.free < FREE_MIN * disk.total && "the disk is nearly full",
+    backup?.error && "the backup is failing",
+    raft?.autopilot.state === "paused" && "the autopilot is paused",
   ].filter(Boolean);
   if (outages.length) return { level: "bad", text: `Failing: ${[...outages, ...risks].join("; ")}.` };
   if (risks.length) return { level: "warn", text: `Degraded: ${risks.join("; ")}.` };
@@ -129,7 +133,8 @@ function drawNodes(raft) {
     let role = member.role === "leader" && !leads ? "no majority" : member.role;
     if (groups.length) role = `leads ${led} of ${groups.length}`;
     if (member.lost) role = "lost";
-    return { ...member, role, leads, x: Math.round(150 + 115 * Math.sin(angle)), y: Math.round(90 - 56 * Math.cos(angle)) };
+    const addr = member.zone ? `${member.addr} in ${member.zone}` : member.addr;
+    return { ...member, addr, role, leads, x: Math.round(150 + 115 * Math.sin(angle)), y: Math.round(90 - 56 * Math.cos(angle)) };
   });
   const picture = byId("nodes");
   const description = nodes.map(({ id, addr, role }) => `node ${id} at ${addr}: ${role}`).join("; ");

@@ -4,6 +4,7 @@ import { severalGroups, showOverview, showVerdict } from "./console-overview.js"
 const ROWS_FIRST = 10; // Rows of locks to begin with, so that the rest of the page stays in reach.
 const ROWS_STEP = 100; // Rows that "Show more" adds.
 const CELL_LEN_MAX = 80; // Characters that a cell shows. Its tooltip has the rest.
+const FACT_LEN_MAX = 60; // A longer fact gets a line of its own.
 const TYPED_LEN_MAX = 60; // A longer key need not be typed to confirm.
 const LIST_COUNT = 1000; // Keys that one LOCK.LIST visits.
 const LEASES_MAX = 64; // Leases to show: as many commands as one request may have.
@@ -205,7 +206,7 @@ function showStatus(now) {
   if (groups.length) {
     const up = groups.filter((group) => group.quorum).length;
     facts.push(["Groups with a quorum", `${up} of ${groups.length}`, up === groups.length]);
-    const crossings = raft.crossings.map(([prefix, count]) => `${prefix} (${number(count)})`);
+    const crossings = raft.crossings.map(([prefix, count]) => `${prefix}\u00a0(${number(count)})`);
     if (crossings.length) facts.push(["Prefixes across groups", crossings.join(", ")]);
   }
   if (raft) {
@@ -234,15 +235,9 @@ function showStatus(now) {
     ["Up for", duration(now.uptime_s * 1000)],
     ["Locks granted / expired / broken", `${number(held.granted)} / ${number(held.expired)} / ${number(held.broken)}`],
   );
-  const list = $("facts");
-  while (list.children.length > facts.length) list.lastElementChild.remove();
-  facts.forEach(([name, value, good], at) => {
-    const place = list.children[at] || list.appendChild(element("div"));
-    if (!place.children.length) place.append(element("dt"), element("dd"));
-    setText(place.children[0], name);
-    setText(place.children[1], value);
-    place.children[1].className = good === false ? "bad" : "";
-  });
+  showFacts($("facts"), facts);
+  showAutopilot(raft?.autopilot);
+  showBackup(now.backup);
   $("members-section").hidden = $("elections-section").hidden = !raft;
   $("groups-section").hidden = $("member-groups").hidden = !groups.length;
   if (raft) {
@@ -255,22 +250,64 @@ function showStatus(now) {
   }
 }
 
+/** Each fact is a name, a text, and `false` if it is a fault. */
+function showFacts(list, facts) {
+  while (list.children.length > facts.length) list.lastElementChild.remove();
+  facts.forEach(([name, value, good], at) => {
+    const place = list.children[at] || list.appendChild(element("div"));
+    if (!place.children.length) place.append(element("dt"), element("dd"));
+    place.className = value.length > FACT_LEN_MAX ? "wide" : "";
+    setText(place.children[0], name);
+    setText(place.children[1], value);
+    place.children[1].className = good === false ? "bad" : "";
+  });
+}
+
+const AUTOPILOT_HINTS = {
+  off: "Members are replaced and groups are spread only by command. The directive raft-peers turns the autopilot on.",
+  paused: "Lost members are not replaced until RAFT.AUTOPILOT RESUME.",
+};
+
+function showAutopilot(autopilot) {
+  $("autopilot-section").hidden = !autopilot;
+  if (!autopilot) return;
+  const { state, waits_for: waits, actions } = autopilot;
+  setText($("autopilot-state"), state === "on" && waits.length ? "on, waiting" : state);
+  setText($("autopilot-hint"), AUTOPILOT_HINTS[state] ?? "");
+  $("autopilot-lists").hidden = state === "off";
+  showList($("autopilot-waits"), waits);
+  showList($("autopilot-actions"), actions.map((action) => `${time(action.unix_s * 1000)}: ${action.text}`));
+}
+
+function showBackup(backup) {
+  $("backup-section").hidden = !backup;
+  if (!backup) return;
+  const age = backup.age_s === null ? "none yet" : `${duration(backup.age_s * 1000)} old`;
+  setText($("backup-state"), backup.error ? `failing, ${age}` : age);
+  $("backup-state").className = backup.error ? "bad" : "";
+  showFacts($("backup"), [["URL", backup.url], ["Error", backup.error ?? "none", !backup.error]]);
+}
+
 /** `groups` is empty in a cluster of one group. */
 function showMembers(raft, groups) {
+  const hasZones = raft.members.some((member) => member.zone);
+  $("member-zone").hidden = !hasZones;
   const rows = raft.members.map((member) => {
-    const row = rowOf($("members"), member.id, ["Id", "Address", "Role", "Last contact", "Lag", "Groups", ""]);
+    const row = rowOf($("members"), member.id, ["Id", "Address", "Zone", "Role", "Last contact", "Lag", "Groups", ""]);
     const held = groups.filter((group) => [...group.voters, ...group.learners].includes(member.id));
     const led = held.filter((group) => group.quorum && group.leader === member.id);
     fill(row, [
       String(member.id),
       member.addr,
+      plain(member.zone) || "none",
       member.role,
       `${duration(member.last_contact_ms)}${member.lost ? ": lost" : ""}`,
       member.lag === null ? "?" : `${number(member.lag)} entries`,
       `holds ${held.length}, leads ${led.length}`,
     ]);
-    row.children[5].hidden = !groups.length;
-    row.children[3].className = member.lost ? "bad" : "";
+    row.children[2].hidden = !hasZones;
+    row.children[6].hidden = !groups.length;
+    row.children[4].className = member.lost ? "bad" : "";
     if (!row.lastElementChild.children.length) {
       const name = `node ${member.id} at ${member.addr}`;
       button(row, "Hand over", async () => {
@@ -280,7 +317,8 @@ function showMembers(raft, groups) {
       }).setAttribute("aria-label", `Hand leadership over to ${name}`);
       button(row, "Remove", async () => {
         const first = $("groups-section").hidden ? "" : "Its groups are first copied to other nodes. That goes on even if this page stops waiting. ";
-        if (await confirmed("Remove a member", `${first}The cluster forgets ${name}. It needs an empty directory to join again.`, member.addr)) {
+        const then = raft.autopilot.state === "off" ? "It needs an empty directory to join again." : "Stop it afterwards: if it restarts, it joins again.";
+        if (await confirmed("Remove a member", `${first}The cluster forgets ${name}. ${then}`, member.addr)) {
           notice(`Removing ${name}`, "");
           await act(() => `${name} was removed`, ["RAFT.NODE", "REMOVE", String(member.id)]);
         }
