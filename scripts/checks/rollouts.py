@@ -151,7 +151,6 @@ def defaults(site: Site) -> None:
     lose_volume(next(pod for pod in site.pods.values() if status(pod)["raft"]["role"] == "leader"))
 
     install(site, "db", {"replicas": 5})
-    assert site.resources["StatefulSet", "db"]["spec"]["template"]["spec"] == pods[0].spec
     added = start(site, "db", 3, 4)
     settle(site, "grown to five")
     for pod in added:

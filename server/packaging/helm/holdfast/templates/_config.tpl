@@ -11,9 +11,10 @@ backup-key-file: /etc/holdfast-backup/key
 {{- end }}
 {{- end }}
 
-{{/* The directives whose change restarts the pods: all but raft-peers. */}}
+{{/* Any change restarts the pods. So must one of raft-peers, whose length tells the autopilot the cluster's size. */}}
 {{- define "holdfast.config" -}}
 raft yes
+raft-peers {{- range include "holdfast.hosts" . | splitList " " }} {{ . }}:6379{{ end }}
 raft-port 16379
 raft-client-mode standalone
 admin-bind 0.0.0.0

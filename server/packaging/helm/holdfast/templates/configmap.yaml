@@ -6,5 +6,4 @@ metadata:
   {{- include "holdfast.metadata" . | nindent 2 }}
 data:
   holdfast.conf: |
-    raft-peers {{- range include "holdfast.hosts" . | splitList " " }} {{ . }}:6379{{ end }}
     {{- include "holdfast.config" . | nindent 4 }}
