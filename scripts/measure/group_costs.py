@@ -5,28 +5,16 @@ A row starts its own clusters of three nodes, which take turns. The first node l
 
 from __future__ import annotations
 
-import os
-import shlex
-import sys
-import tempfile
 import time
-from argparse import Namespace
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable
 from functools import partial
-from pathlib import Path
 from statistics import median
-from typing import TypeVar
 
 from apps import libraries
-from apps.deployments import Cluster, Site
-from apps.loads import Command, Load, Program, Set
-from apps.network import Network
-from apps.processes import Failure, unwind_on_signals
-from apps.rounds import Target, turn
-from apps.table import Sample
+from apps.deployments import Cluster
+from apps.loads import Command, Program, Set
 
-from measure import host
+from measure.cluster_rows import Bench, compare, rate
 from measure.groups import took_ms
 from measure.leases import PERIOD_S, Leases
 from measure.servers import Conn
@@ -35,52 +23,6 @@ KEYS = 100_000
 VALUE_BYTES = 16
 LONG_LIST = 300_000
 LEASES = 100_000
-WARM_UP_S = 0.5
-
-Figure = TypeVar("Figure")
-
-
-class Bench:
-    def __init__(self, site: Site, args: Namespace) -> None:
-        self.site, self.args = site, args
-
-    def cluster(self, groups: int) -> Cluster:
-        os.environ["HOLDFAST_BENCH_GROUPS"] = str(groups)
-        return Cluster(self.site, [self.args.ours, *shlex.split(self.args.ours_args)])
-
-    def scaled(self, size: int) -> int:
-        return max(1, round(size * self.args.scale))
-
-    def alternate(self, turns: Sequence[Callable[[float], Figure]]) -> list[list[Figure]]:
-        """Returns the figures of each turn by round, after a warm-up. A turn takes its length in seconds."""
-        for take in turns:
-            take(min(WARM_UP_S, self.args.seconds))
-        figures: list[list[Figure]] = [[] for _ in turns]
-        order = list(zip(turns, figures))
-        for _ in range(self.args.rounds):
-            for take, taken in order:
-                taken.append(take(self.args.seconds))
-            order.reverse()
-        return figures
-
-    def samples(self, load: Load, *clusters: Cluster) -> list[list[Sample]]:
-        return self.alternate([partial(turn, load, Target(f"cluster {nth}", one, one.leader))
-                               for nth, one in enumerate(clusters, 1)])
-
-
-def compare(what: str, figures: Iterable[float], beside: str, baseline: Iterable[float]) -> None:
-    ours, base = list(figures), list(baseline)
-    if not all(base):
-        raise Failure("a turn is too short to measure; raise --seconds")
-    ratios = [one / other for one, other in zip(ours, base)]
-    print(f"  {what}: {median(ours):,.1f}; {beside}: {median(base):,.1f};",
-          f"ratio {median(ratios):.3f} ({min(ratios):.3f}–{max(ratios):.3f})", flush=True)
-
-
-def rate(load: Command, cluster: Cluster, seconds: float) -> float:
-    """Takes a turn that leaves the data in place."""
-    load.prepare(cluster, cluster.nodes[0])
-    return load.run(seconds)[1]
 
 
 def measure_set(bench: Bench) -> None:
@@ -157,27 +99,3 @@ def measure_leases(bench: Bench) -> None:
 
 ROWS = {"SET": measure_set, "MSET": measure_mset, "BULLMQ_COLOCATED": measure_colocated, "BULLMQ": measure_bullmq,
         "LMOVE": measure_lmove, "LEASES": measure_leases}
-
-
-def run(args: Namespace, wanted: Callable[[str], bool]) -> None:
-    """Measures the wanted rows. One that fails does not stop the others."""
-    if not (names := list(filter(wanted, ROWS))):
-        sys.exit(f"bench: --only {args.only} matches none of {', '.join(ROWS)}")
-    if min(args.rounds, args.seconds, args.scale) <= 0:
-        sys.exit("bench: --rounds, --seconds and --scale must be positive")
-    unwind_on_signals()
-    print(f"{args.ours}, {os.cpu_count()} cores, {args.rounds} rounds of {args.seconds:g} s,",
-          f"files on {host.file_system(args.data or tempfile.gettempdir())}")
-    failed = []
-    for name in names:
-        print(name, flush=True)
-        began, ticks = time.monotonic(), host.ticks()
-        try:
-            with tempfile.TemporaryDirectory(prefix="holdfast-bench-", dir=args.data) as place, ExitStack() as stack:
-                ROWS[name](Bench(Site(stack, Path(place), Network()), args))
-        except (Failure, OSError, RuntimeError) as failure:
-            print(f"  FAILED: {failure}")
-            failed.append(name)
-        print(f"  took {time.monotonic() - began:.0f} s{host.warning(ticks)}", flush=True)
-    if failed:
-        sys.exit(f"bench: no result for {', '.join(failed)}")

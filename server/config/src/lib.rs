@@ -30,7 +30,7 @@ pub mod words;
 pub use args::{BackupTask, Request};
 pub use config::Config;
 pub use error::{ConfigError, Origin};
-pub use load::Renaming;
+pub use load::{Renaming, standard_input};
 pub use settings::Settings;
 
 /// The Redis version that we report as ours in RDB files, and to clients by default.

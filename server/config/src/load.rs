@@ -6,6 +6,7 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
+use std::sync::OnceLock;
 
 use super::directive::{Class, Directive, Kind};
 use super::error::{ConfigError, Origin};
@@ -16,6 +17,13 @@ use super::words;
 
 /// Maximum nesting of `include`. It also stops a file that includes itself.
 const INCLUDE_DEPTH_MAX: usize = 16;
+
+static STANDARD_INPUT: OnceLock<Vec<u8>> = OnceLock::new();
+
+/// The directives that this process has read from standard input, which cannot be read again.
+pub fn standard_input() -> Option<&'static [u8]> {
+    STANDARD_INPUT.get().map(Vec::as_slice)
+}
 
 /// A line as read, kept for later error messages.
 #[derive(Debug, Clone)]
@@ -78,6 +86,7 @@ impl Draft {
         let mut content = Vec::new();
         if path.as_os_str() == "-" {
             std::io::stdin().read_to_end(&mut content).map_err(cannot)?;
+            STANDARD_INPUT.get_or_init(|| content.clone());
         } else {
             content = std::fs::read(path).map_err(cannot)?;
         }

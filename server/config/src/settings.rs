@@ -449,6 +449,7 @@ settings! {
 struct Lists {
     bind: RwLock<Arc<[String]>>,
     peers: RwLock<Arc<[String]>>,
+    join: RwLock<Arc<[String]>>,
     save: RwLock<Arc<[SavePoint]>>,
     percentiles: RwLock<Arc<[f64]>>,
     evictable: RwLock<Arc<Evictable>>,
@@ -460,6 +461,7 @@ impl Lists {
     fn store(&self, name: &str, value: &Value) {
         match (name, value) {
             ("bind", Value::Addresses(list)) => *self.bind.write() = list.as_slice().into(),
+            ("raft-join", Value::Addresses(list)) => *self.join.write() = list.as_slice().into(),
             ("raft-peers", Value::Addresses(list)) => *self.peers.write() = list.as_slice().into(),
             ("save", Value::SavePoints(points)) => *self.save.write() = points.as_slice().into(),
             (_, Value::Percentiles(list)) => *self.percentiles.write() = list.as_slice().into(),
@@ -499,6 +501,12 @@ impl Settings {
     #[must_use]
     pub fn raft_peers(&self) -> Arc<[String]> {
         Arc::clone(&self.lists.peers.read())
+    }
+
+    /// `raft-join`
+    #[must_use]
+    pub fn raft_join(&self) -> Arc<[String]> {
+        Arc::clone(&self.lists.join.read())
     }
 
     /// The number of nodes that `raft-peers` stands for.

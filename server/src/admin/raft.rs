@@ -7,7 +7,6 @@ mod locate;
 
 use std::fmt::Write;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_cluster::RaftNode;
@@ -23,7 +22,6 @@ use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 
 use crate::forming;
-use crate::lifecycle::shared_settings::{Entering, enter};
 use crate::node::Node;
 use crate::route::cluster::host_and_port;
 use crate::route::waiting::Later;
@@ -32,9 +30,6 @@ use crate::route::{Answer, At, Call, ServerCommand, Waiting};
 const OFF: CommandError =
     CommandError::known("ERR Raft is off on this node: start it with --raft yes");
 const NOT_AN_ADDRESS: CommandError = CommandError::known("ERR not an address: give host:port");
-/// Attempts to join a cluster that is electing a leader.
-const JOIN_TRIES: usize = 20;
-const JOIN_RETRY: Duration = Duration::from_millis(150);
 
 pub(super) fn raft_of(call: &Call<'_>) -> Result<Arc<RaftNode>, CommandError> {
     call.node.replica.raft().map(Arc::clone).ok_or(OFF)
@@ -147,52 +142,9 @@ fn join(call: &mut Call<'_>) -> Answer {
         return CommandError::known("ERR not an address: give host:port of any member").into();
     };
     let node = Arc::clone(call.node);
-    if raft.running().is_none() && !is_empty(&node) {
-        return CommandError::known(
-            "ERR this node holds keys, functions or a token of locks, which joining would replace by \
-             those of the cluster: start it with an empty directory",
-        )
-        .into();
-    }
     later(async move {
-        let mut tries = 0;
-        loop {
-            tries += 1;
-            let joined = match forming::locate::ask_for_leader(&node, &raft, &addr).await {
-                Ok(leader) => enter(&node, Entering::Joins, raft.join(&leader, None)).await,
-                Err(text) => Err(text),
-            };
-            match joined {
-                Ok(id) => return fill(&node, id).await,
-                Err(text) if tries < JOIN_TRIES && is_electing(&text) => {
-                    tokio::time::sleep(JOIN_RETRY).await;
-                }
-                Err(text) => return Err(text),
-            }
-        }
+        forming::join(&node, &raft, &addr).await.map(|id| Reply::Simple(format!("OK {id}").into()))
     })
-}
-
-/// Gives a node that has joined its replicas. Returns the reply of JOIN.
-async fn fill(node: &Node, id: u64) -> Result<Reply, String> {
-    if let Some(groups) = node.groups.get()
-        && let Err(text) = groups.fill().await
-    {
-        return Err(format!(
-            "UNKNOWN this node has joined as node {id}, but may lack replicas until RAFT.CLUSTER \
-             REBALANCE: {text}"
-        ));
-    }
-    Ok(Reply::Simple(format!("OK {id}").into()))
-}
-
-/// Whether joining failed because of an election.
-fn is_electing(text: &str) -> bool {
-    ["does not lead", "knows of no leader", "reaches no majority"].iter().any(|t| text.contains(t))
-}
-
-fn is_empty(node: &Node) -> bool {
-    node.replica.engine.keyspace().is_pristine(node.now())
 }
 
 fn address(text: &[u8]) -> Option<String> {

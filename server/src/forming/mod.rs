@@ -1,8 +1,10 @@
 //! The server's side of founding and joining a cluster: on command, and by `raft-peers`.
 
 mod found;
+mod join;
 pub(crate) mod locate;
 mod peers;
 
 pub(crate) use found::found;
+pub(crate) use join::join;
 pub use peers::{check, set_aside_if_due, start};

@@ -14,6 +14,7 @@ use holdfast_config::Settings;
 use holdfast_config::settings::TlsMode;
 
 use super::found::found;
+use super::join::join_any;
 use super::locate::ask_for_card;
 use crate::lifecycle::raft::raft_dir;
 use crate::lifecycle::restart::{self, Files, restart};
@@ -115,9 +116,10 @@ impl Site for Peers<'_> {
     }
 }
 
-/// Lets a node whose data is loaded find its cluster, if it has `raft-peers`.
+/// Lets a node whose data is loaded find its cluster, by `raft-peers` or `raft-join`.
 pub fn start(node: &Arc<Node>) {
     let Some(cluster) = node.groups.get().filter(|_| !node.settings.raft_peers().is_empty()) else {
+        tokio::spawn(join_any(Arc::clone(node)));
         return;
     };
     let (node, cluster) = (Arc::clone(node), Arc::clone(cluster));

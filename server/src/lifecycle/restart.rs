@@ -1,10 +1,15 @@
 //! Starts the server again within its process, so that a node with `raft-peers` needs no service manager to heal.
 
+use std::convert::Infallible;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::OnceLock;
 use std::{env, io};
+
+use rustix::fs::{MemfdFlags, memfd_create};
 
 /// Set in the environment of a start that must not use the Raft directory.
 const WITHOUT_FILES: &str = "HOLDFAST_WITHOUT_FILES";
@@ -33,20 +38,20 @@ pub fn files() -> Files {
 
 /// To the cluster and to clients, this is a crash.
 pub fn restart(files: Files) -> ! {
-    let why = match origin() {
-        _ if env::args_os().any(|arg| arg == "-") => {
-            "its configuration came from standard input".to_owned()
-        }
-        Err(error) => error.to_string(),
-        Ok((program, dir)) => {
-            let mut command = Command::new(program);
-            command.args(env::args_os().skip(1)).current_dir(dir).env_remove(WITHOUT_FILES);
-            command
-                .envs((files == Files::SetAside).then_some((WITHOUT_FILES, "1")))
-                .exec()
-                .to_string()
-        }
-    };
+    let Err(why) = execute(files);
     tracing::error!("this node cannot restart itself, and exits: {why}");
     std::process::exit(1)
+}
+
+fn execute(files: Files) -> io::Result<Infallible> {
+    let (program, dir) = origin().as_ref().map_err(io::Error::other)?;
+    let mut command = Command::new(program);
+    command.args(env::args_os().skip(1)).current_dir(dir).env_remove(WITHOUT_FILES);
+    if let Some(directives) = holdfast_config::standard_input() {
+        // In memory, because a container passes its secrets this way.
+        let input = File::from(memfd_create("directives", MemfdFlags::CLOEXEC)?);
+        input.write_all_at(directives, 0)?;
+        command.stdin(input);
+    }
+    Err(command.envs((files == Files::SetAside).then_some((WITHOUT_FILES, "1"))).exec())
 }

@@ -28,12 +28,13 @@ use hosts::{Hosts, PASSWORD, write_program};
 const LOAD: [&str; 2] = ["RAFT.CLUSTER INIT", "--restore"];
 
 /// The pages in the order in which they run: each finds the machines as the one before left them.
-const PAGES: [&str; 13] = [
+const PAGES: [&str; 14] = [
     "README.md",
     "docs/modes.md",
     "docs/locks.md",
     "docs/queues.md",
     "docs/cluster.md",
+    "docs/autopilot.md",
     "docs/install.md",
     "docs/migration.md",
     "docs/monitoring.md",
@@ -69,7 +70,7 @@ fn write_programs(dir: &Path) {
         write_program(&dir.join("scripts").join(script.unwrap().file_name()), "#!/bin/sh\n");
     }
     symlink(root().join("server"), dir.join("server")).unwrap();
-    for installer in ["cargo", "docker", "kubectl"] {
+    for installer in ["cargo", "docker", "helm", "kubectl"] {
         let program = "#!/bin/sh\nfor arg; do\ncase \"$arg\" in\n\
                        server|server/*) [ -e \"$arg\" ] || { echo \"no file $arg\"; exit 1; } ;;\nesac\ndone\n";
         write_program(&dir.join(installer), program);

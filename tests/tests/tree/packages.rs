@@ -194,7 +194,7 @@ fn the_container_passes_secrets_on_unchanged() {
     fs::remove_dir_all(&dir).unwrap();
     assert_eq!(value(&config, "requirepass"), password);
     assert_eq!(value(&config, "raft-secret"), "secret");
-    assert_eq!(value(&config, "raft-peers"), "a:6379 b:6379");
+    assert_eq!(value(&config, "raft-join"), "a:6379 b:6379");
 }
 
 /// `[package.metadata.deb]` of the server's manifest.

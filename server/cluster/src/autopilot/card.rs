@@ -129,7 +129,8 @@ impl Presence {
         locked(&self.card).standing = standing;
     }
 
-    pub(super) fn note(&self, waits_for: Option<String>) {
+    /// Sets what this node waits for, and logs it if it is new.
+    pub fn note(&self, waits_for: Option<String>) {
         if let Some(text) = &waits_for {
             holdfast_raft::runtime::notices::warn(format!("this node waits for {text}"));
         }

@@ -85,11 +85,10 @@ impl Former<'_> {
             let (dir, is_empty) = (&home.options.dir, || {
                 home.surroundings.engine().keyspace().is_pristine(home.clock())
             });
+            let is_new = !home.has_joined();
             let running = loop {
                 presence.set(match home.running() {
-                    Some(running)
-                        if Identity::load(dir).ok().flatten().is_some_and(|of| of.member) =>
-                    {
+                    Some(running) if home.has_joined() => {
                         break running;
                     }
                     Some(_) => Standing::Starting,
@@ -106,7 +105,7 @@ impl Former<'_> {
             };
             presence.set(Standing::Starting);
             self.wait_for_voters().await;
-            self.watch(running).await
+            self.watch(running, is_new.then(Instant::now)).await
         })
     }
 
@@ -171,9 +170,9 @@ impl Former<'_> {
         home.operations.is_forming.store(false, Relaxed);
     }
 
-    /// Asks the peers whenever this member hears no leader.
-    async fn watch(&self, running: &Running) -> Restart {
-        let (home, presence, mut heard) = (&self.cluster.home, self.site.presence(), None);
+    /// Asks the peers whenever this member hears no leader. `heard` is when it last did.
+    async fn watch(&self, running: &Running, mut heard: Option<Instant>) -> Restart {
+        let (home, presence) = (&self.cluster.home, self.site.presence());
         presence.note(None);
         loop {
             if home.sees_quorum() {

@@ -40,7 +40,8 @@ impl Rounds {
         // Members that ran all commands themselves, under protocol 1, may differ already.
         let is_upgraded = self.sequence == 0 && node.applied.has_older_data.load(Relaxed);
         let is_backed_up = || {
-            node.applied.ledger().prepared.values().all(|of| !of.locks.all)
+            around.engine().keyspace().used_shards().next().is_some()
+                && node.applied.ledger().prepared.values().all(|of| !of.locks.all)
                 && node.applied.comparisons.is_due.swap(false, Relaxed)
         };
         if self.left.is_empty()

@@ -114,6 +114,9 @@ impl Run<'_> {
     /// Bounces a part of a transaction that was planned before a prefix was colocated, or that reaches out.
     fn check_part(&self, work: Work<'_>, lent: &[Loan], borrowed: &[Loan]) -> Result<(), Outcome> {
         let keyspace = self.node.engine().keyspace();
+        self.check_databases(
+            lent.iter().chain(borrowed).map(|of| of.db).chain(work.0.iter().map(|of| of.0)),
+        )?;
         if !keyspace.colocation().prefixes().is_empty() {
             let borrowed: BTreeSet<&[u8]> = borrowed.iter().map(|loan| &loan.key[..]).collect();
             let mut own = lent
@@ -274,10 +277,20 @@ impl Run<'_> {
         needs
     }
 
-    fn steps_of<'w>(&self, (steps, _): Work<'w>) -> Result<Vec<Step<'w>>, CommandError> {
+    fn steps_of<'w>(&self, (steps, watches): Work<'w>) -> Result<Vec<Step<'w>>, CommandError> {
+        self.check_databases(steps.iter().map(|of| of.0).chain(watches.iter().map(|of| of.db)))?;
         let steps =
             steps.iter().map(|(db, args)| Some(Step { row: self.row_of(args)?, args, db: *db }));
         steps.collect::<Option<_>>().ok_or(UNKNOWN)
+    }
+
+    /// Only an altered backup names a database that does not exist.
+    pub(super) fn check_databases(
+        &self,
+        mut named: impl Iterator<Item = DbIndex>,
+    ) -> Result<(), CommandError> {
+        let count = self.node.engine().keyspace().databases();
+        if named.all(|db| db.0 < count) { Ok(()) } else { Err(UNKNOWN) }
     }
 
     fn prepare(
@@ -390,6 +403,7 @@ impl Run<'_> {
         };
         let pieces: Vec<&[u8]> = prepared.pieces.iter().map(|one| &one.piece[..]).collect();
         let loans = Vec::<Loan>::decoded(&pieces.concat()).map_err(|_| UNKNOWN)?;
+        self.check_databases(loans.iter().map(|loan| loan.db))?;
         let mut decoder = Decoder::over(&prepared.proposal);
         let Ok(Some(Proposal::Transaction { steps, .. })) = decoder.next() else {
             return Err(UNKNOWN.into());

@@ -181,6 +181,11 @@ impl Run<'_> {
             }
             _ => self.context_for(steps, context),
         };
+        if let Work::Check { lends: loans } | Work::Run { loans, .. } | Work::Return { loans } =
+            work
+        {
+            self.check_databases(loans.iter().map(|loan| loan.db))?;
+        }
         let part = |loans| Part { steps, watches, loans, context, host };
         let decoded = |reply: &Bytes| {
             Reply::decoded(reply).map_err(|of| CommandError::new(format!("ERR {of}")))

@@ -7,6 +7,6 @@ pub mod addresses;
 pub(crate) mod admission;
 pub(crate) mod changes;
 pub mod disaster;
-pub(crate) mod newcomer;
+pub mod newcomer;
 pub mod status;
 pub(crate) mod watch;

@@ -24,10 +24,18 @@ const LEADER_SILENCE_MAX: Duration = Duration::from_secs(15);
 /// How often a joining node checks these limits.
 const JOINING_LOOK: Duration = Duration::from_millis(500);
 
-pub(crate) const NEW_SEED: &str =
+/// The end of the error after which a node must restart before it can join.
+pub const NEW_SEED: &str =
     "this node has taken over the cluster's hash seed: restart it and let it join again";
 
 impl RaftNode {
+    /// Whether this node has founded a cluster, or has finished joining one.
+    #[must_use]
+    pub fn has_joined(&self) -> bool {
+        self.running().is_some()
+            && Identity::load(&self.options.dir).ok().flatten().is_some_and(|of| of.member)
+    }
+
     /// RAFT.CLUSTER JOIN: becomes a member of the cluster whose leader listens at `leader_raft`. `own_addr` is
     /// where `raft-peers` has this node.
     ///

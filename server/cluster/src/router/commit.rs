@@ -59,6 +59,10 @@ impl Cluster {
     ) -> End {
         let Some((last, others)) = parts.split_last() else { return Ok(AGAIN) };
         self.check_up(parts.iter().map(|part| part.route).collect()).await?;
+        // A conflict would cost an abort in every group. One that needs all slots must reserve them instead.
+        for part in parts.iter().filter(|_| !job.needs.all) {
+            self.wait_for_slots(part.route, &job.needs).await;
+        }
         let patience = PREPARED_PATIENCE
             + spent
             + PATIENCE_PER_GROUP * parts.len() as u32

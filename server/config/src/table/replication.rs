@@ -94,6 +94,10 @@ pub(super) const RAFT: &[Directive] = &[
         "Number of nodes that found a cluster, 0 for the length of raft-peers. If it is greater, \
          each name there stands for all its addresses. The autopilot never leaves fewer members.",
     ),
+    Directive::special("raft-join", Kind::Peers, "").immutable().example("db-1:6379 db-2:6379").about(
+        "Without raft-peers: a node that is no member repeats RAFT.CLUSTER JOIN with these addresses. It \
+         never founds a cluster, and the autopilot stays off.",
+    ),
     Directive::int("raft-groups", "1", 1, 64).immutable().about("Number of Raft groups of a cluster that raft-peers founds."),
     Directive::int("raft-replace-after", "300", 0, INT).shared().about(
         "Seconds of silence after which the autopilot gives a member's replicas to a spare node, 0 \

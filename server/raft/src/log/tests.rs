@@ -250,3 +250,19 @@ async fn entries_for_an_append_begin_where_they_were_asked_for() {
         assert_eq!(read.expect("entries").len(), count);
     }
 }
+
+#[tokio::test]
+async fn an_entry_that_the_disk_has_changed_since_the_start_is_not_read() {
+    let dir = TempDir::new();
+    let mut log = LogStore::open(dir.path()).expect("opens");
+    append(&mut log, vec![entry(0, 1000)]).await;
+    settle(log);
+    let log = LogStore::open(dir.path()).expect("opens again");
+    let mut paths =
+        std::fs::read_dir(dir.path()).expect("files").map(|of| of.expect("a file").path());
+    let segment =
+        paths.find(|path| path.extension().is_some_and(|of| of == "log")).expect("a segment");
+    let file = std::fs::File::options().write(true).open(segment).expect("opens");
+    std::os::unix::fs::FileExt::write_all_at(&file, b"rot", 500).expect("written");
+    assert!(log.read(0, 1).is_err_and(|error| error.to_string().contains("corrupt")));
+}

@@ -107,3 +107,19 @@ fn lists_that_could_found_two_clusters_are_refused() {
     node.start();
     assert_waits_for(node, "exactly 3 nodes (raft-expect), and raft-peers leads to 1");
 }
+
+#[test]
+fn raft_join_waits_for_a_founding_by_command_and_leaves_the_autopilot_off() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let (mut cluster, peers) = planned(3, &[]);
+    for node in &mut cluster.nodes {
+        node.set_args(&["--raft-join", &peers]);
+        node.start();
+    }
+    cluster.nodes[2].wait_logged("belongs to no cluster itself");
+    assert!(!cluster.nodes[1].operate("RAFT.CLUSTER INIT").is_any_error());
+    wait_until_whole(&mut cluster);
+    assert_eq!(cluster.nodes[0].client().line("RAFT.AUTOPILOT STATUS").elements()[1].text(), "off");
+}

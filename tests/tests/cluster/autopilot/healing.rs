@@ -5,11 +5,13 @@ use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use holdfast_tests::cluster::Node;
 use holdfast_tests::load::Load;
-use holdfast_tests::server::{Kind, is_available};
+use holdfast_tests::process::Process;
+use holdfast_tests::server::{Kind, free_port, is_available};
 use holdfast_tests::wait::wait_until;
 
 use super::{assert_waits_for, formed, planned, status, wait_until_whole};
@@ -153,7 +155,7 @@ fn a_spare_replaces_a_silent_member_unless_the_autopilot_is_paused() {
     assert!(cluster.nodes[3].client().line("CONFIG SET raft-replace-after 300").is_ok());
     // It comes back as the spare, and an operator can remove it for good.
     cluster.nodes[leader].spawn();
-    wait_until("it has a new id", || cluster.nodes[leader].number("raft_node_id") > 4);
+    cluster.nodes[leader].wait_logged("as node 5");
     wait_until_whole(&mut cluster);
     assert!(
         cluster.nodes[3]
@@ -209,4 +211,23 @@ fn groups_that_grow_are_split_and_spread_over_the_zones() {
     assert_eq!(client.line("DBSIZE").int(), 100);
     assert!(client.line("SETRANGE large 20000000 x").int() > 0);
     assert_waits_for(&cluster.nodes[0], "most of it is in one slot");
+}
+
+#[test]
+fn a_restart_keeps_the_directives_from_standard_input() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let (mut process, port) = (Process::new("piped"), free_port());
+    fs::create_dir(process.dir().join("raft")).unwrap();
+    fs::write(process.dir().join("raft/identity"), "damaged").unwrap();
+    let script =
+        format!("exec \"$0\" - <<END\nport {port}\nraft yes\nraft-peers 127.0.0.1:{port}\nEND");
+    process.spawn(
+        Command::new("sh")
+            .args(["-c", &script])
+            .arg(Kind::Ours.binary().unwrap())
+            .current_dir(process.dir()),
+    );
+    wait_until("it has restarted", || process.log().contains("this node waits for a majority"));
 }

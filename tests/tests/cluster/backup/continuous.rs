@@ -179,7 +179,7 @@ fn a_cluster_keeps_one_chain_through_elections_splits_and_merges() {
     });
 }
 
-/// Each has a snapshot with `first`, and then records. In that of a cluster a split follows.
+/// Each has a snapshot, and then records. Those of the cluster include a split.
 #[test]
 fn backups_of_format_1_are_restored() {
     with_server(|| {

@@ -1,5 +1,6 @@
 //! Leases with keys in several groups. `b`, `c`, `d` and `a` are in groups 0, 1, 2 and 3.
 
+use holdfast_tests::client::Client;
 use holdfast_tests::wait::wait_until;
 
 use super::{alone, expect, flat, form_with_lone_group};
@@ -11,6 +12,13 @@ fn a_group_that_is_down_stops_only_the_leases_that_have_a_key_there() {
         let client = &mut cluster.nodes[1].client();
         let [spared, struck] = [(); 2].map(|()| client.line("LEASE.GRANT 600000").int());
         expect(client, &format!("SET a 1 LEASE {struck};SET c 1 LEASE {spared}"), "OK");
+        let ends = |client: &mut Client| {
+            ["a", "c"].map(|key| client.line(&format!("PEXPIRETIME {key}")).int())
+        };
+        let (before, ids) = (ends(client), [struck, struck + 1000, spared]);
+        client.send_raw(ids.map(|id| format!("LEASE.RENEW {id}\r\n")).concat().as_bytes()).unwrap();
+        assert_eq!(ids.map(|_| flat(&client.read()) == "600000"), [true, false, true]);
+        assert!(ends(client).iter().zip(before).all(|(now, before)| *now > before));
         cluster.nodes[2].kill();
         wait_until("its slots fail", || {
             client.line("CLUSTER INFO").text().contains("slots_fail:4096")

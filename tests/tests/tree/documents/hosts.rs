@@ -171,6 +171,7 @@ while [ -e "$request" ]; do sleep 0.05; done
             .env("READERS_PATH", &path)
             .env("PASSWORD", PASSWORD)
             .env("SECRET", "a secret")
+            .env("URL", concat!("file://", env!("CARGO_MANIFEST_DIR"), "/releases/backup-1/groups"))
             .env("TOKEN", "a token")
             .stdin(Stdio::null())
             .stdout(fs::File::create(&out).unwrap())

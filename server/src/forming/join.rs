@@ -1,0 +1,77 @@
+//! Joins the cluster of a given member: on command, or by `raft-join`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_cluster::RaftNode;
+use holdfast_cluster::membership::newcomer::NEW_SEED;
+
+use super::locate::ask_for_leader;
+use crate::lifecycle::restart::{Files, restart};
+use crate::lifecycle::shared_settings::{Entering, enter};
+use crate::node::Node;
+
+/// Attempts to join a cluster that is electing a leader.
+const TRIES_MAX: usize = 20;
+const RETRY: Duration = Duration::from_millis(150);
+const ASK_ALL_EVERY: Duration = Duration::from_secs(1);
+
+/// Returns the id of this node, or the error for a client.
+pub(crate) async fn join(node: &Node, raft: &Arc<RaftNode>, addr: &str) -> Result<u64, String> {
+    if raft.running().is_none() && !node.replica.engine.keyspace().is_pristine(node.now()) {
+        return Err("ERR this node holds keys, functions or a token of locks, which joining would replace by \
+                    those of the cluster: start it with an empty directory".into());
+    }
+    let mut tries = 0;
+    loop {
+        tries += 1;
+        let joined = match ask_for_leader(node, raft, addr).await {
+            Ok(leader) => enter(node, Entering::Joins, raft.join(&leader, None)).await,
+            Err(text) => Err(text),
+        };
+        match joined {
+            Ok(id) => return fill(node, id).await,
+            Err(text) if tries < TRIES_MAX && is_electing(&text) => tokio::time::sleep(RETRY).await,
+            Err(text) => return Err(text),
+        }
+    }
+}
+
+/// Gives a node that has joined its replicas.
+async fn fill(node: &Node, id: u64) -> Result<u64, String> {
+    if let Some(groups) = node.groups.get()
+        && let Err(text) = groups.fill().await
+    {
+        return Err(format!(
+            "UNKNOWN this node has joined as node {id}, but may lack replicas until RAFT.CLUSTER \
+             REBALANCE: {text}"
+        ));
+    }
+    Ok(id)
+}
+
+/// Whether joining failed because of an election.
+fn is_electing(text: &str) -> bool {
+    ["does not lead", "knows of no leader", "reaches no majority"].iter().any(|t| text.contains(t))
+}
+
+/// Tries the addresses in `raft-join` until this node is a member, by them or by a command.
+pub(super) async fn join_any(node: Arc<Node>) {
+    let addrs = node.settings.raft_join();
+    let Some(raft) = node.replica.raft().filter(|_| !addrs.is_empty()) else { return };
+    while !raft.has_joined() {
+        let mut reasons = Vec::new();
+        for addr in addrs.iter().take_while(|_| !raft.has_joined()) {
+            match join(&node, raft, addr).await {
+                Err(text) if text.ends_with(NEW_SEED) => restart(Files::Kept),
+                joined => reasons.extend(joined.err()),
+            }
+        }
+        node.presence.note(
+            (!raft.has_joined())
+                .then(|| format!("a cluster among raft-join: {}", reasons.join("; "))),
+        );
+        tokio::time::sleep(ASK_ALL_EVERY).await;
+    }
+    node.presence.note(None);
+}
