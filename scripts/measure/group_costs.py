@@ -89,7 +89,9 @@ def measure_leases(bench: Bench) -> None:
     held: dict[str, Leases] = {}
     for name, groups in (("one group", 1), ("eight groups", 8)):
         cluster = bench.cluster(groups)
+        began = time.monotonic()
         held[name] = Leases(int(cluster.leader().port), count)
+        print(f"  leases/s granted and given a key, {name}: {count / (time.monotonic() - began):,.0f}")
         turns += [partial(rate, load, bench.cluster(groups)), partial(rate_beside, held[name], cluster)]
     rates = bench.alternate(turns)
     for (name, leases), without, beside in zip(held.items(), rates[::2], rates[1::2]):

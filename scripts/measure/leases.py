@@ -20,7 +20,7 @@ STEP_S = 0.1
 # Nothing renews the leases while another cluster has its turn.
 TTL_MS = 3_600_000
 GRANT_PIPELINE = 100
-GRANT_TIMEOUT_S = 60
+GRANT_TIMEOUT_S = 180
 
 
 class Holder:

@@ -10,7 +10,6 @@ from contextlib import ExitStack
 from functools import partial
 from statistics import median
 
-from apps.deployments import Node
 from apps.loads import Set
 from apps.processes import Failure, output, started, wait_until
 
@@ -24,6 +23,10 @@ FILL = "for n = ARGV[1], ARGV[2] - 1 do redis.call('SET', 'key:' .. n, string.fo
 
 def ask(port: str, *command: str) -> str:
     return output(["redis-cli", "-p", port, "-e", *command])
+
+
+def field(port: str, name: str) -> float:
+    return float(ask(port, "INFO").split(f"\n{name}:")[1].split()[0])
 
 
 def start(bench: Bench, stack: ExitStack, directory: str, *options: str) -> subprocess.Popen[str]:
@@ -59,10 +62,10 @@ def backup_options(bench: Bench) -> tuple[str, list[str]]:
     return f"file://{bench.site.directory}/backup", ["--backup-key-file", str(key)]
 
 
-def wait_until_backed_up(node: Node) -> None:
+def wait_until_backed_up(port: str) -> None:
     began = time.monotonic()
     wait_until("the backup is complete",
-               lambda: 0 <= float(node.info("persistence")["backup_age_seconds"]) < time.monotonic() - began)
+               lambda: 0 <= field(port, "backup_age_seconds") < time.monotonic() - began)
 
 
 def measure_backup(bench: Bench) -> None:
@@ -70,7 +73,7 @@ def measure_backup(bench: Bench) -> None:
     # With a longer lag, uploads would fall into the other cluster's turn.
     clusters = [bench.cluster(1), bench.cluster(1, "--backup-url", url, "--backup-lag", "1", *key)]
     without, beside = bench.alternate([partial(rate, Set(256, 100_000), cluster) for cluster in clusters])
-    wait_until_backed_up(clusters[1].leader())
+    wait_until_backed_up(clusters[1].leader().port)
     compare("SET/s with a backup", beside, "without", without)
 
 
@@ -86,20 +89,24 @@ def restore_and_start(bench: Bench, options: list[str], count: int) -> tuple[flo
         start(bench, stack, directory, "--port", port)
         wait_until("the server has all keys", lambda: ask(port, "DBSIZE") == str(count))
         loaded = time.monotonic()
-        resident = int(ask(port, "INFO", "memory").split("used_memory_rss:")[1].split()[0])
+        resident = field(port, "used_memory_rss")
         return restored - began, loaded - restored, usage.ru_maxrss / 2**10, resident / 2**20
 
 
 def measure_restore(bench: Bench) -> None:
     (url, key), count = backup_options(bench), bench.scaled(RESTORED_KEYS)
-    node = Node(bench.site, bench.site.network.nodes[0], [
-        bench.args.ours, "--raft", "yes", "--raft-port", str(Server.free_port()), "--backup-url", url, *key])
-    for first in range(0, count, KEYS_PER_SCRIPT):
-        node.ask("EVAL", FILL, "0", str(first), str(min(count, first + KEYS_PER_SCRIPT)))
-    node.ask("RAFT.CLUSTER", "INIT")
-    wait_until_backed_up(node)
-    node.process.terminate()
-    node.process.wait()
+    directory, port = tempfile.mkdtemp(dir=bench.site.directory), str(Server.free_port())
+    with ExitStack() as stack:
+        start(bench, stack, directory, "--port", port)
+        wait_until("the server answers", partial(ask, port, "PING"))
+        for first in range(0, count, KEYS_PER_SCRIPT):
+            ask(port, "EVAL", FILL, "0", str(first), str(min(count, first + KEYS_PER_SCRIPT)))
+        ask(port, "SAVE")
+    with ExitStack() as stack:
+        start(bench, stack, directory, "--port", port, "--raft", "yes", "--raft-port", str(Server.free_port()),
+              "--raft-peers", f"127.0.0.1:{port}", "--backup-url", url, *key)
+        wait_until("the cluster serves", partial(ask, port, "DBSIZE"))
+        wait_until_backed_up(port)
     rounds = [restore_and_start(bench, [url, *key], count) for _ in range(bench.args.rounds)]
     restore_s, start_s, restore_mb, data_mb = zip(*rounds)
     compare(f"seconds to restore {count:,} keys", restore_s, "to start with them", start_s)

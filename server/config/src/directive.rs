@@ -310,6 +310,12 @@ impl Directive {
         self
     }
 
+    /// Whether backups have it. They have passwords only as hashes, and tokens in their own place.
+    #[must_use]
+    pub fn is_backed_up(&self) -> bool {
+        self.shared && !self.hidden && !self.sensitive && self.name != "lock-token-floor"
+    }
+
     /// The first sentence of the description, without its full stop.
     #[must_use]
     pub fn summary(&self) -> &'static str {

@@ -123,6 +123,7 @@ impl Journaled {
             (&self.node, self.round.lock(), Vec::new(), Instant::now());
         let (engine, journal) = (&node.replica.engine, &node.persist.journal);
         if round.left.is_empty()
+            && engine.keyspace().used_shards().next().is_some()
             && round.began.is_none_or(|(at, offset)| {
                 at.elapsed() > DIGEST_PERIOD && offset != journal.appended()
             })

@@ -28,11 +28,6 @@ pub const USERS: &str = "restored.acl";
 /// The same for the settings.
 pub const SETTINGS: &str = "restored.conf";
 
-/// Passwords are in a backup only as hashes, and tokens have their own place.
-fn is_backed_up(row: &Directive) -> bool {
-    row.shared && !row.hidden && !row.sensitive && row.name != "lock-token-floor"
-}
-
 fn is_configured(node: &Node, user: &User) -> bool {
     !user.is_default() || user.line() != User::new_default(&node.acl.reading()).line()
 }
@@ -48,7 +43,7 @@ pub fn of(node: &Node) -> String {
     let line = |(name, value): (&str, Vec<u8>)| {
         format!("{name} {}\n", String::from_utf8_lossy(&words::quoted(&value)))
     };
-    users.chain(node.config.changed(is_backed_up)).map(line).collect()
+    users.chain(node.config.changed(Directive::is_backed_up)).map(line).collect()
 }
 
 /// Writes the files for the next start. Returns a line for the operator, or nothing.
@@ -125,7 +120,7 @@ pub fn begin(node: &Arc<Node>) -> Result<(), String> {
 fn apply_settings(node: &Node, path: &Path, items: &mut Items) -> Result<(), String> {
     let (content, own) = (
         std::fs::read(path).map_err(|error| error.to_string())?,
-        node.config.changed(is_backed_up),
+        node.config.changed(Directive::is_backed_up),
     );
     let lines = words::text_of(&content)?.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     for (number, line) in

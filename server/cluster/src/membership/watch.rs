@@ -36,7 +36,9 @@ impl RaftNode {
         let answers = |id: &&NodeId| {
             self.contacts().silent_for(**id).is_some_and(|silent| silent < self.lost_after())
         };
-        voters.iter().filter(answers).count() > voters.len() / 2
+        // A learner that was removed calls no election, so only this tells it.
+        self.contacts().report(running.id).is_some()
+            && voters.iter().filter(answers).count() > voters.len() / 2
     }
 
     /// What this node knows of each member as the leader. `None` on other nodes.

@@ -1,6 +1,6 @@
 //! Two-phase commit across groups. The client's node drives it, and may die at any step.
 //!
-//! 1. Each group but the last one *prepares*, at first side by side and without waiting. After a conflict they
+//! 1. Each group but the last one *prepares*, at first side by side and without waiting. After some conflicts they
 //!    do so in the order of their slots, so that no two transactions wait for each other.
 //! 2. The last group is the coordinator. One entry of its log runs its part and *decides*.
 //! 3. The prepared groups *finish*, side by side. Then the client gets its reply.
@@ -40,8 +40,9 @@ const PATIENCE_PER_KEY: Duration = Duration::from_micros(50);
 /// An attempt that is this old and finds a slot locked gives up its own locks, and begins again.
 const LOCKED_PATIENCE: Duration = Duration::from_secs(1);
 
-/// How often a job on all slots prepares its groups side by side.
-const HOPEFUL_TRIES: u32 = 8;
+/// How often a job prepares its groups side by side, and how often one on all slots does.
+const HOPEFUL_TRIES: u32 = 3;
+const HOPEFUL_TRIES_OF_ALL: u32 = 8;
 /// How often an action that can be repeated is proposed, if its outcome stays unknown.
 const TRIES_MAX: u32 = 3;
 
@@ -73,7 +74,7 @@ impl Cluster {
             votes.tag = Some((Bytes::copy_from_slice(client), number));
         }
         // One that needs all slots reserves them when it is bounced, so a further try soon succeeds.
-        let is_hopeful = tries == 0 || job.needs.all && tries < HOPEFUL_TRIES;
+        let is_hopeful = tries < if job.needs.all { HOPEFUL_TRIES_OF_ALL } else { HOPEFUL_TRIES };
         let until = began + LOCKED_PATIENCE;
         let prepare = |nth: usize, until| async move {
             // Every node is a member of group 0, so all groups know its version.

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use holdfast_engine::CommandError;
-use holdfast_engine::handler::Handler;
 use holdfast_engine::handler::{LeaseUse, Spread};
 use holdfast_engine::slots::SlotRange;
 use holdfast_raft::runtime::tasks;
@@ -26,7 +25,6 @@ use super::program::NO_TURN;
 use super::retry::{End, PATIENCE, STAYS_LOCKED, pause};
 use super::session::{Access, Demand, Position};
 use crate::entry::batch::Items;
-use crate::entry::batch::{Decoder, Proposal};
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::groups::map::{Map, Route};
 use crate::groups::table::Cluster;
@@ -142,18 +140,6 @@ impl Cluster {
                 Err(refusal) => ends.resize(items.count(), Err(refusal)),
             }
         }
-        if ends.is_empty() && pipeline.access == Access::Write {
-            let map = self.map();
-            if let Some(route) = self.route_of_lone_write(items, &map) {
-                match self.send_by(route, pipeline.demand(route.view.id), items).await {
-                    Ok((next, outcomes)) => {
-                        pipeline.position.raise(route.view.id, next);
-                        ends.extend(outcomes.into_iter().map(Ok));
-                    }
-                    Err(refusal) => ends.push(Err(refusal)),
-                }
-            }
-        }
         if ends.is_empty() {
             ends.resize(items.count(), Ok(Outcome::Bounced(Bounce::Moved)));
         }
@@ -161,18 +147,6 @@ impl Cluster {
             Box::pin(self.route_all(&mut pipeline, items.bytes(), &mut ends)).await;
         }
         ends
-    }
-
-    /// The group of a batch that is one plain write. Most are, and need neither a copy nor an order.
-    fn route_of_lone_write<'m>(&self, items: &Items, map: &'m Map) -> Option<&'m Route> {
-        let (engine, mut decoder, mut needs) =
-            (self.home.surroundings.engine(), Decoder::over(items.bytes()), Needs::default());
-        (items.count() == 1 && decoder.next().ok()?? == Proposal::Command).then_some(())?;
-        let row = engine.table().row_of(&decoder.args).filter(|row| {
-            matches!(row.handler, Handler::Write(_)) && row.accepts(decoder.args.len())
-        })?;
-        needs.add_command(row, &decoder.args, &engine.keyspace().colocation());
-        if let Target::One(place) = target(&needs, map) { map.routes().get(place) } else { None }
     }
 
     /// Runs the jobs in `bytes` whose end is a bounce so far.

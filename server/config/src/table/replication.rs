@@ -95,7 +95,7 @@ pub(super) const RAFT: &[Directive] = &[
          each name there stands for all its addresses. The autopilot never leaves fewer members.",
     ),
     Directive::special("raft-join", Kind::Peers, "").immutable().example("db-1:6379 db-2:6379").about(
-        "Without raft-peers: a node that is no member repeats RAFT.CLUSTER JOIN with these addresses. It \
+        "Members that a new node without raft-peers keeps asking to let it join. It \
          never founds a cluster, and the autopilot stays off.",
     ),
     Directive::int("raft-groups", "1", 1, 64).immutable().about("Number of Raft groups of a cluster that raft-peers founds."),
