@@ -23,7 +23,7 @@ fn our_server_follows_the_transcripts() {
     }
     let pending = pending();
     let (skipped, corpus): (Vec<_>, Vec<_>) =
-        corpus().into_iter().partition(|t| pending.contains(&t.name));
+        corpus(Way::Alone).into_iter().partition(|t| pending.contains(&t.name));
     if !skipped.is_empty() {
         let names: Vec<_> = skipped.iter().map(|t| t.name.as_str()).collect();
         skip_loudly(&format!("transcripts still pending for our server: {}", names.join(", ")));
@@ -38,12 +38,33 @@ const NOT_IN_A_CLUSTER: &[(&str, &str)] = &[(
     "a cluster refuses the directive, because all members must know the same names",
 )];
 
-/// The same for several groups.
-const NOT_ACROSS_GROUPS: &[(&str, &str)] = &[
-    ("lock-queue", "it names tokens, which each group counts for itself"),
-    ("locks", "the same"),
-    ("tracking", "FLUSHALL sends an invalidation for each group"),
-];
+/// A transcript as four groups follow it. Each counts tokens for itself, and sends its own invalidation at a flush.
+fn across_groups(name: &str, text: &str) -> String {
+    let is_token = |word: &str| {
+        word.strip_prefix(':')
+            .and_then(|of| of.parse().ok())
+            .is_some_and(|of| matches!(of, 8..30 | 1002))
+    };
+    let with_any_token = |line: &str| {
+        let any = if line.contains("@match") { ":*" } else { "@match :*" };
+        line.split(' ')
+            .map(|word| if is_token(word) { any } else { word })
+            .collect::<Vec<_>>()
+            .join(" ")
+            + "\n"
+    };
+    match name {
+        "locks" | "lock-queue" => text.lines().map(with_any_token).collect(),
+        "tracking" => text
+            .split_inclusive("@read\n")
+            .map(|part| match part.split_once("invalidate\"\n  _\n") {
+                Some((head, _)) => format!("{head}invalidate\"\n  _\n@read\n").repeat(3) + part,
+                None => part.to_owned(),
+            })
+            .collect(),
+        _ => text.to_owned(),
+    }
+}
 
 /// These commands tell statistics or settings of the node that holds a key.
 const OF_THE_HOLDER: &[&str] = &[
@@ -57,7 +78,7 @@ const OF_THE_HOLDER: &[&str] = &[
 
 /// In these transcripts, a node without replicas may answer those commands differently.
 const ASKING_THE_HOLDER: &[&str] =
-    &["expiry", "keys", "scripting-statistics", "server", "usage", "waiting-clients"];
+    &["expiry", "keys", "lock-queue", "scripting-statistics", "server", "usage", "waiting-clients"];
 
 /// Transcripts that a server with a journal need not follow, because their replies say whether
 /// there is one.
@@ -92,12 +113,10 @@ fn play_to_ours(way: Way) {
     if !is_available(Kind::Ours) {
         return;
     }
-    let mut corpus = corpus();
+    let mut corpus = corpus(way);
     let in_cluster = way != Way::Journal;
     corpus.retain(|t| !in_cluster || NOT_IN_A_CLUSTER.iter().all(|(name, _)| t.name != *name));
     corpus.retain(|t| way != Way::Journal || !NOT_WITH_A_JOURNAL.contains(&t.name.as_str()));
-    let has_groups = matches!(way, Way::Groups | Way::Outsider);
-    corpus.retain(|t| !has_groups || NOT_ACROSS_GROUPS.iter().all(|(name, _)| t.name != *name));
     play_all(Kind::Ours, way, corpus);
 }
 
@@ -174,12 +193,12 @@ fn the_oracle_follows_the_transcripts() {
     if !is_available(Kind::Oracle) {
         return;
     }
-    play_all(Kind::Oracle, Way::Alone, corpus());
+    play_all(Kind::Oracle, Way::Alone, corpus(Way::Alone));
 }
 
 #[test]
 fn pending_names_files_that_exist() {
-    let names: BTreeSet<_> = corpus().into_iter().map(|t| t.name).collect();
+    let names: BTreeSet<_> = corpus(Way::Alone).into_iter().map(|t| t.name).collect();
     if std::env::var_os("HOLDFAST_TRANSCRIPTS").is_none() {
         for name in pending() {
             assert!(names.contains(&name), "PENDING names {name}, which is gone");
@@ -238,7 +257,7 @@ fn directory() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("transcripts")
 }
 
-fn corpus() -> Vec<Transcript> {
+fn corpus(way: Way) -> Vec<Transcript> {
     let wanted = std::env::var("HOLDFAST_TRANSCRIPTS").ok();
     let wanted: Option<Vec<&str>> = wanted.as_ref().map(|w| w.split(',').collect());
     let mut corpus = Vec::new();
@@ -252,6 +271,11 @@ fn corpus() -> Vec<Transcript> {
             continue;
         }
         let text = fs::read_to_string(&path).unwrap();
+        let text = if matches!(way, Way::Groups | Way::Outsider) {
+            across_groups(&name, &text)
+        } else {
+            text
+        };
         corpus.push(Transcript::parse(&name, &text).unwrap());
     }
     corpus.sort_by(|a, b| a.name.cmp(&b.name));

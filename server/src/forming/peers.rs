@@ -126,9 +126,7 @@ pub fn start(node: &Arc<Node>) {
     tokio::spawn(async move {
         let (why, files) = match (Former { cluster: &cluster, site: &Peers(&node) }).run().await {
             Restart::AsItIs(why) => (why, Files::Kept),
-            Restart::Replaced => {
-                ("the cluster has removed it while it was away".to_owned(), Files::SetAside)
-            }
+            Restart::Replaced => ("the cluster has gone on without it".to_owned(), Files::SetAside),
         };
         tracing::warn!("this node starts again, because {why}");
         tokio::time::sleep(RESTART_DELAY).await;

@@ -105,6 +105,7 @@ impl Former<'_> {
             };
             presence.set(Standing::Starting);
             self.wait_for_voters().await;
+            marks::note_cluster(dir, running.cluster);
             self.watch(running, is_new.then(Instant::now)).await
         })
     }
@@ -112,6 +113,13 @@ impl Former<'_> {
     /// One attempt to become a member. The error says what to wait for.
     async fn enter(&self, own: &Card) -> Result<Option<Restart>, String> {
         let (home, peers) = (&self.cluster.home, self.site.survey().await);
+        // Its data is then a backup of that cluster, or the file with which it has founded it.
+        if own.standing == Standing::HasData
+            && verdict::existing(own, &peers)?
+                .is_some_and(|(cluster, _)| marks::has_belonged(&home.options.dir, cluster))
+        {
+            return Ok(Some(Restart::Replaced));
+        }
         let (verdict, own_addr) = (verdict::of(own, &peers)?, verdict::own_addr(own, &peers));
         let failed =
             |what: &str, text: &str| format!("{what}: {}", text.trim_start_matches("ERR "));

@@ -82,3 +82,18 @@ fn remove(path: &Path) -> io::Result<()> {
         removed => removed,
     }
 }
+
+/// Beside the directory, so that it outlasts its deletion as a `dump.rdb` does.
+fn cluster_file(dir: &Path) -> PathBuf {
+    dir.with_extension("cluster")
+}
+
+pub(crate) fn has_belonged(dir: &Path, cluster: u64) -> bool {
+    fs::read_to_string(cluster_file(dir))
+        .is_ok_and(|text| u64::from_str_radix(text.trim(), 16) == Ok(cluster))
+}
+
+pub(crate) fn note_cluster(dir: &Path, cluster: u64) {
+    // Without it, a node with old files only waits for an operator.
+    let _ = fs::write(cluster_file(dir), format!("{cluster:016x}\n"));
+}

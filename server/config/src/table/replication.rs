@@ -100,11 +100,10 @@ pub(super) const RAFT: &[Directive] = &[
     ),
     Directive::int("raft-groups", "1", 1, 64).immutable().about("Number of Raft groups of a cluster that raft-peers founds."),
     Directive::int("raft-replace-after", "300", 0, INT).shared().about(
-        "Seconds of silence after which the autopilot gives a member's replicas to a spare node, 0 \
-         for never.",
+        "Seconds of silence after which a spare node replaces a member, 0 for never.",
     ),
     Directive::size("raft-split-size", "0", 0, ULONG).shared().example("4gb").about(
-        "Bytes of keys and values above which the autopilot splits a Raft group, 0 for never.",
+        "Bytes of keys and values above which the autopilot splits a Raft group. 0 is never.",
     ),
     Directive::yes_no("raft-autopilot-paused", "no").hidden().set_by_log().about("Set by RAFT.AUTOPILOT PAUSE and RESUME."),
     Directive::text("availability-zone", "").example("eu-central-1a").about(

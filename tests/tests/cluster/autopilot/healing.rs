@@ -79,7 +79,7 @@ fn redundancy_returns_after_any_harm_to_one_directory() {
     for round in 0..setting("HOLDFAST_HEAL_ROUNDS", "13").parse().unwrap() {
         let node = &mut cluster.nodes[below(3)];
         // A backup beside the directory must not pass for data of its own.
-        if round == 0 {
+        if round % 12 == 0 {
             assert!(node.operate("SAVE").is_ok());
         }
         let (done, began) = (harm(node, round % 13), Instant::now());
