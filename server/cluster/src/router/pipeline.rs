@@ -29,6 +29,7 @@ use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::groups::map::{Map, Route};
 use crate::groups::table::Cluster;
 use crate::groups::table::PipelineOrder;
+use crate::remote::read_point::ReadPoint;
 use crate::replica::node::RaftNode;
 use crate::state::ledger::Needs;
 
@@ -429,6 +430,10 @@ impl Cluster {
         if matches!(job.form, Form::Question(_)) {
             // A split has just divided its keys.
             return Err(Refusal::NoQuorum);
+        }
+        // A node that has only just started or joined may not know the cluster's protocol yet.
+        if !self.home.logs_records() && matches!(self.home.read().await?, ReadPoint::AtLeader) {
+            return Ok(Outcome::Bounced(Bounce::Moved));
         }
         if job.form == Form::Command
             && leases::changes_lease(&job.calls[0])
