@@ -238,6 +238,8 @@ def manifest(site: Site) -> None:
     ask(pods[0], "SET key kept")
     settle(site, "joined by HOLDFAST_JOIN")
     pods[0].execute("holdfast-member", "answers")
+    # Without the autopilot, that takes a command.
+    ask(pods[0], f"RAFT.NODE REMOVE {status(pods[1])['raft']['id']}")
     lose_volume(pods[1])
     apply(site, MANIFEST.read_text())
     roll(site)
