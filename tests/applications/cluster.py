@@ -90,7 +90,8 @@ class Cluster:
                            lambda groups: any(new.first_slot == slot for new in groups.values()))
 
     def move(self):
-        group = random.choice([group for group in self.groups().values() if group.id != 0])
+        # Group 0 is on all nodes, and so is a group that was split from it.
+        group = random.choice([group for group in self.groups().values() if len(group.voters) < len(self.nodes)])
         source, target = random.choice(group.voters), random.choice([id for id in self.nodes if id not in group.voters])
         return self.change(f"MOVE {group.id} FROM {source} TO {target}",
                            lambda groups: {source, target} & set(groups[group.id].voters) == {target})
