@@ -74,7 +74,7 @@ pub trait Source: Sync {
     /// If none can be taken now.
     fn snapshot(&self) -> Result<Snapshot, Error>;
 
-    /// The next changes. The position may come from another node of the cluster, or from an earlier run.
+    /// The next changes. The position may be that of another node or process.
     ///
     /// # Errors
     /// [`Error::Gap`] if they are gone, [`Error::Unavailable`] if they cannot be had now.
