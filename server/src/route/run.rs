@@ -11,6 +11,7 @@ use holdfast_engine::effects::{Effects, EventClass, Wait};
 use holdfast_engine::handler::Handler;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_resp::{Output, encode_attributes};
+use holdfast_store::Persist;
 
 use super::admit::{admit, after_command, enqueue, is_paused, refuse, send};
 use super::deliver;
@@ -339,11 +340,21 @@ fn run_in_engine(
         if let Some(wait) = wait {
             return Flow::Wait(Box::new(waiting_for_keys(wait)));
         }
+        if reply.is_error() && has_missed_last_pause(node, reply) {
+            return Flow::Wait(Box::new(Waiting::Pause));
+        }
         deliver::note_grant(node, &session.client, (row, args), session.db, reply);
         count(node, session, (entry, args), tally, (began, reply.is_error()));
         answered(reply);
         Flow::Done
     })
+}
+
+/// Whether a command was admitted just before the pause for the final snapshot, and has come too late for
+/// that snapshot. It has changed nothing, so it can wait like the commands after it.
+#[cold]
+fn has_missed_last_pause(node: &Node, reply: &Reply) -> bool {
+    node.pause.any() && matches!(reply, Reply::Error(error) if **error == Persist::SEALED)
 }
 
 /// What a blocking command that found nothing waits for.

@@ -356,11 +356,14 @@ impl Persist {
         self.read_only.load(Acquire)
     }
 
+    /// The refusal of changes that come too late for the final snapshot.
+    pub const SEALED: CommandError = CommandError::known("ERR The server is shutting down");
+
     /// The error for every command that changes keys; `None` if changes are allowed.
     #[must_use]
     pub fn refusal(&self) -> Option<CommandError> {
         if self.sealed.load(Acquire) {
-            return Some(CommandError::known("ERR The server is shutting down"));
+            return Some(Self::SEALED);
         }
         if let Some(reason) = self.journal.failure() {
             return Some(CommandError::new(format!(
