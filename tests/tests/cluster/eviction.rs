@@ -39,6 +39,10 @@ fn assert_no_job_and_no_lock_is_lost(mut cluster: Cluster, policy: &str, rooms: 
     limit_memory(&cluster, policy);
     let batches = batches_of(rooms);
     for batch in 0..batches {
+        if policy == "allkeys-lru" && batch == batches - 2 {
+            // LRU counts whole seconds, and all cached keys may have been written within one.
+            std::thread::sleep(std::time::Duration::from_secs(1));
+        }
         cache_batch(&mut client, batch);
         assert!(client.line(&format!("SET lock:{batch} worker NX PX 600000")).is_ok());
         assert_eq!(client.line(&format!("RPUSH jobs {batch}")).int(), batch as i64 + 1);
