@@ -6,7 +6,6 @@
 pub mod backlog;
 pub mod backup;
 pub mod eviction;
-pub mod feeds;
 pub mod holders;
 pub mod lock_queue;
 pub mod monitors;
@@ -38,7 +37,6 @@ use tokio::sync::watch;
 
 use self::backlog::Backlog;
 use self::eviction::Eviction;
-use self::feeds::Feeds;
 use self::holders::Holders;
 use self::monitors::Monitors;
 use self::pause::Pause;
@@ -134,8 +132,8 @@ pub struct Process {
     pub monitors: Monitors,
     /// CLIENT TRACKING.
     pub tracking: Tracking,
-    /// The changes of groups on other nodes, for tracking clients.
-    pub feeds: Feeds,
+    /// Which clients hold locks.
+    pub holders: Holders,
     /// Certificates and keys.
     pub tls: Arc<Tls>,
     /// The classes of keyspace events to record. They follow from `notify-keyspace-events`, from
@@ -188,7 +186,7 @@ impl Node {
         let holders = Holders::new(settings.admin_port() != 0);
         let started_unix_s = clock.now_ms() / 1000;
         holdfast_engine::value::seed_members(hash_seed);
-        let replica = Replica::new(databases, hash_seed, log_time, holders);
+        let replica = Replica::new(databases, hash_seed, log_time);
         let process = Process {
             started_unix_s,
             groups: OnceLock::new(),
@@ -207,7 +205,7 @@ impl Node {
             quarantine: Quarantine::default(),
             monitors: Monitors::default(),
             tracking: Tracking::default(),
-            feeds: Feeds::default(),
+            holders,
             tls: Arc::default(),
             events: AtomicU32::new(0),
             refreshing: parking_lot::Mutex::new(()),

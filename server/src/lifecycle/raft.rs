@@ -1,6 +1,5 @@
 //! Starts and ends a node's Raft, and chooses its directory, its port and its hash seed.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::ToSocketAddrs;
 use std::path::PathBuf;
@@ -12,7 +11,6 @@ use holdfast_cluster::RaftNode;
 use holdfast_cluster::groups::Cluster;
 use holdfast_cluster::listener::server;
 use holdfast_cluster::peers::identity::Identity;
-use holdfast_cluster::remote::{Request, Response};
 use holdfast_cluster::replica::node::{Options, StartError};
 use holdfast_cluster::transport::handshake::Secret;
 use holdfast_cluster::transport::socket::{Encryption, Mode};
@@ -30,9 +28,6 @@ use crate::route::groups::{Server, node_of};
 use crate::route::member::Member;
 use crate::route::peers;
 use crate::route::wake::timer;
-
-/// How often the leader asks the other members for the holders of locks.
-const HOLDERS_EVERY: Duration = Duration::from_millis(500);
 
 /// The directory of a node's Raft files.
 #[must_use]
@@ -134,7 +129,6 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
     let groups = Cluster::start(Arc::clone(&raft), Box::new(server)).await?;
     let _ = node.groups.set(Arc::clone(&groups));
     tokio::spawn(follow_elections(Arc::clone(node), raft.follow_leader()));
-    tokio::spawn(follow_holders(Arc::clone(node)));
     for listener in listeners {
         tokio::spawn(server::run(Arc::clone(&groups), listener));
     }
@@ -147,7 +141,6 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
 /// Starts the tasks of a replica of any group but 0.
 fn start_tasks(raft: &Arc<RaftNode>) {
     raft.spawn(timer::run(Arc::clone(node_of(raft))));
-    raft.spawn(follow_holders(Arc::clone(node_of(raft))));
 }
 
 /// Ends the process if Raft has stopped, because its log could not be written, say. Only a new start
@@ -166,30 +159,6 @@ pub fn end_if_stopped(node: &Node) {
             "Raft has stopped: {why}. The process exits. Check the disk, and start it again"
         );
         std::process::exit(1);
-    }
-}
-
-/// While this node leads, asks the other members which of their clients hold locks, because
-/// LOCK.INFO and LOCK.LIST run here. Ends with the process.
-async fn follow_holders(node: Arc<Node>) {
-    let mut seen = BTreeMap::new();
-    let Some(mut ticks) = node.replica.raft().map(|raft| raft.ticks(HOLDERS_EVERY)) else { return };
-    loop {
-        ticks.tick().await;
-        let Some(raft) = node.replica.raft().filter(|raft| raft.leads()) else {
-            seen.clear();
-            continue;
-        };
-        if holdfast_engine::value::lock::count() == 0 {
-            continue;
-        }
-        let asked = Request::Holders(seen.iter().map(|(id, number)| (*id, *number)).collect());
-        for answer in raft.ask_others(&asked).await {
-            if let Response::Holders(id, number, locks) = answer {
-                seen.insert(id, number);
-                locks.into_iter().for_each(|lock| node.replica.holders.note_elsewhere(lock));
-            }
-        }
     }
 }
 

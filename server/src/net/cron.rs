@@ -137,11 +137,14 @@ fn feed_replicas(node: &Node, next_ping: &mut Instant) {
     node.backlog.end_if_idle(node.clock.monotonic_us(), || keyspace.tell_changes(false));
 }
 
-/// Forgets which clients held locks that do not exist any more.
-fn forget_holders(node: &Node) {
+/// Forgets which clients held locks that are not in this node's data.
+fn forget_holders(node: &Arc<Node>) {
     let held = usize::try_from(holdfast_engine::value::lock::count()).unwrap_or(0);
-    let (engine, now) = (&node.replica.engine, node.now());
-    node.replica.holders.tidy(held, |db, key| engine.group_of(db, key, now).is_some());
+    node.holders.tidy(held, |db, key| {
+        let slot = node.groups.get().map_or(0, |cluster| cluster.slot_of(key));
+        groups::holding(node, slot)
+            .is_ok_and(|of| of.replica.engine.group_of(db, key, of.now()).is_some())
+    });
 }
 
 /// Enters in LATENCY the longest syncs since the last round, and the longest pauses of changes for
@@ -169,7 +172,7 @@ fn lower_mark(node: &Arc<Node>) {
     tokio::task::spawn_blocking(move || {
         node.quarantine.lower(steady_us());
         locks::keep_clock(&node);
-        groups::each(&node, forget_holders);
+        forget_holders(&node);
     });
 }
 

@@ -12,7 +12,6 @@ use holdfast_commands::table;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::time::DbIndex;
 
-use super::holders::Holders;
 use super::waiters::Blocked;
 
 /// One copy of a data set.
@@ -22,8 +21,6 @@ pub struct Replica {
     pub engine: Engine,
     /// Clients that wait for its keys.
     pub blocked: Blocked,
-    /// Clients of this node that hold its locks.
-    pub holders: Holders,
     /// Names and values of the shared settings that CONFIG SET has changed before its log began.
     /// Locked while the node founds or joins a cluster.
     pub early_settings: tokio::sync::Mutex<Vec<(Vec<u8>, Vec<u8>)>>,
@@ -37,16 +34,11 @@ pub struct Replica {
 impl Replica {
     /// Creates an empty data set. `hash_seed` determines the order in which keys are kept.
     #[must_use]
-    pub fn new(
-        databases: u16,
-        hash_seed: u64,
-        log_time: Option<Arc<Applied>>,
-        holders: Holders,
-    ) -> Self {
+    pub fn new(databases: u16, hash_seed: u64, log_time: Option<Arc<Applied>>) -> Self {
         let engine = Engine::new(table(), databases, hash_seed);
         engine.keyspace().limits().set("lua-counts-allocations", log_time.is_some().into());
         let (blocked, early_settings, used) = Default::default();
-        Self { engine, blocked, holders, early_settings, used, log_time, raft: OnceLock::new() }
+        Self { engine, blocked, early_settings, used, log_time, raft: OnceLock::new() }
     }
 
     /// The log's time, if it is replicated through Raft.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use holdfast_cluster::remote::Publication;
-use holdfast_cluster::state::feed::{Changes, Feed};
+use holdfast_cluster::state::surroundings::Changes;
 use holdfast_commands::lock::acquire::ACQUIRE;
 use holdfast_engine::Reply;
 use holdfast_engine::command::Args;
@@ -129,15 +129,13 @@ fn invalidate(node: &Node, notices: &[Notice], by: Option<&Tracked>) {
     }
 }
 
-/// Adds the keys that changed to `changes`, and keeps them for the tracking clients of other nodes.
+/// Adds the keys that changed to `changes`, for the tracking clients of other nodes. `None` if it tells nothing.
 #[cold]
-pub(super) fn record_changes(feed: &Feed, notices: &[Notice], mut changes: Changes) {
+pub(super) fn with_changed_keys(notices: &[Notice], mut changes: Changes) -> Option<Changes> {
     let changed = notices.iter().filter_map(changed_key);
     changes.changed.extend(changed.map(|(key, cause)| (key, cause == Cause::Server)));
     changes.is_flush = has_flush(notices);
-    if changes != Changes::default() {
-        feed.record(&changes);
-    }
+    (changes != Changes::default()).then_some(changes)
 }
 
 fn has_flush(notices: &[Notice]) -> bool {
@@ -180,7 +178,7 @@ fn note_lock_event(node: &Node, event: &KeyEvent) {
     let events = &node.observe.lock_events;
     events.record(node.clock.now_ms(), event.db.0, &event.key, event.name);
     if event.name != "lock.granted"
-        && let Some((client, since)) = node.replica.holders.end(event.db, &event.key)
+        && let Some((client, since)) = node.holders.end(event.db, &event.key)
     {
         let held_ms = u64::try_from(node.now().ms_since(since)).unwrap_or(0);
         events.held.note(Duration::from_millis(held_ms));
@@ -223,7 +221,7 @@ fn note_holder(
     let token = u64::try_from(*token).unwrap_or(0);
     // The grant may be that of another group, while the log of this one is idle.
     let now = node.replica.raft().map_or_else(|| node.now(), |raft| raft.clock());
-    node.replica.holders.note((db, args[1]), (token, mode), client, now);
+    node.holders.note((db, args[1]), (token, mode), client, now);
 }
 
 /// Removes expired keys that a read has met. This also publishes their `expired` events.

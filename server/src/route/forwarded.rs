@@ -66,7 +66,7 @@ pub async fn serve(node: &Arc<Node>, request: Request) -> Response {
         Request::Holders(seen) => {
             let id = raft.running().map_or(0, |running| running.id);
             let number = seen.iter().find(|(other, _)| *other == id).map_or(0, |seen| seen.1);
-            let (number, locks) = node.replica.holders.news(number);
+            let (number, locks) = node.holders.news(number);
             Response::Holders(id, number, locks)
         }
         Request::ReadAt

@@ -26,7 +26,6 @@ use super::table::table;
 use super::{cluster, deliver, forwarded};
 use crate::context;
 use crate::node::Node;
-use crate::node::holders::Holders;
 use crate::node::replica::Replica;
 
 /// The node with the data of a Raft's group.
@@ -166,8 +165,7 @@ pub struct Server {
 impl Machine for Server {
     fn surroundings(&self, applied: Arc<Applied>) -> Arc<dyn Surroundings> {
         let databases = self.home.replica.engine.keyspace().databases();
-        let holders = Holders::new(self.home.settings.admin_port() != 0);
-        let replica = Replica::new(databases, self.home.hash_seed, Some(applied), holders);
+        let replica = Replica::new(databases, self.home.hash_seed, Some(applied));
         Arc::new(Member::new(Arc::new(self.home.with_replica(replica))))
     }
 

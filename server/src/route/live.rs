@@ -114,7 +114,7 @@ impl Host for Live<'_> {
     }
 
     fn lock_holder(&self, db: DbIndex, key: &[u8], token: u64) -> Option<LockHolder> {
-        self.node.replica.holders.find(db, key, token)
+        self.node.holders.find(db, key, token)
     }
 
     fn may_grant(&self, grant: Grant) -> Result<(), CommandError> {

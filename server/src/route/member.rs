@@ -10,10 +10,11 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use holdfast_cluster::entry::batch::Sender;
 use holdfast_cluster::entry::first_release::INSTRUCTION_LIMIT_MAX;
+use holdfast_cluster::groups::Cluster;
 use holdfast_cluster::remote::turns::Turns;
 use holdfast_cluster::remote::{Park, Publication, Request, Response};
-use holdfast_cluster::state::feed::{Changes, Feed};
 use holdfast_cluster::state::operations::Autopilot;
+use holdfast_cluster::state::surroundings::Changes;
 use holdfast_cluster::threads::hold_thread;
 use holdfast_cluster::{RaftNode, Surroundings, TrackedClient};
 use holdfast_commands::hash::expire::HSWEEP;
@@ -85,16 +86,19 @@ impl Member {
         Live::new(&self.node)
     }
 
-    /// The feed of this replica, if a node has subscribed to it.
-    fn feed(&self) -> Option<&Feed> {
-        Some(&self.node.replica.log_time()?.feed).filter(|feed| feed.is_wanted())
+    /// The cluster and this replica, if a node without a replica needs its changes.
+    fn recorded(&self) -> Option<(&Cluster, &RaftNode)> {
+        let (cluster, raft) = (self.node.groups.get()?, self.node.replica.raft()?);
+        cluster.records_changes(raft).then_some((cluster, raft))
     }
 
     /// Counts and sends the effects of an entry. `by` is the client that proposed them, if it is a
     /// tracking client of this node. `changes` names it if it is one of another node.
     fn deliver_by(&self, effects: &mut Effects, by: Option<&Tracked>, changes: Changes) {
-        if let Some(feed) = self.feed() {
-            deliver::record_changes(feed, &effects.notices, changes);
+        if let Some((cluster, raft)) = self.recorded()
+            && let Some(changes) = deliver::with_changed_keys(&effects.notices, changes)
+        {
+            cluster.keep_changes(raft, changes);
         }
         self.node.changes.fetch_add(std::mem::take(&mut effects.changes), Relaxed);
         let expired = std::mem::take(&mut effects.expired_keys);
@@ -127,7 +131,7 @@ impl TrackedClient for Proposer<'_> {
     }
 }
 
-/// A tracking client of another node, which may depend on the feed, while its proposal is applied.
+/// A tracking client of another node, which may lack a replica, while its proposal is applied.
 struct RemoteProposer<'a> {
     member: &'a Member,
     sender: Sender,
@@ -232,7 +236,7 @@ impl Surroundings for Member {
 
     fn wanted_events(&self) -> EventClass {
         let wanted = deliver::wanted_events(&self.node);
-        if self.feed().is_some() { wanted.with(CHANGES) } else { wanted }
+        if self.recorded().is_some() { wanted.with(CHANGES) } else { wanted }
     }
 
     fn deliver(&self, effects: &mut Effects) {
@@ -255,7 +259,7 @@ impl Surroundings for Member {
     fn tracked_client(&self, sender: Sender) -> Option<Arc<dyn TrackedClient + '_>> {
         let this = self.node.replica.raft()?.running()?.id;
         if sender.node != this {
-            self.feed()?;
+            self.recorded()?;
             return Some(Arc::new(RemoteProposer { member: self, sender, used: Mutex::default() }));
         }
         let reads = if sender.reads_tracked { Reads::Tracked } else { Reads::Untracked };
@@ -370,6 +374,14 @@ impl Surroundings for Member {
 
     fn publish(&self, message: &Publication) {
         forwarded::publish(&self.node, std::slice::from_ref(message));
+    }
+
+    fn has_tracking_clients(&self) -> bool {
+        self.node.tracking.any()
+    }
+
+    fn invalidate(&self, changes: Changes) {
+        super::track::replay(&self.node, changes);
     }
 
     fn missed_messages(&self, ago: Duration) {

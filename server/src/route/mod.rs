@@ -12,7 +12,6 @@ pub mod client_line;
 pub mod cluster;
 pub mod deliver;
 pub mod exec;
-pub mod feeds;
 pub mod forwarded;
 pub mod from_script;
 pub mod groups;

@@ -1,4 +1,4 @@
-//! Brings the messages and keyspace events of a group to the nodes that hold no replica of it.
+//! Brings the messages, keyspace events and changed keys of a group to the nodes that hold no replica of it.
 //!
 //! Such a node asks the leader for those from a log index on, so it can go on at the next leader, or with a
 //! replica of its own. Invariant: the messages of an entry come either from that replica or from the leader.
@@ -25,6 +25,9 @@ use crate::state::applied::ERA_TERMS;
 const POLL: Duration = Duration::from_secs(1);
 /// Enough for the largest page.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// Delay after a page with changes, so that a busy group sends many in one answer.
+const GATHER: Duration = Duration::from_millis(1);
+
 const RETRY: Duration = Duration::from_millis(50);
 
 impl Stream {
@@ -38,7 +41,8 @@ impl Stream {
 
     /// Waits until the messages below `next` have come from the leader, if they come from there.
     pub(super) async fn reaches(&self, next: u64) {
-        self.awaited.send_modify(|awaited| *awaited = next.max(*awaited));
+        self.awaited
+            .send_if_modified(|awaited| std::mem::replace(awaited, next.max(*awaited)) < next);
         // Fails only if `self` is gone.
         let _ =
             self.reached.subscribe().wait_for(|reached| reached.is_none_or(|of| of >= next)).await;
@@ -52,6 +56,7 @@ impl Cluster {
 
     pub(crate) fn trim_events(&self, group: GroupId) {
         locked(&self.stream(group).kept).trim();
+        self.end_unused_recording();
     }
 
     /// Keeps a message of the entry that `raft` is applying for the nodes without a replica. Returns whether
@@ -75,7 +80,7 @@ impl Cluster {
             && self.map().group(raft.group).is_some_and(|of| of.view.voters.len() >= nodes);
         let mut kept = locked(&stream.kept);
         if is_everywhere && kept.followed_from.is_none() {
-            kept.skip(index, Instant::now());
+            kept.messages.skip(index, Instant::now());
         } else {
             kept.push(index, message());
         }
@@ -91,19 +96,24 @@ impl Cluster {
         let news = async {
             loop {
                 let grown = stream.grown.notified();
-                let end = stream.of_replica(&raft).end().max(wish.until);
+                let end = stream.of_replica(&raft).end(wish).max(wish.until);
                 if end > wish.from {
                     return raft.applied().delivers(end).await;
                 }
                 grown.await;
             }
         };
-        let _ = timeout(POLL, news).await;
+        let recording = || wish.recording.map(|_| self.record_changes());
+        // With another recording the caches may have to be dropped, which must not wait.
+        if recording() == wish.recording {
+            let _ = timeout(POLL, news).await;
+        }
         let (next, age_ms) = (
             raft.applied().delivered(),
             wish.age_ms.saturating_add(began.elapsed().as_millis() as u64),
         );
-        let page = stream.of_replica(&raft).page(Wish { age_ms, ..wish }, next);
+        let page = stream.of_replica(&raft).page(Wish { age_ms, ..wish }, next, recording());
+        let page = Page { is_current: raft.leads() && raft.has_quorum(), ..page };
         Ok(Reply::bulk(&page.encoded()))
     }
 
@@ -117,7 +127,7 @@ impl Cluster {
             let own = self.replica(group).map_or(0, |raft| raft.applied().delivered());
             let mut kept = locked(&stream.kept);
             if kept.followed_from.is_none() {
-                let from = own.max(kept.end());
+                let from = own.max(kept.messages.end());
                 kept.followed_from = Some(from);
                 stream.reached.send_replace(Some(from));
                 tasks::spawn(Arc::clone(self).follow_group(
@@ -137,18 +147,20 @@ impl Cluster {
     ) {
         let (mut awaited, mut heard) = (stream.awaited.subscribe(), Instant::now());
         let (mut era, mut since) = (None, joined);
+        let (mut tracks, mut recording) = (self.queues.tracking.is_on.subscribe(), 0);
         loop {
             let Some(route) = self.map().group(group).cloned() else {
                 // The group has retired, and its last messages with it.
                 if heard.elapsed() > 2 * POLL {
                     self.home.surroundings.missed_messages(Duration::ZERO);
                 }
+                self.drop_caches();
                 break;
             };
             let now = route.view.term / ERA_TERMS;
             if era.replace(now).is_some_and(|before| before < now) {
                 // A recovery may have shortened the log.
-                (from, since) = (0, Instant::now());
+                (from, since, recording) = (0, Instant::now(), 0);
                 stream.awaited.send_replace(0);
                 self.home.surroundings.missed_messages(Duration::ZERO);
             }
@@ -158,6 +170,7 @@ impl Cluster {
 
                 // The first answer must come at once, because `groups::fate` needs its index.
                 until: 1.max(*awaited.borrow()),
+                recording: tracks.borrow_and_update().then_some(recording),
             };
             locked(&stream.kept).trim();
             if route.raft.running().is_some()
@@ -173,6 +186,7 @@ impl Cluster {
                 page = self.ask_for_events(&route, wish) => page,
                 _ = maps.wait_for(|map| map.group(group).map(way) != Some(way(&route))) => continue,
                 _ = awaited.wait_for(|until| *until > from), if wish.until <= from => continue,
+                _ = tracks.changed() => continue,
             };
             let Some(page) = page else {
                 sleep(RETRY).await;
@@ -180,8 +194,18 @@ impl Cluster {
             };
             (from, heard) = (page.next, Instant::now());
             self.publish_page(&page);
+            let is_busy = page.changes.as_ref().is_some_and(|(_, all)| !all.is_empty());
+            recording = wish
+                .recording
+                .map_or(0, |last| self.invalidate(route.view.leader, page.changes, last));
+            if recording != 0 && page.is_current {
+                stream.tracked_at.send_replace(Some(heard));
+            }
             self.forwarder(group).applied().note_answered(from);
             stream.reached.send_replace(Some(from));
+            if is_busy {
+                let _ = timeout(GATHER, awaited.wait_for(|until| *until > from)).await;
+            }
         }
         stream.reached.send_replace(None);
     }
@@ -205,7 +229,7 @@ impl Cluster {
             return false;
         }
         let mut kept = stream.of_replica(raft);
-        let page = kept.page(wish, u64::MAX);
+        let page = kept.page(wish, u64::MAX, None);
         let is_whole = page.missed_ms.is_none() || raft.leads();
         if is_whole {
             self.publish_page(&page);

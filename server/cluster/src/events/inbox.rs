@@ -43,12 +43,7 @@ impl Cluster {
             let map = self.map();
             let delivered = behind.iter().filter_map(|(group, next)| {
                 let raft = if *group == 0 { &self.home } else { &map.group(*group)?.raft };
-                Some(async move {
-                    self.stream(*group).reaches(*next).await;
-                    if raft.running().is_some() {
-                        raft.applied().delivers(*next).await;
-                    }
-                })
+                Some(self.delivers(raft, *next))
             });
             if timeout(BEHIND_TIMEOUT, join_all(delivered)).await.is_err() {
                 node.missed_messages(Duration::ZERO);

@@ -33,8 +33,6 @@ pub(crate) enum Message {
     Fetch { id: u64, group: GroupId },
     /// For any node: drop the snapshots of a backup.
     Cancel { id: u64 },
-    /// For the node that leads a group: the next changes of a subscription. Nil if it begins now.
-    Changes { id: u64, group: GroupId },
     /// For any node: messages for its subscribers. Answered with the number of receivers of each. The
     /// first version of the protocol lacks this and the following ones, and answers with an error.
     Publish { delivery: Delivery },
@@ -50,7 +48,7 @@ pub(crate) enum Message {
     LogEnd { group: GroupId },
     /// For the survivor with the longest log: go on with these voters alone.
     Revive { group: GroupId, voters: BTreeSet<NodeId> },
-    /// For the node that leads a group: the next messages of its log.
+    /// For the node that leads a group: the next events of its log.
     Events { group: GroupId, wish: Wish },
     /// For the leader: the answers that its log has for a ticket, from this index on. There will be no more.
     Fate { number: u64, term: u64, from: u64 },
@@ -66,6 +64,8 @@ pub(crate) enum Message {
     Head { group: GroupId },
     /// For a member: the first of these committed entries. None if they are gone.
     Entries { group: GroupId, from: u64, to: u64 },
+    /// For any node: keep the keys that its replicas change. Answered with the number of its recording.
+    Record {},
 }
 
 /// Messages from one node for the subscribers of another.
@@ -143,7 +143,7 @@ wire_enum!(Message:
     5 => Capture { id, group, next },
     6 => Fetch { id, group },
     7 => Cancel { id },
-    8 => Changes { id, group },
+    // Members of protocol 1 ask for changed keys with 8. At the error they drop their clients' caches.
     9 => Map { views },
     10 => Publish { delivery },
     11 => Missed { node, ms },
@@ -160,6 +160,7 @@ wire_enum!(Message:
     22 => Copy { id, group, next },
     23 => Head { group },
     24 => Entries { group, from, to },
+    25 => Record {},
 );
 
 impl Message {

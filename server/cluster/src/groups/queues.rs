@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_raft::types::{GroupId, NodeId};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
 use super::stream::Stream;
@@ -22,6 +22,21 @@ pub(crate) struct Queues {
     pub(crate) outboxes: Mutex<BTreeMap<NodeId, Arc<Outbox>>>,
     pub(crate) inboxes: Mutex<BTreeMap<NodeId, Arc<Inbox>>>,
     pub(crate) streams: Mutex<BTreeMap<GroupId, Arc<Stream>>>,
+    pub(crate) tracking: Tracking,
+}
+
+/// The state of `events::changes`.
+#[derive(Default)]
+pub(crate) struct Tracking {
+    /// This node's recording, and when another node last asked for it.
+    pub(crate) recording: Mutex<Option<(u64, Instant)>>,
+    pub(crate) is_recording: AtomicBool,
+    /// When a client of this node last began to track.
+    pub(crate) asked_at: watch::Sender<Option<Instant>>,
+    /// Whether this node's streams bring changes.
+    pub(crate) is_on: watch::Sender<bool>,
+    /// The recording of each other node, and whether it is older than all that clients have cached.
+    pub(crate) recordings: Mutex<BTreeMap<NodeId, (u64, bool)>>,
 }
 
 /// The run and the number of a node's last request. Locked while one is delivered.

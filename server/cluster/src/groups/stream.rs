@@ -1,18 +1,19 @@
-//! The latest messages and keyspace events of a group, by log index. `events::follow` reads them.
+//! The latest messages, keyspace events and changed keys of a group, by log index. `events::follow` reads them.
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::entry::codec::{Wire, wire_struct};
 use crate::remote::Publication;
+use crate::state::surroundings::Changes;
 
-/// A replica keeps messages for this long, which is more than an election takes, and no more bytes than this.
+/// A replica keeps events for this long, which is more than an election takes.
 const KEPT_FOR: Duration = Duration::from_secs(15);
-const KEPT_LEN_MAX: usize = 32 << 20;
 
 /// Which messages a node asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +24,8 @@ pub(crate) struct Wish {
     pub(crate) age_ms: u64,
     /// It wants an answer once all entries below this index are applied, even if they have no messages.
     pub(crate) until: u64,
+    /// Set if it wants the changed keys too: the recording of its last page, or 0.
+    pub(crate) recording: Option<u64>,
 }
 
 /// The messages of some entries.
@@ -33,10 +36,15 @@ pub(crate) struct Page {
     pub(crate) messages: Vec<Publication>,
     /// The index after those entries.
     pub(crate) next: u64,
+    /// The recording, and its changes in those entries. `None` unless they are wanted, and all kept.
+    pub(crate) changes: Option<(u64, Vec<Changes>)>,
+    /// Whether it comes from a leader with a majority. Another replica may be cut off, and see no changes.
+    pub(crate) is_current: bool,
 }
 
-wire_struct!(Wish: from, age_ms, until);
-wire_struct!(Page: missed_ms, messages, next);
+wire_struct!(Wish: from, age_ms, until, recording);
+wire_struct!(Page: missed_ms, messages, next, changes, is_current);
+wire_struct!(Changes: client, used, changed, is_flush);
 
 /// What a node has of one group.
 #[derive(Debug, Default)]
@@ -47,72 +55,171 @@ pub(crate) struct Stream {
     pub(crate) reached: watch::Sender<Option<u64>>,
     /// Publishers wait until it has reached this index.
     pub(crate) awaited: watch::Sender<u64>,
+    /// When the tracking clients of this node last got the changes from the leader.
+    pub(crate) tracked_at: watch::Sender<Option<Instant>>,
 }
 
-/// The messages that a node's replica has applied.
-#[derive(Debug, Default)]
-pub(crate) struct Recent {
-    messages: VecDeque<(u64, Instant, Publication)>,
+/// Events of one kind, each with its index, time and length. They hold at most `LEN_MAX` bytes.
+#[derive(Debug)]
+pub(crate) struct Events<T, const LEN_MAX: usize> {
+    all: VecDeque<(u64, Instant, usize, T)>,
     len: usize,
-    /// The index and the time of the last message that is not kept.
+    /// The index and the time of the last one that is not kept.
     dropped: Option<(u64, Instant)>,
-    /// From this index on, the subscribers of this node get their messages from the leader.
-    pub(crate) followed_from: Option<u64>,
 }
 
-fn len_of(message: &Publication) -> usize {
-    size_of::<Publication>() + message.channel.len() + message.payload.len()
+impl<T, const LEN_MAX: usize> Default for Events<T, LEN_MAX> {
+    fn default() -> Self {
+        Self { all: VecDeque::new(), len: 0, dropped: None }
+    }
 }
 
-impl Recent {
-    pub(crate) fn push(&mut self, index: u64, message: Publication) {
-        self.len += len_of(&message);
-        self.messages.push_back((index, Instant::now(), message));
+impl<T, const LEN_MAX: usize> Events<T, LEN_MAX> {
+    fn push(&mut self, index: u64, content_len: usize, event: T) {
+        let len = size_of::<T>() + content_len;
+        self.len += len;
+        self.all.push_back((index, Instant::now(), len, event));
         self.trim();
     }
 
-    /// Notes that the entries up to this one may have had messages which are not kept.
+    /// Notes that the entries up to this one may have had events which are not kept.
     pub(crate) fn skip(&mut self, index: u64, at: Instant) {
         self.dropped = self.dropped.max(Some((index, at)));
     }
 
-    pub(crate) fn trim(&mut self) {
+    fn trim(&mut self) {
         while self
-            .messages
+            .all
             .front()
-            .is_some_and(|(_, at, _)| self.len > KEPT_LEN_MAX || at.elapsed() > KEPT_FOR)
-            && let Some((index, at, message)) = self.messages.pop_front()
+            .is_some_and(|(_, at, ..)| self.len > LEN_MAX || at.elapsed() > KEPT_FOR)
+            && let Some((index, at, len, _)) = self.all.pop_front()
         {
-            self.len -= len_of(&message);
+            self.len -= len;
             self.skip(index, at);
         }
     }
 
-    /// The index after the last entry that has had a message.
+    /// The index after the last entry that has had an event.
     pub(crate) fn end(&self) -> u64 {
-        self.messages
-            .back()
-            .map(|last| last.0)
-            .max(self.dropped.map(|last| last.0))
-            .map_or(0, |last| last + 1)
+        let last = self.all.back().map(|last| last.0).max(self.dropped.map(|last| last.0));
+        last.map_or(0, |last| last + 1)
     }
 
-    /// The wished messages below the index `next`.
-    pub(crate) fn page(&self, wish: Wish, next: u64) -> Page {
+    /// When the last event from this index on happened that is not kept.
+    fn missed_from(&self, from: u64) -> Option<Instant> {
+        self.dropped.filter(|(index, _)| *index >= from).map(|(_, at)| at)
+    }
+
+    fn between(&self, from: u64, next: u64) -> impl Iterator<Item = (Instant, &T)> {
+        let later = self.all.range(self.all.partition_point(|(index, ..)| *index < from)..);
+        later.take_while(move |(index, ..)| *index < next).map(|(_, at, _, event)| (*at, event))
+    }
+}
+
+/// The events that a node's replica has applied. Changes have a limit of their own, so that they never
+/// cost a subscriber its connection.
+#[derive(Debug, Default)]
+pub(crate) struct Recent {
+    pub(crate) messages: Events<Publication, { 32 << 20 }>,
+    pub(crate) changes: Events<Changes, { 2 << 20 }>,
+    expired: Events<Bytes, { 1 << 20 }>,
+    /// From this index on, the subscribers of this node get their messages from the leader.
+    pub(crate) followed_from: Option<u64>,
+}
+
+impl Recent {
+    pub(crate) fn push(&mut self, index: u64, message: Publication) {
+        self.messages.push(index, message.channel.len() + message.payload.len(), message);
+    }
+
+    pub(crate) fn push_changes(&mut self, index: u64, changes: Changes) {
+        for (key, _) in changes.changed.iter().filter(|(_, has_expired)| *has_expired) {
+            self.expired.push(index, key.len(), key.clone());
+        }
+        if changes.is_flush {
+            // It may be a snapshot, which hides expiries.
+            self.expired.skip(index, Instant::now());
+        }
+        let keys = changes.used.iter().chain(&changes.changed);
+        self.changes.push(index, keys.map(|key| size_of_val(key) + key.0.len()).sum(), changes);
+    }
+
+    /// Notes that a snapshot has replaced the entries up to this one.
+    pub(crate) fn skip(&mut self, index: u64, at: Instant) {
+        self.messages.skip(index, at);
+        self.changes.skip(index, at);
+    }
+
+    pub(crate) fn trim(&mut self) {
+        self.messages.trim();
+        self.changes.trim();
+        self.expired.trim();
+    }
+
+    /// The index after the last entry that has had an event of a wished kind.
+    pub(crate) fn end(&self, wish: Wish) -> u64 {
+        self.messages.end().max(wish.recording.map_or(0, |_| self.changes.end()))
+    }
+
+    /// The wished events below the index `next`. `recording` is that of this node, if changes are wished.
+    pub(crate) fn page(&self, wish: Wish, next: u64, recording: Option<u64>) -> Page {
         let age_of =
             |at: Instant| Some(at.elapsed().as_millis() as u64).filter(|ms| *ms <= wish.age_ms);
-        let first = self.messages.partition_point(|(index, ..)| *index < wish.from);
-        let wished = self
-            .messages
-            .range(first..)
-            .filter(|(index, at, _)| *index < next && age_of(*at).is_some());
+        let wished = self.messages.between(wish.from, next).filter(|(at, _)| age_of(*at).is_some());
         Page {
-            missed_ms: self
-                .dropped
-                .filter(|(index, _)| *index >= wish.from)
-                .and_then(|(_, at)| age_of(at)),
-            messages: wished.map(|(.., message)| message.clone()).collect(),
+            missed_ms: self.messages.missed_from(wish.from).and_then(age_of),
+            messages: wished.map(|(_, message)| message.clone()).collect(),
             next: next.max(wish.from),
+            changes: recording.and_then(|id| Some((id, self.changes_for(wish, next, id)?))),
+            is_current: false,
         }
+    }
+
+    fn changes_for(&self, wish: Wish, next: u64, recording: u64) -> Option<Vec<Changes>> {
+        let mut all = Vec::new();
+        if wish.recording.is_some_and(|last| ![0, recording].contains(&last)) {
+            // This replica may have removed an expired key at an earlier entry than the last leader would have.
+            if self.expired.missed_from(0).is_some_and(|at| at.elapsed() < KEPT_FOR) {
+                return None;
+            }
+            let changed = self.expired.between(0, wish.from).map(|(_, key)| (key.clone(), true));
+            all.push(Changes { changed: changed.collect(), ..Changes::default() });
+        }
+        all.extend(self.changes.between(wish.from, next).map(|(_, changes)| changes.clone()));
+        self.changes.missed_from(wish.from).is_none().then_some(all)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn change(key: &str, has_expired: bool) -> Changes {
+        Changes { changed: vec![(key.to_owned().into(), has_expired)], ..Changes::default() }
+    }
+
+    fn page(kept: &Recent, from: u64, last_recording: u64) -> Page {
+        let wish = Wish { from, age_ms: u64::MAX, until: 0, recording: Some(last_recording) };
+        kept.page(wish, u64::MAX, Some(7))
+    }
+
+    #[test]
+    fn a_new_leader_repeats_its_latest_expiries() {
+        let mut kept = Recent::default();
+        for (index, key, has_expired) in [(1, "gone", true), (2, "old", false), (3, "new", false)] {
+            kept.push_changes(index, change(key, has_expired));
+        }
+        assert_eq!(page(&kept, 3, 7).changes, Some((7, vec![change("new", false)])));
+        let both = vec![change("gone", true), change("new", false)];
+        assert_eq!(page(&kept, 3, 6).changes, Some((7, both)));
+    }
+
+    #[test]
+    fn too_many_changes_cost_the_caches_but_no_message() {
+        let mut kept = Recent::default();
+        kept.push_changes(1, change(&"x".repeat(3 << 20), false));
+        let Page { changes, missed_ms, .. } = page(&kept, 1, 7);
+        assert_eq!((changes, missed_ms), (None, None));
+        assert_eq!(page(&kept, 2, 7).changes, Some((7, Vec::new())));
     }
 }

@@ -169,6 +169,7 @@ impl Cluster {
             });
             groups.open_replicas().await?;
             tasks::spawn(Arc::clone(&groups).follow());
+            tasks::spawn(Arc::clone(&groups).track());
             tasks::spawn(Arc::clone(&groups).pulse());
             tasks::spawn(Arc::clone(&groups).repair());
             Ok(groups)
@@ -235,13 +236,14 @@ impl Cluster {
     #[must_use]
     pub fn voting(&self) -> Vec<Arc<RaftNode>> {
         let map = self.map();
-        // A node that has just joined has pulses before it has heard how the others are.
-        let has_pulse =
-            |raft: &RaftNode| raft.last_pulse().is_some_and(|at| at.elapsed() < raft.lost_after());
-        let served =
-            map.routes().iter().filter(|route| has_pulse(&route.raft) || self.is_up(route));
-        let rafts = served.map(|route| &route.raft);
+        let rafts = map.routes().iter().filter(|route| self.is_served(route)).map(|of| &of.raft);
         rafts.filter(|raft| raft.running().is_some()).map(Arc::clone).collect()
+    }
+
+    /// As [`Self::is_up`]. A node that has just joined has pulses before it has heard how the others are.
+    pub(crate) fn is_served(&self, route: &Route) -> bool {
+        route.raft.last_pulse().is_some_and(|at| at.elapsed() < route.raft.lost_after())
+            || self.is_up(route)
     }
 
     /// Whether this node has caught up in every group in which it votes, see
@@ -373,7 +375,7 @@ impl Cluster {
                 }
                 Ok(Message::Capture { id, group, next }) => self.capture((id, group), next).await,
                 Ok(Message::Fetch { id, group }) => self.fetch((id, group)).await,
-                Ok(Message::Changes { id, group }) => self.serve_changes(id, group).await,
+                Ok(Message::Record {}) => Ok(Reply::bulk(&self.record_changes().encoded())),
                 Ok(Message::Cancel { id }) => {
                     locked(&self.captures).retain(|(of, _), _| *of != id);
                     Ok(Reply::Ok)

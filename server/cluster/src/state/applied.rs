@@ -16,7 +16,6 @@ use tokio::time::Instant;
 
 use super::clock::Clock;
 use super::disturbances::Disturbances;
-use super::feed::Feed;
 use super::gate::Gate;
 use super::ledger::Ledger;
 use super::once::Once;
@@ -100,8 +99,6 @@ pub struct Applied {
     pub(crate) is_proposer: AtomicBool,
     /// The last entry of the last snapshot that was installed, and when. Its messages are unknown here.
     pub(crate) installed: Mutex<Option<(u64, Instant)>>,
-    /// The changed keys, for nodes without a replica.
-    pub feed: Feed,
     /// What invalidates reads that are running.
     pub disturbances: Disturbances,
 }
@@ -127,7 +124,6 @@ impl Default for Applied {
             has_older_data: AtomicBool::default(),
             is_proposer: AtomicBool::default(),
             installed: Mutex::default(),
-            feed: Feed::default(),
             disturbances: Disturbances::default(),
         }
     }
@@ -308,17 +304,6 @@ impl Applied {
     #[must_use]
     pub fn answered(&self) -> u64 {
         self.answered.load(Relaxed)
-    }
-
-    /// Whether this node has delivered all entries that its clients know of.
-    #[must_use]
-    pub fn has_delivered_answered(&self) -> bool {
-        *self.delivered.borrow() >= self.answered.load(Relaxed)
-    }
-
-    /// Waits until this node has delivered all entries that its clients know of now.
-    pub async fn delivers_answered(&self) {
-        self.delivers(self.answered.load(Relaxed)).await;
     }
 }
 

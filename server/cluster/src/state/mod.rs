@@ -6,7 +6,6 @@ pub mod clock;
 pub(crate) mod data;
 pub(crate) mod directory;
 pub mod disturbances;
-pub mod feed;
 pub(crate) mod gate;
 pub(crate) mod ledger;
 pub mod marks;

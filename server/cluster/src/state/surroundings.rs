@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use holdfast_engine::effects::{Audience, Effects, EventClass};
 use holdfast_engine::engine::Engine;
@@ -17,6 +18,7 @@ use holdfast_engine::host::{
 use holdfast_engine::keyspace::Candidate;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, CommandResult};
+use holdfast_raft::types::NodeId;
 use tokio::sync::oneshot;
 
 use super::tenure::Tenure;
@@ -34,6 +36,19 @@ pub trait TrackedClient: Send + Sync {
     /// Sends the effects of the client's own proposal to the clients of this node, and empties
     /// `effects`.
     fn deliver(&self, effects: &mut Effects);
+}
+
+/// What one proposal of a tracking client has done, or any number of other proposals.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// The node and the id of that client.
+    pub client: Option<(NodeId, u64)>,
+    /// The keys of its commands in order, each with whether the command only reads.
+    pub used: Vec<(Bytes, bool)>,
+    /// The changed keys, each with whether it has expired.
+    pub changed: Vec<(Bytes, bool)>,
+    /// Whether any other key may have changed, too.
+    pub is_flush: bool,
 }
 
 /// The node, as the state machine sees it.
@@ -201,6 +216,14 @@ pub trait Surroundings: Any + Send + Sync {
 
     /// Sends a message to the subscribers of this node.
     fn publish(&self, _message: &Publication) {}
+
+    /// Whether a client of this node uses CLIENT TRACKING.
+    fn has_tracking_clients(&self) -> bool {
+        false
+    }
+
+    /// Tells those clients of changes in a group that this node lacks.
+    fn invalidate(&self, _changes: Changes) {}
 
     /// Disconnects the subscribers that were connected `ago`, because they may have missed a message
     /// that was published until then.

@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_cluster::entry::batch::Items;
 use holdfast_cluster::remote::Publication;
-use holdfast_cluster::{Access, Cluster, RaftNode};
+use holdfast_cluster::{Access, Cluster};
 use holdfast_engine::command::Flags;
 use holdfast_engine::{CommandError, Reply};
 
@@ -159,7 +159,7 @@ pub(super) enum Wait {
     /// submitted again.
     OwnWrites,
     /// As `OwnWrites`, and until the changes of groups on other nodes arrive here.
-    Feeds,
+    Changes,
     /// Until this node has heard the cluster's clock. Then the command is submitted again.
     Clock,
 }
@@ -238,7 +238,7 @@ impl Lane for ThroughLog {
         }
         if kind == Kind::Local {
             if !self.caught_up && entry.at == At::Tracking {
-                return Submitted::Wait(Wait::Feeds);
+                return Submitted::Wait(Wait::Changes);
             }
             if !self.caught_up && must_catch_up(&self.cluster, parts.session, entry) {
                 return Submitted::Wait(Wait::OwnWrites);
@@ -362,10 +362,10 @@ impl Lane for ThroughLog {
                 }
                 Ok(())
             }
-            Wait::Feeds => {
+            Wait::Changes => {
                 connection.aside.push_front(command);
                 self.caught_up = true;
-                connection.finishing(route::feeds::begin(Arc::clone(&connection.node))).await?;
+                connection.finishing(cluster.prepare_tracking()).await?;
                 connection.catch_up(cluster).await
             }
             Wait::Clock => {
@@ -388,11 +388,10 @@ impl Lane for ThroughLog {
 /// acknowledged to this node's clients. Otherwise SUBSCRIBE could receive messages that were
 /// published before it, and the PING of a tracking client could overtake an invalidation.
 fn must_catch_up(cluster: &Cluster, session: &Session, entry: &CommandEntry) -> bool {
-    let is_behind = |raft: &RaftNode| !raft.applied().has_delivered_answered();
     session.queue.is_none()
         && (!entry.is_of_engine() || session.tracking.is_some())
         && !entry.row.flags.has(Flags::NOT_QUEUED)
-        && cluster.voting().iter().any(|raft| is_behind(raft))
+        && cluster.is_behind()
 }
 
 /// Whether CLIENT PAUSE holds a command back.

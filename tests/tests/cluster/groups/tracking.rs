@@ -109,11 +109,43 @@ fn a_cache_stays_fresh_while_groups_change() {
         ] {
             cache.stays_fresh(writer, || operate(second, &line));
         }
-        // The only change of `c` is among more than a subscription keeps.
+        // The only change of `c` is among more than a replica keeps.
         let long = format!("{{c}}{}", "x".repeat(2 << 20));
         assert!(writer.cmd(&["MSET", "c", "-1", &long, "1"]).is_ok());
         wait_until("the cache is fresh", || cache.read().contains("-1"));
         cache.stays_fresh(writer, || first.kill());
         cache.stays_fresh(writer, || ());
+    });
+}
+
+#[test]
+fn a_cache_outlasts_the_leader_of_its_keys() {
+    alone(|| {
+        let mut cluster = form(4, 4, CALM);
+        let [_, second, third, outsider] = &mut cluster.nodes[..] else { unreachable!() };
+        let (client, writer) = (&mut tracker(outsider, "ON"), &mut second.client());
+        for leader in [third.id(), second.id()] {
+            client.line("MGET c {c}unchanged");
+            operate(second, &format!("RAFT.GROUP TRANSFER 1 {leader}"));
+            writer.line("INCR c");
+            assert_eq!(flat(&client.read()), "invalidate c");
+            expect(client, "PING", "PONG");
+        }
+    });
+}
+
+#[test]
+fn an_answered_write_invalidates_no_later_read() {
+    alone(|| {
+        let cluster = form(4, 4, CALM);
+        let (client, writer) =
+            (&mut tracker(&cluster.nodes[3], "ON"), &mut cluster.nodes[3].client());
+        for round in 0..300 {
+            expect(writer, &format!("SET {{c}}{round} 1"), "OK");
+            expect(client, &format!("GET {{c}}{round};PING"), "PONG");
+            expect(writer, &format!("SET {{c}}{round} 2"), "OK");
+            expect(client, "PING", &format!("invalidate {{c}}{round}"));
+            assert_eq!(client.read().text(), "PONG");
+        }
     });
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::try_join_all;
 use holdfast_cluster::remote::ReadPoint;
 use holdfast_cluster::{Cluster, RaftNode, Refusal};
 use holdfast_engine::{CommandError, Reply};
@@ -120,9 +120,7 @@ impl Connection {
 
     /// Waits, 5 s at most, until this node has delivered the messages of its clients' writes.
     pub(super) async fn catch_up(&mut self, cluster: &Cluster) -> Result<(), End> {
-        let rafts = cluster.voting();
-        let caught_up = join_all(rafts.iter().map(|raft| raft.applied().delivers_answered()));
-        let _ = self.finishing(tokio::time::timeout(CATCH_UP_PATIENCE, caught_up)).await?;
+        let _ = self.finishing(tokio::time::timeout(CATCH_UP_PATIENCE, cluster.catch_up())).await?;
         Ok(())
     }
 

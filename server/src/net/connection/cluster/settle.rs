@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use holdfast_cluster::remote::Publication;
-use holdfast_cluster::{Access, Cluster, Outcome, RaftNode, Refusal};
+use holdfast_cluster::{Access, Cluster, Outcome, Refusal};
 use holdfast_engine::command::{Args, Group};
 use holdfast_engine::{CommandError, Reply};
 
 use super::super::state::{Connection, End};
 use super::{Gathered, Slot, Way};
 use crate::route::run::waiting_for_keys;
-use crate::route::{self, At, CommandEntry, Waiting, admit, deliver, exec, groups};
+use crate::route::{self, At, CommandEntry, Waiting, admit, deliver, exec};
 
 /// A tracking client waits at most this long until this node has applied its writes.
 const OWN_WRITES_PATIENCE: Duration = Duration::from_secs(1);
@@ -57,9 +58,7 @@ impl Connection {
             self.finishing(async move { node.replica.blocked.served().await }).await?;
         }
         if self.session.tracking.is_some() {
-            for raft in cluster.replicas() {
-                self.wait_for_tracked_keys(&raft, self.session.position.of(raft.group())).await;
-            }
+            self.wait_for_tracked_keys(cluster).await;
         }
         Ok(())
     }
@@ -95,11 +94,14 @@ impl Connection {
         Ok(())
     }
 
-    /// Waits until this node has applied what a tracking client has just written, and with it has
+    /// Waits until this node has the events of what a tracking client has just written, and with them has
     /// entered the keys that the client read in a transaction or script. If that takes too long,
     /// the client must drop all that it has cached.
-    pub(super) async fn wait_for_tracked_keys(&self, raft: &RaftNode, next: u64) {
-        let applied = raft.applied().delivers(next);
+    async fn wait_for_tracked_keys(&self, cluster: &Cluster) {
+        let (map, position) = (cluster.map(), &self.session.position);
+        let applied = join_all(
+            map.routes().iter().map(|of| cluster.delivers(&of.raft, position.of(of.view.id))),
+        );
         if tokio::time::timeout(OWN_WRITES_PATIENCE, applied).await.is_err() {
             self.node.tracking.invalidate_all(&self.node.clients, self.session.client.id);
         }
@@ -196,14 +198,13 @@ impl Connection {
 
     /// Remembers the lock that a command was granted.
     pub(super) fn note_reply(&self, entry: &CommandEntry, args: Args<'_>, reply: &Reply) {
-        if matches!(reply, Reply::Record(_))
-            && let Some(raft) = groups::raft_of_keys(&self.node, entry.row, args)
-        {
-            let (client, db) = (&self.session.client, self.session.db);
-            // Without a replica of the group, its leader finds the holder in group 0.
-            let node = raft.running().map_or(&self.node, |_| groups::node_of(&raft));
-            deliver::note_grant(node, client, (entry.row, args), db, reply);
-        }
+        deliver::note_grant(
+            &self.node,
+            &self.session.client,
+            (entry.row, args),
+            self.session.db,
+            reply,
+        );
     }
 }
 
