@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use super::map::{GroupView, Route};
 use super::table::{Cluster, locked};
 use crate::machine::held::Guard;
+use crate::replica::node::Running;
 use crate::replica::node::refused;
 use crate::replica::node::{Options, RaftNode, StartError};
 use crate::state::directory::{FIRST_ENTRY, Half, Place, Places, Stage};
@@ -201,11 +202,13 @@ impl Cluster {
         let raft = self.new_raft(place.group, Options { dir, ..self.home.options.clone() });
         raft.set_floor(place.floor);
         self.home.trunks.begin_use();
-        let is_half = half.is_some();
         raft.run_on(&identity, (log, snapshots), half).await?;
-        let first = raft.slots().first;
-        let old = self.replicas().into_iter().find(|old| old.slots().end == first);
-        if let Some(reading) = old.as_ref().and_then(|old| old.reading()).filter(|_| is_half) {
+        // Not by its slots, because it may have been split again.
+        let is_old = |of: &Running| {
+            old_snapshots.as_ref().is_some_and(|old| Arc::ptr_eq(old, &of.snapshots))
+        };
+        let old = self.replicas().into_iter().find(|old| old.running().is_some_and(is_old));
+        if let Some(reading) = old.as_ref().and_then(|old| old.reading()) {
             // The new group's clock goes on from that of the old one.
             raft.note_hearsay(Some(Reading { leader: FIRST_ENTRY.leader_id, ..reading }));
         }
