@@ -119,7 +119,7 @@ impl Connection {
             }
             // A key may have appeared while the client was in no queue.
             match self.run_waiting(None, entry, &command).await? {
-                Ran::Reply(reply) if waits_for_its_type(entry.row, &borrowed, &reply) => {}
+                Ran::Reply(reply) if waits_for_its_type(entry.row, &reply) => {}
                 Ran::Reply(reply) => break reply,
                 Ran::Waits(_) | Ran::NotNow => {}
             }
@@ -318,13 +318,11 @@ impl Connection {
     }
 }
 
-/// Whether a waiting command has only found a value of another type at its key, which wakes no client in
-/// a queue. With several keys, the error may concern another key than one that is ready.
-fn waits_for_its_type(row: &Command, args: &[&[u8]], reply: &Reply) -> bool {
-    let mut keys = 0;
-    row.each_named_key(args, |_| keys += 1);
+/// Whether a waiting command has found a value of another type, which wakes no client in a queue. If another
+/// of its keys is ready, its turn there brings the error.
+fn waits_for_its_type(row: &Command, reply: &Reply) -> bool {
     let wakes_by_any = row.group == Group::Lock || row.flags.has(Flags::ENDS_WITH_KEY);
-    keys == 1 && !wakes_by_any && *reply == Reply::error(CommandError::WRONG_TYPE)
+    !wakes_by_any && *reply == Reply::error(CommandError::WRONG_TYPE)
 }
 
 /// Releases a lock that was granted to a client which has disconnected.
