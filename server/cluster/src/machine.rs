@@ -236,13 +236,8 @@ impl StateMachine {
             (run.seen, run.rules, run.source) = (decoder.seen, decoder.rules, decoder.source);
             run.note_sender(decoder.sender);
             let context = run.context(decoder.db, decoder.touch, sequence);
-            if keyspace.was_divided() {
-                if tenure.is_none() {
-                    self.applied.once().is_partial = true;
-                }
-                bounced = bounced
-                    .or_else(|| run.bounce(&self.applied, &item, (decoder.db, &decoder.args)));
-            }
+            bounced =
+                bounced.or_else(|| run.bounce(&self.applied, &item, (decoder.db, &decoder.args)));
             let outcome = match item {
                 Proposal::Command | Proposal::Once(_) | Proposal::Transaction { .. }
                     if bounced.is_some() =>
@@ -375,8 +370,7 @@ impl StateMachine {
         }
         if has_time_passed && !self.applied.has_source(&*self.node) {
             // A prepared transaction runs at the time of its prepare, and needs the keys of then.
-            let is_partial = keyspace.was_divided();
-            let floor = if is_partial { self.applied.ledger().earliest(floor) } else { floor };
+            let floor = self.applied.ledger().earliest(floor);
             if keyspace.has_due(floor) {
                 keyspace.expire_due(floor, EXPIRE_PER_ENTRY, &mut self.effects);
             }

@@ -23,29 +23,18 @@ pub(super) struct Shard<'a> {
 impl<'a> Shard<'a> {
     /// All shards in the order of their slots. `status` is that of group 0.
     pub(super) fn all(node: &Node, status: &'a Status) -> Vec<Self> {
-        let shard = |slots, leader, is_up, votes: &dyn Fn(&MemberStatus) -> bool| {
-            let members = status.members.iter();
-            let followers = members.clone().filter(|one| one.id != leader && votes(one)).collect();
-            Some(Self {
-                slots,
-                leader: members.clone().find(|one| one.id == leader)?,
-                followers,
-                is_up,
-            })
-        };
-        let Some(groups) = node.several_groups() else {
-            let is_up = status.leader.is_some() && status.quorum && status.held.is_none();
-            let only = status
-                .last_leader
-                .and_then(|leader| shard(SlotRange::ALL, leader, is_up, &|one| one.voter));
-            return only.into_iter().collect();
-        };
+        let Some(groups) = node.groups.get() else { return Vec::new() };
         let of_route = |route @ Route { view, .. }: &Route| {
-            shard(view.slots, view.leader, groups.is_up(route), &|one| {
-                view.voters.contains(&one.id)
+            let follows =
+                |one: &&MemberStatus| one.id != view.leader && view.voters.contains(&one.id);
+            Some(Self {
+                slots: view.slots,
+                leader: status.members.iter().find(|one| one.id == view.leader)?,
+                followers: status.members.iter().filter(follows).collect(),
+                is_up: groups.is_up(route) && (view.id != 0 || status.held.is_none()),
             })
         };
-        groups.map().routes().iter().filter_map(of_route).collect()
+        groups.look().routes().iter().filter_map(of_route).collect()
     }
 
     /// The leader, then the followers.

@@ -233,12 +233,12 @@ pub fn track(
             }
         });
     };
-    if kind == Kind::Exec && reads_tracked && node.several_groups().is_some() {
-        // A read of several slots may borrow a key. The key's next change is in another log than the
+    if kind == Kind::Exec && reads_tracked {
+        // A read of several groups may borrow a key. The key's next change is in another log than the
         // read, and may reach this node first.
         each_queued(session, |entry, args| {
             if entry.row.flags.has(Flags::READONLY)
-                && crosses_slots(session, (Kind::Read, entry), args)
+                && super::groups::raft_of_keys(node, entry.row, args).is_none()
             {
                 remember(entry, args);
             }

@@ -72,10 +72,14 @@ pub(crate) enum Work {
     Place { placement: Placement },
     /// Do a part of the work on a lease.
     Lease { step: LeaseStep },
-    /// Reply with the streams in other slots that get the command's dead letters.
+    /// Reply with the streams that get the command's dead letters.
     Letters {},
-    /// Run commands of the source, each on one slot. The reply is their first error, or OK.
+    /// Run commands that must not fail, each on one slot. The reply is their first error, or OK.
     Replay {},
+    /// Lock the watched key, and reply whether XADD can add to it.
+    Takes {},
+    /// As `Run`, with empty streams in the place of other groups' streams for dead letters. They cause no events.
+    Bury { loans: Vec<Loan> },
 }
 
 /// The result of a step.
@@ -126,4 +130,6 @@ wire_enum!(Work:
     8 => Lease { step },
     9 => Letters {},
     10 => Replay {},
+    11 => Takes {},
+    12 => Bury { loans },
 );

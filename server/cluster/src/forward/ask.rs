@@ -57,6 +57,17 @@ enum IfLost {
     Unknown,
 }
 
+/// Where proposals come from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// This node has checked them against this replica, so it need not do that again if it leads.
+    Admitted,
+    /// They were encoded before their group was known, so the leader checks them.
+    Routed,
+    /// As `Routed`, for a command that has waited at the leader and whose turn it is.
+    Turn,
+}
+
 /// Commands that crash a leader must not be sent to one node after the other.
 const SUSPECTED: CommandError = CommandError::known(
     "TRYAGAIN a leader was lost while it had this command, which may be its fault; nothing was done",
@@ -85,7 +96,7 @@ impl RaftNode {
     /// [`Refusal::Unknown`] if there was no leader in time that could tell. After any other error
     /// nothing was done, unless its text says otherwise.
     pub fn propose(&self, items: Items) -> BoxFuture<'_, Result<(u64, Vec<Outcome>), Refusal>> {
-        Box::pin(async move { self.propose_as(&items, false).await })
+        Box::pin(async move { self.propose_as(&items, Origin::Routed).await })
     }
 
     /// As [`RaftNode::propose`], for a command that waited at the leader and whose turn it is.
@@ -96,7 +107,7 @@ impl RaftNode {
         &self,
         items: Items,
     ) -> BoxFuture<'_, Result<(u64, Vec<Outcome>), Refusal>> {
-        Box::pin(async move { self.propose_as(&items, true).await })
+        Box::pin(async move { self.propose_as(&items, Origin::Turn).await })
     }
 
     /// When commands were sent to the leader; `None` if this node leads.
@@ -114,10 +125,10 @@ impl RaftNode {
     pub(crate) async fn propose_as(
         &self,
         items: &Items,
-        is_turn: bool,
+        origin: Origin,
     ) -> Result<(u64, Vec<Outcome>), Refusal> {
         let (from, count) = (self.forwards_from(), items.count());
-        let end = self.propose_until_told(items, is_turn).await;
+        let end = self.propose_until_told(items, origin).await;
         self.note_forwarded(from, count, &end);
         end
     }
@@ -125,13 +136,13 @@ impl RaftNode {
     async fn propose_until_told(
         &self,
         items: &Items,
-        is_turn: bool,
+        origin: Origin,
     ) -> Result<(u64, Vec<Outcome>), Refusal> {
         if let Some(refusal) = self.held() {
             return Err(refusal);
         }
         let mut since = Instant::now();
-        if self.leads() && !self.is_partial() {
+        if self.leads() && origin == Origin::Admitted {
             match self.submit(items).await {
                 Ok(outcomes) => return Ok((self.applied().next_index(), outcomes)),
                 Err(Refusal::NotLeader | Refusal::NoQuorum) if !self.wait_left(since).is_zero() => {
@@ -147,7 +158,7 @@ impl RaftNode {
         loop {
             let ticket = Ticket { number: open.number, term: self.term() };
             let from = self.applied().answered();
-            let refusal = match self.propose_in_term(ticket, (&bytes, count), is_turn).await {
+            let refusal = match self.propose_in_term(ticket, (&bytes, count), origin).await {
                 Ok(done) => return Ok(done),
                 Err(refusal) => refusal,
             };
@@ -197,21 +208,14 @@ impl RaftNode {
         &self,
         ticket: Ticket,
         (bytes, count): (&Bytes, usize),
-        is_turn: bool,
+        origin: Origin,
     ) -> Result<(u64, Vec<Outcome>), Refusal> {
-        if self.leads() && !self.is_partial() {
-            let items = run_copy(bytes.len(), || Items::from_parts(bytes.to_vec(), count));
-            let items = items.with_ticket(ticket);
-            let outcomes = self.submit(&items).await?;
-            return Ok((self.applied().next_index(), outcomes));
-        }
-        let request = match is_turn {
+        let request = match origin == Origin::Turn {
             true => Request::SubmitTurn(ticket, bytes.clone()),
             false => Request::Submit(ticket, bytes.clone()),
         };
         let if_lost = if self.can_find_out() { IfLost::FindOut } else { IfLost::Unknown };
-        let answer = match self.leads() && self.is_partial() {
-            // The proposals were encoded before their group was known, so nobody has checked them.
+        let answer = match self.leads() {
             true => Ok(Arc::clone(&self.surroundings).serve(request).await),
             false => {
                 let known = self.leadership();

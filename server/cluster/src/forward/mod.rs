@@ -5,6 +5,6 @@
 //!
 //! Invariant: a request is sent again only if it certainly had no effect, or cannot have one.
 
-mod ask;
+pub(crate) mod ask;
 pub(crate) mod reads;
 pub(crate) mod serve;

@@ -204,9 +204,9 @@ impl RaftNode {
         let entry = Batch(batch::encode(header, std::iter::once(&items)));
         running.raft.client_write(entry).await.ok()?;
         tracing::info!(
-            "no member has kept the time{}: the clock is set forward by {step_ms} ms, and locks and \
+            "no member has kept the time in group {}: the clock is set forward by {step_ms} ms, and locks and \
              leases are lengthened by as much",
-            self.in_group()
+            self.group
         );
         Some(UnixMillis(stamp.0 + began.elapsed().as_millis() as i64))
     }

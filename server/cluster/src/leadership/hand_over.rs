@@ -126,7 +126,10 @@ impl RaftNode {
         let Some((id, why)) = found.filter(|_| self.applied.clock.role() == Role::Stamps) else {
             return;
         };
-        tracing::warn!("this node hands leadership{} to node {id}, because {why}", self.in_group());
+        tracing::warn!(
+            "this node hands leadership in group {} to node {id}, because {why}",
+            self.group
+        );
         let node = Arc::clone(self);
         // If it fails, there is an election.
         tasks::spawn(async move { drop(node.hand_over(Some(id)).await) });

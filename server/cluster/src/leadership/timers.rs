@@ -189,22 +189,18 @@ impl RaftNode {
                 && silent > patience + self.term_start_time() + extra()
         };
         if self.quorum.swap(!lost, Release) == lost {
-            let group = self.in_group();
+            let group = self.group;
             match lost {
                 true => {
-                    tracing::warn!("this node leads{group}, but hears from no majority any more")
+                    tracing::warn!(
+                        "this node leads group {group}, but hears from no majority any more"
+                    )
                 }
-                false if self.leads() => tracing::info!("a majority answers again{group}"),
+                false if self.leads() => {
+                    tracing::info!("a majority answers again in group {group}")
+                }
                 false => {}
             }
-        }
-    }
-
-    /// Names the group in a line of the log, if there are several.
-    pub(crate) fn in_group(&self) -> String {
-        match self.group == 0 && !self.is_partial() {
-            true => String::new(),
-            false => format!(" in group {}", self.group),
         }
     }
 }

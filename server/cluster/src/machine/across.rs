@@ -27,6 +27,7 @@ use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome};
 use crate::state::applied::Applied;
 use crate::state::ledger::{Decided, Needs, Prepared};
+use crate::state::once::First;
 use crate::state::once::Seen;
 use crate::state::surroundings::Replica;
 
@@ -47,7 +48,7 @@ const UNKNOWN: CommandError = CommandError::known(
 );
 
 impl Run<'_> {
-    /// Why a group of a cluster that was divided must not run a client's proposal; `None` if it may.
+    /// Why a group must not run a client's proposal; `None` if it may.
     pub(super) fn bounce(
         &self,
         applied: &Applied,
@@ -60,7 +61,10 @@ impl Run<'_> {
             Proposal::Command | Proposal::Once(_) | Proposal::Transaction { .. }
                 if !keyspace.is_partial() =>
             {
-                return applied.ledger().holds_up(&needs).then_some(Bounce::Locked);
+                // A backup of one group is consistent at any entry, but the last step of a merge must keep commands
+                // out. Never those of a source: its position, which follows them in the entry, would move on.
+                let is_merging = keyspace.was_divided() && applied.ledger().programs.hold.is_some();
+                return (is_merging && self.source.is_none()).then_some(Bounce::Locked);
             }
             Proposal::Command | Proposal::Once(_) => {
                 needs.add_command(self.row_of(args)?, args, &keyspace.colocation())
@@ -92,11 +96,7 @@ impl Run<'_> {
     }
 
     /// The streams in other slots to which a command may send dead letters.
-    pub(super) fn far_dead_letters(
-        &self,
-        &Step { row, args, db }: &Step<'_>,
-        now: UnixMillis,
-    ) -> Vec<Bytes> {
+    fn far_dead_letters(&self, &Step { row, args, db }: &Step<'_>, now: UnixMillis) -> Vec<Bytes> {
         if !row.may_bury(args) || !has_dead_letters() {
             return Vec::new();
         }
@@ -352,7 +352,7 @@ impl Run<'_> {
         state.applied.ledger().claim(&self.needs_of(work), self.now).map_err(Outcome::Bounced)?;
         if let Some((client, number)) = &votes.tag
             && let Seen::Answered(reply) =
-                state.once.look(client, *number, context.sequence, self.now)
+                state.once.look(First::of(self.node), client, *number, (context.sequence, self.now))
         {
             return Ok(Answer::Repeated { reply });
         }

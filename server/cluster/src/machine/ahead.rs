@@ -212,6 +212,8 @@ impl<'a> Ahead<'a> {
             }
             let instruction_limit = node.instruction_limit();
             let header = Header { protocol, stamp: tenure.now(), seed, instruction_limit };
+            // A client may have begun to track, and read a key that this proposal changes.
+            self.effects.want(node.wanted_events());
             let mut notes = Notes::default();
             let outcome = match self.refusal(&item, &decoder.args) {
                 Some(outcome) => outcome,
@@ -294,14 +296,12 @@ impl<'a> Ahead<'a> {
         let mut run = Run::ahead(node, header, (tenure, log), &mut self.effects);
         (run.seen, run.rules, run.ended_us) = (decoder.seen, decoder.rules, *now_us);
         run.note_sender(decoder.sender);
-        let is_partial = engine.keyspace().is_partial();
-        let was_divided = engine.keyspace().was_divided();
-        if was_divided && let Some(bounce) = run.bounce(applied, &item, (decoder.db, args)) {
+        if let Some(bounce) = run.bounce(applied, &item, (decoder.db, args)) {
             return Outcome::Bounced(bounce);
         }
         let context = run.context(decoder.db, decoder.touch, tenure.next_sequence());
         let new_script = |args: Args<'_>| {
-            let row = engine.table().row_of(args).filter(|_| !is_partial)?;
+            let row = engine.table().row_of(args)?;
             let has_text =
                 matches!((row.handler, row.script), (Handler::Script(_), ScriptName::Text));
             let sha = Sha::of(args.get(1).filter(|_| has_text)?);
@@ -323,7 +323,6 @@ impl<'a> Ahead<'a> {
             Proposal::Once((client, number)) => {
                 // Held until the record has its place, so that all members see tags in one order.
                 let mut once = applied.try_once().unwrap_or_else(|| run_long(|| applied.once()));
-                once.is_partial |= was_divided;
                 let outcome = run.once(&mut once, (client, number), args, context);
                 if let Outcome::Reply { reply, .. } = &outcome {
                     let (client, reply) = (Bytes::copy_from_slice(client), reply.clone());
@@ -344,7 +343,6 @@ impl<'a> Ahead<'a> {
                 // Every member runs it, and must get the same answers from its host.
                 run.log = None;
                 let (once, snapshots) = (&mut *applied.once(), self.snapshots);
-                once.is_partial |= was_divided;
                 let (directory, sender) = (None, decoder.sender);
                 let state = GroupState { applied, once, directory, snapshots, sender };
                 run.across(state, action, (&steps, &watches), context).ok()

@@ -14,6 +14,7 @@ use super::digest::Digest;
 use super::run::{GroupState, Run};
 use crate::entry::batch::{Decoder, Header, Proposal, Sender};
 use crate::entry::record::{Kind, Record, Records, Tracked};
+use crate::state::once::First;
 use crate::state::once::Seen;
 use crate::state::tenure::Tenure;
 
@@ -110,9 +111,11 @@ impl StateMachine {
             Kind::Digest => self.compare(id, record.body)?,
         }
         if let Some(tagged) = notes.once {
-            let (mut once, (used, now)) = (self.applied.once(), tagged.used);
-            once.is_partial |= self.node.engine().keyspace().was_divided();
-            if matches!(once.look(&tagged.client, tagged.number, used, now), Seen::New) {
+            let mut once = self.applied.once();
+            if matches!(
+                once.look(First::of(&*self.node), &tagged.client, tagged.number, tagged.used),
+                Seen::New
+            ) {
                 once.note(&tagged.client, tagged.number, &tagged.reply, tagged.used);
             }
         }
@@ -142,7 +145,6 @@ impl StateMachine {
             return Err(io::Error::other("it is damaged"));
         };
         let (node, applied, once) = (&*self.node, &*self.applied, &mut *self.applied.once());
-        once.is_partial |= node.engine().keyspace().was_divided();
         let mut run = Run::new(node, header, &mut self.effects);
         (run.seen, run.rules, run.is_silent) = (decoder.seen, decoder.rules, self.replay.is_some());
         run.note_sender(decoder.sender);

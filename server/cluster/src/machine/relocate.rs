@@ -114,7 +114,7 @@ impl Run<'_> {
         layout.prefixes.extend(new);
         layout.impose(placement.slots, engine.keyspace());
         drop(ledger);
-        if placement.arrivals.is_empty() && engine.keyspace().is_partial() {
+        if placement.arrivals.is_empty() {
             engine.drop_foreign_keys(context, host)?;
         }
         state.announce();

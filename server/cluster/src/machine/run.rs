@@ -22,6 +22,7 @@ use crate::entry::outcome::{Bounce, Outcome};
 use crate::entry::record::Tracked;
 use crate::state::applied::Applied;
 use crate::state::directory::Directory;
+use crate::state::once::First;
 use crate::state::once::{self, Once};
 use crate::state::snapshot::Store;
 use crate::state::surroundings::{Leading, Replica, Surroundings, TrackedClient};
@@ -299,7 +300,7 @@ impl<'a> Run<'a> {
         context: Context,
     ) -> Outcome {
         let used = (context.sequence, context.now);
-        if let once::Seen::Answered(told) = once.look(client, number, used.0, used.1) {
+        if let once::Seen::Answered(told) = once.look(First::of(self.node), client, number, used) {
             return reply(told);
         }
         let answers = std::mem::replace(&mut self.answers, true);

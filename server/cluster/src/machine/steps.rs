@@ -5,10 +5,13 @@ use holdfast_engine::across::Part;
 use holdfast_engine::command::Flags;
 use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Notice, Straying};
+use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Spread;
+use holdfast_engine::record::{Record, Value};
 use holdfast_engine::slots::{Colocation, SlotRange};
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::{Step, Watch};
+use holdfast_engine::value::Object;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::threads::run_long;
 
@@ -20,6 +23,7 @@ use crate::entry::outcome::Outcome;
 use crate::entry::program::{KEPT_LEN_MAX, Kept, Move, Program, StepId, Work};
 use crate::state::applied::Applied;
 use crate::state::ledger::Needs;
+use crate::state::once::First;
 use crate::state::once::Seen;
 use crate::state::programs::Hold;
 
@@ -131,7 +135,7 @@ impl Run<'_> {
         let hold = ledger.programs.hold.get_or_insert_with(|| Hold::new(number, self.now));
         hold.all = hold.all.or(needs.all.then_some(self.now));
         let now = hold.lock(&needs.slots, self.now);
-        self.note_written(hold, work, commands.0);
+        self.note_written(hold, work, commands);
         drop(ledger);
 
         let earlier = self.effects.notices.len();
@@ -151,8 +155,11 @@ impl Run<'_> {
         Ok(Answer::Stepped { kept })
     }
 
-    fn note_written(&self, hold: &mut Hold, work: &Work, steps: &[Step<'_>]) {
+    fn note_written(&self, hold: &mut Hold, work: &Work, (steps, watches): Commands<'_>) {
         let keyspace = self.node.engine().keyspace();
+        if let Work::Takes {} = work {
+            hold.written.extend(watches.iter().map(|of| (of.db, of.key.clone().into())));
+        }
         if let Work::Return { loans } | Work::Check { lends: loans } = work {
             hold.written.extend(loans.iter().map(|loan| (loan.db, loan.key.clone())));
         }
@@ -242,15 +249,36 @@ impl Run<'_> {
                     .into())
             }
             Work::Letters {} => {
-                let far: Vec<_> = steps
-                    .iter()
-                    .flat_map(|step| self.far_dead_letters(step, context.now))
-                    .collect();
-                Ok(Reply::bulk(&far.encoded()).into())
+                let all: Vec<_> =
+                    steps.iter().flat_map(|step| dead_letters(engine, step, context.now)).collect();
+                Ok(Reply::bulk(&all.encoded()).into())
+            }
+            Work::Takes {} => {
+                let has_ids = |record: &Record| matches!(record.value(), Value::Object(Object::Stream(of)) if of.entries.last_id.ms < u64::MAX);
+                let takes = |of: &Watch| {
+                    engine.look_at(of.db, &of.key, context.now, has_ids) != Some(false)
+                };
+                Ok(Reply::Bool(watches.iter().all(takes)).into())
+            }
+            Work::Bury { loans } => {
+                let earlier = self.effects.notices.len();
+                let run = Work::Run { loans: loans.clone(), token: 0, is_first: false };
+                let kept = self.work(state, &run, (steps, watches), context);
+                let is_foreign = |of: &mut Notice| matches!(of, Notice::Event(of) if !engine.keyspace().owns(&of.key));
+                self.effects.notices.extract_if(earlier.., is_foreign).for_each(drop);
+                kept
             }
             Work::Keep { reply } => decoded(reply).map(Kept::from),
             Work::Once { client, tag, reply } => {
-                match (state.once.look(client, *tag, context.sequence, self.now), reply) {
+                match (
+                    state.once.look(
+                        First::of(self.node),
+                        client,
+                        *tag,
+                        (context.sequence, self.now),
+                    ),
+                    reply,
+                ) {
                     (Seen::Answered(first), _) => return Ok(Reply::Array(vec![first]).into()),
                     (Seen::New, Some(reply)) => {
                         state.once.note(
@@ -266,6 +294,20 @@ impl Run<'_> {
             }
         }
     }
+}
+
+/// The streams to which a command may send dead letters, from those of its keys that are here.
+fn dead_letters(engine: &Engine, Step { row, args, db }: &Step<'_>, now: UnixMillis) -> Vec<Bytes> {
+    let mut all = Vec::new();
+    row.each_named_key(args, |key| {
+        engine.look_at(*db, key, now, |record| {
+            let Value::Object(Object::Stream(stream)) = record.value() else { return };
+            let named =
+                args.iter().filter_map(|name| stream.groups.get(*name)?.dead_letters.as_ref());
+            all.extend(named.map(|to| Bytes::copy_from_slice(&to.stream)));
+        });
+    });
+    all
 }
 
 fn needs_of(work: &Work, (steps, watches): Commands<'_>, colocation: &Colocation) -> Needs {

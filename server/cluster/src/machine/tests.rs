@@ -179,3 +179,12 @@ fn a_damaged_record_or_one_of_an_unknown_kind_is_named_and_not_skipped() {
         assert_eq!(group.machine.applied.next_index(), 0);
     }
 }
+
+#[test]
+fn the_backup_of_a_merged_group_holds_up_no_command() {
+    let mut group = Group::new(LOW);
+    group.machine.node.engine().keyspace().set_shifted_slots(1, SlotRange::ALL);
+    group.apply(&Action::Freeze { attempt: ATTEMPT, slots: SlotRange::ALL }.items());
+    assert_eq!(group.machine.applied.ledger().prepared.len(), 1);
+    assert_eq!(group.run(&["set a 1"]), Ok(Reply::Ok));
+}

@@ -28,6 +28,15 @@ pub(crate) struct Call<'a> {
     pub(crate) args: Vec<&'a [u8]>,
 }
 
+impl<'a> Call<'a> {
+    /// A part of another command.
+    pub(super) fn of(engine: &Engine, db: DbIndex, args: Vec<&'a [u8]>) -> Self {
+        let row =
+            engine.table().row_of(&args).expect("Invariant: a command is made of known commands");
+        Self { db, row, args }
+    }
+}
+
 /// The kind of a job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Form<'a> {

@@ -26,6 +26,7 @@ use super::retry::{End, PATIENCE, STAYS_LOCKED, pause};
 use super::session::{Access, Demand, Position};
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::forward::ask::Origin;
 use crate::groups::map::{Map, Route};
 use crate::groups::table::Cluster;
 use crate::groups::table::PipelineOrder;
@@ -132,7 +133,10 @@ impl Cluster {
         let mut ends = Vec::with_capacity(items.count());
         // A batch for a group that owns all slots need not be decoded.
         if !self.home.is_partial() && items.count() > 0 {
-            match self.send((&self.home, SlotRange::ALL), pipeline.demand(0), items).await {
+            match self
+                .send((&self.home, SlotRange::ALL), pipeline.demand(0), (items, Origin::Admitted))
+                .await
+            {
                 Ok((next, outcomes)) => {
                     pipeline.position.raise(0, next);
                     ends.extend(outcomes.into_iter().map(Ok));
@@ -301,12 +305,12 @@ impl Cluster {
         &self,
         (raft, slots): (&RaftNode, SlotRange),
         demand: Demand,
-        items: &Items,
+        (items, origin): (&Items, Origin),
     ) -> Result<(u64, Vec<Outcome>), Refusal> {
         if demand.access != Access::Write {
             return Ok((0, self.query((raft, slots), demand, items).await?));
         }
-        let (next, outcomes) = Box::pin(raft.propose_as(items, false)).await?;
+        let (next, outcomes) = Box::pin(raft.propose_as(items, origin)).await?;
         raft.applied().note_answered(next);
         Ok((next, outcomes))
     }
@@ -319,7 +323,7 @@ impl Cluster {
         items: &Items,
     ) -> Result<(u64, Vec<Outcome>), Refusal> {
         let bounced = || Ok((0, vec![Outcome::Bounced(Bounce::Moved); items.count()]));
-        match self.send((&route.raft, route.view.slots), demand, items).await {
+        match self.send((&route.raft, route.view.slots), demand, (items, Origin::Routed)).await {
             Err(Refusal::NotLeader) => bounced(),
             Err(Refusal::NoQuorum) if self.map().group(route.view.id) != Some(route) => bounced(),
             end => end,

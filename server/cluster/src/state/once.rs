@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 
 use holdfast_raft::wire::{self, Malformed, Reader};
 
+use super::surroundings::Surroundings;
 use crate::entry::reply::{put_reply, reply};
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::{CommandError, Reply};
@@ -46,9 +47,20 @@ pub(crate) struct Once {
     /// The same clients by last use, so that the longest silent one comes first.
     by_use: BTreeMap<u64, Vec<u8>>,
     len: usize,
-    /// Whether this is one of several groups. A client's first commands may then have gone to other
-    /// groups, so it may begin with any number, and a retry is safe only within the hour.
-    pub(crate) is_partial: bool,
+}
+
+/// The numbers with which an unknown client may begin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum First {
+    One,
+    /// Its first commands may have gone to other groups. So a retry is safe only within the hour.
+    Any,
+}
+
+impl First {
+    pub(crate) fn of(node: &dyn Surroundings) -> Self {
+        if node.engine().keyspace().was_divided() { Self::Any } else { Self::One }
+    }
 }
 
 /// What happens to a tagged command.
@@ -72,11 +84,17 @@ fn with_user(client: &[u8]) -> Cow<'_, [u8]> {
 impl Once {
     /// Whether a client's command may run. `used` is the sequence number of the proposal, and `now`
     /// the time of the log.
-    pub(crate) fn look(&mut self, client: &[u8], number: u64, used: u64, now: UnixMillis) -> Seen {
+    pub(crate) fn look(
+        &mut self,
+        first: First,
+        client: &[u8],
+        number: u64,
+        (used, now): (u64, UnixMillis),
+    ) -> Seen {
         let client = &*with_user(client);
         self.forget_silent(now);
         let Some(found) = self.by_client.get_mut(client) else {
-            if number != 1 && !self.is_partial {
+            if number != 1 && first == First::One {
                 return refused(format!(
                     "ERR not run: this client is not known, or was silent for over an hour, so \
                      whether number {number} ran before cannot be told; begin with number 1 under \
@@ -236,24 +254,32 @@ mod tests {
         ]);
         let mut once = Once::default();
         let now = UnixMillis(1_000);
-        assert!(matches!(once.look(b"c", 1, 10, now), Seen::New));
+        assert!(matches!(once.look(First::One, b"c", 1, (10, now)), Seen::New));
         once.note(b"c", 1, &first, (10, now));
         let mut bytes = Vec::new();
         once.put(&mut bytes);
         let mut again = Once::read(&mut Reader::new(&bytes), None).expect("what was written");
-        let Seen::Answered(reply) = again.look(b"c", 1, 11, now) else { panic!("it is known") };
+        let Seen::Answered(reply) = again.look(First::One, b"c", 1, (11, now)) else {
+            panic!("it is known")
+        };
         assert_eq!(reply, first);
-        assert!(matches!(again.look(b"c", 2, 12, now), Seen::New));
-        assert!(matches!(again.look(b"c", 0, 13, now), Seen::Answered(Reply::Error(_))));
-        assert!(matches!(again.look(b"d", 1, 14, now), Seen::New));
+        assert!(matches!(again.look(First::One, b"c", 2, (12, now)), Seen::New));
+        assert!(matches!(
+            again.look(First::One, b"c", 0, (13, now)),
+            Seen::Answered(Reply::Error(_))
+        ));
+        assert!(matches!(again.look(First::One, b"d", 1, (14, now)), Seen::New));
     }
 
     #[test]
     fn a_client_without_a_user_is_the_default_users() {
         let (mut once, now) = (Once::default(), UnixMillis(1_000));
         once.note(b"c", 1, &Reply::Ok, (1, now));
-        assert!(matches!(once.look(b"default\0c", 1, 2, now), Seen::Answered(Reply::Ok)));
-        assert!(matches!(once.look(b"other\0c", 1, 3, now), Seen::New));
+        assert!(matches!(
+            once.look(First::One, b"default\0c", 1, (2, now)),
+            Seen::Answered(Reply::Ok)
+        ));
+        assert!(matches!(once.look(First::One, b"other\0c", 1, (3, now)), Seen::New));
 
         // As release 9840ad2b stores it.
         let earlier = Answered { number: 7, reply: vec![OK], used: 0, used_at: now };
@@ -273,16 +299,22 @@ mod tests {
     fn what_is_forgotten_is_refused_and_never_run() {
         let mut once = Once::default();
         let at = |ms| UnixMillis(1_000 + ms);
-        assert!(is_refused(&once.look(b"c", 2, 1, at(0))), "an unknown client begins with 1");
+        assert!(
+            is_refused(&once.look(First::One, b"c", 2, (1, at(0)))),
+            "an unknown client begins with 1"
+        );
         once.note(b"c", 1, &Reply::Ok, (2, at(0)));
         once.note(b"c", 2, &Reply::Ok, (3, at(1)));
         once.note(b"d", 7, &Reply::Ok, (4, at(2)));
         // Asking again counts as use.
         let last = at(1 + REMEMBERED_MS);
-        assert!(matches!(once.look(b"c", 2, 5, last), Seen::Answered(Reply::Ok)));
+        assert!(matches!(once.look(First::One, b"c", 2, (5, last)), Seen::Answered(Reply::Ok)));
         let later = UnixMillis(last.0 + 2);
-        assert!(is_refused(&once.look(b"d", 7, 6, later)), "it was silent for over an hour");
-        assert!(matches!(once.look(b"c", 2, 7, later), Seen::Answered(Reply::Ok)));
+        assert!(
+            is_refused(&once.look(First::One, b"d", 7, (6, later))),
+            "it was silent for over an hour"
+        );
+        assert!(matches!(once.look(First::One, b"c", 2, (7, later)), Seen::Answered(Reply::Ok)));
         assert_eq!((once.by_client.len(), once.by_use.len()), (1, 1));
     }
 
@@ -293,10 +325,13 @@ mod tests {
         for number in 0..CLIENTS_MAX as u64 {
             once.note(format!("c{number}").as_bytes(), 1, &Reply::Ok, (number, now));
         }
-        assert!(is_refused(&once.look(b"new", 1, 1 << 40, now)));
-        assert!(matches!(once.look(b"c0", 1, (1 << 40) + 1, now), Seen::Answered(Reply::Ok)));
+        assert!(is_refused(&once.look(First::One, b"new", 1, (1 << 40, now))));
+        assert!(matches!(
+            once.look(First::One, b"c0", 1, ((1 << 40) + 1, now)),
+            Seen::Answered(Reply::Ok)
+        ));
         let later = UnixMillis(now.0 + REMEMBERED_MS + 1);
-        assert!(matches!(once.look(b"new", 1, (1 << 40) + 2, later), Seen::New));
+        assert!(matches!(once.look(First::One, b"new", 1, ((1 << 40) + 2, later)), Seen::New));
         assert_eq!((once.by_client.len(), once.len), (0, 0));
     }
 
@@ -305,7 +340,9 @@ mod tests {
         let mut once = Once::default();
         let now = UnixMillis(1_000);
         once.note(b"c", 1, &Reply::bulk(&vec![b'x'; REPLY_LEN_MAX]), (1, now));
-        let Seen::Answered(Reply::Error(error)) = once.look(b"c", 1, 2, now) else { panic!() };
+        let Seen::Answered(Reply::Error(error)) = once.look(First::One, b"c", 1, (2, now)) else {
+            panic!()
+        };
         assert!(error.text().contains("the command was done"), "{error}");
     }
 }

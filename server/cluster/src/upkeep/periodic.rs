@@ -33,7 +33,7 @@ pub(crate) async fn run(node: Arc<RaftNode>) {
     let Some(running) = node.running() else { return };
     let mut ticks = node.ticks(TICK_EVERY);
     let (mut written_at_snapshot, mut is_untried) = (0, true);
-    let (mut purged_to, mut digests) = (0, Rounds::new());
+    let mut digests = Rounds::new();
     let mut slow_ticks = node.ticks(RESTING_HEARTBEAT);
     let (mut seen_next, mut looked, mut next_at_look) = (0, Instant::now(), 0);
     // The end of the slots when their keys were last sorted, and at the last snapshot.
@@ -81,13 +81,11 @@ pub(crate) async fn run(node: Arc<RaftNode>) {
         } else if wanted > 0 && is_look {
             let _ = node.begin_snapshot().await;
         }
-        if node.is_partial() {
-            if std::mem::replace(&mut sorted_end, node.slots().end) != sorted_end {
-                finish_split(&node).await;
-                continue;
-            }
-            free_segments(&node, running).await;
+        if std::mem::replace(&mut sorted_end, node.slots().end) != sorted_end {
+            finish_split(&node).await;
+            continue;
         }
+        free_segments(&node, running).await;
         let written = running.log.written_len();
         let last_len = running.snapshots.current_len();
         let due = node.options().snapshot_log_len.max(last_len * SNAPSHOTS_PER_LEN);
@@ -108,15 +106,6 @@ pub(crate) async fn run(node: Arc<RaftNode>) {
             if node.begin_snapshot().await.is_ok() {
                 written_at_snapshot = written;
             }
-        }
-        let (segments, segment_len) = running.log.segments();
-        let snapshot = running.snapshot_index();
-        if !node.is_partial()
-            && segments > due / segment_len + SPARE_SEGMENTS
-            && snapshot > purged_to
-            && running.raft.trigger().purge_log(snapshot).await.is_ok()
-        {
-            purged_to = snapshot;
         }
     }
 }

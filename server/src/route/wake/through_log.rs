@@ -76,9 +76,7 @@ impl Blocked {
         node: &Arc<Node>,
         ready: Vec<Key>,
     ) -> Option<oneshot::Receiver<()>> {
-        if node.replica.engine.keyspace().is_partial() {
-            self.send_on_strays(node, &ready);
-        }
+        self.send_on_strays(node, &ready);
         if node.replica.raft().is_some_and(|raft| !raft.leads()) {
             // Some clients may have blocked just after this node stepped down.
             self.move_away();
@@ -117,6 +115,9 @@ impl Blocked {
     /// Makes the clients that wait for keys of another Raft group continue there.
     fn send_on_strays(&self, node: &Node, keys: &[Key]) {
         let keyspace = node.replica.engine.keyspace();
+        if keys.iter().all(|(_, key)| keyspace.owns(key)) {
+            return;
+        }
         let strays: Vec<u64> = {
             let inner = self.inner();
             let foreign = keys.iter().filter(|(_, key)| !keyspace.owns(key));
@@ -407,11 +408,9 @@ impl Blocked {
                 }
                 Some(Outcome::Wait(wait)) => {
                     self.unclaim(arrival);
-                    if node.replica.engine.keyspace().is_partial() {
-                        // A split leaves claimed clients where they are.
-                        let keys = self.inner().waiters.get(&arrival).map(|one| one.keys.clone());
-                        self.send_on_strays(node, &keys.unwrap_or_default());
-                    }
+                    // A split leaves claimed clients where they are.
+                    let keys = self.inner().waiters.get(&arrival).map(|one| one.keys.clone());
+                    self.send_on_strays(node, &keys.unwrap_or_default());
                     return Served::No(Some(wait));
                 }
                 Some(Outcome::Transaction(_)) | None => {

@@ -2,18 +2,25 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
-use holdfast_tests::client::Client;
-use holdfast_tests::cluster::Cluster;
-use holdfast_tests::wait::wait_until;
+use holdfast_tests::client::{Client, Received};
+use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::wait::{wait_until, wait_until_blocked};
 use holdfast_tests::wire::Reply;
 
-use super::{CALM, alone, expect, flat, form, form_with_lone_group};
+use super::{CALM, alone, begin, expect, flat, form, form_with_lone_group};
 
 const TAKE: &str = "return redis.call('rpush', ARGV[1], redis.call('lpop', KEYS[1]))";
 
 fn fill(client: &mut Client, key: &str) {
     let script = "for i = 1, 300 do redis.call('rpush', KEYS[1], i .. string.rep(' ', 10000)) end";
     assert!(client.cmd(&["EVAL", script, "1", key]).is_nil());
+}
+
+/// About the length of a node's log, whose files begin as zeros.
+fn written_len(node: &Node) -> usize {
+    let files = std::fs::read_dir(node.dir().join("raft/log")).unwrap();
+    let contents = files.filter_map(|file| std::fs::read(file.unwrap().path()).ok());
+    contents.map(|bytes| bytes.iter().filter(|byte| **byte != 0).count()).sum()
 }
 
 fn reloads(cluster: &Cluster) -> u64 {
@@ -182,5 +189,88 @@ fn a_pop_waits_for_no_script_on_other_keys() {
         expect(client, "LMPOP 2 c a LEFT", "a x");
         expect(client, "RPUSH c z;BLPOP a c 1", "c z");
         assert!(node.number("raft_transactions_prepared") > 0, "they have waited for its end");
+    });
+}
+
+#[test]
+fn a_dead_letter_costs_itself_and_not_its_stream() {
+    alone(|| {
+        let mut cluster = form(3, 4, CALM);
+        let node = &cluster.nodes[1];
+        let (client, listener) = (&mut node.client(), &mut node.client());
+        // In another group, and in another slot of the same one.
+        for dead in ["c", "e"] {
+            let fill =
+                "for i = 1, 20000 do redis.call('xadd', KEYS[1], '*', 'f', redis.sha1hex(i)) end";
+            assert!(client.cmd(&["EVAL", fill, "1", dead]).is_nil());
+            expect(
+                client,
+                &format!(
+                    "DEL a;XADD a 1 job x;XGROUP CREATE a g 0 DEADLETTER {dead} MAXDELIVERIES 1"
+                ),
+                "OK",
+            );
+            expect(
+                client,
+                "XREADGROUP GROUP g one STREAMS a >;CONFIG SET notify-keyspace-events Kt",
+                "OK",
+            );
+            let channel = format!("__keyspace@0__:{dead}");
+            listener.cmd(&["SUBSCRIBE", &channel]);
+            let mut reader = begin(node, &format!("XREAD BLOCK 0 STREAMS {dead} $"));
+            wait_until_blocked(client, 1);
+            let before = written_len(node);
+            expect(client, &format!("XCLAIM a g two 0 1;XLEN {dead}"), "20001");
+            assert!((1..50_000).contains(&(written_len(node) - before)));
+            assert!(flat(&reader.read()).contains("job x dead-letter-stream a"));
+            client.cmd(&["PUBLISH", &channel, "end"]);
+            assert_eq!([(); 2].map(|()| listener.read().texts()[2].clone()), ["xadd", "end"]);
+        }
+        expect(
+            client,
+            "XADD a 2 job y;XREADGROUP GROUP g one STREAMS a >;SET e 1;XCLAIM a g two 0 2",
+            "-WRONGTYPE",
+        );
+        expect(client, "XPENDING a g", "1 2-0 2-0 one 1");
+        cluster.assert_groups_alike();
+    });
+}
+
+#[test]
+fn streams_that_share_a_budget_lose_no_dead_letter() {
+    alone(|| {
+        let cluster = form(1, 4, CALM);
+        let client = &mut cluster.nodes[0].client();
+        for (key, dead) in [("b", "{b}dead"), ("c", "d"), ("a", "{c}dead")] {
+            expect(
+                client,
+                &format!(
+                    "XADD {key} 1 job x;XGROUP CREATE {key} g 0 DEADLETTER {dead} MAXDELIVERIES 1"
+                ),
+                "OK",
+            );
+        }
+        client.line("XREADGROUP GROUP g one STREAMS b c a > > >");
+        expect(client, "XREADGROUP GROUP g two MAXCOUNT 9 CLAIM 0 STREAMS b c a > > >", "nil");
+        expect(client, "MULTI;XLEN {b}dead;XLEN d;XLEN {c}dead;EXEC", "1 1 1");
+    });
+}
+
+#[test]
+fn a_key_of_another_type_ends_no_wait_at_an_election() {
+    alone(|| {
+        let cluster = form(3, 4, CALM);
+        let (node, client) = (&cluster.nodes[1], &mut cluster.nodes[1].client());
+        let mut waiter = begin(node, "BLPOP a c 0");
+        wait_until_blocked(client, 1);
+        expect(
+            client,
+            &format!("SET c text;RAFT.GROUP TRANSFER 3 {}", cluster.nodes[2].id()),
+            "OK",
+        );
+        let silence = waiter.receive(std::time::Duration::from_millis(500));
+        assert!(!matches!(silence, Received::Reply(_)), "{silence:?}");
+        expect(client, "RPUSH a x", "1");
+        assert_eq!(flat(&waiter.read()), "a x");
     });
 }

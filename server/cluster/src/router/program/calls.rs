@@ -2,13 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use futures_util::FutureExt;
 use holdfast_engine::across::Loan;
 use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::context::PROTOCOL;
+use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Spread;
-use holdfast_engine::keyspace::Keyspace;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::transaction::Watch;
 use holdfast_engine::{CommandError, Reply};
@@ -57,7 +56,7 @@ pub(super) struct Task<'a> {
     place: usize,
     work: Work,
     calls: Vec<Call<'a>>,
-    watches: Vec<Watch>,
+    pub(super) watches: Vec<Watch>,
 }
 
 impl<'a> Task<'a> {
@@ -78,9 +77,9 @@ pub(super) struct Tally {
 
 /// The calls of one program.
 pub(super) struct Calls<'a> {
-    job: &'a Job<'a>,
+    pub(super) job: &'a Job<'a>,
     number: u64,
-    keyspace: &'a Keyspace,
+    pub(super) engine: &'a Engine,
     pub(super) owners: Owners,
     send: &'a dyn Fn(Round) -> Result<Vec<Kept>, Halt>,
     pub(super) id: StepId,
@@ -91,15 +90,15 @@ pub(super) struct Calls<'a> {
 }
 
 impl<'a> Calls<'a> {
-    /// `keyspace` gives the number of databases and the order of SCAN.
+    /// `engine` gives the commands, the number of databases and the order of SCAN.
     pub(super) fn new(
         (job, number): (&'a Job<'a>, u64),
-        keyspace: &'a Keyspace,
+        engine: &'a Engine,
         owners: Owners,
         send: &'a dyn Fn(Round) -> Result<Vec<Kept>, Halt>,
     ) -> Self {
         let (id, tally, allows_oom, is_over) = Default::default();
-        Self { job, number, keyspace, owners, send, id, tally, allows_oom, is_over }
+        Self { job, number, engine, owners, send, id, tally, allows_oom, is_over }
     }
 
     /// Makes the next call. A group with a step of the program cannot be split, so if `call` begins again
@@ -148,10 +147,11 @@ impl<'a> Calls<'a> {
                 task.calls.iter().any(|call| call.row.is_write())
             }
             Work::Replay {}
+            | Work::Bury { .. }
             | Work::Return { .. }
             | Work::Place { .. }
             | Work::Once { reply: Some(_), .. } => true,
-            Work::Pack { .. } | Work::Letters {} => false,
+            Work::Pack { .. } | Work::Letters {} | Work::Takes {} => false,
             Work::Check { .. } | Work::Keep { .. } | Work::Once { .. } => false,
         });
         let step = |Task { place, work, calls, watches }| {
@@ -175,7 +175,7 @@ impl<'a> Calls<'a> {
         Ok(all)
     }
 
-    fn step(&mut self, task: Task<'_>) -> Result<Kept, Halt> {
+    pub(super) fn step(&mut self, task: Task<'_>) -> Result<Kept, Halt> {
         self.round(vec![task])?.pop().ok_or(Halt::Over)
     }
 
@@ -225,8 +225,7 @@ impl<'a> Calls<'a> {
             at_once(leases::copy(self, id, slots))?;
         }
         if call.row.may_bury(&call.args) {
-            let far = self.far_dead_letters(call)?;
-            return self.run_together(call, &far.iter().map(Bytes::as_ref).collect::<Vec<_>>());
+            return self.run_burying(call);
         }
         let mut pieces: BTreeMap<usize, (Call<'_>, Vec<usize>)> = BTreeMap::new();
         let (how, token) = match call.row.spread {
@@ -259,10 +258,10 @@ impl<'a> Calls<'a> {
             pieces.iter().map(|(place, of)| Task::new(*place, work.clone(), Some(of.0.clone())));
         let replies = self.round(tasks.collect())?.into_iter().map(|kept| kept.reply);
         let replies = replies.zip(pieces.values().map(|(_, positions)| &positions[..]));
-        Ok(merge(how, replies.collect(), self.keyspace).into())
+        Ok(merge(how, replies.collect(), self.engine.keyspace()).into())
     }
 
-    /// Runs commands of the source in one round. Each comes with its only slot.
+    /// Runs commands that must not fail in one round. Each comes with its only slot.
     pub(super) fn replay(&mut self, calls: &[(u16, &Call<'_>)]) -> Result<Kept, Halt> {
         let mut tasks = BTreeMap::new();
         for (slot, call) in calls {
@@ -276,21 +275,19 @@ impl<'a> Calls<'a> {
         self.round(tasks.into_values().collect()).map(|_| Reply::Ok.into())
     }
 
-    fn far_dead_letters(&mut self, call: &Call<'_>) -> Result<Vec<Bytes>, Halt> {
-        let mut place = 0;
-        call.row.each_named_key(&call.args, |key| place = self.place_of(self.job.slot_of(key)));
-        self.step(Task::new(place, Work::Letters {}, Some(call.clone())))?.decoded()
-    }
-
     /// Runs a command in the group of its last slot, which borrows the keys of the others.
-    fn run_together(&mut self, call: &Call<'_>, further: Args<'_>) -> Result<Kept, Halt> {
+    pub(super) fn run_together(
+        &mut self,
+        call: &Call<'_>,
+        further: Args<'_>,
+    ) -> Result<Kept, Halt> {
         let mut keys = BTreeSet::new();
         call.row.each_named_key(&call.args, |key| _ = keys.insert(key));
         let host = self.place_of(keys.iter().map(|key| self.job.slot_of(key)).max().unwrap_or(0));
         keys.retain(|key| self.place_of(self.job.slot_of(key)) != host);
         // Those of the host are read too, which locks them.
         keys.extend(further);
-        let dbs = call.row.databases_of(&call.args, call.db, self.keyspace.databases());
+        let dbs = call.row.databases_of(&call.args, call.db, self.engine.keyspace().databases());
         let dbs = BTreeSet::from_iter(dbs);
         let lends = keys.iter().flat_map(|key| dbs.iter().map(|db| Loan::of(*db, key, PROTOCOL)));
         let lent = self.round(self.by_owner(lends, |lends| Work::Check { lends }))?;

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Effects, EventClass, Wait};
-use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::{Command, Handler, Runner, ScriptError, ScriptHandler, Stepper};
 use holdfast_engine::host::Alone;
 use holdfast_engine::keyspace::{LockMode, Plan, View};
@@ -51,7 +50,7 @@ pub(super) fn run(
         let end = Action::from(Move::End { number }).items();
         return Some(Finished { outcome: Reply::Nil.into(), end });
     };
-    let calls = RefCell::new(Calls::new((job, number), engine.keyspace(), owners, send));
+    let calls = RefCell::new(Calls::new((job, number), engine, owners, send));
     let interpreter = Interpreter { node, job, program, calls, messages: RefCell::default() };
     let outcome =
         if job.source.is_some() { interpreter.replay(&jobs).into() } else { interpreter.outcome() };
@@ -180,7 +179,7 @@ impl Interpreter<'_> {
         }
         calls.next(|calls| {
             if let Some(run) = call.row.stepwise.filter(|_| !calls.has_one_owner(call)) {
-                let mut steps = Steps { calls, engine, db: call.db, now, wait: None, halt: None };
+                let mut steps = Steps { calls, db: call.db, now, wait: None, halt: None };
                 let reply = Reply::from(run(&mut steps, &call.args));
                 let wait = steps.wait.filter(|_| matches!(reply, Reply::Nil | Reply::NilArray));
                 return steps.halt.map_or(Ok(Kept { wait, ..reply.into() }), Err);
@@ -262,7 +261,6 @@ impl Runner for Interpreter<'_> {
 /// The parts of one call.
 struct Steps<'c, 'a> {
     calls: &'c mut Calls<'a>,
-    engine: &'c Engine,
     db: DbIndex,
     now: UnixMillis,
     /// The wait of those that have found nothing.
@@ -272,8 +270,7 @@ struct Steps<'c, 'a> {
 
 impl Steps<'_, '_> {
     fn call_of<'b>(&self, args: Args<'b>) -> Call<'b> {
-        let row = self.engine.find(args).expect("Invariant: a command is made of known commands");
-        Call { db: self.db, row, args: args.to_vec() }
+        Call::of(self.calls.engine, self.db, args.to_vec())
     }
 
     fn reply_of(&mut self, kept: Kept) -> Reply {
@@ -297,6 +294,6 @@ impl Stepper for Steps<'_, '_> {
     }
 
     fn call_on_nothing(&mut self, args: Args<'_>) -> Reply {
-        self.reply_of(run_on_nothing(self.engine, &self.call_of(args), self.now, &Alone))
+        self.reply_of(run_on_nothing(self.calls.engine, &self.call_of(args), self.now, &Alone))
     }
 }

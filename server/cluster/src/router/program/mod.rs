@@ -12,6 +12,7 @@
 mod calls;
 mod drive;
 mod interpret;
+mod letters;
 mod queue;
 mod relocate;
 mod shortcut;
