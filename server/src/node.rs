@@ -239,13 +239,6 @@ impl Node {
         self.groups.get().filter(|cluster| !cluster.map().routes().is_empty())
     }
 
-    /// The Raft groups, if there is more than one.
-    #[inline]
-    #[must_use]
-    pub fn several_groups(&self) -> Option<&Arc<Cluster>> {
-        self.groups.get().filter(|groups| groups.home().is_partial())
-    }
-
     /// Whether this node tells its clients that it is a node of a Redis Cluster.
     #[must_use]
     pub fn shows_cluster(&self) -> bool {
@@ -265,7 +258,7 @@ impl Node {
     /// The error for something that works only with one group, if there are several.
     #[must_use]
     pub fn needs_one_group(&self, what: &str) -> Option<CommandError> {
-        self.several_groups().map(|_| {
+        self.replica.engine.keyspace().is_partial().then(|| {
             CommandError::new(format!("ERR {what} is not supported with several Raft groups"))
         })
     }

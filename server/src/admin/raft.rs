@@ -9,11 +9,11 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_cluster::RaftNode;
 use holdfast_cluster::groups::Cluster;
 use holdfast_cluster::membership::status::Status;
 use holdfast_cluster::ops::GROUPS_MAX;
 use holdfast_cluster::types::Member;
+use holdfast_cluster::{RaftNode, Refusal};
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;
@@ -164,16 +164,31 @@ fn entry_index(text: &[u8]) -> Result<u64, CommandError> {
     index.ok_or(CommandError::known("ERR not the index of an entry"))
 }
 
+/// Does `work` if this node leads group 0, and otherwise sends the command to the node that does.
+fn at_leader(
+    call: &Call<'_>,
+    raft: Arc<RaftNode>,
+    work: impl Future<Output = Result<(), String>> + Send + 'static,
+) -> Answer {
+    let args = call.args.iter().map(|arg| arg.to_vec()).collect();
+    later(async move {
+        match raft.run_at_leader(args).await {
+            Err(Refusal::NotLeader) => work.await.map(|()| Reply::Ok),
+            end => Ok(end.unwrap_or_else(|refusal| Reply::error(refusal.into()))),
+        }
+    })
+}
+
 /// `RAFT.NODE REMOVE id`
 fn remove(call: &mut Call<'_>) -> Answer {
     let (raft, id) = match (raft_of(call), node_id(call.args[2])) {
         (Ok(raft), Ok(id)) => (raft, id),
         (Err(error), _) | (_, Err(error)) => return error.into(),
     };
-    if let Some(groups) = call.node.several_groups().map(Arc::clone) {
-        return later(async move { groups.drain(id).await.map(|()| Reply::Ok) });
+    match call.node.cluster().filter(|cluster| cluster.must_drain(id)).map(Arc::clone) {
+        Some(cluster) => later(async move { cluster.drain(id).await.map(|()| Reply::Ok) }),
+        None => at_leader(call, Arc::clone(&raft), async move { raft.remove(id).await }),
     }
-    later(async move { raft.remove(id).await.map(|()| Reply::Ok) })
 }
 
 /// `RAFT.NODE UPDATE id address [raft-address]`. Without the second address, the member keeps its
@@ -215,15 +230,13 @@ fn skip_entry(call: &mut Call<'_>) -> Answer {
         (Ok(raft), Ok(index)) => (raft, index),
         (Err(error), _) | (_, Err(error)) => return error.into(),
     };
-    if let Some(groups) = call.node.several_groups().map(Arc::clone) {
-        let Some(held) = held_at(call.node, index) else {
-            return CommandError::known("ERR no group of this node is held at this entry").into();
-        };
-        return later(
-            async move { groups.skip_entry(held.group(), index).await.map(|()| Reply::Ok) },
-        );
+    let group = held_at(call.node, index).map_or(0, |held| held.group());
+    match call.node.cluster().filter(|_| group != 0).map(Arc::clone) {
+        Some(cluster) => {
+            later(async move { cluster.skip_entry(group, index).await.map(|()| Reply::Ok) })
+        }
+        None => at_leader(call, Arc::clone(&raft), async move { raft.skip_entry(index).await }),
     }
-    later(async move { raft.skip_entry(index).await.map(|()| Reply::Ok) })
 }
 
 /// `RAFT.ENTRY RETRY index`
@@ -468,7 +481,7 @@ pub const ROWS: &[ServerCommand] = &[
                     .flags(OPERATOR)
                     .doc("7.2.4", "O(1)", "id", "Removes a member from the cluster.")
                     .differs("ours; the name is RedisRaft's"),
-                At::OnlyLeader,
+                At::AsksLeaders,
                 remove,
             ),
             ServerCommand::new(
@@ -507,7 +520,7 @@ pub const ROWS: &[ServerCommand] = &[
                         "Makes all members skip the log entry at which they have stopped.",
                     )
                     .differs("ours"),
-                At::OnlyLeader,
+                At::AsksLeaders,
                 skip_entry,
             ),
             ServerCommand::new(

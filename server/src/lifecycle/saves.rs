@@ -106,7 +106,9 @@ fn write(
 ) -> io::Result<Written> {
     let mut about = About::from_iter((!profile.is_empty()).then_some((profile::FIELD, profile)));
     node.persist.claim_dir()?;
-    if let Some(groups) = node.several_groups() {
+    // A replica with all keys saves them by itself, which needs no majority.
+    if let Some(groups) = node.groups.get().filter(|_| node.replica.engine.keyspace().is_partial())
+    {
         let runtime = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
         at_cut();
         return files::replace(path, |file| runtime.block_on(groups.back_up(&about, file)));

@@ -131,7 +131,7 @@ pub fn classify(node: &Node, session: &Session, entry: &CommandEntry, args: Args
             At::Once if tagged(args).is_ok() => Kind::Once,
             At::ScriptLoad => Kind::Script,
             At::ScriptFlush if is_flush(args) => Kind::Script,
-            At::Leader | At::OnlyLeader => Kind::OnLeader,
+            At::Leader | At::AsksLeaders => Kind::OnLeader,
             // Calls with wrong arguments get their error from this node.
             At::Here
             | At::NamedClient

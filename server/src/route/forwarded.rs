@@ -216,7 +216,7 @@ async fn run(node: &Arc<Node>, raft: &RaftNode, args: &[Vec<u8>]) -> Response {
             "ERR not a command of the server",
         )));
     };
-    if !matches!(entry.at, At::Leader | At::OnlyLeader | At::NamedClient) {
+    if !matches!(entry.at, At::Leader | At::AsksLeaders | At::NamedClient) {
         return Response::Reply(Reply::error(CommandError::known(
             "ERR this command cannot be forwarded to the leader",
         )));

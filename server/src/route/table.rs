@@ -80,8 +80,8 @@ pub enum At {
     Watch,
     /// On the leader of group 0.
     Leader,
-    /// On the leader if there is one group. Otherwise as `Here`: it then asks the leaders itself.
-    OnlyLeader,
+    /// As `Here`. It asks the leaders of the groups itself, and may be sent to that of group 0.
+    AsksLeaders,
     /// Through the log, which gets the queue of the transaction. Only EXEC.
     Exec,
     /// Through the log, which gets the command that it names. Only RAFT.ONCE.

@@ -218,6 +218,13 @@ impl Cluster {
         })
     }
 
+    /// Whether a node may hold other groups than 0.
+    #[must_use]
+    pub fn must_drain(&self, node: NodeId) -> bool {
+        let map = self.look();
+        !map.is_complete() || map.routes().iter().any(|of| of.view.id != 0 && of.view.has(node))
+    }
+
     /// RAFT.NODE REMOVE: moves a node's replicas to other nodes, then removes it from the cluster.
     ///
     /// # Errors

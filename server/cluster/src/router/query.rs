@@ -147,9 +147,7 @@ impl Cluster {
             });
             outcomes.push(match outcome {
                 _ if raft.slots() != slots => Outcome::Bounced(Bounce::Moved),
-                _ if slots != SlotRange::ALL
-                    && (!job.needs.are_within(slots) || keyspace.colocation() != colocation) =>
-                {
+                _ if !job.needs.are_within(slots) || keyspace.colocation() != colocation => {
                     Outcome::Bounced(Bounce::Moved)
                 }
                 _ if disturbances.mark_of(&job.needs) != mark => Outcome::Bounced(Bounce::Locked),

@@ -284,7 +284,7 @@ impl Lane for ThroughLog {
         match kind {
             Kind::Watch => return Submitted::Wait(Wait::Versions),
             Kind::AfterBarrier => return Submitted::Wait(Wait::Barrier),
-            Kind::OnLeader if raft.leads() || entry.at == At::OnlyLeader && raft.is_partial() => {
+            Kind::OnLeader if raft.leads() || entry.at == At::AsksLeaders => {
                 return run_here(parts, entry, args);
             }
             Kind::OnLeader => return Submitted::Wait(Wait::Leader),

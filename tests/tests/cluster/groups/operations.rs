@@ -83,7 +83,7 @@ fn a_server_with_data_founds_several_groups_whose_log_stays_short() {
 #[test]
 fn groups_that_are_split_off_in_a_row_keep_the_time() {
     alone(|| {
-        let log = form(1, 16, CALM).nodes[0].log();
+        let log = super::form(1, 16, CALM).nodes[0].log();
         assert!(!log.contains("no member has kept the time"), "{log}");
     });
 }
