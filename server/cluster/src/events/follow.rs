@@ -15,7 +15,7 @@ use std::time::Duration;
 use crate::entry::codec::Wire;
 use crate::groups::map::{Map, Route};
 use crate::groups::message::Message;
-use crate::groups::stream::{Page, Recent, Stream, Wish};
+use crate::groups::stream::{Expiries, Page, Recent, Stream, Wish};
 use crate::groups::table::{Cluster, locked};
 use crate::remote::{Publication, Response};
 use crate::replica::node::{RaftNode, refused};
@@ -103,6 +103,12 @@ impl Cluster {
                 grown.await;
             }
         };
+        // A new leader may not have applied all that the last one has sent, nor met the expiries there.
+        if wish.expiries_from < wish.from || wish.recording.is_some() {
+            timeout(POLL, raft.applied().delivers(wish.from))
+                .await
+                .map_err(|_| refused("this node is behind"))?;
+        }
         let recording = || wish.recording.map(|_| self.record_changes());
         // With another recording the caches may have to be dropped, which must not wait.
         if recording() == wish.recording {
@@ -147,6 +153,8 @@ impl Cluster {
     ) {
         let (mut awaited, mut heard) = (stream.awaited.subscribe(), Instant::now());
         let (mut era, mut since) = (None, joined);
+        // `source` is the leader that has sent the last page, with its term.
+        let (mut expiries, mut source) = (Expiries::new(from), None);
         let (mut tracks, mut recording) = (self.queues.tracking.is_on.subscribe(), 0);
         loop {
             let Some(route) = self.map().group(group).cloned() else {
@@ -161,11 +169,15 @@ impl Cluster {
             if era.replace(now).is_some_and(|before| before < now) {
                 // A recovery may have shortened the log.
                 (from, since, recording) = (0, Instant::now(), 0);
+                expiries = Expiries::new(0);
                 stream.awaited.send_replace(0);
                 self.home.surroundings.missed_messages(Duration::ZERO);
             }
+            let leader = Some((route.view.leader, route.view.term));
+            let is_same_source = source == leader && route.raft.running().is_none();
             let wish = Wish {
                 from,
+                expiries_from: if is_same_source { from } else { expiries.known_from() },
                 age_ms: since.elapsed().as_millis() as u64,
 
                 // The first answer must come at once, because `groups::fate` needs its index.
@@ -174,7 +186,7 @@ impl Cluster {
             };
             locked(&stream.kept).trim();
             if route.raft.running().is_some()
-                && self.hand_to_replica(&stream, &route.raft, wish).await
+                && self.hand_to_replica(&stream, &route.raft, wish, &mut expiries).await
             {
                 break;
             }
@@ -188,12 +200,12 @@ impl Cluster {
                 _ = awaited.wait_for(|until| *until > from), if wish.until <= from => continue,
                 _ = tracks.changed() => continue,
             };
-            let Some(page) = page else {
+            let Some(mut page) = page else {
                 sleep(RETRY).await;
                 continue;
             };
-            (from, heard) = (page.next, Instant::now());
-            self.publish_page(&page);
+            (from, heard, source) = (page.next, Instant::now(), leader);
+            self.publish_page(&mut page, &mut expiries);
             let is_busy = page.changes.as_ref().is_some_and(|(_, all)| !all.is_empty());
             recording = wish
                 .recording
@@ -224,23 +236,29 @@ impl Cluster {
     }
 
     /// Lets this node's replica go on where the leader's messages end. Returns whether it could.
-    async fn hand_to_replica(&self, stream: &Stream, raft: &RaftNode, wish: Wish) -> bool {
+    async fn hand_to_replica(
+        &self,
+        stream: &Stream,
+        raft: &RaftNode,
+        wish: Wish,
+        expiries: &mut Expiries,
+    ) -> bool {
         if timeout(POLL, raft.applied().delivers(wish.from)).await.is_err() {
             return false;
         }
         let mut kept = stream.of_replica(raft);
-        let page = kept.page(wish, u64::MAX, None);
+        let mut page = kept.page(wish, u64::MAX, None);
         let is_whole = page.missed_ms.is_none() || raft.leads();
         if is_whole {
-            self.publish_page(&page);
+            self.publish_page(&mut page, expiries);
             kept.followed_from = None;
         }
         is_whole
     }
 
-    fn publish_page(&self, page: &Page) {
+    fn publish_page(&self, page: &mut Page, expiries: &mut Expiries) {
         let node = &self.home.surroundings;
         page.missed_ms.inspect(|ms| node.missed_messages(Duration::from_millis(*ms)));
-        page.messages.iter().for_each(|one| node.publish(one));
+        expiries.news(page).iter().for_each(|one| node.publish(one));
     }
 }

@@ -1,6 +1,6 @@
 //! The latest messages, keyspace events and changed keys of a group, by log index. `events::follow` reads them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -20,6 +20,8 @@ const KEPT_FOR: Duration = Duration::from_secs(15);
 pub(crate) struct Wish {
     /// Those from this index on.
     pub(crate) from: u64,
+    /// And the events of expiries from this one on, see [`Expiries`].
+    pub(crate) expiries_from: u64,
     /// It has had no subscribers before this time.
     pub(crate) age_ms: u64,
     /// It wants an answer once all entries below this index are applied, even if they have no messages.
@@ -33,6 +35,7 @@ pub(crate) struct Wish {
 pub(crate) struct Page {
     /// Set if earlier ones are no longer kept: how long ago the last of them was published.
     pub(crate) missed_ms: Option<u64>,
+    pub(crate) earlier_expiries: Vec<Publication>,
     pub(crate) messages: Vec<Publication>,
     /// The index after those entries.
     pub(crate) next: u64,
@@ -42,8 +45,8 @@ pub(crate) struct Page {
     pub(crate) is_current: bool,
 }
 
-wire_struct!(Wish: from, age_ms, until, recording);
-wire_struct!(Page: missed_ms, messages, next, changes, is_current);
+wire_struct!(Wish: from, expiries_from, age_ms, until, recording);
+wire_struct!(Page: missed_ms, earlier_expiries, messages, next, changes, is_current);
 wire_struct!(Changes: client, used, changed, is_flush);
 
 /// What a node has of one group.
@@ -165,10 +168,18 @@ impl Recent {
     pub(crate) fn page(&self, wish: Wish, next: u64, recording: Option<u64>) -> Page {
         let age_of =
             |at: Instant| Some(at.elapsed().as_millis() as u64).filter(|ms| *ms <= wish.age_ms);
-        let wished = self.messages.between(wish.from, next).filter(|(at, _)| age_of(*at).is_some());
+        let wished = |from, next| {
+            self.messages
+                .between(from, next)
+                .filter_map(|(at, message)| age_of(at).map(|_| message))
+        };
         Page {
             missed_ms: self.messages.missed_from(wish.from).and_then(age_of),
-            messages: wished.map(|(_, message)| message.clone()).collect(),
+            earlier_expiries: wished(wish.expiries_from, wish.from)
+                .filter(is_expiry)
+                .cloned()
+                .collect(),
+            messages: wished(wish.from, next).cloned().collect(),
             next: next.max(wish.from),
             changes: recording.and_then(|id| Some((id, self.changes_for(wish, next, id)?))),
             is_current: false,
@@ -186,12 +197,62 @@ impl Recent {
             all.push(Changes { changed: changed.collect(), ..Changes::default() });
         }
         all.extend(self.changes.between(wish.from, next).map(|(_, changes)| changes.clone()));
-        self.changes.missed_from(wish.from).is_none().then_some(all)
+        (wish.from >= next || self.changes.missed_from(wish.from).is_none()).then_some(all)
+    }
+}
+
+/// Whether a message may be the keyspace event of an expiry.
+fn is_expiry(message: &&Publication) -> bool {
+    message.channel.starts_with(b"__key")
+        && [&message.channel, &message.payload].iter().any(|of| of.ends_with(b"expired"))
+}
+
+/// The latest events of expiries that a node has got from leaders.
+///
+/// Each replica removes an expired key when its shard is free, so not all do that at the same entry. A node that
+/// goes on at another replica asks for these events again, and passes on those that it lacks.
+pub(crate) struct Expiries {
+    first: u64,
+    got: Events<Publication, { 2 << 20 }>,
+}
+
+impl Expiries {
+    /// For a node that follows from this index on.
+    pub(crate) fn new(first: u64) -> Self {
+        Self { first, got: Events::default() }
+    }
+
+    /// The index from which on it remembers all.
+    pub(crate) fn known_from(&self) -> u64 {
+        self.got.dropped.map_or(self.first, |(next, _)| next)
+    }
+
+    /// Takes the messages out of a page that subscribers have not got.
+    pub(crate) fn news(&mut self, page: &mut Page) -> Vec<Publication> {
+        let mut news = std::mem::take(&mut page.earlier_expiries);
+        if !news.is_empty() {
+            let name = |of: &Publication| (of.channel.clone(), of.payload.clone());
+            let mut surplus = BTreeMap::<_, i64>::new();
+            self.got
+                .between(0, u64::MAX)
+                .for_each(|(_, one)| *surplus.entry(name(one)).or_default() += 1);
+            news.retain(|one| {
+                *surplus.entry(name(one)).and_modify(|left| *left -= 1).or_insert(-1) < 0
+            });
+        }
+        news.append(&mut page.messages);
+        for one in news.iter().filter(is_expiry) {
+            self.got.push(page.next, one.channel.len() + one.payload.len(), one.clone());
+        }
+        self.got.trim();
+        news
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use holdfast_engine::effects::Audience;
+
     use super::*;
 
     fn change(key: &str, has_expired: bool) -> Changes {
@@ -199,8 +260,32 @@ mod tests {
     }
 
     fn page(kept: &Recent, from: u64, last_recording: u64) -> Page {
-        let wish = Wish { from, age_ms: u64::MAX, until: 0, recording: Some(last_recording) };
+        let wish = Wish {
+            from,
+            expiries_from: from,
+            age_ms: u64::MAX,
+            until: 0,
+            recording: Some(last_recording),
+        };
         kept.page(wish, u64::MAX, Some(7))
+    }
+
+    #[test]
+    fn an_expiry_that_the_last_leader_had_put_off_is_not_lost() {
+        let expiry = |key: &'static str| Publication {
+            audience: Audience::Channel,
+            channel: "__keyevent@0__:expired".into(),
+            payload: key.into(),
+        };
+        let (mut old, mut new, mut got) = (Recent::default(), Recent::default(), Expiries::new(1));
+        old.push(1, expiry("a"));
+        [(1, "a"), (2, "a"), (2, "b"), (3, "c")]
+            .into_iter()
+            .for_each(|(index, key)| new.push(index, expiry(key)));
+        let wish = Wish { from: 1, expiries_from: 1, age_ms: u64::MAX, until: 0, recording: None };
+        assert_eq!(got.news(&mut old.page(wish, 3, None)), [expiry("a")]);
+        let wish = Wish { from: 3, expiries_from: got.known_from(), ..wish };
+        assert_eq!(got.news(&mut new.page(wish, 4, None)), ["a", "b", "c"].map(expiry));
     }
 
     #[test]
