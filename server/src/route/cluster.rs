@@ -3,6 +3,8 @@
 //! Used only on nodes that run Raft. Commands of the engine go through the log or a read barrier,
 //! whichever node leads. Commands that touch only the session or this node run on this node.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use holdfast_cluster::RaftNode;
 use holdfast_cluster::entry::batch::{Items, Seen, Sender, Tag};
@@ -213,6 +215,14 @@ pub fn crosses_slots(
     crosses
 }
 
+/// The Raft of a command's keys. `None` if no single group is known to own them.
+#[must_use]
+pub fn raft_of_keys(node: &Node, row: &Command, args: Args<'_>) -> Option<Arc<RaftNode>> {
+    let (cluster, mut slots) = (node.groups.get()?, Vec::new());
+    row.each_named_key(args, |key| slots.push(cluster.slot_of(key)));
+    cluster.owner_of(&slots)
+}
+
 /// Prepares a command of a tracking client. The keys of a read are entered now. A proposal gets a
 /// sender: this node enters its keys when it applies it.
 pub fn track(
@@ -237,8 +247,7 @@ pub fn track(
         // A read of several groups may borrow a key. The key's next change is in another log than the
         // read, and may reach this node first.
         each_queued(session, |entry, args| {
-            if entry.row.flags.has(Flags::READONLY)
-                && super::groups::raft_of_keys(node, entry.row, args).is_none()
+            if entry.row.flags.has(Flags::READONLY) && raft_of_keys(node, entry.row, args).is_none()
             {
                 remember(entry, args);
             }

@@ -113,14 +113,6 @@ pub fn holding(home: &Arc<Node>, slot: u16) -> Result<Arc<Node>, CommandError> {
     })
 }
 
-/// The Raft in which a blocking command waits. `None` if no single group is known to own its keys.
-#[must_use]
-pub fn raft_of_keys(node: &Node, row: &Command, args: Args<'_>) -> Option<Arc<RaftNode>> {
-    let (cluster, mut slots) = (node.groups.get()?, Vec::new());
-    row.each_named_key(args, |key| slots.push(cluster.slot_of(key)));
-    cluster.owner_of(&slots)
-}
-
 /// Where a blocking command on keys of several groups waits: each group that may serve it, with the command
 /// for that group's keys. `None` if an owner is not known.
 #[must_use]

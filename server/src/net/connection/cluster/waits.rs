@@ -79,7 +79,7 @@ impl Connection {
                 ms => aged(&borrowed, ms).unwrap_or_else(|| command.clone()),
             };
             let may_park = !reads || cluster.home().logs_records();
-            let waited = match groups::raft_of_keys(&self.node, entry.row, &borrowed) {
+            let waited = match cluster::raft_of_keys(&self.node, entry.row, &borrowed) {
                 Some(raft) if raft.leads() || reads && raft.running().is_some() => {
                     self.wait_here(&raft, entry, &command, until).await?
                 }
