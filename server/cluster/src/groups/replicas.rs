@@ -202,16 +202,16 @@ impl Cluster {
         let raft = self.new_raft(place.group, Options { dir, ..self.home.options.clone() });
         raft.set_floor(place.floor);
         self.home.trunks.begin_use();
-        raft.run_on(&identity, (log, snapshots), half).await?;
         // Not by its slots, because it may have been split again.
         let is_old = |of: &Running| {
             old_snapshots.as_ref().is_some_and(|old| Arc::ptr_eq(old, &of.snapshots))
         };
         let old = self.replicas().into_iter().find(|old| old.running().is_some_and(is_old));
         if let Some(reading) = old.as_ref().and_then(|old| old.reading()) {
-            // The new group's clock goes on from that of the old one.
+            // The new group's clock goes on from that of the old one, before it can have a leader.
             raft.note_hearsay(Some(Reading { leader: FIRST_ENTRY.leader_id, ..reading }));
         }
+        raft.run_on(&identity, (log, snapshots), half).await?;
         locked(&self.replicas).insert(place.group, Arc::clone(&raft));
         if let Some(old) = old_snapshots {
             tasks::spawn(Arc::clone(self).unpin_once_saved(Arc::clone(&raft), old));
