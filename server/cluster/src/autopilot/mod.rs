@@ -2,12 +2,13 @@
 //!
 //! Each node finds its way into the cluster (`forming`) by what its peers tell of themselves (`card`, `verdict`).
 //! From then on the leader of group 0 compares what should be with what is (`plan`), and makes one change at a time
-//! (`pilot`). `weight` finds the groups that have grown too large.
+//! (`pilot`). `weight` finds the groups that have grown too large, and `setbacks` the nodes that cannot lead.
 
 mod card;
 mod forming;
 mod pilot;
 mod plan;
+mod setbacks;
 mod verdict;
 mod weight;
 

@@ -8,6 +8,7 @@ use holdfast_raft::types::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::plan::{Facts, Health, Step};
+use super::setbacks::Setbacks;
 use crate::groups::map::GroupView;
 use crate::groups::message::{Message, Order, Outgrown};
 use crate::groups::table::Cluster;
@@ -30,6 +31,7 @@ struct Seen {
     /// Since when each node answers, and for how long it must.
     answering: BTreeMap<NodeId, (Option<Instant>, Duration)>,
     failed: BTreeMap<Step, (Instant, String)>,
+    setbacks: Setbacks,
 }
 
 impl Seen {
@@ -78,7 +80,11 @@ impl Cluster {
             }
             let (steps, mut waits) = match self.obstacle(pilot) {
                 Some(obstacle) => (Vec::new(), vec![obstacle.to_owned()]),
-                None => self.plan(&self.facts(pilot, &mut seen)).await,
+                None => {
+                    let facts = self.facts(pilot, &mut seen);
+                    seen.setbacks.look(&facts.views);
+                    self.plan(&facts, &seen.setbacks).await
+                }
             };
             seen.failed.retain(|step, _| steps.contains(step));
             waits.extend(seen.failed.values().map(|(_, text)| text.clone()));
@@ -97,6 +103,9 @@ impl Cluster {
                 _ = leader.wait_for(|_| !home.leads()) => continue,
                 taken = self.take(step) => taken,
             };
+            if let Step::Lead(group, node) = step {
+                seen.setbacks.note_try(group, node);
+            }
             match taken {
                 Ok(()) => home.operations.note_action(home.clock().0, describe(step)),
                 Err(text) => {
@@ -167,7 +176,11 @@ impl Cluster {
     }
 
     /// The possible steps, and what keeps the cluster from being as it should.
-    async fn plan(self: &Arc<Self>, facts: &Facts) -> (Vec<Step>, Vec<String>) {
+    async fn plan(
+        self: &Arc<Self>,
+        facts: &Facts,
+        setbacks: &Setbacks,
+    ) -> (Vec<Step>, Vec<String>) {
         let (map, members) = (self.map(), self.nodes());
         let obstacle = |view: &GroupView| match view.learners.first().filter(|_| view.id != 0) {
             _ if !map.group(view.id).is_some_and(|route| self.is_up(route)) => {
@@ -180,11 +193,16 @@ impl Cluster {
             facts.views.iter().filter_map(obstacle).collect(),
         );
         for (id, member) in &members {
+            let must_wait = |step: &mut Step| {
+                matches!(step, Step::Lead(_, node) if node == id) && setbacks.is_paused(*id)
+            };
+            let has_lost_lead = steps.extract_if(.., must_wait).count() > 0;
             let what = match facts.nodes.get(id).map(|of| of.0) {
                 Some(Health::Lost) => "to come back, or for a spare node",
                 Some(Health::Silent) => "to answer",
                 Some(Health::Behind) => "to catch up",
                 Some(Health::Recent) => "to stay up for a while",
+                _ if has_lost_lead => "to be tried as a leader again: check its disk and links",
                 Some(Health::Steady) | None => continue,
             };
             waits.push(format!("node {id} at {} {what}", member.client_addr));

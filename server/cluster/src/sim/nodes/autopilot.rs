@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 use super::clients::{Clients, numbers, send};
 use super::cluster::{Counts, Nodes};
 use super::count_seeds;
+use super::progress::key_in;
 use super::server::AUTOPILOT;
 use crate::autopilot::{Former, Peer, Presence, Site};
 use crate::groups::table::{Cluster, locked};
@@ -69,6 +70,17 @@ impl Site for Host {
 }
 
 impl World {
+    fn new(count: u64, groups: usize) -> Arc<Self> {
+        AUTOPILOT.set(Some(Autopilot {
+            expect: count as usize,
+            replace_after: Some(Duration::from_secs(4)),
+            split_len: 0,
+            is_paused: false,
+        }));
+        let (presences, clusters) = Default::default();
+        Arc::new(Self { nodes: Nodes::unstarted(count, 4 << 10), groups, presences, clusters })
+    }
+
     async fn start(self: &Arc<Self>, at: NodeId) {
         self.crash(at);
         let peers: Vec<_> = self.nodes.ids().iter().map(|at| format!("{at}:1")).collect();
@@ -178,19 +190,8 @@ impl World {
 fn run(seed: u64) -> Counts {
     executor::run(seed, async move {
         let count = 3 + seed % 4;
-        AUTOPILOT.set(Some(Autopilot {
-            expect: count as usize,
-            replace_after: Some(Duration::from_secs(4)),
-            split_len: 0,
-            is_paused: false,
-        }));
-        let (nodes, groups) = (Nodes::unstarted(count, 4 << 10), 1 + below(3) as usize);
-        let world = Arc::new(World {
-            nodes: Arc::clone(&nodes),
-            groups,
-            presences: Mutex::default(),
-            clusters: Mutex::default(),
-        });
+        let world = World::new(count, 1 + below(3) as usize);
+        let nodes = Arc::clone(&world.nodes);
         for _ in 0..5 {
             world.disturb().await;
             sleep_below(300).await;
@@ -222,4 +223,40 @@ fn run(seed: u64) -> Counts {
 #[test]
 fn one_cluster_forms_and_heals_whatever_the_order_and_the_crashes() {
     count_seeds(8, run);
+}
+
+#[test]
+fn a_node_that_cannot_lead_is_tried_ever_less_often() {
+    executor::run(1, async {
+        let world = World::new(3, 3);
+        world.become_whole().await;
+        sleep(Duration::from_secs(10)).await;
+        let nodes = world.nodes.running().clone();
+        let (at, slow) = nodes.iter().find(|(_, node)| !node.home().leads()).expect("a follower");
+        let pilot = nodes.values().find(|node| node.home().leads()).expect("a leader");
+        let terms = || pilot.look().routes().iter().map(|of| of.view.term).sum::<u64>();
+        let led = || {
+            pilot
+                .look()
+                .routes()
+                .iter()
+                .find(|of| of.view.leader == slow.id())
+                .map(|of| of.view.clone())
+        };
+        let write = format!("incr {}", key_in(&led().expect("spread leaders"), "key"));
+        executor::slow_down_disk(*at, Duration::from_millis(700));
+        let (before, began) = (terms(), Instant::now());
+        while began.elapsed() < Duration::from_secs(120) {
+            let _ = send(&world.nodes, &write).await;
+            sleep(Duration::from_millis(500)).await;
+        }
+        let spent = terms() - before;
+        // Six tries fit into that time, each of two elections with two terms.
+        assert!((2..=24).contains(&spent), "{spent} terms");
+        executor::slow_down_disk(*at, Duration::ZERO);
+        while led().is_none() {
+            assert!(began.elapsed() < Duration::from_secs(300), "it is never tried again");
+            sleep(Duration::from_secs(1)).await;
+        }
+    });
 }
