@@ -344,3 +344,27 @@ fn a_leader_with_a_slow_disk_hands_over() {
         cluster.assert_alike();
     });
 }
+
+#[test]
+fn a_transfer_to_a_stalled_disk_is_given_up_after_two_elections() {
+    with_server(|| {
+        let place = Place { slow_disk: true, ..Place::default() };
+        if !place.is_possible() {
+            return;
+        }
+        let mut cluster = Cluster::at(&vec![place; 5], &[]);
+        let leader = cluster.leader();
+        let (target, asked) = (&cluster.nodes[(leader + 1) % 5], &cluster.nodes[(leader + 2) % 5]);
+        let (id, term) = (target.number("raft_node_id"), asked.number("raft_term"));
+        slow_disk::stall(target.dir());
+        let reply = asked.client().line(&format!("RAFT.GROUP TRANSFER 0 {id}"));
+        assert!(reply.text().contains("has not taken over"), "{reply:?}");
+        assert!(asked.client().line("SET k v").is_ok());
+        // A leader that steps down uses up a term too.
+        assert!(
+            asked.number("raft_term") <= term + 5,
+            "{term}, then {}",
+            asked.number("raft_term")
+        );
+    });
+}

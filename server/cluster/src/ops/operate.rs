@@ -3,6 +3,7 @@
 //! They run on the node that the operator has reached. If that node dies, each group is left in a
 //! sound state, at worst with one replica too many, and the command can be given again.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +43,9 @@ const RETRY: Duration = Duration::from_millis(250);
 
 /// An order is given up once it has failed this often. An election fails it once or twice.
 const FAILURES_MAX: u32 = 24;
+
+/// How many leaders are asked to hand over to a node. Each failed attempt stops the group for an election.
+const TRANSFERS_MAX: usize = 2;
 
 /// Maximum time for an order. A new replica may need a large snapshot.
 const ORDER_PATIENCE: Duration = Duration::from_secs(3600);
@@ -362,18 +366,20 @@ impl Cluster {
 
     /// Repeats an order until it is carried out, and this node's map shows that.
     pub(crate) async fn order(&self, group: GroupId, order: Order) -> Result<(), String> {
-        let (began, mut failures, mut has_cost_term) = (Instant::now(), 0, false);
-        let costs_term =
-            |text: &str| matches!(order, Order::Lead { node } if text == not_taken_over(node));
+        let (began, mut failures, mut terms) = (Instant::now(), 0, BTreeSet::new());
         loop {
+            // By the map, because the answer of a leader that is deposed may not arrive.
+            if let (Order::Lead { node }, Some(route)) = (order, self.look().group(group))
+                && route.view.leader != node
+                && terms.insert(route.view.term)
+                && terms.len() > TRANSFERS_MAX
+            {
+                return Err(not_taken_over(node));
+            }
             match self.step(group, order).await {
                 Ok(Reply::Ok) => break,
                 Ok(_) if began.elapsed() < ORDER_PATIENCE => sleep(STEP).await,
                 Ok(_) => return Err(text_of(Refusal::Unknown)),
-                // Each further attempt would stop the group again.
-                Err(text) if costs_term(&text) && std::mem::replace(&mut has_cost_term, true) => {
-                    return Err(text);
-                }
                 Err(text) if failures == FAILURES_MAX => return Err(text),
                 Err(_) => {
                     failures += 1;
