@@ -61,10 +61,14 @@ class Node:
     def info(self, section: str) -> dict[str, str]:
         return dict(line.split(":", 1) for line in self.ask("INFO", section).splitlines() if ":" in line)
 
-    def benchmark(self, arguments: Sequence[str], source: Host, timeout_s: float = TIMEOUT_S) -> float:
-        """Returns the requests per second of redis-benchmark, which fails at the first error reply."""
+    def benchmark_row(self, arguments: Sequence[str], source: Host, timeout_s: float = TIMEOUT_S) -> dict[str, str]:
+        """Returns the figures of redis-benchmark, which fails at the first error reply."""
         said = output([*source.prefix, "redis-benchmark", *self.target, "--csv", *arguments], timeout_s=timeout_s)
-        return float(next(csv.DictReader(said.splitlines()))["rps"])
+        return next(csv.DictReader(said.splitlines()))
+
+    def benchmark(self, arguments: Sequence[str], source: Host, timeout_s: float = TIMEOUT_S) -> float:
+        """Returns its requests per second."""
+        return float(self.benchmark_row(arguments, source, timeout_s)["rps"])
 
     def ticks(self) -> int:
         """Returns its processor time, with that of children that have ended: Redis forks to rewrite its journal."""

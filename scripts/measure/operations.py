@@ -1,4 +1,4 @@
-"""scripts/bench --operations: how fast a cluster forms, what its backup costs, and how long a restore takes."""
+"""scripts/bench --operations: how fast a cluster forms, what snapshots and backups cost, how long a restore takes."""
 
 from __future__ import annotations
 
@@ -53,6 +53,17 @@ def measure_forming(bench: Bench) -> None:
     for groups in (1, 8):
         times = [forming_s(bench, groups) for _ in range(bench.args.rounds)]
         print(f"  seconds until all serve, {groups} group(s): {median(times):.2f} ({min(times):.2f}–{max(times):.2f})")
+
+
+def measure_snapshots(bench: Bench) -> None:
+    """Writes so much that each member makes several snapshots and frees its log."""
+    cluster = bench.cluster(1)
+    for keys in (bench.scaled(3_000), bench.scaled(30_000)):
+        node, term = cluster.leader(), cluster.term()
+        options = ["-t", "set", "-d", "16384", "-r", str(keys), "-n", str(bench.scaled(150_000))]
+        row = node.benchmark_row(options, node.clients, timeout_s=600)
+        print(f"  {keys:,} values of 16 kB: {float(row['rps']):,.0f} SET/s, p99 {row['p99_latency_ms']} ms,",
+              f"longest {row['max_latency_ms']} ms, {cluster.term() - term} elections", flush=True)
 
 
 def backup_options(bench: Bench) -> tuple[str, list[str]]:
@@ -113,4 +124,5 @@ def measure_restore(bench: Bench) -> None:
     compare("peak MiB of the restore", restore_mb, "of the running server", data_mb)
 
 
-ROWS = {"FORMING": measure_forming, "BACKUP": measure_backup, "RESTORE": measure_restore}
+ROWS = {"FORMING": measure_forming, "SNAPSHOTS": measure_snapshots, "BACKUP": measure_backup,
+        "RESTORE": measure_restore}

@@ -42,6 +42,14 @@ pub fn stall(dir: &Path) {
     tell(dir, &i32::MAX.to_string());
 }
 
+/// As [`stall`], for the files whose names have this ending. That of a deleted file is `(deleted)`, and closing it stalls too.
+///
+/// # Panics
+/// As [`set_delay`].
+pub fn stall_files(dir: &Path, ending: &str) {
+    tell(dir, &format!("{} {ending}", i32::MAX));
+}
+
 fn tell(dir: &Path, text: &str) {
     preload::replace_file(&dir.join("slow"), text);
 }

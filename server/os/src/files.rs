@@ -1,8 +1,9 @@
 //! Replacing files atomically: after a crash either the old version or the new one exists,
 //! complete.
 
+use std::borrow::Borrow;
 use std::fs::{self, File, OpenOptions};
-use std::io;
+use std::io::{self, Write};
 use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -87,4 +88,39 @@ pub fn write_zeros(file: &File, part: Range<u64>) -> io::Result<()> {
     static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
     let len_at = |at: u64| (part.end - at).min(ZEROS.len() as u64) as usize;
     part.clone().step_by(ZEROS.len()).try_for_each(|at| file.write_all_at(&ZEROS[..len_at(at)], at))
+}
+
+/// A large file that is synced in steps while it is written, because one sync of all of it would hold up
+/// those of the journal or the Raft log. The caller must sync the rest.
+#[derive(Debug)]
+pub struct InSteps<F> {
+    /// The file, or a reference to it.
+    pub file: F,
+    unsynced: usize,
+}
+
+impl<F> InSteps<F> {
+    const STEP_LEN: usize = 4 << 20;
+
+    /// Writes at the file's position.
+    pub fn new(file: F) -> Self {
+        Self { file, unsynced: 0 }
+    }
+}
+
+impl<F: Borrow<File>> Write for InSteps<F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let mut file = self.file.borrow();
+        if self.unsynced == Self::STEP_LEN {
+            file.sync_data()?;
+            self.unsynced = 0;
+        }
+        let written = file.write(&bytes[..bytes.len().min(Self::STEP_LEN - self.unsynced)])?;
+        self.unsynced += written;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }

@@ -111,7 +111,9 @@ fn write(
     {
         let runtime = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
         at_cut();
-        return files::replace(path, |file| runtime.block_on(groups.back_up(&about, file)));
+        return files::replace(path, |file| {
+            runtime.block_on(groups.back_up(&about, &mut files::InSteps::new(&*file)))
+        });
     }
     let (place, mut paused) = between_entries(node)?.unzip();
     about.extend(place.into_iter().flatten());

@@ -1,7 +1,7 @@
 //! Saves a snapshot to a file while commands keep running.
 
 use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter};
 use std::path::Path;
 use std::sync::atomic::Ordering::Acquire;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -12,38 +12,12 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Host;
 use holdfast_engine::keyspace::SnapshotError;
 
-use super::files;
+use super::files::{self, InSteps};
 use super::persist::Persist;
 use super::rdb::{self, Written};
 
 /// Size of the write buffer in bytes.
 const BUFFER_LEN: usize = 256 * 1024;
-
-/// Sync the file whenever this many bytes were written. A single sync of a large file would delay
-/// the journal's syncs.
-const SYNC_STEP_LEN: usize = 4 << 20;
-
-/// A file that is synced in steps while it is written.
-struct InSteps<'f> {
-    file: &'f mut File,
-    unsynced: usize,
-}
-
-impl Write for InSteps<'_> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = self.file.write(bytes)?;
-        self.unsynced += written;
-        if self.unsynced >= SYNC_STEP_LEN {
-            self.unsynced = 0;
-            self.file.sync_data()?;
-        }
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
-    }
-}
 
 /// Whether an RDB file gets a checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -131,7 +105,7 @@ impl Persist {
             self.cuts.note(began.elapsed());
             let total = snapshot.sizes().iter().map(|size| size.keys as u64).sum();
             self.saving.set(0, total);
-            let out = BufWriter::with_capacity(BUFFER_LEN, InSteps { file, unsynced: 0 });
+            let out = BufWriter::with_capacity(BUFFER_LEN, InSteps::new(&*file));
             rdb::write(keyspace, &mut snapshot, &aux, checksum == Checksum::Yes, out, |keys| {
                 self.saving.set(keys, total);
                 self.check_cancelled()

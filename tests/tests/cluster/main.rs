@@ -15,6 +15,7 @@ mod failover;
 mod forwarding;
 mod groups;
 mod held;
+mod large_files;
 mod leading;
 mod limits;
 mod locks;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, try_join_all};
+use futures_util::future::BoxFuture;
 use holdfast_engine::Reply;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::runtime::tasks;
@@ -66,10 +66,7 @@ impl Cluster {
             let (map, mut ended) =
                 (self.look(), self.home.applied().ledger().layout.retired.clone());
             // Asked first, or the snapshots of each failed try would spoil the next one.
-            let asked = map.routes().iter().map(|of| async {
-                self.send_to(of.nearest(), &Message::Saves { group: of.view.id }).await
-            });
-            if try_join_all(asked).await?.contains(&Reply::Bool(true)) {
+            if self.is_any_saving(&map).await? {
                 return Err(io::Error::other("a member is writing another snapshot"));
             }
             let (id, mut begun) = self

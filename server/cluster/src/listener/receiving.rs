@@ -1,6 +1,8 @@
 //! Receives snapshots, one at a time for each replica.
 
+use std::fs;
 use std::io::{self, Write};
+use std::path::Path;
 
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::snapshot::SnapshotFile;
@@ -9,6 +11,7 @@ use holdfast_raft::transport::frame::Connection;
 use holdfast_raft::transport::message as msg;
 use holdfast_raft::transport::transfer::Progress;
 use holdfast_raft::wire;
+use holdfast_store::files::{self, InSteps};
 
 use crate::replica::node::{RaftNode, Running};
 
@@ -31,7 +34,9 @@ pub(crate) async fn snapshot(
     let index = announced.meta.last_log_id.map_or(0, |id| id.index);
     let name = format!("receive-{index}-{}-{:08x}", announced.len, announced.sum);
     let path = running.snapshots.part(&name);
-    let mut file = holdfast_store::files::private().create(true).append(true).open(&path)?;
+    let wanted = path.clone();
+    tasks::blocking(move || remove_other_fragments(&wanted)).await?;
+    let file = files::private().create(true).append(true).open(&path)?;
     let mut have = file.metadata()?.len();
     if have > announced.len {
         file.set_len(0)?;
@@ -42,7 +47,7 @@ pub(crate) async fn snapshot(
         "receiving a snapshot of {} bytes from node {from}, from {have} on",
         announced.len
     );
-    let progress = Progress(receiving);
+    let (progress, mut out) = (Progress(receiving), InSteps::new(file));
     while have < announced.len {
         progress.note(have, announced.len);
         let part = tokio::select! {
@@ -59,15 +64,15 @@ pub(crate) async fn snapshot(
         if have > announced.len {
             return Err(io::ErrorKind::InvalidData.into());
         }
-        file = tasks::blocking(move || file.write_all(&bytes).map(|()| file)).await?;
+        out = tasks::blocking(move || out.write_all(&bytes).map(|()| out)).await?;
     }
     let snapshot = SnapshotFile::at(&path)?;
     let received = snapshot.clone();
-    let verified = tasks::blocking(move || file.sync_all().map(|()| received.verify())).await?;
+    let verified = tasks::blocking(move || out.file.sync_all().map(|()| received.verify())).await?;
     drop(progress);
     if let Err(error) = verified {
         // No part of it can be trusted, so the next transfer starts from the beginning.
-        let _ = std::fs::remove_file(&path);
+        let _ = fs::remove_file(&path);
         return msg::fail(&mut connection.writer, &error.to_string()).await;
     }
     let snapshot = openraft::storage::Snapshot { meta: announced.meta, snapshot };
@@ -80,4 +85,20 @@ pub(crate) async fn snapshot(
         running.log.sync_commit().await?;
     }
     connection.writer.send(msg::INSTALLED, |out| wire::put_vote(out, answer.vote)).await
+}
+
+/// Removes what interrupted transfers of other snapshots have left. A complete file stays, because it may be loading.
+fn remove_other_fragments(wanted: &Path) -> io::Result<()> {
+    let announced_len =
+        |name: &str| name.strip_prefix("receive-")?.split('-').nth(1)?.parse::<u64>().ok();
+    for entry in fs::read_dir(files::dir_of(wanted))? {
+        let entry = entry?;
+        if let Some(len) = entry.file_name().to_str().and_then(announced_len)
+            && entry.path() != wanted
+            && entry.metadata().is_ok_and(|file| file.len() < len)
+        {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
 }

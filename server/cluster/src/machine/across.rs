@@ -27,8 +27,7 @@ use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome};
 use crate::state::applied::Applied;
 use crate::state::ledger::{Decided, Needs, Prepared};
-use crate::state::once::First;
-use crate::state::once::Seen;
+use crate::state::once::{First, Seen};
 use crate::state::surroundings::Replica;
 
 /// The steps and the watches of a proposal.

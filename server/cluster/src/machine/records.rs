@@ -14,8 +14,7 @@ use super::digest::Digest;
 use super::run::{GroupState, Run};
 use crate::entry::batch::{Decoder, Header, Proposal, Sender};
 use crate::entry::record::{Kind, Record, Records, Tracked};
-use crate::state::once::First;
-use crate::state::once::Seen;
+use crate::state::once::{First, Seen};
 use crate::state::tenure::Tenure;
 
 /// What the records of an entry change in the position.

@@ -23,8 +23,7 @@ use crate::entry::outcome::Outcome;
 use crate::entry::program::{KEPT_LEN_MAX, Kept, Move, Program, StepId, Work};
 use crate::state::applied::Applied;
 use crate::state::ledger::Needs;
-use crate::state::once::First;
-use crate::state::once::Seen;
+use crate::state::once::{First, Seen};
 use crate::state::programs::Hold;
 
 const DIFFERS: CommandError =

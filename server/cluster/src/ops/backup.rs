@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, join_all, try_join_all};
 use holdfast_engine::dump::Sink;
 use holdfast_engine::dump::record::Detail;
 use holdfast_engine::host::Alone;
@@ -45,6 +45,9 @@ pub(crate) const STEP_MAX: Duration = Duration::from_secs(1);
 const TRIES_MAX: u32 = 10;
 const RETRY: Duration = Duration::from_secs(1);
 
+/// How long a backup waits for the members' own snapshots between its tries, in all.
+const SNAPSHOTS_PATIENCE: Duration = Duration::from_secs(600);
+
 /// A snapshot is dropped if its backup has been silent for this long.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 
@@ -76,7 +79,7 @@ impl Cluster {
         out: &'a mut (dyn Write + Send),
     ) -> BoxFuture<'a, io::Result<Written>> {
         Box::pin(async move {
-            let mut tries = 0;
+            let (mut tries, began) = (0, Instant::now());
             let (id, snapshots) = loop {
                 tries += 1;
                 match self
@@ -91,10 +94,31 @@ impl Cluster {
                     Err(error) if tries == TRIES_MAX => return Err(error),
                     Err(_) => sleep(RETRY).await,
                 }
+                while began.elapsed() < SNAPSHOTS_PATIENCE
+                    && self.is_any_saving(&self.map()).await.unwrap_or(false)
+                {
+                    sleep(RETRY).await;
+                }
             };
             let _alive = self.keep_alive(id, &snapshots);
             self.write_file(id, &snapshots, aux, out).await
         })
+    }
+
+    /// Whether a member that a backup would ask for a snapshot is writing another one.
+    pub(crate) async fn is_any_saving(self: &Arc<Self>, map: &Map) -> io::Result<bool> {
+        self.check_served(map)?;
+        let asked = map.routes().iter().map(|of| async {
+            self.send_to(of.nearest(), &Message::Saves { group: of.view.id }).await
+        });
+        Ok(try_join_all(asked).await?.contains(&Reply::Bool(true)))
+    }
+
+    fn check_served(&self, map: &Map) -> io::Result<()> {
+        match map.is_complete() && map.routes().iter().all(|route| self.is_up(route)) {
+            true => Ok(()),
+            false => Err(io::Error::other("a Raft group does not serve: see RAFT.GROUP LIST")),
+        }
     }
 
     /// Makes the members keep the snapshots of a backup until the result is dropped.
@@ -160,9 +184,7 @@ impl Cluster {
         map: &Map,
         begin: Begin,
     ) -> io::Result<(u64, Vec<Begun>)> {
-        if !map.is_complete() || !map.routes().iter().all(|route| self.is_up(route)) {
-            return Err(io::Error::other("a Raft group does not serve: see RAFT.GROUP LIST"));
-        }
+        self.check_served(map)?;
         // A program would hold one group while it waits for another that is frozen.
         let turn = if self.home.logs_records() { self.hold_programs().await } else { None };
         let attempt = self.attempt(0, FROZEN_MAX);

@@ -22,7 +22,7 @@ use holdfast_raft::snapshot::{SnapshotFile, bad, verify};
 use holdfast_raft::types::{Leader, LogId, Member, NodeId, SnapshotMeta, Types};
 use holdfast_raft::wire::{self, Malformed, Reader};
 use holdfast_store::durations::Durations;
-use holdfast_store::files;
+use holdfast_store::files::{self, InSteps};
 use openraft::storage::{RaftSnapshotBuilder, Snapshot};
 use tokio::sync::{oneshot, watch};
 
@@ -357,7 +357,7 @@ impl Store {
         path: &Path,
         at_cut: impl FnOnce(),
     ) -> io::Result<()> {
-        let file = BufWriter::with_capacity(1 << 20, files::create(path)?);
+        let file = BufWriter::with_capacity(1 << 20, InSteps::new(files::create(path)?));
         let mut out = Summing { inner: file, hasher: crc32fast::Hasher::new() };
         let mut bytes = Vec::new();
         put_position(&mut bytes, position);

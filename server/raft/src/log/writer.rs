@@ -320,6 +320,7 @@ impl Writer {
 
     /// Deletes the oldest segments whose entries are all purged.
     fn delete_purged(&mut self) -> io::Result<()> {
+        let mut deleted = Vec::new();
         while let Some((oldest, greatest)) = self.greatest.first_key_value()
             && *oldest != self.segment
         {
@@ -338,8 +339,9 @@ impl Writer {
             let oldest = *oldest;
             std::fs::remove_file(segment::path(&self.dir, oldest))?;
             self.greatest.remove(&oldest);
-            locked(&self.segments).files.remove(&oldest);
+            deleted.extend(locked(&self.segments).files.remove(&oldest));
         }
+        segment::close_deleted(deleted);
         Ok(())
     }
 }

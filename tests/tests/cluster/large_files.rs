@@ -1,0 +1,97 @@
+//! Snapshots and old segments of the log are large. Writing and freeing them must not hold up the log.
+#![allow(clippy::unwrap_used)]
+
+use std::fs;
+use std::thread::sleep;
+use std::time::Duration;
+
+use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::server::{Kind, is_available};
+use holdfast_tests::slow_disk;
+use holdfast_tests::wait::wait_until;
+
+/// The bytes between two syncs of a large file.
+const STEP_LEN: u64 = 4 << 20;
+
+fn place() -> Option<Place> {
+    let place = Place { slow_disk: true, ..Place::default() };
+    (is_available(Kind::Ours) && place.is_possible()).then_some(place)
+}
+
+/// Writes keys of one slot, each in an entry of its own.
+fn fill(node: &Node, count: usize, len: usize) {
+    let (mut client, value) = (node.client(), "x".repeat(len));
+    for number in 0..count {
+        assert!(client.cmd(&["SET", &format!("{{b}}{number}"), &value]).is_ok());
+    }
+}
+
+/// The lengths of the files with this ending in a directory of a node.
+fn lens(node: &Node, dir: &str, ending: &str) -> Vec<u64> {
+    let files = fs::read_dir(node.dir().join(dir)).unwrap().flatten();
+    let named = files.filter(|file| file.file_name().to_string_lossy().ends_with(ending));
+    named.filter_map(|file| Some(file.metadata().ok()?.len())).collect()
+}
+
+/// Asserts that a file whose syncs are stalled grows by one step, and no further.
+fn assert_one_step(node: &Node, dir: &str, ending: &str) {
+    wait_until("a step is written", || lens(node, dir, ending).iter().any(|len| *len >= STEP_LEN));
+    sleep(Duration::from_millis(300));
+    assert_eq!(lens(node, dir, ending), [STEP_LEN]);
+}
+
+#[test]
+fn writes_go_on_while_old_segments_are_freed() {
+    let Some(place) = place() else { return };
+    let cluster = Cluster::at(&[place], &["--raft-snapshot-log-size", "4mb"]);
+    let node = &cluster.nodes[0];
+    slow_disk::stall_files(node.dir(), "(deleted)");
+    let first = node.dir().join("raft/log/0000000000000001.log");
+    assert!(first.exists());
+    wait_until("the first segment is deleted", || {
+        fill(node, 20, 50_000);
+        !first.exists()
+    });
+    fill(node, 20, 50_000);
+}
+
+#[test]
+fn snapshots_are_synced_in_steps_and_save_waits_for_them() {
+    let Some(place) = place() else { return };
+    let node = Node::at(&place, &["--raft-snapshot-log-size", "16mb"]);
+    assert!(node.client().line("RAFT.CLUSTER INIT GROUPS 2").text().starts_with("OK"));
+    wait_until("the split is saved", || node.number("raft_snapshot_index") > 0);
+    slow_disk::stall_files(node.dir(), ".part");
+    fill(&node, 20, 1 << 20);
+    assert_one_step(&node, "raft/snapshot", ".part");
+    let mut client = node.client();
+    client.send(&["SAVE"]).unwrap();
+    // Longer than all tries of a backup take.
+    sleep(Duration::from_secs(11));
+    slow_disk::stall_files(node.dir(), "dump.rdb");
+    assert_one_step(&node, "", "dump.rdb");
+    slow_disk::set_delay(node.dir(), 0);
+    assert!(client.read().is_ok());
+}
+
+#[test]
+fn a_snapshot_is_received_in_steps_and_replaces_the_fragments_of_others() {
+    let Some(place) = place() else { return };
+    let mut cluster = Cluster::at(&vec![place; 3], &["--raft-snapshot-log-size", "1mb"]);
+    let leader = cluster.leader();
+    let lagging = (leader + 1) % 3;
+    cluster.nodes[lagging].kill();
+    for _ in 0..5 {
+        fill(&cluster.nodes[leader], 800, 8_000);
+    }
+    // The others are down, so that the fragment appears after the start, which would remove it.
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    cluster.nodes[lagging].start();
+    let dir = cluster.nodes[lagging].dir().to_owned();
+    fs::write(dir.join("raft/snapshot/receive-7-100-0000abcd.part"), "half").unwrap();
+    slow_disk::stall_files(&dir, ".part");
+    (1..3).for_each(|nth| cluster.nodes[(lagging + nth) % 3].start());
+    assert_one_step(&cluster.nodes[lagging], "raft/snapshot", ".part");
+    slow_disk::set_delay(&dir, 0);
+    cluster.assert_alike();
+}
