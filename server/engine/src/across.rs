@@ -10,7 +10,8 @@ mod relocate;
 use bytes::Bytes;
 
 use crate::context::Context;
-use crate::dump::packed::{Expiry, pack, unpack};
+pub use crate::dump::packed::Expiry;
+use crate::dump::packed::{pack, unpack};
 use crate::effects::{Effects, EventClass};
 use crate::engine::Engine;
 use crate::error::CommandError;
@@ -32,10 +33,9 @@ pub struct Loan {
 }
 
 impl Loan {
-    /// A key that has not been read yet, in a cluster that speaks this version of the protocol.
+    /// A key that has not been read yet.
     #[must_use]
-    pub fn of(db: DbIndex, key: &[u8], protocol: u8) -> Self {
-        let expiry = if protocol >= 2 { Expiry::Exact } else { Expiry::Remaining };
+    pub fn of(db: DbIndex, key: &[u8], expiry: Expiry) -> Self {
         let record = pack(None, expiry, UnixMillis(0)).into();
         Self { db, key: Bytes::copy_from_slice(key), record }
     }

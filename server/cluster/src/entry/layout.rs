@@ -4,6 +4,7 @@ use bytes::Bytes;
 use holdfast_engine::CommandError;
 use holdfast_engine::across::Loan;
 use holdfast_engine::slots::SlotRange;
+use holdfast_engine::time::UnixMillis;
 use holdfast_raft::types::GroupId;
 
 use super::codec::{Wire, wire_enum, wire_struct};
@@ -45,6 +46,8 @@ pub(crate) struct Luggage {
     pub(crate) slots: SlotRange,
     /// No key has had a greater version there.
     pub(crate) sequence: u64,
+    /// The time of that group when they were read.
+    pub(crate) at: UnixMillis,
     /// The token counter, and the leases of the keys.
     pub(crate) locks: Bytes,
     /// The replies of RAFT.ONCE, whose retries follow the keys.
@@ -62,5 +65,5 @@ pub(crate) struct Placement {
 
 wire_enum!(Goal: 1 => Colocate { prefix }, 2 => Shift { lower, upper, count },);
 wire_enum!(Leaving: 1 => Prefix { prefix }, 2 => Slots { count },);
-wire_struct!(Luggage: slots, sequence, locks, once);
+wire_struct!(Luggage: slots, sequence, at, locks, once);
 wire_struct!(Placement: slots, prefix, arrivals);

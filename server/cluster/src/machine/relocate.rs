@@ -83,6 +83,7 @@ impl Run<'_> {
         let luggage = Luggage {
             slots,
             sequence: context.sequence,
+            at: context.now,
             locks: engine.pack_locks(given).into(),
             once: once.into(),
         };
@@ -103,7 +104,15 @@ impl Run<'_> {
             let once = once.map_err(|error| CommandError::new(format!("ERR {error}")))?;
             // So that WATCH never finds a version again that a key has had in its old group.
             sequence = sequence.max(luggage.sequence) + 1;
-            engine.unpack_keys(loans, &luggage.locks, Context { sequence, ..context }, host)?;
+            // The other group's clock may lag, and nothing tells that from the time on the way.
+            let later_ms = self.now.ms_since(luggage.at).max(0);
+            engine.unpack_keys(
+                loans,
+                &luggage.locks,
+                later_ms,
+                Context { sequence, ..context },
+                host,
+            )?;
             sequence = state.once.absorb(once, sequence);
             self.last_sequence = sequence;
         }

@@ -16,14 +16,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use holdfast_engine::across::Expiry;
 use holdfast_engine::transaction::Replies;
+use holdfast_raft::peers::versions::RECORDS_SINCE;
 use holdfast_raft::runtime::tasks::random;
 use holdfast_raft::types::GroupId;
 use tokio::time::Instant;
 
 use super::job::{Form, Job};
 use super::merge;
-use super::plan::Part;
+use super::plan::{Part, expiry_for};
 use super::retry::{End, pause};
 use crate::entry::action::{Action, Answer, Attempt, Commit, Votes};
 use crate::entry::batch::Items;
@@ -76,13 +78,18 @@ impl Cluster {
         // One that needs all slots reserves them when it is bounced, so a further try soon succeeds.
         let is_hopeful = tries < if job.needs.all { HOPEFUL_TRIES_OF_ALL } else { HOPEFUL_TRIES };
         let until = began + LOCKED_PATIENCE;
+        // Every node is a member of group 0, so all groups know its version.
+        let expiry = if self.home.applied().protocol() >= RECORDS_SINCE {
+            expiry_for(&last.calls)
+        } else {
+            Expiry::Remaining
+        };
         let prepare = |nth: usize, until| async move {
-            // Every node is a member of group 0, so all groups know its version.
-            let (part, protocol) = (&others[nth], self.home.applied().protocol());
+            let part = &others[nth];
             let prepare = Action::Prepare {
                 attempt,
                 slots: part.route.view.slots,
-                lends: part.lends(protocol),
+                lends: part.lends(expiry),
             };
             self.propose_part(job, part, &prepare, until).await
         };

@@ -8,8 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_engine::CommandError;
-use holdfast_engine::across::Loan;
+use holdfast_engine::across::{Expiry, Loan};
 use holdfast_engine::command::Group;
+use holdfast_engine::handler::options::is;
 use holdfast_engine::handler::{Handler, Spread};
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::Watch;
@@ -47,10 +48,9 @@ pub(crate) struct Part<'a> {
 }
 
 impl Part<'_> {
-    /// The keys that it lends to the coordinator, in a cluster that speaks this version of the protocol.
-    pub(crate) fn lends(&self, protocol: u8) -> Vec<Loan> {
-        let loan = |(db, key): &(DbIndex, &[u8])| Loan::of(*db, key, protocol);
-        self.lends.iter().map(loan).collect()
+    /// The keys that it lends to the coordinator.
+    pub(crate) fn lends(&self, expiry: Expiry) -> Vec<Loan> {
+        self.lends.iter().map(|(db, key)| Loan::of(*db, key, expiry)).collect()
     }
 }
 
@@ -67,6 +67,16 @@ struct Piece<'a> {
 /// with one transaction, and its timeouts do not allow for two steps per key.
 pub(crate) fn wants_refusal(job: &Job<'_>) -> bool {
     job.is_script() && job.calls[0].args[1].starts_with(b"-- redlock:lock-take\n")
+}
+
+/// How expiries travel with the keys that these calls borrow. Clients take several locks at once with MSETNX and
+/// MSETEX, so those count each TTL by the clock of its own group.
+pub(crate) fn expiry_for(calls: &[Call<'_>]) -> Expiry {
+    let is_date = |word: &&[u8]| is(word, "exat") || is(word, "pxat");
+    let counts_durations = |call: &Call<'_>| {
+        call.row.name == "msetnx" || call.row.name == "msetex" && !call.args.iter().any(is_date)
+    };
+    if calls.iter().all(counts_durations) { Expiry::Remaining } else { Expiry::Exact }
 }
 
 /// Whether a job has a script, a change of a lease, or a command whose values need not be borrowed whole.

@@ -1,4 +1,4 @@
-//! Moves keys from one Raft group to another for good. No client is told, because no key changes.
+//! Moves keys from one Raft group to another for good. No client is told, because no value changes.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +15,7 @@ use crate::keyspace::{LockMode, Locks, Plan, View};
 use crate::record::{Record, is_lock};
 use crate::slots::SlotRange;
 use crate::time::{DbIndex, UnixMillis};
+use crate::value::Object;
 
 impl Engine {
     /// Reads the keys that `leaves` picks, in all databases. `None` if they take more than `len_max` bytes.
@@ -64,7 +65,8 @@ impl Engine {
         self.keyspace().locks().ties_any(now, |(db, key)| keys.contains(&(*db, &key[..])))
     }
 
-    /// Stores the results of [`Engine::pack_keys`] and [`Engine::pack_locks`].
+    /// Stores the results of [`Engine::pack_keys`] and [`Engine::pack_locks`]. Keys, locks and leases end
+    /// `later_ms` later than they would have.
     ///
     /// # Errors
     /// If the shards could not be locked or something is damaged. Nothing has changed then.
@@ -72,13 +74,23 @@ impl Engine {
         &self,
         loans: &[Loan],
         locks: &[u8],
+        later_ms: i64,
         context: Context,
         host: &dyn Host,
     ) -> Result<(), CommandError> {
-        let (records, arriving) = (records_of(loans, context.now)?, Locks::default());
+        let (mut records, arriving) = (records_of(loans, context.now)?, Locks::default());
         arriving
             .restore(locks)
             .ok_or(CommandError::known("ERR the leases of another group are damaged"))?;
+        arriving.lengthen_leases(later_ms);
+        for record in records.iter_mut().flatten() {
+            if let Some(Object::Lock(full)) = record.object_mut() {
+                full.lengthen(later_ms);
+            }
+            if let Some(end) = record.expires_at() {
+                record.set_expiry(Some(UnixMillis(end.0.saturating_add(later_ms))));
+            }
+        }
         let mut view = View::lock(self.keyspace(), &Plan::All, LockMode::Write, context, host)?;
         let quiet = &mut Effects::new(EventClass::NONE);
         loans.iter().zip(records).for_each(|(loan, record)| store(loan, record, &mut view, quiet));

@@ -14,11 +14,11 @@ const EXACT: [u8; 8] = i64::MIN.to_le_bytes();
 
 /// How the expiry of a key travels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Expiry {
-    /// As it is, because all groups follow one clock.
+pub enum Expiry {
+    /// As it is. Dates stay exact, and a duration is off by the difference of the two clocks.
     Exact,
-    /// The bytes begin with the time of its group, and the key keeps its remaining time to live. In
-    /// version 1 of the protocol each group has a clock of its own.
+    /// The bytes begin with the time of its group, and the key keeps its remaining time to live.
+    /// Version 1 of the protocol has only this.
     Remaining,
 }
 

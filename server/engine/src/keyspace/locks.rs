@@ -192,7 +192,7 @@ impl Locks {
     }
 
     /// Lets all leases end later. Returns their keys, each with the expiry that its lease had.
-    pub(super) fn lengthen_leases(&self, by_ms: i64) -> Vec<(LeasedKey, UnixMillis)> {
+    pub(crate) fn lengthen_leases(&self, by_ms: i64) -> Vec<(LeasedKey, UnixMillis)> {
         let (mut leases, mut keys) = (self.leases(), Vec::new());
         for lease in leases.by_id.values_mut() {
             keys.extend(lease.keys.iter().map(|key| (key.clone(), lease.expires_at)));

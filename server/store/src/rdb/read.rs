@@ -87,7 +87,7 @@ impl Loaded {
         groups.next().map_or(Some(()), |originals| locks.restore(originals)).ok_or_else(damaged)?;
         locks.raise_token(token);
         groups.try_for_each(|copies| {
-            engine.unpack_keys(&[], copies, Context::at(now, 0), &Alone).map_err(|_| damaged())
+            engine.unpack_keys(&[], copies, 0, Context::at(now, 0), &Alone).map_err(|_| damaged())
         })
     }
 

@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::FutureExt;
-use holdfast_engine::across::Loan;
+use holdfast_engine::across::{Expiry, Loan};
 use holdfast_engine::command::{Args, Flags};
-use holdfast_engine::context::PROTOCOL;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Spread;
 use holdfast_engine::slots::SlotRange;
@@ -20,6 +19,7 @@ use crate::entry::program::{KEPT_LEN_MAX, Kept, Move, StepId, Work};
 use crate::router::job::{Call, Job};
 use crate::router::leases::{self, Courier, Holders};
 use crate::router::merge::merge;
+use crate::router::plan::expiry_for;
 
 /// All other programs wait for a program, so a script may take no more rounds than this.
 const ROUNDS_MAX: u32 = 100_000;
@@ -289,7 +289,13 @@ impl<'a> Calls<'a> {
         keys.extend(further);
         let dbs = call.row.databases_of(&call.args, call.db, self.engine.keyspace().databases());
         let dbs = BTreeSet::from_iter(dbs);
-        let lends = keys.iter().flat_map(|key| dbs.iter().map(|db| Loan::of(*db, key, PROTOCOL)));
+        // The keys of a source are lent and returned without a time.
+        let expiry = if self.job.source.is_some() {
+            Expiry::Exact
+        } else {
+            expiry_for(std::slice::from_ref(call))
+        };
+        let lends = keys.iter().flat_map(|key| dbs.iter().map(|db| Loan::of(*db, key, expiry)));
         let lent = self.round(self.by_owner(lends, |lends| Work::Check { lends }))?;
         if !lent.is_empty() && self.tally.kept_len > KEPT_LEN_MAX {
             return Err(Halt::Failed(TOO_LONG));

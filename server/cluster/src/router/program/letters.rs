@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use holdfast_engine::across::{Loan, Part};
-use holdfast_engine::context::{Context, PROTOCOL};
+use holdfast_engine::across::{Expiry, Loan, Part};
+use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
@@ -47,7 +47,7 @@ impl Calls<'_> {
             }
         }
         let foreign = targets.into_iter().filter(|key| self.place_of(job.slot_of(key)) != host);
-        let loans = foreign.map(|key| Loan::of(call.db, key, PROTOCOL)).collect();
+        let loans = foreign.map(|key| Loan::of(call.db, key, Expiry::Exact)).collect();
         let mut ran = self.step(Task::new(host, Work::Bury { loans }, Some(call.clone())))?;
         let additions =
             additions(self.engine, &std::mem::take(&mut ran.loans)).map_err(Halt::Failed)?;

@@ -18,6 +18,7 @@ mod late_answers;
 mod progress;
 mod rollback;
 mod server;
+mod skew;
 mod time;
 mod weather;
 

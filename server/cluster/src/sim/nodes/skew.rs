@@ -1,0 +1,93 @@
+//! Each election makes the clock of its group lag a little. No lock ends early because it meets another group's clock.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_engine::Reply;
+use holdfast_engine::time::UnixMillis;
+use holdfast_raft::sim::executor::{self, on};
+use holdfast_raft::types::Leader;
+use tokio::time::{Instant, sleep};
+
+use super::clients::{insist, numbers};
+use super::cluster::Nodes;
+use super::progress::key_in;
+use crate::groups::GroupView;
+
+const SKEW_MS: i64 = 700;
+const TTL_MS: u128 = 3000;
+
+/// Three groups, of which one is ahead.
+async fn with_one_ahead(nth: usize) -> (Arc<Nodes>, Vec<GroupView>) {
+    let cluster = Nodes::form(3, 3).await;
+    sleep(Duration::from_secs(2)).await;
+    let views = cluster.settle().await;
+    let GroupView { id, leader: node_id, term, .. } = views[nth];
+    let raft = cluster.node(node_id).replica(id).expect("a replica");
+    let (ahead, now_us) = (UnixMillis(raft.clock().0 + SKEW_MS), raft.surroundings.monotonic_us());
+    raft.applied().clock.take_over(Leader { term, node_id }, ahead, now_us);
+    (cluster, views)
+}
+
+/// Asserts that a command takes a lock only once its TTL has passed, and soon after that.
+async fn assert_lasts(cluster: &Nodes, since: Instant, take: String) {
+    while !matches!(insist(cluster, &take).await, Reply::Ok | Reply::Record(_) | Reply::Integer(1))
+    {
+        assert!(since.elapsed().as_millis() < TTL_MS + 500, "{take}: it does not end");
+        sleep(Duration::from_millis(20)).await;
+    }
+    assert!(since.elapsed().as_millis() >= TTL_MS - 3, "{take}: after {:?}", since.elapsed());
+}
+
+#[test]
+fn a_merge_shortens_no_lock() {
+    for lower in 0..2 {
+        executor::run(1, async move {
+            let (cluster, views) = with_one_ahead(lower).await;
+            let [lock, shared, leased, plain] =
+                ["lock", "shared", "leased", "plain"].map(|name| key_in(&views[lower + 1], name));
+            let since = Instant::now();
+            let lease = numbers(&insist(&cluster, &format!("lease.grant {TTL_MS}")).await)[0];
+            for line in [
+                format!("lock.acquire {lock} first {TTL_MS}"),
+                format!("lock.acquire {shared} first {TTL_MS} shared"),
+                format!("set {leased} first lease {lease}"),
+                format!("set {plain} first px {TTL_MS}"),
+            ] {
+                insist(&cluster, &line).await;
+            }
+            let (node, ids) = (cluster.node(1), (views[lower].id, views[lower + 1].id));
+            assert_eq!(
+                on(1, async move { node.merge(ids.0, ids.1).await }).await.expect("no crash"),
+                Ok(())
+            );
+            tokio::join!(
+                assert_lasts(&cluster, since, format!("lock.acquire {lock} second 1")),
+                assert_lasts(&cluster, since, format!("lock.acquire {shared} second 1")),
+                assert_lasts(&cluster, since, format!("set {leased} second nx")),
+                assert_lasts(&cluster, since, format!("set {plain} second nx")),
+            );
+        });
+    }
+}
+
+#[test]
+fn locks_that_are_taken_together_count_by_their_own_groups() {
+    for ahead in 0..2 {
+        executor::run(1, async move {
+            let (cluster, views) = with_one_ahead(ahead).await;
+            let [a, b, c, d] = [(0, "a"), (1, "b"), (0, "c"), (1, "d")]
+                .map(|(nth, name)| key_in(&views[nth], name));
+            let since = Instant::now();
+            insist(&cluster, &format!("msetex 2 {a} first {b} first nx px {TTL_MS}")).await;
+            insist(&cluster, &format!("set {c} first px {TTL_MS}")).await;
+            tokio::join!(
+                assert_lasts(&cluster, since, format!("set {a} second nx")),
+                assert_lasts(&cluster, since, format!("msetnx {c} second {d} second")),
+            );
+            let date = cluster.wall_ms() + 60_000;
+            insist(&cluster, &format!("msetex 2 {a} x {b} x pxat {date}")).await;
+            assert_eq!(insist(&cluster, &format!("pexpiretime {a}")).await, Reply::Integer(date));
+        });
+    }
+}
