@@ -34,8 +34,10 @@ pub struct Restore<'a> {
     last: SegmentId,
     /// Of the snapshot.
     pub manifest: Manifest,
-    /// The greatest fencing token that the whole backup knows of, and its time.
-    pub last_token: (u64, Time),
+    /// The greatest fencing token that the whole backup knows of.
+    pub last_token: u64,
+    /// The time of its oldest snapshot.
+    pub begins: Time,
     read: Cell<u64>,
 }
 
@@ -131,7 +133,8 @@ impl Archive {
             snapshot,
             last,
             manifest,
-            last_token: (end.token, end.time),
+            last_token: end.token,
+            begins: snapshots[0].time,
             read: Cell::new(0),
         })
     }

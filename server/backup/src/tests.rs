@@ -157,7 +157,10 @@ fn a_successor_continues_the_chain_and_a_gap_begins_another() {
             ),
         }
     }
-    assert_eq!(archive.restore(Some(Time(2000))).unwrap().last_token.0, 10);
+    for time in [2000, 9000] {
+        let restore = archive.restore(Some(Time(time))).unwrap();
+        assert_eq!((restore.last_token, restore.begins), (10, Time(1000)));
+    }
 }
 
 #[test]

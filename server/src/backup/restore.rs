@@ -98,10 +98,12 @@ fn restore(archive: &Archive, until: Option<Time>, node: &Node) -> Done<String> 
     let (mut loader, dir, target) =
         (Loader::new(archive, until)?, node.settings.dir(), node.persist.rdb_path());
     let groups = loader.load()?;
-    let ((token, since), locks) = (loader.restore.last_token, Locks::default());
+    let (token, since, locks) =
+        (loader.restore.last_token, loader.restore.begins, Locks::default());
     let token =
         groups.iter().map(|group| group.engine().keyspace().locks().token()).fold(token, u64::max);
     // One more for each microsecond since, so that a second restore also passes the tokens after the first.
+    // Not since the end of the backup, which moves on while its source runs.
     let passed_us = node.clock.now_ms().saturating_sub(since.0.unsigned_abs()) * 1000;
     locks.raise_token(token.saturating_add(TOKEN_GAP + passed_us).min(TOKEN_MAX));
     let users = profile::write(&dir, &loader.profile)?;

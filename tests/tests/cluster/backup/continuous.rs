@@ -66,8 +66,11 @@ fn assert_undoes_flushall(client: &mut Client, url: &str) {
     let before = moment(client);
     assert!(client.line("FLUSHALL").is_ok() && client.line("ACL DELUSER alice").int() == 1);
     let mut last = token(client, "after");
-    wait_until_backed_up(client);
-    for _ in 0..2 {
+    // The backup goes on between the restores, and its end is older at the first one.
+    for age_ms in [500, 0] {
+        assert!(client.line("SET gone 1").is_ok() && client.line("DEL gone").int() == 1);
+        wait_until_backed_up(client);
+        std::thread::sleep(Duration::from_millis(age_ms));
         let server = restored(&[url, "--until", &before]);
         let next = token(&mut server.client(), "after");
         assert!(std::mem::replace(&mut last, next) < next);
