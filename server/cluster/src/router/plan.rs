@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_engine::CommandError;
 use holdfast_engine::across::{Expiry, Loan};
 use holdfast_engine::command::Group;
-use holdfast_engine::handler::options::is;
 use holdfast_engine::handler::{Handler, Spread};
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::Watch;
@@ -69,14 +68,10 @@ pub(crate) fn wants_refusal(job: &Job<'_>) -> bool {
     job.is_script() && job.calls[0].args[1].starts_with(b"-- redlock:lock-take\n")
 }
 
-/// How expiries travel with the keys that these calls borrow. Clients take several locks at once with MSETNX and
-/// MSETEX, so those count each TTL by the clock of its own group.
+/// How expiries travel with the keys that these calls borrow.
 pub(crate) fn expiry_for(calls: &[Call<'_>]) -> Expiry {
-    let is_date = |word: &&[u8]| is(word, "exat") || is(word, "pxat");
-    let counts_durations = |call: &Call<'_>| {
-        call.row.name == "msetnx" || call.row.name == "msetex" && !call.args.iter().any(is_date)
-    };
-    if calls.iter().all(counts_durations) { Expiry::Remaining } else { Expiry::Exact }
+    let counts_durations = calls.iter().all(|call| (call.row.counts_durations)(&call.args));
+    if counts_durations { Expiry::Remaining } else { Expiry::Exact }
 }
 
 /// Whether a job has a script, a change of a lease, or a command whose values need not be borrowed whole.

@@ -266,7 +266,7 @@ pub const ROWS: &[Command] = &[
             "key value [key value ...]",
             "Atomically creates or modifies the string values of one or more keys.",
         ),
-    Command::write("msetnx", -3, Group::String, msetnx)
+    Command::write("msetnx", -3, Group::String, msetnx).counts_durations(|_| true)
         .keys(&[KeySpec::range(1, -1, 2, Access::Create)])
         .flags(Flags::DENYOOM)
         .doc(

@@ -103,6 +103,7 @@ const PAIRS: KeySpec = KeySpec {
 /// The rows of this file.
 pub const ROWS: &[Command] = &[Command::write("msetex", -4, Group::String, msetex)
     .keys(&[PAIRS])
+    .counts_durations(|args| !args.iter().any(|word| is(word, "exat") || is(word, "pxat")))
     .flags(Flags::DENYOOM.with(Flags::MOVABLE_KEYS))
     .doc(
         "8.4.0",

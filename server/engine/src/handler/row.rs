@@ -148,6 +148,8 @@ pub struct Command {
     pub spread: Spread,
     /// Runs it if several of those groups own its keys.
     pub stepwise: Option<Stepwise>,
+    /// Whether a call may take locks in several groups, so that each TTL must count by its own group's clock.
+    pub counts_durations: fn(Args<'_>) -> bool,
     /// What it does with a lease.
     pub lease: Option<LeaseUse>,
     /// The version of Redis (or `holdfast 0.1`) that introduced it.
@@ -189,6 +191,7 @@ impl Command {
             deadline: None,
             spread: Spread::Together,
             stepwise: None,
+            counts_durations: |_| false,
             lease: None,
             since: "1.0.0",
             protocol: 1,
@@ -349,6 +352,13 @@ impl Command {
     #[must_use]
     pub const fn spread(mut self, spread: Spread) -> Self {
         self.spread = spread;
+        self
+    }
+
+    /// Sets which calls count each TTL by its own group's clock. They must neither name nor copy a date.
+    #[must_use]
+    pub const fn counts_durations(mut self, counts: fn(Args<'_>) -> bool) -> Self {
+        self.counts_durations = counts;
         self
     }
 
