@@ -72,6 +72,19 @@ fn a_merge_shortens_no_lock() {
 }
 
 #[test]
+fn a_colocation_shortens_no_lock() {
+    executor::run(1, async {
+        let (cluster, views) = with_one_ahead(0).await;
+        let prefix = key_in(&views[0], "app");
+        let (lock, since, node) = (key_in(&views[1], &prefix), Instant::now(), cluster.node(1));
+        insist(&cluster, &format!("lock.acquire {lock} first {TTL_MS}")).await;
+        let moved = on(1, async move { node.colocate(prefix.into()).await }).await;
+        assert_eq!(moved.expect("no crash"), Ok(()));
+        assert_lasts(&cluster, since, format!("lock.acquire {lock} second 1")).await;
+    });
+}
+
+#[test]
 fn locks_that_are_taken_together_count_by_their_own_groups() {
     for ahead in 0..2 {
         executor::run(1, async move {
