@@ -184,9 +184,16 @@ impl RaftNode {
             let extra = || {
                 extra_time(usize::try_from(running.log.len_after(committed)).unwrap_or(usize::MAX))
             };
+            // Probes wait for no disk. Until it gives up, a leader that hears nothing keeps those
+            // who hear it from voting.
+            let is_cut_off = || {
+                let limit = patience + CONNECT_ROUND_TRIPS * self.longest_round_trip() + extra();
+                self.home().logs_records()
+                    && self.majority_reached().is_some_and(|at| at.elapsed().min(silent) > limit)
+            };
             state == ServerState::Leader
                 && silent > patience
-                && silent > patience + self.term_start_time() + extra()
+                && (is_cut_off() || silent > patience + self.term_start_time() + extra())
         };
         if self.quorum.swap(!lost, Release) == lost {
             let group = self.group;

@@ -198,6 +198,24 @@ fn a_leader_is_elected_at_a_distance_and_with_slow_disks() {
 }
 
 #[test]
+fn slow_disks_do_not_keep_a_leader_that_hears_nothing() {
+    with_one_and_several(3, |cluster, views| async move {
+        let view = views.last().expect("a group");
+        cluster.ids().into_iter().for_each(|id| executor::slow_down_disk(id, SECOND / 3));
+        work_without_errors(&cluster, view.leader, &views, 2 * SECOND).await;
+        network::with(|network| {
+            network.cut = cluster.ids().iter().map(|id| (*id, view.leader)).collect()
+        });
+        sleep(2 * SECOND).await;
+        let terms = cluster
+            .ids()
+            .into_iter()
+            .filter_map(|id| Some(cluster.node(id).replica(view.id)?.term()));
+        assert!(terms.max() > Some(view.term), "no election has begun{}", cluster.describe());
+    });
+}
+
+#[test]
 fn distance_and_slow_disks_cause_no_error_and_no_election() {
     with_one_and_several(3, |cluster, views| async move {
         for id in cluster.ids() {
