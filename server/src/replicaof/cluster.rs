@@ -31,6 +31,7 @@ pub async fn choose(node: Arc<Node>, address: Option<Address>) -> Result<Reply, 
     if address.as_ref().is_some_and(|address| address.host.contains(' ')) {
         return Err(CommandError::known("ERR Invalid master host"));
     }
+    let cluster = node.cluster().map(Arc::clone);
     let chosen = tokio::task::spawn_blocking(move || {
         let mut items = Items::of_source(SourceTime::Relative);
         if address.is_none() && node.source.is_loading() {
@@ -53,10 +54,12 @@ pub async fn choose(node: Arc<Node>, address: Option<Address>) -> Result<Reply, 
         link::update_read_only(&node);
         proposed
     });
-    match chosen.await {
-        Ok(proposed) => proposed.map(|()| Reply::Ok),
-        Err(_) => Err(CommandError::known("ERR REPLICAOF crashed; see the log")),
+    chosen.await.map_err(|_| CommandError::known("ERR REPLICAOF crashed; see the log"))??;
+    // Each node decides by its own settings whether it takes a write.
+    if let Some(cluster) = cluster {
+        cluster.wait_for_settings().await;
     }
+    Ok(Reply::Ok)
 }
 
 /// REPLICAOF on any member, for a client that cannot wait for the outcome. A failure is logged.

@@ -62,6 +62,26 @@ fn replicate_through_failovers(groups: usize) {
     cluster.assert_groups_alike();
 }
 
+#[test]
+fn all_nodes_refuse_or_take_writes_as_soon_as_replicaof_is_answered() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let follow = format!("REPLICAOF 127.0.0.1 {}", silent.local_addr().unwrap().port());
+    for groups in [1, 4] {
+        let cluster = Cluster::with_groups(&vec![Place::default(); 3], groups, &[]);
+        let mut clients: Vec<_> = cluster.nodes.iter().map(|node| node.client()).collect();
+        for round in 0..27 {
+            let (operator, writer) = (round % 3, round / 3 % 3);
+            assert!(clients[operator].line(&follow).is_ok());
+            assert!(clients[writer].line("SET k v").is_error("READONLY"));
+            assert!(clients[operator].line("REPLICAOF NO ONE").is_ok());
+            assert_eq!(clients[writer].line("SET k v").text(), "OK");
+        }
+    }
+}
+
 /// Sentinel sends its REPLICAOF inside MULTI, to every node that has ever led.
 #[test]
 fn a_transaction_may_change_the_source_but_neither_begin_nor_end_the_replication() {

@@ -66,6 +66,8 @@ pub(crate) enum Message {
     Entries { group: GroupId, from: u64, to: u64 },
     /// For any node: keep the keys that its replicas change. Answered with the number of its recording.
     Record {},
+    /// For any node: answer once it has applied the entries of group 0 below this index.
+    Applies { next: u64 },
 }
 
 /// Messages from one node for the subscribers of another.
@@ -161,6 +163,7 @@ wire_enum!(Message:
     23 => Head { group },
     24 => Entries { group, from, to },
     25 => Record {},
+    26 => Applies { next },
 );
 
 impl Message {

@@ -397,6 +397,10 @@ impl Cluster {
                     self.tell_missed(node, ms);
                     Ok(Reply::Ok)
                 }
+                Ok(Message::Applies { next }) => {
+                    self.home.applied().reaches(next).await;
+                    Ok(Reply::Ok)
+                }
                 Ok(Message::Drives { number }) => {
                     Ok(Reply::Bool(locked(&self.driven).contains(&number)))
                 }

@@ -4,6 +4,7 @@ use futures_util::future::{BoxFuture, join_all};
 use holdfast_engine::keyspace::Keyspace;
 
 use crate::entry::action::Action;
+use crate::groups::message::Message;
 use crate::groups::table::Cluster;
 use crate::remote::ReadPoint;
 use crate::replica::node::RaftNode;
@@ -49,6 +50,19 @@ impl Cluster {
             let map = self.map();
             let routes: Vec<_> = map.routes().iter().filter(|route| self.is_up(route)).collect();
             join_all(routes.into_iter().map(|route| self.adjust(&route.raft))).await;
+        })
+    }
+
+    /// Waits until the nodes that answer have the settings that this one has, `raft-wait-timeout` at most.
+    pub fn wait_for_settings(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let request = Message::Applies { next: self.home.applied().next_index() }.request();
+            let others = self
+                .nodes()
+                .into_keys()
+                .filter(|id| *id != self.id() && self.home.answers_probes(*id));
+            join_all(others.map(|id| self.home.ask_node(id, &request, self.home.wait_timeout())))
+                .await;
         })
     }
 
