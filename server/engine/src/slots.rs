@@ -40,6 +40,12 @@ impl SlotRange {
         self.first.max(other.first) < self.end.min(other.end)
     }
 
+    /// The first `count` slots, or all if they are fewer.
+    #[must_use]
+    pub fn head(self, count: u16) -> Self {
+        Self { end: self.end.min(self.first.saturating_add(count)), ..self }
+    }
+
     /// The last slot.
     #[must_use]
     pub fn last(self) -> u16 {

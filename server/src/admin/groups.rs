@@ -48,6 +48,7 @@ fn list(call: &Call<'_>) -> Answered {
             ("applied_index", own.as_ref().map_or(Reply::Nil, |own| number(own.applied_index))),
             ("held_entry", own.and_then(|own| own.held).map_or(Reply::Nil, |at| number(at.index))),
             ("prepared", Reply::count(raft.open_transactions().0)),
+            ("leaving_slots", number(raft.leaving_slots().into())),
         ];
         Reply::Map(fields.into_iter().map(|(name, value)| (text(name), value)).collect())
     });

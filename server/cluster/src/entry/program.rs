@@ -66,7 +66,7 @@ pub(crate) enum Work {
     Keep { reply: Bytes },
     /// Look a tag of RAFT.ONCE up: the reply is nil, or an array of the first reply. Or note an encoded one.
     Once { client: Bytes, tag: u64, reply: Option<Bytes> },
-    /// Lock all slots, and read the keys that will leave. The reply is their encoded luggage.
+    /// Lock and read the keys that will leave. The reply is their encoded luggage.
     Pack { leaving: Leaving },
     /// Own other keys. Applied only at its commit, because the maps of all nodes follow it.
     Place { placement: Placement },

@@ -78,6 +78,13 @@ impl RaftNode {
         (ledger.prepared.len() + usize::from(holds), ledger.decided.len() + queued)
     }
 
+    /// How many of its first slots are locked because a merge is moving them.
+    #[must_use]
+    pub fn leaving_slots(&self) -> u16 {
+        let end = self.applied.ledger().programs.hold.as_ref().map_or(0, |hold| hold.leaving.end);
+        end.saturating_sub(self.slots().first)
+    }
+
     /// Runs a task until it ends or the replica leaves this node.
     pub fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
         let raft = Arc::clone(self);

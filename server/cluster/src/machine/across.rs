@@ -60,10 +60,11 @@ impl Run<'_> {
             Proposal::Command | Proposal::Once(_) | Proposal::Transaction { .. }
                 if !keyspace.is_partial() =>
             {
-                // A backup of one group is consistent at any entry, but the last step of a merge must keep commands
+                // A backup of one group is consistent at any entry, but a program that outlasts a merge must keep commands
                 // out. Never those of a source: its position, which follows them in the entry, would move on.
-                let is_merging = keyspace.was_divided() && applied.ledger().programs.hold.is_some();
-                return (is_merging && self.source.is_none()).then_some(Bounce::Locked);
+                let is_held = keyspace.was_divided()
+                    && applied.ledger().programs.hold.as_ref().is_some_and(|of| of.all.is_some());
+                return (is_held && self.source.is_none()).then_some(Bounce::Locked);
             }
             Proposal::Command | Proposal::Once(_) => {
                 needs.add_command(self.row_of(args)?, args, &keyspace.colocation())
@@ -160,11 +161,11 @@ impl Run<'_> {
         let applied = state.applied;
         let answered = match Action::decoded(action) {
             Ok(Action::Prepare { attempt, slots, lends }) => self
-                .check_slots(slots)
+                .check_staying(applied, slots)
                 .and_then(|()| self.check_part(work, &lends, &[]))
                 .and_then(|()| self.prepare(&state, (attempt, &lends), work, context)),
             Ok(Action::Decide { attempt, slots, votes }) => self
-                .check_slots(slots)
+                .check_staying(applied, slots)
                 .and_then(|()| self.check_part(work, &[], &votes.loans))
                 .and_then(|()| self.decide(&mut state, (attempt, &votes), work, context)),
             Ok(Action::Finish { id, commit: Some(commit) }) => {
@@ -227,12 +228,14 @@ impl Run<'_> {
                 state.announce();
                 Ok(Answer::Done)
             }
-            Ok(Action::Lease { slots, step }) => self.check_slots(slots).and_then(|()| {
-                self.check_leased_keys(applied, &step)?;
-                Ok(Answer::Stepped {
-                    kept: self.lease(&step, &self.steps_of(work)?, context).into(),
+            Ok(Action::Lease { slots, step }) => {
+                self.check_staying(applied, slots).and_then(|()| {
+                    self.check_leased_keys(applied, &step)?;
+                    Ok(Answer::Stepped {
+                        kept: self.lease(&step, &self.steps_of(work)?, context).into(),
+                    })
                 })
-            }),
+            }
             Ok(Action::LeaveSource) => {
                 applied.ledger().layout.has_source = false;
                 Ok(Answer::Done)
@@ -262,6 +265,11 @@ impl Run<'_> {
     pub(super) fn check_slots(&self, slots: SlotRange) -> Result<(), Outcome> {
         let is_current = !slots.is_empty() && slots == self.node.engine().keyspace().slots();
         if is_current { Ok(()) } else { Err(Outcome::Bounced(Bounce::Moved)) }
+    }
+
+    /// As [`Self::check_slots`], for an action that may run in the middle of a merge.
+    fn check_staying(&self, applied: &Applied, slots: SlotRange) -> Result<(), Outcome> {
+        if applied.ledger().has_grown_from(slots) { Ok(()) } else { self.check_slots(slots) }
     }
 
     fn needs_of(&self, (steps, watches): Work<'_>) -> Needs {

@@ -3,6 +3,7 @@
 use holdfast_engine::Reply;
 use holdfast_engine::context::Context;
 use holdfast_engine::engine::Engine;
+use holdfast_engine::handler::LeaseUse;
 use holdfast_engine::keyspace::{LockMode, Plan, View};
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::transaction::Step;
@@ -34,6 +35,15 @@ impl Run<'_> {
         } else {
             Ok(())
         }
+    }
+
+    /// Ends a lease with its keys in this group.
+    pub(super) fn revoke(&mut self, id: u64, context: Context) {
+        let mut rows = self.node.engine().table().rows().iter();
+        let row = rows.find(|row| row.lease == Some(LeaseUse::Revokes));
+        let (row, text) = (*row.expect("Invariant: every table has leases"), id.to_string());
+        let step = Step { row, args: &[row.name.as_bytes(), text.as_bytes()], db: context.db };
+        self.lease(&LeaseStep::Revoke { id }, &[step], context);
     }
 
     pub(super) fn lease(

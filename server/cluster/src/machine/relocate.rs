@@ -60,10 +60,7 @@ impl Run<'_> {
                 check_prefix(prefix, colocation.prefixes())?;
                 (slots.contains(slot_of(prefix)), SlotRange::NONE)
             }
-            Leaving::Slots { count } => (
-                *count == 0,
-                SlotRange { end: slots.end.min(slots.first.saturating_add(*count)), ..slots },
-            ),
+            Leaving::Slots { count } => (*count == 0, slots.head(*count)),
         };
         let leaves = |key: &[u8]| match leaving {
             Leaving::Prefix { prefix } => key.starts_with(prefix),
@@ -106,13 +103,14 @@ impl Run<'_> {
             sequence = sequence.max(luggage.sequence) + 1;
             // The other group's clock may lag, and nothing tells that from the time on the way.
             let later_ms = self.now.ms_since(luggage.at).max(0);
-            engine.unpack_keys(
+            let ended = engine.unpack_keys(
                 loans,
                 &luggage.locks,
                 later_ms,
                 Context { sequence, ..context },
                 host,
             )?;
+            ended.into_iter().for_each(|id| self.revoke(id, Context { sequence, ..context }));
             sequence = state.once.absorb(once, sequence);
             self.last_sequence = sequence;
         }
@@ -122,9 +120,11 @@ impl Run<'_> {
         let new = placement.prefix.clone().filter(|prefix| !layout.prefixes.contains(prefix));
         layout.prefixes.extend(new);
         layout.impose(placement.slots, engine.keyspace());
+        // A key that has expired since it was read lives on in the other group, and must cause no event here.
+        let now = ledger.programs.hold.as_ref().map_or(context.now, |hold| hold.since);
         drop(ledger);
         if placement.arrivals.is_empty() {
-            engine.drop_foreign_keys(context, host)?;
+            engine.drop_foreign_keys(Context { now, ..context }, host)?;
         }
         state.announce();
         Ok(())

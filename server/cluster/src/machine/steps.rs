@@ -18,7 +18,7 @@ use holdfast_raft::runtime::threads::run_long;
 use super::run::{GroupState, Run};
 use crate::entry::action::Answer;
 use crate::entry::codec::Wire;
-use crate::entry::layout::NO_NEIGHBOURS;
+use crate::entry::layout::{Leaving, NO_NEIGHBOURS};
 use crate::entry::outcome::Outcome;
 use crate::entry::program::{KEPT_LEN_MAX, Kept, Move, Program, StepId, Work};
 use crate::state::applied::Applied;
@@ -98,7 +98,8 @@ impl Run<'_> {
         let Some(hold) = applied.ledger().programs.release(number) else { return };
         if self.node.has_blocked_clients() || self.node.has_lock_waiters() {
             hold.written.iter().for_each(|(db, key)| self.effects.ready(*db, key));
-            let databases = hold.all.map_or(0, |_| self.node.engine().keyspace().databases());
+            let is_wide = hold.all.is_some() || !hold.leaving.is_empty();
+            let databases = if is_wide { self.node.engine().keyspace().databases() } else { 0 };
             self.effects.notices.extend((0..databases).map(|db| Notice::ReadyDb(DbIndex(db))));
         }
     }
@@ -122,13 +123,17 @@ impl Run<'_> {
             return Ok(Answer::Stepped { kept });
         }
         let keyspace = self.node.engine().keyspace();
-        if keyspace.slots().is_empty() {
+        let slots = keyspace.slots();
+        if slots.is_empty() {
             return Ok(Answer::Stepped { kept: Reply::error(NO_NEIGHBOURS).into() });
         }
         let mut needs = needs_of(work, commands, &keyspace.colocation());
+        let placed = if let Work::Place { placement } = work { placement.slots } else { slots };
         // Commands in a group with all slots do not tell which they need.
-        needs.all |= !keyspace.is_partial();
+        needs.all |= placed == SlotRange::ALL;
         ledger.claim_for_step(&needs, self.now).map_err(Outcome::Bounced)?;
+        // No read may run while keys come or go.
+        needs.all |= placed != slots;
         ledger.layout.has_source |= self.source.is_some();
         applied.disturbances.note_locks(&needs);
         let hold = ledger.programs.hold.get_or_insert_with(|| Hold::new(number, self.now));
@@ -150,6 +155,7 @@ impl Run<'_> {
         self.effects.notices.extract_if(earlier.., wakes).for_each(drop);
         if let Some(hold) = &mut applied.ledger().programs.hold {
             hold.kept.insert(id, (sum, kept.clone()));
+            unlock_staying(hold, work, slots);
         }
         Ok(Answer::Stepped { kept })
     }
@@ -293,6 +299,18 @@ impl Run<'_> {
             }
         }
     }
+}
+
+/// After a step of a merge in a group that had `slots`, keeps only those locked that are about to leave it. The
+/// next step may have to wait for a group that is down.
+fn unlock_staying(hold: &mut Hold, work: &Work, slots: SlotRange) {
+    match work {
+        Work::Pack { leaving: Leaving::Slots { count } } => hold.leaving = slots.head(*count),
+        Work::Place { placement } if placement.slots.end > slots.end => hold.former = slots,
+        Work::Place { placement } if placement.slots != slots => {}
+        _ => return,
+    }
+    hold.all = None;
 }
 
 /// The streams to which a command may send dead letters, from those of its keys that are here.

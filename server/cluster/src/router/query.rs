@@ -145,8 +145,10 @@ impl Cluster {
                 }
                 _ => u64::MAX,
             });
+            let has_slots = raft.slots() == slots
+                || !job.needs.all && raft.applied().ledger().has_grown_from(slots);
             outcomes.push(match outcome {
-                _ if raft.slots() != slots => Outcome::Bounced(Bounce::Moved),
+                _ if !has_slots => Outcome::Bounced(Bounce::Moved),
                 _ if !job.needs.are_within(slots) || keyspace.colocation() != colocation => {
                     Outcome::Bounced(Bounce::Moved)
                 }

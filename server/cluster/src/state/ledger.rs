@@ -131,6 +131,11 @@ impl Ledger {
             || self.programs.hold.as_ref().is_some_and(|hold| hold.has_any(&needs.slots))
     }
 
+    /// Whether a merge that is not over has added to exactly these slots.
+    pub(crate) fn has_grown_from(&self, slots: SlotRange) -> bool {
+        !slots.is_empty() && self.programs.hold.as_ref().is_some_and(|hold| hold.former == slots)
+    }
+
     /// Checks that the running program can have these slots too.
     pub(crate) fn claim_for_step(&mut self, needs: &Needs, now: UnixMillis) -> Result<(), Bounce> {
         let hold = self.programs.hold.take();

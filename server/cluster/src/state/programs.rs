@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 
 use crate::entry::codec::{Wire, wire_struct};
@@ -30,6 +31,10 @@ pub(crate) struct Hold {
     slots: BTreeMap<u16, UnixMillis>,
     /// Since when it has had all.
     pub(crate) all: Option<UnixMillis>,
+    /// The slots that a merge takes from the group. They are locked too.
+    pub(crate) leaving: SlotRange,
+    /// The slots that the group had before a merge gave it more. Maps show these until the other group has followed.
+    pub(crate) former: SlotRange,
     /// The result of each step, with a checksum of its commands.
     pub(crate) kept: BTreeMap<StepId, (u32, Kept)>,
     /// The keys whose waiting clients are served once it is over.
@@ -63,11 +68,15 @@ impl Programs {
 impl Hold {
     pub(crate) fn new(number: u64, since: UnixMillis) -> Self {
         let (slots, kept, written) = Default::default();
-        Self { number, since, slots, all: None, kept, written }
+        let (leaving, former) = (SlotRange::NONE, SlotRange::NONE);
+        Self { number, since, slots, all: None, leaving, former, kept, written }
     }
 
     pub(crate) fn has_any(&self, slots: &[u16]) -> bool {
-        self.all.is_some() || slots.iter().any(|slot| self.slots.contains_key(slot))
+        self.all.is_some()
+            || slots
+                .iter()
+                .any(|slot| self.slots.contains_key(slot) || self.leaving.contains(*slot))
     }
 
     /// Locks slots. Returns the time of a command on them.
@@ -78,7 +87,7 @@ impl Hold {
 }
 
 wire_struct!(Programs: queue, last, ended, hold);
-wire_struct!(Hold: number, since, slots, all, kept, written);
+wire_struct!(Hold: number, since, slots, all, leaving, former, kept, written);
 
 #[cfg(test)]
 mod tests {

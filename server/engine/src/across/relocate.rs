@@ -55,6 +55,8 @@ impl Engine {
         // Cannot fail: these bytes were made by the same code.
         let _ = locks.restore(&self.keyspace().locks().save());
         locks.narrow(slots, &self.keyspace().colocation());
+        // No lock keeps those from being renewed or revoked meanwhile. The other group gets them with a first key.
+        locks.drop_keyless();
         locks.save()
     }
 
@@ -66,7 +68,7 @@ impl Engine {
     }
 
     /// Stores the results of [`Engine::pack_keys`] and [`Engine::pack_locks`]. Keys, locks and leases end
-    /// `later_ms` later than they would have.
+    /// `later_ms` later than they would have. Returns the leases whose original has ended here: they must be revoked.
     ///
     /// # Errors
     /// If the shards could not be locked or something is damaged. Nothing has changed then.
@@ -77,7 +79,7 @@ impl Engine {
         later_ms: i64,
         context: Context,
         host: &dyn Host,
-    ) -> Result<(), CommandError> {
+    ) -> Result<Vec<u64>, CommandError> {
         let (mut records, arriving) = (records_of(loans, context.now)?, Locks::default());
         arriving
             .restore(locks)
@@ -94,9 +96,8 @@ impl Engine {
         let mut view = View::lock(self.keyspace(), &Plan::All, LockMode::Write, context, host)?;
         let quiet = &mut Effects::new(EventClass::NONE);
         loans.iter().zip(records).for_each(|(loan, record)| store(loan, record, &mut view, quiet));
-        for ((db, key), [before, after]) in
-            view.locks().absorb(&arriving, self.keyspace().slots(), context.now)
-        {
+        let (changed, new) = view.locks().absorb(&arriving, context.now);
+        for ((db, key), [before, after]) in changed {
             view.select(db);
             // A string belongs to its lease only while it has the same expiry.
             if view
@@ -106,7 +107,7 @@ impl Engine {
                 view.set_expiry(&key, Some(after), quiet);
             }
         }
-        Ok(())
+        Ok(if self.keyspace().slots().contains(0) { new } else { Vec::new() })
     }
 
     /// Removes the keys of slots that this group no longer owns.

@@ -87,7 +87,12 @@ impl Loaded {
         groups.next().map_or(Some(()), |originals| locks.restore(originals)).ok_or_else(damaged)?;
         locks.raise_token(token);
         groups.try_for_each(|copies| {
-            engine.unpack_keys(&[], copies, 0, Context::at(now, 0), &Alone).map_err(|_| damaged())
+            let ended = engine
+                .unpack_keys(&[], copies, 0, Context::at(now, 0), &Alone)
+                .map_err(|_| damaged())?;
+            // A copy must not bring back an original that has ended.
+            ended.into_iter().for_each(|id| engine.keyspace().locks().remove_lease(id));
+            Ok(())
         })
     }
 

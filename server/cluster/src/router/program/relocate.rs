@@ -1,4 +1,4 @@
-//! The programs that move keys between groups. Each locks its groups whole.
+//! The programs that move keys between groups. A colocation locks all groups, and a shift the slots that move.
 //!
 //! Invariant: a group gives keys up only after the other one has committed them.
 
@@ -74,7 +74,7 @@ impl Calls<'_> {
         if lower.end != upper.first {
             return Err(Halt::Failed(NO_NEIGHBOURS));
         }
-        let (at, len) = (upper.end.min(upper.first.saturating_add(count)), len_of(&arrivals));
+        let (at, len) = (upper.head(count).end, len_of(&arrivals));
         self.round(vec![place_at(
             0,
             Placement { slots: SlotRange { end: at, ..lower }, prefix: None, arrivals },

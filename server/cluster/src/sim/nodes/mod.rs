@@ -15,6 +15,7 @@ mod distance;
 mod faults;
 mod idle;
 mod late_answers;
+mod outages;
 mod progress;
 mod rollback;
 mod server;

@@ -94,17 +94,23 @@ impl Locks {
         leases.by_end.retain(|(_, id)| leases.by_id.contains_key(id));
     }
 
-    /// As the owner of `slots`, takes over the token counter and the leases that come with keys of another
-    /// group. Returns the keys whose lease has another expiry here: that from before, and the new one.
+    /// Drops the leases that list no key.
+    pub(crate) fn drop_keyless(&self) {
+        let leases = &mut *self.leases();
+        leases.by_id.retain(|_, lease| !lease.keys.is_empty());
+        leases.by_end.retain(|(_, id)| leases.by_id.contains_key(id));
+    }
+
+    /// Takes over the token counter and the leases that come with keys of another group. Returns the keys whose
+    /// lease has another expiry here, with that from before and the new one; and the leases that were not here.
     pub(crate) fn absorb(
         &self,
         other: &Self,
-        slots: SlotRange,
         now: UnixMillis,
-    ) -> Vec<(LeasedKey, [UnixMillis; 2])> {
+    ) -> (Vec<(LeasedKey, [UnixMillis; 2])>, Vec<u64>) {
         self.raise_token(other.token());
         let arriving = std::mem::take(&mut other.leases().by_id);
-        let (mut leases, mut changed) = (self.leases(), Vec::new());
+        let (mut leases, mut changed, mut new) = (self.leases(), Vec::new(), Vec::new());
         leases.remove_expired(now);
         for (id, lease) in arriving {
             match leases.by_id.get_mut(&id) {
@@ -118,12 +124,13 @@ impl Locks {
                     own.keys.extend(lease.keys);
                     lease.ranges.into_iter().for_each(|slots| own.add_range(slots));
                 }
-                // A copy must not bring back an original that has ended.
-                None if slots.contains(0) => {}
-                None => leases.insert(id, lease),
+                None => {
+                    leases.insert(id, lease);
+                    new.push(id);
+                }
             }
         }
-        changed
+        (changed, new)
     }
 }
 
