@@ -15,9 +15,9 @@ use crate::dump::packed::{pack, unpack};
 use crate::effects::{Effects, EventClass};
 use crate::engine::Engine;
 use crate::error::CommandError;
-use crate::host::Host;
+use crate::host::{Alone, Host};
 use crate::keyspace::{LockMode, Plan, View};
-use crate::record::Record;
+use crate::record::{Record, Value};
 use crate::time::{DbIndex, UnixMillis};
 use crate::transaction::{Replies, Step, Watch, may_run};
 
@@ -125,6 +125,28 @@ impl Engine {
         effects.notices.append(&mut wake_ups.notices);
         effects.garbage.append(&mut wake_ups.garbage);
         Ok(self.run_in_view(part.steps, &mut view, effects).into_iter().collect())
+    }
+
+    /// Reads a key and its version. `None` if it takes more than `len_max` bytes of memory.
+    ///
+    /// # Errors
+    /// As [`Engine::prepare_part`].
+    pub fn copy_key(
+        &self,
+        key: &[u8],
+        len_max: usize,
+        context: Context,
+    ) -> Result<Option<(Loan, u64)>, CommandError> {
+        let plan = Plan::One(self.place(context.db, key));
+        let mut view = View::lock(self.keyspace(), &plan, LockMode::Read, context, &Alone)?;
+        let len_of = |record: &Record| match record.value() {
+            Value::Object(object) => object.memory_len(),
+            _ => record.memory_len(),
+        };
+        let fits = view.peek(key).is_none_or(|record| len_of(record) <= len_max);
+        Ok(fits.then(|| {
+            (read(&Loan::of(context.db, key, Expiry::Exact), &mut view), view.version(key))
+        }))
     }
 
     fn view_of<'a>(&'a self, part: Part<'a>, mode: LockMode) -> Result<View<'a>, CommandError> {

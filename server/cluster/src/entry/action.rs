@@ -5,6 +5,7 @@ use holdfast_engine::Reply;
 use holdfast_engine::across::Loan;
 use holdfast_engine::context::Touch;
 use holdfast_engine::slots::SlotRange;
+use holdfast_engine::time::UnixMillis;
 use holdfast_engine::transaction::Replies;
 use holdfast_raft::types::GroupId;
 
@@ -67,6 +68,8 @@ pub(crate) enum Action {
     Freeze { attempt: Attempt, slots: SlotRange },
     /// Return the versions of the watched keys. Only as a read.
     Versions,
+    /// Return a copy of the watched key, unless it takes more than `len_max` bytes. Only as a read.
+    Copy { len_max: u64 },
     /// Return the arguments with which a blocking read waits. Only as a read.
     Arguments,
     /// Lengthen locks and leases by as much as this entry advances the time. Also for a cluster of one
@@ -140,6 +143,12 @@ pub(crate) enum Answer {
     Stepped {
         kept: Kept,
     },
+    /// The key at the time `at` of its group.
+    Copied {
+        loan: Loan,
+        version: u64,
+        at: UnixMillis,
+    },
     /// There is nothing to say, or nothing was left to do.
     Done,
 }
@@ -167,6 +176,7 @@ wire_enum!(Action:
     21 => Lease { slots, step },
     22 => Recover {},
     23 => LeaveSource {},
+    24 => Copy { len_max },
 );
 wire_enum!(Answer:
     1 => Prepared { loans, token },
@@ -180,6 +190,7 @@ wire_enum!(Answer:
     9 => Arguments { args },
     10 => Done {},
     11 => Stepped { kept },
+    12 => Copied { loan, version, at },
 );
 
 impl Action {

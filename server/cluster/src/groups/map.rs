@@ -157,6 +157,11 @@ impl Map {
         &self.routes
     }
 
+    /// The id and the slots of each group.
+    pub(crate) fn owners(&self) -> Vec<(GroupId, SlotRange)> {
+        self.routes.iter().map(|route| (route.view.id, route.view.slots)).collect()
+    }
+
     /// The groups, and those without slots.
     pub(crate) fn all(&self) -> impl Iterator<Item = &Route> {
         self.routes.iter().chain(&self.emptied)

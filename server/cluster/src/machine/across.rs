@@ -248,9 +248,13 @@ impl Run<'_> {
                 ledger.last_group += RECOVERY_GROUP_GAP;
                 Ok(Answer::Done)
             }
-            Ok(Action::Versions | Action::Arguments | Action::Relocate { .. }) | Err(_) => {
-                Err(UNKNOWN.into())
-            }
+            Ok(
+                Action::Versions
+                | Action::Copy { .. }
+                | Action::Arguments
+                | Action::Relocate { .. },
+            )
+            | Err(_) => Err(UNKNOWN.into()),
         };
         // Inside a transaction a blocking command does not wait.
         self.effects.wait = None;

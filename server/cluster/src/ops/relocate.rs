@@ -17,6 +17,7 @@ use crate::entry::outcome::{Outcome, Refusal};
 use crate::groups::map::{GroupView, Map};
 use crate::groups::table::Cluster;
 use crate::replica::node::{RaftNode, refused};
+use crate::router::program::IfStalled;
 use crate::router::retry::PATIENCE;
 
 /// Each shift visits all keys of the upper group, so a merge has no more shifts than this, if they fit.
@@ -112,7 +113,7 @@ impl Cluster {
         self.check_upgraded()?;
         let map = self.map();
         self.check_up(groups.iter().filter_map(|id| map.group(*id)).collect()).await?;
-        match self.run_program(Action::Relocate { goal }.items().bytes()).await? {
+        match self.run_program(Action::Relocate { goal }.items().bytes(), IfStalled::Stay).await? {
             Outcome::Reply { reply: Reply::Integer(len), .. } => Ok(len),
             Outcome::Reply { reply: Reply::Error(error), .. } => Err(*error),
             _ => Err(Refusal::NoQuorum.into()),

@@ -35,6 +35,15 @@ impl<'a> Call<'a> {
             engine.table().row_of(&args).expect("Invariant: a command is made of known commands");
         Self { db, row, args }
     }
+
+    /// The keys that it names, in each database that it reaches.
+    pub(super) fn keys(&self, databases: u16) -> Vec<(DbIndex, &[u8])> {
+        let mut keys = Vec::new();
+        for db in self.row.databases_of(&self.args, self.db, databases) {
+            self.row.each_named_key(&self.args, |key| keys.push((db, key)));
+        }
+        keys
+    }
 }
 
 /// The kind of a job.

@@ -9,7 +9,7 @@ mod leases;
 mod merge;
 pub(crate) mod pipeline;
 mod plan;
-mod program;
+pub(crate) mod program;
 pub(crate) mod query;
 mod questions;
 pub(crate) mod retry;

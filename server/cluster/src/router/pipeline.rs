@@ -379,7 +379,7 @@ impl Cluster {
 
                         None => {
                             self.note_crossing(job);
-                            self.run_program(job.bytes).await?
+                            self.run_stepwise(job, &map).await?
                         }
                     }
                 }
@@ -455,7 +455,8 @@ impl Cluster {
             false => plan::parts(job, map, self.home.surroundings.engine().keyspace().databases()),
         };
         // A transaction yields to programs, so it could starve while one follows the other.
-        let starves = tries > UNLOCKED_READS_MAX && self.has_programs();
+        let starves =
+            tries > UNLOCKED_READS_MAX && self.has_programs() && !self.are_programs_stalled();
         let may_step = self.home.logs_records() && !plan::wants_refusal(job);
         if may_step && (parts.is_err() || starves || plan::needs_program(job, map)) {
             if let Some(outcome) = self.shortcut(job, map).await? {
@@ -465,10 +466,12 @@ impl Cluster {
                 job.needs.all || job.needs.slots.iter().any(|slot| route.view.slots.contains(*slot))
             };
             self.check_up(map.routes().iter().filter(is_needed).collect()).await?;
-            let outcome = self.run_program(job.bytes).await?;
+            let outcome = self.run_stepwise(job, map).await?;
+            let is_held_up = [NO_TURN.into(), STAYS_LOCKED.into()].contains(&outcome)
+                || outcome == Outcome::Bounced(Bounce::Locked) && began.elapsed() >= PATIENCE;
             // Workers exit on an error, and this one has asked to wait.
             return Ok(blocking
-                .filter(|_| outcome == NO_TURN.into())
+                .filter(|_| is_held_up)
                 .map_or(outcome, |call| self.found_nothing(call)));
         }
         let mut parts = match parts {

@@ -264,6 +264,14 @@ fn question(
             let watches = engine.watch(&keys, Context::in_db(first.db, now), &Alone)?;
             Ok(Answer::Numbers { numbers: watches.iter().map(|watch| watch.version).collect() })
         }
+        (Ok(Action::Copy { len_max }), _, Some(Watch { db, key, .. })) => {
+            let copy = engine.copy_key(key, len_max as usize, Context::in_db(*db, now))?;
+            Ok(copy.map_or(Answer::Done, |(loan, version)| Answer::Copied {
+                loan,
+                version,
+                at: now,
+            }))
+        }
         (Ok(Action::Arguments), [Call { db, row, args }], _) => {
             let changed = engine.arguments_of_wait(row, args, Context::in_db(*db, now));
             let args = changed.unwrap_or_else(|| args.iter().map(|arg| arg.to_vec()).collect());

@@ -306,18 +306,29 @@ fn tell_popped(view: &View<'_>, args: Args<'_>, reply: &Reply, told: &mut Told) 
     if view.peek(key).is_none() {
         return told.value(view.db(), key, None);
     }
+    removal(key, reply).inspect(|remove| told.push(view.db(), remove));
+}
+
+/// The call that removes the members of a reply.
+fn removal<'a>(key: &'a [u8], reply: &'a Reply) -> Option<Vec<&'a [u8]>> {
     let mut remove: Vec<&[u8]> = vec![b"SREM", key];
     match reply {
         Reply::Bulk(member) => remove.push(member),
         Reply::BulkSet(members) => remove.extend(members.iter().flatten()),
-        _ => return,
+        _ => {}
     }
-    told.push(view.db(), &remove);
+    (remove.len() > 2).then_some(remove)
+}
+
+fn pin_popped(args: Args<'_>, reply: &Reply) -> Option<Vec<Vec<u8>>> {
+    Some(
+        removal(args[1], reply).as_deref().unwrap_or(args).iter().map(|arg| arg.to_vec()).collect(),
+    )
 }
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("spop", -2, Group::Set, spop).retold(Retold::With(tell_popped))
+    Command::write("spop", -2, Group::Set, spop).retold(Retold::With(tell_popped)).pinned(pin_popped)
         .keys(&[KeySpec::one(1, Access::Take)])
         .flags(Flags::FAST)
         .doc(

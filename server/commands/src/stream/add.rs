@@ -436,8 +436,20 @@ pub(super) fn append(
     Ok(())
 }
 
+fn pin_id(args: Args<'_>, reply: &Reply) -> Option<Vec<Vec<u8>>> {
+    let mut pinned: Vec<_> = args.iter().map(|arg| arg.to_vec()).collect();
+    if let Reply::Bulk(id) = reply {
+        let (options, at) = AddOptions::parse(args, Reader::Xadd, &Limits::default()).ok()?;
+        if options.due.is_some() || options.mark.is_some() {
+            return None;
+        }
+        pinned[at] = id.to_vec();
+    }
+    Some(pinned)
+}
+
 /// The rows of this file.
-pub const ROWS: &[Command] = &[Command::write("xadd", -5, Group::Stream, xadd).retold(Retold::Never)
+pub const ROWS: &[Command] = &[Command::write("xadd", -5, Group::Stream, xadd).retold(Retold::Never).pinned(pin_id)
     .keys(&[KeySpec::one(1, Access::Modify)])
     .flags(Flags::DENYOOM.with(Flags::FAST))
     .doc(

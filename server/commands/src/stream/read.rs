@@ -533,6 +533,8 @@ pub const ROWS: &[Command] = &[
         )
         .differs("Has the id +, as Redis 7.4. Has MAXCOUNT and MAXSIZE, as Redis 8.10; the size is an estimate."),
     Command::write("xreadgroup", -7, Group::Stream, xreadgroup).spread(Spread::AnyKey).stepwise(read_stepwise).retold(Retold::With(tell_read))
+        // Delayed messages may become due.
+        .pinned(|_, _| None)
         .keys(&[keys(4)])
         .scope(Scope::KeysUnlessClaims)
         .flags(Flags::BLOCKING.with(Flags::MOVABLE_KEYS))

@@ -131,6 +131,10 @@ pub trait Stepper {
 /// Runs a command on keys of several Raft groups, without moving their whole values.
 pub type Stepwise = fn(&mut dyn Stepper, Args<'_>) -> CommandResult;
 
+/// Given the reply of a call, returns one that makes the same change to the same values, whatever the time and the
+/// seed. `None` if there is no such call.
+pub type Pinned = fn(Args<'_>, &Reply) -> Option<Vec<Vec<u8>>>;
+
 /// How the replies of several Raft groups become one reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Merge {

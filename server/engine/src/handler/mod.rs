@@ -14,8 +14,8 @@ mod table;
 
 pub use acl::{CATEGORIES, categories};
 pub use arguments::{
-    Channels, KeyUse, LeaseUse, Merge, Passwords, ReadsUnnamed, Retell, Retold, ScriptName, Spread,
-    Stepper, Stepwise, UseOfKey, Waits,
+    Channels, KeyUse, LeaseUse, Merge, Passwords, Pinned, ReadsUnnamed, Retell, Retold, ScriptName,
+    Spread, Stepper, Stepwise, UseOfKey, Waits,
 };
 pub use row::{
     Command, Handler, NamedDatabases, ReadHandler, Runner, ScriptError, ScriptHandler, WaitHandler,

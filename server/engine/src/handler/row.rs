@@ -1,8 +1,8 @@
 //! A row of the command table: a command and the function that runs it.
 
 use super::arguments::{
-    Channels, KeyUse, LeaseUse, Passwords, ReadsUnnamed, Retold, ScriptName, Spread, Stepwise,
-    UseOfKey, Waits,
+    Channels, KeyUse, LeaseUse, Passwords, Pinned, ReadsUnnamed, Retold, ScriptName, Spread,
+    Stepwise, UseOfKey, Waits,
 };
 use super::options::ExpiryForm;
 use crate::command::Flags;
@@ -148,6 +148,8 @@ pub struct Command {
     pub spread: Spread,
     /// Runs it if several of those groups own its keys.
     pub stepwise: Option<Stepwise>,
+    /// Set if the time or the seed decides which elements it changes.
+    pub pinned: Option<Pinned>,
     /// Whether a call may take locks in several groups, so that each TTL must count by its own group's clock.
     pub counts_durations: fn(Args<'_>) -> bool,
     /// What it does with a lease.
@@ -191,6 +193,7 @@ impl Command {
             deadline: None,
             spread: Spread::Together,
             stepwise: None,
+            pinned: None,
             counts_durations: |_| false,
             lease: None,
             since: "1.0.0",
@@ -359,6 +362,13 @@ impl Command {
     #[must_use]
     pub const fn counts_durations(mut self, counts: fn(Args<'_>) -> bool) -> Self {
         self.counts_durations = counts;
+        self
+    }
+
+    /// Sets how a call is repeated with the choices that it has made.
+    #[must_use]
+    pub const fn pinned(mut self, pinned: Pinned) -> Self {
+        self.pinned = Some(pinned);
         self
     }
 

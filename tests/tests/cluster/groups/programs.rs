@@ -110,6 +110,66 @@ fn a_script_waits_for_a_group_that_is_down_only_if_it_has_written() {
 }
 
 #[test]
+fn a_script_that_waits_for_a_group_holds_up_no_job_on_other_slots() {
+    alone(|| {
+        let mut cluster = form_with_lone_group();
+        let [client, listener, waiter] = &mut [1, 0, 1].map(|nth| cluster.nodes[nth].client());
+        expect(
+            client,
+            "CONFIG SET raft-wait-timeout 1000;RPUSH c x;SADD {d}set 1 2 3 4 5 6 7 8;RPUSH b 1 2 3",
+            "3",
+        );
+        (0..2).for_each(|_| fill(client, "{b}large"));
+        cluster.nodes[2].kill();
+        assert!(client.cmd(&["EVAL", TAKE, "1", "c", "a"]).is_error("UNKNOWN"));
+        assert_eq!(client.cmd(&["EVAL", TAKE, "1", "b", "d"]).int(), 1);
+        expect(client, "LMOVE b d LEFT RIGHT;LRANGE d 0 -1", "1 2");
+        assert!(client.cmd(&["EVAL", TAKE, "1", "b", "{a}other"]).is_error("CLUSTERDOWN"));
+
+        expect(listener, "SUBSCRIBE news", "subscribe news 1");
+        waiter.send(&["BLMOVE", "{d}jobs", "{b}taken", "LEFT", "LEFT", "0"]).unwrap();
+        wait_until_blocked(client, 1);
+        let script = "local id = redis.call('xadd', '{b}log', 'maxlen', '~', 10, '*', 'f', 'v')
+            redis.call('sadd', '{b}set', unpack(redis.call('spop', '{d}set', 4)))
+            redis.call('zadd', '{d}sorted', 1.5, 'm') redis.call('zpopmin', '{d}sorted')
+            redis.call('lmove', 'b', '{d}jobs', 'left', 'left') redis.call('mset', '{b}x', 1, '{d}x', 2)
+            redis.call('publish', 'news', id) return id";
+        let id = client.cmd(&["EVAL", script, "0"]).text();
+        expect(client, "XRANGE {b}log - +", &format!("{id} f v"));
+        expect(client, "SUNIONSTORE {b}all {b}set {d}set", "8");
+        assert_eq!(
+            (flat(&listener.read()), flat(&waiter.read())),
+            (format!("message news {id}"), "3".into())
+        );
+        let both = "MULTI;EVAL return{redis.call('incr','{b}x'),redis.call('incr','{d}x')} 0;EXEC";
+        expect(client, &format!("WATCH d;{both}"), "2 3");
+        expect(client, &format!("WATCH d;DEL d;{both}"), "nil");
+
+        // It is not copied, and so waits for its turn.
+        waiter.send(&["LMOVE", "{b}large", "d", "LEFT", "LEFT"]).unwrap();
+        std::thread::sleep(std::time::Duration::from_millis(500));
+        expect(client, "LLEN d", "0");
+        cluster.nodes[2].start();
+        assert_eq!(waiter.read().text().trim(), "1");
+        expect(client, "LRANGE a 0 -1", "x");
+        cluster.assert_groups_alike();
+    });
+}
+
+#[test]
+fn scripts_across_other_groups_run_while_group_0_is_down() {
+    alone(|| {
+        let mut cluster = form_with_lone_group();
+        let client = &mut cluster.nodes[0].client();
+        expect(client, "RPUSH c x y", "2");
+        cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
+        wait_until("group 0 is down", || !cluster.nodes[0].groups()[0].is_steady);
+        assert_eq!(flat(&client.cmd(&["EVAL", TAKE, "1", "c", "d"])), "1");
+        expect(client, "LMOVE c d LEFT RIGHT;LRANGE d 0 -1", "x y");
+    });
+}
+
+#[test]
 fn scripts_in_a_row_starve_nothing() {
     alone(|| {
         let (mut cluster, is_over) = (form(3, 4, CALM), AtomicBool::new(false));

@@ -118,8 +118,7 @@ impl<'a> Driver<'a> {
     async fn owners(&self) -> Owners {
         let mut maps = self.cluster.map.subscribe();
         let map = maps.wait_for(|map| map.is_complete()).await;
-        let map = map.expect("Invariant: the cluster outlives its drivers");
-        map.routes().iter().map(|route| (route.view.id, route.view.slots)).collect()
+        map.expect("Invariant: the cluster outlives its drivers").owners()
     }
 
     /// Sends the steps of a round until all have a result.

@@ -8,13 +8,17 @@
 //! A program only rolls forward. If its driver is lost, the leader of group 0 runs it again from its
 //! beginning: steps that have run give their kept results. Invariant: a driver learns a result only after
 //! its commit, so all drivers make the same calls. `tests/models` checks this protocol.
+//!
+//! While the queue does not move, other jobs `overtake` it as transactions.
 
 mod calls;
 mod drive;
 mod interpret;
 mod letters;
+mod overtake;
 mod queue;
+mod rehearse;
 mod relocate;
 mod shortcut;
 
-pub(super) use queue::NO_TURN;
+pub(crate) use queue::{IfStalled, NO_TURN};

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::drive::Driver;
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
-use crate::entry::outcome::{Outcome, Refusal};
+use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::entry::program::{Move, Program};
 use crate::groups::message::Message;
 use crate::groups::table::{Cluster, locked};
@@ -28,11 +28,21 @@ use crate::state::programs::Programs;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// A program that has lost this many drivers may be what crashes them.
 const LOSSES_MAX: u8 = 4;
+/// The queue is stalled once a program has been the first for this long.
+const STALLED_AFTER_MS: i64 = 1000;
 
 pub(crate) const NO_TURN: CommandError = CommandError::known(
     "TRYAGAIN Earlier scripts across Raft groups take too long, or wait for a group that is down; nothing \
      was done",
 );
+
+/// What a job does if the queue stalls before its turn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfStalled {
+    Stay,
+    /// It is bounced.
+    Leave,
+}
 
 impl Cluster {
     /// Whether a program runs or waits, as far as this node knows.
@@ -40,16 +50,43 @@ impl Cluster {
         !self.home.applied().ledger().programs.queue.is_empty()
     }
 
+    /// Whether group 0 is down, or the running program takes long.
+    pub(crate) fn are_programs_stalled(&self) -> bool {
+        self.has_long_program() || !self.is_home_up()
+    }
+
+    fn has_long_program(&self) -> bool {
+        let since = self.home.applied().ledger().programs.queue.values().next().map(|of| of.since);
+        since.is_some_and(|since| self.home.clock().ms_since(since) > STALLED_AFTER_MS)
+    }
+
+    fn is_home_up(&self) -> bool {
+        self.map().group(0).is_none_or(|home| self.is_up(home))
+    }
+
+    /// Waits until a job that came at `began` gives up its place. Returns its outcome.
+    async fn impatience(&self, (began, if_stalled): (Instant, IfStalled)) -> Outcome {
+        while began.elapsed() < PATIENCE {
+            sleep(LOOK_EVERY).await;
+            // Without group 0 it could not be cancelled, and its outcome would be unknown.
+            if if_stalled == IfStalled::Leave && self.has_long_program() && self.is_home_up() {
+                return Outcome::Bounced(Bounce::Locked);
+            }
+        }
+        NO_TURN.into()
+    }
+
     /// Runs a client's job as a program.
-    pub(crate) async fn run_program(self: &Arc<Self>, job: &[u8]) -> End {
-        let (cluster, job, until) =
-            (Arc::clone(self), Bytes::copy_from_slice(job), Instant::now() + PATIENCE);
+    pub(crate) async fn run_program(self: &Arc<Self>, job: &[u8], if_stalled: IfStalled) -> End {
+        let (cluster, job, wait) =
+            (Arc::clone(self), Bytes::copy_from_slice(job), (Instant::now(), if_stalled));
         let (client, answer) = oneshot::channel();
         // In a task, because it goes on after the client has learned that its outcome is unknown.
         tasks::spawn(async move {
-            let turn = match timeout_at(until, cluster.queue_places.acquire()).await {
-                Ok(_place) => cluster.wait_for_turn(job, until).await,
-                Err(_) => Err(Ok(NO_TURN.into())),
+            let turn = tokio::select! {
+                biased;
+                _place = cluster.queue_places.acquire() => cluster.wait_for_turn(job, wait).await,
+                outcome = cluster.impatience(wait) => Err(Ok(outcome)),
             };
             match turn {
                 Ok((number, program)) => {
@@ -77,7 +114,10 @@ impl Cluster {
             // Not forwarded, because the next leader may have read the position already.
             let begun = self.home.submit(&self.beginning(items.into_bytes().into())).await?;
             let turn = self
-                .wait_in_queue((self.home.applied().next_index(), begun), Instant::now() + PATIENCE)
+                .wait_in_queue(
+                    (self.home.applied().next_index(), begun),
+                    (Instant::now(), IfStalled::Stay),
+                )
                 .await;
             let (number, program) = turn.map_err(|end| end.err().unwrap_or(Refusal::NoQuorum))?;
             let ((client, answer), cluster) = (oneshot::channel(), Arc::clone(&self));
@@ -100,19 +140,24 @@ impl Cluster {
 
     /// Keeps all programs waiting until [`Driver::end`], if it can.
     pub(crate) async fn hold_programs(&self) -> Option<Driver<'_>> {
-        let (number, _) = self.wait_for_turn(Bytes::new(), Instant::now() + PATIENCE).await.ok()?;
+        let (number, _) =
+            self.wait_for_turn(Bytes::new(), (Instant::now(), IfStalled::Stay)).await.ok()?;
         Some(Driver::new(self, number, None))
     }
 
     /// Queues a job, and waits until it is the first. Fails with the answer for its client.
-    async fn wait_for_turn(&self, job: Bytes, until: Instant) -> Result<(u64, Program), End> {
-        self.wait_in_queue(self.home.propose(self.beginning(job)).await.map_err(Err)?, until).await
+    async fn wait_for_turn(
+        &self,
+        job: Bytes,
+        wait: (Instant, IfStalled),
+    ) -> Result<(u64, Program), End> {
+        self.wait_in_queue(self.home.propose(self.beginning(job)).await.map_err(Err)?, wait).await
     }
 
     async fn wait_in_queue(
         &self,
         (next, mut outcomes): (u64, Vec<Outcome>),
-        until: Instant,
+        wait: (Instant, IfStalled),
     ) -> Result<(u64, Program), End> {
         let outcome: Outcome = outcomes.pop().ok_or(Err(Refusal::Unknown))?;
         let Some(Answer::Numbers { numbers }) = Answer::of(&outcome) else {
@@ -135,11 +180,15 @@ impl Cluster {
                 let _ = timeout_at(Instant::now() + LOOK_EVERY, applied.reaches(next + 1)).await;
             }
         };
-        match timeout_at(until, turn).await {
-            Ok(Some(program)) => Ok((number, program)),
-            Err(_) if self.cancel(number).await => Err(Ok(NO_TURN.into())),
-            _ => Err(Err(Refusal::Unknown)),
-        }
+        let program = tokio::select! {
+            biased;
+            program = turn => program,
+            outcome = self.impatience(wait) => match self.cancel(number).await {
+                true => return Err(Ok(outcome)),
+                false => None,
+            },
+        };
+        program.map(|program| (number, program)).ok_or(Err(Refusal::Unknown))
     }
 
     /// What `look` finds in this node's copy of the queue, once that is committed.

@@ -118,10 +118,20 @@ fn count_piles() -> String {
 
 impl Clients {
     pub(super) async fn begin(cluster: &Arc<Nodes>) -> Arc<Self> {
+        Self::begin_with(cluster, 2).await
+    }
+
+    /// Clients that run only transactions and scripts on lists.
+    pub(super) async fn begin_with_lists(cluster: &Arc<Nodes>) -> Arc<Self> {
+        Self::begin_with(cluster, 1).await
+    }
+
+    /// One of `kinds` jobs is on lists.
+    async fn begin_with(cluster: &Arc<Nodes>, kinds: u64) -> Arc<Self> {
         let fill = format!("mset a 0 b 0 c 0;del pile0;rpush pile0{}", " x".repeat(ELEMENTS));
         insist(cluster, &fill).await;
         let clients = Arc::new(Self { cluster: Arc::clone(cluster), history: Mutex::default() });
-        let running = (0..CLIENTS).map(|_| on(OUTSIDE, Arc::clone(&clients).work()));
+        let running = (0..CLIENTS).map(|_| on(OUTSIDE, Arc::clone(&clients).work(kinds)));
         clients.history().running = running.collect();
         clients
     }
@@ -136,10 +146,10 @@ impl Clients {
         history.ticks - 1
     }
 
-    async fn work(self: Arc<Self>) {
+    async fn work(self: Arc<Self>, kinds: u64) {
         while !self.history().running.is_empty() {
             sleep_below(40).await;
-            let end = if below(2) == 0 { self.transact().await } else { self.other().await };
+            let end = if below(kinds) == 0 { self.transact().await } else { self.other().await };
             self.cluster.count(match end {
                 Ok(()) => "answered",
                 Err(Failure::Refused) => "refused",

@@ -9,7 +9,7 @@ use holdfast_raft::sim::executor::{self, on};
 use holdfast_raft::types::NodeId;
 use tokio::time::{sleep, timeout};
 
-use super::clients::{insist, numbers, send_to};
+use super::clients::{Clients, insist, numbers, send_to};
 use super::cluster::Nodes;
 use super::progress::key_in;
 use crate::groups::GroupView;
@@ -38,20 +38,20 @@ async fn at_once(cluster: &Nodes, line: &str) -> Reply {
     reply
 }
 
-/// Begins to merge two groups. Returns once the one at `nth` has done this many steps of it.
-async fn merge_until(cluster: &Nodes, views: &[GroupView], (nth, steps): (usize, usize)) {
+/// Begins to merge two groups. Returns once the upper one has read the first keys.
+async fn begin_merge(cluster: &Nodes, views: &[GroupView]) {
     let (node, ids) = (cluster.node(1), (views[0].id, views[1].id));
-    let raft = node.replica(views[nth].id).expect("a replica");
+    let raft = node.replica(ids.1).expect("a replica");
     drop(on(1, async move { node.merge(ids.0, ids.1).await }));
-    while raft.applied().ledger().programs.hold.as_ref().is_none_or(|of| of.kept.len() < steps) {
+    while raft.leaving_slots() == 0 {
         sleep(Duration::from_millis(1)).await;
     }
 }
 
 #[test]
 fn a_merge_that_waits_for_a_group_locks_only_the_slots_that_move() {
-    // The lower group goes down after the keys were read, or the upper one before it gives them up.
-    for (far, near, moment, later_ms) in [(1, 2, (1, 1), 80), (2, 1, (0, 2), 0)] {
+    // The lower group goes down while it takes the keys, or the upper one while it gives them up.
+    for (far, near) in [(1, 2), (2, 1)] {
         executor::run(1, async move {
             let (cluster, views) = form(far).await;
             let within = |slots, name| key_in(&GroupView { slots, ..views[0].clone() }, name);
@@ -63,8 +63,14 @@ fn a_merge_that_waits_for_a_group_locks_only_the_slots_that_move() {
             let lease = numbers(&insist(&cluster, "lease.grant 600000").await)[0];
             insist(&cluster, &format!("set {leased} 1 lease {lease};set {moves} 1")).await;
             FAR.into_iter().for_each(|id| executor::slow_down_disk(id, SECOND / 20));
-            merge_until(&cluster, &views[1..], moment).await;
-            sleep(Duration::from_millis(later_ms)).await;
+            begin_merge(&cluster, &views[1..]).await;
+            let leader = cluster.node(views[far].leader).replica(views[far].id).expect("a replica");
+            // Only that step keeps commands out until its commit.
+            while leader.applied().ledger().programs.hold.is_none()
+                || leader.applied().gate.entrance.try_read().is_ok()
+            {
+                sleep(Duration::from_millis(1)).await;
+            }
             FAR.into_iter().for_each(|id| cluster.crash(id));
             sleep(3 * SECOND).await;
             let raft = cluster.node(1).replica(views[near].id).expect("a replica");
@@ -96,8 +102,36 @@ fn a_lease_that_is_revoked_while_its_keys_move_ends_them() {
         let lease = numbers(&insist(&cluster, "lease.grant 600000").await)[0];
         insist(&cluster, &format!("set {key} 1 lease {lease}")).await;
         FAR.into_iter().for_each(|id| executor::slow_down_disk(id, SECOND / 10));
-        merge_until(&cluster, &views, (1, 1)).await;
+        begin_merge(&cluster, &views).await;
         assert_eq!(numbers(&at_once(&cluster, &format!("lease.revoke {lease}")).await), [1]);
         assert_eq!(numbers(&insist(&cluster, &format!("exists {key}")).await), [0]);
     });
+}
+
+/// Scripts and transactions on the same few keys, while no program gets its turn.
+#[test]
+fn jobs_that_overtake_a_stalled_program_are_serializable() {
+    let (played, all) = super::count_seeds(4, |seed| {
+        executor::run(seed, async {
+            let cluster = Nodes::form(4, 3).await;
+            let node = cluster.node(1);
+            let held = on(1, async move {
+                let driver = node.hold_programs().await.expect("a turn");
+                sleep(8 * SECOND).await;
+                driver.end().await;
+            });
+            sleep(2 * SECOND).await;
+            let clients = Clients::begin_with_lists(&cluster).await;
+            sleep(2 * SECOND).await;
+            assert_eq!(cluster.counts().keys().collect::<Vec<_>>(), [&"answered"]);
+            super::faults::crash_coordinator(&cluster).await;
+            sleep(SECOND).await;
+            cluster.heal().await;
+            let counts = cluster.counts().clone();
+            let _ = held.await;
+            clients.end().await;
+            counts
+        })
+    });
+    assert!(all["answered"] >= 50 * played);
 }

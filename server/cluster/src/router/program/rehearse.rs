@@ -1,0 +1,150 @@
+//! Runs a program on copies of its keys, which locks and changes nothing. It blocks its thread.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use holdfast_engine::Reply;
+use holdfast_engine::across::{Loan, Part};
+use holdfast_engine::command::Group;
+use holdfast_engine::context::Context;
+use holdfast_engine::effects::{Effects, EventClass};
+use holdfast_engine::engine::Engine;
+use holdfast_engine::host::Alone;
+use holdfast_engine::slots::Colocation;
+use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::transaction::Watch;
+
+use super::calls::{Halt, Owners, Round};
+use super::interpret;
+use crate::entry::action::Action;
+use crate::entry::batch::Items;
+use crate::entry::codec::Wire;
+use crate::entry::outcome::Outcome;
+use crate::entry::program::{Kept, Move, Program, Work};
+use crate::router::job::{Call, Form, Job};
+use crate::state::surroundings::Surroundings;
+
+/// The copies of one job may take this many bytes. So may its calls and their replies.
+pub(super) const COPIED_LEN_MAX: usize = 4 << 20;
+
+/// A key with its version, and the time of its group.
+pub(super) type Copied = (Loan, u64, UnixMillis);
+
+/// A call that a rehearsal has made.
+pub(super) struct Made {
+    pub(super) db: DbIndex,
+    pub(super) args: Vec<Vec<u8>>,
+    /// The reply on which the program has relied, if it is a write that could have another.
+    pub(super) reply: Option<Reply>,
+}
+
+/// The outcome that a program has if these calls run while the watched keys are unchanged.
+pub(super) struct Rehearsed {
+    pub(super) outcome: Outcome,
+    pub(super) calls: Vec<Made>,
+    pub(super) watches: Vec<Watch>,
+}
+
+/// Returns `None` if `copy` does, or if the program needs more than the values of keys.
+pub(super) fn run(
+    node: &dyn Surroundings,
+    program: &Program,
+    layout: (Owners, Colocation),
+    copy: &dyn Fn(DbIndex, &[u8]) -> Option<Copied>,
+) -> Option<Rehearsed> {
+    let (copied, calls, len) = Default::default();
+    let stage =
+        RefCell::new(Stage { engine: node.engine().stage(), program, copy, copied, calls, len });
+    let send = |round: Round| {
+        round
+            .steps
+            .iter()
+            .map(|(_, step)| stage.borrow_mut().step(step).ok_or(Halt::Over))
+            .collect()
+    };
+    let finished = interpret::run(node, (0, program), layout, &send)?;
+    let Stage { copied, mut calls, .. } = stage.into_inner();
+    let messages = Job::all(finished.end.bytes(), node.engine()).ok()?.pop()?.calls;
+    calls.extend(messages.iter().map(|call| Made { db: call.db, args: owned(call), reply: None }));
+    let watches = copied.into_iter().map(|((db, key), (version, _))| Watch { db, key, version });
+    Some(Rehearsed { outcome: finished.outcome, calls, watches: watches.collect() })
+}
+
+fn owned(call: &Call<'_>) -> Vec<Vec<u8>> {
+    call.args.iter().map(|arg| arg.to_vec()).collect()
+}
+
+/// Stands in for all groups.
+struct Stage<'a> {
+    engine: Engine,
+    program: &'a Program,
+    copy: &'a dyn Fn(DbIndex, &[u8]) -> Option<Copied>,
+    copied: BTreeMap<(DbIndex, Vec<u8>), (u64, UnixMillis)>,
+    calls: Vec<Made>,
+    /// The bytes of those calls and of their replies.
+    len: usize,
+}
+
+impl Stage<'_> {
+    fn step(&mut self, step: &Items) -> Option<Kept> {
+        let job = Job::all(step.bytes(), &self.engine).ok()?.pop()?;
+        let Form::Question(action) = job.form else { return None };
+        let Ok(Action::Program { step: Move::Step { work, .. } }) = Action::decoded(action) else {
+            return None;
+        };
+        match (work, &job.calls[..]) {
+            (Work::Run { .. }, [call]) => self.run(call),
+            (Work::Keep { reply }, _) => Reply::decoded(&reply).ok().map(Kept::from),
+            // Nothing is lent, because each call finds all its keys here.
+            (Work::Check { .. }, []) => {
+                for Watch { db, key, version } in &job.watches {
+                    if self.provide(*db, key)?.0 != *version {
+                        return Some(Reply::Nil.into());
+                    }
+                }
+                Some(Reply::Ok.into())
+            }
+            _ => None,
+        }
+    }
+
+    /// Copies a key, unless that was done before. Returns its version and the time of the copy.
+    fn provide(&mut self, db: DbIndex, key: &[u8]) -> Option<(u64, UnixMillis)> {
+        let place = (db, key.to_vec());
+        if let Some(known) = self.copied.get(&place) {
+            return Some(*known);
+        }
+        let (loan, version, at) = (self.copy)(db, key)?;
+        let context = Context::in_db(db, at);
+        let part = Part { steps: &[], watches: &[], loans: &[loan], context, host: &Alone };
+        self.engine.finish_part(part, &mut Effects::new(EventClass::NONE)).ok()?;
+        self.copied.insert(place, (version, at));
+        Some((version, at))
+    }
+
+    fn run(&mut self, call: &Call<'_>) -> Option<Kept> {
+        let Call { db, row, args } = call;
+        if row.group == Group::Lock || row.needs_all_slots(args) || row.tied_lease(args).is_some() {
+            return None;
+        }
+        let keys = call.keys(self.engine.keyspace().databases());
+        let times = keys.into_iter().map(|(db, key)| Some(self.provide(db, key)?.1));
+        // Each key that was copied was alive then.
+        let now =
+            times.collect::<Option<Vec<_>>>()?.into_iter().min().unwrap_or(self.program.since);
+        let seed = self.program.seed.wrapping_add(self.calls.len() as u64);
+        let context = Context { seed, ..Context::in_db(*db, now) };
+        let ran = self.engine.run(row, args, context, &Alone, &mut Effects::new(EventClass::NONE));
+        self.len += ran.reply.weight() + args.iter().map(|arg| arg.len()).sum::<usize>();
+        self.calls.push(match row.pinned {
+            Some(pin) => Made { db: *db, args: pin(args, &ran.reply)?, reply: None },
+            None => Made {
+                db: *db,
+                args: owned(call),
+                reply: row.is_write().then(|| ran.reply.clone()),
+            },
+        });
+        let lookups = (ran.lookups.hits, ran.lookups.misses);
+        (self.len <= COPIED_LEN_MAX).then(|| Kept { lookups, ..ran.reply.into() })
+    }
+}
