@@ -263,7 +263,11 @@ impl RaftNode {
                 Fate::Recorded(next, parts) => {
                     let (mut outcomes, total) = recorded(&parts).ok_or(Refusal::Unknown)?;
                     if has_all || outcomes.len() == total {
-                        outcomes.resize(total, Outcome::Bounced(Bounce::Moved));
+                        let again = Outcome::Bounced(Bounce::Moved);
+                        outcomes.resize(
+                            total,
+                            if open.is_suspected() { SUSPECTED.into() } else { again },
+                        );
                         return Ok(Some((next, outcomes)));
                     }
                 }

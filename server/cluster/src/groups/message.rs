@@ -68,6 +68,8 @@ pub(crate) enum Message {
     Record {},
     /// For any node: answer once it has applied the entries of group 0 below this index.
     Applies { next: u64 },
+    /// For any node: the commands with this ticket have crashed the sender.
+    Crashed { ticket: u64 },
 }
 
 /// Messages from one node for the subscribers of another.
@@ -164,6 +166,7 @@ wire_enum!(Message:
     24 => Entries { group, from, to },
     25 => Record {},
     26 => Applies { next },
+    27 => Crashed { ticket },
 );
 
 impl Message {

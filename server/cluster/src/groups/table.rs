@@ -401,6 +401,10 @@ impl Cluster {
                     self.home.applied().reaches(next).await;
                     Ok(Reply::Ok)
                 }
+                Ok(Message::Crashed { ticket }) => {
+                    self.note_crash(ticket);
+                    Ok(Reply::Ok)
+                }
                 Ok(Message::Drives { number }) => {
                     Ok(Reply::Bool(locked(&self.driven).contains(&number)))
                 }
