@@ -27,12 +27,16 @@ thread_local! {
     static RUNNING: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Runs `work`, which must not unwind. If it crashes the process, `name` is reported, unless that is 0.
+/// Runs `work`. If it crashes the process, `name` is reported, unless that is 0.
 pub fn named<T>(name: u64, work: impl FnOnce() -> T) -> T {
-    let outer = RUNNING.replace(name);
-    let done = work();
-    RUNNING.set(outer);
-    done
+    struct Outer(u64);
+    impl Drop for Outer {
+        fn drop(&mut self) {
+            RUNNING.set(self.0);
+        }
+    }
+    let _outer = Outer(RUNNING.replace(name));
+    work()
 }
 
 /// Has a thread call `report` if [`named`] work crashes the process. The process then ends as it would have, at

@@ -6,7 +6,7 @@
 pub mod crossings;
 mod fate;
 mod gossip;
-mod last_word;
+pub(crate) mod last_word;
 pub(crate) mod map;
 pub(crate) mod message;
 mod pulse;

@@ -117,6 +117,10 @@ pub struct Cluster {
     pub(crate) driven: Mutex<BTreeSet<u64>>,
     /// Limits how many programs of this node wait in the queue. Each runs even if the node is lost.
     pub(crate) queue_places: Semaphore,
+    /// One permit for each script that is rehearsed, which takes a thread and copies of its keys.
+    pub(crate) stages: Semaphore,
+    /// The name of the last request that has crashed another node.
+    pub(crate) crashed: watch::Sender<u64>,
     /// The snapshots that backups are fetching from this node.
     pub(crate) captures: Mutex<BTreeMap<(u64, GroupId), Capture>>,
     pub(crate) failed: OnceLock<String>,
@@ -161,6 +165,8 @@ impl Cluster {
                 epochs: Mutex::default(),
                 driven: Mutex::default(),
                 queue_places: Semaphore::new(2),
+                stages: Semaphore::new(16),
+                crashed: watch::Sender::new(0),
                 captures: Mutex::default(),
                 failed: OnceLock::new(),
                 crossings: Crossings::default(),
@@ -401,8 +407,8 @@ impl Cluster {
                     self.home.applied().reaches(next).await;
                     Ok(Reply::Ok)
                 }
-                Ok(Message::Crashed { ticket }) => {
-                    self.note_crash(ticket);
+                Ok(Message::Crashed { name }) => {
+                    self.note_crash(name);
                     Ok(Reply::Ok)
                 }
                 Ok(Message::Drives { number }) => {

@@ -122,6 +122,11 @@ fn a_script_that_waits_for_a_group_holds_up_no_job_on_other_slots() {
         (0..2).for_each(|_| fill(client, "{b}large"));
         cluster.nodes[2].kill();
         assert!(client.cmd(&["EVAL", TAKE, "1", "c", "a"]).is_error("UNKNOWN"));
+        // More than a node rehearses at a time, and all wait for the locked slot.
+        let mut stuck: Vec<_> = (0..40).map(|_| cluster.nodes[1].client()).collect();
+        for client in &mut stuck {
+            client.send(&["EVAL", "return redis.call('llen', 'c')", "0"]).unwrap();
+        }
         assert_eq!(client.cmd(&["EVAL", TAKE, "1", "b", "d"]).int(), 1);
         expect(client, "LMOVE b d LEFT RIGHT;LRANGE d 0 -1", "1 2");
         assert!(client.cmd(&["EVAL", TAKE, "1", "b", "{a}other"]).is_error("CLUSTERDOWN"));
@@ -166,6 +171,21 @@ fn scripts_across_other_groups_run_while_group_0_is_down() {
         wait_until("group 0 is down", || !cluster.nodes[0].groups()[0].is_steady);
         assert_eq!(flat(&client.cmd(&["EVAL", TAKE, "1", "c", "d"])), "1");
         expect(client, "LMOVE c d LEFT RIGHT;LRANGE d 0 -1", "x y");
+    });
+}
+
+#[test]
+fn a_read_that_crashes_a_leader_goes_to_no_other() {
+    alone(|| {
+        let mut cluster = form(4, 4, CALM);
+        let voters = cluster.groups().remove(3).voters;
+        let client =
+            &mut cluster.nodes.iter().find(|node| !voters.contains(&node.id())).unwrap().client();
+        expect(client, "EVAL_RO redis.call('debug','segfault') 1 a", "-TRYAGAIN a leader was lost");
+        wait_until("the leader has crashed", || {
+            cluster.nodes.iter_mut().any(|node| !node.is_alive())
+        });
+        wait_until("the group serves", || client.line("SET a 1").is_ok());
     });
 }
 

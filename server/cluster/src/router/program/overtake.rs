@@ -3,6 +3,7 @@
 //! Two programs must not run side by side, because each might need a slot that the other has written. A transaction
 //! knows its slots and can abort, so it may. A script becomes one by a rehearsal: its calls, with a watch on each key.
 
+use std::pin::pin;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -12,8 +13,9 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::handler::Handler;
 use holdfast_engine::time::DbIndex;
 use holdfast_raft::runtime::tasks;
+use tokio::time::{sleep, timeout};
 
-use super::queue::IfStalled;
+use super::queue::{IfStalled, NO_TURN};
 use super::rehearse::{self, COPIED_LEN_MAX, Copied, Made, Rehearsed};
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
@@ -24,9 +26,12 @@ use crate::groups::map::Map;
 use crate::groups::table::Cluster;
 use crate::router::job::{Form, Job};
 use crate::router::query::watches_of;
-use crate::router::retry::End;
+use crate::router::retry::{End, PATIENCE};
 use crate::router::session::Access;
 use crate::router::{leases, plan};
+
+/// What the read of a key may take, besides the round trips.
+const READ_TIME: Duration = Duration::from_millis(100);
 
 /// Why an attempt has no outcome of its own.
 enum Stop {
@@ -128,6 +133,9 @@ impl Cluster {
     }
 
     async fn rehearse(self: &Arc<Self>, job: &Job<'_>, map: &Map) -> Result<Rehearsed, Stop> {
+        let stage = timeout(PATIENCE, self.stages.acquire())
+            .await
+            .map_err(|_| Stop::Ended(Ok(NO_TURN.into())))?;
         let (node, layout) =
             (Arc::clone(&self.home.surroundings), (map.owners(), job.colocation.clone()));
         let program = Program {
@@ -151,11 +159,30 @@ impl Cluster {
         });
         let mut room = COPIED_LEN_MAX;
         loop {
-            match thread.next().await.ok_or(Stop::Unfit)? {
-                Told::Needs(db, key, answer) => {
-                    drop(answer.send(self.copy_key(db, &key, &mut room).await?))
-                }
+            let (db, key, answer) = match thread.next().await.ok_or(Stop::Unfit)? {
+                Told::Needs(db, key, answer) => (db, key, answer),
                 Told::Finished(rehearsed) => return Ok(rehearsed),
+            };
+            let mut copy = pin!(self.copy_key(db, &key, &mut room));
+            tokio::select! {
+                biased;
+                copied = &mut copy => drop(answer.send(copied?)),
+                () = self.stages_are_scarce() => {
+                    // The key may stay out of reach for seconds, and other scripts must not wait for that.
+                    drop((answer, stage));
+                    copy.await?;
+                    return Err(Stop::Ended(Ok(Outcome::Bounced(Bounce::Locked))));
+                }
+            }
+        }
+    }
+
+    /// Ends once a read has had its time, and no further script can be rehearsed.
+    async fn stages_are_scarce(&self) {
+        loop {
+            sleep(READ_TIME + 4 * self.home.longest_round_trip()).await;
+            if self.stages.available_permits() == 0 {
+                return;
             }
         }
     }
