@@ -163,13 +163,16 @@ impl RaftNode {
         if is_majority(voters.iter().filter(is_direct).count()) {
             return None;
         }
-        self.successors(running).into_iter().find(|id| {
+        let mut successors = self.successors(running);
+        // If its relays are no members of the group, it may have a direct link to none of them.
+        successors.sort_by_key(|id| !is_direct(&id));
+        successors.into_iter().find(|id| {
             let is_fit = self.reach.vitals(*id, |of| {
                 !of.is_in_doubt
                     && Duration::from_micros(of.sync_us) < STALLED_AFTER
                     && is_majority(voters.iter().filter(|id| !of.unreached.contains(id)).count())
             });
-            is_fit == Some(true) && is_direct(&id)
+            is_fit == Some(true) && self.answers_probes(*id)
         })
     }
 }

@@ -162,6 +162,22 @@ fn a_node_with_links_to_a_majority_serves_within_two_seconds() {
 }
 
 #[test]
+fn a_leader_gives_way_if_it_reaches_its_group_only_through_another_node() {
+    with_one_and_several(4, |cluster, views| async move {
+        let view = views.last().expect("a group");
+        let others: Vec<_> = (1..4).filter(|id| *id != view.leader).collect();
+        let [near, far] = others[..] else { panic!("node 4 leads") };
+        let chain = [(view.leader, 4), (4, near), (near, far)];
+        // The relay is in use before the last direct link fails.
+        keep_only(&cluster, &[&chain[..], &[(view.leader, far), (far, 4)]].concat());
+        sleep(2 * SECOND).await;
+        keep_only(&cluster, &chain);
+        let working = cluster.ids().into_iter().collect();
+        assert!(assert_hubs_serve(&cluster, &views, &working, 2 * SECOND).await > 0);
+    });
+}
+
+#[test]
 fn the_only_hub_may_have_the_shortest_log() {
     with_one_and_several(5, |cluster, views| async move {
         let (leader, ids) = (views[0].leader, cluster.ids());
