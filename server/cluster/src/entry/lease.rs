@@ -13,16 +13,16 @@ pub(crate) enum LeaseStep {
     Grant {},
     /// In group 0: note that these slots get a copy, and reply with the terms.
     Register { id: u64, slots: SlotRange },
-    /// Have a copy, and run the command if there is one. Reply with the time.
+    /// Have a copy, and run the command if there is one. Reply with 1.
     Copy { id: u64, terms: Terms },
-    /// In group 0: run the command as of the time `at`, since which the copies of these ranges were renewed.
+    /// In group 0: run the command as of its own time `at`, since which the copies of these ranges were renewed.
     /// If there are other copies, reply with the terms instead.
     Renew { id: u64, ranges: Vec<SlotRange>, at: UnixMillis },
     /// Run the command, and reply with the terms from before.
     Revoke { id: u64 },
 }
 
-wire_struct!(Terms: ttl_ms, expires_at, ranges);
+wire_struct!(Terms: ttl_ms, expires_at, ranges, at);
 wire_enum!(LeaseStep:
     1 => Grant {},
     2 => Register { id, slots },

@@ -83,7 +83,7 @@ impl Run<'_> {
                 terms_of(*id)
             }
             LeaseStep::Copy { id, terms } if !locks.copy(*id, terms, now) => Reply::Nil,
-            LeaseStep::Copy { .. } => run(now).into_result().map(|_| Reply::Integer(now.0)).into(),
+            LeaseStep::Copy { .. } => run(now).into_result().map(|_| Reply::Integer(1)).into(),
             LeaseStep::Renew { id, ranges, at } => match locks.terms(*id, now) {
                 None => Reply::Nil,
                 Some(terms)

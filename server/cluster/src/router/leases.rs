@@ -95,13 +95,12 @@ pub(super) async fn change<C: Courier>(
             .send(Holders::Original, LeaseStep::Renew { id, ranges, at }, Some(call))
             .await?;
         let Some(terms) = terms_in(&replies) else { return Ok(replies.remove(0)) };
-        ranges = terms.ranges.clone();
-        for reply in courier
+        (ranges, at) = (terms.ranges.clone(), terms.at);
+        let copies = courier
             .send(Holders::Copies(&ranges), LeaseStep::Copy { id, terms }, Some(call))
-            .await?
-        {
-            let Reply::Integer(now_ms) = reply else { return Ok(Reply::Nil) };
-            at = at.min(UnixMillis(now_ms));
+            .await?;
+        if copies.contains(&Reply::Nil) {
+            return Ok(Reply::Nil);
         }
     }
 }
@@ -243,12 +242,11 @@ impl Cluster {
                 .collect(),
             )
         });
-        let mut times = vec![Some(UnixMillis(i64::MAX)); jobs.len()];
-        for (nth, now_ms) in join_all(copies).await.into_iter().flatten() {
-            times[nth] = times[nth].min(now_ms.map(UnixMillis));
-        }
+        let copies = join_all(copies).await.into_iter().flatten();
+        let failed: BTreeSet<usize> = copies.filter(|of| of.1.is_none()).map(|of| of.0).collect();
         let renew = |(nth, id, terms): (usize, u64, Terms)| {
-            Some((nth, LeaseStep::Renew { id, ranges: terms.ranges, at: times[nth]? }))
+            (!failed.contains(&nth))
+                .then_some((nth, LeaseStep::Renew { id, ranges: terms.ranges, at: terms.at }))
         };
         for (nth, ttl_ms) in
             self.step_together(home, jobs, leases.into_iter().filter_map(renew).collect()).await

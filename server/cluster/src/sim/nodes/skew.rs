@@ -7,7 +7,7 @@ use holdfast_engine::Reply;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::sim::executor::{self, on};
 use holdfast_raft::types::Leader;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::clients::{insist, numbers};
 use super::cluster::Nodes;
@@ -101,6 +101,33 @@ fn locks_that_are_taken_together_count_by_their_own_groups() {
             let date = cluster.wall_ms() + 60_000;
             insist(&cluster, &format!("msetex 2 {a} x {b} x pxat {date}")).await;
             assert_eq!(insist(&cluster, &format!("pexpiretime {a}")).await, Reply::Integer(date));
+        });
+    }
+}
+
+#[test]
+fn no_key_of_a_lease_ends_early_by_the_clock_of_another_group() {
+    for (ahead, renewal) in
+        (0..2).flat_map(|nth| [None, Some(""), Some(";get none")].map(|of| (nth, of)))
+    {
+        executor::run(1, async move {
+            let (cluster, views) = with_one_ahead(ahead).await;
+            let (keys, mut since) =
+                ([0, 1].map(|nth| key_in(&views[nth], "leased")), Instant::now());
+            let lease = numbers(&insist(&cluster, &format!("lease.grant {TTL_MS}")).await)[0];
+            for key in &keys {
+                insist(&cluster, &format!("set {key} first lease {lease}")).await;
+            }
+            if let Some(rest) = renewal {
+                sleep(Duration::from_secs(1)).await;
+                since = Instant::now();
+                insist(&cluster, &format!("lease.renew {lease}{rest}")).await;
+            }
+            sleep_until(since + Duration::from_millis(TTL_MS as u64 - 100)).await;
+            let exists = format!("exists {}", keys.join(" "));
+            assert_eq!(insist(&cluster, &exists).await, Reply::Integer(2), "{ahead}, {renewal:?}");
+            sleep(Duration::from_millis(SKEW_MS as u64 + 300)).await;
+            assert_eq!(insist(&cluster, &exists).await, Reply::Integer(0));
         });
     }
 }

@@ -18,6 +18,8 @@ pub struct Terms {
     pub expires_at: UnixMillis,
     /// The slots whose groups have a copy.
     pub ranges: Vec<SlotRange>,
+    /// When they were read, by the same clock.
+    pub at: UnixMillis,
 }
 
 impl Lease {
@@ -38,6 +40,7 @@ impl Locks {
             ttl_ms: lease.ttl_ms,
             expires_at: lease.expires_at,
             ranges: lease.ranges.clone(),
+            at: now,
         })
     }
 
@@ -59,7 +62,9 @@ impl Locks {
             terms.ranges.iter().for_each(|slots| lease.add_range(*slots));
             return lease.expires_at > now;
         }
-        let Terms { ttl_ms, expires_at, ranges } = terms.clone();
+        let Terms { ttl_ms, expires_at, ranges, at } = terms.clone();
+        // This group's clock may be ahead, and nothing tells that from the time on the way.
+        let expires_at = UnixMillis(expires_at.0.saturating_add(now.ms_since(at).max(0)));
         leases.insert(id, Lease { ttl_ms, expires_at, keys: BTreeSet::new(), ranges });
         leases.remove_expired(now);
         expires_at > now
