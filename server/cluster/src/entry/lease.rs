@@ -22,6 +22,16 @@ pub(crate) enum LeaseStep {
     Revoke { id: u64 },
 }
 
+impl LeaseStep {
+    /// The lease that it may change, with its keys.
+    pub(crate) fn changed(&self) -> Option<u64> {
+        match self {
+            Self::Copy { id, .. } | Self::Renew { id, .. } | Self::Revoke { id } => Some(*id),
+            Self::Grant {} | Self::Register { .. } => None,
+        }
+    }
+}
+
 wire_struct!(Terms: ttl_ms, expires_at, ranges, at);
 wire_enum!(LeaseStep:
     1 => Grant {},

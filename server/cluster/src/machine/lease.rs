@@ -22,19 +22,28 @@ impl Run<'_> {
         applied: &Applied,
         step: &LeaseStep,
     ) -> Result<(), Outcome> {
-        let (keyspace, mut needs) = (self.node.engine().keyspace(), Needs::default());
-        if let LeaseStep::Copy { id, .. } | LeaseStep::Renew { id, .. } | LeaseStep::Revoke { id } =
-            step
-            && let Some(lease) = keyspace.locks().lease(*id, self.now)
-        {
-            let colocation = keyspace.colocation();
-            lease.keys.iter().for_each(|(_, key)| needs.add_key(key, &colocation));
-        }
-        if applied.ledger().holds_up(&needs) {
+        let (needs, ledger) = (self.leased_slots(step), applied.ledger());
+        let is_held = ledger
+            .programs
+            .hold
+            .as_ref()
+            .zip(step.changed())
+            .is_some_and(|(hold, id)| hold.leases.contains(&id));
+        if is_held || ledger.holds_up(&needs) {
             Err(Outcome::Bounced(Bounce::Locked))
         } else {
             Ok(())
         }
+    }
+
+    /// The slots of the keys that a step may change.
+    pub(super) fn leased_slots(&self, step: &LeaseStep) -> Needs {
+        let (keyspace, mut needs) = (self.node.engine().keyspace(), Needs::default());
+        if let Some(lease) = step.changed().and_then(|id| keyspace.locks().lease(id, self.now)) {
+            let colocation = keyspace.colocation();
+            lease.keys.iter().for_each(|(_, key)| needs.add_key(key, &colocation));
+        }
+        needs
     }
 
     /// Ends a lease with its keys in this group.

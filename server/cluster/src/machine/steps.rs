@@ -19,6 +19,7 @@ use super::run::{GroupState, Run};
 use crate::entry::action::Answer;
 use crate::entry::codec::Wire;
 use crate::entry::layout::{Leaving, NO_NEIGHBOURS};
+use crate::entry::lease::LeaseStep;
 use crate::entry::outcome::Outcome;
 use crate::entry::program::{KEPT_LEN_MAX, Kept, Move, Program, StepId, Work};
 use crate::state::applied::Applied;
@@ -127,7 +128,19 @@ impl Run<'_> {
         if slots.is_empty() {
             return Ok(Answer::Stepped { kept: Reply::error(NO_NEIGHBOURS).into() });
         }
-        let mut needs = needs_of(work, commands, &keyspace.colocation());
+        // A command on any slot could notice that a lease is gone, so its revocation needs them all.
+        let renewal = match work {
+            Work::Lease { step }
+                if !commands.0.is_empty() && !matches!(step, LeaseStep::Revoke { .. }) =>
+            {
+                Some(step)
+            }
+            _ => None,
+        };
+        let mut needs = renewal.map_or_else(
+            || needs_of(work, commands, &keyspace.colocation()),
+            |step| self.leased_slots(step),
+        );
         let placed = if let Work::Place { placement } = work { placement.slots } else { slots };
         // Commands in a group with all slots do not tell which they need.
         needs.all |= placed == SlotRange::ALL;
@@ -138,7 +151,10 @@ impl Run<'_> {
         applied.disturbances.note_locks(&needs);
         let hold = ledger.programs.hold.get_or_insert_with(|| Hold::new(number, self.now));
         hold.all = hold.all.or(needs.all.then_some(self.now));
-        let now = hold.lock(&needs.slots, self.now);
+        let locked_at = hold.lock(&needs.slots, self.now);
+        hold.leases.extend(renewal.and_then(LeaseStep::changed));
+        // A copy must not be renewed as of an earlier moment than its original.
+        let now = if renewal.is_some() { self.now } else { locked_at };
         self.note_written(hold, work, commands);
         drop(ledger);
 

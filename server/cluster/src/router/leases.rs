@@ -105,6 +105,16 @@ pub(super) async fn change<C: Courier>(
     }
 }
 
+/// Waits until all groups with a copy of the lease of a call have answered. Changes nothing.
+pub(super) async fn reach<C: Courier>(courier: &mut C, call: &Call<'_>) -> Result<(), C::Error> {
+    let Some(id) = id_of(call) else { return Ok(()) };
+    let look = LeaseStep::Renew { id, ranges: Vec::new(), at: UnixMillis(0) };
+    if let Some(terms) = terms_in(&courier.send(Holders::Original, look.clone(), None).await?) {
+        courier.send(Holders::Copies(&terms.ranges), look, None).await?;
+    }
+    Ok(())
+}
+
 /// Gives the owner of these slots a copy of a lease. Returns whether there is such a lease.
 pub(super) async fn copy<C: Courier>(
     courier: &mut C,

@@ -462,8 +462,12 @@ impl Cluster {
             if let Some(outcome) = self.shortcut(job, map).await? {
                 return Ok(outcome);
             }
+            let needs_all = job
+                .calls
+                .iter()
+                .any(|call| call.row.needs_all_slots(&call.args) && !leases::changes_lease(call));
             let is_needed = |route: &&Route| {
-                job.needs.all || job.needs.slots.iter().any(|slot| route.view.slots.contains(*slot))
+                needs_all || job.needs.slots.iter().any(|slot| route.view.slots.contains(*slot))
             };
             self.check_up(map.routes().iter().filter(is_needed).collect()).await?;
             let outcome = self.run_stepwise(job, map).await?;

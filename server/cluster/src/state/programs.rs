@@ -35,6 +35,8 @@ pub(crate) struct Hold {
     pub(crate) leaving: SlotRange,
     /// The slots that the group had before a merge gave it more. Maps show these until the other group has followed.
     pub(crate) former: SlotRange,
+    /// The leases that it has renewed, which nobody else may renew or revoke.
+    pub(crate) leases: BTreeSet<u64>,
     /// The result of each step, with a checksum of its commands.
     pub(crate) kept: BTreeMap<StepId, (u32, Kept)>,
     /// The keys whose waiting clients are served once it is over.
@@ -67,9 +69,9 @@ impl Programs {
 
 impl Hold {
     pub(crate) fn new(number: u64, since: UnixMillis) -> Self {
-        let (slots, kept, written) = Default::default();
+        let (slots, leases, kept, written) = Default::default();
         let (leaving, former) = (SlotRange::NONE, SlotRange::NONE);
-        Self { number, since, slots, all: None, leaving, former, kept, written }
+        Self { number, since, slots, all: None, leaving, former, leases, kept, written }
     }
 
     pub(crate) fn has_any(&self, slots: &[u16]) -> bool {
@@ -87,7 +89,7 @@ impl Hold {
 }
 
 wire_struct!(Programs: queue, last, ended, hold);
-wire_struct!(Hold: number, since, slots, all, leaving, former, kept, written);
+wire_struct!(Hold: number, since, slots, all, leaving, former, leases, kept, written);
 
 #[cfg(test)]
 mod tests {

@@ -6,7 +6,7 @@ use futures_util::FutureExt;
 use holdfast_engine::across::{Expiry, Loan};
 use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::engine::Engine;
-use holdfast_engine::handler::Spread;
+use holdfast_engine::handler::{LeaseUse, Spread};
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::transaction::Watch;
 use holdfast_engine::{CommandError, Reply};
@@ -217,6 +217,10 @@ impl<'a> Calls<'a> {
 
     /// Runs a command that also reads the keys `further`.
     pub(super) fn run(&mut self, call: &Call<'_>, further: Args<'_>) -> Result<Kept, Halt> {
+        if call.row.lease == Some(LeaseUse::Revokes) {
+            // It locks whole groups, so it must not begin while it would have to wait for one.
+            at_once(leases::reach(self, call))?;
+        }
         if leases::changes_lease(call) {
             return at_once(leases::change(self, call)).map(Kept::from);
         }

@@ -135,3 +135,27 @@ fn jobs_that_overtake_a_stalled_program_are_serializable() {
     });
     assert!(all["answered"] >= 50 * played);
 }
+
+#[test]
+fn a_lease_in_a_script_or_a_transaction_locks_no_group_while_another_is_down() {
+    for change in ["renew", "revoke"] {
+        executor::run(1, async move {
+            let (cluster, views) = form(2).await;
+            let [home, near, far] = [0, 1, 2].map(|nth| key_in(&views[nth], "key"));
+            let mut leases = Vec::new();
+            for key in [&near, &far] {
+                let lease = numbers(&insist(&cluster, "lease.grant 600000").await)[0];
+                insist(&cluster, &format!("set {key} 1 lease {lease}")).await;
+                leases.push(lease);
+            }
+            FAR.into_iter().for_each(|id| cluster.crash(id));
+            sleep(3 * SECOND).await;
+            at_once(&cluster, &format!("lease.{change} {};get {near}", leases[0])).await;
+            let script = format!("eval redis.call('lease.{change}','{}') 0", leases[1]);
+            assert!(send_to(&cluster, 2, &script).await.is_err());
+            at_once(&cluster, &format!("mset {home} 2 {near} 2")).await;
+            cluster.heal().await;
+            cluster.settle().await;
+        });
+    }
+}
