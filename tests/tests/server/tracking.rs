@@ -111,6 +111,8 @@ fn a_served_client_gets_its_reply_before_its_invalidation() {
     for node in [&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]] {
         let (mut caching, mut other) = (node.client(), node.client());
         caching.hello(Protocol::Resp3);
+        // A follower that is still applying the earlier moves would invalidate the first read.
+        caching.line("LLEN moved");
         assert!(caching.line("CLIENT TRACKING ON").is_ok());
         for _ in 0..ROUNDS {
             caching.line("LRANGE moved 0 -1");

@@ -135,6 +135,8 @@ mod tests {
         };
         let mut hold = Hold::new(1, since);
         hold.lock(&[7], since);
+        (hold.leaving, hold.former) = (SlotRange::ALL.head(12), SlotRange::ALL.head(13));
+        hold.leases.insert(14);
         hold.kept.insert((8, 9), (10, Reply::Nil.into()));
         hold.written.insert((DbIndex(11), Bytes::from_static(b"k")));
         let programs =
@@ -143,6 +145,7 @@ mod tests {
             "01000000 0100000000000000 01000000 6a 0200000000000000 0300000000000000",
             "0400000000000000 0500000000000000 01 06 0100000000000000 0000000000000000",
             "01 0100000000000000 0400000000000000 01000000 0700 0400000000000000 00",
+            "0000 0c00 0000 0d00 01000000 0e00000000000000",
             "01000000 08000000 09000000 0a000000 02 00 00000000 00000000 00000000 0000000000000000",
             "01000000 0b00 01000000 6b",
         ];
