@@ -175,6 +175,7 @@ def memory(options):
     def measure(nodes, groups):
         with cluster(options, nodes, groups) as one:
             one.rebalance()
+            one.first.one("CONFIG", "SET", "raft-ordered-pipelines", "no")
             one.write(4_000_000, 64)
             time.sleep(7)
             return sum(one.resident_mb()) / nodes, max(one.resident_mb())
