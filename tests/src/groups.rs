@@ -20,8 +20,6 @@ pub struct Group {
     pub learners: Vec<i64>,
     /// Whether it has a leader that reaches a majority, and no learner.
     pub is_steady: bool,
-    /// How many of its first slots a merge is moving, if the node holds it.
-    pub leaving_slots: i64,
 }
 
 /// Returns a field of an element of RAFT.GROUP LIST.
@@ -35,12 +33,6 @@ impl Group {
         let field = |name| field(reply, name);
         Self {
             id: field("id").int(),
-            // Earlier releases lack it.
-            leaving_slots: reply
-                .elements()
-                .chunks(2)
-                .find(|of| of[0].text() == "leaving_slots")
-                .map_or(0, |of| of[1].int()),
             slots: (field("first_slot").int(), field("last_slot").int()),
             leader: field("leader_id").int(),
             voters: field("voters").elements().iter().map(Reply::int).collect(),

@@ -47,26 +47,6 @@ impl Views {
         }
         all.into_iter().collect()
     }
-
-    /// The group without the slots that a merge is moving, if that merge needs a group without a majority.
-    /// `None` if no slot stays.
-    fn staying(
-        &self,
-        group: &Group,
-        machines: &Machines,
-        forgetful: Option<usize>,
-    ) -> Option<Group> {
-        let mut needed =
-            self.groups().iter().filter(|of| of.id == 0 || of.slots.1 + 1 == group.slots.0);
-        let is_stuck = needed.any(|of| self.hubs(of, machines, forgetful).is_empty());
-        let views = self
-            .0
-            .values()
-            .flatten()
-            .filter(|of| is_stuck && of.id == group.id && of.leaving_slots > 0);
-        let first = views.map(|of| of.slots.0 + of.leaving_slots).fold(group.slots.0, i64::max);
-        (first <= group.slots.1).then(|| Group { slots: (first, group.slots.1), ..group.clone() })
-    }
 }
 
 /// The outcome of [`judge`].
@@ -94,11 +74,9 @@ pub(super) fn judge(
     let mut targets = Vec::new();
     for group in views.groups() {
         let hubs = views.hubs(group, machines, forgetful);
-        if let Some(staying) =
-            views.staying(group, machines, forgetful).filter(|_| !hubs.is_empty())
-        {
+        if !hubs.is_empty() {
             let addrs = hubs.iter().map(|at| machines.cluster.nodes[*at].addr()).collect();
-            targets.push((key_in(&staying, "progress"), addrs));
+            targets.push((key_in(group, "progress"), addrs));
             due.push(group);
         }
     }

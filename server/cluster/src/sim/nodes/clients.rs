@@ -221,15 +221,12 @@ impl Clients {
         let before = numbers(&send(cluster, &expiries).await?);
         tokio::time::sleep(Duration::from_millis(PAUSE_MS as u64)).await;
         let renewal = format!("lease.renew {id}{}", if below(4) == 0 { ";get none" } else { "" });
-        let sent = tokio::time::Instant::now();
         assert_eq!(numbers(&send(cluster, &renewal).await?), [TTL_MS]);
         let after = numbers(&send(cluster, &expiries).await?);
-        // In a group whose clock lags, a renewal may happen to give the same date.
-        for nth in (0..keys.len()).filter(|nth| before[*nth] == after[*nth]) {
-            let left_ms = numbers(&send(cluster, &format!("pttl {}", keys[nth])).await?)[0];
-            let lasts_ms = left_ms + sent.elapsed().as_millis() as usize;
-            assert!(lasts_ms >= TTL_MS, "{keys:?} are not renewed: {before:?}, {after:?}");
-        }
+        assert!(
+            before.iter().zip(&after).all(|(before, after)| before != after),
+            "{keys:?} are not renewed: {before:?}, {after:?}"
+        );
         cluster.count("renewals");
         assert_eq!(send(cluster, &format!("lease.revoke {id}")).await?, Reply::Integer(1));
         assert_eq!(send(cluster, &format!("exists {}", keys.join(" "))).await?, Reply::Integer(0));
