@@ -4,7 +4,6 @@
 //! find out is `None`. No other package of the server may use an interface of Linux alone.
 
 mod cpu;
-pub mod crash;
 pub mod durations;
 pub mod files;
 #[cfg(target_os = "linux")]

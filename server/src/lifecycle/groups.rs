@@ -16,9 +16,6 @@ const HOLDERS_EVERY: Duration = Duration::from_millis(500);
 /// Starts the tasks, if the node runs Raft. They end with the process.
 pub fn start(home: &Arc<Node>) {
     if let Some(groups) = home.groups.get() {
-        if let Err(error) = Arc::clone(groups).report_crashes() {
-            tracing::warn!("this node cannot tell the others which command crashes it: {error}");
-        }
         tokio::spawn(Arc::clone(groups).watch_for_missed_messages());
         tokio::spawn(memory::relieve(Arc::clone(home), Arc::clone(groups)));
         tokio::spawn(census::run(Arc::clone(home), Arc::clone(groups)));

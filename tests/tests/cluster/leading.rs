@@ -238,23 +238,19 @@ fn a_long_command_whose_leader_is_killed_goes_to_no_other() {
     assert!(runner.line("SET held w").is_ok());
 }
 
+/// A follower cannot tell a sudden crash from any other, so it tries one more leader.
 #[test]
-fn a_forwarded_command_that_crashes_the_process_ends_one_leader() {
+fn a_follower_sends_a_command_to_two_leaders_at_most() {
     if !is_available(Kind::Ours) {
         return;
     }
-    for groups in [1, 4] {
-        let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], groups, &[]);
-        let slot = i64::from(redis_protocol::redis_keyslot(b"poisoned"));
-        let group = cluster.groups().into_iter().find(|of| slot <= of.slots.1).unwrap();
-        let mut client =
-            cluster.nodes.iter().find(|node| node.id() != group.leader).unwrap().client();
-        let reply = client.cmd(&crashing("SEGFAULT"));
-        assert!(reply.is_error("TRYAGAIN a leader was lost"), "{reply:?}");
-        assert!(client.line("GET poisoned").is_nil());
-        assert_eq!(
-            cluster.nodes.iter_mut().map(|node| usize::from(node.is_alive())).sum::<usize>(),
-            2
-        );
-    }
+    let mut cluster = Cluster::new(5, &[]);
+    let follower = (cluster.leader() + 1) % 5;
+    let mut client = cluster.nodes[follower].client();
+    // So that it does not become the leader itself.
+    assert!(client.line("CONFIG SET raft-election-timeout 3000").is_ok());
+    let reply = client.cmd(&crashing("SEGFAULT"));
+    assert!(reply.is_error("TRYAGAIN a leader was lost"), "{reply:?}");
+    assert!(client.line("GET poisoned").is_nil());
+    assert_eq!(cluster.nodes.iter_mut().map(|node| usize::from(node.is_alive())).sum::<usize>(), 3);
 }

@@ -168,8 +168,7 @@ fn unsafe_code_is_only_in_the_allowed_modules() {
     for source in files(&[".rs"]) {
         let allowed = source.path.starts_with("server/engine/src/record/")
             || source.path.starts_with("server/engine/src/script/bridge/")
-            || source.path.starts_with("server/alloc/")
-            || source.path == "server/os/src/crash.rs";
+            || source.path.starts_with("server/alloc/");
         if allowed {
             continue;
         }
@@ -184,10 +183,7 @@ fn unsafe_code_is_only_in_the_allowed_modules() {
             }
         }
     }
-    none(
-        &found,
-        "unsafe outside records, the Lua bridge, the allocator and the handler of crashes",
-    );
+    none(&found, "unsafe outside records, the Lua bridge and the allocator");
 }
 
 #[test]

@@ -140,10 +140,7 @@ impl Tickets {
     /// Notes that a leader was lost in the middle of a group that had run for long, as one does that fills
     /// all memory.
     pub(crate) fn suspect(&self, number: u64) {
-        let mut fates = self.fates();
-        if fates.open.contains_key(&number) {
-            fates.suspected.insert(number);
-        }
+        self.fates().suspected.insert(number);
     }
 
     /// Notes that this node's data comes from a snapshot now.

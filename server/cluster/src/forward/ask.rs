@@ -69,7 +69,7 @@ pub(crate) enum Origin {
 }
 
 /// Commands that crash a leader must not be sent to one node after the other.
-pub(crate) const SUSPECTED: CommandError = CommandError::known(
+const SUSPECTED: CommandError = CommandError::known(
     "TRYAGAIN a leader was lost while it had this command, which may be its fault; nothing was done",
 );
 

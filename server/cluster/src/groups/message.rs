@@ -68,8 +68,6 @@ pub(crate) enum Message {
     Record {},
     /// For any node: answer once it has applied the entries of group 0 below this index.
     Applies { next: u64 },
-    /// For any node: the request with this name has crashed the sender, see `last_word`.
-    Crashed { name: u64 },
 }
 
 /// Messages from one node for the subscribers of another.
@@ -166,7 +164,6 @@ wire_enum!(Message:
     24 => Entries { group, from, to },
     25 => Record {},
     26 => Applies { next },
-    27 => Crashed { name },
 );
 
 impl Message {

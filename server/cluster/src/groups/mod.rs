@@ -6,7 +6,6 @@
 pub mod crossings;
 mod fate;
 mod gossip;
-pub(crate) mod last_word;
 pub(crate) mod map;
 pub(crate) mod message;
 mod pulse;

@@ -119,8 +119,6 @@ pub struct Cluster {
     pub(crate) queue_places: Semaphore,
     /// One permit for each script that is rehearsed, which takes a thread and copies of its keys.
     pub(crate) stages: Semaphore,
-    /// The name of the last request that has crashed another node.
-    pub(crate) crashed: watch::Sender<u64>,
     /// The snapshots that backups are fetching from this node.
     pub(crate) captures: Mutex<BTreeMap<(u64, GroupId), Capture>>,
     pub(crate) failed: OnceLock<String>,
@@ -166,7 +164,6 @@ impl Cluster {
                 driven: Mutex::default(),
                 queue_places: Semaphore::new(2),
                 stages: Semaphore::new(16),
-                crashed: watch::Sender::new(0),
                 captures: Mutex::default(),
                 failed: OnceLock::new(),
                 crossings: Crossings::default(),
@@ -405,10 +402,6 @@ impl Cluster {
                 }
                 Ok(Message::Applies { next }) => {
                     self.home.applied().reaches(next).await;
-                    Ok(Reply::Ok)
-                }
-                Ok(Message::Crashed { name }) => {
-                    self.note_crash(name);
                     Ok(Reply::Ok)
                 }
                 Ok(Message::Drives { number }) => {

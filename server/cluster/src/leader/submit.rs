@@ -307,7 +307,7 @@ impl RaftNode {
         }
         let foreign = ticket.map(|ticket| ticket.number).filter(|of| !self.tickets.is_open(*of));
         let mut ahead = Ahead::new((node, applied, &running.snapshots), (tenure, batch), foreign);
-        holdfast_os::crash::named(foreign.unwrap_or(0), || work(&mut ahead));
+        work(&mut ahead);
         Ok(ahead.end())
     }
 

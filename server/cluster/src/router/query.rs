@@ -17,7 +17,6 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::{Replies, Watch};
 use holdfast_engine::{CommandError, Reply};
-use holdfast_os::crash;
 use holdfast_raft::runtime::threads::LongWork;
 
 use super::job::{Call, Form, Job};
@@ -29,8 +28,6 @@ use crate::entry::action::{Action, Answer};
 use crate::entry::batch::{Decoder, Items};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
-use crate::forward::ask::SUSPECTED;
-use crate::groups::last_word::name_of_reads;
 use crate::groups::map::Route;
 use crate::groups::message::Message;
 use crate::groups::table::Cluster;
@@ -62,15 +59,11 @@ impl Cluster {
             _ => raft.read().await?,
         };
         if let ReadPoint::Here(now) = point {
-            return self.query_here((raft, slots), demand, (items.bytes(), 0), now).await;
+            return self.query_here((raft, slots), demand, items.bytes(), now).await;
         }
         let request =
             Message::Query { slots, items: Bytes::copy_from_slice(items.bytes()) }.request();
-        tokio::select! {
-            biased;
-            () = Box::pin(self.crash_by(items.bytes())) => Ok(vec![SUSPECTED.into(); items.count()]),
-            end = Box::pin(raft.read_at_leader(&request, items.count())) => end,
-        }
+        Box::pin(raft.read_at_leader(&request, items.count())).await
     }
 
     /// Runs the reads that another node has sent to the leader of the group with these slots.
@@ -85,7 +78,7 @@ impl Cluster {
                 self.query_here(
                     (raft, slots),
                     Access::Read.into(),
-                    (items, name_of_reads(items)),
+                    items,
                     raft.read_barrier().await?,
                 )
                 .await
@@ -101,13 +94,12 @@ impl Cluster {
         self.query((&part.route.raft, part.route.view.slots), access.into(), &items).await
     }
 
-    /// Runs reads on a replica that has passed a read barrier and is believed to own `slots`. Those of another node
-    /// have a name, in case they crash this one.
+    /// Runs reads on a replica that has passed a read barrier and is believed to own `slots`.
     async fn query_here(
         &self,
         (raft, slots): (&RaftNode, SlotRange),
         Demand { access, replies_len_max, .. }: Demand,
-        (items, name): (&[u8], u64),
+        items: &[u8],
         now: UnixMillis,
     ) -> Result<Vec<Outcome>, Refusal> {
         let (whole, mut marked) = (raft.applied().disturbances.mark(), 0);
@@ -134,8 +126,7 @@ impl Cluster {
                     question(raft, action, &job, now).map_or_else(Outcome::from, Outcome::from)
                 }
                 _ if job.is_read() => {
-                    let (outcome, has_met_expiry) =
-                        crash::named(name, || self.machine.read(raft, &decoder, now));
+                    let (outcome, has_met_expiry) = self.machine.read(raft, &decoder, now);
                     if let Outcome::Reply { reply, .. } = &outcome {
                         replies_len += reply.weight();
                     }

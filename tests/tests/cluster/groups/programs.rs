@@ -175,21 +175,6 @@ fn scripts_across_other_groups_run_while_group_0_is_down() {
 }
 
 #[test]
-fn a_read_that_crashes_a_leader_goes_to_no_other() {
-    alone(|| {
-        let mut cluster = form(4, 4, CALM);
-        let voters = cluster.groups().remove(3).voters;
-        let client =
-            &mut cluster.nodes.iter().find(|node| !voters.contains(&node.id())).unwrap().client();
-        expect(client, "EVAL_RO redis.call('debug','segfault') 1 a", "-TRYAGAIN a leader was lost");
-        wait_until("the leader has crashed", || {
-            cluster.nodes.iter_mut().any(|node| !node.is_alive())
-        });
-        wait_until("the group serves", || client.line("SET a 1").is_ok());
-    });
-}
-
-#[test]
 fn scripts_in_a_row_starve_nothing() {
     alone(|| {
         let (mut cluster, is_over) = (form(3, 4, CALM), AtomicBool::new(false));
