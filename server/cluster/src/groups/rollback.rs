@@ -135,7 +135,10 @@ impl RaftNode {
     }
 }
 
-async fn save(doubt: &Arc<Doubt>, write: fn(&Doubt) -> std::io::Result<()>) {
+async fn save(
+    doubt: &Arc<Doubt>,
+    write: impl FnOnce(&Doubt) -> std::io::Result<()> + Send + 'static,
+) {
     let saved = Arc::clone(doubt);
     if let Err(error) = tasks::blocking(move || write(&saved)).await {
         tracing::warn!("{} cannot be written: {error}", doubt.path().display());
@@ -190,7 +193,9 @@ impl Cluster {
         if let Some(running) = home.running()
             && running.log.sync_commit().await.is_ok()
         {
-            save(doubt, Doubt::settle).await;
+            let wall_us =
+                u64::try_from(home.surroundings.wall_ms().saturating_mul(1000)).unwrap_or(0);
+            save(doubt, move |doubt| doubt.settle(wall_us)).await;
             tracing::warn!(
                 "this node has all that it may have forgotten, and is a full member again"
             );

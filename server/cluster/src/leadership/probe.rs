@@ -81,7 +81,7 @@ impl RaftNode {
         let Some(running) = self.running() else { return Vitals::default() };
         let others = self.addresses.ids().into_iter().filter(|other| *other != running.id);
         Vitals {
-            mark: Mark { run: self.doubt.run, frame: running.log.activity().next_frame() },
+            mark: self.doubt.mark(running.log.activity().next_frame()),
             remembered: self.reach.remembered(id),
             is_in_doubt: self.doubt.is_raised(),
             wall_ms: self.surroundings.wall_ms(),

@@ -1,32 +1,40 @@
 //! Whether this node may have forgotten something, and the file `origin` that keeps the answer.
 //!
 //! The file holds its own inode number and time of birth, which a copy does not preserve.
+//!
+//! A log that was rolled back uses its frame numbers again. So the marks that a node tells have a base, in the file
+//! `mark`, which each repair raises above all earlier marks.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Release};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::UNIX_EPOCH;
 
 use holdfast_os::files;
 use tokio::sync::Notify;
 
+use super::vitals::Mark;
 use crate::runtime::tasks;
 use crate::types::{GroupId, NodeId};
 
 const VERSION: &str = "holdfast-origin 1";
+const BASE_PREFIX: &str = "holdfast-mark 1\nbase ";
 
 /// The state of a node.
 #[derive(Debug)]
 pub struct Doubt {
     /// A random number that stands for this run.
-    pub run: u64,
+    run: u64,
     path: PathBuf,
-    /// The first frame that the log did not have at the start.
+    /// Its mark at the start.
     start_frame: OnceLock<u64>,
+    base: AtomicU64,
+    /// The greatest mark that another node has remembered.
+    remembered: AtomicU64,
     /// Why it was last raised in this run.
     why: Mutex<Option<String>>,
     is_raised: AtomicBool,
@@ -43,14 +51,18 @@ fn text_of(file: &File) -> io::Result<String> {
 impl Doubt {
     /// For the node whose Raft files are in `dir`.
     pub fn new(dir: &Path) -> Self {
-        let (start_frame, why, is_raised, raised) = Default::default();
+        let (start_frame, base, remembered, why, is_raised, raised) = Default::default();
         let (run, path) = (tasks::random() | 1, dir.join("origin"));
-        Self { run, path, start_frame, why, is_raised, raised }
+        Self { run, path, start_frame, base, remembered, why, is_raised, raised }
     }
 
     /// Looks at the files, whose log lacks the frame `start_frame`.
     pub fn open(&self, start_frame: u64) -> io::Result<()> {
-        let _ = self.start_frame.set(start_frame);
+        // Without its base the node only seems older than it is, and a repair gives it a new one.
+        let text = fs::read_to_string(self.base_path()).unwrap_or_default();
+        let base = text.strip_prefix(BASE_PREFIX).and_then(|base| base.trim().parse().ok());
+        self.base.store(base.unwrap_or(0), Release);
+        let _ = self.start_frame.set(self.mark(start_frame).frame);
         match fs::read(&self.path) {
             Ok(text) if text == text_of(&File::open(&self.path)?)?.as_bytes() => {}
             Ok(_) => self.raise("its files are not those that it last wrote".to_owned()),
@@ -63,8 +75,20 @@ impl Doubt {
         Ok(())
     }
 
+    fn base_path(&self) -> PathBuf {
+        self.path.with_file_name("mark")
+    }
+
+    /// The mark of this run, if its log lacks the frame `next_frame`.
+    pub fn mark(&self, next_frame: u64) -> Mark {
+        Mark { run: self.run, frame: self.base.load(Acquire).saturating_add(next_frame) }
+    }
+
     /// Compares the log with what node `by` remembers of the run `run`.
     pub fn compare(&self, by: NodeId, run: u64, frame: u64) {
+        if run != 0 {
+            self.remembered.fetch_max(frame, AcqRel);
+        }
         let is_older = self.start_frame.get().is_some_and(|start| *start < frame);
         if run != self.run && is_older && !self.was_raised() {
             self.raise(format!("node {by} remembers that it had written more"));
@@ -123,9 +147,13 @@ impl Doubt {
         })
     }
 
-    /// Ends the doubt.
-    pub fn settle(&self) -> io::Result<()> {
+    /// Ends the doubt. The wall time covers marks that only absent nodes remember, because it grows faster than
+    /// any log.
+    pub fn settle(&self, wall_us: u64) -> io::Result<()> {
         self.is_raised.store(false, Release);
+        let base = wall_us.max(self.remembered.load(Acquire)).max(self.base.load(Acquire));
+        files::replace(&self.base_path(), |file| writeln!(file, "{BASE_PREFIX}{base}"))?;
+        self.base.store(base, Release);
         self.save_sure()
     }
 }
@@ -149,7 +177,7 @@ mod tests {
         assert!(text.starts_with("holdfast-origin 1\ninode "), "{text}");
         fs::write(copy.path().join("origin"), text).expect("copied");
         assert!(started(copy.path()).is_raised());
-        started(copy.path()).settle().expect("written");
+        started(copy.path()).settle(0).expect("written");
         assert!(!started(copy.path()).is_raised());
     }
 
@@ -164,5 +192,22 @@ mod tests {
         assert!(doubt.is_raised());
         doubt.save_doubt().expect("written");
         assert!(started(dir.path()).is_raised());
+    }
+
+    #[test]
+    fn a_repair_covers_the_marks_before_it_even_with_a_wrong_clock() {
+        let dir = TempDir::new();
+        let doubt = started(dir.path());
+        doubt.compare(2, 2, 500);
+        doubt.compare(3, 0, u64::MAX);
+        doubt.settle(0).expect("written");
+        let text = fs::read_to_string(dir.path().join("mark")).expect("written");
+        assert_eq!(text, "holdfast-mark 1\nbase 500\n");
+        let next = started(dir.path());
+        next.compare(2, 2, 500);
+        next.compare(2, doubt.run, doubt.mark(10).frame);
+        assert!(!next.is_raised());
+        next.compare(2, doubt.run, doubt.mark(11).frame);
+        assert!(next.is_raised());
     }
 }

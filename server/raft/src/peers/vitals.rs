@@ -9,7 +9,7 @@ use crate::types::{Leader, NodeId};
 pub struct Mark {
     /// A random number for each start of a node; 0 for some earlier one.
     pub run: u64,
-    /// The number of the first frame that was not synced. It only grows.
+    /// The number of the first frame that was not synced, plus a base (see [`super::doubt`]). It only grows.
     pub frame: u64,
 }
 

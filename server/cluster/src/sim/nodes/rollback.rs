@@ -115,6 +115,54 @@ fn an_older_copy_elects_nobody_who_lacks_what_it_has_forgotten() {
     });
 }
 
+async fn write_much(cluster: &Nodes) {
+    for _ in 0..200 {
+        insist(cluster, "incr count").await;
+    }
+    sleep(SECOND).await;
+}
+
+#[test]
+fn what_a_node_remembers_from_before_a_repair_raises_no_second_doubt() {
+    executor::run(1, async {
+        let cluster = Nodes::form(5, 1).await;
+        back_up(&cluster, 2);
+        write_much(&cluster).await;
+        executor::hang(5);
+        roll_back(&cluster, 2, Restore::Files).await;
+        assert_repaired(&cluster, 2).await;
+        sleep(SECOND).await;
+        // Node 2 is needed for a majority, which a doubt would take away.
+        (2..=4).for_each(|id| cluster.crash(id));
+        cluster.start(2).await;
+        executor::resume(5);
+        sleep(3 * SECOND).await;
+        assert!(!cluster.node(2).home().doubt.was_raised());
+        assert_eq!(numbers(&insist(&cluster, "incr count").await), [201]);
+    });
+}
+
+#[test]
+fn a_longer_log_from_before_a_repair_is_noticed() {
+    executor::run(1, async {
+        let cluster = Nodes::form(3, 1).await;
+        let [old, longer] = ["old", "longer"].map(|name| cluster.dir_of(2).with_extension(name));
+        back_up(&cluster, 2);
+        write_much(&cluster).await;
+        copy(&cluster.dir_of(2), &longer);
+        roll_back(&cluster, 2, Restore::Disk).await;
+        assert_repaired(&cluster, 2).await;
+        insist(&cluster, "incr count").await;
+        sleep(SECOND).await;
+        // The leader would notice it by its heartbeats.
+        cluster.crash(1);
+        fs::rename(longer, old).expect("moved");
+        roll_back(&cluster, 2, Restore::Disk).await;
+        sleep(SECOND).await;
+        assert!(cluster.node(2).home().doubt.is_raised());
+    });
+}
+
 async fn move_replica(cluster: &Nodes, group: GroupId, (from, to): (NodeId, NodeId)) {
     let node = cluster.node(3);
     let moved = on(3, async move { node.move_replica(group, (from, to)).await }).await;
