@@ -238,7 +238,28 @@ fn a_long_command_whose_leader_is_killed_goes_to_no_other() {
     assert!(runner.line("SET held w").is_ok());
 }
 
-/// A follower cannot tell a sudden crash from any other, so it tries one more leader.
+#[test]
+fn a_forwarded_command_that_aborts_the_process_ends_one_leader() {
+    if !is_available(Kind::Ours) {
+        return;
+    }
+    for groups in [1, 4] {
+        let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], groups, &[]);
+        let slot = i64::from(redis_protocol::redis_keyslot(b"poisoned"));
+        let group = cluster.groups().into_iter().find(|of| slot <= of.slots.1).unwrap();
+        let mut client =
+            cluster.nodes.iter().find(|node| node.id() != group.leader).unwrap().client();
+        let reply = client.cmd(&crashing("SEGFAULT"));
+        assert!(reply.is_error("TRYAGAIN a leader was lost"), "{reply:?}");
+        assert!(client.line("GET poisoned").is_nil());
+        assert_eq!(
+            cluster.nodes.iter_mut().map(|node| usize::from(node.is_alive())).sum::<usize>(),
+            2
+        );
+    }
+}
+
+/// A leader that is killed tells nothing, so a follower tries one more.
 #[test]
 fn a_follower_sends_a_command_to_two_leaders_at_most() {
     if !is_available(Kind::Ours) {
@@ -249,8 +270,21 @@ fn a_follower_sends_a_command_to_two_leaders_at_most() {
     let mut client = cluster.nodes[follower].client();
     // So that it does not become the leader itself.
     assert!(client.line("CONFIG SET raft-election-timeout 3000").is_ok());
-    let reply = client.cmd(&crashing("SEGFAULT"));
-    assert!(reply.is_error("TRYAGAIN a leader was lost"), "{reply:?}");
-    assert!(client.line("GET poisoned").is_nil());
-    assert_eq!(cluster.nodes.iter_mut().map(|node| usize::from(node.is_alive())).sum::<usize>(), 3);
+    let script =
+        "redis.call('SET', KEYS[1], 1) redis.log(redis.LOG_WARNING, 'it runs') while true do end";
+    client.send(&["EVAL", script, "1", "poisoned"]).unwrap();
+    let asked = std::thread::spawn(move || (client.read(), client.line("GET poisoned")));
+    let mut kills = 0;
+    wait_until("the client is answered", || {
+        for node in &mut cluster.nodes {
+            if node.is_alive() && node.log().contains("it runs") {
+                node.kill();
+                kills += 1;
+            }
+        }
+        asked.is_finished()
+    });
+    let (reply, value) = asked.join().unwrap();
+    assert!(reply.is_error("TRYAGAIN a leader was lost") && value.is_nil(), "{reply:?}");
+    assert_eq!(kills, 2);
 }

@@ -285,8 +285,10 @@ fn a_cluster_moves_to_tls_by_rolling_restarts() {
         }
     }
     cluster.assert_alike();
+    cluster.nodes[0].client().send(&["DEBUG", "SEGFAULT"]).unwrap();
+    cluster.nodes[1].wait_logged("node 1 has aborted");
+    cluster.nodes[0].kill();
     // A member without TLS is kept out now.
-    cluster.nodes[0].stop();
     cluster.nodes[0].set_args(&[]);
     cluster.nodes[0].start();
     let leader = cluster.leader();

@@ -171,14 +171,14 @@ impl RaftNode {
                 // In a box, as all that is rare here: each proposal would move its bytes.
                 Refusal::Unknown if self.can_find_out() => {
                     let by = since + self.wait_timeout() + extra;
-                    match Box::pin(self.find_out(&open, (ticket, from), by)).await? {
+                    match Box::pin(self.find_out(&open, (ticket, from), (since, by))).await? {
                         Some(done) if done.1.len() == count => return Ok(done),
                         // The leader had refused some of them, and only its answer said which.
                         Some(_) => return Err(Refusal::Unknown),
                         None if self.term() > ticket.term
                             && self.are_commands(&bytes)
                             && (std::mem::replace(&mut has_lost_leader, true)
-                                || open.is_suspected()) =>
+                                || self.is_suspected(&open, since)) =>
                         {
                             return Ok((
                                 self.applied().next_index(),
@@ -201,6 +201,11 @@ impl RaftNode {
             }
             sleep(RETRY).await;
         }
+    }
+
+    /// Whether proposals that came at `since` may have crashed the leader that was lost with them.
+    fn is_suspected(&self, open: &Open<'_>, since: Instant) -> bool {
+        open.is_suspected() || self.reach.aborts.any_since(since)
     }
 
     /// Proposes once, at the leader of the ticket's term.
@@ -251,7 +256,7 @@ impl RaftNode {
         &self,
         open: &Open<'_>,
         (ticket, from): (Ticket, u64),
-        by: Instant,
+        (since, by): (Instant, Instant),
     ) -> Result<Option<(u64, Vec<Outcome>)>, Refusal> {
         let mut has_all = false;
         loop {
@@ -266,7 +271,7 @@ impl RaftNode {
                         let again = Outcome::Bounced(Bounce::Moved);
                         outcomes.resize(
                             total,
-                            if open.is_suspected() { SUSPECTED.into() } else { again },
+                            if self.is_suspected(open, since) { SUSPECTED.into() } else { again },
                         );
                         return Ok(Some((next, outcomes)));
                     }
@@ -324,8 +329,14 @@ impl RaftNode {
         request: &Request,
         count: usize,
     ) -> Result<Vec<Outcome>, Refusal> {
-        let from = self.forwards_from();
-        let end = self.ask_leader(request, true).await;
+        let (from, leader) = (self.forwards_from(), self.follow_leader());
+        let first = *leader.borrow();
+        let aborted = self.reach.aborts.next(|id| [first, *leader.borrow()].contains(&Some(id)));
+        let end = tokio::select! {
+            biased;
+            () = aborted => Ok(Response::Done(0, vec![SUSPECTED.into(); count])),
+            end = self.ask_leader(request, true) => end,
+        };
         self.note_forwarded(from, count, &end);
         match end? {
             Response::Done(_, outcomes) if outcomes.len() == count => Ok(outcomes),

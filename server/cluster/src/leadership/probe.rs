@@ -12,13 +12,14 @@ use holdfast_raft::peers::versions::PROBES_SINCE;
 use holdfast_raft::peers::vitals::{Mark, Vitals};
 use holdfast_raft::runtime::notices;
 use holdfast_raft::runtime::tasks;
-use holdfast_raft::transport::frame::Connection;
+use holdfast_raft::transport::frame::{Connection, open_socket};
 use holdfast_raft::transport::handshake::{HANDSHAKE_TIMEOUT, Hello, Purpose};
 use holdfast_raft::transport::message as msg;
 use holdfast_raft::transport::relay;
 use holdfast_raft::types::{NodeId, Vote};
 use openraft::raft::VoteRequest;
-use tokio::sync::oneshot;
+use tokio::io::AsyncReadExt;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::entry::codec::Wire;
@@ -37,6 +38,8 @@ const RENEW_ROUNDS: usize = 3;
 const READING_AGE_MAX: Duration = Duration::from_secs(1);
 /// Connections leave a relay once the direct link has had no gap for this long.
 const STEADY_AFTER: Duration = Duration::from_secs(2);
+/// A connection that carries nothing is replaced after this time, because nothing shows when it is lost.
+const SILENT_AGE_MAX: Duration = Duration::from_secs(60);
 
 impl RaftNode {
     fn probe_period(&self) -> Duration {
@@ -123,6 +126,8 @@ impl RaftNode {
 struct Prober {
     home: Arc<RaftNode>,
     id: NodeId,
+    /// Told of each answer on the direct link.
+    answered: Notify,
 }
 
 impl Prober {
@@ -198,6 +203,7 @@ impl Prober {
         let mut connection = self.open_direct().await;
         loop {
             self.home.reach.note_direct(self.id, self.timeout());
+            self.answered.notify_one();
             self.warn_if_far();
             self.keep_trunk();
             self.next_turn().await;
@@ -268,6 +274,27 @@ impl Prober {
         self.home.reach.direct_for(self.id, self.timeout())
     }
 
+    async fn listen_for_aborts(&self) {
+        loop {
+            self.answered.notified().await;
+            if self.home.spoken.with(self.id) >= Some(PROBES_SINCE)
+                && let Ok(Ok(_)) = timeout(SILENT_AGE_MAX, self.hear_abort()).await
+            {
+                self.home.reach.aborts.note(self.id);
+                tracing::warn!("node {} has aborted: its log tells why", self.id);
+            }
+        }
+    }
+
+    async fn hear_abort(&self) -> io::Result<u8> {
+        let (options, hello) =
+            (self.home.options(), Hello { purpose: Purpose::Abort, ..self.hello()? });
+        let (socket, _) =
+            open_socket(&self.addr_of(self.id)?, &hello, &options.secret, &options.encryption)
+                .await?;
+        socket.into_tcp()?.read_u8().await
+    }
+
     /// Uses a relay for as long as the direct link fails and some relay works.
     async fn probe_around(&self) {
         loop {
@@ -329,14 +356,17 @@ pub(crate) async fn run(home: Arc<RaftNode>) {
         });
         for (id, addr) in nodes.into_iter().filter(|(id, _)| *id != running.id) {
             probed.entry((id, addr)).or_insert_with(|| {
-                let (prober, (end, ended)) =
-                    (Prober { home: home.clone(), id }, oneshot::channel());
+                let (prober, (end, ended)) = (
+                    Prober { home: home.clone(), id, answered: Notify::new() },
+                    oneshot::channel(),
+                );
                 tasks::spawn(async move {
                     tokio::select! {
                         biased;
                         _ = ended => {}
                         () = prober.probe_directly() => {}
                         () = prober.probe_around() => {}
+                        () = prober.listen_for_aborts(), if !tasks::is_simulated() => {}
                     }
                 });
                 end

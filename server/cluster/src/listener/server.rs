@@ -108,6 +108,9 @@ pub(crate) async fn serve_member(
     if hello.purpose == Purpose::Join {
         return admission::admit(groups.home(), socket, version).await;
     }
+    if hello.purpose == Purpose::Abort {
+        return groups.home().reach.aborts.report_to(hello.from, socket.into_tcp()?.into_std()?);
+    }
     let connection = Connection::accepted(socket, (&hello, version));
     if hello.purpose != Purpose::Trunk {
         return serve_replica(groups, &hello, connection).await;
@@ -146,7 +149,7 @@ async fn serve_replica(groups: &Cluster, hello: &Hello, connection: Connection) 
             }
             Purpose::Forward => forward::serve::serve(node, connection).await,
             Purpose::Pulse => groups.hear_pulses(hello.from, connection).await,
-            Purpose::Join | Purpose::Trunk => Ok(()),
+            Purpose::Join | Purpose::Trunk | Purpose::Abort => Ok(()),
         }
     };
     node.until_retired(served).await.unwrap_or(Ok(()))

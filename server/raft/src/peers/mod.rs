@@ -1,5 +1,6 @@
 //! What a member knows of itself and of the others: identity, addresses, versions and health.
 
+pub mod aborts;
 pub mod addresses;
 pub mod breaker;
 pub mod confirmations;

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::aborts::Aborts;
 use super::breaker::Breaker;
 use super::vitals::{Mark, Vitals};
 use crate::types::NodeId;
@@ -65,11 +66,15 @@ impl Peer {
 
 /// What is known of the other nodes. All groups of a node share it.
 #[derive(Debug, Default)]
-pub struct Reach(Mutex<BTreeMap<NodeId, Peer>>);
+pub struct Reach {
+    peers: Mutex<BTreeMap<NodeId, Peer>>,
+    /// Which of them have aborted.
+    pub aborts: Aborts,
+}
 
 impl Reach {
     fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, Peer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn change<T>(&self, id: NodeId, work: impl FnOnce(&mut Peer) -> T) -> T {
@@ -236,5 +241,6 @@ impl Reach {
     /// Forgets a node that is no member any more.
     pub fn forget(&self, id: NodeId) {
         self.peers().remove(&id);
+        self.aborts.forget(id);
     }
 }

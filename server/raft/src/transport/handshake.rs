@@ -54,10 +54,12 @@ pub enum Purpose {
     Trunk,
     /// The groups that the other member leads, again and again.
     Pulse,
+    /// The byte by which the accepting member tells that it aborts. Since version 2.
+    Abort,
 }
 
 impl Purpose {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::Control,
         Self::Append,
         Self::Snapshot,
@@ -65,6 +67,7 @@ impl Purpose {
         Self::Forward,
         Self::Trunk,
         Self::Pulse,
+        Self::Abort,
     ];
 
     /// Decodes it.

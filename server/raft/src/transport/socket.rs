@@ -151,6 +151,22 @@ impl Socket {
         ips.is_ok_and(|(local, peer)| local == peer || peer.is_loopback())
     }
 
+    /// The connection below TLS.
+    ///
+    /// # Errors
+    /// In the simulation.
+    pub fn into_tcp(self) -> io::Result<TcpStream> {
+        match self {
+            Self::Plain(stream) => Ok(stream),
+            Self::Tls(stream) => Ok(match *stream {
+                TlsStream::Client(stream) => stream.into_inner().0,
+                TlsStream::Server(stream) => stream.into_inner().0,
+            }),
+            #[cfg(any(test, feature = "simulation"))]
+            Self::Simulated(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
     fn tcp(&self) -> io::Result<&TcpStream> {
         match self {
             Self::Plain(stream) => Ok(stream),
