@@ -31,4 +31,4 @@ mod tests;
 pub mod translation;
 
 pub use families::{FAMILIES, rename, renamed, table};
-pub use stream::read::would_wait;
+pub use stream::read::{wait_of_reader, would_wait};

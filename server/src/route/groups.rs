@@ -213,6 +213,10 @@ impl Machine for Server {
         (Outcome::Reply { reply: read.reply, hits, misses, took_us }, read.lookups.overdue)
     }
 
+    fn wait_of_reader(&self, args: Args<'_>, now: UnixMillis) -> Option<Wait> {
+        holdfast_commands::wait_of_reader(args, now)
+    }
+
     fn blocks(&self, row: &Command, args: Args<'_>) -> bool {
         row.flags.has(Flags::BLOCKING) && (row.group != Group::Stream || would_wait(args))
     }

@@ -69,7 +69,8 @@ pub(crate) enum Action {
     /// Return the versions of the watched keys. Only as a read.
     Versions,
     /// Return a copy of the watched key, unless it takes more than `len_max` bytes. Only as a read.
-    Copy { len_max: u64 },
+    /// The locks of the attempt `reservation` do not hold it up.
+    Copy { len_max: u64, reservation: Option<u64> },
     /// Return the arguments with which a blocking read waits. Only as a read.
     Arguments,
     /// Lengthen locks and leases by as much as this entry advances the time. Also for a cluster of one
@@ -176,7 +177,7 @@ wire_enum!(Action:
     21 => Lease { slots, step },
     22 => Recover {},
     23 => LeaveSource {},
-    24 => Copy { len_max },
+    24 => Copy { len_max, reservation },
 );
 wire_enum!(Answer:
     1 => Prepared { loans, token },

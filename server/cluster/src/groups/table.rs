@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use holdfast_engine::command::Args;
+use holdfast_engine::effects::Wait;
 use holdfast_engine::handler::Command;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::UnixMillis;
@@ -56,6 +57,9 @@ pub trait Machine: Send + Sync {
 
     /// Whether a command waits if it finds nothing.
     fn blocks(&self, row: &Command, args: Args<'_>) -> bool;
+
+    /// How long a reader of streams waits if it finds nothing.
+    fn wait_of_reader(&self, args: Args<'_>, now: UnixMillis) -> Option<Wait>;
 
     /// Whether more memory is in use than `maxmemory` allows.
     fn is_full(&self) -> bool;
@@ -119,6 +123,8 @@ pub struct Cluster {
     pub(crate) queue_places: Semaphore,
     /// One permit for each script that is rehearsed, which takes a thread and copies of its keys.
     pub(crate) stages: Semaphore,
+    /// The same for jobs with large values.
+    pub(crate) large_stage: Semaphore,
     /// The snapshots that backups are fetching from this node.
     pub(crate) captures: Mutex<BTreeMap<(u64, GroupId), Capture>>,
     pub(crate) failed: OnceLock<String>,
@@ -164,6 +170,7 @@ impl Cluster {
                 driven: Mutex::default(),
                 queue_places: Semaphore::new(2),
                 stages: Semaphore::new(16),
+                large_stage: Semaphore::new(1),
                 captures: Mutex::default(),
                 failed: OnceLock::new(),
                 crossings: Crossings::default(),

@@ -35,7 +35,7 @@ use crate::groups::table::{Cluster, locked};
 use crate::replica::node::RaftNode;
 
 /// A prepared group asks the coordinator after this time, and after some more for each group and key.
-const PREPARED_PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const PREPARED_PATIENCE: Duration = Duration::from_secs(2);
 const PATIENCE_PER_GROUP: Duration = Duration::from_millis(50);
 const PATIENCE_PER_KEY: Duration = Duration::from_micros(50);
 
@@ -63,14 +63,15 @@ impl Cluster {
         let Some((last, others)) = parts.split_last() else { return Ok(AGAIN) };
         self.check_up(parts.iter().map(|part| part.route).collect()).await?;
         // A conflict would cost an abort in every group. One that needs all slots must reserve them instead.
-        for part in parts.iter().filter(|_| !job.needs.all) {
+        for part in parts.iter().filter(|part| !job.needs.all && part.reservation.is_none()) {
             self.wait_for_slots(part.route, &job.needs).await;
         }
         let patience = PREPARED_PATIENCE
             + spent
             + PATIENCE_PER_GROUP * parts.len() as u32
             + PATIENCE_PER_KEY * job.needs.slots.len() as u32;
-        let attempt = self.attempt(last.route.view.id, patience);
+        let mut attempt = self.attempt(last.route.view.id, patience);
+        attempt.epoch = last.reservation.map_or(attempt.epoch, |of| of.epoch);
         let (began, mut votes) = (Instant::now(), Votes::default());
         if let Form::Once((client, number)) = job.form {
             votes.tag = Some((Bytes::copy_from_slice(client), number));
@@ -169,9 +170,14 @@ impl Cluster {
         action: &Action,
         until: Instant,
     ) -> End {
-        let mut tries = 0;
+        let (items, mut tries) = (job.items(action, &part.calls, &part.watches), 0);
+        if let Some(Attempt { id, .. }) = part.reservation {
+            // In one batch and only once, so that nothing runs between the two.
+            let release = Action::Finish { id, commit: None }.items();
+            let both = Items::from_parts([release.bytes(), items.bytes()].concat(), 2);
+            return self.propose(part.route, &both).await?.pop().ok_or(Refusal::Unknown);
+        }
         loop {
-            let items = job.items(action, &part.calls, &part.watches);
             let outcome = self.propose(part.route, &items).await?.pop().ok_or(Refusal::Unknown)?;
             // A program takes slots in any order, and cannot give them up.
             let yields = Instant::now() >= until || self.has_programs();

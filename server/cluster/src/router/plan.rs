@@ -16,6 +16,7 @@ use holdfast_engine::transaction::Watch;
 
 use super::job::{Call, Form, Job};
 use super::leases;
+use crate::entry::action::Attempt;
 use crate::groups::map::{Map, Route};
 
 pub(crate) const ONE_GROUP_ONLY: CommandError = CommandError::known(
@@ -44,6 +45,8 @@ pub(crate) struct Part<'a> {
     pub(crate) origins: Vec<(usize, Vec<usize>)>,
     pub(crate) watches: Vec<Watch>,
     lends: BTreeSet<(DbIndex, &'a [u8])>,
+    /// The attempt whose locks it takes over, see `program::reserve`.
+    pub(crate) reservation: Option<Attempt>,
 }
 
 impl Part<'_> {
@@ -115,6 +118,7 @@ pub(crate) fn parts<'a>(
         origins: Vec::new(),
         watches: Vec::new(),
         lends: BTreeSet::new(),
+        reservation: None,
     };
     let mut parts: Vec<Part<'a>> = places.iter().map(empty).collect();
     let nth = |place: usize| places.partition_point(|other| *other < place);

@@ -17,7 +17,7 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::{Replies, Watch};
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::runtime::threads::LongWork;
+use holdfast_raft::runtime::threads::{LongWork, run_copy};
 
 use super::job::{Call, Form, Job};
 use super::merge;
@@ -33,6 +33,7 @@ use crate::groups::message::Message;
 use crate::groups::table::Cluster;
 use crate::remote::{ReadPoint, Response};
 use crate::replica::node::RaftNode;
+use crate::state::ledger::Ledger;
 
 /// A read that may be stale waits at most this long for the writes of its own client.
 const OWN_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
@@ -118,7 +119,7 @@ impl Cluster {
             // A later read of a pipeline must not see older data than one that is tried again.
             let is_held_up = mark.is_none()
                 || matches!(outcomes.last(), Some(Outcome::Bounced(_)))
-                || raft.applied().ledger().holds_up(&job.needs);
+                || is_locked_out(&job, &raft.applied().ledger());
             let now = now.max(raft.applied().now());
             let outcome = match job.form {
                 _ if is_held_up => Outcome::Bounced(Bounce::Locked),
@@ -264,8 +265,10 @@ fn question(
             let watches = engine.watch(&keys, Context::in_db(first.db, now), &Alone)?;
             Ok(Answer::Numbers { numbers: watches.iter().map(|watch| watch.version).collect() })
         }
-        (Ok(Action::Copy { len_max }), _, Some(Watch { db, key, .. })) => {
-            let copy = engine.copy_key(key, len_max as usize, Context::in_db(*db, now))?;
+        (Ok(Action::Copy { len_max, .. }), _, Some(Watch { db, key, .. })) => {
+            let len_max = len_max as usize;
+            let copy =
+                run_copy(len_max, || engine.copy_key(key, len_max, Context::in_db(*db, now)))?;
             Ok(copy.map_or(Answer::Done, |(loan, version)| Answer::Copied {
                 loan,
                 version,
@@ -279,4 +282,15 @@ fn question(
         }
         _ => Err(NO_READ),
     }
+}
+
+fn is_locked_out(job: &Job<'_>, ledger: &Ledger) -> bool {
+    let own = || {
+        let Form::Question(action) = job.form else { return None };
+        let Ok(Action::Copy { reservation, .. }) = Action::decoded(action) else { return None };
+        ledger.prepared.get(&reservation?)
+    };
+    ledger.holds_up(&job.needs)
+        && !own()
+            .is_some_and(|own| job.needs.slots.iter().all(|slot| own.locks.slots.contains(slot)))
 }

@@ -202,17 +202,27 @@ fn first_key(args: Args<'_>) -> Option<usize> {
 /// Whether a reader has the option BLOCK, which is not allowed in scripts.
 #[must_use]
 pub fn would_wait(args: Args<'_>) -> bool {
+    block_value(args).is_some()
+}
+
+/// How long a reader waits if it finds nothing. `None` without a valid option BLOCK.
+#[must_use]
+pub fn wait_of_reader(args: Args<'_>, now: UnixMillis) -> Option<Wait> {
+    timeout(block_value(args)?, now).ok()
+}
+
+fn block_value<'a>(args: Args<'a>) -> Option<&'a [u8]> {
     let mut at = 1;
     while let Some(option) = args.get(at) {
         at += match *option {
-            option if is(option, "BLOCK") => return at + 1 < args.len(),
+            option if is(option, "BLOCK") => return args.get(at + 1).copied(),
             option if VALUED.iter().any(|word| is(option, word)) => 2,
             option if is(option, "GROUP") => 3,
             option if is(option, "NOACK") => 1,
-            _ => return false,
+            _ => return None,
         };
     }
-    false
+    None
 }
 
 /// The arguments with each `$` replaced by the present last id; `None` if there is no `$`.
@@ -533,8 +543,6 @@ pub const ROWS: &[Command] = &[
         )
         .differs("Has the id +, as Redis 7.4. Has MAXCOUNT and MAXSIZE, as Redis 8.10; the size is an estimate."),
     Command::write("xreadgroup", -7, Group::Stream, xreadgroup).spread(Spread::AnyKey).stepwise(read_stepwise).retold(Retold::With(tell_read))
-        // Delayed messages may become due.
-        .pinned(|_, _| None)
         .keys(&[keys(4)])
         .scope(Scope::KeysUnlessClaims)
         .flags(Flags::BLOCKING.with(Flags::MOVABLE_KEYS))

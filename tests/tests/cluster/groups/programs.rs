@@ -150,12 +150,32 @@ fn a_script_that_waits_for_a_group_holds_up_no_job_on_other_slots() {
         expect(client, &format!("WATCH d;{both}"), "2 3");
         expect(client, &format!("WATCH d;DEL d;{both}"), "nil");
 
-        // It is not copied, and so waits for its turn.
-        waiter.send(&["LMOVE", "{b}large", "d", "LEFT", "LEFT"]).unwrap();
+        let before = written_len(&cluster.nodes[0]);
+        assert_eq!(client.line("LMOVE {b}large d LEFT LEFT").text().trim(), "1");
+        assert_eq!(client.cmd(&["EVAL", TAKE, "1", "{b}large", "d"]).int(), 2);
+        assert!(written_len(&cluster.nodes[0]) < before + 500_000);
+        expect(client, "LLEN {b}large", "598");
+
+        let long =
+            "for i = 1, 600 do redis.call('xadd', KEYS[1], i, 'f', string.rep(' ', 10000)) end";
+        assert!(client.cmd(&["EVAL", long, "1", "{d}log"]).is_nil());
+        expect(client, "XGROUP CREATE {b}log g $", "OK");
+        for key in ["{d}log", "{d}short"] {
+            expect(client, &format!("XGROUP CREATE {key} g $ MKSTREAM"), "OK");
+            let read = format!("XREADGROUP GROUP g c BLOCK 0 STREAMS {{b}}log {key} > >");
+            waiter.send(&Vec::from_iter(read.split(' '))).unwrap();
+            wait_until_blocked(client, 1);
+            expect(client, &format!("XADD {key} 601 f v"), "601-0");
+            assert_eq!(flat(&waiter.read()), format!("{key} 601-0 f v"));
+        }
+
+        // It draws a token, and so waits for its turn.
+        let lock = "redis.call('lock.acquire', '{b}lock', 'o', 1000) return redis.call('del', 'd')";
+        waiter.send(&["EVAL", lock, "0"]).unwrap();
         std::thread::sleep(std::time::Duration::from_millis(500));
-        expect(client, "LLEN d", "0");
+        expect(client, "LLEN d", "2");
         cluster.nodes[2].start();
-        assert_eq!(waiter.read().text().trim(), "1");
+        assert_eq!(waiter.read().int(), 1);
         expect(client, "LRANGE a 0 -1", "x");
         cluster.assert_groups_alike();
     });
@@ -171,6 +191,21 @@ fn scripts_across_other_groups_run_while_group_0_is_down() {
         wait_until("group 0 is down", || !cluster.nodes[0].groups()[0].is_steady);
         assert_eq!(flat(&client.cmd(&["EVAL", TAKE, "1", "c", "d"])), "1");
         expect(client, "LMOVE c d LEFT RIGHT;LRANGE d 0 -1", "x y");
+    });
+}
+
+#[test]
+fn a_read_that_crashes_a_leader_goes_to_no_other() {
+    alone(|| {
+        let mut cluster = form(4, 4, CALM);
+        let voters = cluster.groups().remove(3).voters;
+        let client =
+            &mut cluster.nodes.iter().find(|node| !voters.contains(&node.id())).unwrap().client();
+        expect(client, "EVAL_RO redis.call('debug','segfault') 1 a", "-TRYAGAIN a leader was lost");
+        wait_until("the leader has crashed", || {
+            cluster.nodes.iter_mut().any(|node| !node.is_alive())
+        });
+        wait_until("the group serves", || client.line("SET a 1").is_ok());
     });
 }
 

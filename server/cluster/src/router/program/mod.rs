@@ -12,6 +12,7 @@
 //! While the queue does not move, other jobs `overtake` it as transactions.
 
 mod calls;
+mod copies;
 mod drive;
 mod interpret;
 mod letters;
@@ -19,6 +20,7 @@ mod overtake;
 mod queue;
 mod rehearse;
 mod relocate;
+mod reserve;
 mod shortcut;
 
 pub(crate) use queue::{IfStalled, NO_TURN};

@@ -3,48 +3,33 @@
 //! Two programs must not run side by side, because each might need a slot that the other has written. A transaction
 //! knows its slots and can abort, so it may. A script becomes one by a rehearsal: its calls, with a watch on each key.
 
-use std::pin::pin;
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use holdfast_engine::Reply;
-use holdfast_engine::context::Touch;
 use holdfast_engine::handler::Handler;
 use holdfast_engine::time::DbIndex;
-use holdfast_raft::runtime::tasks;
-use tokio::time::{sleep, timeout};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
 
+use super::copies::{Copier, Stop};
 use super::queue::{IfStalled, NO_TURN};
-use super::rehearse::{self, COPIED_LEN_MAX, Copied, Made, Rehearsed};
-use crate::entry::action::{Action, Answer};
-use crate::entry::batch::Items;
+use super::rehearse::{Made, Rehearsed};
+use super::reserve::Reservation;
+use crate::entry::action::Attempt;
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
-use crate::entry::program::Program;
+use crate::entry::program::KEPT_LEN_MAX;
 use crate::groups::map::Map;
 use crate::groups::table::Cluster;
 use crate::router::job::{Form, Job};
-use crate::router::query::watches_of;
 use crate::router::retry::{End, PATIENCE};
-use crate::router::session::Access;
 use crate::router::{leases, plan};
 
-/// What the read of a key may take, besides the round trips.
-const READ_TIME: Duration = Duration::from_millis(100);
-
-/// Why an attempt has no outcome of its own.
-enum Stop {
-    /// The job can only run as a program. Nothing was done.
-    Unfit,
-    Ended(End),
-}
-
-/// What the thread of a rehearsal tells its task.
-enum Told {
-    Needs(DbIndex, Vec<u8>, mpsc::SyncSender<Copied>),
-    Finished(Rehearsed),
-}
+/// A job whose values take more bytes than this is large.
+const SMALL_LEN_MAX: usize = 4 << 20;
+/// How often a job reserves its keys in one attempt. Each rehearsal may find further ones.
+const RESERVATIONS_MAX: usize = 3;
 
 impl Cluster {
     /// Makes one attempt at a job that is best run as a program. A bounce means that nothing was done.
@@ -55,155 +40,141 @@ impl Cluster {
         if !map.is_complete() {
             return Ok(Outcome::Bounced(Bounce::Moved));
         }
-        let end = match job.calls.iter().any(|call| matches!(call.row.handler, Handler::Script(_)))
-        {
-            true => Box::pin(self.overtake_with_scripts(job, map)).await,
-            false => Box::pin(self.overtake(job, map)).await,
-        };
-        match end {
-            Ok(outcome) => Ok(outcome),
-            Err(Stop::Ended(end)) => end,
-            Err(Stop::Unfit) => self.run_program(job.bytes, IfStalled::Stay).await,
+        let mut end =
+            match job.calls.iter().any(|call| matches!(call.row.handler, Handler::Script(_))) {
+                true => Box::pin(self.overtake_on((&self.stages, SMALL_LEN_MAX), job, map)).await,
+                false => Box::pin(self.overtake(job, map)).await,
+            };
+        // While all groups serve, its turn comes, and then it copies nothing.
+        if matches!(end, Err(Stop::Large)) && !map.routes().iter().all(|route| self.is_up(route)) {
+            end = Box::pin(self.overtake_on((&self.large_stage, KEPT_LEN_MAX), job, map)).await;
+        }
+        match (end, &job.calls[..]) {
+            (Ok(Outcome::Reply { reply: Reply::Nil | Reply::NilArray, .. }), [call])
+                if job.form == Form::Command && self.machine.blocks(call.row, &call.args) =>
+            {
+                Ok(self.found_nothing(call))
+            }
+            (Ok(outcome), _) => Ok(outcome),
+            (Err(Stop::Ended(end)), _) => end,
+            (Err(Stop::Blocked(db, key)), _) => self.wait_for_key(db, &key).await,
+            (Err(Stop::Unfit | Stop::Large), _) => {
+                self.run_program(job.bytes, IfStalled::Stay).await
+            }
         }
     }
 
     /// Commits a job as it is, if its values are small enough to be borrowed whole.
-    async fn overtake(self: &Arc<Self>, job: &Job<'_>, map: &Map) -> Result<Outcome, Stop> {
+    async fn overtake(&self, job: &Job<'_>, map: &Map) -> Result<Outcome, Stop> {
         if job.calls.iter().any(leases::changes_lease) {
             return Err(Stop::Unfit);
         }
-        let (databases, mut room) =
-            (self.home.surroundings.engine().keyspace().databases(), COPIED_LEN_MAX);
+        let databases = self.home.surroundings.engine().keyspace().databases();
+        let mut copier = Copier { cluster: self, job, map, reservation: None, room: SMALL_LEN_MAX };
         for call in job.calls.iter().filter(|call| call.row.stepwise.is_some()) {
             for (db, key) in call.keys(databases) {
-                self.copy_key(db, key, &mut room).await?;
+                copier.copy(db, key).await?;
             }
         }
-        Ok(match (self.commit_whole(job, map).await?, &job.calls[..]) {
-            (Outcome::Reply { reply: Reply::Nil | Reply::NilArray, .. }, [call])
-                if job.form == Form::Command && self.machine.blocks(call.row, &call.args) =>
-            {
-                self.found_nothing(call)
-            }
-            (outcome, _) => outcome,
-        })
+        self.commit_whole(job, map, None).await
     }
 
-    async fn overtake_with_scripts(
-        self: &Arc<Self>,
+    /// Rehearses a job on one of `stages`, with `room` bytes for its copies, and commits its calls.
+    async fn overtake_on(
+        &self,
+        (stages, room): (&Semaphore, usize),
         job: &Job<'_>,
         map: &Map,
     ) -> Result<Outcome, Stop> {
-        let Rehearsed { outcome, calls, watches } = self.rehearse(job, map).await?;
+        let _stage = timeout(PATIENCE, stages.acquire())
+            .await
+            .map_err(|_| Stop::Ended(Ok(NO_TURN.into())))?;
+        let mut reserved = Reservation::default();
+        let tries = async {
+            for nth in 0.. {
+                let (began, reservation) = (Instant::now(), reserved.attempt.map(|of| of.id));
+                let rehearsed =
+                    Copier { cluster: self, job, map, reservation, room }.rehearse().await?;
+                if let Some(outcome) =
+                    self.commit_rehearsed((job, map), &rehearsed, &reserved).await?
+                {
+                    return Ok(outcome);
+                }
+                let keys = rehearsed.watches.into_iter().map(|watch| watch.key).collect();
+                if nth == RESERVATIONS_MAX
+                    || self
+                        .reserve((job, map), &mut reserved, (keys, began.elapsed()))
+                        .await
+                        .is_none()
+                {
+                    break;
+                }
+            }
+            Ok(Outcome::Bounced(Bounce::Locked))
+        };
+        let end = tries.await;
+        self.release_reservation(&mut reserved).await;
+        end
+    }
+
+    /// `None` if nothing was done, and the job must reserve its keys.
+    async fn commit_rehearsed(
+        &self,
+        (job, map): (&Job<'_>, &Map),
+        Rehearsed { outcome, calls, watches, unwatchable }: &Rehearsed,
+        reserved: &Reservation,
+    ) -> Result<Option<Outcome>, Stop> {
+        if !unwatchable.iter().all(|key| reserved.keys.contains_key(&job.slot_of(key))) {
+            return Ok(None);
+        }
         let args: Vec<Vec<&[u8]>> =
             calls.iter().map(|call| call.args.iter().map(Vec::as_slice).collect()).collect();
         let steps: Vec<_> =
             calls.iter().zip(&args).map(|(call, args)| (call.db, &args[..])).collect();
-        let items = job.encode(|items| items.transaction(DbIndex(0), job.touch, &steps, &watches));
+        let items = job.encode(|items| items.transaction(DbIndex(0), job.touch, &steps, watches));
         let all = Job::all(items.bytes(), self.home.surroundings.engine());
         let mut transaction = all.ok().and_then(|mut all| all.pop()).ok_or(Stop::Unfit)?;
         if watches.is_empty() {
             // Its messages need some group.
             transaction.needs.slots.push(job.needs.slots.first().copied().unwrap_or(0));
         }
+        // So that it has the coordinator of the reservation.
+        transaction.needs.slots.extend(reserved.keys.keys().last().copied());
         let differs = |(call, reply): (&Made, &Reply)| {
             call.reply.as_ref().is_some_and(|of| of.encoded() != reply.encoded())
         };
-        match self.commit_whole(&transaction, map).await? {
-            Outcome::Transaction(None) => Ok(Outcome::Bounced(Bounce::Locked)),
+        match self.commit_whole(&transaction, map, reserved.attempt).await? {
+            Outcome::Transaction(None) => Ok(None),
             // A date in the arguments of a call has passed since the rehearsal.
             Outcome::Transaction(Some((done, _)))
                 if calls.iter().zip(&done.replies).any(differs) =>
             {
                 Err(Stop::Ended(Err(Refusal::Unknown)))
             }
-            Outcome::Transaction(Some(_)) => Ok(outcome),
-            other => Ok(other),
+            Outcome::Transaction(Some(_)) => Ok(Some(outcome.clone())),
+            other => Ok(Some(other)),
         }
     }
 
-    async fn commit_whole(&self, job: &Job<'_>, map: &Map) -> Result<Outcome, Stop> {
+    async fn commit_whole(
+        &self,
+        job: &Job<'_>,
+        map: &Map,
+        reservation: Option<Attempt>,
+    ) -> Result<Outcome, Stop> {
         let databases = self.home.surroundings.engine().keyspace().databases();
-        let parts = plan::parts(job, map, databases).map_err(|_| Stop::Unfit)?;
+        let mut parts = plan::parts(job, map, databases).map_err(|_| Stop::Unfit)?;
+        if reservation
+            .zip(parts.last())
+            .is_some_and(|(of, last)| of.coordinator != last.route.view.id)
+        {
+            return Ok(Outcome::Transaction(None));
+        }
+        parts.iter_mut().for_each(|part| part.reservation = reservation);
         // In the order of the slots, so that of several attempts on the same keys one commits.
         match self.commit(job, &parts, (Duration::ZERO, u32::MAX)).await {
             Ok(Outcome::Bounced(Bounce::Lacks)) => Err(Stop::Unfit),
             end => end.map_err(|refusal| Stop::Ended(Err(refusal))),
-        }
-    }
-
-    async fn rehearse(self: &Arc<Self>, job: &Job<'_>, map: &Map) -> Result<Rehearsed, Stop> {
-        let stage = timeout(PATIENCE, self.stages.acquire())
-            .await
-            .map_err(|_| Stop::Ended(Ok(NO_TURN.into())))?;
-        let (node, layout) =
-            (Arc::clone(&self.home.surroundings), (map.owners(), job.colocation.clone()));
-        let program = Program {
-            job: Bytes::copy_from_slice(job.bytes),
-            seed: tasks::random(),
-            instruction_limit: node.instruction_limit(),
-            since: self.home.clock(),
-            driver: self.id(),
-            is_adopted: false,
-            losses: 0,
-        };
-        let mut thread = tasks::converse(move |tell| {
-            let copy = |db, key: &[u8]| {
-                let (answer, answered) = mpsc::sync_channel(1);
-                tell(Told::Needs(db, key.to_vec(), answer));
-                answered.recv().ok()
-            };
-            if let Some(rehearsed) = rehearse::run(&*node, &program, layout, &copy) {
-                tell(Told::Finished(rehearsed));
-            }
-        });
-        let mut room = COPIED_LEN_MAX;
-        loop {
-            let (db, key, answer) = match thread.next().await.ok_or(Stop::Unfit)? {
-                Told::Needs(db, key, answer) => (db, key, answer),
-                Told::Finished(rehearsed) => return Ok(rehearsed),
-            };
-            let mut copy = pin!(self.copy_key(db, &key, &mut room));
-            tokio::select! {
-                biased;
-                copied = &mut copy => drop(answer.send(copied?)),
-                () = self.stages_are_scarce() => {
-                    // The key may stay out of reach for seconds, and other scripts must not wait for that.
-                    drop((answer, stage));
-                    copy.await?;
-                    return Err(Stop::Ended(Ok(Outcome::Bounced(Bounce::Locked))));
-                }
-            }
-        }
-    }
-
-    /// Ends once a read has had its time, and no further script can be rehearsed.
-    async fn stages_are_scarce(&self) {
-        loop {
-            sleep(READ_TIME + 4 * self.home.longest_round_trip()).await;
-            if self.stages.available_permits() == 0 {
-                return;
-            }
-        }
-    }
-
-    /// Reads a key, and takes its bytes from `room`.
-    async fn copy_key(
-        self: &Arc<Self>,
-        db: DbIndex,
-        key: &[u8],
-        room: &mut usize,
-    ) -> Result<Copied, Stop> {
-        let (mut items, copy) = (Items::default(), Action::Copy { len_max: *room as u64 });
-        items.across(Touch::No, &copy.encoded(), &[], &watches_of(db, &[key]));
-        let end = self.run_one(Access::Read, items).await;
-        match end.as_ref().ok().and_then(Answer::of) {
-            Some(Answer::Copied { loan, version, at }) => {
-                *room = room.saturating_sub(loan.record.len());
-                Ok((loan, version, at))
-            }
-            Some(_) => Err(Stop::Unfit),
-            None => Err(Stop::Ended(end)),
         }
     }
 }

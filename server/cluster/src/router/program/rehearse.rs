@@ -1,7 +1,7 @@
 //! Runs a program on copies of its keys, which locks and changes nothing. It blocks its thread.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_engine::Reply;
 use holdfast_engine::across::{Loan, Part};
@@ -10,9 +10,11 @@ use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
+use holdfast_engine::record::{Record, Value};
 use holdfast_engine::slots::Colocation;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Watch;
+use holdfast_engine::value::Object;
 
 use super::calls::{Halt, Owners, Round};
 use super::interpret;
@@ -23,9 +25,6 @@ use crate::entry::outcome::Outcome;
 use crate::entry::program::{Kept, Move, Program, Work};
 use crate::router::job::{Call, Form, Job};
 use crate::state::surroundings::Surroundings;
-
-/// The copies of one job may take this many bytes. So may its calls and their replies.
-pub(super) const COPIED_LEN_MAX: usize = 4 << 20;
 
 /// A key with its version, and the time of its group.
 pub(super) type Copied = (Loan, u64, UnixMillis);
@@ -43,18 +42,28 @@ pub(super) struct Rehearsed {
     pub(super) outcome: Outcome,
     pub(super) calls: Vec<Made>,
     pub(super) watches: Vec<Watch>,
+    /// The streams whose consumer groups it may have seen. Changes of those do not count for a watch.
+    pub(super) unwatchable: BTreeSet<Vec<u8>>,
 }
 
-/// Returns `None` if `copy` does, or if the program needs more than the values of keys.
+/// Returns `None` if `copy` does, if the program needs more than the values of keys, or if its calls and their replies take
+/// more than `room` bytes.
 pub(super) fn run(
     node: &dyn Surroundings,
-    program: &Program,
+    (program, room): (&Program, usize),
     layout: (Owners, Colocation),
     copy: &dyn Fn(DbIndex, &[u8]) -> Option<Copied>,
 ) -> Option<Rehearsed> {
-    let (copied, calls, len) = Default::default();
-    let stage =
-        RefCell::new(Stage { engine: node.engine().stage(), program, copy, copied, calls, len });
+    let (copied, calls, unwatchable) = Default::default();
+    let stage = RefCell::new(Stage {
+        engine: node.engine().stage(),
+        program,
+        copy,
+        copied,
+        calls,
+        unwatchable,
+        room,
+    });
     let send = |round: Round| {
         round
             .steps
@@ -63,11 +72,16 @@ pub(super) fn run(
             .collect()
     };
     let finished = interpret::run(node, (0, program), layout, &send)?;
-    let Stage { copied, mut calls, .. } = stage.into_inner();
+    let Stage { copied, mut calls, unwatchable, .. } = stage.into_inner();
     let messages = Job::all(finished.end.bytes(), node.engine()).ok()?.pop()?.calls;
     calls.extend(messages.iter().map(|call| Made { db: call.db, args: owned(call), reply: None }));
     let watches = copied.into_iter().map(|((db, key), (version, _))| Watch { db, key, version });
-    Some(Rehearsed { outcome: finished.outcome, calls, watches: watches.collect() })
+    Some(Rehearsed { outcome: finished.outcome, calls, watches: watches.collect(), unwatchable })
+}
+
+/// One of them might be due at the commit, and not in the rehearsal.
+fn has_delayed_messages(record: &Record) -> bool {
+    matches!(record.value(), Value::Object(Object::Stream(stream)) if stream.first_due().is_some())
 }
 
 fn owned(call: &Call<'_>) -> Vec<Vec<u8>> {
@@ -81,8 +95,8 @@ struct Stage<'a> {
     copy: &'a dyn Fn(DbIndex, &[u8]) -> Option<Copied>,
     copied: BTreeMap<(DbIndex, Vec<u8>), (u64, UnixMillis)>,
     calls: Vec<Made>,
-    /// The bytes of those calls and of their replies.
-    len: usize,
+    unwatchable: BTreeSet<Vec<u8>>,
+    room: usize,
 }
 
 impl Stage<'_> {
@@ -128,14 +142,25 @@ impl Stage<'_> {
             return None;
         }
         let keys = call.keys(self.engine.keyspace().databases());
-        let times = keys.into_iter().map(|(db, key)| Some(self.provide(db, key)?.1));
+        let times = keys.iter().map(|(db, key)| Some(self.provide(*db, key)?.1));
         // Each key that was copied was alive then.
         let now =
             times.collect::<Option<Vec<_>>>()?.into_iter().min().unwrap_or(self.program.since);
+        for (db, key) in keys.into_iter().filter(|_| row.group == Group::Stream) {
+            if row.is_write()
+                && self.engine.look_at(db, key, now, has_delayed_messages) == Some(true)
+            {
+                return None;
+            }
+            self.unwatchable.extend(row.pinned.is_none().then(|| key.to_vec()));
+        }
         let seed = self.program.seed.wrapping_add(self.calls.len() as u64);
         let context = Context { seed, ..Context::in_db(*db, now) };
-        let ran = self.engine.run(row, args, context, &Alone, &mut Effects::new(EventClass::NONE));
-        self.len += ran.reply.weight() + args.iter().map(|arg| arg.len()).sum::<usize>();
+        let effects = &mut Effects::new(EventClass::NONE);
+        let ran = self.engine.run(row, args, context, &Alone, effects);
+        self.room = self
+            .room
+            .checked_sub(ran.reply.weight() + args.iter().map(|arg| arg.len()).sum::<usize>())?;
         self.calls.push(match row.pinned {
             Some(pin) => Made { db: *db, args: pin(args, &ran.reply)?, reply: None },
             None => Made {
@@ -145,6 +170,6 @@ impl Stage<'_> {
             },
         });
         let lookups = (ran.lookups.hits, ran.lookups.misses);
-        (self.len <= COPIED_LEN_MAX).then(|| Kept { lookups, ..ran.reply.into() })
+        Some(Kept { lookups, wait: effects.wait, ..ran.reply.into() })
     }
 }

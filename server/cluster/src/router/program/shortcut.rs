@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use holdfast_engine::Reply;
 use holdfast_engine::command::Group;
+use holdfast_engine::effects::Wait;
 use holdfast_engine::handler::Spread;
 use holdfast_engine::host::Alone;
 use holdfast_engine::transaction::Watch;
@@ -89,9 +90,18 @@ impl Cluster {
         }
     }
 
-    /// The outcome of a blocking command whose keys are absent.
+    /// The outcome of a blocking command that goes on waiting.
     pub(crate) fn found_nothing(&self, call: &Call<'_>) -> Outcome {
-        let kept = run_on_nothing(self.home.surroundings.engine(), call, self.home.clock(), &Alone);
+        /// Nothing tells here when a delayed message is due.
+        const LOOK_AFTER_MS: i64 = 1000;
+        let now = self.home.clock();
+        // On absent keys XREADGROUP would fail.
+        if call.row.group == Group::Stream
+            && let Some(wait) = self.machine.wait_of_reader(&call.args, now)
+        {
+            return Outcome::Wait(Wait { retry_at: now.checked_add_ms(LOOK_AFTER_MS), ..wait });
+        }
+        let kept = run_on_nothing(self.home.surroundings.engine(), call, now, &Alone);
         kept.wait.map_or(kept.reply.into(), Outcome::Wait)
     }
 

@@ -16,6 +16,7 @@ mod faults;
 mod idle;
 mod late_answers;
 mod outages;
+mod overtaking;
 mod progress;
 mod rollback;
 mod server;

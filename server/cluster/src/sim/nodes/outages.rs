@@ -9,7 +9,7 @@ use holdfast_raft::sim::executor::{self, on};
 use holdfast_raft::types::NodeId;
 use tokio::time::{sleep, timeout};
 
-use super::clients::{Clients, insist, numbers, send_to};
+use super::clients::{insist, numbers, send_to};
 use super::cluster::Nodes;
 use super::progress::key_in;
 use crate::groups::GroupView;
@@ -106,34 +106,6 @@ fn a_lease_that_is_revoked_while_its_keys_move_ends_them() {
         assert_eq!(numbers(&at_once(&cluster, &format!("lease.revoke {lease}")).await), [1]);
         assert_eq!(numbers(&insist(&cluster, &format!("exists {key}")).await), [0]);
     });
-}
-
-/// Scripts and transactions on the same few keys, while no program gets its turn.
-#[test]
-fn jobs_that_overtake_a_stalled_program_are_serializable() {
-    let (played, all) = super::count_seeds(4, |seed| {
-        executor::run(seed, async {
-            let cluster = Nodes::form(4, 3).await;
-            let node = cluster.node(1);
-            let held = on(1, async move {
-                let driver = node.hold_programs().await.expect("a turn");
-                sleep(8 * SECOND).await;
-                driver.end().await;
-            });
-            sleep(2 * SECOND).await;
-            let clients = Clients::begin_with_lists(&cluster).await;
-            sleep(2 * SECOND).await;
-            assert_eq!(cluster.counts().keys().collect::<Vec<_>>(), [&"answered"]);
-            super::faults::crash_coordinator(&cluster).await;
-            sleep(SECOND).await;
-            cluster.heal().await;
-            let counts = cluster.counts().clone();
-            let _ = held.await;
-            clients.end().await;
-            counts
-        })
-    });
-    assert!(all["answered"] >= 50 * played);
 }
 
 #[test]

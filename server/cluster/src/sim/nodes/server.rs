@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use holdfast_commands::table;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Context;
-use holdfast_engine::effects::{Audience, Effects, EventClass, Notice};
+use holdfast_engine::effects::{Audience, Effects, EventClass, Notice, Wait};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::{Alone, CallEnd};
@@ -73,6 +73,10 @@ impl Machine for Arc<Process> {
         let (engine, context) = (raft.surroundings().engine(), Context::in_db(decoder.db, now));
         let read = engine.run(row.expect("a command"), &decoder.args, context, &Alone, effects);
         (read.reply.into(), read.lookups.overdue)
+    }
+
+    fn wait_of_reader(&self, args: Args<'_>, now: UnixMillis) -> Option<Wait> {
+        holdfast_commands::wait_of_reader(args, now)
     }
 
     fn blocks(&self, _: &Command, _: Args<'_>) -> bool {
