@@ -11,6 +11,13 @@ use super::{CALM, alone, begin, expect, flat, form, form_with_lone_group};
 
 const TAKE: &str = "return redis.call('rpush', ARGV[1], redis.call('lpop', KEYS[1]))";
 
+/// Loads the function `take`, which does what [`TAKE`] does.
+fn load_take(client: &mut Client) {
+    let code =
+        format!("#!lua name=lib\nredis.register_function('take', function(KEYS, ARGV) {TAKE} end)");
+    assert_eq!(client.cmd(&["FUNCTION", "LOAD", &code]).text(), "lib");
+}
+
 fn fill(client: &mut Client, key: &str) {
     let script = "for i = 1, 300 do redis.call('rpush', KEYS[1], i .. string.rep(' ', 10000)) end";
     assert!(client.cmd(&["EVAL", script, "1", key]).is_nil());
@@ -120,6 +127,7 @@ fn a_script_that_waits_for_a_group_holds_up_no_job_on_other_slots() {
             "3",
         );
         (0..2).for_each(|_| fill(client, "{b}large"));
+        load_take(client);
         cluster.nodes[2].kill();
         assert!(client.cmd(&["EVAL", TAKE, "1", "c", "a"]).is_error("UNKNOWN"));
         // More than a node rehearses at a time, and all wait for the locked slot.
@@ -154,7 +162,7 @@ fn a_script_that_waits_for_a_group_holds_up_no_job_on_other_slots() {
         assert_eq!(client.line("LMOVE {b}large d LEFT LEFT").text().trim(), "1");
         assert_eq!(client.cmd(&["EVAL", TAKE, "1", "{b}large", "d"]).int(), 2);
         assert!(written_len(&cluster.nodes[0]) < before + 500_000);
-        expect(client, "LLEN {b}large", "598");
+        expect(client, "FCALL take 1 {b}large {d}other;LLEN {b}large", "597");
 
         let long =
             "for i = 1, 600 do redis.call('xadd', KEYS[1], i, 'f', string.rep(' ', 10000)) end";
@@ -187,10 +195,12 @@ fn scripts_across_other_groups_run_while_group_0_is_down() {
         let mut cluster = form_with_lone_group();
         let client = &mut cluster.nodes[0].client();
         expect(client, "RPUSH c x y", "2");
+        load_take(client);
         cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
         wait_until("group 0 is down", || !cluster.nodes[0].groups()[0].is_steady);
         assert_eq!(flat(&client.cmd(&["EVAL", TAKE, "1", "c", "d"])), "1");
         expect(client, "LMOVE c d LEFT RIGHT;LRANGE d 0 -1", "x y");
+        expect(client, "FCALL take 1 d c", "1");
     });
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_engine::Reply;
-use holdfast_engine::handler::Handler;
+use holdfast_engine::handler::{Handler, ScriptName};
 use holdfast_engine::time::DbIndex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
@@ -22,6 +22,7 @@ use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::entry::program::KEPT_LEN_MAX;
 use crate::groups::map::Map;
 use crate::groups::table::Cluster;
+use crate::remote::ReadPoint;
 use crate::router::job::{Form, Job};
 use crate::router::retry::{End, PATIENCE};
 use crate::router::{leases, plan};
@@ -38,6 +39,14 @@ impl Cluster {
             return self.run_program(job.bytes, IfStalled::Leave).await;
         }
         if !map.is_complete() {
+            return Ok(Outcome::Bounced(Bounce::Moved));
+        }
+        // This node has the functions that its replica of group 0 has applied.
+        let names_function = job.calls.iter().any(|call| call.row.script == ScriptName::Function);
+        if names_function
+            && self.is_home_up()
+            && !matches!(self.home.read().await, Ok(ReadPoint::Here(_)))
+        {
             return Ok(Outcome::Bounced(Bounce::Moved));
         }
         let mut end =

@@ -60,7 +60,7 @@ impl Cluster {
         since.is_some_and(|since| self.home.clock().ms_since(since) > STALLED_AFTER_MS)
     }
 
-    fn is_home_up(&self) -> bool {
+    pub(super) fn is_home_up(&self) -> bool {
         self.map().group(0).is_none_or(|home| self.is_up(home))
     }
 

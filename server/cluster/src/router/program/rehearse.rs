@@ -9,6 +9,7 @@ use holdfast_engine::command::Group;
 use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
+use holdfast_engine::handler::Handler;
 use holdfast_engine::host::Alone;
 use holdfast_engine::record::{Record, Value};
 use holdfast_engine::slots::Colocation;
@@ -57,6 +58,7 @@ pub(super) fn run(
     let (copied, calls, unwatchable) = Default::default();
     let stage = RefCell::new(Stage {
         engine: node.engine().stage(),
+        home: node.engine(),
         program,
         copy,
         copied,
@@ -91,6 +93,8 @@ fn owned(call: &Call<'_>) -> Vec<Vec<u8>> {
 /// Stands in for all groups.
 struct Stage<'a> {
     engine: Engine,
+    /// This node's replica of group 0, which has the functions.
+    home: &'a Engine,
     program: &'a Program,
     copy: &'a dyn Fn(DbIndex, &[u8]) -> Option<Copied>,
     copied: BTreeMap<(DbIndex, Vec<u8>), (u64, UnixMillis)>,
@@ -141,6 +145,12 @@ impl Stage<'_> {
         if row.group == Group::Lock || row.needs_all_slots(args) || row.tied_lease(args).is_some() {
             return None;
         }
+        let effects = &mut Effects::new(EventClass::NONE);
+        if row.group == Group::Scripting {
+            let context = Context::in_db(*db, self.program.since);
+            return matches!(row.handler, Handler::Read(_))
+                .then(|| self.home.run(row, args, context, &Alone, effects).reply.into());
+        }
         let keys = call.keys(self.engine.keyspace().databases());
         let times = keys.iter().map(|(db, key)| Some(self.provide(*db, key)?.1));
         // Each key that was copied was alive then.
@@ -156,7 +166,7 @@ impl Stage<'_> {
         }
         let seed = self.program.seed.wrapping_add(self.calls.len() as u64);
         let context = Context { seed, ..Context::in_db(*db, now) };
-        let effects = &mut Effects::new(EventClass::NONE);
+
         let ran = self.engine.run(row, args, context, &Alone, effects);
         self.room = self
             .room

@@ -83,7 +83,7 @@ fn a_script_gets_past_busy_writers_of_its_keys() {
 #[test]
 fn a_script_and_another_consumer_never_get_the_same_entry() {
     executor::run(1, async {
-        const ROUNDS: usize = 30;
+        const ROUNDS: usize = 50;
         let (cluster, [_, stream, list]) = &stalled().await;
         insist(cluster, &format!("xgroup create {stream} g 0 mkstream")).await;
         for nth in 0..2 * ROUNDS {
@@ -94,7 +94,7 @@ fn a_script_and_another_consumer_never_get_the_same_entry() {
         let mut taken = Vec::new();
         for round in 0..ROUNDS {
             let other = async {
-                sleep(Duration::from_millis(4 * round as u64)).await;
+                sleep(Duration::from_millis(round as u64)).await;
                 executor::hang(4);
                 let reply = send_to(cluster, 1, &format!("eval return({read}) 1 {stream}")).await;
                 taken.extend(numbers(&reply.expect("an entry")));
