@@ -28,14 +28,22 @@ impl Cluster {
         db: DbIndex,
         keys: Args<'a>,
     ) -> BoxFuture<'a, Result<Vec<Watch>, CommandError>> {
+        self.watch_by(Access::Read, db, keys)
+    }
+
+    pub(super) fn watch_by<'a>(
+        self: &'a Arc<Self>,
+        access: Access,
+        db: DbIndex,
+        keys: Args<'a>,
+    ) -> BoxFuture<'a, Result<Vec<Watch>, CommandError>> {
         Box::pin(async move {
             let (mut watches, mut items) = (watches_of(db, keys), Items::default());
             for watch in watches.chunks(1) {
                 items.across(Touch::No, &Action::Versions.encoded(), &[], watch);
             }
             let position = &mut Position::default();
-            let pipeline =
-                Pipeline { order: PipelineOrder::PerGroup, access: Access::Read, position };
+            let pipeline = Pipeline { order: PipelineOrder::PerGroup, access, position };
             for (watch, end) in watches.iter_mut().zip(self.run_in(pipeline, &items).await) {
                 match answer_of(end)? {
                     Answer::Numbers { numbers } if numbers.len() == 1 => watch.version = numbers[0],

@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use holdfast_tests::client::{Client, Received};
-use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::slow_disk;
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
 use holdfast_tests::wire::Reply;
 
@@ -382,5 +383,34 @@ fn a_key_of_another_type_ends_no_wait_at_an_election() {
         assert!(!matches!(silence, Received::Reply(_)), "{silence:?}");
         expect(client, "RPUSH a x", "1");
         assert_eq!(flat(&waiter.read()), "a x");
+    });
+}
+
+#[test]
+fn one_element_wakes_a_wait_across_groups_although_its_commit_is_slow() {
+    alone(|| {
+        let place = Place { slow_disk: true, ..Place::default() };
+        let mut cluster = Cluster::with_groups(&vec![place; 3], 4, CALM);
+        cluster.groups();
+        cluster.nodes.iter().for_each(|node| slow_disk::set_delay(node.dir(), 20));
+        let client = &mut cluster.nodes[0].client();
+        expect(client, "XGROUP CREATE {c}s g $ MKSTREAM;XGROUP CREATE {d}s g $ MKSTREAM", "OK");
+        for node in &cluster.nodes {
+            for (wait, write) in [
+                ("BLMOVE d {c}taken LEFT LEFT 5", "MULTI;SET b 1;RPUSH d job;EXEC"),
+                ("BRPOP c d 5", "RPUSH d job"),
+                ("BZPOPMIN c d 5", "ZADD d 1 job"),
+                ("XREAD BLOCK 5000 STREAMS {c}r {d}r $ $", "XADD {d}r * f job"),
+                ("XREADGROUP GROUP g c BLOCK 5000 STREAMS {c}s {d}s > >", "XADD {d}s * f job"),
+            ] {
+                let mut waiter = begin(node, wait);
+                wait_until_blocked(&mut node.client(), 1);
+                // Its first look after it has got its place must be over.
+                std::thread::sleep(std::time::Duration::from_millis(200));
+                write.split(';').for_each(|line| drop(client.line(line)));
+                let reply = flat(&waiter.read());
+                assert!(reply.contains("job"), "{wait} at node {}: {reply}", node.id());
+            }
+        }
     });
 }

@@ -71,7 +71,8 @@ impl Cluster {
         if !blocks && row.spread != Spread::AnyKey {
             return Ok(None);
         }
-        let Ok(mut watches) = self.watch(call.db, &keys).await else {
+        // A waiting command gets its turn before the commit. At a follower it would find nothing, and get no other.
+        let Ok(mut watches) = self.watch_by(Access::LeaderRead, call.db, &keys).await else {
             return Ok(Some(Outcome::Bounced(Bounce::Moved)));
         };
         // The version of an absent key is odd.
