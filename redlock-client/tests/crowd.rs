@@ -74,8 +74,10 @@ async fn many_contended_locks_share_few_connections() {
 async fn a_task_that_gives_up_passes_its_turn_on() {
     let nodes = FakeNode::native(3).await;
     let redlock = patient(&nodes).build().unwrap();
-    let lock = redlock.lock("k", LONG);
     for in_servers_queue in [false, true] {
+        // A node may grant the wait that was given up before it hears of that, and the client then
+        // gives the lock back. The next case's single attempt would be refused meanwhile.
+        let lock = redlock.lock(format!("k:{in_servers_queue}"), LONG);
         let guard = lock.acquire().await.unwrap();
         let wait = |lock: redlock_client::Lock| async move {
             lock.acquire_before(Instant::now() + BOUND).await.unwrap().release().await.unwrap();
