@@ -212,7 +212,7 @@ wire_struct!(Reading: leader, unix_us);
 wire_struct!(Mark: run, frame);
 wire_struct!(
     Vitals: mark, remembered, is_in_doubt, wall_ms, clock, sync_us, unreached, next_index, receives,
-    lock_waiters, zone, is_balancing, backed_up_ms
+    lock_waiters, zone, is_balancing, backed_up_ms, addr
 );
 
 #[cfg(test)]
@@ -235,6 +235,7 @@ mod tests {
             zone: "a".into(),
             is_balancing: true,
             backed_up_ms: 15,
+            addr: Some("b".into()),
         };
         let words = |all: &[u64]| all.iter().flat_map(|one| one.to_le_bytes()).collect::<Vec<_>>();
         let parts = [
@@ -249,6 +250,7 @@ mod tests {
             words(&[10, 11, 12, 13, 14]),
             vec![1, 0, 0, 0, b'a', 1],
             words(&[15]),
+            vec![1, 1, 0, 0, 0, b'b'],
         ];
         let bytes = parts.concat();
         assert_eq!(vitals.encoded(), bytes);

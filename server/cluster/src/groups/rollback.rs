@@ -23,6 +23,7 @@ use holdfast_raft::runtime::notices;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::transport::message as msg;
 use holdfast_raft::types::{LogId, NodeId, Vote};
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -193,6 +194,8 @@ impl Cluster {
         if let Some(running) = home.running()
             && running.log.sync_commit().await.is_ok()
         {
+            // A node that has introduced itself may be no member any more.
+            home.addresses.learn(running.metrics.borrow_watched().membership_config.membership());
             let wall_us =
                 u64::try_from(home.surroundings.wall_ms().saturating_mul(1000)).unwrap_or(0);
             save(doubt, move |doubt| doubt.settle(wall_us)).await;

@@ -83,6 +83,8 @@ impl RaftNode {
     fn vitals_for(&self, id: NodeId) -> Vitals {
         let Some(running) = self.running() else { return Vitals::default() };
         let others = self.addresses.ids().into_iter().filter(|other| *other != running.id);
+        let knows_better =
+            !self.doubt.is_raised() && self.reach.vitals(id, |of| of.is_in_doubt) == Some(true);
         Vitals {
             mark: self.doubt.mark(running.log.activity().next_frame()),
             remembered: self.reach.remembered(id),
@@ -97,6 +99,7 @@ impl RaftNode {
             zone: self.surroundings.zone(),
             is_balancing: self.operations.is_balancing(),
             backed_up_ms: self.operations.backed_up_ms.load(Relaxed),
+            addr: knows_better.then(|| self.addresses.of(running.id)).flatten(),
         }
     }
 
@@ -104,6 +107,10 @@ impl RaftNode {
         let vitals = Vitals::decoded(bytes)?;
         if let Some(Mark { run, frame }) = vitals.remembered {
             self.doubt.compare(id, run, frame);
+        }
+        // The log would tell it, but a replica takes no entry before it has asked the leader.
+        if let Some(addr) = vitals.addr.as_ref().filter(|_| self.assurance().is_none()) {
+            self.addresses.introduce(id, addr);
         }
         self.operations.backed_up_ms.fetch_max(vitals.backed_up_ms, Relaxed);
         self.reach.note_vitals(id, vitals);

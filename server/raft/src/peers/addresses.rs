@@ -35,6 +35,11 @@ impl Addresses {
         self.0.subscribe()
     }
 
+    /// Notes the address that a node has told of itself, until the next [`Addresses::learn`].
+    pub fn introduce(&self, id: NodeId, addr: &str) {
+        self.0.send_if_modified(|all| all.insert(id, addr.to_owned()).as_deref() != Some(addr));
+    }
+
     /// Replaces the addresses by those of the current members.
     pub fn learn(&self, membership: &Membership) {
         let members = membership.nodes().map(|(id, member)| (*id, member.raft_addr.clone()));

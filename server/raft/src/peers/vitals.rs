@@ -42,6 +42,8 @@ pub struct Vitals {
     pub is_balancing: bool,
     /// The time up to which the backup is complete, as far as it knows; 0 for none.
     pub backed_up_ms: i64,
+    /// Its address for members, if the receiver is in doubt: an older copy may not know it.
+    pub addr: Option<String>,
 }
 
 /// What a leader's clock has shown, at the latest when this was sent.

@@ -58,19 +58,24 @@ impl Nodes {
     ) -> Arc<Self> {
         let cluster = Self::unstarted(nodes, snapshot_log_len);
         for id in 1..=nodes {
-            let node = cluster.start(id).await;
-            let leader = cluster.running()[&1].home().leadership().leader;
-            let entered = on(id, async move {
-                let Some((_, leader)) = leader else {
-                    node.home().init("").await?;
-                    return node.divide(groups).await;
-                };
-                assert_eq!(node.home().join(&leader.raft_addr, None).await?, id);
-                node.fill().await
-            });
-            entered.await.expect("no crash").expect("a member");
+            cluster.enter(id, groups).await;
         }
         cluster
+    }
+
+    /// Starts a new node. The first founds a cluster with so many groups, and the others join it.
+    pub(super) async fn enter(&self, id: NodeId, groups: usize) {
+        let node = self.start(id).await;
+        let leader = self.running()[&1].home().leadership().leader;
+        let entered = on(id, async move {
+            let Some((_, leader)) = leader else {
+                node.home().init("").await?;
+                return node.divide(groups).await;
+            };
+            assert_eq!(node.home().join(&leader.raft_addr, None).await?, id);
+            node.fill().await
+        });
+        entered.await.expect("no crash").expect("a member");
     }
 
     /// Nodes with empty directories, of which none runs.

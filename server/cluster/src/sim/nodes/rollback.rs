@@ -197,6 +197,38 @@ fn an_older_copy_gets_the_replicas_that_have_come_to_its_node_since() {
 }
 
 #[test]
+fn an_older_copy_that_knows_none_of_the_other_members_is_repaired() {
+    for (groups, restore) in
+        [1, 3].into_iter().flat_map(|groups| [(groups, Restore::Files), (groups, Restore::Disk)])
+    {
+        executor::run(1, async move {
+            let cluster = Nodes::unstarted(5, 4 << 10);
+            for id in 1..=3 {
+                cluster.enter(id, groups).await;
+            }
+            let views = cluster.settle().await;
+            back_up(&cluster, 1);
+            for (old, new) in [(2, 4), (3, 5)] {
+                cluster.enter(new, groups).await;
+                let node = cluster.node(1);
+                let removed = on(1, async move { node.drain(old).await });
+                removed.await.expect("no crash").expect("removed");
+                cluster.crash(old);
+                cluster.settle().await;
+            }
+            let count = format!("incr {}", key_in(&views[groups - 1], "count"));
+            assert!(send_to(&cluster, 1, &count).await.is_ok());
+            roll_back(&cluster, 1, restore).await;
+            assert_repaired(&cluster, 1).await;
+            cluster.settle().await;
+            assert_eq!(cluster.node(1).home().addresses.ids(), [1, 4, 5]);
+            cluster.crash(4);
+            assert_eq!(numbers(&send_to(&cluster, 1, &count).await.expect("a reply")), [2]);
+        });
+    }
+}
+
+#[test]
 fn a_cluster_starts_from_copies_of_all_its_directories() {
     with_one_and_several(3, |cluster, _| async move {
         insist(&cluster, "set kept 7").await;
