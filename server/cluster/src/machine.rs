@@ -356,6 +356,7 @@ impl StateMachine {
         // Published only now, so that a read at this position sees the whole entry.
         self.applied.move_on(self.node.monotonic_us(), |place| {
             place.now_ms = now.0;
+            place.lag_ms = header.lag_ms.unwrap_or(place.lag_ms);
             place.sequence = sequence;
             place.records = records;
             place.next_member = next_member;

@@ -166,7 +166,8 @@ const NEXT: u8 = OURS.newest + 1;
 fn command(index: u64, protocol: u8, fill: impl FnOnce(&mut Items)) -> Entry {
     let mut items = Items::default();
     fill(&mut items);
-    let header = Header { protocol, stamp: UnixMillis(1), seed: 1, instruction_limit: 0 };
+    let header =
+        Header { protocol, stamp: UnixMillis(1), lag_ms: None, seed: 1, instruction_limit: 0 };
     let log_id = LogId { leader_id: Leader { term: 1, node_id: 1 }, index };
     let batch = Batch(batch::encode(header, [&items].into_iter()));
     Entry { log_id, payload: EntryPayload::Normal(batch) }
@@ -220,7 +221,8 @@ fn increments(index: u64, term: u64, number: u64, ticket_term: u64) -> Entry {
         items.command(DbIndex(0), Touch::Counts, &[b"incr", b"n"]);
     }
     let items = items.with_ticket(Ticket { number, term: ticket_term });
-    let header = Header { protocol: 1, stamp: UnixMillis(1), seed: 1, instruction_limit: 0 };
+    let header =
+        Header { protocol: 1, stamp: UnixMillis(1), lag_ms: None, seed: 1, instruction_limit: 0 };
     let log_id = LogId { leader_id: Leader { term, node_id: 1 }, index };
     let batch = Batch(batch::encode(header, [&items].into_iter()));
     Entry { log_id, payload: EntryPayload::Normal(batch) }

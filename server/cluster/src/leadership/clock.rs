@@ -16,7 +16,7 @@ use crate::entry::batch::{self, Header};
 use crate::entry::outcome::Refusal;
 use crate::remote::{Request, Response};
 use crate::replica::node::{RaftNode, Running};
-use crate::state::clock::Role;
+use crate::state::clock::{Role, SLEW_PARTS};
 
 /// Wall clocks agree if they differ by no more than this.
 const AGREEMENT_US: i64 = 1_000_000;
@@ -117,15 +117,36 @@ impl RaftNode {
         })
     }
 
-    /// The time that this group's clock should show.
-    fn aim_us(&self) -> Option<i64> {
-        let of_cluster = self.home.as_ref().and_then(|home| home.reading());
-        of_cluster.map(|reading| reading.unix_us).or_else(|| self.wall_us(agreed))
+    /// The time of group 0, for any other group.
+    fn home_us(&self) -> Option<i64> {
+        Some(self.home.as_ref()?.reading()?.unix_us)
     }
 
-    /// Lets the clock of a leader slew.
+    /// The time that this group's clock should show.
+    fn aim_us(&self) -> Option<i64> {
+        self.home_us().or_else(|| self.wall_us(agreed))
+    }
+
+    /// Wall time without the delay of the messages that tell it. This node's own wall clock supplies that,
+    /// as far as it is plausible.
+    fn undelayed_wall_us(&self) -> Option<i64> {
+        let own_us = self.surroundings.wall_ms().saturating_mul(1000);
+        let is_near = |us: i64| own_us.abs_diff(us) <= AGREEMENT_US.unsigned_abs();
+        match self.wall_us(agreed) {
+            Some(us) if is_near(us) => {
+                let delay_us = self.home().longest_round_trip().as_micros() as i64;
+                Some(own_us.clamp(us, us.saturating_add(delay_us)))
+            }
+            Some(us) => Some(us),
+            None => is_near(self.clock().0.saturating_mul(1000)).then_some(own_us),
+        }
+    }
+
+    /// Lets the clock of a leader slew, and know its lag.
     pub(crate) fn aim_clock(&self) {
-        self.applied.clock.aim_at(self.aim_us(), self.surroundings.monotonic_us());
+        let (clock, monotonic_us) = (&self.applied.clock, self.surroundings.monotonic_us());
+        clock.note_wall(self.undelayed_wall_us(), monotonic_us);
+        clock.aim_at(self.aim_us(), self.surroundings.monotonic_us());
     }
 
     /// Asks a leader for the time, if its release sends none with its pulses.
@@ -171,9 +192,33 @@ impl RaftNode {
                 }
             },
         };
+        // The first entry must tell the lag that the election has added.
+        self.aim_clock();
         clock.take_over(leader, least.max(applied.now()), self.surroundings.monotonic_us());
         // Followers that knew this clock only from its entries would lose the time until they apply those.
         self.home().pulses.due.notify_one();
+    }
+
+    /// What the clock would show if it had run through an outage, and how far that is behind wall time.
+    /// A step to wall time itself would shorten each TTL by the lag with which it was granted.
+    async fn time_after_outage(&self) -> Option<(UnixMillis, u16)> {
+        let (since, log_us) = (Instant::now(), self.applied.now().0.saturating_mul(1000));
+        let (wall_us, home_us) = loop {
+            let reached = || self.wall_us(|walls_us, count| reached(walls_us, count, log_us));
+            let home_us = self.home_us();
+            let wall_us = self.wall_us(agreed).or(home_us);
+            match wall_us.or_else(|| reached().filter(|_| since.elapsed() > AGREEMENT_PATIENCE)) {
+                Some(wall_us) => break (wall_us, home_us),
+                None if since.elapsed() > WALLS_PATIENCE => return None,
+                None => sleep(LOOK_EVERY).await,
+            }
+        };
+        let lag_us = i64::from(self.applied.position().lag_ms) * 1000;
+        let slewed_us = (wall_us - lag_us).saturating_sub(log_us).max(0) / SLEW_PARTS;
+        let lag_us = (lag_us - slewed_us).max(0);
+        let now_us = wall_us - lag_us;
+        let now_us = home_us.map_or(now_us, |home_us| now_us.clamp(home_us - lag_us, home_us));
+        Some((UnixMillis(now_us / 1000), lag_us.unsigned_abs().div_ceil(1000) as u16))
     }
 
     /// Sets the log's time forward after all members were down. Returns the time now; `None` if the
@@ -183,24 +228,16 @@ impl RaftNode {
             // A member of the last release could not lengthen the locks.
             return Some(UnixMillis(0));
         }
-        let (since, log_us) = (Instant::now(), self.applied.now().0.saturating_mul(1000));
-        let aim_us = loop {
-            let reached = || self.wall_us(|walls_us, count| reached(walls_us, count, log_us));
-            let aim_us = self.aim_us();
-            let aim_us =
-                aim_us.or_else(|| reached().filter(|_| since.elapsed() > AGREEMENT_PATIENCE));
-            if aim_us.is_some() || since.elapsed() > WALLS_PATIENCE {
-                break aim_us;
-            }
-            sleep(LOOK_EVERY).await;
+        let Some((stamp, lag_ms)) = self.time_after_outage().await else {
+            return Some(UnixMillis(0));
         };
-        let (stamp, began) = (UnixMillis(aim_us.unwrap_or(0) / 1000), Instant::now());
+        let began = Instant::now();
         let step_ms = stamp.ms_since(self.applied.now());
         if stamp <= self.clock() {
             return Some(UnixMillis(0));
         }
         let (items, protocol) = (Action::StepClock.items(), self.applied.protocol());
-        let header = Header { protocol, stamp, seed: 0, instruction_limit: 0 };
+        let header = Header { protocol, lag_ms: Some(lag_ms), ..Header::at(stamp) };
         let entry = Batch(batch::encode(header, std::iter::once(&items)));
         running.raft.client_write(entry).await.ok()?;
         tracing::info!(

@@ -211,7 +211,8 @@ impl<'a> Ahead<'a> {
                 applied.clock.now(now_us).map(|now| tenure.advance(now));
             }
             let instruction_limit = node.instruction_limit();
-            let header = Header { protocol, stamp: tenure.now(), seed, instruction_limit };
+            let header =
+                Header { protocol, stamp: tenure.now(), lag_ms: None, seed, instruction_limit };
             // A client may have begun to track, and read a key that this proposal changes.
             self.effects.want(node.wanted_events());
             let mut notes = Notes::default();

@@ -111,6 +111,7 @@ impl Run<'_> {
                 sequence: context.sequence,
                 next_member: 0,
                 now_ms: self.now.0,
+                lag_ms: self.header.lag_ms.unwrap_or(old.lag_ms),
                 protocol: old.protocol.max(self.header.protocol),
                 records: 0,
             };

@@ -50,6 +50,7 @@ impl Group {
         let header = Header {
             protocol: 1,
             stamp: UnixMillis(self.now_ms),
+            lag_ms: None,
             seed: 1,
             instruction_limit: self.instruction_limit,
         };

@@ -99,8 +99,7 @@ pub(crate) fn entries(
 ) -> io::Result<Vec<Entry>> {
     items.raise_tokens(TOKEN_GAP);
     // A stamp of 0 leaves the log's time as it is.
-    let (protocol, stamp) = (OURS.oldest, UnixMillis(0));
-    let header = Header { protocol, stamp, seed: 0, instruction_limit: 0 };
+    let header = Header { protocol: OURS.oldest, ..Header::at(UnixMillis(0)) };
     let gap = Batch(batch::encode(header, std::iter::once(&items)));
 
     let membership = Membership::new(vec![voters], members)

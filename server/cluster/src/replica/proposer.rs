@@ -227,6 +227,7 @@ impl Proposer {
         let header = Header {
             protocol: self.applied.protocol(),
             stamp: cut.as_ref().map_or(stamp, |cut| cut.stamp),
+            lag_ms: self.applied.clock.lag_ms(self.node.monotonic_us()),
             seed: open.number,
             instruction_limit: self.node.instruction_limit(),
         };

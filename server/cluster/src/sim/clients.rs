@@ -53,7 +53,8 @@ pub(super) async fn write_at(
 ) -> Written {
     let Some(stamp) = world.stamp(id) else { return Written::NotDone };
     let seed = world.random.below(u64::MAX);
-    let header = Header { protocol: OURS.newest, stamp, seed, instruction_limit: 100_000 };
+    let header =
+        Header { protocol: OURS.newest, stamp, lag_ms: None, seed, instruction_limit: 100_000 };
     let bytes = encode(header, [items].into_iter());
     let write = raft.client_write(Batch(bytes));
     match SimRuntime::timeout(patience, write).await {

@@ -37,6 +37,8 @@ pub struct Position {
     pub(crate) next_member: u64,
     /// The latest stamp, in Unix milliseconds.
     pub(crate) now_ms: i64,
+    /// How far the clock was behind wall time at the latest entry that tells it.
+    pub(crate) lag_ms: u16,
     /// The newest version of an entry so far, see [`holdfast_raft::peers::versions`].
     pub(crate) protocol: u8,
     /// The number of records so far, see [`crate::leader`].

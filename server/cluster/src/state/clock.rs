@@ -16,7 +16,10 @@ use holdfast_raft::types::Leader;
 use tokio::sync::watch;
 
 /// A leader's clock slews by at most 1/2000, that is 500 ppm, as NTP does.
-const SLEW_PARTS: i64 = 2_000;
+pub(crate) const SLEW_PARTS: i64 = 2_000;
+/// A greater lag comes from wrong wall clocks, not from elections, and slewing would take hours. An
+/// outage does not keep it.
+const LAG_MAX_MS: u16 = 5_000;
 
 /// A reading sets a follower back by at most 1/3 of the leader's time since the one before. That
 /// corrects a monotonic clock that runs too fast, and a reading that was delayed does little harm.
@@ -55,6 +58,8 @@ struct State {
     is_own: bool,
     /// The time to slew toward, less the monotonic clock.
     aim_us: Option<i64>,
+    /// Wall time, less the monotonic clock.
+    wall_us: Option<i64>,
 }
 
 impl State {
@@ -76,7 +81,8 @@ impl State {
     fn follow(&mut self, leader: Leader, unix_us: i64) {
         let is_doubted = self.is_doubted || self.unix_us.saturating_sub(unix_us) > DOUBTED_FROM_US;
         let has_run = self.has_run || self.heard_us.is_some();
-        *self = Self { unix_us, read_us: self.read_us, leader: Some(leader), ..Self::default() };
+        let (read_us, wall_us) = (self.read_us, self.wall_us);
+        *self = Self { unix_us, read_us, wall_us, leader: Some(leader), ..Self::default() };
         (self.is_doubted, self.has_run) = (is_doubted, has_run);
     }
 }
@@ -175,6 +181,20 @@ impl Clock {
     /// Lets a leader's clock slew toward one that shows `unix_us` now.
     pub(crate) fn aim_at(&self, unix_us: Option<i64>, monotonic_us: u64) {
         self.at(monotonic_us).aim_us = unix_us.map(|unix_us| unix_us - monotonic_us as i64);
+    }
+
+    /// Notes the wall time by which [`Clock::lag_ms`] measures.
+    pub(crate) fn note_wall(&self, unix_us: Option<i64>, monotonic_us: u64) {
+        self.at(monotonic_us).wall_us = unix_us.map(|unix_us| unix_us - monotonic_us as i64);
+    }
+
+    /// How far a leader's clock is behind wall time, and must stay behind it after an outage.
+    pub(crate) fn lag_ms(&self, monotonic_us: u64) -> Option<u16> {
+        let state = self.at(monotonic_us);
+        let wall_us = state.wall_us.filter(|_| state.is_own)?.saturating_add(state.read_us as i64);
+        // Rounded up, also because wall clocks are read in whole milliseconds.
+        let lag_ms = wall_us.saturating_sub(state.unix_us).div_euclid(1000) + 2;
+        Some(u16::try_from(lag_ms).ok().filter(|lag_ms| *lag_ms <= LAG_MAX_MS).unwrap_or(0))
     }
 
     /// The time, if this replica leads and may use it for commands.

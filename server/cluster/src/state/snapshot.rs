@@ -31,6 +31,7 @@ use super::data;
 use super::once::Once;
 use super::shared::Shared;
 use super::surroundings::Surroundings;
+use crate::entry::codec::Wire;
 
 /// The first bytes of a file, before its version.
 const MAGIC: &[u8; 7] = b"HFSNAP\x00";
@@ -114,8 +115,9 @@ fn put_position(out: &mut Vec<u8>, position: &Position) {
     wire::put_u64(out, position.next_member);
     wire::put_u64(out, position.now_ms as u64);
     out.push(position.protocol);
-    if position.records > 0 {
+    if position.records > 0 || position.lag_ms > 0 {
         wire::put_u64(out, position.records);
+        position.lag_ms.put(out);
     }
 }
 
@@ -130,6 +132,7 @@ fn position(bytes: &[u8]) -> Result<Position, Malformed> {
         // Snapshots of development versions end here.
         protocol: if from.is_empty() { OURS.oldest } else { from.u8("version")? },
         records: if from.is_empty() { 0 } else { from.u64("records")? },
+        lag_ms: if from.is_empty() { 0 } else { u16::read(&mut from)? },
     })
 }
 

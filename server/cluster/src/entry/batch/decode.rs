@@ -7,9 +7,10 @@ use holdfast_engine::transaction::Watch;
 use holdfast_raft::wire::Malformed;
 
 use super::layout::{
-    ACROSS, ALL_FLAGS, COMMAND, HAS_RULES, HAS_SENDER, HEADER_LEN, Header, IS_FULL, MUST_QUEUE,
-    NEW_MEMBER, NO_TOUCH, OF_SOURCE, ONCE, RAISE_TOKENS, READS_TRACKED, RECORDS, RELATIVE,
-    SCRIPT_FLUSH, SCRIPT_LOAD, SETTINGS, SKIP, Seen, Sender, TICKET, TRANSACTION, Tag, USER,
+    ACROSS, ALL_FLAGS, COMMAND, HAS_RULES, HAS_SENDER, HEADER_LEN, Header, IS_FULL, LAG,
+    MUST_QUEUE, NEW_MEMBER, NO_TOUCH, OF_SOURCE, ONCE, RAISE_TOKENS, READS_TRACKED, RECORDS,
+    RELATIVE, SCRIPT_FLUSH, SCRIPT_LOAD, SETTINGS, SKIP, Seen, Sender, TICKET, TRANSACTION, Tag,
+    USER,
 };
 use crate::entry::record::{Kind, Records};
 use crate::entry::tickets::Ticket;
@@ -114,9 +115,14 @@ impl<'a> Decoder<'a> {
             word.copy_from_slice(&head[at..at + 8]);
             u64::from_le_bytes(word)
         };
+        let (lag_ms, rest) = match rest {
+            [LAG, low, high, rest @ ..] => (Some(u16::from_le_bytes([*low, *high])), rest),
+            _ => (None, rest),
+        };
         let header = Header {
             protocol: head[0],
             stamp: UnixMillis(word(1) as i64),
+            lag_ms,
             seed: word(9),
             instruction_limit: word(17),
         };

@@ -7,14 +7,15 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::Watch;
+use holdfast_raft::peers::versions::PROBES_SINCE;
 use holdfast_raft::wire::Malformed;
 
 use super::decode::{Decoder, Proposal};
 use super::layout::{
-    ACROSS, COMMAND, FLAGS_OFFSET, HAS_RULES, HAS_SENDER, HEADER_LEN, Header, IS_FULL, MUST_QUEUE,
-    NEW_MEMBER, NO_TOUCH, OF_SOURCE, ONCE, RAISE_TOKENS, READS_TRACKED, RECORDS, RELATIVE,
-    SCRIPT_FLUSH, SCRIPT_LOAD, SETTINGS, SKIP, Seen, Sender, StepArgs, TICKET, TICKET_LEN_MAX,
-    TRANSACTION, Tag, USER,
+    ACROSS, COMMAND, FLAGS_OFFSET, HAS_RULES, HAS_SENDER, HEADER_LEN, Header, IS_FULL, LAG,
+    MUST_QUEUE, NEW_MEMBER, NO_TOUCH, OF_SOURCE, ONCE, RAISE_TOKENS, READS_TRACKED, RECORDS,
+    RELATIVE, SCRIPT_FLUSH, SCRIPT_LOAD, SETTINGS, SKIP, Seen, Sender, StepArgs, TICKET,
+    TICKET_LEN_MAX, TRANSACTION, Tag, USER,
 };
 use crate::entry::record::{Mark, Records};
 use crate::entry::tickets::Ticket;
@@ -321,6 +322,10 @@ pub(crate) fn encode_with<'a>(
     out.extend_from_slice(&header.stamp.0.to_le_bytes());
     out.extend_from_slice(&header.seed.to_le_bytes());
     out.extend_from_slice(&header.instruction_limit.to_le_bytes());
+    if let Some(lag_ms) = header.lag_ms.filter(|_| header.protocol >= PROBES_SINCE) {
+        out.push(LAG);
+        out.extend_from_slice(&lag_ms.to_le_bytes());
+    }
     if let Some((mark, records)) = records {
         out.push(RECORDS);
         put_len(&mut out, records_len);

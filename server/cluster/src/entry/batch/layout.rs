@@ -16,6 +16,8 @@ pub(super) const SKIP: u8 = 8;
 pub(super) const TICKET: u8 = 9;
 pub(super) const RAISE_TOKENS: u8 = 10;
 pub(super) const RECORDS: u8 = 11;
+/// Announces [`Header::lag_ms`], directly after the header.
+pub(super) const LAG: u8 = 12;
 pub(super) const ACROSS: u8 = 32;
 
 /// Values that all proposals of an entry share.
@@ -25,6 +27,8 @@ pub struct Header {
     pub protocol: u8,
     /// The leader's clock when it proposed the entry.
     pub stamp: UnixMillis,
+    /// How far that clock was behind wall time, if the leader knew. Version 1 does not keep it.
+    pub lag_ms: Option<u16>,
     /// Seed of the random numbers that commands draw.
     pub seed: u64,
     /// Maximum number of instructions for a script; 0 for no limit. Part of the entry, because
@@ -35,7 +39,8 @@ pub struct Header {
 impl Header {
     /// For work that needs only a time.
     pub(crate) fn at(stamp: UnixMillis) -> Self {
-        Self { protocol: holdfast_engine::context::PROTOCOL, stamp, seed: 0, instruction_limit: 0 }
+        let protocol = holdfast_engine::context::PROTOCOL;
+        Self { protocol, stamp, lag_ms: None, seed: 0, instruction_limit: 0 }
     }
 }
 

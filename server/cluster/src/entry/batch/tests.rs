@@ -8,8 +8,13 @@ use holdfast_engine::transaction::Watch;
 
 use super::*;
 
-const HEADER: Header =
-    Header { protocol: 1, stamp: UnixMillis(1_234), seed: 99, instruction_limit: 1_000_000 };
+const HEADER: Header = Header {
+    protocol: 1,
+    stamp: UnixMillis(1_234),
+    lag_ms: None,
+    seed: 99,
+    instruction_limit: 1_000_000,
+};
 const SENDER: Sender = Sender { node: 3, client: 1 << 40, reads_tracked: true };
 
 fn sample() -> Bytes {
@@ -131,4 +136,16 @@ fn the_format_is_frozen() {
         "01d204000000000000630000000000000040420f0000000000000100000203\
          64656c016b"
     );
+}
+
+#[test]
+fn the_lag_follows_the_header_except_in_version_1() {
+    let header = Header { lag_ms: Some(0x0102), ..HEADER };
+    let without = encode(HEADER, [].into_iter());
+    assert_eq!(encode(header, [].into_iter()), without);
+    let header = Header { protocol: 2, ..header };
+    let bytes = encode(header, [].into_iter());
+    assert_eq!(bytes[without.len()..], [12, 2, 1]);
+    let (read, mut decoder) = Decoder::new(&bytes).expect("a header");
+    assert_eq!((read, decoder.next()), (header, Ok(None)));
 }

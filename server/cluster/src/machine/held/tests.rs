@@ -26,7 +26,7 @@ fn entry_of(protocol: u8, index: u64, fill: impl FnOnce(&mut Items)) -> Entry {
     let mut items = Items::default();
     fill(&mut items);
     let stamp = UnixMillis(1_000);
-    let header = Header { protocol, stamp, seed: index, instruction_limit: 0 };
+    let header = Header { protocol, stamp, lag_ms: None, seed: index, instruction_limit: 0 };
     let log_id = LogId { leader_id: Leader { term: 1, node_id: 1 }, index };
     let batch = Batch(encode(header, [&items].into_iter()));
     Entry { log_id, payload: EntryPayload::Normal(batch) }

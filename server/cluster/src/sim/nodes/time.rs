@@ -248,6 +248,71 @@ fn after_an_outage_dates_are_right_and_locks_and_leases_are_lengthened() {
     });
 }
 
+/// Lets the clock of a group fall behind, by elections over slow links.
+async fn add_lag(cluster: &Nodes, view: &GroupView) {
+    let delays = cluster.ids().into_iter().map(|id| (id, Duration::from_millis(40)));
+    network::with(|network| network.delays = delays.collect());
+    for _ in 0..6 {
+        sleep(2 * SECOND).await;
+        let leader = cluster.leader_of(view.id).expect("a leader");
+        let raft = cluster.node(leader).replica(view.id).expect("a replica");
+        let _ = on(leader, async move { raft.hand_over(Some(leader % 3 + 1)).await }).await;
+    }
+}
+
+#[test]
+fn an_outage_shortens_no_ttl_by_the_lag_of_the_clock() {
+    with_one_and_several(3, |cluster, views| async move {
+        let view = views.last().expect("a group");
+        for has_snapshot in [false, true] {
+            add_lag(&cluster, view).await;
+            let take = format!("set {} x nx px 10000", key_in(view, &format!("{has_snapshot}")));
+            cluster.heal().await;
+            cluster.settle().await;
+            let asked = Instant::now();
+            assert_eq!(insist(&cluster, &take).await, Reply::Ok);
+            sleep(SECOND).await;
+            for id in cluster.ids().into_iter().filter(|_| has_snapshot) {
+                let raft = cluster.node(id).replica(view.id).expect("a replica");
+                let made = async move {
+                    raft.running().expect("a member").raft.trigger().snapshot().await
+                };
+                on(id, made).await.expect("no crash").expect("a snapshot");
+            }
+            // The second outage has only the first one's step to go by.
+            for _ in 0..2 {
+                sleep(SECOND / 2).await;
+                cluster.ids().into_iter().for_each(|id| cluster.crash(id));
+                cluster.heal().await;
+                cluster.settle().await;
+            }
+            while insist(&cluster, &take).await != Reply::Ok {
+                sleep(Duration::from_millis(3)).await;
+            }
+            let lasted_ms = asked.elapsed().as_millis();
+            assert!((9994..10_100).contains(&lasted_ms), "it has lasted {lasted_ms} ms");
+        }
+    });
+}
+
+#[test]
+fn an_outage_ends_the_lag_behind_wall_clocks_that_were_corrected() {
+    with_one_and_several(3, |cluster, views| async move {
+        cluster.ids().into_iter().for_each(|id| cluster.set_clock(id, 30_000));
+        sleep(3 * SECOND).await;
+        for view in &views {
+            insist(&cluster, &format!("incr {}", key_in(view, "n"))).await;
+        }
+        cluster.ids().into_iter().for_each(|id| cluster.crash(id));
+        cluster.heal().await;
+        cluster.settle().await;
+        sleep(SECOND).await;
+        for raft in cluster.running().values().flat_map(|node| node.replicas()) {
+            assert!(raft.clock_offset_ms().abs() < 100, "group {}", raft.group());
+        }
+    });
+}
+
 #[test]
 fn a_key_that_changes_its_group_keeps_its_expiry() {
     executor::run(1, async {
