@@ -39,6 +39,8 @@ pub struct Doubt {
     why: Mutex<Option<String>>,
     is_raised: AtomicBool,
     raised: Notify,
+    /// Held while `origin` is written, because its writers share one temporary file.
+    saving: Mutex<()>,
 }
 
 fn text_of(file: &File) -> io::Result<String> {
@@ -51,9 +53,9 @@ fn text_of(file: &File) -> io::Result<String> {
 impl Doubt {
     /// For the node whose Raft files are in `dir`.
     pub fn new(dir: &Path) -> Self {
-        let (start_frame, base, remembered, why, is_raised, raised) = Default::default();
+        let (start_frame, base, remembered, why, is_raised, raised, saving) = Default::default();
         let (run, path) = (tasks::random() | 1, dir.join("origin"));
-        Self { run, path, start_frame, base, remembered, why, is_raised, raised }
+        Self { run, path, start_frame, base, remembered, why, is_raised, raised, saving }
     }
 
     /// Looks at the files, whose log lacks the frame `start_frame`.
@@ -135,13 +137,18 @@ impl Doubt {
         &self.path
     }
 
+    fn save(&self, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
+        let _saving = self.saving.lock().unwrap_or_else(PoisonError::into_inner);
+        files::replace(&self.path, write)
+    }
+
     /// Makes the next start doubt as well.
     pub fn save_doubt(&self) -> io::Result<()> {
-        files::replace(&self.path, |file| writeln!(file, "{VERSION}\nin doubt"))
+        self.save(|file| writeln!(file, "{VERSION}\nin doubt"))
     }
 
     fn save_sure(&self) -> io::Result<()> {
-        files::replace(&self.path, |file| {
+        self.save(|file| {
             let text = text_of(file)?;
             file.write_all(text.as_bytes())
         })
@@ -191,6 +198,17 @@ mod tests {
         doubt.compare(2, 2, 11);
         assert!(doubt.is_raised());
         doubt.save_doubt().expect("written");
+        assert!(started(dir.path()).is_raised());
+    }
+
+    #[test]
+    fn a_repair_and_a_new_replica_may_save_the_doubt_at_once() {
+        let dir = TempDir::new();
+        let doubt = started(dir.path());
+        std::thread::scope(|scope| {
+            scope.spawn(|| (0..50).for_each(|_| doubt.save_doubt().expect("written")));
+            (0..50).for_each(|_| doubt.raise_for(1).expect("written"));
+        });
         assert!(started(dir.path()).is_raised());
     }
 
