@@ -9,9 +9,9 @@
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use holdfast_engine::engine::Engine;
@@ -59,6 +59,8 @@ pub struct Store {
     pins: watch::Sender<usize>,
     /// Shared with each snapshot that has begun and is not yet the current one.
     building: Arc<()>,
+    /// Held while files are renamed or removed, and from finding the current one until it is open.
+    names: Mutex<()>,
 }
 
 impl std::fmt::Debug for Store {
@@ -235,8 +237,8 @@ impl Store {
                 fs::remove_file(path)?;
             }
         }
-        let (pauses, len, pins, building) = Default::default();
-        let store = Self { dir: dir.to_owned(), pauses, beside, len, pins, building };
+        let (pauses, len, pins, building, names) = Default::default();
+        let store = Self { dir: dir.to_owned(), pauses, beside, len, pins, building, names };
         if let Some(path) = store.newest()? {
             store.len.store(fs::metadata(path)?.len(), Relaxed);
         }
@@ -278,6 +280,16 @@ impl Store {
     pub fn current_age(&self) -> Option<Duration> {
         let path = self.newest().ok()??;
         fs::metadata(path).ok()?.modified().ok()?.elapsed().ok()
+    }
+
+    fn names(&self) -> MutexGuard<'_, ()> {
+        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Opens the current snapshot, which a newer one may replace at any time.
+    fn open_newest(&self) -> io::Result<Option<(File, PathBuf)>> {
+        let _names = self.names();
+        self.newest()?.map(|path| Ok((File::open(&path)?, path))).transpose()
     }
 
     /// The newest snapshot's file.
@@ -388,20 +400,27 @@ impl Store {
 
     /// Makes a complete file the current snapshot, and removes the older ones.
     fn keep(&self, path: &Path, position: &Position) -> io::Result<SnapshotFile> {
-        File::open(path)?.sync_all()?;
-        let name = self.path_of(position);
+        let file = File::open(path)?;
+        file.sync_all()?;
+        let (name, len) = (self.path_of(position), file.metadata()?.len());
         if path != name {
+            let _names = self.names();
             fs::rename(path, &name)?;
         }
         File::open(&self.dir)?.sync_all()?;
+        let (mut older, names) = (Vec::new(), self.names());
         for entry in fs::read_dir(&self.dir)? {
             let other = entry?.path();
             // A newer one may have been installed while this one was written.
             if other < name && other.extension().is_some_and(|extension| extension == "snap") {
+                // Freeing a large file takes long. While it is open, that waits until after the lock.
+                older.push(File::open(&other));
                 fs::remove_file(other)?;
             }
         }
-        SnapshotFile::at(&name).inspect(|kept| self.len.store(kept.len, Relaxed))
+        drop(names);
+        self.len.store(len, Relaxed);
+        Ok(SnapshotFile { path: name, len })
     }
 
     /// Checks another member's snapshot, and makes it the current one. Returns `false` if that is newer.
@@ -440,14 +459,8 @@ impl Store {
         let store = Arc::clone(self);
         tasks::blocking(move || {
             make_room();
-            loop {
-                let Some(path) = store.newest()? else { return Ok(None) };
-                match File::open(&path) {
-                    // A newer one has just replaced it.
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                    file => return read_file((file?, &path), node.engine(), |_| Ok(())).map(Some),
-                }
-            }
+            let Some((file, path)) = store.open_newest()? else { return Ok(None) };
+            read_file((file, &path), node.engine(), |_| Ok(())).map(Some)
         })
         .await
     }
@@ -474,9 +487,10 @@ impl Store {
     pub(crate) fn current(
         &self,
     ) -> io::Result<Option<Snapshot<Leader, NodeId, Member, SnapshotFile>>> {
-        let Some(path) = self.newest()? else { return Ok(None) };
-        let (_, position) = read_head(&mut BufReader::new(File::open(&path)?), &path)?;
-        Ok(Some(Snapshot { meta: meta_of(&position), snapshot: SnapshotFile::at(&path)? }))
+        let Some((file, path)) = self.open_newest()? else { return Ok(None) };
+        let (_, position) = read_head(&mut BufReader::new(&file), &path)?;
+        let snapshot = SnapshotFile { path, len: file.metadata()?.len() };
+        Ok(Some(Snapshot { meta: meta_of(&position), snapshot }))
     }
 }
 
@@ -517,3 +531,6 @@ impl Builder {
         tasks::blocking(move || store.keep(&path, &position)).await
     }
 }
+
+#[cfg(test)]
+mod tests;
