@@ -226,38 +226,27 @@ fn a_long_command_whose_leader_is_killed_goes_to_no_other() {
     if !is_available(Kind::Ours) {
         return;
     }
-    let mut cluster =
-        Cluster::new(3, &["--busy-reply-threshold", "2000", "--raft-election-timeout", "1000"]);
-    let leader = cluster.leader();
-    let [mut runner, mut other] = [1, 2].map(|nth| cluster.nodes[(leader + nth) % 3].client());
-    runner.send(&["EVAL", "while true do end", "1", "held"]).unwrap();
-    wait_until("the script holds its key", || other.line("SET held v").is_error("BUSY"));
-    cluster.nodes[leader].kill();
-    let reply = runner.read();
-    assert!(reply.is_error("TRYAGAIN a leader was lost"), "{reply:?}");
-    assert!(runner.line("SET held w").is_ok());
-}
-
-#[test]
-fn a_pipeline_whose_leader_is_killed_in_a_long_command_keeps_the_replies_before_it() {
-    if !is_available(Kind::Ours) {
-        return;
+    // Alone, and behind a write of its pipeline that is committed.
+    for writes in [0, 1] {
+        let mut cluster =
+            Cluster::new(3, &["--busy-reply-threshold", "2000", "--raft-election-timeout", "1000"]);
+        let leader = cluster.leader();
+        let [mut runner, mut other] = [1, 2].map(|nth| cluster.nodes[(leader + nth) % 3].client());
+        let pipeline = [
+            encode(&["INCR", "count"]).repeat(writes),
+            encode(&["EVAL", "while true do end", "1", "held"]),
+        ];
+        runner.send_raw(&pipeline.concat()).unwrap();
+        wait_until("the script holds its key", || other.line("SET held v").is_error("BUSY"));
+        // A later write commits INCR too. Its key may be in the script's shard.
+        assert!((0..4).any(|nth| other.line(&format!("SET later{nth} v")).is_ok()));
+        cluster.nodes[leader].kill();
+        (0..writes).for_each(|_| assert_eq!(runner.read().int(), 1));
+        let reply = runner.read();
+        assert!(reply.is_error("TRYAGAIN a leader was lost"), "{reply:?}");
+        assert!(runner.line("SET held w").is_ok());
+        assert_eq!(runner.line("INCR count").int(), writes as i64 + 1);
     }
-    let mut cluster =
-        Cluster::new(3, &["--busy-reply-threshold", "2000", "--raft-election-timeout", "1000"]);
-    let leader = cluster.leader();
-    let [mut runner, mut other] = [1, 2].map(|nth| cluster.nodes[(leader + nth) % 3].client());
-    let pipeline =
-        [encode(&["INCR", "count"]), encode(&["EVAL", "while true do end", "1", "held"])];
-    runner.send_raw(&pipeline.concat()).unwrap();
-    wait_until("the script holds its key", || other.line("SET held v").is_error("BUSY"));
-    // A later write commits INCR too. Its key may be in the script's shard.
-    assert!((0..4).any(|nth| other.line(&format!("SET later{nth} v")).is_ok()));
-    cluster.nodes[leader].kill();
-    assert_eq!(runner.read().int(), 1);
-    let reply = runner.read();
-    assert!(reply.is_error("TRYAGAIN a leader was lost"), "{reply:?}");
-    assert_eq!(runner.line("INCR count").int(), 2);
 }
 
 #[test]
