@@ -18,6 +18,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::runtime::tasks;
+use holdfast_raft::runtime::threads::close_deleted;
 use holdfast_raft::snapshot::{SnapshotFile, bad, verify};
 use holdfast_raft::types::{Leader, LogId, Member, NodeId, SnapshotMeta, Types};
 use holdfast_raft::wire::{self, Malformed, Reader};
@@ -413,12 +414,12 @@ impl Store {
             let other = entry?.path();
             // A newer one may have been installed while this one was written.
             if other < name && other.extension().is_some_and(|extension| extension == "snap") {
-                // Freeing a large file takes long. While it is open, that waits until after the lock.
-                older.push(File::open(&other));
+                older.extend(File::open(&other));
                 fs::remove_file(other)?;
             }
         }
         drop(names);
+        close_deleted(older);
         self.len.store(len, Relaxed);
         Ok(SnapshotFile { path: name, len })
     }

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, mpsc};
+use std::sync::mpsc;
 
 use holdfast_os::files;
 
@@ -54,14 +54,6 @@ pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
 
 fn create(path: &Path) -> io::Result<File> {
     files::private().read(true).write(true).create(true).truncate(true).open(path)
-}
-
-/// Closes deleted segments on another thread. Only closing frees their blocks, which can take 100 ms for each.
-pub(super) fn close_deleted(files: Vec<Arc<File>>) {
-    if !files.is_empty() && !crate::runtime::tasks::is_simulated() {
-        // Without a thread they are closed here.
-        let _ = std::thread::Builder::new().name("raft-log-free".into()).spawn(move || drop(files));
-    }
 }
 
 /// Allocates `len` bytes, so that later writes neither grow the file nor fail on a full disk.

@@ -22,6 +22,7 @@ use super::index::{EntryPlace, Greatest, Segments, locked};
 use super::record::{self, LogNumber, Record, SEGMENT_HEADER_LEN, State};
 use super::recover;
 use super::segment::{self, Spares};
+use crate::runtime::threads::close_deleted;
 use crate::types::LogId;
 
 /// A frame takes no more orders once it has this many bytes.
@@ -341,7 +342,7 @@ impl Writer {
             self.greatest.remove(&oldest);
             deleted.extend(locked(&self.segments).files.remove(&oldest));
         }
-        segment::close_deleted(deleted);
+        close_deleted(deleted);
         Ok(())
     }
 }
