@@ -167,7 +167,7 @@ impl Process {
         }
     }
 
-    /// Sends it a signal, given by its name without `SIG`.
+    /// Sends it a signal, given by its name without `SIG`. `STOP` has taken effect when this returns.
     ///
     /// # Panics
     /// When there is no process.
@@ -176,6 +176,18 @@ impl Process {
         let pid = self.pid().to_string();
         let sent = Command::new("kill").args([&format!("-{name}"), &pid]).status();
         assert!(sent.is_ok_and(|status| status.success()), "signal {name} to {pid}");
+        if name == "STOP" {
+            // Its other threads go on serving until the one that got the signal has a processor.
+            wait_until("the process has stopped", || !self.may_run());
+        }
+    }
+
+    /// Whether one of its threads runs or can be woken. Without `/proc`, none does.
+    fn may_run(&self) -> bool {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.pid())).into_iter().flatten();
+        threads
+            .filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("status")).ok())
+            .any(|status| status.contains("State:\tR") || status.contains("State:\tS"))
     }
 
     /// Ends it with SIGTERM. Returns its exit code.
