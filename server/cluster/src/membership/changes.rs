@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_raft::runtime::tasks;
-use holdfast_raft::types::{Member, NodeId};
+use holdfast_raft::types::{GroupId, Member, NodeId};
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
@@ -50,6 +50,9 @@ enum Former {
     Learns,
     Leaves,
 }
+
+/// The voters after a change, and the change.
+type Plan = (BTreeSet<NodeId>, ChangeMembers<NodeId, Member>);
 
 impl Change {
     fn voters_after(self, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
@@ -225,14 +228,29 @@ impl RaftNode {
         }
         let text = format!("{}, for members {}", member.client_addr, member.raft_addr);
         let request = ChangeMembers::SetNodes(BTreeMap::from([(id, member)]));
-        self.propose_change(heard_of, Former::Leaves, |voters| (voters.clone(), request)).await?;
+        self.propose_change(heard_of, Former::Leaves, |voters| Ok((voters.clone(), request)))
+            .await?;
         tracing::warn!("node {id} is at {text} now");
         Ok(())
     }
 
     pub(crate) async fn change(&self, change: Change) -> Result<(), String> {
-        let plan =
-            |voters: &BTreeSet<NodeId>| (change.voters_after(voters), change.request(voters));
+        self.change_keeping(change, 1).await
+    }
+
+    /// Makes a change, unless it lowers the number of voters below `voters_min`. They are counted
+    /// when it has its turn, because another change may come first.
+    pub(crate) async fn change_keeping(
+        &self,
+        change: Change,
+        voters_min: usize,
+    ) -> Result<(), String> {
+        let plan = |voters: &BTreeSet<NodeId>| match change.voters_after(voters) {
+            after if after.len() < voters.len().min(voters_min) => {
+                Err(too_few_replicas(self.group))
+            }
+            after => Ok((after, change.request(voters))),
+        };
         // Half a change does not tell which was meant, and a node that has left by mistake would lose its groups.
         let may_demote =
             change == Change::Finish && self.group == 0 && self.surroundings.autopilot().is_some();
@@ -245,20 +263,19 @@ impl RaftNode {
     }
 
     /// Changes the members, one change at a time, if that leaves a majority that answers. `plan`
-    /// gets the voters, and returns those after the change, and the change. The members in
-    /// `heard_of` count as answering.
+    /// gets the voters. The members in `heard_of` count as answering.
     async fn propose_change(
         &self,
         heard_of: &BTreeSet<NodeId>,
         former: Former,
-        plan: impl FnOnce(&BTreeSet<NodeId>) -> (BTreeSet<NodeId>, ChangeMembers<NodeId, Member>),
+        plan: impl FnOnce(&BTreeSet<NodeId>) -> Result<Plan, String>,
     ) -> Result<(), String> {
         let running = self.leading()?;
         let until = Instant::now() + CHANGE_TIMEOUT;
         let turn = Arc::clone(&self.changing).lock_owned();
         let turn = tokio::time::timeout_at(until, turn).await.map_err(|_| refused(UNDER_WAY))?;
         let (voters, members) = running.voters();
-        let (after, request) = plan(&voters);
+        let (after, request) = plan(&voters)?;
         let objects = |answering: &BTreeSet<NodeId>| {
             objection(&voters, &after, &(answering | heard_of), &members)
         };
@@ -293,6 +310,10 @@ impl RaftNode {
             ))),
         }
     }
+}
+
+pub(crate) fn too_few_replicas(group: GroupId) -> String {
+    refused(format!("group {group} would be left with too few replicas"))
 }
 
 type ChangeError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;

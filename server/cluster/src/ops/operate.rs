@@ -249,13 +249,17 @@ impl Cluster {
                 let Some(view) = views.iter().find(|view| view.id != 0 && view.has(node)) else {
                     return self.order(0, Order::Remove { node, voters_min: 1 }).await;
                 };
+                let mut staying = view.voters.iter().filter(|voter| **voter != node).count();
                 if view.voters.contains(&node)
-                    && view.voters.len() <= self.machine.replicas()
+                    && staying < self.machine.replicas()
                     && let Some(node) = (Choice { view, views: &views, nodes: &others }).to_add()
                 {
                     self.order(view.id, Order::Add { node }).await?;
+                    staying += 1;
                 }
-                self.order(view.id, Order::Remove { node, voters_min: 1 }).await?;
+                // A move at the same time may count on the same new replica.
+                let voters_min = staying.min(self.machine.replicas()).max(1) as u32;
+                self.order(view.id, Order::Remove { node, voters_min }).await?;
             }
         })
     }

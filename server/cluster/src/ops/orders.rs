@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::groups::map::GroupView;
 use crate::groups::message::{Message, Order};
 use crate::groups::table::Cluster;
-use crate::membership::changes::{Change, told};
+use crate::membership::changes::{Change, told, too_few_replicas};
 use crate::remote::Response;
 use crate::replica::node::refused;
 use crate::replica::node::{RaftNode, Running};
@@ -95,14 +95,15 @@ impl Cluster {
             Order::Remove { node, voters_min }
                 if view.voters.contains(&node) && view.voters.len() <= voters_min as usize =>
             {
-                Err(refused(format!("group {} would be left with too few replicas", view.id)))
+                Err(too_few_replicas(view.id))
             }
             Order::Remove { node, .. } if node == running.id => {
                 raft.hand_over(None).await.map(drop)
             }
             // The removed node may be the sender, which cannot ask again.
-            Order::Remove { node, .. } => {
-                return raft.change(Change::Remove(node)).await.map(|()| Reply::Ok);
+            Order::Remove { node, voters_min } => {
+                let removed = raft.change_keeping(Change::Remove(node), voters_min as usize);
+                return removed.await.map(|()| Reply::Ok);
             }
             Order::Lead { node } if node == running.id => return Ok(Reply::Ok),
             Order::Lead { node } => raft.hand_over(Some(node)).await.map(drop),
@@ -145,7 +146,9 @@ impl Cluster {
         };
         match failure {
             _ if !is_current => Ok(()),
-            Some(text) => raft.change(Change::Remove(node)).await.and(Err(text)),
+            Some(text) => {
+                raft.change_keeping(Change::Remove(node), view.voters.len()).await.and(Err(text))
+            }
             None if has_caught_up => raft.change(Change::Promote(node)).await,
             None => Ok(()),
         }

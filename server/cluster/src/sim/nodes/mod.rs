@@ -15,6 +15,7 @@ mod distance;
 mod faults;
 mod idle;
 mod late_answers;
+mod moves;
 mod outages;
 mod overtaking;
 mod progress;
