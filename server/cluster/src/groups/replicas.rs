@@ -196,6 +196,7 @@ impl Cluster {
         // A split that is applied again after a restart is needed only if its snapshot was not written.
         let needs_half = place.generation == 0 && snapshots.current_len() == 0;
         let half = needs_half.then(|| self.home.directory.halves().remove(&place.group)).flatten();
+        let after = half.as_ref().and_then(|half| half.after);
         let (half, old_snapshots) = half.map(|half| (half.content, half.old_snapshots)).unzip();
         if half.is_none() && snapshots.current_len() == 0 && log.end().1.is_some() {
             return Err(self.incomplete(&format!("the snapshot of group {} is gone", place.group)));
@@ -217,6 +218,9 @@ impl Cluster {
         if let Some(reading) = old.as_ref().and_then(|old| old.reading()) {
             // The new group's clock goes on from that of the old one, before it can have a leader.
             raft.note_hearsay(Some(Reading { leader: FIRST_ENTRY.leader_id, ..reading }));
+        }
+        if let Some(old) = &old {
+            raft.inherit_assurance(old, after);
         }
         raft.run_on(&identity, (log, snapshots), half).await?;
         locked(&self.replicas).insert(place.group, Arc::clone(&raft));
@@ -276,7 +280,7 @@ impl Cluster {
                 self.start_replica(Place::first(group)).await?;
             }
             let unused = self.home.directory.halves().remove(&group);
-            if let Some(Half { content, old_snapshots }) = unused {
+            if let Some(Half { content, old_snapshots, .. }) = unused {
                 old_snapshots.unpin();
                 run_long(|| drop(content));
             }
@@ -456,7 +460,7 @@ async fn campaign(raft: Arc<RaftNode>) {
     for wait_ms in WAITS_MS {
         let extra = if wait_ms == 0 { Duration::ZERO } else { raft.term_start_time() };
         let known = raft.wait_for_leader(Duration::from_millis(wait_ms) + extra).await;
-        if known.leader.is_some() || raft.doubt.is_raised() {
+        if known.leader.is_some() || raft.assurance().is_none() {
             return;
         }
         raft.stand_for_election(running).await;

@@ -28,6 +28,7 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Cluster;
+use super::map::GroupView;
 use crate::entry::codec::Wire;
 use crate::entry::config::TypeConfig;
 use crate::replica::node::{RaftNode, Running};
@@ -95,13 +96,19 @@ impl RaftNode {
         Some(VoteResponse { vote_granted: false, ..answer })
     }
 
-    /// Asks the leader and the other `voters`, once.
-    async fn look_for_assurance(&self, running: &Running, mut voters: BTreeSet<NodeId>) {
+    /// Asks the leader and the other voters, once. `view` is the group in this node's map.
+    async fn look_for_assurance(&self, running: &Running, view: Option<&GroupView>) {
+        let mut voters = view
+            .map_or_else(|| running.voter_ids().into_iter().collect(), |view| view.voters.clone());
         if self.leads() && voters.len() > 1 {
             running.step_down(self.term()).await;
         }
         let is_known = !voters.is_empty();
-        voters.extend(self.leadership().leader.map(|(id, _)| id));
+        // A leader that later members lack has left the group, and would never answer.
+        let known = self.leadership();
+        if view.is_none_or(|view| view.members_at.leader_id.term < known.term) {
+            voters.extend(known.leader.map(|(id, _)| id));
+        }
         voters.remove(&running.id);
         let reached = voters.iter().copied().filter(|id| self.answers_probes(*id));
         let body = BTreeSet::from_iter(reached.chain([running.id])).encoded();
@@ -127,6 +134,14 @@ impl RaftNode {
         if is_complete {
             running.raise_vote(highest).await;
             let _ = self.vouched.set(floor);
+        }
+    }
+
+    /// For a replica that was split from `old` by the entry that follows `after`. If that is beyond
+    /// all that `old` may have forgotten, no earlier run of this node has known the new group.
+    pub(super) fn inherit_assurance(&self, old: &Self, after: Option<LogId>) {
+        if old.vouched.get().is_some_and(|floor| after >= *floor) {
+            let _ = self.vouched.set(None);
         }
     }
 
@@ -174,10 +189,8 @@ impl Cluster {
             }
             let unassured = replicas.iter().filter(|raft| raft.assurance().is_none());
             let asked = unassured.filter_map(|raft| {
-                let running = raft.running()?;
-                let of_map = map.group(raft.group).map(|route| route.view.voters.clone());
-                let voters = of_map.unwrap_or_else(|| running.voter_ids().into_iter().collect());
-                Some(raft.look_for_assurance(running, voters))
+                let view = map.group(raft.group).map(|route| &route.view);
+                Some(raft.look_for_assurance(raft.running()?, view))
             });
             let is_waiting = !futures_util::future::join_all(asked).await.is_empty();
             if is_waiting && began.elapsed() > ADVICE_AFTER {

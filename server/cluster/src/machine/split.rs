@@ -119,7 +119,8 @@ impl Run<'_> {
             shared.group = Saved::of(upper.keyspace(), &state.applied.ledger().of_half());
             let content = Loaded { position, once: state.once.clone(), shared, data: upper };
             state.snapshots.pin();
-            let half = Half { content, old_snapshots: Arc::clone(state.snapshots) };
+            let half =
+                Half { content, after: old.last, old_snapshots: Arc::clone(state.snapshots) };
             directory.halves().insert(group, half);
         }
         drop(places);

@@ -78,6 +78,8 @@ impl Place {
 /// What a split has cut off.
 pub(crate) struct Half {
     pub(crate) content: Loaded,
+    /// The last entry of the old group before the split.
+    pub(crate) after: Option<LogId>,
     /// Those of the old group. They are pinned until this is on disk, or is not needed.
     pub(crate) old_snapshots: Arc<Store>,
 }

@@ -10,7 +10,9 @@ use tokio::time::{Instant, sleep};
 
 use super::clients::{insist, numbers, send_to};
 use super::cluster::Nodes;
+use super::moves::move_replica;
 use super::progress::{key_in, with_one_and_several};
+use crate::groups::message::Order;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -163,13 +165,6 @@ fn a_longer_log_from_before_a_repair_is_noticed() {
     });
 }
 
-async fn move_replica(cluster: &Nodes, group: GroupId, (from, to): (NodeId, NodeId)) {
-    let node = cluster.node(3);
-    let moved = on(3, async move { node.move_replica(group, (from, to)).await }).await;
-    moved.expect("no crash").expect("moved");
-    cluster.settle().await;
-}
-
 #[test]
 fn an_older_copy_gets_the_replicas_that_have_come_to_its_node_since() {
     for (seed, restore) in (0..4).zip([Restore::Files, Restore::Disk].into_iter().cycle()) {
@@ -257,5 +252,78 @@ fn a_transfer_to_a_member_that_is_being_repaired_costs_no_election() {
         let end = on(leader, async move { node.transfer(0, forgetful).await }).await;
         assert!(end.expect("no crash").is_err_and(|text| text.contains("is being repaired")));
         assert!(cluster.node(leader).home().leads_in(views[0].term));
+    });
+}
+
+async fn order(cluster: &Nodes, group: GroupId, order: Order) {
+    let node = cluster.node(3);
+    on(3, async move { node.order(group, order).await }).await.expect("no crash").expect("done");
+}
+
+async fn split(cluster: &Nodes, group: GroupId) {
+    let node = cluster.node(1);
+    on(1, async move { node.split(group, None).await }).await.expect("no crash").expect("split");
+}
+
+#[test]
+fn an_older_copy_does_not_wait_for_its_leader_if_that_has_left_the_group() {
+    with_one_and_several(3, |cluster, views| async move {
+        let view = &views[views.len() - 1];
+        let count = format!("incr {}", key_in(view, "count"));
+        order(&cluster, view.id, Order::Lead { node: 1 }).await;
+        insist(&cluster, &count).await;
+        cluster.settle().await;
+        back_up(&cluster, 2);
+        order(&cluster, view.id, Order::Remove { node: 1, voters_min: 2 }).await;
+        if view.id == 0 {
+            cluster.crash(1);
+        }
+        order(&cluster, view.id, Order::Lead { node: 2 }).await;
+        cluster.settle().await;
+        roll_back(&cluster, 2, Restore::Files).await;
+        assert_repaired(&cluster, 2).await;
+        assert_eq!(numbers(&send_to(&cluster, 2, &count).await.expect("a reply")), [2]);
+    });
+}
+
+#[test]
+fn a_group_that_is_split_off_during_a_repair_needs_only_a_majority() {
+    executor::run(1, async {
+        let cluster = Nodes::form(4, 3).await;
+        let views = cluster.settle().await;
+        back_up(&cluster, 2);
+        // The doubt lasts until the copy of this replica has been discarded.
+        move_replica(&cluster, views[2].id, (2, 4)).await;
+        roll_back(&cluster, 2, Restore::Files).await;
+        sleep(SECOND).await;
+        cluster.crash(3);
+        assert!(cluster.node(2).home().doubt.is_raised());
+        let began = Instant::now();
+        split(&cluster, views[1].id).await;
+        assert!(began.elapsed() < SECOND);
+    });
+}
+
+#[test]
+fn a_split_that_an_older_copy_applies_again_gives_a_replica_in_doubt() {
+    executor::run(1, async {
+        let cluster = Nodes::form_with_logs(4, 2, 1 << 20).await;
+        let old = cluster.settle().await[1].id;
+        back_up(&cluster, 2);
+        split(&cluster, old).await;
+        let new = cluster.settle().await.remove(2);
+        let count = format!("incr {}", key_in(&new, "count"));
+        move_replica(&cluster, new.id, (1, 4)).await;
+        order(&cluster, new.id, Order::Lead { node: 4 }).await;
+        cluster.crash(3);
+        assert!(send_to(&cluster, 4, &count).await.is_ok());
+        cluster.crash(4);
+        roll_back(&cluster, 2, Restore::Files).await;
+        cluster.start(3).await;
+        sleep(10 * SECOND).await;
+        assert!(cluster.node(2).replica(new.id).is_some());
+        assert_eq!(cluster.leader_of(new.id), None);
+        cluster.heal().await;
+        assert_eq!(numbers(&insist(&cluster, &count).await), [2]);
     });
 }
