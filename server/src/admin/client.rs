@@ -183,6 +183,10 @@ pub(super) fn end(call: &mut Call<'_>, client: &Arc<Client>) {
         client.kill(Kill::AfterReply);
     } else {
         client.kill(Kill::Now);
+        // Its connection ends later, but the next command must not feed or count it.
+        if client.shown.replica.load(Relaxed) {
+            call.node.backlog.leave(client.id, call.node.clock.monotonic_us());
+        }
     }
 }
 

@@ -29,6 +29,8 @@ struct Usage {
     clients: u64,
     /// Changes that wait to be written to the journal.
     journal: u64,
+    /// Changes that are kept for replicas.
+    backlog: u64,
     /// Texts of scripts.
     scripts: u64,
     /// Texts of libraries.
@@ -51,6 +53,7 @@ impl Usage {
             startup: holdfast_alloc::memory_at_start(),
             clients: clients.iter().map(|client| bytes(client_line::memory(client))).sum(),
             journal: node.persist.journal.load().0,
+            backlog: bytes(node.backlog.memory()),
             scripts: bytes(node.replica.engine.scripts().sizes().1),
             functions: keyspace.libraries().iter().map(|library| bytes(library.code.len())).sum(),
             interpreters: bytes(interpreters_bytes()),
@@ -62,7 +65,7 @@ impl Usage {
     fn overhead(&self) -> u64 {
         let tables = self.databases.iter().map(|(_, size)| size.table_bytes + size.expiry_bytes);
         let tables = tables.sum::<usize>() as u64;
-        let buffers = self.clients + self.journal;
+        let buffers = self.clients + self.journal + self.backlog;
         let scripts = self.scripts + self.functions + self.interpreters;
         (self.startup + buffers + scripts + tables).min(self.used)
     }
@@ -164,8 +167,8 @@ pub(super) fn info(node: &Node, out: &mut String) {
         "mem_fragmentation_ratio": ratio(usage.rss, usage.used),
         "mem_fragmentation_bytes": usage.rss as i64 - usage.used as i64,
         "mem_not_counted_for_evict": 0,
-        "mem_replication_backlog": 0,
-        "mem_total_replication_buffers": 0,
+        "mem_replication_backlog": usage.backlog,
+        "mem_total_replication_buffers": usage.backlog,
         "mem_clients_slaves": 0,
         "mem_clients_normal": usage.clients,
         "mem_cluster_links": 0,
@@ -186,7 +189,7 @@ fn memory_stats(call: &mut Call<'_>) -> Answer {
         pair("peak.allocated", count(usage.peak)),
         pair("total.allocated", count(usage.used)),
         pair("startup.allocated", count(usage.startup)),
-        pair("replication.backlog", count(0)),
+        pair("replication.backlog", count(usage.backlog)),
         pair("clients.slaves", count(0)),
         pair("clients.normal", count(usage.clients)),
         pair("cluster.links", count(0)),

@@ -11,7 +11,7 @@ use holdfast_engine::{CommandError, Reply};
 
 use super::sentinel::is_on_own_port;
 use crate::node::Node;
-use crate::node::backlog::Replica;
+use crate::node::backlog::{Replica, Status};
 use crate::node::source::{Address, Link, Stage};
 use crate::replicaof;
 use crate::route::cluster::host_and_port;
@@ -182,18 +182,25 @@ pub(super) fn info(node: &Node, link: &Link, out: &mut String) {
         "slave_read_only": u8::from(node.settings.replica_read_only()),
         "replica_announced": u8::from(node.settings.replica_announced()),
     );
-    let fed = node.backlog.status().map_or(Vec::new(), |status| status.replicas);
-    replicas(&fed, now_us, out);
+    let status = node.backlog.status();
+    replicas(status.as_ref().map_or(&[], |status| &status.replicas), now_us, out);
     lines!(out,
         "master_failover_state": "no-failover",
         "master_replid": if link.history.is_empty() { NOBODY } else { link.history.as_str() },
         "master_replid2": NOBODY,
         "master_repl_offset": link.offset,
         "second_repl_offset": -1,
-        "repl_backlog_active": 0,
+    );
+    backlog(node, status.as_ref(), out);
+}
+
+/// The changes that this server keeps for its replicas.
+pub(super) fn backlog(node: &Node, status: Option<&Status>, out: &mut String) {
+    lines!(out,
+        "repl_backlog_active": u8::from(status.is_some()),
         "repl_backlog_size": node.settings.repl_backlog_size(),
-        "repl_backlog_first_byte_offset": 0,
-        "repl_backlog_histlen": 0,
+        "repl_backlog_first_byte_offset": status.map_or(0, |now| now.end.offset - now.kept + 1),
+        "repl_backlog_histlen": status.map_or(0, |now| now.kept),
     );
 }
 
@@ -214,9 +221,9 @@ fn replicas(fed: &[Replica], now_us: u64, out: &mut String) {
 /// INFO's section `replication` on a server without a source that belongs to no cluster.
 pub(super) fn info_of_master(node: &Node, out: &mut String) {
     let status = node.backlog.status();
-    let (history, end, kept, fed) = match &status {
-        Some(now) => (&now.end.history, now.end.offset, now.kept, &now.replicas[..]),
-        None => (&node.run_id, 0, 0, &[][..]),
+    let (history, end, fed) = match &status {
+        Some(now) => (&now.end.history, now.end.offset, &now.replicas[..]),
+        None => (&node.run_id, 0, &[][..]),
     };
     lines!(out, "role": "master");
     replicas(fed, node.clock.monotonic_us(), out);
@@ -226,11 +233,8 @@ pub(super) fn info_of_master(node: &Node, out: &mut String) {
         "master_replid2": NOBODY,
         "master_repl_offset": end,
         "second_repl_offset": -1,
-        "repl_backlog_active": u8::from(status.is_some()),
-        "repl_backlog_size": node.settings.repl_backlog_size(),
-        "repl_backlog_first_byte_offset": if status.is_some() { end - kept + 1 } else { 0 },
-        "repl_backlog_histlen": kept,
     );
+    backlog(node, status.as_ref(), out);
 }
 
 /// `FAILOVER`: replicas of Redis's kind have no locks, so none can take over.

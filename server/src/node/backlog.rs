@@ -15,6 +15,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
+/// A ring of this many bytes is not worth shrinking.
+const CAPACITY_MIN: usize = 64 * 1024;
+
 /// What a replica says about itself (REPLCONF).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Named {
@@ -97,6 +100,10 @@ impl Ring {
         let keep_from = slowest.min(end.saturating_sub(settings.repl_backlog_size()));
         let surplus = usize::try_from(keep_from.saturating_sub(begin)).unwrap_or(0);
         self.bytes.drain(..surplus);
+        let needed = self.bytes.len().max(CAPACITY_MIN);
+        if self.bytes.capacity() / 4 > needed {
+            self.bytes.shrink_to(2 * needed);
+        }
     }
 }
 
@@ -240,10 +247,11 @@ impl Backlog {
         }
     }
 
-    /// Notes that a replica has disconnected.
+    /// Notes that a replica has disconnected, and frees what was kept only for it.
     pub fn leave(&self, client: u64, now_us: u64) {
         let mut ring = self.ring.lock();
         ring.replicas.remove(&client);
+        ring.trim(&self.settings);
         if ring.replicas.is_empty() {
             ring.idle_since_us = Some(now_us);
         }
@@ -269,6 +277,12 @@ impl Backlog {
             *ring = Ring { syncs: ring.syncs, ..Ring::default() };
             stop();
         }
+    }
+
+    /// Bytes of memory in use.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.ring.lock().bytes.capacity()
     }
 
     /// The replicas, and where the changes end; `None` if nobody was fed yet.

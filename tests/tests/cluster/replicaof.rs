@@ -129,4 +129,5 @@ fn a_member_feeds_a_replica_of_redis() {
     ours.line("SET last change");
     wait_until("the last change is there", || theirs.line("EXISTS last").int() == 1);
     assert_alike(&mut ours, &mut theirs);
+    assert_eq!(cluster.nodes[follower].client().info("replication", "repl_backlog_active"), "1");
 }

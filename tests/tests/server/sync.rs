@@ -132,6 +132,7 @@ fn a_replica_that_comes_back_gets_what_it_lacks_unless_it_was_away_too_long() {
     assert!(ours.cmd(&["REPLICAOF", "127.0.0.1", &port]).is_ok());
     wait_until("the replica of the replica follows", || theirs.line("GET only").text() == "this");
     assert_eq!(theirs.line("DBSIZE").int(), 1);
+    assert_eq!(ours.info("replication", "repl_backlog_active"), "1");
 }
 
 #[test]
@@ -166,4 +167,31 @@ fn redis_cli_copies_the_data_and_shows_the_changes() {
     }
     shown.kill().unwrap();
     shown.wait().unwrap();
+}
+
+#[test]
+fn what_a_replica_lacks_counts_as_memory_until_it_is_killed() {
+    let Some((source, replica)) = pair(&["--repl-backlog-size", "16kb"]) else { return };
+    let (mut ours, mut theirs) = (source.client(), replica.client());
+    catch_up(&mut ours, &mut theirs);
+    replica.signal("STOP");
+    let long = "x".repeat(1 << 20);
+    for _ in 0..80 {
+        ours.cmd(&["SET", "k", &long]);
+    }
+    let megabytes =
+        |ours: &mut Client, field| ours.info("memory", field).parse::<u64>().unwrap() >> 20;
+    let held = megabytes(&mut ours, "mem_replication_backlog");
+    // In one step, so that the replica's connection has no time to end.
+    for line in ["MULTI", "CLIENT KILL TYPE replica", "INFO replication"] {
+        ours.line(line);
+    }
+    let shown = ours.line("EXEC").elements()[1].text();
+    for line in ["connected_slaves:0\r\n", "repl_backlog_histlen:16384\r\n"] {
+        assert!(shown.contains(line), "{shown}");
+    }
+    // The buffers of the sockets hold the rest.
+    assert!(held >= 32, "{held} MB");
+    assert_eq!(megabytes(&mut ours, "mem_replication_backlog"), 0);
+    wait_until("the memory is free", || megabytes(&mut ours, "used_memory") < 32);
 }

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::state::{Connection, End, Event};
 use crate::node::Node;
 use crate::route::waiting::Feeding;
+use crate::session::Kill;
 
 /// Bytes to send at a time.
 const PART_LEN: usize = 64 * 1024;
@@ -78,10 +79,12 @@ impl Connection {
             }
             part.clear();
             if !node.backlog.read(client, PART_LEN, &mut part) {
-                tracing::warn!(
-                    client,
-                    "a replica is disconnected, because it needs a new snapshot"
-                );
+                if self.session.client.killed() == Kill::No {
+                    tracing::warn!(
+                        client,
+                        "a replica is disconnected, because it needs a new snapshot"
+                    );
+                }
                 return Err(End::Gone);
             }
             if part.is_empty() {
