@@ -219,7 +219,9 @@ impl Cluster {
             // The new group's clock goes on from that of the old one, before it can have a leader.
             raft.note_hearsay(Some(Reading { leader: FIRST_ENTRY.leader_id, ..reading }));
         }
-        if let Some(old) = &old {
+        if self.is_new_to_this_run(&place) {
+            let _ = raft.vouched.set(None);
+        } else if let Some(old) = &old {
             raft.inherit_assurance(old, after);
         }
         raft.run_on(&identity, (log, snapshots), half).await?;
@@ -324,7 +326,7 @@ impl Cluster {
         if self.map().all().any(is_missing) {
             for place in self.with_places(|places| self.missing_places(places))? {
                 let doubt = &self.home.doubt;
-                if place.generation > 0 || doubt.was_raised() {
+                if place.generation > 0 || doubt.was_raised() && !self.is_new_to_this_run(&place) {
                     with_room(|| run_long(|| doubt.raise_for(place.group))).await?;
                 }
                 with_room(|| self.with_places(|places| places.begin(&place))).await?;

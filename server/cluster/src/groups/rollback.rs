@@ -32,6 +32,7 @@ use super::map::GroupView;
 use crate::entry::codec::Wire;
 use crate::entry::config::TypeConfig;
 use crate::replica::node::{RaftNode, Running};
+use crate::state::directory::Place;
 
 /// The time between two rounds of questions.
 const ASK_EVERY: Duration = Duration::from_millis(50);
@@ -162,6 +163,12 @@ async fn save(
 }
 
 impl Cluster {
+    /// Whether this node cannot have forgotten anything of a replica, because its group is younger than this run.
+    pub(super) fn is_new_to_this_run(&self, place: &Place) -> bool {
+        place.generation == 0
+            && self.last_earlier_group.get().is_some_and(|last| place.group > *last)
+    }
+
     /// Repairs this node whenever it is in doubt.
     pub(crate) async fn repair(self: Arc<Self>) {
         loop {
@@ -184,6 +191,10 @@ impl Cluster {
             let (map, replicas) = (self.look(), self.replicas());
             let is_whole =
                 replicas.iter().all(|raft| raft.is_repaired()) && self.holds_all_replicas();
+            if home.is_repaired() {
+                // Group 0 commits the id of each group before its split.
+                let _ = self.last_earlier_group.set(home.applied.ledger().last_group);
+            }
             if let Some(placing) = placing.ok().filter(|_| is_whole) {
                 break placing;
             }

@@ -128,6 +128,8 @@ pub struct Cluster {
     /// The snapshots that backups are fetching from this node.
     pub(crate) captures: Mutex<BTreeMap<(u64, GroupId), Capture>>,
     pub(crate) failed: OnceLock<String>,
+    /// No earlier run of this node has known a group with a greater id. A repair finds it out.
+    pub(crate) last_earlier_group: OnceLock<GroupId>,
     /// Which prefixes have needed several groups.
     pub crossings: Crossings,
     /// As their groups have told them. The map cuts ranges that overlap.
@@ -173,6 +175,7 @@ impl Cluster {
                 large_stage: Semaphore::new(1),
                 captures: Mutex::default(),
                 failed: OnceLock::new(),
+                last_earlier_group: OnceLock::new(),
                 crossings: Crossings::default(),
                 views: Mutex::default(),
                 forwarders: Mutex::default(),

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use holdfast_raft::sim::executor::{self, on};
+use holdfast_raft::sim::network;
 use holdfast_raft::types::{GroupId, NodeId};
 use tokio::time::{Instant, sleep};
 
@@ -12,6 +13,7 @@ use super::clients::{insist, numbers, send_to};
 use super::cluster::Nodes;
 use super::moves::move_replica;
 use super::progress::{key_in, with_one_and_several};
+use crate::groups::map::GroupView;
 use crate::groups::message::Order;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -304,6 +306,23 @@ fn a_group_that_is_split_off_during_a_repair_needs_only_a_majority() {
     });
 }
 
+/// Only nodes 2 and 4 get a write to the `new` group. Node 2 forgets the group, and must not elect node 3.
+async fn assert_forgotten_write_is_kept(cluster: &Nodes, new: &GroupView) {
+    let count = format!("incr {}", key_in(new, "count"));
+    move_replica(cluster, new.id, (1, 4)).await;
+    order(cluster, new.id, Order::Lead { node: 4 }).await;
+    cluster.crash(3);
+    assert!(send_to(cluster, 4, &count).await.is_ok());
+    cluster.crash(4);
+    roll_back(cluster, 2, Restore::Files).await;
+    cluster.start(3).await;
+    sleep(10 * SECOND).await;
+    assert!(cluster.node(2).replica(new.id).is_some());
+    assert_eq!(cluster.leader_of(new.id), None);
+    cluster.heal().await;
+    assert_eq!(numbers(&insist(cluster, &count).await), [2]);
+}
+
 #[test]
 fn a_split_that_an_older_copy_applies_again_gives_a_replica_in_doubt() {
     executor::run(1, async {
@@ -312,18 +331,42 @@ fn a_split_that_an_older_copy_applies_again_gives_a_replica_in_doubt() {
         back_up(&cluster, 2);
         split(&cluster, old).await;
         let new = cluster.settle().await.remove(2);
-        let count = format!("incr {}", key_in(&new, "count"));
-        move_replica(&cluster, new.id, (1, 4)).await;
-        order(&cluster, new.id, Order::Lead { node: 4 }).await;
-        cluster.crash(3);
-        assert!(send_to(&cluster, 4, &count).await.is_ok());
-        cluster.crash(4);
+        assert_forgotten_write_is_kept(&cluster, &new).await;
+    });
+}
+
+#[test]
+fn a_repaired_member_that_misses_a_later_split_counts_for_its_majority() {
+    executor::run(1, async {
+        let cluster = Nodes::form(3, 2).await;
+        let old = cluster.settle().await.remove(1);
+        back_up(&cluster, 2);
         roll_back(&cluster, 2, Restore::Files).await;
-        cluster.start(3).await;
+        assert_repaired(&cluster, 2).await;
+        network::with(|network| network.cut.extend([(1, 2), (2, 1), (2, 3), (3, 2)]));
+        sleep(5 * SECOND).await;
+        split(&cluster, old.id).await;
+        let count = format!("incr {}", key_in(&cluster.node(1).map().routes()[2].view, "count"));
+        // So node 2 never gets the entry of the split.
+        order(&cluster, old.id, Order::Remove { node: 2, voters_min: 2 }).await;
+        assert!(send_to(&cluster, 1, &count).await.is_ok());
+        cluster.crash(3);
+        network::with(|network| network.cut.clear());
         sleep(10 * SECOND).await;
-        assert!(cluster.node(2).replica(new.id).is_some());
-        assert_eq!(cluster.leader_of(new.id), None);
-        cluster.heal().await;
-        assert_eq!(numbers(&insist(&cluster, &count).await), [2]);
+        assert_eq!(numbers(&send_to(&cluster, 2, &count).await.expect("a reply")), [2]);
+        assert!(!cluster.node(2).home().doubt.is_raised());
+    });
+}
+
+#[test]
+fn an_older_copy_that_never_gets_a_forgotten_split_has_its_replica_in_doubt() {
+    executor::run(1, async {
+        let cluster = Nodes::form(4, 2).await;
+        let old = cluster.settle().await[1].id;
+        back_up(&cluster, 2);
+        split(&cluster, old).await;
+        let new = cluster.settle().await.remove(2);
+        move_replica(&cluster, old, (2, 4)).await;
+        assert_forgotten_write_is_kept(&cluster, &new).await;
     });
 }
