@@ -361,7 +361,8 @@ fn a_repaired_member_that_misses_a_later_split_counts_for_its_majority() {
 #[test]
 fn an_older_copy_that_never_gets_a_forgotten_split_has_its_replica_in_doubt() {
     executor::run(1, async {
-        let cluster = Nodes::form(4, 2).await;
+        // With five nodes group 0 keeps a majority, and tells node 2 its last group.
+        let cluster = Nodes::form(5, 2).await;
         let old = cluster.settle().await[1].id;
         back_up(&cluster, 2);
         split(&cluster, old).await;
