@@ -128,7 +128,7 @@ pub struct Cluster {
     /// The snapshots that backups are fetching from this node.
     pub(crate) captures: Mutex<BTreeMap<(u64, GroupId), Capture>>,
     pub(crate) failed: OnceLock<String>,
-    /// No earlier run of this node has known a group with a greater id. A repair finds it out.
+    /// Groups with a greater id are younger than this process. A repair sets it.
     pub(crate) last_earlier_group: OnceLock<GroupId>,
     /// Which prefixes have needed several groups.
     pub crossings: Crossings,
