@@ -56,6 +56,11 @@ pub trait Host: Sync {
     /// `QUARANTINE <ms left>` while holders may still rely on locks that the last restart has lost.
     fn may_grant(&self, grant: Grant) -> Result<(), CommandError>;
 
+    /// The earliest expiry that a renewal may give a lease, if that is the copy of one with another clock.
+    fn lease_floor(&self) -> Option<UnixMillis> {
+        None
+    }
+
     /// Whether commands that may grow memory are refused now (`maxmemory`).
     fn is_out_of_memory(&self) -> bool;
 

@@ -14,6 +14,7 @@ use crate::entry::lease::LeaseStep;
 use crate::entry::outcome::{Bounce, Outcome};
 use crate::state::applied::Applied;
 use crate::state::ledger::Needs;
+use crate::state::surroundings::Replica;
 
 impl Run<'_> {
     /// Bounces a step that may change keys which a transaction has locked.
@@ -61,7 +62,8 @@ impl Run<'_> {
         commands: &[Step<'_>],
         context: Context,
     ) -> Reply {
-        let (engine, host, now) = (self.node.engine(), &self.host(false), context.now);
+        let (engine, now) = (self.node.engine(), context.now);
+        let host = &Replica { lease_floor: floor_of(engine, step, now), ..self.host(false) };
         let (locks, own) = (engine.keyspace().locks(), engine.keyspace().slots());
         let mut run = |now| {
             commands.first().map_or(Reply::Ok, |&Step { row, args, db }| {
@@ -112,6 +114,16 @@ impl Run<'_> {
             }
         }
     }
+}
+
+/// The date that a renewal must give a copy at least. This group's clock may lag behind that of the original, and
+/// catch up within the TTL. Running the command as of the later time would end other holds of a shared lock early.
+fn floor_of(engine: &Engine, step: &LeaseStep, now: UnixMillis) -> Option<UnixMillis> {
+    let LeaseStep::Copy { id, terms } = step else { return None };
+    let original = UnixMillis(terms.at.0.saturating_add(terms.ttl_ms));
+    // A later renewal may have overtaken this one.
+    let present = engine.keyspace().locks().lease_times(*id, now);
+    Some(present.map_or(original, |(_, expires_at)| original.max(expires_at)))
 }
 
 /// The shards of a lease's keys. Its commands lock all shards elsewhere, but here no other write runs beside them.

@@ -221,6 +221,7 @@ impl<'a> Run<'a> {
             rules,
             client: self.client.clone(),
             leading: None,
+            lease_floor: None,
         }
     }
 

@@ -273,6 +273,8 @@ pub(crate) struct Replica<'a> {
     pub(crate) client: Option<Arc<dyn TrackedClient + 'a>>,
     /// `None` if every member runs them.
     pub(crate) leading: Option<Leading<'a>>,
+    /// See [`Host::lease_floor`].
+    pub(crate) lease_floor: Option<UnixMillis>,
 }
 
 impl Replica<'_> {
@@ -298,6 +300,10 @@ impl Host for Replica<'_> {
     fn has_lock_waiters(&self) -> bool {
         // As above.
         self.node.has_lock_waiters()
+    }
+
+    fn lease_floor(&self) -> Option<UnixMillis> {
+        self.lease_floor
     }
 
     fn is_lock_awaited(&self, _db: DbIndex, _key: &[u8]) -> bool {

@@ -103,7 +103,8 @@ fn renew(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
     let token = view.locks().token();
     let grant = Grant { kind: GrantKind::Native, lifetime_ms: lease.ttl_ms, token };
     view.host().may_grant(grant)?;
-    let expires_at = UnixMillis(now.0.saturating_add(lease.ttl_ms));
+    let from_now = UnixMillis(now.0.saturating_add(lease.ttl_ms));
+    let expires_at = view.host().lease_floor().map_or(from_now, |floor| floor.max(from_now));
     let keys = tied(view, id, lease.keys, lease.expires_at);
     let selected = view.db();
     for (db, key) in &keys {

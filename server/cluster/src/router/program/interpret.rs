@@ -203,6 +203,7 @@ impl Interpreter<'_> {
             rules: self.job.rules,
             client: None,
             leading: None,
+            lease_floor: None,
         };
         let engine = self.node.engine();
         let promises = engine.promises(call.row, &call.args);

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use holdfast_engine::Reply;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::sim::executor::{self, on};
+use holdfast_raft::sim::network;
 use holdfast_raft::types::Leader;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -130,4 +132,75 @@ fn no_key_of_a_lease_ends_early_by_the_clock_of_another_group() {
             assert_eq!(insist(&cluster, &exists).await, Reply::Integer(0));
         });
     }
+}
+
+#[test]
+fn the_keys_of_a_renewed_lease_outlast_it_while_their_clock_catches_up() {
+    const LONG: Duration = Duration::from_secs(100);
+    for rest in ["", ";get none"] {
+        executor::run(1, async move {
+            let (cluster, views) = with_one_ahead(0).await;
+            let [string, lock] = ["leased", "lock"].map(|name| key_in(&views[1], name));
+            let (first, grant) =
+                (key_in(&views[0], "leased"), format!("lease.grant {}", LONG.as_millis()));
+            let lease = numbers(&insist(&cluster, &grant).await)[0];
+            for line in [
+                format!("set {first} first lease {lease}"),
+                format!("set {string} first lease {lease}"),
+                format!("lock.acquire {lock} first lease {lease}"),
+                format!("lease.renew {lease}{rest}"),
+            ] {
+                insist(&cluster, &line).await;
+            }
+            sleep(LONG.saturating_sub(Duration::from_secs(1))).await;
+            let since = Instant::now();
+            while insist(&cluster, &format!("exists {string} {lock}")).await == Reply::Integer(2) {
+                assert!(since.elapsed() < Duration::from_secs(2), "they do not end");
+                sleep(Duration::from_millis(10)).await;
+            }
+            let left = insist(&cluster, &format!("pttl {first}")).await;
+            assert_eq!(left, Reply::Integer(-2), "lease.renew{rest}");
+        });
+    }
+}
+
+#[test]
+fn a_renewal_that_is_overtaken_takes_no_time_from_a_key() {
+    executor::run(1, async {
+        let (cluster, views) = with_one_ahead(0).await;
+        let keys = [0, 1].map(|nth| key_in(&views[nth], "leased"));
+        let lease = numbers(&insist(&cluster, &format!("lease.grant {TTL_MS}")).await)[0];
+        for key in &keys {
+            insist(&cluster, &format!("set {key} first lease {lease}")).await;
+        }
+        // A renewal through this node reaches the copy long after it has read the time of group 0.
+        network::with(|network| network.delays.insert(views[2].leader, Duration::from_millis(20)));
+        let renewal = format!("lease.renew {lease}");
+        for _ in 0..20 {
+            join_all((0..8).map(async |nth| {
+                sleep(Duration::from_millis(nth * 10)).await;
+                insist(&cluster, &renewal).await
+            }))
+            .await;
+            let dates = format!("pexpiretime {};pexpiretime {}", keys[0], keys[1]);
+            let dates = numbers(&insist(&cluster, &dates).await);
+            assert!(dates[0] <= dates[1], "{dates:?}");
+        }
+    });
+}
+
+#[test]
+fn a_renewal_ends_no_other_hold_of_a_shared_lock() {
+    executor::run(1, async {
+        let (cluster, views) = with_one_ahead(0).await;
+        let (lock, since) = (key_in(&views[1], "lock"), Instant::now());
+        let lease = numbers(&insist(&cluster, "lease.grant 60000").await)[0];
+        insist(&cluster, &format!("lock.acquire {lock} other {TTL_MS} shared")).await;
+        insist(&cluster, &format!("lock.acquire {lock} first lease {lease} shared")).await;
+        sleep_until(since + Duration::from_millis(TTL_MS as u64 - SKEW_MS as u64 / 2)).await;
+        for verb in ["renew", "revoke"] {
+            insist(&cluster, &format!("lease.{verb} {lease}")).await;
+        }
+        assert_lasts(&cluster, since, format!("lock.acquire {lock} second 1")).await;
+    });
 }
