@@ -81,7 +81,7 @@ impl Run<'_> {
             slots,
             sequence: context.sequence,
             at: context.now,
-            locks: engine.pack_locks(given).into(),
+            locks: engine.pack_locks(given, context.now).into(),
             once: once.into(),
         };
         Ok(Kept { loans, ..Reply::bulk(&luggage.encoded()).into() })

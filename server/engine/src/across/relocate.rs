@@ -50,13 +50,13 @@ impl Engine {
 
     /// The token counter and the leases that go with the keys of these slots, encoded.
     #[must_use]
-    pub fn pack_locks(&self, slots: SlotRange) -> Vec<u8> {
+    pub fn pack_locks(&self, slots: SlotRange, now: UnixMillis) -> Vec<u8> {
         let locks = Locks::default();
         // Cannot fail: these bytes were made by the same code.
         let _ = locks.restore(&self.keyspace().locks().save());
         locks.narrow(slots, &self.keyspace().colocation());
         // No lock keeps those from being renewed or revoked meanwhile. The other group gets them with a first key.
-        locks.drop_keyless();
+        locks.drop_keyless(now);
         locks.save()
     }
 
@@ -96,7 +96,8 @@ impl Engine {
         let mut view = View::lock(self.keyspace(), &Plan::All, LockMode::Write, context, host)?;
         let quiet = &mut Effects::new(EventClass::NONE);
         loans.iter().zip(records).for_each(|(loan, record)| store(loan, record, &mut view, quiet));
-        let (changed, new) = view.locks().absorb(&arriving, context.now);
+        let has_originals = self.keyspace().slots().contains(0);
+        let (changed, new) = view.locks().absorb(&arriving, has_originals, context.now);
         for ((db, key), [before, after]) in changed {
             view.select(db);
             // A string belongs to its lease only while it has the same expiry.
@@ -107,7 +108,7 @@ impl Engine {
                 view.set_expiry(&key, Some(after), quiet);
             }
         }
-        Ok(if self.keyspace().slots().contains(0) { new } else { Vec::new() })
+        Ok(if has_originals { new } else { Vec::new() })
     }
 
     /// Removes the keys of slots that this group no longer owns.

@@ -6,6 +6,7 @@
 //! state: snapshots contain them ([`Locks::save`]), and so does the digest of the keyspace.
 
 mod copies;
+mod lost;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
@@ -16,6 +17,7 @@ use crate::slots::SlotRange;
 use crate::time::{DbIndex, UnixMillis};
 
 pub use copies::Terms;
+use lost::Lost;
 
 /// Tokens stay below this. FENCE lets clients raise the counter, and they must not exhaust it; and
 /// JavaScript clients read integers as doubles, which are exact up to 2^53.
@@ -47,15 +49,22 @@ pub struct Lease {
 struct Leases {
     by_id: BTreeMap<u64, Lease>,
     by_end: BTreeSet<(UnixMillis, u64)>,
+    lost: Lost,
 }
 
 impl Leases {
+    fn pop_expired(&mut self, now: UnixMillis) -> Option<(u64, Lease)> {
+        self.by_end.first().filter(|(end, _)| *end <= now)?;
+        self.by_id.remove_entry(&self.by_end.pop_first()?.1)
+    }
+
     fn remove_expired(&mut self, now: UnixMillis) {
-        while let Some((end, over)) = self.by_end.first().copied()
-            && end <= now
-        {
-            self.by_end.remove(&(end, over));
-            self.by_id.remove(&over);
+        while self.pop_expired(now).is_some() {}
+    }
+
+    fn remove(&mut self, id: u64) {
+        if let Some(lease) = self.by_id.remove(&id) {
+            self.by_end.remove(&(lease.expires_at, id));
         }
     }
 
@@ -199,15 +208,13 @@ impl Locks {
             lease.expires_at.0 = lease.expires_at.0.saturating_add(by_ms);
         }
         leases.by_end = leases.by_id.iter().map(|(id, lease)| (lease.expires_at, *id)).collect();
+        leases.lost.lengthen(by_ms);
         keys
     }
 
     /// Removes a lease.
     pub fn remove_lease(&self, id: u64) {
-        let mut leases = self.leases();
-        if let Some(lease) = leases.by_id.remove(&id) {
-            leases.by_end.remove(&(lease.expires_at, id));
-        }
+        self.leases().remove(id);
     }
 
     /// Number of leases, including expired ones.
@@ -216,9 +223,10 @@ impl Locks {
         self.leases().by_id.len()
     }
 
-    /// Feeds the counter and the leases that have not expired at `now` to `hasher`.
+    /// Feeds the counter, the lost leases and those that have not expired at `now` to `hasher`.
     pub(super) fn digest(&self, now: UnixMillis, hasher: &mut impl Hasher) {
         hasher.write_u64(self.token());
+        self.leases().lost.ids().iter().for_each(|id| hasher.write_u64(*id));
         for (id, lease) in self.leases().by_id.iter().filter(|(_, lease)| lease.expires_at > now) {
             hasher.write_u64(*id);
             hasher.write_i64(lease.ttl_ms);
@@ -235,18 +243,26 @@ impl Locks {
 const VERSION: u8 = 1;
 /// Written only if a lease has no copy in some Raft group, which releases before it do not know.
 const WITH_RANGES: u8 = 2;
+/// Written only while a Raft group remembers a lost lease.
+const WITH_LOST: u8 = 3;
 
 impl Locks {
     /// Encodes the counter and the leases for a snapshot: `version u8 | token u64 | count u32 |
     /// lease*`.
     ///
     /// Lease: `id u64 | ttl_ms i64 | expires_at i64 | count u32 | key*`. Key: `db u16 | length u32
-    /// | bytes`. Numbers are little-endian. In version 2 a lease ends with `count u32 | (first u16 | end u16)*`.
+    /// | bytes`. Numbers are little-endian. From version 2 a lease ends with `count u32 | (first u16 | end u16)*`.
+    /// Version 3 ends with the lost leases: `count u32 | (id u64 | until i64)*`.
     #[must_use]
     pub fn save(&self) -> Vec<u8> {
         let leases = self.leases();
         let has_ranges = leases.by_id.values().any(|lease| lease.ranges != [SlotRange::ALL]);
-        let mut out = vec![if has_ranges { WITH_RANGES } else { VERSION }];
+        let version = match leases.lost.ids().is_empty() {
+            false => WITH_LOST,
+            true if has_ranges => WITH_RANGES,
+            true => VERSION,
+        };
+        let mut out = vec![version];
         out.extend_from_slice(&self.token().to_le_bytes());
         out.extend_from_slice(&(leases.by_id.len() as u32).to_le_bytes());
         for (id, lease) in &leases.by_id {
@@ -259,7 +275,7 @@ impl Locks {
                 out.extend_from_slice(&(key.len() as u32).to_le_bytes());
                 out.extend_from_slice(key);
             }
-            if has_ranges {
+            if version >= WITH_RANGES {
                 out.extend_from_slice(&(lease.ranges.len() as u32).to_le_bytes());
                 out.extend(
                     lease
@@ -270,13 +286,16 @@ impl Locks {
                 );
             }
         }
+        if version == WITH_LOST {
+            leases.lost.save(&mut out);
+        }
         out
     }
 
     /// Loads the result of [`Locks::save`]. Its leases replace the present ones; the counter
     /// becomes the greater of both. Returns `None` and changes nothing if the bytes are invalid.
     pub fn restore(&self, bytes: &[u8]) -> Option<()> {
-        let (version @ &(VERSION | WITH_RANGES), mut rest) = bytes.split_first()? else {
+        let (version @ &(VERSION..=WITH_LOST), mut rest) = bytes.split_first()? else {
             return None;
         };
         let token = u64::from_le_bytes(take(&mut rest)?);
@@ -294,7 +313,7 @@ impl Locks {
                 keys.insert((db, key.into()));
             }
             let mut ranges = vec![SlotRange::ALL];
-            if *version == WITH_RANGES {
+            if *version >= WITH_RANGES {
                 let count = u32::from_le_bytes(take(&mut rest)?);
                 let mut slot = || take(&mut rest).map(u16::from_le_bytes);
                 ranges = (0..count)
@@ -302,6 +321,9 @@ impl Locks {
                     .collect::<Option<_>>()?;
             }
             restored.insert(id, Lease { ttl_ms, expires_at, keys, ranges });
+        }
+        if *version == WITH_LOST {
+            restored.lost = Lost::restore(&mut rest)?;
         }
         if !rest.is_empty() {
             return None;

@@ -15,6 +15,7 @@ mod distance;
 mod faults;
 mod idle;
 mod late_answers;
+mod leases;
 mod moves;
 mod outages;
 mod overtaking;

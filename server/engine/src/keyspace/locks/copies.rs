@@ -1,11 +1,11 @@
 //! Leases in several Raft groups. The group of slot 0 has the original, with the ranges of slots that have a copy.
 //!
-//! Invariant: another group ties a key to a lease only within those ranges, and its copy does not end before
-//! the original. So a renewal of the original, after one of all copies, has prolonged every key.
+//! Invariant: another group ties a key to a lease only within those ranges, and never renews a copy whose
+//! keys have expired. So a renewal of the original, after one of all copies, has prolonged every key.
 
 use std::collections::BTreeSet;
 
-use super::{Lease, LeasedKey, Locks};
+use super::{Lease, LeasedKey, Locks, Lost};
 use crate::slots::{Colocation, SlotRange};
 use crate::time::UnixMillis;
 
@@ -58,6 +58,9 @@ impl Locks {
     #[must_use]
     pub fn copy(&self, id: u64, terms: &Terms, now: UnixMillis) -> bool {
         let mut leases = self.leases();
+        if leases.lost.ids().contains(&id) {
+            return false;
+        }
         if let Some(lease) = leases.by_id.get_mut(&id) {
             terms.ranges.iter().for_each(|slots| lease.add_range(*slots));
             return lease.expires_at > now;
@@ -66,7 +69,7 @@ impl Locks {
         // This group's clock may be ahead, and nothing tells that from the time on the way.
         let expires_at = UnixMillis(expires_at.0.saturating_add(now.ms_since(at).max(0)));
         leases.insert(id, Lease { ttl_ms, expires_at, keys: BTreeSet::new(), ranges });
-        leases.remove_expired(now);
+        leases.remove_expired_copies(now);
         expires_at > now
     }
 
@@ -97,11 +100,15 @@ impl Locks {
             slots.contains(0) || lease.ranges.iter().any(|of| of.overlaps(slots))
         });
         leases.by_end.retain(|(_, id)| leases.by_id.contains_key(id));
+        if slots.is_empty() {
+            leases.lost = Lost::default();
+        }
     }
 
-    /// Drops the leases that list no key.
-    pub(crate) fn drop_keyless(&self) {
+    /// Drops the copies that have no key at `now`.
+    pub(crate) fn drop_keyless(&self, now: UnixMillis) {
         let leases = &mut *self.leases();
+        leases.remove_expired_copies(now);
         leases.by_id.retain(|_, lease| !lease.keys.is_empty());
         leases.by_end.retain(|(_, id)| leases.by_id.contains_key(id));
     }
@@ -111,13 +118,21 @@ impl Locks {
     pub(crate) fn absorb(
         &self,
         other: &Self,
+        has_originals: bool,
         now: UnixMillis,
     ) -> (Vec<(LeasedKey, [UnixMillis; 2])>, Vec<u64>) {
         self.raise_token(other.token());
-        let arriving = std::mem::take(&mut other.leases().by_id);
+        let mut arriving = std::mem::take(&mut *other.leases());
+        arriving.remove_expired_copies(now);
         let (mut leases, mut changed, mut new) = (self.leases(), Vec::new(), Vec::new());
-        leases.remove_expired(now);
-        for (id, lease) in arriving {
+        if has_originals {
+            leases.remove_expired(now);
+            arriving.lost.ids().iter().for_each(|id| leases.remove(*id));
+        } else {
+            leases.remove_expired_copies(now);
+            leases.lost.absorb(arriving.lost);
+        }
+        for (id, lease) in arriving.by_id {
             match leases.by_id.get_mut(&id) {
                 Some(own) => {
                     changed.extend(
