@@ -11,6 +11,7 @@ use crate::effects::{Effects, EventClass};
 use crate::engine::Engine;
 use crate::error::CommandError;
 use crate::host::Host;
+use crate::keyspace::locks::Joining;
 use crate::keyspace::{LockMode, Locks, Plan, View};
 use crate::record::{Record, is_lock};
 use crate::slots::SlotRange;
@@ -98,16 +99,7 @@ impl Engine {
         loans.iter().zip(records).for_each(|(loan, record)| store(loan, record, &mut view, quiet));
         let has_originals = self.keyspace().slots().contains(0);
         let (changed, new) = view.locks().absorb(&arriving, has_originals, context.now);
-        for ((db, key), [before, after]) in changed {
-            view.select(db);
-            // A string belongs to its lease only while it has the same expiry.
-            if view
-                .peek(&key)
-                .is_some_and(|record| !is_lock(record) && record.expires_at() == Some(before))
-            {
-                view.set_expiry(&key, Some(after), quiet);
-            }
-        }
+        changed.into_iter().for_each(|joining| join_lease(joining, &mut view, quiet));
         Ok(if has_originals { new } else { Vec::new() })
     }
 
@@ -130,5 +122,23 @@ impl Engine {
         }
         view.locks().narrow(slots, &colocation);
         Ok(())
+    }
+}
+
+/// Lets a key last as long as its lease does in this group.
+fn join_lease(joining: Joining, view: &mut View<'_>, effects: &mut Effects) {
+    let Joining { key: (db, key), lease, before, after } = joining;
+    view.select(db);
+    let Some(record) = view.peek(&key) else { return };
+    // A string belongs to its lease only while it has the same expiry.
+    if !is_lock(record) && record.expires_at() == Some(before) {
+        view.set_expiry(&key, Some(after), effects);
+    } else if is_lock(record)
+        && after > before
+        && let Some(Object::Lock(full)) = view.get_mut(&key, effects).and_then(Record::object_mut)
+    {
+        full.prolong(lease, after);
+        let end = full.ends_at();
+        view.set_expiry(&key, Some(end), effects);
     }
 }

@@ -16,6 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use crate::slots::SlotRange;
 use crate::time::{DbIndex, UnixMillis};
 
+pub(crate) use copies::Joining;
 pub use copies::Terms;
 use lost::Lost;
 

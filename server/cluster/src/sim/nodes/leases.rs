@@ -25,6 +25,13 @@ async fn outage(cluster: &Nodes, length: Duration) {
     cluster.settle().await;
 }
 
+/// Merges the first two of these groups.
+async fn merge(cluster: &Nodes, views: &[GroupView]) {
+    let (node, ids) = (cluster.node(1), (views[0].id, views[1].id));
+    let merged = on(1, async move { node.merge(ids.0, ids.1).await }).await;
+    assert_eq!(merged.expect("no crash"), Ok(()));
+}
+
 /// Three groups, and a lease that lives in group 0 although its lock in another has expired.
 async fn with_lost_lock(nth: usize) -> (Arc<Nodes>, Vec<GroupView>, usize, String) {
     let cluster = Nodes::form(3, 3).await;
@@ -87,11 +94,30 @@ fn a_merge_revives_no_lease_that_has_lost_a_lock() {
                 if is_taken {
                     take_with_another_lease(&cluster, &lock).await;
                 }
-                let (node, ids) = (cluster.node(1), (views[lower].id, views[lower + 1].id));
-                let merged = on(1, async move { node.merge(ids.0, ids.1).await }).await;
-                assert_eq!(merged.expect("no crash"), Ok(()));
+                merge(&cluster, &views[lower..]).await;
                 assert_ended(&cluster, lease).await;
             });
         }
     }
+}
+
+#[test]
+fn a_lock_that_a_merge_brings_to_its_lease_lasts_as_long() {
+    executor::run(1, async {
+        let cluster = Nodes::form(3, 3).await;
+        let views = cluster.settle().await;
+        let (lease, lock) = (grant(&cluster).await, key_in(&views[1], "lock"));
+        let take = format!("lock.acquire {lock} second 1");
+        insist(&cluster, &format!("lock.acquire {lock} first lease {lease}")).await;
+        sleep(TTL / 2).await;
+        insist(&cluster, &format!("set {} 1", key_in(&views[1], "busy"))).await;
+        outage(&cluster, Duration::from_secs(1)).await;
+        merge(&cluster, &views).await;
+        sleep(TTL / 2).await;
+        assert_original_lives(&cluster, lease);
+        assert!(numbers(&insist(&cluster, &take).await).is_empty(), "it ends before its lease");
+        sleep(TTL / 2).await;
+        assert_eq!(numbers(&insist(&cluster, &take).await).len(), 1);
+        assert_ended(&cluster, lease).await;
+    });
 }

@@ -22,6 +22,16 @@ pub struct Terms {
     pub at: UnixMillis,
 }
 
+/// A key that comes from another group to a lease which is here already.
+pub(crate) struct Joining {
+    pub(crate) key: LeasedKey,
+    pub(crate) lease: u64,
+    /// The expiry of the lease there.
+    pub(crate) before: UnixMillis,
+    /// Its expiry here.
+    pub(crate) after: UnixMillis,
+}
+
 impl Lease {
     fn add_range(&mut self, new: SlotRange) {
         if !self.ranges.iter().any(|old| old.first <= new.first && new.end <= old.end) {
@@ -114,13 +124,13 @@ impl Locks {
     }
 
     /// Takes over the token counter and the leases that come with keys of another group. Returns the keys whose
-    /// lease has another expiry here, with that from before and the new one; and the leases that were not here.
+    /// lease was here, and the leases that were not.
     pub(crate) fn absorb(
         &self,
         other: &Self,
         has_originals: bool,
         now: UnixMillis,
-    ) -> (Vec<(LeasedKey, [UnixMillis; 2])>, Vec<u64>) {
+    ) -> (Vec<Joining>, Vec<u64>) {
         self.raise_token(other.token());
         let mut arriving = std::mem::take(&mut *other.leases());
         arriving.remove_expired_copies(now);
@@ -135,12 +145,13 @@ impl Locks {
         for (id, lease) in arriving.by_id {
             match leases.by_id.get_mut(&id) {
                 Some(own) => {
-                    changed.extend(
-                        lease
-                            .keys
-                            .iter()
-                            .map(|key| (key.clone(), [lease.expires_at, own.expires_at])),
-                    );
+                    let (before, after) = (lease.expires_at, own.expires_at);
+                    changed.extend(lease.keys.iter().cloned().map(|key| Joining {
+                        key,
+                        lease: id,
+                        before,
+                        after,
+                    }));
                     own.keys.extend(lease.keys);
                     lease.ranges.into_iter().for_each(|slots| own.add_range(slots));
                 }
