@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use holdfast_engine::Reply;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::sim::executor::{self, on};
@@ -11,7 +10,7 @@ use holdfast_raft::sim::network;
 use holdfast_raft::types::Leader;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::clients::{insist, numbers};
+use super::clients::{insist, numbers, send_to};
 use super::cluster::Nodes;
 use super::progress::key_in;
 use crate::groups::GroupView;
@@ -173,15 +172,17 @@ fn a_renewal_that_is_overtaken_takes_no_time_from_a_key() {
         for key in &keys {
             insist(&cluster, &format!("set {key} first lease {lease}")).await;
         }
-        // A renewal through this node reaches the copy long after it has read the time of group 0.
-        network::with(|network| network.delays.insert(views[2].leader, Duration::from_millis(20)));
-        let renewal = format!("lease.renew {lease}");
-        for _ in 0..20 {
-            join_all((0..8).map(async |nth| {
-                sleep(Duration::from_millis(nth * 10)).await;
-                insist(&cluster, &renewal).await
-            }))
-            .await;
+        let (near, mut ids) = (views[0].leader, cluster.ids().into_iter());
+        let far = ids.find(|id| ![near, views[1].leader].contains(id)).expect("a third node");
+        // A renewal through it reaches the copy long after it has read the time of group 0.
+        network::with(|network| network.delays.insert(far, Duration::from_millis(50)));
+        let renew = async |id, after_ms| {
+            sleep(Duration::from_millis(after_ms)).await;
+            let renewed = send_to(&cluster, id, &format!("lease.renew {lease}")).await;
+            assert_eq!(renewed, Ok(Reply::Integer(TTL_MS as i64)));
+        };
+        for after_ms in (0..200).step_by(10) {
+            tokio::join!(renew(far, 0), renew(near, after_ms));
             let dates = format!("pexpiretime {};pexpiretime {}", keys[0], keys[1]);
             let dates = numbers(&insist(&cluster, &dates).await);
             assert!(dates[0] <= dates[1], "{dates:?}");
