@@ -146,7 +146,18 @@ impl RaftNode {
                 && self.answers_probes(*id)
         };
         let fit: Vec<NodeId> = self.successors(running).into_iter().filter(is_fit).collect();
-        (fit.len() > running.voter_ids().len() / 2).then(|| fit[0])
+        let mut hidden = running.voter_ids();
+        let half = hidden.len() / 2;
+        // Nothing is known of their disks, but a successor may reach them.
+        hidden.retain(|id| {
+            *id != running.id && (self.is_out_of_reach(*id) || self.reach.answered(*id).is_none())
+        });
+        fit.iter().copied().find(|id| {
+            let reached = self
+                .reach
+                .vitals(*id, |of| hidden.iter().filter(|id| !of.unreached.contains(id)).count());
+            fit.len() + reached.unwrap_or(0) > half
+        })
     }
 
     /// A successor with direct links to a majority, if this leader has none. Any two such nodes have a

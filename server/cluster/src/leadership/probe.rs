@@ -322,7 +322,17 @@ impl Prober {
         let (home, id, addr) = (&self.home, self.id, self.addr_of(relay)?);
         // Two connections and a probe take eight round trips.
         let setup = self.timeout() + 10 * home.longest_round_trip();
-        let mut connection = timeout(setup, self.open(Some(&addr))).await??;
+        // Links often fail together, and the relay tells of its own only with a later probe.
+        let is_useless = async {
+            while home.reach.relays_for(id, self.timeout()).contains(&relay) {
+                self.next_turn().await;
+            }
+        };
+        let mut connection = tokio::select! {
+            biased;
+            opened = timeout(setup, self.open(Some(&addr))) => opened??,
+            () = is_useless => return Ok(()),
+        };
         // The node may have just started, and the relay has merely noticed it first.
         sleep(home.probe_period() * 3 / 2).await;
         if self.direct_for().is_some() {

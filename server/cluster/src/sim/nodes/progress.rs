@@ -284,6 +284,37 @@ fn a_leader_whose_disk_stalls_is_replaced_within_a_second() {
 }
 
 #[test]
+fn a_leader_whose_disk_stalls_gives_way_to_a_majority_that_it_does_not_reach() {
+    with_one_and_several(5, |cluster, views| async move {
+        let [leader, stalled, between, hub, hidden] =
+            [0, 1, 2, 3, 4].map(|nth| (views[0].leader + nth - 1) % 5 + 1);
+        keep_only(&cluster, &[(leader, stalled), (leader, between), (between, hub), (hub, hidden)]);
+        sleep(2 * SECOND).await;
+        assert_eq!(cluster.leader_of(0), Some(leader));
+        for id in [leader, stalled] {
+            executor::slow_down_disk(id, Duration::MAX);
+        }
+        assert_serves(&cluster, hub, &views[0], 2 * SECOND).await;
+    });
+}
+
+#[test]
+fn a_relay_that_has_lost_its_own_link_is_not_waited_for() {
+    for seed in 0..4 {
+        executor::run(seed, async {
+            let cluster = Nodes::form(5, 1).await;
+            network::with(|network| network.delays = (1..=5).map(|id| (id, SECOND / 20)).collect());
+            sleep(3 * SECOND).await;
+            network::with(|network| network.cut.insert((5, 1)));
+            sleep(SECOND / 5).await;
+            network::with(|network| network.cut.extend([(5, 2), (5, 3)]));
+            sleep(SECOND * 5 / 2).await;
+            assert_eq!(cluster.node(1).home().reach.relay_to(5), Some(4));
+        });
+    }
+}
+
+#[test]
 fn one_stalled_disk_does_not_delay_the_election_after_one_that_has_failed() {
     with_one_and_several(5, |cluster, views| async move {
         let (leader, ids) = (views[0].leader, cluster.ids());
