@@ -166,18 +166,34 @@ impl RaftNode {
         let mut asked: FuturesUnordered<_> = asked.collect();
         let (mut willing, mut highest) = (BTreeSet::from([running.id]), own);
         let until = Instant::now() + patience;
-        while !has_majority(members, &willing)
-            && let Ok(Some((id, answer))) = timeout_at(until, asked.next()).await
-        {
+        let mut unwilling = BTreeSet::new();
+        while !has_majority(members, &willing) && !self.is_hopeless(members, &unwilling) {
+            let look_at = until.min(Instant::now() + self.election_timeout());
+            let (id, answer) = match timeout_at(look_at, asked.next()).await {
+                Ok(Some(answered)) => answered,
+                Err(_) if look_at < until => continue,
+                _ => break,
+            };
             let Ok((answer, reading)) = answer else { continue };
             self.note_hearsay(reading);
             highest = highest.max(answer.vote.leader_id);
-            willing.extend(answer.vote_granted.then_some(id));
+            if answer.vote_granted {
+                willing.insert(id);
+            } else {
+                unwilling.insert(id);
+            }
         }
         drop(asked);
         // Otherwise the voters would refuse a candidate of this replica's next term.
         running.raise_vote(highest).await;
         has_majority(members, &willing)
+    }
+
+    /// Whether a majority needs one of these voters, which must then be asked again, or one that is out of reach.
+    fn is_hopeless(&self, members: &Membership, unwilling: &BTreeSet<NodeId>) -> bool {
+        let may_agree = |id: &NodeId| !unwilling.contains(id) && !self.is_out_of_reach(*id);
+        !unwilling.is_empty()
+            && !has_majority(members, &members.voter_ids().filter(may_agree).collect())
     }
 
     /// Holds an election if this replica can win it.

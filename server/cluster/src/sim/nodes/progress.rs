@@ -315,6 +315,28 @@ fn a_relay_that_has_lost_its_own_link_is_not_waited_for() {
 }
 
 #[test]
+fn a_voter_that_was_paused_is_asked_again_while_the_leader_hangs() {
+    for seed in 0..8 {
+        executor::run(seed, async {
+            let cluster = Nodes::form(3, 1).await;
+            let view = &cluster.settle().await[0];
+            let (leader, paused) = (view.leader, view.leader % 3 + 1);
+            // The pause falls into a write, and so passes for a slow disk, which lengthens the timers.
+            executor::slow_down_disk(paused, SECOND / 10);
+            assert_serves(&cluster, leader, view, SECOND).await;
+            executor::hang(paused);
+            executor::slow_down_disk(paused, Duration::ZERO);
+            work_without_errors(&cluster, leader, std::slice::from_ref(view), 3 * SECOND).await;
+            executor::hang(leader);
+            sleep(2 * SECOND).await;
+            // It finds pulses in its sockets, and refuses the first candidate.
+            executor::resume(paused);
+            assert_serves(&cluster, paused, view, 2 * SECOND).await;
+        });
+    }
+}
+
+#[test]
 fn one_stalled_disk_does_not_delay_the_election_after_one_that_has_failed() {
     with_one_and_several(5, |cluster, views| async move {
         let (leader, ids) = (views[0].leader, cluster.ids());
