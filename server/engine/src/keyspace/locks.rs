@@ -288,7 +288,11 @@ impl Locks {
             }
         }
         if version == WITH_LOST {
-            leases.lost.save(&mut out);
+            out.extend((leases.lost.by_end().len() as u32).to_le_bytes());
+            for (until, id) in leases.lost.by_end() {
+                out.extend(id.to_le_bytes());
+                out.extend(until.0.to_le_bytes());
+            }
         }
         out
     }
@@ -324,7 +328,10 @@ impl Locks {
             restored.insert(id, Lease { ttl_ms, expires_at, keys, ranges });
         }
         if *version == WITH_LOST {
-            restored.lost = Lost::restore(&mut rest)?;
+            for _ in 0..u32::from_le_bytes(take(&mut rest)?) {
+                let id = u64::from_le_bytes(take(&mut rest)?);
+                restored.lost.insert(id, UnixMillis(i64::from_le_bytes(take(&mut rest)?)));
+            }
         }
         if !rest.is_empty() {
             return None;

@@ -5,9 +5,13 @@
 
 use std::collections::BTreeSet;
 
-use super::{Lease, LeasedKey, Locks, Lost};
+use super::lost::Lost;
+use super::{Lease, LeasedKey, Leases, Locks};
 use crate::slots::{Colocation, SlotRange};
 use crate::time::UnixMillis;
+
+/// Allows for a renewal that is on its way, and for the time that the clock of the original loses meanwhile.
+const GRACE_MS: i64 = 60_000;
 
 /// A lease without its keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +40,21 @@ impl Lease {
     fn add_range(&mut self, new: SlotRange) {
         if !self.ranges.iter().any(|old| old.first <= new.first && new.end <= old.end) {
             self.ranges.push(new);
+        }
+    }
+}
+
+impl Leases {
+    /// Removes expired copies, and notes those with keys as lost.
+    ///
+    /// Only for steps in which group 0 takes part. Its clock runs then, so an original has at most its TTL left.
+    fn remove_expired_copies(&mut self, now: UnixMillis) {
+        self.lost.forget(now);
+        while let Some((id, copy)) = self.pop_expired(now) {
+            if !copy.keys.is_empty() {
+                let until = now.0.saturating_add(copy.ttl_ms).saturating_add(GRACE_MS);
+                self.lost.insert(id, UnixMillis(until));
+            }
         }
     }
 }
@@ -168,6 +187,7 @@ impl Locks {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::time::DbIndex;
 
     #[test]
     fn the_bytes_of_a_lease_with_ranges_are_frozen() {
@@ -183,5 +203,38 @@ mod tests {
         let read = Locks::default();
         assert_eq!(read.restore(bytes), Some(()));
         assert_eq!(read.lease(7, UnixMillis(1)), locks.lease(7, UnixMillis(1)));
+    }
+
+    fn copy(locks: &Locks, id: u64, now_ms: i64) -> bool {
+        let (at, expires_at) = (UnixMillis(now_ms), UnixMillis(now_ms + 5));
+        locks.copy(id, &Terms { ttl_ms: 5, expires_at, ranges: vec![SlotRange::ALL], at }, at)
+    }
+
+    /// Lease 7 was found lost at 11 ms. Lease 8 had no key.
+    fn with_one_lost() -> Locks {
+        let locks = Locks::default();
+        assert!(copy(&locks, 7, 1) && locks.tie(7, DbIndex(0), b"key") && copy(&locks, 8, 1));
+        assert!(copy(&locks, 9, 11));
+        locks.remove_lease(9);
+        locks
+    }
+
+    #[test]
+    fn a_lost_lease_takes_memory_only_while_its_original_may_live() {
+        let locks = with_one_lost();
+        assert!(copy(&locks, 8, 15 + GRACE_MS));
+        assert!(!copy(&locks, 7, 15 + GRACE_MS));
+        assert!(copy(&locks, 9, 16 + GRACE_MS));
+        assert_eq!(locks.save()[0], 1);
+    }
+
+    #[test]
+    fn the_bytes_of_a_lost_lease_are_frozen() {
+        let bytes = b"\x03\0\0\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\x07\0\0\0\0\0\0\0\x70\xea\0\0\0\0\0\0";
+        assert_eq!(with_one_lost().save(), bytes);
+        let read = Locks::default();
+        assert!((0..bytes.len()).all(|len| read.restore(&bytes[..len]).is_none()));
+        assert_eq!(read.restore(bytes), Some(()));
+        assert!(!copy(&read, 7, 12));
     }
 }
