@@ -1,14 +1,12 @@
 //! The feature `metrics`: counters and waiting times reach the program's recorder.
+//! A program of its own, because the recorder is global.
 #![cfg(feature = "metrics")]
 #![allow(clippy::unwrap_used, reason = "clippy does not recognise the helpers as test code")]
-
-mod common;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use common::LONG;
 use metrics::{
     Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
 };
@@ -60,7 +58,14 @@ async fn counters_and_waiting_times_are_reported() {
     metrics::set_global_recorder(seen.clone()).unwrap();
     let redlock = RedLock::builder().in_memory().build().unwrap();
     for _ in 0..3 {
-        redlock.lock("k", LONG).acquire().await.unwrap().release().await.unwrap();
+        redlock
+            .lock("k", std::time::Duration::from_secs(600))
+            .acquire()
+            .await
+            .unwrap()
+            .release()
+            .await
+            .unwrap();
     }
     assert_eq!(seen.count("redlock_acquired_total"), redlock.stats().acquired);
     assert_eq!(seen.count("redlock_released_total"), 3);

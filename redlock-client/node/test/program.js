@@ -1,5 +1,5 @@
 'use strict';
-// Acquires and releases locks as standard input says; see tests/languages.rs of the crate.
+// Acquires and releases locks as standard input says; see tests/client/languages.rs of the crate.
 
 const readline = require('node:readline');
 const { Redlock, ResourceLockedError, ExecutionError, LockLostError } = require('..');

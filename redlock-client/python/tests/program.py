@@ -1,4 +1,4 @@
-"""Acquires and releases locks as standard input says; see tests/languages.rs of the crate."""
+"""Acquires and releases locks as standard input says; see tests/client/languages.rs of the crate."""
 
 import sys
 

@@ -1,18 +1,16 @@
 //! Fencing: a former holder cannot spoil what its successor does, in a value of this process and in
-//! a transaction on Holdfast (`HOLDFAST_SERVER_BIN`).
-#![allow(clippy::unwrap_used, reason = "clippy does not recognise the helpers as test code")]
-
-mod common;
+//! a transaction on Holdfast.
 
 use std::time::{Duration, Instant};
 
-use common::fake::FakeNode;
-use common::server::{Server, ours};
-use common::{BOUND, LONG, patient};
 use redlock_client::fence::{Fenced, Stale};
 use redlock_client::{Guard, RedLock, Retry};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+
+use crate::common::fake::FakeNode;
+use crate::common::server::{Server, ours};
+use crate::common::{BOUND, LONG, patient};
 
 /// Two holders each add 1 to the value. The first is paused past its lease between its read and its
 /// write. Returns the value and the number of accepted writes.
@@ -69,7 +67,7 @@ async fn set_while_held(server: &Server, holder: &Guard, key: &str, value: &str)
 
 #[tokio::test]
 async fn a_transaction_runs_only_while_the_lock_is_held() {
-    let Some(servers) = ours(1).await else { return };
+    let servers = ours(1).await;
     let server = &servers[0];
     let redlock = RedLock::builder()
         .node(server.url())

@@ -1,21 +1,15 @@
 //! Many tasks and several clients want one lock: order, fairness, and what that costs the servers.
-#![allow(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "clippy does not recognise the helpers as test code"
-)]
-
-mod common;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use common::fake::{Act, FakeNode};
-use common::server::{Server, binaries, everywhere, nowhere, ours};
-use common::{BOUND, LONG, all_clear, eventually, eventually_async, patient};
 use redlock_client::{Error, RedLock, Retry};
 use tokio::task::JoinSet;
+
+use crate::common::fake::{Act, FakeNode};
+use crate::common::server::{Server, binaries, everywhere, nowhere, ours};
+use crate::common::{BOUND, LONG, all_clear, eventually, eventually_async, patient};
 
 /// Connections that one client may have to one node.
 const CONNECTIONS_MAX: usize = 4;
@@ -142,7 +136,7 @@ async fn a_short_wait_notices_silent_nodes_too() {
 
 #[tokio::test]
 async fn a_waiter_asks_when_the_queues_cannot_give_a_majority() {
-    let Some(servers) = ours(3).await else { return };
+    let servers = ours(3).await;
     // Two nodes without queues.
     let others = FakeNode::many(2).await;
     let client = || {
@@ -184,7 +178,7 @@ async fn figure(server: &Server, section: &str, name: &str) -> usize {
 
 #[tokio::test]
 async fn clients_take_turns_however_many_tasks_they_have() {
-    let Some(servers) = ours(3).await else { return };
+    let servers = ours(3).await;
     let until = Instant::now() + Duration::from_secs(3);
     let mut tasks = JoinSet::new();
     let mut turns = Vec::new();

@@ -1,18 +1,12 @@
 //! Acquires, extends and releases locks on nodes that work, are down, stay silent, are slow or
 //! refuse.
-#![allow(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "clippy does not recognise the helpers as test code"
-)]
-
-mod common;
 
 use std::time::{Duration, Instant};
 
-use common::fake::{Act, FakeNode, sets_up};
-use common::{BOUND, LONG, all_clear, eventually, hasty, held_on, patient};
 use redlock_client::{Error, Guarantee, NodeCause, Retry};
+
+use crate::common::fake::{Act, FakeNode, sets_up};
+use crate::common::{BOUND, LONG, all_clear, eventually, hasty, held_on, patient};
 
 #[tokio::test]
 async fn a_lock_is_taken_on_all_nodes_and_released_from_all() {

@@ -1,5 +1,5 @@
 //! Shared by the tests: client settings for fake nodes, and waiting for a condition.
-#![allow(dead_code, unreachable_pub, reason = "each test binary uses its own part")]
+#![allow(unreachable_pub, reason = "a test program exports nothing")]
 
 pub mod drops;
 pub mod fake;

@@ -1,18 +1,16 @@
 //! Tests with Holdfast servers: tokens, queues, readers, permits, elections, and nodes or clients
-//! that die, freeze or lose their data. Needs `HOLDFAST_SERVER_BIN`; without it prints `SKIPPED`.
-#![allow(clippy::unwrap_used, reason = "clippy does not recognise the helpers as test code")]
-
-mod common;
+//! that die, freeze or lose their data.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use common::server::{Server, everywhere, nowhere, our_binary, ours};
-use common::{BOUND, LONG, eventually_async};
 use redlock_client::{Builder, Error, Guarantee, RedLock, Retry};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
+
+use crate::common::server::{Server, everywhere, nowhere, our_binary, ours};
+use crate::common::{BOUND, LONG, eventually_async};
 
 fn client(servers: &[Server]) -> Builder {
     RedLock::builder()
@@ -38,7 +36,7 @@ fn quick(servers: &[Server]) -> RedLock {
 
 #[tokio::test]
 async fn tokens_grow_over_one_and_several_resources() {
-    let Some(servers) = ours(3).await else { return };
+    let servers = ours(3).await;
     let redlock = client(&servers).build().unwrap();
     let mut last = None;
     for round in 0..30 {
@@ -64,7 +62,7 @@ async fn tokens_grow_over_one_and_several_resources() {
 #[tokio::test]
 async fn ten_thousand_held_locks_take_little_memory() {
     const LOCKS: usize = 10_000;
-    let Some(servers) = ours(1).await else { return };
+    let servers = ours(1).await;
     let redlock = client(&servers).build().unwrap();
     let used = async || -> usize {
         let info = servers[0].call("INFO memory").await;
@@ -93,7 +91,7 @@ async fn ten_thousand_held_locks_take_little_memory() {
 #[tokio::test]
 async fn a_queue_is_served_in_order_by_one_server_and_by_three() {
     for count in [1, 3] {
-        let Some(servers) = ours(count).await else { return };
+        let servers = ours(count).await;
         let redlock = insistent(&servers);
         let order = Arc::new(Mutex::new(Vec::new()));
         let guard = redlock.lock("k", LONG).acquire().await.unwrap();
@@ -125,7 +123,7 @@ async fn a_queue_is_served_in_order_by_one_server_and_by_three() {
 
 #[tokio::test]
 async fn many_clients_at_once_are_all_served() {
-    let Some(servers) = ours(3).await else { return };
+    let servers = ours(3).await;
     let (inside, last) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicU64::new(0)));
     let mut waiters = JoinSet::new();
     for _ in 0..24 {
@@ -149,7 +147,7 @@ async fn many_clients_at_once_are_all_served() {
 
 #[tokio::test]
 async fn a_wait_ends_in_time_and_a_waiter_that_is_dropped_leaves_the_queue() {
-    let Some(servers) = ours(3).await else { return };
+    let servers = ours(3).await;
     let redlock = client(&servers).build().unwrap();
     let guard = redlock.lock("k", LONG).acquire().await.unwrap();
     everywhere(&servers, "k").await;
@@ -175,7 +173,7 @@ async fn a_wait_ends_in_time_and_a_waiter_that_is_dropped_leaves_the_queue() {
 
 #[tokio::test]
 async fn readers_share_writers_do_not_and_permits_are_counted() {
-    let Some(servers) = ours(3).await else { return };
+    let servers = ours(3).await;
     let redlock = client(&servers).build().unwrap();
     let first = redlock.lock("k", LONG).shared().acquire().await.unwrap();
     let second = redlock.lock("k", LONG).shared().acquire().await.unwrap();
@@ -208,7 +206,7 @@ async fn readers_share_writers_do_not_and_permits_are_counted() {
 
 #[tokio::test]
 async fn candidates_lead_one_after_the_other_and_observers_see_it() {
-    let Some(servers) = ours(3).await else { return };
+    let servers = ours(3).await;
     let redlock = insistent(&servers);
     let election = redlock.election("office", Duration::from_secs(2));
     let mut observer = election.observe();
@@ -244,7 +242,7 @@ async fn candidates_lead_one_after_the_other_and_observers_see_it() {
 
 #[tokio::test]
 async fn a_delay_keeps_others_out_after_a_loss_and_not_after_a_release() {
-    let Some(servers) = ours(3).await else { return };
+    let servers = ours(3).await;
     let redlock = client(&servers).build().unwrap();
     let lock = redlock.lock("k", Duration::from_secs(1)).delay(Duration::from_secs(2));
     lock.acquire().await.unwrap().release().await.unwrap();
@@ -259,7 +257,7 @@ async fn a_delay_keeps_others_out_after_a_loss_and_not_after_a_release() {
 
 #[tokio::test]
 async fn a_holder_can_enter_again() {
-    let Some(servers) = ours(1).await else { return };
+    let servers = ours(1).await;
     let redlock = client(&servers).build().unwrap();
     let lock = redlock.lock("k", LONG).reentrant();
     let outer = lock.enter().await.unwrap();
@@ -281,7 +279,7 @@ struct Register {
 
 #[tokio::test]
 async fn no_acknowledged_write_is_lost_while_nodes_die_and_freeze() {
-    let Some(mut servers) = ours(5).await else { return };
+    let mut servers = ours(5).await;
     let register = Arc::new(Mutex::new(Register::default()));
     let (acknowledged, refused) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
     let done = Arc::new(AtomicUsize::new(0));
@@ -340,7 +338,7 @@ async fn no_acknowledged_write_is_lost_while_nodes_die_and_freeze() {
 
 #[tokio::test]
 async fn a_node_that_forgot_its_locks_does_not_make_a_second_majority() {
-    let Some(mut servers) = ours(3).await else { return };
+    let mut servers = ours(3).await;
     let redlock = client(&servers).build().unwrap();
     let guard = redlock.lock("k", Duration::from_secs(20)).acquire().await.unwrap();
     servers[0].kill();
@@ -355,7 +353,7 @@ async fn a_node_that_forgot_its_locks_does_not_make_a_second_majority() {
 
 #[tokio::test]
 async fn locks_can_be_had_soon_after_a_majority_is_back() {
-    let Some(binary) = our_binary() else { return };
+    let binary = our_binary();
     let mut servers = Vec::new();
     for _ in 0..3 {
         servers.push(Server::start(&binary, &["--lock-quarantine", "no"]).await);
@@ -379,7 +377,7 @@ async fn locks_can_be_had_soon_after_a_majority_is_back() {
 
 #[tokio::test]
 async fn one_frozen_node_of_five_costs_little() {
-    let Some(servers) = ours(5).await else { return };
+    let servers = ours(5).await;
     let redlock = quick(&servers);
     let lock = redlock.lock("k", LONG);
     lock.acquire().await.unwrap().release().await.unwrap();

@@ -3,23 +3,17 @@
 //! Each test polls a future k times for k = 0, 1, 2, … until it completes, drops it, and waits
 //! until the nodes hold no key. The TTL is so long that only a release can remove the keys.
 #![allow(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "clippy does not recognise the helpers as test code"
-)]
-#![allow(
     clippy::async_yields_async,
     reason = "set-ups make the future that is then polled by hand"
 )]
 
-mod common;
-
 use std::time::Duration;
 
-use common::drops::drop_at_every_await;
-use common::fake::{Act, FakeNode};
-use common::{LONG, all_clear, patient};
 use redlock_client::{RedLock, Retry};
+
+use crate::common::drops::drop_at_every_await;
+use crate::common::fake::{Act, FakeNode};
+use crate::common::{LONG, all_clear, patient};
 
 async fn three() -> (Vec<FakeNode>, RedLock) {
     let nodes = FakeNode::many(3).await;
@@ -175,7 +169,7 @@ async fn dropped_while_renewing() {
         tokio::spawn(
             async move { lock.run(async |_lease| std::future::pending::<()>().await).await },
         );
-    common::eventually("renewed", || renewed.stats().extended >= 1).await;
+    crate::common::eventually("renewed", || renewed.stats().extended >= 1).await;
     running.abort();
     all_clear(&nodes).await;
     assert_eq!(redlock.stats().lost, 0);

@@ -1,5 +1,4 @@
-//! Real servers: Debian's redis-server and valkey-server, and Holdfast if `HOLDFAST_SERVER_BIN`
-//! names it.
+//! Real servers: Debian's redis-server and valkey-server, and Holdfast.
 
 use std::io::Write as _;
 use std::net::UdpSocket;
@@ -26,7 +25,7 @@ pub struct Server {
 
 /// Reports a skipped test on standard error, because the test harness would hide the output.
 pub fn skipped(what: &str) {
-    let _ = writeln!(std::io::stderr(), "SKIPPED: {what}");
+    let _ = writeln!(std::io::stderr(), "\n!!! SKIPPED: {what}");
 }
 
 /// Returns name and program of each server to test against. Reports missing ones.
@@ -38,24 +37,25 @@ pub fn binaries() -> Vec<(&'static str, PathBuf)> {
             None => skipped(&format!("no {name} in PATH; nothing was tested against it")),
         }
     }
-    match std::env::var_os("HOLDFAST_SERVER_BIN") {
-        Some(path) => found.push(("holdfast-server", PathBuf::from(path))),
-        None => {
-            skipped("HOLDFAST_SERVER_BIN is not set; nothing was tested against holdfast-server")
-        }
-    }
+    found.push(("holdfast-server", our_binary()));
     found
 }
 
-/// Returns the program of Holdfast, if it is given.
-pub fn our_binary() -> Option<PathBuf> {
-    let ours = binaries().into_iter().find(|(name, _)| *name == "holdfast-server");
-    ours.map(|(_, binary)| binary)
+/// Returns the program of Holdfast: `HOLDFAST_SERVER_BIN`, or the one built beside this test.
+pub fn our_binary() -> PathBuf {
+    let beside = || std::env::current_exe().unwrap().with_file_name("../holdfast-server");
+    let binary = std::env::var_os("HOLDFAST_SERVER_BIN").map_or_else(beside, PathBuf::from);
+    binary.canonicalize().unwrap_or_else(|error| {
+        panic!(
+            "{}: {error}; run `cargo build --bin holdfast-server`, or set HOLDFAST_SERVER_BIN",
+            binary.display()
+        )
+    })
 }
 
-/// Starts `count` Holdfast servers, if their program is given.
-pub async fn ours(count: usize) -> Option<Vec<Server>> {
-    Some(Server::many(&our_binary()?, count).await)
+/// Starts `count` Holdfast servers.
+pub async fn ours(count: usize) -> Vec<Server> {
+    Server::many(&our_binary(), count).await
 }
 
 /// Waits until no server has the key.

@@ -1,19 +1,17 @@
 //! Fencing tokens on fake nodes: the two phases, waiting in queues, and futures dropped at every
 //! await of both.
-#![allow(clippy::unwrap_used, reason = "clippy does not recognise the helpers as test code")]
 #![allow(
     clippy::async_yields_async,
     reason = "set-ups make the future that is then polled by hand"
 )]
 
-mod common;
-
 use std::time::{Duration, Instant};
 
-use common::drops::drop_at_every_await;
-use common::fake::{Act, FakeNode};
-use common::{BOUND, LONG, all_clear, eventually, hasty, patient};
 use redlock_client::{Error, Guarantee, Retry};
+
+use crate::common::drops::drop_at_every_await;
+use crate::common::fake::{Act, FakeNode};
+use crate::common::{BOUND, LONG, all_clear, eventually, hasty, patient};
 
 /// Returns a rule that does `act` with the first command of this name, and obeys all others.
 fn once(name: &'static str, act: Act) -> impl FnMut(&str) -> Act + Send + 'static {
@@ -137,7 +135,7 @@ async fn an_extension_never_shortens_a_native_lock() {
     let nodes = FakeNode::native(3).await;
     let redlock = patient(&nodes).build().unwrap();
     let mut guard = redlock.lock("k", LONG).acquire().await.unwrap();
-    eventually("on every node", || common::held_on(&nodes, "k") == 3).await;
+    eventually("on every node", || crate::common::held_on(&nodes, "k") == 3).await;
     let before = guard.remaining();
     guard.extend(Duration::from_secs(1)).await.unwrap();
     assert!(guard.remaining() + Duration::from_secs(5) > before);

@@ -1,21 +1,15 @@
-//! Tests with real servers: Debian's redis-server, and Holdfast if `HOLDFAST_SERVER_BIN` is set.
+//! Tests with real servers: Debian's redis-server, and Holdfast.
 //!
 //! Tests that cannot run print `SKIPPED`.
-#![allow(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "clippy does not recognise the helpers as test code"
-)]
-
-mod common;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use common::server::{Server, binaries, everywhere, nowhere};
-use common::{BOUND, LONG, eventually_async};
 use redlock_client::{Builder, Error, RedLock, Retry};
+
+use crate::common::server::{Server, binaries, everywhere, nowhere};
+use crate::common::{BOUND, LONG, eventually_async};
 
 fn client(servers: &[Server]) -> Builder {
     RedLock::builder()
@@ -429,11 +423,11 @@ async fn an_operator_sees_the_holder_and_can_take_the_lock_away() {
 #[tokio::test]
 async fn ipv6_is_reachable() {
     if std::net::TcpListener::bind("[::1]:0").is_err() {
-        common::server::skipped("no IPv6 loopback; nothing was tested over IPv6");
+        crate::common::server::skipped("no IPv6 loopback; nothing was tested over IPv6");
         return;
     }
-    let Some(binary) = common::server::find("redis-server") else {
-        common::server::skipped("no redis-server in PATH; nothing was tested over IPv6");
+    let Some(binary) = crate::common::server::find("redis-server") else {
+        crate::common::server::skipped("no redis-server in PATH; nothing was tested over IPv6");
         return;
     };
     let server = Server::start(&binary, &["--bind", "127.0.0.1", "::1"]).await;

@@ -1,26 +1,24 @@
-//! Tests against a cluster of several Raft groups. Needs `HOLDFAST_SERVER_BIN`.
-#![allow(clippy::unwrap_used, reason = "clippy does not recognise the helpers as test code")]
-
-mod common;
+//! Tests against a cluster of several Raft groups.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use common::server::{Server, nowhere, our_binary};
-use common::{BOUND, LONG, eventually, eventually_async};
 use redlock_client::{Error, Guarantee, Lease, Lock, RedLock, Retry};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::common::server::{Server, nowhere, our_binary};
+use crate::common::{BOUND, LONG, eventually, eventually_async};
+
 /// One key in each quarter of the slots, in their order.
 const KEYS: [&str; 4] = ["b", "c", "d", "a"];
 
-async fn cluster(nodes: usize, groups: usize) -> Option<Vec<Server>> {
-    let binary = our_binary()?;
+async fn cluster(nodes: usize, groups: usize) -> Vec<Server> {
+    let binary = our_binary();
     // A busy machine should not cause elections.
     let options = ["--raft", "yes", "--raft-election-timeout", "1000"];
     let mut servers = Vec::new();
@@ -32,7 +30,7 @@ async fn cluster(nodes: usize, groups: usize) -> Option<Vec<Server>> {
         operate(server, &format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", servers[0].port)).await;
     }
     operate(&servers[0], "DBSIZE").await;
-    Some(servers)
+    servers
 }
 
 async fn operate(server: &Server, command: &str) {
@@ -62,7 +60,7 @@ async fn may_write(server: &Server, lease: &Lease) -> bool {
 
 #[tokio::test]
 async fn resources_of_several_groups_are_taken_together_or_not_at_all() {
-    let Some(servers) = cluster(1, 4).await else { return };
+    let servers = cluster(1, 4).await;
     let (server, redlock) = (&servers[0], client(&servers));
     let token_of = async |key| redlock.lock(key, LONG).acquire().await.unwrap().token().unwrap();
     // One group's counter is far ahead.
@@ -125,7 +123,7 @@ async fn contend(lock: Lock, holders: Holders, turns: Arc<AtomicU64>) {
 
 #[tokio::test]
 async fn locks_outlast_splits_moves_and_a_leader() {
-    let Some(mut servers) = cluster(4, 1).await else { return };
+    let mut servers = cluster(4, 1).await;
     let (redlock, rival) = (client(&servers), client(&servers));
     let named = |name: &str| KEYS.map(|key| format!("{{{key}}}{name}"));
     let mut several = redlock.lock_many(named("held"), LONG).acquire().await.unwrap();

@@ -1,24 +1,21 @@
 //! What README.md and PROTOCOL.md say is true: the tests that they name exist, their SQL refuses a
-//! former holder, and their test vectors are right. The conversation needs `HOLDFAST_SERVER_BIN`,
-//! the SQL needs Python.
-#![allow(clippy::unwrap_used, reason = "clippy does not recognise the helpers as test code")]
-
-mod common;
+//! former holder, and their test vectors are right. The SQL needs Python.
 
 use std::collections::HashMap;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use common::fake::FakeNode;
-use common::server::{ours, skipped};
-use common::{BOUND, LONG, eventually_async, patient};
 use redlock_client::{Error, RedLock, Retry};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-const README: &str = include_str!("../README.md");
-const PROTOCOL: &str = include_str!("../PROTOCOL.md");
+use crate::common::fake::FakeNode;
+use crate::common::server::{ours, skipped};
+use crate::common::{BOUND, LONG, eventually_async, patient};
+
+const README: &str = include_str!("../../README.md");
+const PROTOCOL: &str = include_str!("../../PROTOCOL.md");
 
 /// The text between the first `start` and the next `end`.
 fn between<'a>(text: &'a str, start: &str, end: &str) -> &'a str {
@@ -39,7 +36,8 @@ fn the_tests_that_the_readme_names_exist() {
     let named = section.split('`').filter_map(|word| word.split_once("::"));
     let mut count = 0;
     for (file, test) in named {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(format!("{file}.rs"));
+        let path =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/client").join(format!("{file}.rs"));
         let source = std::fs::read_to_string(path).unwrap();
         assert!(source.contains(&format!("fn {test}(")), "tests/{file}.rs has no test {test}");
         count += 1;
@@ -80,7 +78,7 @@ fn the_sql_refuses_a_former_holder() {
 #[test]
 fn the_script_of_latches_is_the_crates() {
     let script = between(PROTOCOL, "```lua\n", "\n```");
-    assert!(include_str!("../src/net/script.rs").contains(script), "{script}");
+    assert!(include_str!("../../src/net/script.rs").contains(script), "{script}");
 }
 
 #[tokio::test]
@@ -149,7 +147,7 @@ fn has(reply: &str, text: &str) -> bool {
 
 #[tokio::test]
 async fn the_reply_of_lock_info_has_the_fields_of_the_table() {
-    let Some(servers) = ours(1).await else { return };
+    let servers = ours(1).await;
     let server = &servers[0];
     let redlock = RedLock::builder().node(server.url()).node_timeout(BOUND).build().unwrap();
     let lock = redlock.lock("k", LONG).permits(2, 2).describe("me").delay(LONG);
@@ -188,7 +186,7 @@ async fn the_reply_of_lock_info_has_the_fields_of_the_table() {
 
 #[tokio::test]
 async fn conversation() {
-    let Some(servers) = ours(1).await else { return };
+    let servers = ours(1).await;
     let section = between(PROTOCOL, "\n### Conversation\n", "\n#");
     let mut clients = HashMap::new();
     for client in ["A", "B", "C"] {

@@ -1,18 +1,16 @@
 //! Settings and requests that cannot work fail at once, with an error that says which nodes are
 //! concerned.
-#![allow(clippy::unwrap_used, reason = "clippy does not recognise the helpers as test code")]
-
-mod common;
 
 use std::future::Future;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use common::fake::FakeNode;
-use common::server::{Server, binaries, our_binary, ours};
-use common::{BOUND, LONG, eventually_async, patient};
 use redlock_client::{Error, Guarantee, Guard, Lock, RedLock, Retry};
+
+use crate::common::fake::FakeNode;
+use crate::common::server::{Server, binaries, our_binary, ours};
+use crate::common::{BOUND, LONG, eventually_async, patient};
 
 /// The error of a lock that would be retried for ever if the error were transient.
 async fn refused(lock: Lock) -> Error {
@@ -48,7 +46,7 @@ async fn what_plain_servers_cannot_do_is_refused_at_once() {
 
 #[tokio::test]
 async fn a_semaphore_has_one_limit() {
-    let Some(servers) = ours(3).await else { return };
+    let servers = ours(3).await;
     let client = || {
         let builder = RedLock::builder().nodes(servers.iter().map(Server::url));
         builder.node_timeout(Duration::from_secs(2)).build().unwrap()
@@ -101,7 +99,7 @@ async fn one_server_under_two_names_is_refused() {
 
 #[tokio::test]
 async fn members_of_one_cluster_are_not_independent() {
-    let Some(binary) = our_binary() else { return };
+    let binary = our_binary();
     let first = Server::start(&binary, &["--raft", "yes"]).await;
     let second = Server::start(&binary, &["--raft", "yes"]).await;
     assert!(first.call("RAFT.CLUSTER INIT").await.starts_with('+'));

@@ -1,22 +1,19 @@
 //! `holdfast-lock`: exit codes, the token, and what happens to a command whose lock is lost. Also a
 //! client that is paused past its TTL, with and without fencing.
 //!
-//! Runs against Holdfast (`HOLDFAST_SERVER_BIN`). Tests that need no token run against redis-server
+//! Runs against Holdfast. Tests that need no token run against redis-server
 //! too.
-#![cfg(feature = "cli")]
-#![allow(clippy::unwrap_used, reason = "clippy does not recognise the helpers as test code")]
-
-mod common;
 
 use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
 
-use common::server::{Server, binaries, nowhere, ours};
-use common::{BOUND, LONG, eventually, eventually_async};
 use redlock_client::{RedLock, Retry};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
+
+use crate::common::server::{Server, binaries, nowhere, our_binary, ours};
+use crate::common::{BOUND, LONG, eventually, eventually_async};
 
 fn holdfast_lock(servers: &[Server], args: &[&str]) -> Command {
     let urls: Vec<String> = servers.iter().map(Server::url).collect();
@@ -145,7 +142,7 @@ async fn the_reason_of_a_loss_names_the_servers_that_do_not_answer() {
 
 #[tokio::test]
 async fn a_killed_program_takes_its_command_along() {
-    let Some((_, binary)) = binaries().pop() else { return };
+    let binary = our_binary();
     let servers = Server::many(&binary, 1).await;
     let beats = servers[0].dir().join("beats");
     // The command starts a process that writes until it is killed, or for 50 s if the test fails.
@@ -168,7 +165,7 @@ async fn a_killed_program_takes_its_command_along() {
 
 #[tokio::test]
 async fn servers_that_do_not_answer_are_waited_for() {
-    let Some((_, binary)) = binaries().pop() else { return };
+    let binary = our_binary();
     let mut servers = Server::many(&binary, 1).await;
     servers[0].kill();
     let args = ["job", "--", "echo", "ran"];
@@ -258,7 +255,7 @@ async fn paused_client(servers: &[Server], is_checked: bool) -> (Register, bool)
 
 #[tokio::test]
 async fn a_paused_client_loses_a_write_unless_tokens_are_checked() {
-    let Some(servers) = ours(3).await else { return };
+    let servers = ours(3).await;
     let (register, accepted) = paused_client(&servers, false).await;
     assert!(accepted && register.value == "late", "the control must lose the successor's write");
     let (register, accepted) = paused_client(&servers, true).await;
@@ -267,7 +264,7 @@ async fn a_paused_client_loses_a_write_unless_tokens_are_checked() {
 
 #[tokio::test]
 async fn a_list_of_nodes_may_have_spaces_and_a_stray_url_is_not_repeated() {
-    let Some(servers) = ours(2).await else { return };
+    let servers = ours(2).await;
     let run = async |args: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast-lock"));
         command.args(args).args(["job", "--", "true"]).output().await.unwrap()

@@ -1,12 +1,9 @@
 //! Requests of one acquisition overtake one another, because they use different connections.
-#![allow(clippy::unwrap_used, reason = "clippy does not recognise the helpers as test code")]
-
-mod common;
 
 use std::time::Duration;
 
-use common::fake::{Act, FakeNode};
-use common::{BOUND, LONG, all_clear, eventually, patient};
+use crate::common::fake::{Act, FakeNode};
+use crate::common::{BOUND, LONG, all_clear, eventually, patient};
 
 const LATE: Duration = Duration::from_secs(1);
 

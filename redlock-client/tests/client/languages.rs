@@ -6,27 +6,21 @@
 //!
 //! The Rust program is in this file. `REDLOCK_PROGRAMS` has the commands of the others, one per
 //! line, for example `python3 python/tests/program.py`. `scripts/languages` builds and names them.
-#![allow(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "clippy does not recognise the helpers as test code"
-)]
-
-mod common;
 
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use common::server::{Server, nowhere, our_binary, ours, signal, skipped};
-use common::{BOUND, LONG, eventually_async};
 use redlock_client::{Error, Kept, RedLock};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
+
+use crate::common::server::{Server, nowhere, our_binary, ours, signal, skipped};
+use crate::common::{BOUND, LONG, eventually_async};
 
 const TTL_MS: u64 = 1000;
 const NODE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -126,14 +120,17 @@ fn programs() -> Vec<String> {
         skipped("REDLOCK_PROGRAMS is not set; the packages for other languages were not tested");
     }
     let own = std::env::current_exe().unwrap();
-    let own = format!("{} --exact program --ignored --nocapture --test-threads 2", own.display());
+    let own = format!(
+        "{} --exact languages::program --ignored --nocapture --test-threads 2",
+        own.display()
+    );
     std::iter::once(own).chain(given.lines().map(str::to_owned)).collect()
 }
 
 #[tokio::test]
 async fn every_language_keeps_the_same_promises() {
     for command in programs() {
-        let Some(servers) = ours(3).await else { return };
+        let servers = ours(3).await;
         let builder = RedLock::builder().nodes(servers.iter().map(Server::url));
         let redlock = builder.node_timeout(Duration::from_millis(500)).build().unwrap();
         let lock = redlock.lock("k", LONG);
@@ -197,7 +194,7 @@ async fn have_one_holder(servers: &[Server]) -> bool {
 
 #[tokio::test]
 async fn languages_exclude_one_another_while_servers_fail() {
-    let Some(binary) = our_binary() else { return };
+    let binary = our_binary();
     let mut servers = Vec::new();
     for _ in 0..3 {
         // A killed server then still has its locks when it is back.

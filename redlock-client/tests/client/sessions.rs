@@ -1,14 +1,11 @@
-//! Sessions: locks that are renewed together and end together. Needs `HOLDFAST_SERVER_BIN`, but for
-//! what happens elsewhere.
-#![allow(clippy::unwrap_used, reason = "clippy does not recognise the helpers as test code")]
-
-mod common;
+//! Sessions: locks that are renewed together and end together.
 
 use std::time::Duration;
 
-use common::server::{Server, nowhere, our_binary, ours};
-use common::{BOUND, LONG, eventually, eventually_async, patient};
 use redlock_client::{Builder, Error, RedLock, Retry};
+
+use crate::common::server::{Server, nowhere, our_binary, ours};
+use crate::common::{BOUND, LONG, eventually, eventually_async, patient};
 
 const TTL: Duration = Duration::from_secs(3);
 
@@ -36,7 +33,7 @@ async fn tied(servers: &[Server]) {
 
 #[tokio::test]
 async fn many_locks_live_on_few_requests_and_end_together() {
-    let Some(servers) = ours(3).await else { return };
+    let servers = ours(3).await;
     let redlock = client(&servers).build().unwrap();
     let session = redlock.session(TTL).await.unwrap();
     let mut locks = Vec::new();
@@ -73,7 +70,7 @@ async fn many_locks_live_on_few_requests_and_end_together() {
 
 #[tokio::test]
 async fn a_session_is_lost_with_the_majority() {
-    let Some(servers) = ours(3).await else { return };
+    let servers = ours(3).await;
     let redlock = client(&servers).build().unwrap();
     let session = redlock.session(TTL).await.unwrap();
     let lock = session.keep(redlock.lock("k", TTL).acquire().await.unwrap()).await.unwrap();
@@ -89,18 +86,18 @@ async fn a_session_is_lost_with_the_majority() {
 }
 
 /// Three servers that restart empty, and grant locks at once.
-async fn forgetful() -> Option<Vec<Server>> {
-    let binary = our_binary()?;
+async fn forgetful() -> Vec<Server> {
+    let binary = our_binary();
     let mut servers = Vec::new();
     for _ in 0..3 {
         servers.push(Server::start(&binary, &["--lock-quarantine", "no"]).await);
     }
-    Some(servers)
+    servers
 }
 
 #[tokio::test]
 async fn servers_that_restart_empty_get_the_locks_of_a_session_again() {
-    let Some(mut servers) = forgetful().await else { return };
+    let mut servers = forgetful().await;
     let redlock = client(&servers).build().unwrap();
     let session = redlock.session(TTL).await.unwrap();
     let lock = session.keep(redlock.lock("k", TTL).acquire().await.unwrap()).await.unwrap();
@@ -131,7 +128,7 @@ fn restart_with_another_holder(server: &mut Server) {
 /// The session gets new leases on servers that restart empty, but its lock cannot be there.
 #[tokio::test]
 async fn a_lock_that_a_majority_has_forgotten_is_lost_although_the_session_goes_on() {
-    let Some(mut servers) = forgetful().await else { return };
+    let mut servers = forgetful().await;
     let redlock = client(&servers).build().unwrap();
     let session = redlock.session(TTL).await.unwrap();
     let lock = session.keep(redlock.lock("k", TTL).acquire().await.unwrap()).await.unwrap();
@@ -152,7 +149,7 @@ async fn a_lock_that_a_majority_has_forgotten_is_lost_although_the_session_goes_
 
 #[tokio::test]
 async fn what_does_not_fit_a_session_is_refused() {
-    let nodes = common::fake::FakeNode::many(3).await;
+    let nodes = crate::common::fake::FakeNode::many(3).await;
     let plain = patient(&nodes).build().unwrap();
     let error = plain.session(LONG).await.unwrap_err();
     assert!(matches!(error, Error::Unsupported { .. }), "{error}");

@@ -1,18 +1,14 @@
 //! Connections are made when needed, shared, made again after failures, and closed when silent.
-#![allow(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "clippy does not recognise the helpers as test code"
-)]
-
-mod common;
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use common::fake::{Act, FakeNode};
-use common::{BOUND, LONG, all_clear, eventually, eventually_async, hasty, held_on, patient};
 use redlock_client::{Error, Guard, Lock, NodeCause, Retry};
+
+use crate::common::fake::{Act, FakeNode};
+use crate::common::{
+    BOUND, LONG, all_clear, eventually, eventually_async, hasty, held_on, patient,
+};
 
 /// Acquires the lock, however long it takes to reach the nodes again.
 async fn insist(lock: &Lock) -> Guard {

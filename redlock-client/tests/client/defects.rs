@@ -1,11 +1,4 @@
 //! Defects of other libraries. Each test is named after one.
-#![allow(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "clippy does not recognise the helpers as test code"
-)]
-
-mod common;
 
 use std::future::Future;
 use std::pin::pin;
@@ -14,9 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use common::fake::{Act, FakeNode};
-use common::{BOUND, LONG, all_clear, eventually, hasty, held_on, patient};
 use redlock_client::{Error, Retry};
+
+use crate::common::fake::{Act, FakeNode};
+use crate::common::{BOUND, LONG, all_clear, eventually, hasty, held_on, patient};
 
 #[tokio::test]
 async fn release_skipped_on_cancellation() {

@@ -1,24 +1,17 @@
 //! `rediss://` against each server, with a certificate authority made for the test.
-#![cfg(feature = "tls")]
-#![allow(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "clippy does not recognise the helpers as test code"
-)]
-
-mod common;
 
 use std::path::Path;
 use std::time::Duration;
 
-use common::LONG;
-use common::server::{Server, binaries};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use redlock_client::{Builder, Error, RedLock, Retry, Tls};
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+use crate::common::LONG;
+use crate::common::server::{Server, binaries};
 
 fn client(port: u16) -> Builder {
     RedLock::builder()

@@ -1,12 +1,10 @@
 //! What works in small and plain cases works at the edges too: many readers, users with few
 //! permissions, URLs from templates. No error shows a part of a password.
-#![allow(clippy::unwrap_used, reason = "clippy does not recognise the helpers as test code")]
 
-mod common;
-
-use common::server::{Server, binaries, nowhere, ours};
-use common::{BOUND, LONG};
 use redlock_client::{RedLock, Retry};
+
+use crate::common::server::{Server, binaries, nowhere, ours};
+use crate::common::{BOUND, LONG};
 
 fn client(urls: impl IntoIterator<Item = String>) -> RedLock {
     RedLock::builder().nodes(urls).node_timeout(BOUND).retry(Retry::none()).build().unwrap()
@@ -14,7 +12,7 @@ fn client(urls: impl IntoIterator<Item = String>) -> RedLock {
 
 #[tokio::test]
 async fn the_holder_of_a_lock_with_many_readers_is_found() {
-    let Some(servers) = ours(1).await else { return };
+    let servers = ours(1).await;
     let redlock = client([servers[0].url()]);
     let lock = redlock.lock("k", LONG).shared().describe("x".repeat(100));
     let mut readers = Vec::new();
@@ -27,7 +25,7 @@ async fn the_holder_of_a_lock_with_many_readers_is_found() {
 
 #[tokio::test]
 async fn readers_are_found_whatever_their_order_on_each_node() {
-    let Some(servers) = ours(3).await else { return };
+    let servers = ours(3).await;
     for (server, order) in servers.iter().zip(["abc", "bca", "cab"]) {
         for owner in order.chars() {
             let reply = server.call(&format!("LOCK.ACQUIRE k {owner} 600000 SHARED")).await;
@@ -101,8 +99,10 @@ fn no_error_about_a_url_shows_a_part_of_its_password() {
 
 #[tokio::test]
 async fn a_server_that_repeats_the_password_is_not_quoted() {
-    let Some(binary) = common::server::find("redis-server") else {
-        return common::server::skipped("no redis-server in PATH; no server repeats a password");
+    let Some(binary) = crate::common::server::find("redis-server") else {
+        return crate::common::server::skipped(
+            "no redis-server in PATH; no server repeats a password",
+        );
     };
     let server = Server::start(&binary, &["--rename-command", "AUTH", "other"]).await;
     let redlock = client([format!("redis://:hunter2@127.0.0.1:{}", server.port)]);

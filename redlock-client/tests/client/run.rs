@@ -1,19 +1,13 @@
 //! `run`: renewal, cancellation of the body, and the result.
-#![allow(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "clippy does not recognise the helpers as test code"
-)]
-
-mod common;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use common::fake::{Act, FakeNode};
-use common::{BOUND, LONG, all_clear, eventually, patient};
 use redlock_client::Error;
+
+use crate::common::fake::{Act, FakeNode};
+use crate::common::{BOUND, LONG, all_clear, eventually, patient};
 
 #[tokio::test]
 async fn the_body_runs_under_the_lock_and_its_result_comes_back() {
@@ -24,7 +18,7 @@ async fn the_body_runs_under_the_lock_and_its_result_comes_back() {
         .lock("k", LONG)
         .run(async |lease| {
             assert!(lease.is_held());
-            assert!(common::held_on(&nodes, "k") >= 2);
+            assert!(crate::common::held_on(&nodes, "k") >= 2);
             local.len()
         })
         .await;

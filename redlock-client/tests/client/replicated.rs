@@ -1,19 +1,17 @@
 //! Nodes that consist of several servers: a master that Sentinels watch, and a Redis Cluster. Needs
 //! `redis-server` or `valkey-server`.
-#![allow(clippy::unwrap_used, reason = "clippy does not recognise the helpers as test code")]
-
-mod common;
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use common::server::{Server, binaries};
-use common::{BOUND, LONG, eventually_async};
 use redlock_client::{Builder, Error, Guarantee, RedLock, Retry};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
+
+use crate::common::server::{Server, binaries};
+use crate::common::{BOUND, LONG, eventually_async};
 
 fn redis() -> Vec<PathBuf> {
     let others = binaries().into_iter().filter(|(name, _)| *name != "holdfast-server");

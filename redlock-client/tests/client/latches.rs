@@ -1,17 +1,15 @@
 //! Latches and barriers, on every kind of server and in memory.
-#![allow(clippy::unwrap_used, reason = "clippy does not recognise the helpers as test code")]
-
-mod common;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use common::server::{Server, binaries};
-use common::{BOUND, LONG};
 use redlock_client::{Error, RedLock, Retry};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
+
+use crate::common::server::{Server, binaries};
+use crate::common::{BOUND, LONG};
 
 /// A client of three servers of each kind, and one in memory.
 async fn clients() -> Vec<(RedLock, Vec<Server>)> {

@@ -1,6 +1,4 @@
 //! Locks in a program without async code.
-#![cfg(feature = "blocking")]
-#![allow(clippy::unwrap_used, reason = "clippy does not recognise the helpers as test code")]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -1,16 +1,14 @@
-//! Tests against one Raft cluster of Holdfast servers. Needs `HOLDFAST_SERVER_BIN`.
-#![allow(clippy::unwrap_used, reason = "clippy does not recognise the helpers as test code")]
-
-mod common;
+//! Tests against one Raft cluster of Holdfast servers.
 
 use std::time::{Duration, Instant};
 
-use common::server::{Server, binaries, our_binary};
-use common::{BOUND, LONG, eventually_async};
 use redlock_client::{Error, Guarantee, RedLock, Retry};
 
-async fn cluster() -> Option<Vec<Server>> {
-    let binary = our_binary()?;
+use crate::common::server::{Server, binaries, our_binary};
+use crate::common::{BOUND, LONG, eventually_async};
+
+async fn cluster() -> Vec<Server> {
+    let binary = our_binary();
     let mut servers = Vec::new();
     for _ in 0..3 {
         servers.push(Server::start(&binary, &["--raft", "yes"]).await);
@@ -20,7 +18,7 @@ async fn cluster() -> Option<Vec<Server>> {
         let join = format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", servers[0].port);
         eventually_async("it joins", async || server.call(&join).await.starts_with('+')).await;
     }
-    Some(servers)
+    servers
 }
 
 fn client(servers: &[Server]) -> RedLock {
@@ -48,7 +46,7 @@ async fn leader(servers: &[Server]) -> usize {
 
 #[tokio::test]
 async fn a_lock_outlives_its_leader_and_tokens_grow() {
-    let Some(mut servers) = cluster().await else { return };
+    let mut servers = cluster().await;
     let redlock = client(&servers);
     let lock = redlock.lock("k", LONG);
     let first = lock.acquire_before(Instant::now() + BOUND).await.unwrap();

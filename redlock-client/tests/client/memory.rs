@@ -1,13 +1,11 @@
 //! Locks in memory, for tests of programs that use this crate. These tests also show how a program
 //! can use them.
-#![allow(clippy::unwrap_used, reason = "clippy does not recognise the helpers as test code")]
-
-mod common;
 
 use std::time::{Duration, SystemTime};
 
-use common::{LONG, eventually};
 use redlock_client::{Error, Guarantee, RedLock, Retry};
+
+use crate::common::{LONG, eventually};
 
 fn client() -> RedLock {
     let retry = Retry::jittered(20, Duration::from_millis(1));
@@ -51,7 +49,7 @@ async fn a_lock_in_memory_expires_and_can_be_taken_away() {
     drop(short);
     let lock = redlock.lock("k", Duration::from_millis(300));
     let before = SystemTime::now();
-    let held = lock.acquire_for(common::BOUND).await.unwrap().keep();
+    let held = lock.acquire_for(crate::common::BOUND).await.unwrap().keep();
     let after = SystemTime::now();
     held.describe("me").await.unwrap();
     let holder = redlock.holder("k").await.unwrap().unwrap();

@@ -1,0 +1,36 @@
+//! The crate against fake nodes and real servers. One program, because each would link the same.
+#![allow(
+    clippy::unwrap_used,
+    clippy::print_stdout,
+    reason = "clippy does not recognise the helpers as test code"
+)]
+
+mod common;
+
+mod acquire;
+#[cfg(feature = "blocking")]
+mod blocking;
+mod cancellation;
+#[cfg(feature = "cli")]
+mod cli;
+mod cluster;
+mod connection;
+mod crowd;
+mod defects;
+mod documents;
+mod edges;
+mod fence;
+mod fenced;
+mod groups;
+mod languages;
+mod latches;
+mod memory;
+mod native_servers;
+mod overtaking;
+mod real_servers;
+mod refusals;
+mod replicated;
+mod run;
+mod sessions;
+#[cfg(feature = "tls")]
+mod tls;
