@@ -170,8 +170,8 @@ install_one() (
     mkdir "$work/$1" && cd "$work/$1" || exit
     export CARGO_TARGET_DIR=$builds CARGO_INCREMENTAL=0 REDLOCK_PROFILE=$profile MATURIN_PEP517_ARGS="--profile $profile"
     if [[ $profile = dev ]]; then
-        # scripts/release always takes the release profile.
-        export CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_OPT_LEVEL=0 CARGO_PROFILE_RELEASE_LTO=off
+        # scripts/release always takes the profile `dist`.
+        export CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DIST_OPT_LEVEL=0 CARGO_PROFILE_DIST_LTO=off
     fi
     "install_${1//-/_}"
 )

@@ -6,12 +6,14 @@ FROM rust:1.88-alpine AS build
 RUN apk add --no-cache build-base linux-headers
 WORKDIR /src
 COPY . .
+# For --version, INFO and the log: --build-arg HOLDFAST_COMMIT=$(git rev-parse --short=8 HEAD)
+ARG HOLDFAST_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target \
-    cargo build --release --locked --package holdfast --package redlock-client \
+    cargo build --profile dist --locked --package holdfast --package redlock-client \
         --features redlock-client/cli --bin holdfast-server --bin holdfast-lock \
     && mkdir /out \
-    && strip -o /out/holdfast-server target/release/holdfast-server \
-    && strip -o /out/holdfast-lock target/release/holdfast-lock
+    && strip -o /out/holdfast-server target/dist/holdfast-server \
+    && strip -o /out/holdfast-lock target/dist/holdfast-lock
 
 FROM alpine:3.22
 RUN apk add --no-cache ca-certificates valkey-cli \

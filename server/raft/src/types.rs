@@ -21,15 +21,15 @@ pub type LogId = openraft::LogId<Leader>;
 /// Whom a member has voted for.
 pub type Vote = openraft::impls::Vote<Leader>;
 /// What an entry holds.
-pub type Payload = EntryPayload<Batch, NodeId, Member>;
+pub type Payload = EntryPayload<Batch, Membership>;
 /// An entry of the log.
 pub type Entry = openraft::impls::Entry<Leader, Payload>;
 /// The voters and learners of a group.
 pub type Membership = openraft::Membership<NodeId, Member>;
 /// A membership, and the entry that names it.
-pub type StoredMembership = openraft::StoredMembership<Leader, NodeId, Member>;
+pub type StoredMembership = openraft::StoredMembership<Leader, Membership>;
 /// The last entry in a snapshot, and the membership then.
-pub type SnapshotMeta = openraft::SnapshotMeta<Leader, NodeId, Member>;
+pub type SnapshotMeta = openraft::SnapshotMeta<Leader, Membership>;
 
 /// The addresses of a member.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -71,6 +71,7 @@ pub trait Types:
         Term = u64,
         LeaderId = Leader,
         Vote = Vote,
+        Membership = Membership,
         Payload = Payload,
         Entry = Entry,
     >
@@ -85,6 +86,7 @@ impl<C> Types for C where
             Term = u64,
             LeaderId = Leader,
             Vote = Vote,
+            Membership = Membership,
             Payload = Payload,
             Entry = Entry,
         >

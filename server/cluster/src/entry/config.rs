@@ -1,8 +1,8 @@
 //! The types with which a cluster runs openraft.
 
-use holdfast_raft::types::{Batch, Entry, Leader, Member, NodeId, Payload, Vote};
+use holdfast_raft::types::{Batch, Entry, Leader, Member, Membership, NodeId, Payload, Vote};
 use openraft::impls::{BoxedErrorSource, InlineBatch, OneshotResponder};
-use openraft::{OptionalSend, RaftTypeConfig};
+use openraft::{ChangeMembers, OptionalSend, RaftTypeConfig};
 
 use super::outcome::Outcome;
 
@@ -18,6 +18,8 @@ impl RaftTypeConfig for TypeConfig {
     type Term = u64;
     type LeaderId = Leader;
     type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = ChangeMembers<NodeId, Member>;
     type Payload = Payload;
     type Entry = Entry;
     #[cfg(not(test))]

@@ -80,7 +80,7 @@ impl GroupView {
             term,
             leader,
             voters: members.membership().voter_ids().collect(),
-            learners: members.membership().learner_ids().collect(),
+            learners: members.membership().non_write_voter_ids().collect(),
             members_at: (*members.log_id())?,
         })
     }

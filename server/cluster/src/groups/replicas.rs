@@ -87,6 +87,10 @@ impl RaftNode {
 
     /// Runs a task until it ends or the replica leaves this node.
     pub fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(Box::pin(task));
+    }
+
+    fn spawn_boxed(self: &Arc<Self>, task: futures_util::future::BoxFuture<'static, ()>) {
         let raft = Arc::clone(self);
         tasks::spawn(async move { _ = raft.until_retired(task).await });
     }

@@ -89,7 +89,7 @@ impl RaftNode {
                 .await
                 .ok();
         }
-        // The last release tells its vote and its last entry to any candidate.
+        // Protocol 1 tells its vote and its last entry to any candidate.
         let request = VoteRequest::<TypeConfig>::new(Vote::new(0, 0), running.log.end().1);
         let put = |out: &mut Vec<u8>| msg::put_vote_request(out, &request);
         let answer =

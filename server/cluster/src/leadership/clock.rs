@@ -225,7 +225,7 @@ impl RaftNode {
     /// entry for it was not committed.
     async fn step_clock(&self, running: &Running) -> Option<UnixMillis> {
         if self.applied.protocol() < PROBES_SINCE {
-            // A member of the last release could not lengthen the locks.
+            // A member of protocol 1 could not lengthen the locks.
             return Some(UnixMillis(0));
         }
         let Some((stamp, lag_ms)) = self.time_after_outage().await else {

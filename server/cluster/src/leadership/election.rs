@@ -61,10 +61,26 @@ impl Running {
         let leader_id =
             if own { Leader { term: leader.term + 1, node_id: NOBODY } } else { leader };
         let last = LogId { leader_id, index: u64::MAX };
-        let mut request = VoteRequest::new(Vote { leader_id, committed: false }, Some(last));
-        request.leadership_transfer = true;
+        let request = VoteRequest::new(Vote { leader_id, committed: false }, Some(last));
         // Fails only if Raft has stopped.
-        let _ = self.raft.vote(request).await;
+        let _ = self.vote_despite_lease(request).await;
+    }
+
+    /// Lets openraft decide on a vote as if the current leader had sent the candidate. That overrides
+    /// the leader's lease, which in our configuration would never end.
+    async fn vote_despite_lease(
+        &self,
+        mut request: VoteRequest<TypeConfig>,
+    ) -> io::Result<VoteResponse<TypeConfig>> {
+        request.leadership_transfer_from = self.log.end().0;
+        loop {
+            let answer = self.raft.vote(request.clone()).await.map_err(io::Error::other)?;
+            if answer.vote_granted || request.leadership_transfer_from == Some(answer.vote) {
+                return Ok(answer);
+            }
+            // The log did not have openraft's latest vote yet.
+            request.leadership_transfer_from = Some(answer.vote);
+        }
     }
 
     /// Ends this node's leadership of `term`. openraft has no call for it.
@@ -110,22 +126,20 @@ impl RaftNode {
     pub(crate) async fn vote(
         &self,
         running: &Running,
-        mut request: VoteRequest<TypeConfig>,
+        request: VoteRequest<TypeConfig>,
     ) -> io::Result<VoteResponse<TypeConfig>> {
         if !self.may_help(request.last_log_id)
             || !is_of_era(request.last_log_id, request.vote.leader_id.term)
         {
             return Err(io::Error::other("the candidate may lack what this node has forgotten"));
         }
-        // A majority has missed the leader, or the leader has sent the candidate. This overrides the
-        // lease, which in our configuration of openraft would never end.
-        request.leadership_transfer = true;
         if request.vote.leader_id > running.voted_for()
             && request.last_log_id >= running.log.end().1
         {
             self.pulses.note_ballot();
         }
-        running.raft.vote(request).await.map_err(io::Error::other)
+        // A majority has missed the leader, or the leader has sent the candidate.
+        running.vote_despite_lease(request).await
     }
 
     /// When this replica asks for votes, unless it hears something before. It has listened since

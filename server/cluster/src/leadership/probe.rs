@@ -171,7 +171,7 @@ impl Prober {
                 home.note_hearsay(home.reach.vitals(self.id, |of| of.clock).flatten());
             }
         } else {
-            // The last release answers this at once, and it changes nothing.
+            // Protocol 1 answers this at once, and it changes nothing.
             let request = VoteRequest::<TypeConfig>::new(Vote::new(0, 0), None);
             connection.ask(msg::PRE_VOTE, |out| msg::put_vote_request(out, &request)).await?;
         }

@@ -96,7 +96,7 @@ impl RaftNode {
         let (voters, candidate) = (running.voter_ids(), running.voted_for().node_id);
         let sync_of = |id: NodeId| {
             let sync_us = self.reach.vitals(id, |of| (!of.is_in_doubt).then_some(of.sync_us));
-            // The last release tells no vitals.
+            // Protocol 1 tells no vitals.
             let sync = Duration::from_micros(sync_us.unwrap_or(Some(0))?);
             self.reach.answers(id, self.measured_for()).then_some(sync)
         };

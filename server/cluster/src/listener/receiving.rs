@@ -78,12 +78,6 @@ pub(crate) async fn snapshot(
     let snapshot = openraft::storage::Snapshot { meta: announced.meta, snapshot };
     let installed = running.raft.install_full_snapshot(announced.vote, snapshot).await;
     let answer = installed.map_err(io::Error::other)?;
-    if answer.vote == announced.vote && !running.is_held() {
-        // openraft answers at once if it knows that the snapshot's entries are committed. They may not
-        // be on this node's disk then, and the leader counts them for a majority.
-        node.applied.reaches(index + 1).await;
-        running.log.sync_commit().await?;
-    }
     connection.writer.send(msg::INSTALLED, |out| wire::put_vote(out, answer.vote)).await
 }
 

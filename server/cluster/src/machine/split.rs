@@ -53,7 +53,7 @@ impl Run<'_> {
         // Those of group 0 are learners for good, and stay out of the new group.
         let may_learn = slots.contains(0) && self.header.protocol >= RECORDS_SINCE;
         if members.get_joint_config().len() > 1
-            || !may_learn && members.learner_ids().next().is_some()
+            || !may_learn && members.non_write_voter_ids().next().is_some()
         {
             let text = "ERR the members of the group are changing: split it afterwards";
             return Err(CommandError::known(text).into());

@@ -103,7 +103,7 @@ impl RaftNode {
             let matched = (*all.get(&id)?)?;
             Some(matched.index + 1)
         });
-        // The last release does not tell what it has applied.
+        // Protocol 1 does not tell what it has applied.
         let applied = self.reach.vitals(id, |vitals| vitals.next_index);
         matched.unwrap_or(0).min(applied.unwrap_or(u64::MAX))
     }

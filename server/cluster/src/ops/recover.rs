@@ -115,8 +115,7 @@ impl Cluster {
             entries: entries.map_err(|error| failed(&error))?,
             leader_commit: None,
         };
-        if !running.raft.append_entries(request).await.map_err(|error| failed(&error))?.is_success()
-        {
+        if running.raft.append_entries(request).await.map_err(|error| failed(&error))?.is_err() {
             return Err(failed(&"its log has changed meanwhile. Try again"));
         }
         tracing::warn!(

@@ -10,10 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_engine::time::UnixMillis;
-use holdfast_raft::peers::confirmations::{Confirmations, Stamp};
 use holdfast_raft::runtime::tasks;
 use openraft::ReadPolicy;
-use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::linearizable_read::LinearizerOption;
 use tokio::sync::{mpsc, oneshot};
@@ -44,7 +42,6 @@ pub(crate) struct Rounds {
     pub(crate) raft: openraft::Raft<TypeConfig, StateMachine>,
     pub(crate) node: Arc<dyn Surroundings>,
     pub(crate) applied: Arc<Applied>,
-    pub(crate) confirmations: Arc<Confirmations>,
     pub(crate) proposals: mpsc::UnboundedSender<Submission>,
 }
 
@@ -71,7 +68,6 @@ impl Rounds {
 
     /// Waits until a majority has confirmed this leader, and what was committed before is applied.
     async fn confirm(&self) -> Result<(), Refusal> {
-        let round = self.confirmations.begin_round();
         let option = LinearizerOption::from(READ_POLICY).with_wait_timeout(ROUND_TIMEOUT);
         let linearizer =
             self.raft.get_read_linearizer(option).await.map_err(|error| match error {
@@ -81,23 +77,7 @@ impl Rounds {
                 RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => Refusal::NoQuorum,
                 RaftError::Fatal(fatal) => Refusal::stopped(fatal),
             })?;
-        let ready = linearizer.await_ready(&self.raft).await.map_err(Refusal::stopped)?;
-        let read = ready.read_log_id();
-        let leader = read.committed_leader_id();
-        let since = Stamp { term: leader.term, round };
-        let mut metrics = self.raft.metrics();
-        loop {
-            let members = match &*metrics.borrow_watched() {
-                seen if seen.current_term > leader.term => return Err(Refusal::NotLeader),
-                seen => Arc::clone(&seen.membership_config),
-            };
-            let majority = self.confirmations.majority(leader.node_id, since, members.membership());
-            tokio::select! {
-                biased;
-                () = majority => return Ok(()),
-                changed = metrics.changed() => changed.map_err(|_| Refusal::NoQuorum)?,
-            }
-        }
+        linearizer.await_ready(&self.raft).await.map(drop).map_err(Refusal::stopped)
     }
 
     async fn round(&self) -> Result<UnixMillis, Refusal> {

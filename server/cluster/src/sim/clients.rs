@@ -9,9 +9,8 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::time::DbIndex;
 use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::types::{Batch, NodeId};
-use openraft::AsyncRuntime;
 use openraft::errors::{ClientWriteError, RaftError};
-use openraft_rt_sim::SimRuntime;
+use tokio::time::{sleep, timeout};
 
 use super::world::{SimRaft, World, assert_holds, now_us};
 use crate::entry::batch::{Header, Items, encode};
@@ -57,7 +56,7 @@ pub(super) async fn write_at(
         Header { protocol: OURS.newest, stamp, lag_ms: None, seed, instruction_limit: 100_000 };
     let bytes = encode(header, [items].into_iter());
     let write = raft.client_write(Batch(bytes));
-    match SimRuntime::timeout(patience, write).await {
+    match timeout(patience, write).await {
         Ok(Ok(response)) => {
             world.tally.acknowledged.fetch_add(1, Relaxed);
             Written::Done(response.data)
@@ -74,7 +73,7 @@ pub(super) async fn write_at(
 pub(super) async fn read_at(world: &World, id: NodeId, raft: &SimRaft, patience: Duration) {
     let before = world.promised.lock().expect("the promises").clone();
     let read = raft.ensure_linearizable(READ_POLICY);
-    let Ok(Ok(_)) = SimRuntime::timeout(patience, read).await else { return };
+    let Ok(Ok(_)) = timeout(patience, read).await else { return };
     for (client, promised) in &before {
         let Some(list) = world.list(id, *client) else { return };
         assert_holds(&list, promised, *client);
@@ -85,7 +84,7 @@ pub(super) async fn read_at(world: &World, id: NodeId, raft: &SimRaft, patience:
 /// Only reads, until the clients are stopped.
 pub(super) async fn watch(world: Arc<World>) {
     while world.clients_go_on() {
-        SimRuntime::sleep(Duration::from_millis(1 + world.random.below(40))).await;
+        sleep(Duration::from_millis(1 + world.random.below(40))).await;
         let Some((id, raft)) = world.leader() else { continue };
         read_at(&world, id, &raft, HASTE).await;
     }
@@ -96,7 +95,7 @@ pub(super) async fn run(world: Arc<World>, number: u64) {
     let mut client = Client { world, number, next: 0 };
     while client.world.clients_go_on() {
         let pause = 1 + client.world.random.below(25);
-        SimRuntime::sleep(Duration::from_millis(pause)).await;
+        sleep(Duration::from_millis(pause)).await;
         match client.world.random.below(13) {
             0..=4 => client.push().await,
             5 => client.read().await,

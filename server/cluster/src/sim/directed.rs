@@ -1,10 +1,8 @@
-//! The shortest scenario that leads to a stale read by lease, played step by step.
+//! The shortest scenario in which a leader is replaced without knowing it, played step by step.
 //!
-//! A follower that acknowledges a leader grants it a lease: it votes for nobody else until the
-//! lease ends. openraft forgets the lease when the follower restarts. The scenario: C has not heard
-//! from the leader for some time and asks for votes, which B, still in contact with the leader,
-//! denies. Then B is cut off from the leader and restarts. Now one of them elects the other, and
-//! the two accept a write while the old leader's lease still runs.
+//! C has not heard from the leader for some time and asks for votes, which B, still in contact with
+//! the leader, denies. Then B is cut off from the leader and restarts. Now one of them elects the
+//! other, and the two accept a write. The old leader must not answer a read without it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,9 +10,9 @@ use std::time::Duration;
 
 use holdfast_engine::context::Touch;
 use holdfast_engine::time::DbIndex;
+use holdfast_raft::sim::executor;
 use holdfast_raft::types::NodeId;
-use openraft::{AsyncRuntime, ReadPolicy};
-use openraft_rt_sim::SimRuntime;
+use tokio::time::sleep;
 
 use super::Tally;
 use super::clients::{PATIENCE, Written, read_at, write_at};
@@ -26,14 +24,14 @@ const SEEDS: u64 = 60;
 /// Number of the list that is written and read.
 const LIST: u64 = 0;
 /// The outcome that proves the point of the test.
-const STALE: &str = "the lease outlived the leadership";
+const REPLACED: &str = "the old leader was asked after the write";
 
 /// Appends a new number through the leader among `among`. Returns that leader once the write is
 /// acknowledged.
 async fn push(world: &World, among: &[NodeId], within: Duration) -> Option<(NodeId, SimRaft)> {
     let began = now_us();
     while now_us() - began < within.as_micros() as u64 {
-        SimRuntime::sleep(Duration::from_millis(2)).await;
+        sleep(Duration::from_millis(2)).await;
         let leads = |id: &NodeId| Some((*id, world.raft_if_leader(*id)?));
         let Some((id, raft)) = among.iter().find_map(leads) else { continue };
         let number = 1 + now_us();
@@ -54,52 +52,38 @@ fn part(world: &World, one: NodeId, other: NodeId) {
     world.cut(other, one);
 }
 
-/// Plays the scenario with one seed and returns its outcome. At the end, a read by lease would
-/// return the old value.
-async fn stale_lease(world: &Arc<World>, seed: u64) -> &'static str {
+/// Plays the scenario with one seed and returns its outcome.
+async fn replace_leader(world: &Arc<World>, seed: u64) -> &'static str {
     world.found().await;
     let old = push(world, &[1, 2, 3], Duration::from_secs(10)).await.expect("a leader");
     // C must have the write, or B would not vote for C.
-    SimRuntime::sleep(Duration::from_millis(200)).await;
+    sleep(Duration::from_millis(200)).await;
     let others: Vec<NodeId> = (1..=3).filter(|id| *id != old.0).collect();
     let (b, c) = (others[(seed % 2) as usize], others[1 - (seed % 2) as usize]);
     part(world, old.0, c);
-    SimRuntime::sleep(Duration::from_millis(700 + seed * 7)).await;
+    sleep(Duration::from_millis(700 + seed * 7)).await;
     if world.raft_if_leader(old.0).is_none() {
         return "the old leader stepped down";
     }
     part(world, old.0, b);
-    world.crash(b).await;
+    world.crash(b);
     world.start(b).await;
-    let restarted = now_us();
-    if push(world, &[b, c], Duration::from_millis(600)).await.is_none() {
+    if push(world, &[b, c], Duration::from_secs(2)).await.is_none() {
         return "the others took no write";
     }
-    let took_ms = (now_us() - restarted) / 1000;
-    let by_lease = old.1.ensure_linearizable(ReadPolicy::LeaseRead);
-    let runs = matches!(SimRuntime::timeout(PATIENCE, by_lease).await, Ok(Ok(_)));
     // The server's own read may wait or fail, but must not return the old value.
     read_at(world, old.0, &old.1, PATIENCE).await;
-    match runs {
-        true => STALE,
-        false if took_ms < 250 => "the lease ended early",
-        false => "the others were too late",
-    }
+    REPLACED
 }
 
 #[test]
-fn a_leader_whose_lease_was_forgotten_answers_no_stale_read() {
+fn a_leader_whose_follower_has_restarted_and_voted_answers_no_stale_read() {
     let tally = Arc::new(Tally::default());
     let mut ends = BTreeMap::<&str, u64>::new();
     for seed in 0..SEEDS {
-        let mut runtime = SimRuntime::with_seed(seed);
         let world = World::new(seed, Arc::clone(&tally));
-        let end = runtime.block_on(async {
-            let way = SimRuntime::spawn({
-                let world = Arc::clone(&world);
-                async move { stale_lease(&world, seed).await }
-            });
-            let end = way.await.unwrap_or_else(|_| panic!("seed {seed} reads what is not so"));
+        let end = executor::run(seed, async move {
+            let end = replace_leader(&world, seed).await;
             world.settle().await;
             world.check_end().await;
             world.shut_down().await;
@@ -108,7 +92,6 @@ fn a_leader_whose_lease_was_forgotten_answers_no_stale_read() {
         *ends.entry(end).or_default() += 1;
     }
     println!("{ends:?}");
-    // If no variant gets there any more, openraft remembers leases, and this test proves nothing.
-    let stale = ends.get(STALE).copied().unwrap_or_default();
-    assert!(stale > SEEDS / 4, "the seeds lead to {ends:?}");
+    let replaced = ends.get(REPLACED).copied().unwrap_or_default();
+    assert!(replaced > SEEDS / 4, "the seeds lead to {ends:?}");
 }

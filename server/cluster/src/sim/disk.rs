@@ -7,13 +7,14 @@ use std::ops::RangeBounds;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{Entry, LogId, Vote};
+use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use openraft::{AsyncRuntime, OptionalSend};
-use openraft_rt_sim::SimRuntime;
+use tokio::time::sleep;
 
-use super::SimGroup;
 use super::world::Random;
+use crate::entry::config::TypeConfig;
 
 #[derive(Clone)]
 enum Change {
@@ -58,8 +59,6 @@ struct Inner {
     changes: Vec<Change>,
     synced: usize,
     now: Content,
-    /// Number of crashes. A sync that began before a crash never completes.
-    crashes: u64,
     /// Numbers of syncs begun and completed.
     flushes: u64,
     done: u64,
@@ -85,7 +84,8 @@ impl Disk {
     pub(super) fn crash(&self) {
         let luck = self.random.below(4);
         self.with(|inner| {
-            inner.crashes += 1;
+            // The syncs under way have ended with the tasks of the node.
+            inner.done = inner.flushes;
             let unsynced = inner.changes.len() - inner.synced;
             let kept = if luck == 0 { unsynced / 2 } else { 0 };
             inner.changes.truncate(inner.synced + kept);
@@ -105,31 +105,27 @@ impl Disk {
         })
     }
 
-    /// Syncs the changes up to `len`. Returns `false` if the node crashed meanwhile.
-    async fn sync(&self, len: usize) -> bool {
-        let (crashes, turn) = self.with(|inner| {
+    /// Syncs the changes up to `len`.
+    async fn sync(&self, len: usize) {
+        let turn = self.with(|inner| {
             inner.flushes += 1;
-            (inner.crashes, inner.flushes)
+            inner.flushes
         });
         let slow = self.random.below(200) == 0;
         let us = if slow { 30_000 } else { 200 + self.random.below(2_500) };
-        SimRuntime::sleep(Duration::from_micros(us)).await;
+        sleep(Duration::from_micros(us)).await;
         // A disk completes its syncs in order.
-        while self.with(|inner| inner.crashes == crashes && inner.done + 1 < turn) {
-            SimRuntime::sleep(Duration::from_micros(50)).await;
+        while self.with(|inner| inner.done + 1 < turn) {
+            sleep(Duration::from_micros(50)).await;
         }
         self.with(|inner| {
             inner.done = inner.done.max(turn);
-            if inner.crashes != crashes {
-                return false;
-            }
             inner.synced = inner.synced.max(len);
-            true
-        })
+        });
     }
 }
 
-impl RaftLogReader<SimGroup> for Disk {
+impl RaftLogReader<TypeConfig> for Disk {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -143,10 +139,10 @@ impl RaftLogReader<SimGroup> for Disk {
     }
 }
 
-impl RaftLogStorage<SimGroup> for Disk {
+impl RaftLogStorage<TypeConfig> for Disk {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> io::Result<LogState<SimGroup>> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         Ok(self.with(|inner| {
             let last = inner.now.entries.values().next_back().map(|entry| entry.log_id);
             let purged = inner.now.purged;
@@ -160,10 +156,8 @@ impl RaftLogStorage<SimGroup> for Disk {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let len = self.record(Change::Vote(*vote));
-        match self.sync(len).await {
-            true => Ok(()),
-            false => Err(io::Error::other("the node crashed")),
-        }
+        self.sync(len).await;
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
@@ -178,27 +172,24 @@ impl RaftLogStorage<SimGroup> for Disk {
         }))
     }
 
-    async fn append<I>(&mut self, entries: I, callback: IOFlushed<SimGroup>) -> io::Result<()>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let len = self.record(Change::Entries(entries.into_iter().collect()));
         let disk = self.clone();
-        drop(SimRuntime::spawn(async move {
-            let synced = disk.sync(len).await;
-            let lost = || io::Error::other("the node crashed");
-            callback.io_completed(if synced { Ok(()) } else { Err(lost()) });
-        }));
+        tasks::spawn(async move {
+            disk.sync(len).await;
+            callback.io_completed(Ok(()));
+        });
         Ok(())
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
         let len = self.record(Change::Truncate(last));
-        match self.sync(len).await {
-            true => Ok(()),
-            false => Err(io::Error::other("the node crashed")),
-        }
+        self.sync(len).await;
+        Ok(())
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {

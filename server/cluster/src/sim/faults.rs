@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::NodeId;
-use openraft::AsyncRuntime;
-use openraft_rt_sim::SimRuntime;
+use tokio::time::{sleep, timeout};
 
 use super::world::{NODES, World, member};
 
@@ -16,20 +16,20 @@ const STEPS: u64 = 14;
 
 /// Triggers one event after the other. Some faults remain when it returns.
 pub(super) async fn run(world: Arc<World>) {
-    SimRuntime::sleep(Duration::from_millis(600)).await;
+    sleep(Duration::from_millis(600)).await;
     for _ in 0..STEPS {
         let pause = 30 + world.random.below(250);
-        SimRuntime::sleep(Duration::from_millis(pause)).await;
+        sleep(Duration::from_millis(pause)).await;
         let id = 1 + world.random.below(NODES);
         match world.random.below(16) {
             0 | 1 => isolate(&world, id),
             2 => one_way(&world, id),
             3 => split(&world),
             4 | 5 => world.heal(),
-            6 => world.crash(id).await,
+            6 => world.crash(id),
             7 => {
                 if let Some((leader, _)) = world.leader() {
-                    world.crash(leader).await;
+                    world.crash(leader);
                 }
             }
             8 | 9 => {
@@ -70,7 +70,7 @@ async fn restart_others(world: &Arc<World>) {
     let Some((leader, _)) = world.leader() else { return };
     isolate(world, leader);
     for id in (1..=NODES).filter(|id| *id != leader) {
-        world.crash(id).await;
+        world.crash(id);
         world.start(id).await;
     }
 }
@@ -103,7 +103,7 @@ fn change_members(world: &Arc<World>) {
         (0..world.random.below(3)).map(|_| 1 + world.random.below(NODES)).collect();
     let wanted: BTreeSet<NodeId> = (1..=NODES).filter(|id| !left_out.contains(id)).collect();
     let world = Arc::clone(world);
-    drop(SimRuntime::spawn(async move {
+    tasks::spawn(async move {
         let change = async {
             for id in &wanted {
                 let _ = raft.add_learner(*id, member(*id), false).await;
@@ -112,17 +112,17 @@ fn change_members(world: &Arc<World>) {
             // back as a voter.
             raft.change_membership(wanted, true).await
         };
-        if let Ok(Ok(_)) = SimRuntime::timeout(Duration::from_secs(3), change).await {
+        if let Ok(Ok(_)) = timeout(Duration::from_secs(3), change).await {
             world.tally.changes.fetch_add(1, Relaxed);
         }
-    }));
+    });
 }
 
 fn transfer(world: &World) {
     let Some((_, raft)) = world.leader() else { return };
     let to = 1 + world.random.below(NODES);
     world.tally.transfers.fetch_add(1, Relaxed);
-    drop(SimRuntime::spawn(async move {
+    tasks::spawn(async move {
         let _ = raft.trigger().transfer_leader(to).await;
-    }));
+    });
 }

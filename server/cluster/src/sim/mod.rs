@@ -4,8 +4,7 @@
 //! disk survive, snapshots, membership changes and clock changes. The simulation checks that
 //! replicas are equal at equal applied index, that no acknowledged write is lost, that a read sees
 //! all writes acknowledged before it began, that no lock has two holders, and that the cluster
-//! works again once all faults are gone. `HOLDFAST_SIM_SEED=n` replays one seed;
-//! `HOLDFAST_SIM_SEEDS=n` runs n seeds. This is one group; [`nodes`] simulates several.
+//! works again once all faults are gone. This is one group; [`nodes`] simulates several.
 
 mod clients;
 mod directed;
@@ -13,56 +12,23 @@ mod disk;
 mod faults;
 mod network;
 pub(crate) mod nodes;
+mod seeds;
 mod world;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use holdfast_raft::types::{Batch, Entry, Leader, Member, NodeId, Payload, Vote};
-use openraft::AsyncRuntime;
-use openraft::impls::{BoxedErrorSource, InlineBatch, OneshotResponder};
-use openraft::{OptionalSend, RaftTypeConfig};
-use openraft_rt_sim::SimRuntime;
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::sim::executor;
+use tokio::time::sleep;
 
-use crate::entry::outcome::Outcome;
+use seeds::play_seeds;
 use world::World;
 
-/// Number of seeds that a test run plays …
+/// Number of seeds that a test run plays.
 const SEEDS: u64 = 500;
-/// … unless it takes longer than this, because the machine is slow or busy.
-const TIME_LIMIT: Duration = Duration::from_secs(120);
-
-/// No further seeds are played after this many have failed.
-const FAILURES_MAX: usize = 8;
-
-/// openraft's types on simulated time.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SimGroup;
-
-impl RaftTypeConfig for SimGroup {
-    type D = Batch;
-    type R = Vec<Outcome>;
-    type NodeId = NodeId;
-    type Node = Member;
-    type Term = u64;
-    type LeaderId = Leader;
-    type Vote = Vote;
-    type Payload = Payload;
-    type Entry = Entry;
-    type AsyncRuntime = SimRuntime;
-    type Responder<T>
-        = OneshotResponder<Self, T>
-    where
-        T: OptionalSend + 'static;
-    type Batch<T>
-        = InlineBatch<T>
-    where
-        T: OptionalSend + 'static;
-    type ErrorSource = BoxedErrorSource;
-}
 
 /// Counts of events, to detect seeds that test nothing.
 #[derive(Debug, Default)]
@@ -80,17 +46,16 @@ struct Tally {
 
 /// Runs one seed. Panics if a check fails.
 fn run(seed: u64, tally: &Arc<Tally>) {
-    let mut runtime = SimRuntime::with_seed(seed);
     let world = World::new(seed, Arc::clone(tally));
-    runtime.block_on(async {
+    executor::run(seed, async move {
         world.found().await;
-        let faults = SimRuntime::spawn(faults::run(Arc::clone(&world)));
+        let faults = tasks::detach(faults::run(Arc::clone(&world)));
         let clients: Vec<_> = (0..clients::COUNT)
-            .map(|number| SimRuntime::spawn(clients::run(Arc::clone(&world), number)))
+            .map(|number| tasks::detach(clients::run(Arc::clone(&world), number)))
             .collect();
-        let watcher = SimRuntime::spawn(clients::watch(Arc::clone(&world)));
+        let watcher = tasks::detach(clients::watch(Arc::clone(&world)));
         let _ = faults.await;
-        SimRuntime::sleep(Duration::from_millis(200)).await;
+        sleep(Duration::from_millis(200)).await;
         world.stop_clients();
         for client in clients {
             client.await.expect("a client that finds nothing wrong");
@@ -100,54 +65,6 @@ fn run(seed: u64, tally: &Arc<Tally>) {
         world.check_end().await;
         world.shut_down().await;
     });
-}
-
-fn seed_of(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
-/// Plays `usual` seeds on all processors, or those that the environment asks for. Returns how many.
-fn play_seeds(usual: u64, run: impl Fn(u64) + Sync) -> u64 {
-    if let Some(seed) = seed_of("HOLDFAST_SIM_SEED") {
-        run(seed);
-        return 1;
-    }
-    let is_asked_for = seed_of("HOLDFAST_SIM_SEEDS").is_some();
-    let count = seed_of("HOLDFAST_SIM_SEEDS").unwrap_or(usual);
-    // The duration of the test itself is not simulated time.
-    #[allow(clippy::disallowed_methods)]
-    let began = std::time::Instant::now();
-    let (next, ran) = (AtomicU64::new(0), AtomicU64::new(0));
-    let failed = Mutex::new(Vec::new());
-    let workers = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| {
-        for _ in 0..workers {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Relaxed);
-                    let over = began.elapsed() > TIME_LIMIT && !is_asked_for;
-                    if seed >= count
-                        || over
-                        || failed.lock().expect("the list").len() >= FAILURES_MAX
-                    {
-                        return;
-                    }
-                    ran.fetch_add(1, Relaxed);
-                    if catch_unwind(AssertUnwindSafe(|| run(seed))).is_err() {
-                        eprintln!("seed {seed} has failed");
-                        failed.lock().expect("the list").push(seed);
-                    }
-                }
-            });
-        }
-    });
-    let failed = failed.into_inner().expect("the list");
-    assert!(failed.is_empty(), "replay with HOLDFAST_SIM_SEED set to one of {failed:?}");
-    let count = ran.load(Relaxed);
-    if count < usual && !is_asked_for {
-        eprintln!("\n!!! only {count} of {usual} seeds: the machine is slow or busy\n");
-    }
-    count
 }
 
 #[test]

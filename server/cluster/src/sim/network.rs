@@ -5,22 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_raft::snapshot::SnapshotFile;
-use holdfast_raft::types::{Leader, Member, NodeId, Vote};
+use holdfast_raft::types::{Leader, Member, Membership, NodeId, Vote};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use openraft::{AsyncRuntime, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
-use openraft_rt_sim::SimRuntime;
+use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use std::sync::atomic::Ordering::Relaxed;
+use tokio::time::sleep;
 
-use super::SimGroup;
 use super::world::{SimRaft, World};
+use crate::entry::config::TypeConfig;
 
-type RpcError = RPCError<SimGroup>;
-type Snapshot = openraft::storage::Snapshot<Leader, NodeId, Member, SnapshotFile>;
+type RpcError = RPCError<TypeConfig>;
+type Snapshot = openraft::storage::Snapshot<Leader, Membership, SnapshotFile>;
 
 /// Creates the links of one node.
 pub(super) struct SimNetwork {
@@ -35,7 +35,7 @@ pub(super) struct Link {
     to: NodeId,
 }
 
-impl RaftNetworkFactory<SimGroup> for SimNetwork {
+impl RaftNetworkFactory<TypeConfig> for SimNetwork {
     type Network = Link;
 
     async fn new_client(&mut self, target: NodeId, _node: &Member) -> Link {
@@ -43,7 +43,7 @@ impl RaftNetworkFactory<SimGroup> for SimNetwork {
     }
 }
 
-fn lost() -> Unreachable<SimGroup> {
+fn lost() -> Unreachable<TypeConfig> {
     Unreachable::new(&io::Error::from(io::ErrorKind::TimedOut))
 }
 
@@ -54,38 +54,38 @@ impl Link {
             0 => 20_000 + random.below(60_000),
             _ => 100 + random.below(3_000),
         };
-        SimRuntime::sleep(Duration::from_micros(us)).await;
+        sleep(Duration::from_micros(us)).await;
     }
 
     /// Delivers a request. Returns the node that receives it.
-    async fn carry(&self) -> Result<SimRaft, Unreachable<SimGroup>> {
+    async fn carry(&self) -> Result<SimRaft, Unreachable<TypeConfig>> {
         self.delay().await;
         if !self.world.passes(self.from, self.to) {
-            SimRuntime::sleep(Duration::from_millis(20)).await;
+            sleep(Duration::from_millis(20)).await;
             return Err(lost());
         }
         self.world.raft(self.to).ok_or_else(lost)
     }
 
     /// Delivers the answer.
-    async fn back<T>(&self, answer: T) -> Result<T, Unreachable<SimGroup>> {
+    async fn back<T>(&self, answer: T) -> Result<T, Unreachable<TypeConfig>> {
         self.delay().await;
         if self.world.passes(self.to, self.from) {
             return Ok(answer);
         }
-        SimRuntime::sleep(Duration::from_millis(20)).await;
+        sleep(Duration::from_millis(20)).await;
         Err(lost())
     }
 }
 
-impl RaftNetworkV2<SimGroup> for Link {
+impl RaftNetworkV2<TypeConfig> for Link {
     type SnapshotData = SnapshotFile;
 
     async fn append_entries(
         &mut self,
-        request: AppendEntriesRequest<SimGroup>,
+        request: AppendEntriesRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<AppendEntriesResponse<SimGroup>, RpcError> {
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
         let raft = self.carry().await?;
         let answer = raft.append_entries(request).await.map_err(|_| lost())?;
         Ok(self.back(answer).await?)
@@ -93,9 +93,9 @@ impl RaftNetworkV2<SimGroup> for Link {
 
     async fn vote(
         &mut self,
-        request: VoteRequest<SimGroup>,
+        request: VoteRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<VoteResponse<SimGroup>, RpcError> {
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let raft = self.carry().await?;
         let answer = raft.vote(request).await.map_err(|_| lost())?;
         Ok(self.back(answer).await?)
@@ -103,9 +103,9 @@ impl RaftNetworkV2<SimGroup> for Link {
 
     async fn pre_vote(
         &mut self,
-        request: VoteRequest<SimGroup>,
+        request: VoteRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<VoteResponse<SimGroup>, RpcError> {
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let raft = self.carry().await?;
         let answer = raft.pre_vote(request).await.map_err(|_| lost())?;
         Ok(self.back(answer).await?)
@@ -113,9 +113,9 @@ impl RaftNetworkV2<SimGroup> for Link {
 
     async fn transfer_leader(
         &mut self,
-        request: TransferLeaderRequest<SimGroup>,
+        request: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
-    ) -> Result<TransferLeaderResponse<SimGroup>, RpcError> {
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
         let raft = self.carry().await?;
         let answer = raft.handle_transfer_leader(request).await.map_err(|_| lost())?;
         Ok(self.back(answer).await?)
@@ -127,7 +127,7 @@ impl RaftNetworkV2<SimGroup> for Link {
         snapshot: Snapshot,
         _cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
-    ) -> Result<SnapshotResponse<SimGroup>, StreamingError<SimGroup>> {
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let gone = || StreamingError::Unreachable(lost());
         let raft = self.carry().await.map_err(|_| gone())?;
         let path = self.world.part(self.to);

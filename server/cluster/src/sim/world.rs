@@ -17,14 +17,16 @@ use holdfast_engine::host::{Alone, CallEnd};
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, CommandResult, Reply};
 use holdfast_raft::sim::TempDir;
+use holdfast_raft::sim::executor;
 use holdfast_raft::types::{Member, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
-use openraft::{AsyncRuntime, Config, ServerState, SnapshotPolicy};
-use openraft_rt_sim::{SimInstant, SimRuntime};
+use openraft::{Config, ServerState, SnapshotPolicy};
+use tokio::time::{sleep, timeout};
 
+use super::Tally;
 use super::disk::Disk;
 use super::network::SimNetwork;
-use super::{SimGroup, Tally};
+use crate::entry::config::TypeConfig;
 use crate::entry::outcome::Refusal;
 use crate::machine::StateMachine;
 use crate::remote::turns::Turns;
@@ -34,7 +36,7 @@ use crate::state::snapshot::Store;
 use crate::state::surroundings::Surroundings;
 use crate::tests::no_clients;
 
-pub(super) type SimRaft = openraft::Raft<SimGroup, StateMachine>;
+pub(super) type SimRaft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// Number of nodes. Three of them form the initial cluster.
 pub(super) const NODES: u64 = 5;
@@ -60,7 +62,7 @@ impl Random {
 
 /// Microseconds since the simulation began.
 pub(super) fn now_us() -> u64 {
-    SimInstant::try_now().map_or(0, |now| now.elapsed_since_start().as_micros() as u64)
+    executor::elapsed().as_micros() as u64
 }
 
 /// The host of a node's state machine.
@@ -209,7 +211,8 @@ impl World {
         };
         let config = Arc::new(config.validate().expect("a configuration"));
         let network = SimNetwork { world: Arc::clone(self), from: id };
-        let raft = SimRaft::new(id, config, network, disk, machine).await.expect("a start");
+        let started = executor::on(id, SimRaft::new(id, config, network, disk, machine));
+        let raft = started.await.expect("no crash").expect("a start");
         let mut nodes = self.nodes.lock().expect("the nodes");
         if let Some(node) = nodes.get_mut(&id) {
             node.running = Some(Running { raft, around });
@@ -217,19 +220,14 @@ impl World {
     }
 
     /// Crashes a node, if it is running.
-    pub(super) async fn crash(&self, id: NodeId) {
-        let running = {
-            let mut nodes = self.nodes.lock().expect("the nodes");
-            let Some(node) = nodes.get_mut(&id) else { return };
-            let running = node.running.take();
-            if running.is_some() {
-                node.disk.crash();
-            }
-            running
-        };
-        if let Some(running) = running {
+    pub(super) fn crash(&self, id: NodeId) {
+        executor::crash(id);
+        let mut nodes = self.nodes.lock().expect("the nodes");
+        if let Some(node) = nodes.get_mut(&id)
+            && node.running.take().is_some()
+        {
+            node.disk.crash();
             self.tally.crashes.fetch_add(1, Relaxed);
-            let _ = running.raft.shutdown().await;
         }
     }
 
@@ -351,7 +349,7 @@ impl World {
         }
         let began = now_us();
         loop {
-            SimRuntime::sleep(Duration::from_millis(100)).await;
+            sleep(Duration::from_millis(100)).await;
             if self.is_settled().await {
                 return;
             }
@@ -366,7 +364,7 @@ impl World {
     async fn is_settled(&self) -> bool {
         let Some((_, raft)) = self.leader() else { return false };
         let read = raft.ensure_linearizable(openraft::ReadPolicy::ReadIndex);
-        let Ok(Ok(_)) = SimRuntime::timeout(Duration::from_secs(2), read).await else {
+        let Ok(Ok(_)) = timeout(Duration::from_secs(2), read).await else {
             return false;
         };
         let (members, last) = {

@@ -20,7 +20,7 @@ use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::runtime::threads::close_deleted;
 use holdfast_raft::snapshot::{SnapshotFile, bad, verify};
-use holdfast_raft::types::{Leader, LogId, Member, NodeId, SnapshotMeta, Types};
+use holdfast_raft::types::{Leader, LogId, Membership, SnapshotMeta, Types};
 use holdfast_raft::wire::{self, Malformed, Reader};
 use holdfast_store::durations::Durations;
 use holdfast_store::files::{self, InSteps};
@@ -485,9 +485,7 @@ impl Store {
     }
 
     /// The current snapshot.
-    pub(crate) fn current(
-        &self,
-    ) -> io::Result<Option<Snapshot<Leader, NodeId, Member, SnapshotFile>>> {
+    pub(crate) fn current(&self) -> io::Result<Option<Snapshot<Leader, Membership, SnapshotFile>>> {
         let Some((file, path)) = self.open_newest()? else { return Ok(None) };
         let (_, position) = read_head(&mut BufReader::new(&file), &path)?;
         let snapshot = SnapshotFile { path, len: file.metadata()?.len() };
@@ -498,9 +496,7 @@ impl Store {
 impl<C: Types> RaftSnapshotBuilder<C> for Builder {
     type SnapshotData = SnapshotFile;
 
-    async fn build_snapshot(
-        &mut self,
-    ) -> io::Result<Snapshot<Leader, NodeId, Member, SnapshotFile>> {
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot<Leader, Membership, SnapshotFile>> {
         let part = self.store.part(BUILT);
         if let Some(written) = self.written.take() {
             match self.build(written).await {

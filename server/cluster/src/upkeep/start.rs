@@ -204,9 +204,7 @@ impl RaftNode {
         machine.log = Some(log.clone());
         machine.directory = Some((Arc::clone(&self.directory), identity.id));
         half.map(|half| machine.begin_with(half)).transpose()?;
-        let confirmations = Arc::default();
         let network = Network {
-            confirmations: Arc::clone(&confirmations),
             group: self.group,
             trunks: Arc::clone(&self.trunks),
             cluster: identity.cluster,
@@ -218,7 +216,6 @@ impl RaftNode {
             has_backlog: Arc::default(),
             has_bad_snapshot: Arc::default(),
             protocol: Arc::clone(&self.applied.protocol),
-            log: log.clone(),
         };
         let config = Arc::new(config().map_err(StartError::Refused)?);
         let raft =
@@ -244,7 +241,6 @@ impl RaftNode {
             raft: raft.clone(),
             node: Arc::clone(&self.surroundings),
             applied: Arc::clone(&self.applied),
-            confirmations,
             proposals: proposals.clone(),
         };
         let proposer = Proposer {
@@ -266,7 +262,6 @@ impl RaftNode {
             metrics: raft.metrics(),
             log: log.clone(),
             network,
-            acknowledged: Default::default(),
             snapshots,
             hold,
             receiving: Default::default(),
@@ -372,7 +367,7 @@ fn config() -> Result<Config, String> {
         max_payload_entries: 256,
         // For a whole snapshot. Each of its steps has its own limit.
         install_snapshot_timeout: 3_600_000,
-        backoff: "50ms 100ms ...200ms".to_owned(),
+        backoff: Some("50ms 100ms ...200ms".to_owned()),
         ..Config::default()
     }
     .validate()

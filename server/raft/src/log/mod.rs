@@ -295,7 +295,7 @@ impl LogStore {
     }
 
     /// The index of the first entry that is not purged.
-    pub(crate) fn first_index(&self) -> u64 {
+    fn first_index(&self) -> u64 {
         locked(&self.index).first()
     }
 
@@ -398,13 +398,7 @@ impl<C: Types> RaftLogReader<C> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let mut entries = self.entries(start, end, APPEND_LEN_MAX)?;
-        // openraft may purge what a stream of appends has yet to read, once it has given that stream up.
-        // It would send the later entries as if they began at `start`.
-        if entries.first().is_some_and(|first| first.log_id.index != start) {
-            entries.clear();
-        }
-        Ok(entries)
+        self.entries(start, end, APPEND_LEN_MAX)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {

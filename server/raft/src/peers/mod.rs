@@ -3,7 +3,6 @@
 pub mod aborts;
 pub mod addresses;
 pub mod breaker;
-pub mod confirmations;
 pub mod contacts;
 pub mod doubt;
 pub mod identity;

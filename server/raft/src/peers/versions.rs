@@ -21,7 +21,7 @@ pub struct Versions {
     pub newest: u8,
 }
 
-/// The versions that this release speaks: its own, and that of the last release.
+/// The versions that this release speaks: its own, and the one before it.
 pub const OURS: Versions = Versions { oldest: 1, newest: 2 };
 
 /// From this version on, members probe one another, tell the time in pulses, and step the clock.

@@ -6,6 +6,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 
 #[cfg(any(test, feature = "simulation"))]
@@ -23,9 +24,14 @@ pub fn is_simulated() -> bool {
 
 /// Starts a task.
 pub fn spawn(task: impl Future<Output = ()> + Send + 'static) {
+    spawn_boxed(Box::pin(task));
+}
+
+/// Not generic, because tokio compiles 10 kB of code for each type of future.
+fn spawn_boxed(task: BoxFuture<'static, ()>) {
     #[cfg(any(test, feature = "simulation"))]
     if is_simulated() {
-        return executor::spawn(Box::pin(task));
+        return executor::spawn(task);
     }
     tokio::spawn(task);
 }
@@ -48,6 +54,7 @@ pub async fn blocking<T: Send + 'static>(
         executor::slow_work().await;
         return work();
     }
+    let work: Box<dyn FnOnce() -> io::Result<T> + Send> = Box::new(work);
     match tokio::runtime::Handle::try_current() {
         Ok(runtime) => runtime.spawn_blocking(work).await.map_err(io::Error::other)?,
         Err(_) => work(),

@@ -54,6 +54,7 @@ struct State {
     syncs: BTreeMap<NodeId, Duration>,
     current: NodeId,
     spawned: u64,
+    began: Instant,
     random: SmallRng,
 }
 
@@ -68,6 +69,11 @@ fn with<T>(work: impl FnOnce(&mut State) -> T) -> T {
 /// Whether this thread runs a simulation.
 pub fn is_running() -> bool {
     STATE.with_borrow(Option::is_some)
+}
+
+/// The virtual time since the simulation began.
+pub fn elapsed() -> Duration {
+    with(|state| state.began.elapsed())
 }
 
 /// The next random number of the seed.
@@ -193,7 +199,8 @@ pub fn run<T: Send + 'static>(seed: u64, main: impl Future<Output = T> + Send + 
     let (tasks, woken, ready, hanging, syncs) = Default::default();
     let random = SmallRng::seed_from_u64(seed);
     let (current, spawned) = (OUTSIDE, 0);
-    STATE.set(Some(State { tasks, woken, ready, hanging, syncs, current, spawned, random }));
+    let began = runtime.block_on(async { Instant::now() });
+    STATE.set(Some(State { tasks, woken, ready, hanging, syncs, current, spawned, began, random }));
     let (_end, mut result) = (End, on(OUTSIDE, main));
     let (mut at, mut turns) = (None, 0);
     runtime.block_on(tokio::task::unconstrained(std::future::poll_fn(|context| {

@@ -13,14 +13,13 @@ use std::time::Duration;
 use futures_util::{Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::time::Instant;
 
 use super::frame::Connection;
 use super::message as msg;
 use super::peer::{Peer, broken, unexpected, unreachable};
 use super::trunks::Traffic;
-use crate::peers::confirmations::Stamp;
 use crate::runtime::threads::run_copy;
 use crate::types::Types;
 use crate::{extra_time, wire};
@@ -36,7 +35,6 @@ const WINDOW: usize = 32;
 /// An unanswered append.
 struct Pending {
     len: usize,
-    stamp: Stamp,
     /// When it was sent, if it tells how far away the member is: it has no entries to be synced,
     /// and no other append before it is unanswered.
     sent: Option<Instant>,
@@ -74,9 +72,7 @@ where
     }
 
     /// Returns the next answer, and the stream that follows it.
-    pub(super) async fn step(
-        mut self,
-    ) -> Option<(Result<StreamAppendResult<C>, RPCError<C>>, Self)> {
+    pub(super) async fn step(mut self) -> Option<(Result<AppendResult<C>, RPCError<C>>, Self)> {
         if self.over {
             return None;
         }
@@ -107,7 +103,6 @@ where
         // The appends before this one take their time, too.
         let under_way = len + self.pending.iter().map(|sent| sent.len).sum::<usize>();
         let deadline = Instant::now() + ACK_DEADLINE + extra_time(under_way);
-        let stamp = self.peer.network.confirmations.stamp(request.vote.leader_id.term);
         let writer = &mut connection.writer;
         run_copy(len, || writer.push(msg::APPEND, |out| msg::put_append(out, request)))?;
         tokio::time::timeout_at(deadline, writer.flush())
@@ -115,7 +110,7 @@ where
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
         let is_bare = request.entries.is_empty() && self.pending.is_empty();
         let sent = is_bare.then(Instant::now);
-        self.pending.push_back(Pending { len, stamp, sent, deadline });
+        self.pending.push_back(Pending { len, sent, deadline });
         Ok(())
     }
 
@@ -134,13 +129,6 @@ where
         !self.input_ended && self.pending.len() < WINDOW
     }
 
-    /// Whether the entries that should follow this request are purged. Its stream would go on with empty
-    /// requests for ever. Once it has ended, openraft decides anew what the member needs.
-    fn is_outdated(&self, request: &AppendEntriesRequest<C>) -> bool {
-        let next_index = request.prev_log_id.map_or(0, |prev| prev.index + 1);
-        request.entries.is_empty() && next_index < self.peer.network.log.first_index()
-    }
-
     /// Whether a request only announces a commit, which an entry is about to do as well.
     fn is_followed(&self, request: &AppendEntriesRequest<C>) -> bool {
         request.entries.is_empty()
@@ -150,7 +138,7 @@ where
 
     /// Sends the next request. `None` is the end of the requests.
     async fn take(&mut self, request: Option<AppendEntriesRequest<C>>) -> Result<(), RPCError<C>> {
-        self.input_ended = request.as_ref().is_none_or(|request| self.is_outdated(request));
+        self.input_ended = request.is_none();
         // Each request also says all that an earlier one without entries does.
         let (held, due) = self.held.take().unzip();
         match request.or(held) {
@@ -165,31 +153,24 @@ where
     }
 
     /// Notes the answer to the oldest unanswered append.
-    fn note_answer(&mut self, answer: &StreamAppendResult<C>) {
-        let Some(Pending { stamp, sent, .. }) = self.pending.pop_front() else { return };
+    fn note_answer(&mut self, answer: &AppendResult<C>) {
+        let Some(Pending { sent, .. }) = self.pending.pop_front() else { return };
         let Peer { network, target, traffic, .. } = &*self.peer;
         if let Some(sent) = sent {
             network.round_trips.note(*target, sent.elapsed());
         }
-        match answer {
-            Ok(_) => {}
-            // A heartbeat names an entry that the member has acknowledged. In other groups than 0 a
-            // learner may have discarded its replica since.
-            Err(StreamAppendError::Conflict(_))
-                if *traffic == Traffic::Urgent && network.group == 0 =>
-            {
-                network.reach.note_forgetful(*target);
-                return;
-            }
-            // The member lacks entries, but accepts this leader.
-            Err(StreamAppendError::Conflict(_)) => {}
-            Err(StreamAppendError::HigherVote(_)) => return,
+        // A heartbeat names an entry that the member has acknowledged. In other groups than 0 a
+        // learner may have discarded its replica since.
+        if matches!(answer, Err(AppendError::Conflict { .. }))
+            && *traffic == Traffic::Urgent
+            && network.group == 0
+        {
+            network.reach.note_forgetful(*target);
         }
-        network.confirmations.note(*target, stamp);
     }
 
     /// The next answer. `None` once all requests are sent and answered.
-    async fn advance(&mut self) -> Result<Option<StreamAppendResult<C>>, RPCError<C>> {
+    async fn advance(&mut self) -> Result<Option<AppendResult<C>>, RPCError<C>> {
         if self.connection.is_none() {
             let Some(first) = self.input.next().await else { return Ok(None) };
             let idle = self.peer.append.take();

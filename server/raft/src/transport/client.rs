@@ -10,8 +10,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use tokio::sync::SemaphorePermit;
@@ -24,7 +24,7 @@ use super::peer::{Network, Peer, broken, unexpected, unreachable};
 use super::trunks::Traffic;
 use crate::snapshot::SnapshotFile;
 use crate::types::Types;
-use crate::types::{Leader, Member, NodeId, Vote};
+use crate::types::{Leader, Member, Membership, NodeId, Vote};
 use crate::wire;
 
 /// A snapshot is sent in parts of this many bytes.
@@ -36,7 +36,7 @@ const TURN_PATIENCE: Duration = Duration::from_millis(500);
 /// Timeout for the other member to install a snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
-type Snapshot = openraft::storage::Snapshot<Leader, NodeId, Member, SnapshotFile>;
+type Snapshot = openraft::storage::Snapshot<Leader, Membership, SnapshotFile>;
 
 impl<C: Types> RaftNetworkFactory<C> for Network {
     type Network = Peer;
@@ -57,20 +57,17 @@ impl<C: Types> RaftNetworkV2<C> for Peer {
         &mut self,
         request: AppendEntriesRequest<C>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<C>, RPCError<C>> {
+    ) -> Result<AppendResult<C>, RPCError<C>> {
         let input = Box::pin(futures_util::stream::once(async { request }));
         let mut answers = self.stream_append(input, option).await?;
-        match answers.next().await {
-            Some(answer) => answer.map(AppendEntriesResponse::from),
-            None => Err(broken(&io::ErrorKind::UnexpectedEof.into())),
-        }
+        answers.next().await.unwrap_or_else(|| Err(broken(&io::ErrorKind::UnexpectedEof.into())))
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         _option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<C>, RPCError<C>>>, RPCError<C>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<C>, RPCError<C>>>, RPCError<C>>>
     where
         S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
     {

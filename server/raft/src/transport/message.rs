@@ -6,8 +6,8 @@ use std::io;
 
 use bytes::BytesMut;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use super::frame::FrameWriter;
@@ -91,8 +91,9 @@ pub async fn fail(writer: &mut FrameWriter, text: &str) -> io::Result<()> {
     writer.send(FAILED, |out| out.extend_from_slice(text.as_bytes())).await
 }
 
-/// The commit index of an append, unless it is that of a later leader. openraft can put one into a
-/// request of a term that has just ended. The follower would then apply entries that were replaced.
+/// The commit index of an append, unless it is that of a later leader. A leader of protocol 1 can
+/// put one into a request of a term that has just ended. The follower would then apply entries that
+/// were replaced.
 fn own_commit(vote: Vote, commit: Option<LogId>) -> Option<LogId> {
     commit.filter(|commit| commit.leader_id <= vote.leader_id)
 }
@@ -100,7 +101,7 @@ fn own_commit(vote: Vote, commit: Option<LogId>) -> Option<LogId> {
 pub(crate) fn put_append<C: Types>(out: &mut Vec<u8>, request: &AppendEntriesRequest<C>) {
     wire::put_vote(out, request.vote);
     wire::put_option(out, request.prev_log_id, wire::put_log_id);
-    wire::put_option(out, own_commit(request.vote, request.leader_commit), wire::put_log_id);
+    wire::put_option(out, request.leader_commit, wire::put_log_id);
     wire::put_u32(out, request.entries.len() as u32);
     for entry in &request.entries {
         wire::put_entry(out, entry);
@@ -131,17 +132,17 @@ pub fn append<C: Types>(bytes: &[u8]) -> Result<AppendEntriesRequest<C>, Malform
 }
 
 /// Encodes an [`APPENDED`].
-pub fn put_appended<C: Types>(out: &mut Vec<u8>, result: &StreamAppendResult<C>) {
+pub fn put_appended<C: Types>(out: &mut Vec<u8>, result: &AppendResult<C>) {
     match result {
         Ok(id) => {
             out.push(0);
             wire::put_option(out, *id, wire::put_log_id);
         }
-        Err(StreamAppendError::Conflict(id)) => {
+        Err(AppendError::Conflict { log_id, hint: _ }) => {
             out.push(1);
-            wire::put_log_id(out, *id);
+            wire::put_log_id(out, *log_id);
         }
-        Err(StreamAppendError::HigherVote(vote)) => {
+        Err(AppendError::HigherVote(vote)) => {
             out.push(2);
             wire::put_vote(out, *vote);
         }
@@ -149,12 +150,12 @@ pub fn put_appended<C: Types>(out: &mut Vec<u8>, result: &StreamAppendResult<C>)
 }
 
 /// Decodes an [`APPENDED`].
-pub fn appended<C: Types>(bytes: &[u8]) -> Result<StreamAppendResult<C>, Malformed> {
+pub fn appended<C: Types>(bytes: &[u8]) -> Result<AppendResult<C>, Malformed> {
     let mut from = Reader::new(bytes);
     Ok(match from.u8("appended")? {
         0 => Ok(wire::option(&mut from, wire::log_id)?),
-        1 => Err(StreamAppendError::Conflict(wire::log_id(&mut from)?)),
-        2 => Err(StreamAppendError::HigherVote(wire::vote(&mut from)?)),
+        1 => Err(AppendError::Conflict { log_id: wire::log_id(&mut from)?, hint: None }),
+        2 => Err(AppendError::HigherVote(wire::vote(&mut from)?)),
         _ => return Err(Malformed("appended")),
     })
 }
@@ -163,15 +164,16 @@ pub fn appended<C: Types>(bytes: &[u8]) -> Result<StreamAppendResult<C>, Malform
 pub fn put_vote_request<C: Types>(out: &mut Vec<u8>, request: &VoteRequest<C>) {
     wire::put_vote(out, request.vote);
     wire::put_option(out, request.last_log_id, wire::put_log_id);
-    out.push(u8::from(request.leadership_transfer));
+    out.push(u8::from(request.leadership_transfer_from.is_some()));
 }
 
 /// Decodes a [`VOTE`] or a [`PRE_VOTE`].
 pub fn vote_request<C: Types>(bytes: &[u8]) -> Result<VoteRequest<C>, Malformed> {
     let mut from = Reader::new(bytes);
     let vote = wire::vote(&mut from)?;
-    let mut request = VoteRequest::new(vote, wire::option(&mut from, wire::log_id)?);
-    request.leadership_transfer = from.u8("vote")? == 1;
+    let request = VoteRequest::new(vote, wire::option(&mut from, wire::log_id)?);
+    // Whether a leader has sent the candidate, which only voters of protocol 1 ask.
+    from.u8("vote")?;
     Ok(request)
 }
 
@@ -294,25 +296,15 @@ mod tests {
     }
 
     #[test]
-    fn the_commit_of_a_later_leader_is_neither_sent_nor_believed() {
+    fn the_commit_of_a_later_leader_is_not_believed() {
         let later = LogId { leader_id: Leader { term: 5, node_id: 1 }, index: 9 };
         let (vote, prev_log_id) = (Vote::new_committed(4, 1), Some(id(3)));
-        let request = |leader_commit| {
-            let entries: Vec<crate::types::Entry> = Vec::new();
-            let mut bytes = Vec::new();
-            put_append(
-                &mut bytes,
-                &AppendEntriesRequest::<TypeConfig> { vote, prev_log_id, leader_commit, entries },
-            );
-            bytes
-        };
-        assert_eq!(request(Some(later)), request(None));
-        let mut of_last_release = Vec::new();
-        wire::put_vote(&mut of_last_release, vote);
-        wire::put_option(&mut of_last_release, prev_log_id, wire::put_log_id);
-        wire::put_option(&mut of_last_release, Some(later), wire::put_log_id);
-        wire::put_u32(&mut of_last_release, 0);
-        assert_eq!(append::<TypeConfig>(&of_last_release).expect("an append").leader_commit, None);
+        let mut bytes = Vec::new();
+        wire::put_vote(&mut bytes, vote);
+        wire::put_option(&mut bytes, prev_log_id, wire::put_log_id);
+        wire::put_option(&mut bytes, Some(later), wire::put_log_id);
+        wire::put_u32(&mut bytes, 0);
+        assert_eq!(append::<TypeConfig>(&bytes).expect("an append").leader_commit, None);
     }
 
     #[test]
@@ -341,15 +333,14 @@ mod tests {
         for result in [
             Ok(None),
             Ok(Some(id(9))),
-            Err(StreamAppendError::Conflict(id(1))),
-            Err(StreamAppendError::HigherVote(vote)),
+            Err(AppendError::Conflict { log_id: id(1), hint: None }),
+            Err(AppendError::HigherVote(vote)),
         ] {
             let mut bytes = Vec::new();
             put_appended::<TypeConfig>(&mut bytes, &result);
             assert_eq!(appended::<TypeConfig>(&bytes), Ok(result));
         }
-        let mut request = VoteRequest::new(vote, Some(id(7)));
-        request.leadership_transfer = true;
+        let request = VoteRequest::new(vote, Some(id(7)));
         let mut bytes = Vec::new();
         put_vote_request::<TypeConfig>(&mut bytes, &request);
         assert_eq!(vote_request::<TypeConfig>(&bytes), Ok(request));

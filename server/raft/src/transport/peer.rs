@@ -11,9 +11,7 @@ use super::frame::Connection;
 use super::handshake::{Hello, Purpose};
 use super::message as msg;
 use super::trunks::{Traffic, Trunks};
-use crate::log::LogStore;
 use crate::peers::addresses::{Addresses, RoundTrips};
-use crate::peers::confirmations::Confirmations;
 use crate::peers::reach::Reach;
 use crate::peers::versions::{OURS, Spoken};
 use crate::types::Types;
@@ -45,10 +43,6 @@ pub struct Network {
     pub protocol: Arc<AtomicU8>,
     /// Set while writes wait for the next entry.
     pub has_backlog: Arc<AtomicBool>,
-    /// The group's log.
-    pub log: LogStore,
-    /// Learns which appends the members have answered.
-    pub confirmations: Arc<Confirmations>,
 }
 
 impl Network {

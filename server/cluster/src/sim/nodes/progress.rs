@@ -222,11 +222,12 @@ fn slow_disks_do_not_keep_a_leader_that_hears_nothing() {
         network::with(|network| {
             network.cut = cluster.ids().iter().map(|id| (*id, view.leader)).collect()
         });
-        sleep(2 * SECOND).await;
+        // The vote counts before its sync, which may have to wait for that of another group.
+        sleep(2 * SECOND - SECOND / 3).await;
         let terms = cluster
             .ids()
             .into_iter()
-            .filter_map(|id| Some(cluster.node(id).replica(view.id)?.term()));
+            .filter_map(|id| Some(cluster.node(id).replica(view.id)?.running()?.voted_for().term));
         assert!(terms.max() > Some(view.term), "no election has begun{}", cluster.describe());
     });
 }
