@@ -18,6 +18,8 @@ pub enum Request {
     Check(Box<Config>, String),
     /// Print the text to standard output and exit with 0.
     Print(String),
+    /// Print the version, and exit.
+    Version,
     /// Write this backup to the data directory, and exit.
     Restore(Box<Config>, PathBuf),
     /// Do this with the continuous backup at a URL, and exit.
@@ -61,7 +63,7 @@ impl Config {
 fn read(argv: &[Vec<u8>]) -> Result<Request, ConfigError> {
     let options = argv.get(1..).unwrap_or_default();
     match options.first().map(Vec::as_slice) {
-        Some(b"-v" | b"--version") => return Ok(Request::Print(super::help::version())),
+        Some(b"-v" | b"--version") => return Ok(Request::Version),
         Some(b"-h" | b"--help") => return Ok(Request::Print(super::help::usage())),
         _ => {}
     }

@@ -101,9 +101,10 @@ fn two_columns(left: &str, right: &str) -> String {
 }
 
 /// `--version`, in the form scripts parse out of `redis-server --version`.
-pub(super) fn version() -> String {
+#[must_use]
+pub fn version(commit: &str) -> String {
     format!(
-        "Holdfast server v={} (speaks as Redis 7.2.4) malloc=mimalloc bits={}\n",
+        "Holdfast server v={} (speaks as Redis 7.2.4) malloc=mimalloc bits={} commit={commit}\n",
         env!("CARGO_PKG_VERSION"),
         usize::BITS
     )

@@ -218,14 +218,12 @@ fn includes_are_read_where_they_stand() {
 
 #[test]
 fn help_version_and_check_print() {
-    for (args, part) in [
-        (&["--help"][..], "holdfast-server --port 7777"),
-        (&["-h"], "maxmemory"),
-        (&["--version"], "Holdfast server v="),
-        (&["-v"], "7.2.4"),
-    ] {
+    for (args, part) in [(&["--help"][..], "holdfast-server --port 7777"), (&["-h"], "maxmemory")] {
         let Ok(Request::Print(text)) = request(args) else { panic!("{args:?}") };
         assert!(text.contains(part), "{text}");
+    }
+    for option in ["--version", "-v"] {
+        assert!(matches!(request(&[option]), Ok(Request::Version)));
     }
     let Ok(Request::Check(_, text)) = request(&["--check", "--hz", "20"]) else {
         panic!("--check")

@@ -167,6 +167,7 @@ fn server_in_mode(node: &Node, mode: &str, out: &mut String) {
     }
     lines!(out,
         "holdfast_version": env!("CARGO_PKG_VERSION"),
+        "holdfast_commit": env!("HOLDFAST_BUILT_FROM"),
         "holdfast_worker_threads": node.settings.worker_threads(),
         "holdfast_worker_threads_spare": node.spare_workers.load(Relaxed),
         "holdfast_wall_time_ms": wall_ms,

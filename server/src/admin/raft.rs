@@ -26,6 +26,7 @@ use crate::node::Node;
 use crate::route::cluster::host_and_port;
 use crate::route::waiting::Later;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting};
+use crate::task;
 
 const OFF: CommandError =
     CommandError::known("ERR Raft is off on this node: start it with --raft yes");
@@ -38,7 +39,7 @@ pub(super) fn raft_of(call: &Call<'_>) -> Result<Arc<RaftNode>, CommandError> {
 /// Runs `work` beside the connection, whose client waits for its reply.
 pub(super) fn later(work: impl Future<Output = Result<Reply, String>> + Send + 'static) -> Answer {
     // A separate task, so that the work goes on if the operator's connection breaks.
-    let work = tokio::spawn(work);
+    let work = task::spawn(work);
     Answer::Wait(Waiting::Later(Later(Box::pin(async {
         let done = work.await.unwrap_or_else(|error| Err(format!("ERR {error}")));
         done.unwrap_or_else(|text| Reply::error(CommandError::new(text)))

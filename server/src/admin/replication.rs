@@ -16,6 +16,7 @@ use crate::node::source::{Address, Link, Stage};
 use crate::replicaof;
 use crate::route::cluster::host_and_port;
 use crate::route::{Answer, At, Call, ServerCommand};
+use crate::task;
 
 const NOBODY: &str = "0000000000000000000000000000000000000000";
 
@@ -134,7 +135,7 @@ fn choose(call: &Call<'_>, address: Option<Address>) -> Answer {
         // Sentinel names a new master inside MULTI, and its failover waits until every replica
         // follows. It must neither promote a cluster nor make one a replica again.
         Some(address) if node.source.is_set() => {
-            tokio::spawn(replicaof::cluster::change_source(node, address));
+            task::spawn(replicaof::cluster::change_source(node, address));
             Reply::simple("OK The change of the master is being proposed").into()
         }
         _ => super::config::shared_in_transaction("REPLICAOF in a cluster"),

@@ -15,6 +15,7 @@ use super::{commands, status};
 use crate::acl::User;
 use crate::admin::info;
 use crate::node::{Node, Shutdown};
+use crate::task;
 
 /// The path of the events.
 pub(super) const PATH: &str = "/events";
@@ -28,7 +29,7 @@ const WAITING_MAX: usize = 2;
 /// Begins a stream.
 pub(super) fn open(node: &Arc<Node>, user: Arc<User>) -> Response<Page> {
     let (sender, receiver) = mpsc::channel(WAITING_MAX);
-    tokio::spawn(send(Arc::clone(node), user, sender));
+    task::spawn(send(Arc::clone(node), user, sender));
     answer(StatusCode::OK, "text/event-stream", Page::Live(receiver))
 }
 

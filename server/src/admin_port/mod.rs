@@ -35,6 +35,7 @@ use crate::lifecycle::bind_error::advice;
 use crate::net::bind::bind_tcp;
 use crate::net::workers::Workers;
 use crate::node::{Node, Shutdown};
+use crate::task;
 
 /// Most connections at a time.
 const CONNECTIONS_MAX: usize = 64;
@@ -62,7 +63,7 @@ pub fn start(node: &Arc<Node>, workers: &Arc<Workers>) -> io::Result<()> {
         io::Error::new(error.kind(), text)
     })?;
     tracing::info!("The admin port listens on {host}:{port}");
-    tokio::spawn(accept(Arc::clone(node), Arc::clone(workers), listener));
+    task::spawn(accept(Arc::clone(node), Arc::clone(workers), listener));
     Ok(())
 }
 
@@ -100,7 +101,7 @@ async fn accept(node: Arc<Node>, workers: Arc<Workers>, listener: TcpListener) {
                 let local = stream.local_addr().map(|addr| addr.to_string()).unwrap_or_default();
                 let peer = Arc::new(Peer::new(addr, local));
                 let server = (Arc::clone(&node), Arc::clone(&workers));
-                let task = tokio::spawn(shake(server, stream, Arc::clone(&peer)));
+                let task = task::spawn(shake(server, stream, Arc::clone(&peer)));
                 visitors.0.push_back((peer, task.abort_handle()));
             }
             Err(error) => {

@@ -20,6 +20,7 @@ use crate::lifecycle::raft::raft_dir;
 use crate::lifecycle::restart::{self, Files, restart};
 use crate::lifecycle::shared_settings::{Entering, enter};
 use crate::node::{Node, steady_us};
+use crate::task;
 
 /// Keeps a fault that a restart does not cure from taking all of a processor.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
@@ -119,11 +120,11 @@ impl Site for Peers<'_> {
 /// Lets a node whose data is loaded find its cluster, by `raft-peers` or `raft-join`.
 pub fn start(node: &Arc<Node>) {
     let Some(cluster) = node.groups.get().filter(|_| !node.settings.raft_peers().is_empty()) else {
-        tokio::spawn(join_any(Arc::clone(node)));
+        task::spawn(join_any(Arc::clone(node)));
         return;
     };
     let (node, cluster) = (Arc::clone(node), Arc::clone(cluster));
-    tokio::spawn(async move {
+    task::spawn(async move {
         let (why, files) = match (Former { cluster: &cluster, site: &Peers(&node) }).run().await {
             Restart::AsItIs(why) => (why, Files::Kept),
             Restart::Replaced => ("the cluster has gone on without it".to_owned(), Files::SetAside),

@@ -9,6 +9,7 @@ use holdfast_cluster::remote::{Request, Response};
 
 use crate::node::Node;
 use crate::route::{census, memory};
+use crate::task;
 
 /// How often a leader asks all nodes for the holders of locks.
 const HOLDERS_EVERY: Duration = Duration::from_millis(500);
@@ -16,10 +17,10 @@ const HOLDERS_EVERY: Duration = Duration::from_millis(500);
 /// Starts the tasks, if the node runs Raft. They end with the process.
 pub fn start(home: &Arc<Node>) {
     if let Some(groups) = home.groups.get() {
-        tokio::spawn(Arc::clone(groups).watch_for_missed_messages());
-        tokio::spawn(memory::relieve(Arc::clone(home), Arc::clone(groups)));
-        tokio::spawn(census::run(Arc::clone(home), Arc::clone(groups)));
-        tokio::spawn(follow_holders(Arc::clone(home), Arc::clone(groups)));
+        task::spawn(Arc::clone(groups).watch_for_missed_messages());
+        task::spawn(memory::relieve(Arc::clone(home), Arc::clone(groups)));
+        task::spawn(census::run(Arc::clone(home), Arc::clone(groups)));
+        task::spawn(follow_holders(Arc::clone(home), Arc::clone(groups)));
     }
 }
 

@@ -20,6 +20,7 @@ use super::shared_settings;
 use crate::acl::{self, User};
 use crate::node::Node;
 use crate::route::shared;
+use crate::task;
 
 /// The AUX field of an RDB file.
 pub const FIELD: &str = "holdfast-profile";
@@ -112,7 +113,7 @@ pub fn begin(node: &Arc<Node>) -> Result<(), String> {
             "{} users and settings come from the backup that was restored here",
             items.count()
         );
-        node.settings.raft().then(|| tokio::spawn(share(Arc::clone(node), items)));
+        node.settings.raft().then(|| task::spawn(share(Arc::clone(node), items)));
     }
     Ok(())
 }

@@ -28,6 +28,7 @@ use crate::route::groups::{Server, node_of};
 use crate::route::member::Member;
 use crate::route::peers;
 use crate::route::wake::timer;
+use crate::task;
 
 /// The directory of a node's Raft files.
 #[must_use]
@@ -121,16 +122,16 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
     };
     let listeners = bind(node, raft_port, &secret)?;
     // Before the log is applied, which changes the users.
-    tokio::spawn(Configured::of(node).compare_when_caught_up(Arc::clone(node)));
+    task::spawn(Configured::of(node).compare_when_caught_up(Arc::clone(node)));
     let here = Arc::new(Member::new(Arc::clone(node)));
     let raft = RaftNode::start(options, Arc::clone(applied), here).await?;
     node.replica.set_raft(Arc::clone(&raft));
     let server = Server { home: Arc::clone(node), start_tasks };
     let groups = Cluster::start(Arc::clone(&raft), Box::new(server)).await?;
     let _ = node.groups.set(Arc::clone(&groups));
-    tokio::spawn(follow_elections(Arc::clone(node), raft.follow_leader()));
+    task::spawn(follow_elections(Arc::clone(node), raft.follow_leader()));
     for listener in listeners {
-        tokio::spawn(server::run(Arc::clone(&groups), listener));
+        task::spawn(server::run(Arc::clone(&groups), listener));
     }
     if raft.running().is_none() && settings.raft_peers().is_empty() {
         tracing::info!("this node belongs to no cluster yet: RAFT.CLUSTER INIT or JOIN");

@@ -10,6 +10,7 @@ use holdfast_tls::{ClientCertificates, Loaded, Options};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::node::Node;
+use crate::task;
 
 /// How often the files are checked for changes.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -88,7 +89,7 @@ pub fn begin(node: &Arc<Node>) -> Result<(), String> {
     node.config.on_change(DIRECTIVES, move |settings| {
         tls.renew(|| read(settings)).inspect_err(|error| tracing::warn!("TLS: {error}"))
     });
-    tokio::spawn(follow_files(Arc::clone(node)));
+    task::spawn(follow_files(Arc::clone(node)));
     Ok(())
 }
 

@@ -17,6 +17,7 @@ use super::listener::{Layer, accept_tcp, accept_unix};
 use super::workers::Workers;
 use crate::lifecycle::bind_error::advice;
 use crate::node::Node;
+use crate::task;
 
 /// What the TCP sockets are bound to: the port and the addresses of `bind`.
 type Addresses = (u16, Arc<[String]>);
@@ -84,7 +85,7 @@ impl Listeners {
     /// `bind`.
     pub fn accept(self, node: &Arc<Node>, workers: &Arc<Workers>) {
         if let Some((listener, path)) = self.unix {
-            tokio::spawn(accept_unix(Arc::clone(node), Arc::clone(workers), listener, path));
+            task::spawn(accept_unix(Arc::clone(node), Arc::clone(workers), listener, path));
         }
         follow_changes((node, workers), Layer::Plain, self.tcp, &["port", "bind"]);
         follow_changes((node, workers), Layer::Tls, self.tls, &["tls-port", "bind"]);
@@ -114,7 +115,7 @@ fn serve(
     layer: Layer,
 ) -> Vec<JoinHandle<()>> {
     let accept =
-        |listener| tokio::spawn(accept_tcp(Arc::clone(node), Arc::clone(workers), listener, layer));
+        |listener| task::spawn(accept_tcp(Arc::clone(node), Arc::clone(workers), listener, layer));
     sockets.into_iter().map(accept).collect()
 }
 

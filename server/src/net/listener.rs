@@ -23,6 +23,7 @@ use crate::acl::User;
 use crate::node::{Node, Shutdown};
 use crate::observe::Counter;
 use crate::session::Client;
+use crate::task;
 
 /// The error of a remote client in protected mode, while the default user has no password.
 const PROTECTED: &[u8] = b"-DENIED Holdfast is running in protected mode because protected mode \
@@ -224,7 +225,7 @@ fn begin(
     if let Some(text) = refusal {
         node.observe.stats.count(Counter::ConnectionsRejected);
         let mut stream = stream;
-        tokio::spawn(async move {
+        task::spawn(async move {
             let send = async {
                 stream.write_all(text).await?;
                 stream.shutdown().await

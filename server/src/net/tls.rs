@@ -16,6 +16,7 @@ use tokio::task::AbortHandle;
 
 use super::socket::Socket;
 use crate::node::Node;
+use crate::task;
 
 /// Maximum duration of a handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -44,7 +45,7 @@ impl Handshakes {
             oldest.abort();
         }
         let node = Arc::clone(node);
-        let task = tokio::spawn(async move {
+        let task = task::spawn(async move {
             match tokio::time::timeout(HANDSHAKE_TIMEOUT, shake(&node, stream)).await {
                 Ok(Ok(stream)) => admit(stream),
                 Ok(Err(error)) => tracing::debug!("TLS handshake with {peer} failed: {error}"),

@@ -74,10 +74,11 @@ pub fn start(config: &Config) -> io::Result<()> {
 
 fn announce(config: &Config) {
     tracing::info!(
-        "Holdfast {} is starting: pid {}, {} worker threads; to clients it is Redis 7.2.4",
+        "Holdfast {} is starting: pid {}, {} worker threads; to clients it is Redis 7.2.4; commit {}",
         env!("CARGO_PKG_VERSION"),
         std::process::id(),
         config.settings().worker_threads(),
+        env!("HOLDFAST_BUILT_FROM"),
     );
     match config.path() {
         Some(path) => tracing::info!("Configuration loaded from {}", path.display()),

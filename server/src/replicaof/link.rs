@@ -11,6 +11,7 @@ use super::stream::{Stream, earliest_at_source};
 use super::wire::{Failure, Wire, is_wanted};
 use crate::node::source::{Address, Link, Stage, Turn};
 use crate::node::{Node, Shutdown};
+use crate::task;
 
 /// Delay before the second attempt; it doubles with each further one.
 const RETRY_AFTER_MIN: Duration = Duration::from_millis(100);
@@ -28,7 +29,7 @@ pub(super) fn update_read_only(node: &Node) {
 /// Starts a link on a thread of its own. The task ends with it.
 pub(super) fn spawn(node: &Arc<Node>, turn: Turn, address: Address) -> JoinHandle<()> {
     let node = Arc::clone(node);
-    tokio::spawn(async move {
+    task::spawn(async move {
         let shared = Arc::clone(&node);
         let link = tokio::task::spawn_blocking(move || run(&shared, turn, &address));
         if link.await.is_err() {

@@ -27,6 +27,7 @@ use holdfast_cluster::threads::run_long;
 use crate::node::Node;
 use crate::node::source::Address;
 use crate::observe::logging::{self, Role};
+use crate::task;
 
 /// Applies changes of the settings of this module. Called once, at the start.
 pub fn follow_settings(node: &Arc<Node>) {
@@ -48,7 +49,7 @@ pub fn follow_settings(node: &Arc<Node>) {
 /// Begins to replicate what the configuration or the log names. Called once the data is loaded.
 pub fn start(node: &Arc<Node>) {
     if node.replica.log_time().is_some() {
-        tokio::spawn(cluster::run(Arc::clone(node)));
+        task::spawn(cluster::run(Arc::clone(node)));
     } else if let Some((host, port)) = node.config.source() {
         tracing::warn!(
             "'replicaof' is configured: every start replaces the data with that of {host}:{port}. \

@@ -17,6 +17,7 @@ use super::peers::{SUBSCRIBERS, patience};
 use super::waiting::Later;
 use crate::node::{Node, random_u64};
 use crate::pubsub::census::{Report, Reporter, Unsent};
+use crate::task;
 
 /// How often a node with subscribers reports without a change. A node that has restarted lacks its
 /// counts for this long.
@@ -64,7 +65,7 @@ fn others(node: &Arc<Node>, groups: &Arc<Cluster>) -> Vec<(NodeId, Arc<Unsent>)>
     let Some(own) = groups.home().running().map(|running| running.id) else { return Vec::new() };
     let unsent_to = |id| {
         let start = |unsent| {
-            tokio::spawn(report_to(Arc::clone(node), Arc::clone(groups), (own, id), unsent));
+            task::spawn(report_to(Arc::clone(node), Arc::clone(groups), (own, id), unsent));
         };
         (id, node.pubsub.changes().for_node(id, start))
     };

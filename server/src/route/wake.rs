@@ -35,6 +35,7 @@ use crate::node::waiters::{Blocked, Inner, Key, MemberTurns, Waiter};
 use crate::session::client::Unblock;
 use crate::session::tracking::{Reads, Tracked};
 use crate::session::{Client, Kill};
+use crate::task;
 
 impl Blocked {
     /// Returns the answer of a blocking command that must queue behind other clients, because they
@@ -208,7 +209,7 @@ impl Blocked {
             let mut items = Items::default();
             items.command(db, Touch::No, &args);
             // If this fails, the lock expires.
-            tokio::spawn(async move { groups.run_one(Access::Write, items).await });
+            task::spawn(async move { groups.run_one(Access::Write, items).await });
             return;
         }
         let mut effects = Effects::new(deliver::wanted_events(node));

@@ -14,6 +14,7 @@ use super::entrance::Entrance;
 use crate::node::Node;
 use crate::node::sentinel::is_on;
 use crate::route::peers;
+use crate::task;
 
 /// The channel that clients of Sentinel subscribe to.
 const SWITCH_MASTER: &[u8] = b"+switch-master";
@@ -25,8 +26,8 @@ const PORTS_EVERY: Duration = Duration::from_secs(1);
 /// Starts the tasks of a node with Raft. They end with the process.
 pub fn start(node: &Arc<Node>) {
     if let Some(raft) = node.replica.raft() {
-        tokio::spawn(follow_leader(Arc::clone(node), Arc::clone(raft)));
-        tokio::spawn(follow_ports(Arc::clone(node), Arc::clone(raft)));
+        task::spawn(follow_leader(Arc::clone(node), Arc::clone(raft)));
+        task::spawn(follow_ports(Arc::clone(node), Arc::clone(raft)));
     }
 }
 

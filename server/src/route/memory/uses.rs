@@ -13,6 +13,7 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::time::DbIndex;
 
 use crate::node::{Node, eviction};
+use crate::task;
 
 /// Reads are gathered for this long.
 const SEND_AFTER: Duration = Duration::from_millis(50);
@@ -27,7 +28,7 @@ pub fn note(node: &Arc<Node>, db: DbIndex, row: &Command, args: Args<'_>) {
     }
     let mut used = node.replica.used.lock();
     if used.is_empty() {
-        tokio::spawn(send(Arc::clone(node)));
+        task::spawn(send(Arc::clone(node)));
     }
     if used.len() < KEYS_MAX {
         row.each_named_key(args, |key| used.push((db, key.to_vec())));

@@ -31,6 +31,7 @@ use crate::node::Node;
 use crate::node::waiters::{Blocked, Key, MemberTurns, Waiter};
 use crate::session::Kill;
 use crate::session::client::Unblock;
+use crate::task;
 
 /// A waiting command that is about to be proposed.
 struct Claim {
@@ -88,7 +89,7 @@ impl Blocked {
         for key in ready {
             if self.locks.is_awaited(key.0, &key.1) && self.begins_turn(&key) {
                 let node = Arc::clone(node);
-                tokio::spawn(async move { node.replica.blocked.serve_lock(&node, key).await });
+                task::spawn(async move { node.replica.blocked.serve_lock(&node, key).await });
             }
         }
         if others.is_empty() {
@@ -99,7 +100,7 @@ impl Blocked {
         let is_awaited = self.locks.is_empty() || others.iter().any(exists);
         self.through_log.begun.fetch_add(1, SeqCst);
         let (node, (done, served)) = (Arc::clone(node), oneshot::channel());
-        tokio::spawn(async move {
+        task::spawn(async move {
             let blocked = &node.replica.blocked;
             let serving = blocked.through_log.serving.lock().await;
             let commits = blocked.serve_others(&node, others).await;
@@ -189,7 +190,7 @@ impl Blocked {
                     }
                     Running::Commits(end) => {
                         let node = Arc::clone(node);
-                        commits.push(tokio::spawn(async move {
+                        commits.push(task::spawn(async move {
                             let blocked = &node.replica.blocked;
                             if let Served::No(_) = blocked.answer(&node, claim, end.await) {
                                 // Rounds may have passed it by meanwhile.
@@ -237,7 +238,7 @@ impl Blocked {
                 return self.serve_later(node, waiting.0);
             };
             let node = Arc::clone(node);
-            tokio::spawn(async move { _ = node.replica.blocked.propose(&node, claim).await });
+            task::spawn(async move { _ = node.replica.blocked.propose(&node, claim).await });
             return;
         }
         let mut effects = Effects::new(EventClass::NONE);
@@ -446,7 +447,7 @@ impl Blocked {
         const DELAY: Duration = Duration::from_millis(10);
         let keys = self.inner().waiters.get(&arrival).map(|waiter| waiter.keys.clone());
         let node = Arc::clone(node);
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::time::sleep(DELAY).await;
             node.replica.blocked.serve_through_log(&node, keys.unwrap_or_default());
         });

@@ -135,9 +135,19 @@ impl std::error::Error for RdbError {}
 /// here. The keys before the error stay in the keyspace.
 pub fn read<R: Read>(
     keyspace: &Keyspace,
-    input: R,
+    mut input: R,
     options: ReadOptions,
     mut progress: impl FnMut(u64, &Loaded),
+) -> Result<Loaded, RdbError> {
+    read_any(keyspace, &mut input, options, &mut progress)
+}
+
+/// Not generic, so that the decoders are compiled once. The input is buffered here.
+fn read_any(
+    keyspace: &Keyspace,
+    input: &mut dyn Read,
+    options: ReadOptions,
+    mut progress: &mut dyn FnMut(u64, &Loaded),
 ) -> Result<Loaded, RdbError> {
     let mut reader = Reader {
         keyspace,

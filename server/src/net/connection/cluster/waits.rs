@@ -21,6 +21,7 @@ use crate::node::Node;
 use crate::route::cluster;
 use crate::route::{self, CommandEntry, groups};
 use crate::session::client::Unblock;
+use crate::task;
 
 /// Delay before a client queues again after a change of leader.
 const REPARK: Duration = Duration::from_millis(20);
@@ -269,7 +270,7 @@ impl Connection {
         self.session.client.hold_pushes(true);
         let Some(cluster) = self.node.groups.get().map(Arc::clone) else { return Ok(Ran::NotNow) };
         let (turn, mut position) = (turn.map(Arc::clone), self.session.position.clone());
-        let mut proposed = tokio::spawn(async move {
+        let mut proposed = task::spawn(async move {
             let Some(raft) = turn else {
                 let ends = cluster.run(&mut position, Access::Write, &items).await;
                 return Ok((position, ends.into_iter().collect::<Result<_, _>>()?));
@@ -284,7 +285,7 @@ impl Connection {
             Err(end) => {
                 let (node, command, db) =
                     (Arc::clone(&self.node), command.clone(), self.session.db);
-                tokio::spawn(async move {
+                task::spawn(async move {
                     if let Ok(Ok((_, outcomes))) = proposed.await {
                         give_back(&node, entry, &command, db, outcomes);
                     }

@@ -1,0 +1,86 @@
+//! The program `holdfast-server`: does what its command line asks.
+//!
+//! It is in the library, because a binary compiles every `async fn` that it awaits once more.
+
+mod directories;
+mod serve;
+mod tools;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use holdfast_config::{Config, Request, help};
+
+use crate::backup;
+use crate::lifecycle::{self, recovery};
+use crate::net::workers::Runtimes;
+use crate::observe::{daemon, logging};
+use serve::serve;
+use tools::{check, check_migration, repair_journal, told};
+
+/// Time for sending pending replies before the process ends.
+const DRAIN: Duration = Duration::from_millis(200);
+
+/// Runs the program to its end.
+#[must_use]
+pub fn main() -> ExitCode {
+    crate::commands::install();
+    lifecycle::restart::origin();
+    let config = match Config::from_args(std::env::args_os()) {
+        Ok(Request::Serve(config)) => *config,
+        Ok(Request::RepairJournal(dir)) => return repair_journal(dir),
+        Ok(Request::CheckMigration(address)) => return check_migration(&address),
+        Ok(Request::Check(config, text)) => return check(&config, &text),
+        Ok(Request::Restore(config, file)) => return told(recovery::restore(*config, &file)),
+        Ok(Request::Backup(config, url, task)) => return told(backup::run(*config, &url, &task)),
+        Ok(Request::ForceNewCluster(config)) => return told(recovery::force_new_cluster(&config)),
+        Ok(Request::Print(text)) => return told(Ok(text)),
+        Ok(Request::Version) => return told(Ok(help::version(env!("HOLDFAST_BUILT_FROM")))),
+        Err(error) => {
+            use std::io::Write;
+            let _ = writeln!(std::io::stderr(), "{error}");
+            return ExitCode::FAILURE;
+        }
+    };
+    if let Err(error) = crate::route::rename::apply(config.renamed_commands()) {
+        use std::io::Write;
+        let _ = writeln!(std::io::stderr(), "{error}");
+        return ExitCode::FAILURE;
+    }
+    match daemon::detach(config.settings()) {
+        Ok(false) => {}
+        Ok(true) => return ExitCode::SUCCESS,
+        Err(error) => return told(Err(format!("The server can't go to the background: {error}"))),
+    }
+    if let Err(error) = logging::start(&config) {
+        use std::io::Write;
+        let _ = writeln!(std::io::stderr(), "Can't open the log file: {error}");
+        return ExitCode::FAILURE;
+    }
+    holdfast_alloc::purge_sooner();
+    if config.settings().disable_thp() {
+        small_pages();
+    }
+    let count = config.settings().worker_threads();
+    // The tasks of a cluster's members need all threads, whatever their clients do.
+    match Runtimes::start(count, config.settings().raft()) {
+        Ok(runtimes) => {
+            let code = runtimes.run(|workers| serve(config, workers, count));
+            runtimes.end(DRAIN);
+            code
+        }
+        Err(error) => {
+            tracing::error!("the worker threads could not be started: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Disables transparent huge pages for the process. Otherwise each thread would have a huge page
+/// for each size of allocation, and hardly use it. The allocator requests none either (its feature
+/// `no_thp`), so that pages from before this call are small, too.
+fn small_pages() {
+    if let Err(error) = holdfast_os::disable_huge_pages() {
+        tracing::debug!(%error, "transparent huge pages could not be disabled");
+    }
+}
