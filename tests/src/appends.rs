@@ -75,7 +75,7 @@ impl Appends {
         Self { threads: threads.collect(), shared }
     }
 
-    /// Lets some transactions be scripts, and some moves block. The last release refuses both across groups.
+    /// Lets some transactions be scripts, and some moves block. Protocol 1 refuses both across groups.
     #[must_use]
     pub fn with_scripts(self) -> Self {
         self.shared.has_scripts.store(true, SeqCst);

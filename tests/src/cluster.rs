@@ -164,7 +164,7 @@ impl Node {
     /// When there is no program to start.
     pub fn spawn(&mut self) {
         let binary = self.place.program.clone().or_else(|| Kind::Ours.binary());
-        let binary = binary.expect("the server's binary");
+        let binary = binary.expect(crate::server::NOT_BUILT);
         let mut words = self.place.prefix.iter().map(OsString::from).collect::<Vec<_>>();
         words.push(binary.into());
         let raft_port = self.raft_port.to_string();

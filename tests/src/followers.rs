@@ -4,20 +4,17 @@ use std::time::Duration;
 
 use crate::client::{Client, Received};
 use crate::cluster::{Cluster, Node};
-use crate::server::{Kind, is_available};
 use crate::wait::{wait_until, wait_until_blocked};
 use crate::wire::Reply;
 
 /// Time limit, far longer than an election takes.
 pub const SOON: Duration = Duration::from_secs(20);
 
-/// Runs a check on a cluster of three nodes, if there is a server to test.
+/// Runs a check on a cluster of three nodes.
 pub fn with_three(check: impl FnOnce(&mut Cluster)) {
-    if is_available(Kind::Ours) {
-        let mut cluster = Cluster::new(3, &[]);
-        cluster.settle();
-        check(&mut cluster);
-    }
+    let mut cluster = Cluster::new(3, &[]);
+    cluster.settle();
+    check(&mut cluster);
 }
 
 /// Returns the indices of the followers.

@@ -6,12 +6,14 @@ use crate::wait::{TIME_LIMIT, is_true_within, wait_until, wait_until_within};
 use crate::wire::Reply;
 
 /// An element of RAFT.GROUP LIST.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Group {
     /// Its id.
     pub id: i64,
     /// Its first and its last slot.
     pub slots: (i64, i64),
+    /// How many of its first slots a merge has locked. Only its members know.
+    pub leaving_slots: i64,
     /// The id of its leader.
     pub leader: i64,
     /// The ids of its voters.
@@ -24,16 +26,25 @@ pub struct Group {
 
 /// Returns a field of an element of RAFT.GROUP LIST.
 pub(crate) fn field<'a>(group: &'a Reply, name: &str) -> &'a Reply {
-    let mut fields = group.elements().chunks(2);
-    &fields.find(|field| field[0].text() == name).expect("a field of the group")[1]
+    optional_field(group, name).expect("a field of the group")
+}
+
+fn optional_field<'a>(group: &'a Reply, name: &str) -> Option<&'a Reply> {
+    group.elements().chunks(2).find(|field| field[0].text() == name).map(|field| &field[1])
 }
 
 impl Group {
+    pub(crate) fn owns(&self, slot: i64) -> bool {
+        (self.slots.0..=self.slots.1).contains(&slot)
+    }
+
     pub(crate) fn of(reply: &Reply) -> Self {
         let field = |name| field(reply, name);
         Self {
             id: field("id").int(),
             slots: (field("first_slot").int(), field("last_slot").int()),
+            // Releases without merges lack the field.
+            leaving_slots: optional_field(reply, "leaving_slots").map_or(0, Reply::int),
             leader: field("leader_id").int(),
             voters: field("voters").elements().iter().map(Reply::int).collect(),
             learners: field("learners").elements().iter().map(Reply::int).collect(),

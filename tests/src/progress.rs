@@ -22,11 +22,13 @@ const COMMAND_INTERVAL: Duration = Duration::from_millis(5);
 /// If the group has no slots.
 #[must_use]
 pub fn key_in(group: &Group, prefix: &str) -> String {
-    let is_in = |key: &String| {
-        let slot = i64::from(redis_protocol::redis_keyslot(key.as_bytes()));
-        (group.slots.0..=group.slots.1).contains(&slot)
-    };
-    (0..1_000_000).map(|tag| format!("{prefix}{{{tag}}}")).find(is_in).expect("a key of the group")
+    key_with_slot(prefix, |slot| group.owns(slot)).expect("a key of the group")
+}
+
+/// Like [`key_in`], for the first key whose slot is wanted.
+pub(crate) fn key_with_slot(prefix: &str, is_wanted: impl Fn(i64) -> bool) -> Option<String> {
+    let is_in = |key: &String| is_wanted(redis_protocol::redis_keyslot(key.as_bytes()).into());
+    (0..1_000_000).map(|tag| format!("{prefix}{{{tag}}}")).find(is_in)
 }
 
 /// Returns one key of each group.

@@ -7,7 +7,6 @@ use crate::cluster::{Cluster, Node, Place};
 use crate::groups::Group;
 use crate::netns::Net;
 use crate::progress::{keys_in, time_to_serve};
-use crate::server::{Kind, is_available};
 use crate::skip_loudly;
 
 /// How long a cluster may take to serve while a fault lasts. Many times what it needs, because CI
@@ -33,8 +32,7 @@ impl Rig {
     /// When the cluster cannot be formed.
     #[must_use]
     pub fn on_loopback(nodes: usize, groups: usize, place: &Place) -> Option<Self> {
-        (is_available(Kind::Ours) && place.is_possible())
-            .then(|| Self::form(&vec![place.clone(); nodes], groups, None))
+        place.is_possible().then(|| Self::form(&vec![place.clone(); nodes], groups, None))
     }
 
     /// Like [`Rig::on_loopback`], with a network namespace for each node.
@@ -43,7 +41,7 @@ impl Rig {
     /// When the cluster cannot be formed.
     #[must_use]
     pub fn in_namespaces(nodes: usize, groups: usize, place: &Place) -> Option<Self> {
-        if !is_available(Kind::Ours) || !place.is_possible() {
+        if !place.is_possible() {
             return None;
         }
         let net = Net::new(nodes).map_err(|why| skip_loudly(&format!("faults of links: {why}")));

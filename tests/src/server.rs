@@ -24,6 +24,8 @@ const BLOCKS: u16 = 450;
 /// A process that runs many tests gives its oldest blocks back.
 const CLAIMS_MAX: usize = 50;
 const START_ATTEMPTS: usize = 5;
+pub(crate) const NOT_BUILT: &str =
+    "no server to test: run `cargo build --workspace --bins --tests`, or set HOLDFAST_SERVER_BIN";
 
 /// Which server to test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,11 +64,10 @@ impl Kind {
     }
 }
 
-/// Returns the kinds of server that this machine has. Reports a missing one, and fails the test if
-/// `HOLDFAST_REQUIRE` names it (`ours`, `oracle` or both).
+/// Returns the kinds of server that this machine has.
 ///
 /// # Panics
-/// When a required server is missing.
+/// As [`is_available`].
 #[must_use]
 pub fn available() -> Vec<Kind> {
     [Kind::Ours, Kind::Oracle].into_iter().filter(|&kind| is_available(kind)).collect()
@@ -75,22 +76,13 @@ pub fn available() -> Vec<Kind> {
 /// Whether `kind` can be started here. Reports it if not.
 ///
 /// # Panics
-/// If the server is missing and `HOLDFAST_REQUIRE` names it.
+/// If our server is missing: no test may pass without it.
 #[must_use]
 pub fn is_available(kind: Kind) -> bool {
     if kind.binary().is_some() {
         return true;
     }
-    let word = match kind {
-        Kind::Ours => "ours",
-        Kind::Oracle => "oracle",
-    };
-    let required = std::env::var("HOLDFAST_REQUIRE").unwrap_or_default();
-    assert!(
-        !required.split(',').any(|r| r == word),
-        "no {} to test, and HOLDFAST_REQUIRE={required}",
-        kind.name()
-    );
+    assert!(kind != Kind::Ours, "{NOT_BUILT}");
     skip_loudly(&format!("no {} on this machine", kind.name()));
     false
 }
@@ -162,7 +154,7 @@ impl Server {
         environment: &Environment,
     ) -> Self {
         let is_usual = program.is_none();
-        let program = program.or_else(|| kind.binary()).expect("the server's binary");
+        let program = program.or_else(|| kind.binary()).expect(NOT_BUILT);
         let started = with_free_ports(|| {
             let port = free_port();
             let mut process = Process::new(&format!("{} {port}", kind.name()));

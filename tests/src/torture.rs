@@ -13,6 +13,7 @@ mod conditions;
 mod faults;
 mod judge;
 mod machines;
+mod merges;
 mod nemesis;
 mod timeline;
 

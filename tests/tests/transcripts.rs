@@ -18,9 +18,6 @@ const WORKERS: usize = 4;
 
 #[test]
 fn our_server_follows_the_transcripts() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let pending = pending();
     let (skipped, corpus): (Vec<_>, Vec<_>) =
         corpus(Way::Alone).into_iter().partition(|t| pending.contains(&t.name));
@@ -110,9 +107,6 @@ fn a_node_without_replicas_follows_the_transcripts() {
 }
 
 fn play_to_ours(way: Way) {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut corpus = corpus(way);
     let in_cluster = way != Way::Journal;
     corpus.retain(|t| !in_cluster || NOT_IN_A_CLUSTER.iter().all(|(name, _)| t.name != *name));

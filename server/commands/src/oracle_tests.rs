@@ -1,7 +1,6 @@
 //! Runs random hash and list commands here and on a real Redis. Replies, keyspace events, numbers
-//! of changes and encodings must be equal. Run it by hand, with redis-server 7.0 in `PATH`:
-//!
-//! `HOLDFAST_ORACLE_ROUNDS=100000 cargo test -p holdfast-commands --release oracle -- --ignored`
+//! of changes and encodings must be equal. It needs redis-server 7.0 in `PATH`.
+//! `HOLDFAST_ORACLE_ROUNDS` and `HOLDFAST_ORACLE_SEED` choose other commands.
 
 // This test talks to a server, which the engine itself never does.
 #![allow(clippy::disallowed_methods, clippy::unwrap_used)]
@@ -66,14 +65,18 @@ fn words(line: &str) -> Vec<Vec<u8>> {
 }
 
 impl Oracle {
-    fn start() -> Self {
+    fn start() -> Option<Self> {
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let server = Command::new("redis-server")
             .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""])
             .args(["--notify-keyspace-events", "EA"])
             .stdout(Stdio::null())
-            .spawn()
-            .expect("redis-server is on the path");
+            .spawn();
+        let Ok(server) = server else {
+            // The test harness captures `eprintln!`, but not a direct handle.
+            writeln!(std::io::stderr(), "\n!!! SKIPPED: no redis-server on this machine").unwrap();
+            return None;
+        };
         let connect = || loop {
             match TcpStream::connect(("127.0.0.1", port)) {
                 Ok(stream) => break BufReader::new(stream),
@@ -84,7 +87,7 @@ impl Oracle {
         send(&mut oracle.subscriber, &words("PSUBSCRIBE __keyevent@0__:* sync"));
         receive(&mut oracle.subscriber);
         receive(&mut oracle.subscriber);
-        oracle
+        Some(oracle)
     }
 
     fn run(&mut self, args: &[Vec<u8>]) -> Reply {
@@ -310,12 +313,12 @@ fn is_known(line: &str, theirs: &str) -> bool {
 }
 
 #[test]
-#[ignore = "wants a redis-server 7.0 on the path; run by hand"]
 fn random_commands_answer_as_redis() {
     let rounds =
         std::env::var("HOLDFAST_ORACLE_ROUNDS").map_or(20_000, |text| text.parse().unwrap());
     let seed = std::env::var("HOLDFAST_ORACLE_SEED").map_or(1, |text| text.parse().unwrap());
-    let (mut oracle, mut bench, mut draw) = (Oracle::start(), Bench::new(), Draw(seed));
+    let Some(mut oracle) = Oracle::start() else { return };
+    let (mut bench, mut draw) = (Bench::new(), Draw(seed));
     let (mut changes, mut errors, mut differing) = (0, 0, Vec::new());
     for round in 0..rounds {
         let template = TEMPLATES[draw.below(TEMPLATES.len())];
@@ -356,9 +359,8 @@ fn random_commands_answer_as_redis() {
 }
 
 #[test]
-#[ignore = "wants a redis-server 7.0 on the path; run by hand"]
 fn rows_are_those_of_redis() {
-    let mut oracle = Oracle::start();
+    let Some(mut oracle) = Oracle::start() else { return };
     let mut differing = Vec::new();
     for row in table().rows() {
         let ours = matches!(

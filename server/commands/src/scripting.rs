@@ -314,7 +314,7 @@ impl ScriptCaller<'_, '_> {
         }
         let Some(row) = self.engine.find(args) else { return Ok(Callee::Server) };
         if row.protocol > self.view.context().protocol {
-            // Members of the last release do not know it, and must end up with the same data.
+            // Members of protocol 1 do not know it, and must end up with the same data.
             return Err(UNKNOWN);
         }
         if !row.accepts(args.len()) {

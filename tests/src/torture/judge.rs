@@ -4,9 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::machines::{Machines, ask};
+use super::merges::stalled_slots;
 use super::timeline::Timeline;
 use crate::groups::Group;
-use crate::progress::{key_in, time_to_serve_through};
+use crate::progress::{key_in, key_with_slot, time_to_serve_through};
 use crate::wait::TIME_LIMIT;
 
 /// The groups as each working node knows them.
@@ -88,8 +89,18 @@ pub(super) fn judge(
     // A move that was under way may have given a group other voters.
     machines.watch(timeline);
     let views = Views::gather(machines);
-    let stuck = due.into_iter().zip(outcomes).filter_map(|(group, outcome)| {
-        let (why, hubs) = (outcome.err()?, views.hubs(group, machines, forgetful));
+    let has_majority = |group: &Group| !views.hubs(group, machines, forgetful).is_empty();
+    let stalled: Vec<_> =
+        views.0.values().flat_map(|groups| stalled_slots(groups, has_majority)).collect();
+    let failed = due.into_iter().zip(targets).zip(outcomes);
+    let stuck = failed.filter_map(|((group, (key, addrs)), outcome)| {
+        let (mut why, hubs) = (outcome.err()?, views.hubs(group, machines, forgetful));
+        let must_serve = |slot| group.owns(slot) && !stalled.iter().any(|it| it.contains(&slot));
+        let due_key = key_with_slot("progress", must_serve);
+        if due_key.as_ref() != Some(&key) {
+            timeline.note(&format!("{key} waits for a merge that has locked {stalled:?}"));
+            why = time_to_serve_through(&[(due_key?, addrs)], grace).pop()?.err()?;
+        }
         let hubs: Vec<i64> = hubs.into_iter().map(|at| machines.ids[at]).collect();
         let (id, voters) = (group.id, &group.voters);
         (!hubs.is_empty()).then(|| format!("group {id} of {voters:?} through {hubs:?}: {why}"))

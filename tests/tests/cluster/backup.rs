@@ -13,18 +13,11 @@ use std::time::Duration;
 
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Place};
-use holdfast_tests::server::{Kind, Server, is_available};
+use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 
 /// Limit on each part of an answer.
 const PATIENCE: Duration = Duration::from_secs(10);
-
-/// Runs a check if there is a server to test.
-fn with_server(check: impl FnOnce()) {
-    if is_available(Kind::Ours) {
-        check();
-    }
-}
 
 /// Runs the server's binary to its end.
 pub(crate) fn run(args: &[&str]) -> Output {
@@ -51,41 +44,39 @@ fn back_up(node: &Node) {
 /// also says where in the log it was taken.
 #[test]
 fn every_member_writes_a_backup_at_one_position_of_the_log() {
-    with_server(|| {
-        let mut cluster = Cluster::new(3, &[]);
-        let ends = Arc::new(AtomicBool::new(false));
-        assert!(cluster.client().line("MSET a 0 b 0").is_ok());
-        cluster.settle();
-        let (mut writer, stop) = (cluster.client(), Arc::clone(&ends));
-        let writing = std::thread::spawn(move || {
-            while !stop.load(Ordering::Relaxed) {
-                writer.line("MULTI");
-                writer.line("INCR a");
-                writer.line("INCR b");
-                writer.line("EXEC");
-            }
-        });
-        for node in &cluster.nodes {
-            back_up(node);
-            let file = std::fs::read(node.dir().join("dump.rdb")).unwrap();
-            for field in ["raft-cluster-id", "raft-term", "raft-index"] {
-                assert!(file.windows(field.len()).any(|part| part == field.as_bytes()), "{field}");
-            }
-            let place = tempdir(&format!("backup-{}", node.port));
-            let done = restore(&node.dir().join("dump.rdb"), &place);
-            assert!(done.status.success(), "{done:?}");
-            let told = String::from_utf8_lossy(&done.stdout).into_owned();
-            assert!(told.contains(&node.info("raft_cluster_id").unwrap()), "{told}");
-            let dump = std::fs::read(place.join("dump.rdb")).unwrap();
-            let server = Server::start_with_files(Kind::Ours, &[], &[("dump.rdb", &dump[..])]);
-            let values = server.client().line("MGET a b").texts();
-            assert_eq!(values[0], values[1], "half of a transaction is in the backup");
-            std::fs::remove_dir_all(&place).unwrap();
+    let mut cluster = Cluster::new(3, &[]);
+    let ends = Arc::new(AtomicBool::new(false));
+    assert!(cluster.client().line("MSET a 0 b 0").is_ok());
+    cluster.settle();
+    let (mut writer, stop) = (cluster.client(), Arc::clone(&ends));
+    let writing = std::thread::spawn(move || {
+        while !stop.load(Ordering::Relaxed) {
+            writer.line("MULTI");
+            writer.line("INCR a");
+            writer.line("INCR b");
+            writer.line("EXEC");
         }
-        ends.store(true, Ordering::Relaxed);
-        writing.join().unwrap();
-        cluster.assert_alike();
     });
+    for node in &cluster.nodes {
+        back_up(node);
+        let file = std::fs::read(node.dir().join("dump.rdb")).unwrap();
+        for field in ["raft-cluster-id", "raft-term", "raft-index"] {
+            assert!(file.windows(field.len()).any(|part| part == field.as_bytes()), "{field}");
+        }
+        let place = tempdir(&format!("backup-{}", node.port));
+        let done = restore(&node.dir().join("dump.rdb"), &place);
+        assert!(done.status.success(), "{done:?}");
+        let told = String::from_utf8_lossy(&done.stdout).into_owned();
+        assert!(told.contains(&node.info("raft_cluster_id").unwrap()), "{told}");
+        let dump = std::fs::read(place.join("dump.rdb")).unwrap();
+        let server = Server::start_with_files(Kind::Ours, &[], &[("dump.rdb", &dump[..])]);
+        let values = server.client().line("MGET a b").texts();
+        assert_eq!(values[0], values[1], "half of a transaction is in the backup");
+        std::fs::remove_dir_all(&place).unwrap();
+    }
+    ends.store(true, Ordering::Relaxed);
+    writing.join().unwrap();
+    cluster.assert_alike();
 }
 
 /// A directory that does not exist yet.
@@ -97,42 +88,40 @@ fn tempdir(name: &str) -> std::path::PathBuf {
 
 #[test]
 fn a_backup_founds_a_new_cluster_with_greater_tokens() {
-    with_server(|| {
-        let mut cluster = Cluster::new(1, &[]);
-        let mut client = cluster.client();
-        assert!(client.line("SET k v").is_ok());
-        let last = token(&mut client, "before");
-        assert!(client.line("SAVE").is_ok());
-        let backup = cluster.nodes[0].dir().join("dump.rdb");
-        // Not into the directory of a member, whether it runs or not.
-        let told = restore(&backup, cluster.nodes[0].dir());
-        assert!(!told.status.success(), "{told:?}");
-        assert!(String::from_utf8_lossy(&told.stderr).contains("another server uses"), "{told:?}");
-        cluster.nodes[0].kill();
-        let told = restore(&backup, cluster.nodes[0].dir());
-        assert!(String::from_utf8_lossy(&told.stderr).contains("holds a member"), "{told:?}");
+    let mut cluster = Cluster::new(1, &[]);
+    let mut client = cluster.client();
+    assert!(client.line("SET k v").is_ok());
+    let last = token(&mut client, "before");
+    assert!(client.line("SAVE").is_ok());
+    let backup = cluster.nodes[0].dir().join("dump.rdb");
+    // Not into the directory of a member, whether it runs or not.
+    let told = restore(&backup, cluster.nodes[0].dir());
+    assert!(!told.status.success(), "{told:?}");
+    assert!(String::from_utf8_lossy(&told.stderr).contains("another server uses"), "{told:?}");
+    cluster.nodes[0].kill();
+    let told = restore(&backup, cluster.nodes[0].dir());
+    assert!(String::from_utf8_lossy(&told.stderr).contains("holds a member"), "{told:?}");
 
-        let mut node = Node::new(&[]);
-        assert_eq!(node.stop(), Some(0));
-        // Nothing of a cut file is taken over.
-        let whole = std::fs::read(&backup).unwrap();
-        let cut = node.dir().join("cut");
-        std::fs::write(&cut, &whole[..whole.len() - 9]).unwrap();
-        let told = restore(&cut, node.dir());
-        assert!(!told.status.success(), "{told:?}");
-        assert!(String::from_utf8_lossy(&told.stderr).contains("cannot be restored"), "{told:?}");
-        assert!(!node.dir().join("dump.rdb").exists());
+    let mut node = Node::new(&[]);
+    assert_eq!(node.stop(), Some(0));
+    // Nothing of a cut file is taken over.
+    let whole = std::fs::read(&backup).unwrap();
+    let cut = node.dir().join("cut");
+    std::fs::write(&cut, &whole[..whole.len() - 9]).unwrap();
+    let told = restore(&cut, node.dir());
+    assert!(!told.status.success(), "{told:?}");
+    assert!(String::from_utf8_lossy(&told.stderr).contains("cannot be restored"), "{told:?}");
+    assert!(!node.dir().join("dump.rdb").exists());
 
-        let told = restore(&backup, node.dir());
-        assert!(told.status.success(), "{told:?}");
-        node.start();
-        let mut restored = Cluster::form(std::iter::once(node));
-        restored.add(&[]);
-        let mut client = restored.client();
-        assert_eq!(client.line("GET k").text(), "v");
-        assert!(token(&mut client, "after") > last + 1_000_000);
-        restored.assert_alike();
-    });
+    let told = restore(&backup, node.dir());
+    assert!(told.status.success(), "{told:?}");
+    node.start();
+    let mut restored = Cluster::form(std::iter::once(node));
+    restored.add(&[]);
+    let mut client = restored.client();
+    assert_eq!(client.line("GET k").text(), "v");
+    assert!(token(&mut client, "after") > last + 1_000_000);
+    restored.assert_alike();
 }
 
 /// Takes a lock and returns its token.
@@ -143,25 +132,23 @@ fn token(client: &mut Client, key: &str) -> i64 {
 /// What `redis-cli --rdb` sends.
 #[test]
 fn sync_sends_a_snapshot_to_clients_that_want_no_more() {
-    with_server(|| {
-        let cluster = Cluster::new(2, &[]);
-        assert!(cluster.nodes[0].client().line("SET k v").is_ok());
-        for node in &cluster.nodes {
-            let mut client = node.client();
-            assert!(client.line("REPLCONF rdb-only 1").is_ok());
-            client.send_raw(b"SYNC\r\nPING\r\n").unwrap();
-            let mut header = Vec::new();
-            while !header.ends_with(b"\r\n") {
-                let next = client.receive_raw(1, PATIENCE);
-                assert!(!next.is_empty(), "the server sent only {header:?}");
-                header.extend(next);
-            }
-            let len = String::from_utf8_lossy(&header[1..]).trim().parse::<usize>().unwrap();
-            let file = client.receive_raw(len, PATIENCE);
-            assert!(file.starts_with(b"REDIS") && file.len() == len, "{} of {len}", file.len());
-            assert_eq!(client.read().text(), "PONG");
+    let cluster = Cluster::new(2, &[]);
+    assert!(cluster.nodes[0].client().line("SET k v").is_ok());
+    for node in &cluster.nodes {
+        let mut client = node.client();
+        assert!(client.line("REPLCONF rdb-only 1").is_ok());
+        client.send_raw(b"SYNC\r\nPING\r\n").unwrap();
+        let mut header = Vec::new();
+        while !header.ends_with(b"\r\n") {
+            let next = client.receive_raw(1, PATIENCE);
+            assert!(!next.is_empty(), "the server sent only {header:?}");
+            header.extend(next);
         }
-    });
+        let len = String::from_utf8_lossy(&header[1..]).trim().parse::<usize>().unwrap();
+        let file = client.receive_raw(len, PATIENCE);
+        assert!(file.starts_with(b"REDIS") && file.len() == len, "{} of {len}", file.len());
+        assert_eq!(client.read().text(), "PONG");
+    }
 }
 
 /// Gives a server one of each thing that is no plain key. Returns the id of a lease.
@@ -198,24 +185,21 @@ fn assert_furnished(client: &mut Client, lease: i64) {
 
 #[test]
 fn a_file_has_users_settings_and_leases_at_any_number_of_groups() {
-    with_server(|| {
-        for groups in [1, 4] {
-            let cluster = Cluster::with_groups(&[Place::default()], groups, &[]);
-            let mut client = cluster.nodes[0].client();
-            let lease = furnish(&mut client);
-            assert!(
-                client.line(&format!("LEASE.RENEW {lease}")).int() > 0
-                    && client.line("SAVE").is_ok()
-            );
-            let mut node = Node::unstarted(&Place::default(), &Vec::new());
-            assert!(restore(&cluster.nodes[0].dir().join("dump.rdb"), node.dir()).status.success());
-            node.start();
-            let mut restored = Cluster::form(std::iter::once(node));
-            wait_until("the log has the users", || {
-                !restored.nodes[0].dir().join("restored.acl").exists()
-            });
-            restored.add(&[]);
-            assert_furnished(&mut restored.nodes[1].client(), lease);
-        }
-    });
+    for groups in [1, 4] {
+        let cluster = Cluster::with_groups(&[Place::default()], groups, &[]);
+        let mut client = cluster.nodes[0].client();
+        let lease = furnish(&mut client);
+        assert!(
+            client.line(&format!("LEASE.RENEW {lease}")).int() > 0 && client.line("SAVE").is_ok()
+        );
+        let mut node = Node::unstarted(&Place::default(), &Vec::new());
+        assert!(restore(&cluster.nodes[0].dir().join("dump.rdb"), node.dir()).status.success());
+        node.start();
+        let mut restored = Cluster::form(std::iter::once(node));
+        wait_until("the log has the users", || {
+            !restored.nodes[0].dir().join("restored.acl").exists()
+        });
+        restored.add(&[]);
+        assert_furnished(&mut restored.nodes[1].client(), lease);
+    }
 }

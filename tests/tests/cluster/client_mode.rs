@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node};
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
 
 const STANDALONE: [&str; 2] = ["--raft-client-mode", "standalone"];
@@ -22,9 +21,6 @@ fn greeting(client: &mut Client) -> [String; 2] {
 
 #[test]
 fn in_standalone_mode_every_node_is_a_plain_master() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let cluster = Cluster::new(3, &STANDALONE);
     for node in &cluster.nodes {
         let mut client = node.client();
@@ -57,9 +53,6 @@ fn in_standalone_mode_every_node_is_a_plain_master() {
 
 #[test]
 fn the_mode_is_a_setting_of_each_node() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(2, &["--raft-election-timeout", "2000"]);
     let leader = cluster.leader();
     let mut client = cluster.nodes[1 - leader].client();
@@ -73,9 +66,6 @@ fn the_mode_is_a_setting_of_each_node() {
 
 #[test]
 fn a_client_is_unblocked_and_killed_through_any_node() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let start = |mode| Node::new(&["--raft-client-mode", mode, "--raft-election-timeout", "2000"]);
     let nodes = ["cluster", "standalone", "cluster"].map(start);
     let mut early = nodes[1].client();
@@ -116,9 +106,6 @@ fn a_client_is_unblocked_and_killed_through_any_node() {
 
 #[test]
 fn ipv6_hosts_have_no_brackets() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     // A cluster of one never connects to its own address.
     let cluster = Cluster::new(1, &["--raft-announce", "[::1]"]);
     let (mut client, port) = (cluster.nodes[0].client(), cluster.nodes[0].port);

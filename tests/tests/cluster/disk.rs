@@ -10,20 +10,12 @@ use std::time::{Duration, Instant};
 
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::{Cluster, Node, Place};
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::skip_loudly;
 use holdfast_tests::slow_disk;
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until, wait_until_within};
 
 /// Every client must get a reply within this time, whatever the disk does.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(8);
-
-/// Runs a check if there is a server to test.
-fn with_server(check: impl FnOnce()) {
-    if is_available(Kind::Ours) {
-        check();
-    }
-}
 
 fn snapshots(node: &Node, ending: &str) -> Vec<PathBuf> {
     let dir = fs::read_dir(node.dir().join("raft/snapshot"));
@@ -46,71 +38,65 @@ fn fill(cluster: &mut Cluster, count: usize) {
 
 #[test]
 fn a_snapshot_that_breaks_off_is_sent_again() {
-    with_server(|| {
-        let small = ["--raft-snapshot-log-size", "1mb"];
-        let mut cluster = Cluster::new(3, &small);
-        let leader = cluster.leader();
-        let lagging = (leader + 1) % 3;
-        cluster.nodes[lagging].kill();
-        fill(&mut cluster, 2_000);
-        // Kill the receiver during the transfer, several times, and then the sender.
-        let mut caught = 0;
-        for _ in 0..6 {
-            cluster.nodes[lagging].spawn();
-            let deadline = Instant::now() + Duration::from_secs(10);
-            let begun = |node: &Node| {
-                let parts = snapshots(node, "part");
-                parts.iter().any(|path| fs::metadata(path).is_ok_and(|file| file.len() > 0))
-            };
-            while !begun(&cluster.nodes[lagging]) && Instant::now() < deadline {
-                // A transfer is short, so look often.
-                std::thread::sleep(Duration::from_micros(200));
-            }
-            let received = cluster.nodes[lagging].number("raft_snapshot_index") > 0;
-            cluster.nodes[lagging].kill();
-            if received {
-                break;
-            }
-            caught += 1;
-        }
-        println!("broken off {caught} times");
+    let small = ["--raft-snapshot-log-size", "1mb"];
+    let mut cluster = Cluster::new(3, &small);
+    let leader = cluster.leader();
+    let lagging = (leader + 1) % 3;
+    cluster.nodes[lagging].kill();
+    fill(&mut cluster, 2_000);
+    // Kill the receiver during the transfer, several times, and then the sender.
+    let mut caught = 0;
+    for _ in 0..6 {
         cluster.nodes[lagging].spawn();
-        let leader = cluster.leader();
-        cluster.nodes[leader].kill();
-        cluster.nodes[leader].start();
-        cluster.assert_alike();
-        // A part file may also belong to a transfer in progress. That one ends.
-        wait_until("no broken part is left", || {
-            snapshots(&cluster.nodes[lagging], "part").is_empty()
-        });
-    });
+        let deadline = Instant::now() + Duration::from_secs(10);
+        let begun = |node: &Node| {
+            let parts = snapshots(node, "part");
+            parts.iter().any(|path| fs::metadata(path).is_ok_and(|file| file.len() > 0))
+        };
+        while !begun(&cluster.nodes[lagging]) && Instant::now() < deadline {
+            // A transfer is short, so look often.
+            std::thread::sleep(Duration::from_micros(200));
+        }
+        let received = cluster.nodes[lagging].number("raft_snapshot_index") > 0;
+        cluster.nodes[lagging].kill();
+        if received {
+            break;
+        }
+        caught += 1;
+    }
+    println!("broken off {caught} times");
+    cluster.nodes[lagging].spawn();
+    let leader = cluster.leader();
+    cluster.nodes[leader].kill();
+    cluster.nodes[leader].start();
+    cluster.assert_alike();
+    // A part file may also belong to a transfer in progress. That one ends.
+    wait_until("no broken part is left", || snapshots(&cluster.nodes[lagging], "part").is_empty());
 }
 
 #[test]
 fn a_snapshot_that_was_cut_is_refused_at_the_start() {
-    with_server(|| {
-        let mut cluster = Cluster::new(3, &["--raft-snapshot-log-size", "1mb"]);
-        fill(&mut cluster, 300);
-        let leader = cluster.leader();
-        let place = (leader + 1) % 3;
-        let node = &mut cluster.nodes[place];
-        wait_until("the node has a snapshot", || !snapshots(node, "snap").is_empty());
-        assert_eq!(node.stop(), Some(0));
-        let path = snapshots(node, "snap").pop().unwrap();
-        let whole = fs::read(&path).unwrap();
-        let mut flipped = whole.clone();
-        flipped[whole.len() / 2] ^= 1;
-        for damaged in [&whole[..whole.len() / 2], &flipped] {
-            fs::write(&path, damaged).unwrap();
-            node.spawn();
-            assert_eq!(node.wait_exit(TIME_LIMIT), Some(1));
-            assert!(node.log().contains("is corrupt"), "{}", node.log());
-            assert!(node.log().contains("RAFT.NODE REMOVE"), "{}", node.log());
-        }
-        fs::write(&path, &whole).unwrap();
-        node.start();
-        cluster.assert_alike();
-    });
+    let mut cluster = Cluster::new(3, &["--raft-snapshot-log-size", "1mb"]);
+    fill(&mut cluster, 300);
+    let leader = cluster.leader();
+    let place = (leader + 1) % 3;
+    let node = &mut cluster.nodes[place];
+    wait_until("the node has a snapshot", || !snapshots(node, "snap").is_empty());
+    assert_eq!(node.stop(), Some(0));
+    let path = snapshots(node, "snap").pop().unwrap();
+    let whole = fs::read(&path).unwrap();
+    let mut flipped = whole.clone();
+    flipped[whole.len() / 2] ^= 1;
+    for damaged in [&whole[..whole.len() / 2], &flipped] {
+        fs::write(&path, damaged).unwrap();
+        node.spawn();
+        assert_eq!(node.wait_exit(TIME_LIMIT), Some(1));
+        assert!(node.log().contains("is corrupt"), "{}", node.log());
+        assert!(node.log().contains("RAFT.NODE REMOVE"), "{}", node.log());
+    }
+    fs::write(&path, &whole).unwrap();
+    node.start();
+    cluster.assert_alike();
 }
 
 /// A small file system in memory; unmounted when dropped.
@@ -179,115 +165,107 @@ fn assert_kept(client: &mut Client, keys: &[String]) {
 
 #[test]
 fn a_full_disk_holds_up_its_node_alone_until_there_is_room() {
-    with_server(|| {
-        // The log has room for two files.
-        let disk = match Mount::new("150m") {
-            Ok(disk) => disk,
-            Err(why) => return skip_loudly(&format!("a full disk: {why}")),
-        };
-        let mut cluster = Cluster::new(2, &[]);
-        let dir = disk.0.display().to_string();
-        let full = cluster.add(&["--dir", &dir]);
-        let id = cluster.nodes[full].number("raft_node_id").to_string();
-        let moved = cluster.client().cmd(&["RAFT.TRANSFER_LEADER", &id]).text();
-        assert!(moved.starts_with("OK"), "{moved}");
-        assert_eq!(cluster.leader(), full);
-        let acknowledged = fill_disk(&cluster.nodes[full]);
-        let log = cluster.nodes[full].log();
-        assert!(log.contains("has no room on its disk: No space left"), "{log}");
-        // Another node takes over, and no acknowledged write is lost.
-        wait_until("another node leads", || cluster.leader() != full);
-        let mut client = cluster.client();
-        assert!(client.line("SET k v").is_ok());
-        assert_kept(&mut client, &acknowledged);
-        // Once there is room again, the node continues without a restart.
-        mount(&["-o", "remount,size=2g"], &disk.0).unwrap();
-        wait_until("the node writes again", || {
-            cluster.nodes[full].info("raft_error").as_deref() == Some("")
-        });
-        cluster.assert_alike();
-        assert!(cluster.nodes[full].client().line("SET k w").is_ok());
-        drop(cluster);
+    // The log has room for two files.
+    let disk = match Mount::new("150m") {
+        Ok(disk) => disk,
+        Err(why) => return skip_loudly(&format!("a full disk: {why}")),
+    };
+    let mut cluster = Cluster::new(2, &[]);
+    let dir = disk.0.display().to_string();
+    let full = cluster.add(&["--dir", &dir]);
+    let id = cluster.nodes[full].number("raft_node_id").to_string();
+    let moved = cluster.client().cmd(&["RAFT.TRANSFER_LEADER", &id]).text();
+    assert!(moved.starts_with("OK"), "{moved}");
+    assert_eq!(cluster.leader(), full);
+    let acknowledged = fill_disk(&cluster.nodes[full]);
+    let log = cluster.nodes[full].log();
+    assert!(log.contains("has no room on its disk: No space left"), "{log}");
+    // Another node takes over, and no acknowledged write is lost.
+    wait_until("another node leads", || cluster.leader() != full);
+    let mut client = cluster.client();
+    assert!(client.line("SET k v").is_ok());
+    assert_kept(&mut client, &acknowledged);
+    // Once there is room again, the node continues without a restart.
+    mount(&["-o", "remount,size=2g"], &disk.0).unwrap();
+    wait_until("the node writes again", || {
+        cluster.nodes[full].info("raft_error").as_deref() == Some("")
     });
+    cluster.assert_alike();
+    assert!(cluster.nodes[full].client().line("SET k w").is_ok());
+    drop(cluster);
 }
 
 #[test]
 fn a_cluster_whose_disks_are_full_answers_and_goes_on_once_there_is_room() {
-    with_server(|| {
-        let disk = match Mount::new("150m") {
-            Ok(disk) => disk,
-            Err(why) => return skip_loudly(&format!("a full disk: {why}")),
-        };
-        let dir = disk.0.display().to_string();
-        let mut cluster = Cluster::new(1, &["--dir", &dir]);
-        let acknowledged = fill_disk(&cluster.nodes[0]);
-        let began = Instant::now();
-        let told = cluster.nodes[0].client().line("SET k v").text();
-        assert!(told.contains("MISCONF the Raft log cannot be written: No space left"), "{told}");
-        assert!(told.contains("goes on by itself"), "{told}");
-        assert!(began.elapsed() < Duration::from_secs(2), "refused at once");
-        mount(&["-o", "remount,size=2g"], &disk.0).unwrap();
-        wait_until("the node writes again", || cluster.nodes[0].client().line("SET k v").is_ok());
-        cluster.nodes[0].kill();
-        cluster.nodes[0].start();
-        assert_kept(&mut cluster.client(), &acknowledged);
-        drop(cluster);
-    });
+    let disk = match Mount::new("150m") {
+        Ok(disk) => disk,
+        Err(why) => return skip_loudly(&format!("a full disk: {why}")),
+    };
+    let dir = disk.0.display().to_string();
+    let mut cluster = Cluster::new(1, &["--dir", &dir]);
+    let acknowledged = fill_disk(&cluster.nodes[0]);
+    let began = Instant::now();
+    let told = cluster.nodes[0].client().line("SET k v").text();
+    assert!(told.contains("MISCONF the Raft log cannot be written: No space left"), "{told}");
+    assert!(told.contains("goes on by itself"), "{told}");
+    assert!(began.elapsed() < Duration::from_secs(2), "refused at once");
+    mount(&["-o", "remount,size=2g"], &disk.0).unwrap();
+    wait_until("the node writes again", || cluster.nodes[0].client().line("SET k v").is_ok());
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    assert_kept(&mut cluster.client(), &acknowledged);
+    drop(cluster);
 }
 
 #[test]
 fn a_split_on_a_full_disk_waits_for_room_also_after_a_start() {
-    with_server(|| {
-        let disk = match Mount::new("300m") {
-            Ok(disk) => disk,
-            Err(why) => return skip_loudly(&format!("a full disk: {why}")),
-        };
-        let dir = disk.0.display().to_string();
-        let mut cluster = Cluster::new(1, &["--dir", &dir]);
-        let node = &mut cluster.nodes[0];
-        assert!(node.client().line("MSET a 1 b 2").is_ok());
-        // The log has its file already, and so takes the entry of the split.
-        let ballast = disk.0.join("ballast");
-        let mut file = fs::File::create(&ballast).unwrap();
-        std::io::copy(&mut std::io::repeat(0), &mut file).unwrap_err();
-        drop(file);
-        let mut operator = node.client();
-        operator.send(&["RAFT.GROUP", "SPLIT", "0"]).unwrap();
-        for _ in 0..2 {
-            node.wait_logged("waits for room on this node's disk");
-            // `b` is in the lower half, which stays in group 0.
-            wait_until("the old group serves", || node.client().line("GET b").text() == "2");
-            node.kill();
-            node.start();
-        }
-        fs::remove_file(ballast).unwrap();
-        wait_until("the new group serves", || node.client().line("GET a").text() == "1");
-        assert_eq!(cluster.groups().len(), 2);
-        drop(cluster);
-    });
+    let disk = match Mount::new("300m") {
+        Ok(disk) => disk,
+        Err(why) => return skip_loudly(&format!("a full disk: {why}")),
+    };
+    let dir = disk.0.display().to_string();
+    let mut cluster = Cluster::new(1, &["--dir", &dir]);
+    let node = &mut cluster.nodes[0];
+    assert!(node.client().line("MSET a 1 b 2").is_ok());
+    // The log has its file already, and so takes the entry of the split.
+    let ballast = disk.0.join("ballast");
+    let mut file = fs::File::create(&ballast).unwrap();
+    std::io::copy(&mut std::io::repeat(0), &mut file).unwrap_err();
+    drop(file);
+    let mut operator = node.client();
+    operator.send(&["RAFT.GROUP", "SPLIT", "0"]).unwrap();
+    for _ in 0..2 {
+        node.wait_logged("waits for room on this node's disk");
+        // `b` is in the lower half, which stays in group 0.
+        wait_until("the old group serves", || node.client().line("GET b").text() == "2");
+        node.kill();
+        node.start();
+    }
+    fs::remove_file(ballast).unwrap();
+    wait_until("the new group serves", || node.client().line("GET a").text() == "1");
+    assert_eq!(cluster.groups().len(), 2);
+    drop(cluster);
 }
 
 #[test]
 fn messages_from_another_cluster_are_ignored() {
-    with_server(|| {
-        let mut cluster = Cluster::new(3, &[]);
-        let leader = cluster.leader();
-        let place = (leader + 1) % 3;
-        cluster.nodes[place].kill();
-        let mut stranger = Node::new(&[]);
-        assert!(stranger.client().line("RAFT.CLUSTER INIT").text().starts_with("OK"));
-        stranger.stop();
-        (stranger.port, stranger.raft_port) =
-            (cluster.nodes[place].port, cluster.nodes[place].raft_port);
-        stranger.start();
-        assert!(cluster.client().line("SET k v").is_ok());
-        stranger.wait_logged("belongs to another cluster");
-        assert!(stranger.client().line("GET k").is_nil());
-        assert!(stranger.client().line("SET other 1").is_ok());
-        drop(stranger);
-        cluster.nodes[place].start();
-        cluster.assert_alike();
-    });
+    let mut cluster = Cluster::new(3, &[]);
+    let leader = cluster.leader();
+    let place = (leader + 1) % 3;
+    cluster.nodes[place].kill();
+    let mut stranger = Node::new(&[]);
+    assert!(stranger.client().line("RAFT.CLUSTER INIT").text().starts_with("OK"));
+    stranger.stop();
+    (stranger.port, stranger.raft_port) =
+        (cluster.nodes[place].port, cluster.nodes[place].raft_port);
+    stranger.start();
+    assert!(cluster.client().line("SET k v").is_ok());
+    stranger.wait_logged("belongs to another cluster");
+    assert!(stranger.client().line("GET k").is_nil());
+    assert!(stranger.client().line("SET other 1").is_ok());
+    drop(stranger);
+    cluster.nodes[place].start();
+    cluster.assert_alike();
 }
 
 /// Three nodes whose disks can be slow or fail. `None`, reported loudly, if that is not possible here.
@@ -309,62 +287,52 @@ fn with_disks_that_fail() -> Option<Cluster> {
 /// A member that cannot sync its log ends, so that it is noticed and started again.
 #[test]
 fn a_leader_whose_disk_fails_ends_and_another_leads() {
-    with_server(|| {
-        let Some(mut cluster) = with_disks_that_fail() else { return };
-        let before = cluster.leader();
-        assert!(cluster.client().line("SET k before").is_ok());
-        slow_disk::fail(cluster.nodes[before].dir());
-        let mut client = cluster.nodes[before].client();
-        let _ = client.send(&["SET", "k", "unknown"]);
-        assert_eq!(cluster.nodes[before].wait_exit(TIME_LIMIT), Some(1));
-        assert!(cluster.nodes[before].log().contains("Raft has stopped"));
-        assert!(cluster.client().line("SET k after").is_ok());
-        slow_disk::set_delay(cluster.nodes[before].dir(), 0);
-        cluster.nodes[before].start();
-        assert_eq!(cluster.nodes[before].client().line("GET k").text(), "after");
-        cluster.assert_alike();
-    });
+    let Some(mut cluster) = with_disks_that_fail() else { return };
+    let before = cluster.leader();
+    assert!(cluster.client().line("SET k before").is_ok());
+    slow_disk::fail(cluster.nodes[before].dir());
+    let mut client = cluster.nodes[before].client();
+    let _ = client.send(&["SET", "k", "unknown"]);
+    assert_eq!(cluster.nodes[before].wait_exit(TIME_LIMIT), Some(1));
+    assert!(cluster.nodes[before].log().contains("Raft has stopped"));
+    assert!(cluster.client().line("SET k after").is_ok());
+    slow_disk::set_delay(cluster.nodes[before].dir(), 0);
+    cluster.nodes[before].start();
+    assert_eq!(cluster.nodes[before].client().line("GET k").text(), "after");
+    cluster.assert_alike();
 }
 
 /// The leader's disk becomes slow, and leadership moves to a member whose disk is not.
 #[test]
 fn a_leader_with_a_slow_disk_hands_over() {
-    with_server(|| {
-        let Some(mut cluster) = with_disks_that_fail() else { return };
-        let before = cluster.leader();
-        slow_disk::set_delay(cluster.nodes[before].dir(), 200);
-        let mut total = 0;
-        wait_until_within(TIME_LIMIT * 2, "another node leads", || {
-            total += 1;
-            let mut client = cluster.nodes[(before + 1) % 3].client();
-            assert_eq!(client.line("INCR n").int(), total);
-            cluster.leader() != before
-        });
-        slow_disk::set_delay(cluster.nodes[before].dir(), 0);
-        cluster.assert_alike();
+    let Some(mut cluster) = with_disks_that_fail() else { return };
+    let before = cluster.leader();
+    slow_disk::set_delay(cluster.nodes[before].dir(), 200);
+    let mut total = 0;
+    wait_until_within(TIME_LIMIT * 2, "another node leads", || {
+        total += 1;
+        let mut client = cluster.nodes[(before + 1) % 3].client();
+        assert_eq!(client.line("INCR n").int(), total);
+        cluster.leader() != before
     });
+    slow_disk::set_delay(cluster.nodes[before].dir(), 0);
+    cluster.assert_alike();
 }
 
 #[test]
 fn a_transfer_to_a_stalled_disk_is_given_up_after_two_elections() {
-    with_server(|| {
-        let place = Place { slow_disk: true, ..Place::default() };
-        if !place.is_possible() {
-            return;
-        }
-        let mut cluster = Cluster::at(&vec![place; 5], &[]);
-        let leader = cluster.leader();
-        let (target, asked) = (&cluster.nodes[(leader + 1) % 5], &cluster.nodes[(leader + 2) % 5]);
-        let (id, term) = (target.number("raft_node_id"), asked.number("raft_term"));
-        slow_disk::stall(target.dir());
-        let reply = asked.client().line(&format!("RAFT.GROUP TRANSFER 0 {id}"));
-        assert!(reply.text().contains("has not taken over"), "{reply:?}");
-        assert!(asked.client().line("SET k v").is_ok());
-        // A leader that steps down uses up a term too.
-        assert!(
-            asked.number("raft_term") <= term + 5,
-            "{term}, then {}",
-            asked.number("raft_term")
-        );
-    });
+    let place = Place { slow_disk: true, ..Place::default() };
+    if !place.is_possible() {
+        return;
+    }
+    let mut cluster = Cluster::at(&vec![place; 5], &[]);
+    let leader = cluster.leader();
+    let (target, asked) = (&cluster.nodes[(leader + 1) % 5], &cluster.nodes[(leader + 2) % 5]);
+    let (id, term) = (target.number("raft_node_id"), asked.number("raft_term"));
+    slow_disk::stall(target.dir());
+    let reply = asked.client().line(&format!("RAFT.GROUP TRANSFER 0 {id}"));
+    assert!(reply.text().contains("has not taken over"), "{reply:?}");
+    assert!(asked.client().line("SET k v").is_ok());
+    // A leader that steps down uses up a term too.
+    assert!(asked.number("raft_term") <= term + 5, "{term}, then {}", asked.number("raft_term"));
 }

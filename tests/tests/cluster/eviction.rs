@@ -3,7 +3,6 @@
 
 use holdfast_tests::client::{Client, encode};
 use holdfast_tests::cluster::{Cluster, Place};
-use holdfast_tests::server::{Kind, is_available};
 
 const CALM: &[&str] = &["--raft-election-timeout", "1500"];
 /// The memory for the cache.
@@ -57,34 +56,27 @@ fn assert_no_job_and_no_lock_is_lost(mut cluster: Cluster, policy: &str, rooms: 
 
 #[test]
 fn a_cache_of_ten_times_the_memory_costs_no_job_and_no_lock() {
-    if is_available(Kind::Ours) {
-        assert_no_job_and_no_lock_is_lost(Cluster::new(3, CALM), "allkeys-lru", 10);
-    }
+    assert_no_job_and_no_lock_is_lost(Cluster::new(3, CALM), "allkeys-lru", 10);
 }
 
 #[test]
 fn every_policy_evicts() {
     let policies = "allkeys-lfu allkeys-random allkeys-lrm volatile-lru volatile-lfu volatile-random \
                     volatile-lrm volatile-ttl";
-    for policy in policies.split(' ').filter(|_| is_available(Kind::Ours)) {
+    for policy in policies.split(' ') {
         assert_no_job_and_no_lock_is_lost(Cluster::new(2, CALM), policy, 2);
     }
 }
 
 #[test]
 fn several_groups_evict() {
-    if is_available(Kind::Ours) {
-        let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], 4, CALM);
-        cluster.rebalance();
-        assert_no_job_and_no_lock_is_lost(cluster, "allkeys-lru", 4);
-    }
+    let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], 4, CALM);
+    cluster.rebalance();
+    assert_no_job_and_no_lock_is_lost(cluster, "allkeys-lru", 4);
 }
 
 #[test]
 fn reads_at_a_follower_count_as_use() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(2, CALM);
     let leader = cluster.leader();
     limit_memory(&cluster, "allkeys-lfu");

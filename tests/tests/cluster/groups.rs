@@ -18,7 +18,6 @@ use std::sync::{Mutex, PoisonError};
 
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Place};
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wire::Reply;
 
 /// A long timeout, so that no leader loses its leadership on a busy machine.
@@ -28,9 +27,7 @@ const CALM: &[&str] = &["--raft-election-timeout", "1500"];
 fn alone(check: impl FnOnce()) {
     static ALONE: Mutex<()> = Mutex::new(());
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    if is_available(Kind::Ours) {
-        check();
-    }
+    check();
 }
 
 fn form(nodes: usize, groups: usize, args: &[&str]) -> Cluster {

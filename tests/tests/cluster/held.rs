@@ -1,14 +1,13 @@
 //! A log entry that crashes every member that applies it. The members stop before it and report it,
 //! agree to skip it, and continue with equal data.
 //!
-//! A leader logs only what a command has changed, so the last release writes such an entry for these tests.
+//! A leader logs only what a command has changed, so a release of protocol 1 writes such an entry for these tests.
 #![allow(clippy::unwrap_used)]
 
 use std::time::Duration;
 
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::{Cluster, Node, Place};
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wait::{wait_until, wait_until_within};
 
 /// A script that crashes the process. Its entry is applied on every member and at every start.
@@ -16,11 +15,9 @@ const POISON: &str = "redis.call('SET', KEYS[1], 'half done') redis.call('DEBUG'
 /// A script that crashes the process by a panic in Rust.
 const PANIC: &str = "redis.call('SET', KEYS[1], 'half done') redis.call('DEBUG', 'PANIC')";
 
-/// Runs a check with a place for nodes of the last release, if both servers are there.
+/// Runs a check with a place for nodes of protocol 1, if their server is there.
 fn with_servers(check: impl FnOnce(&Place)) {
-    if is_available(Kind::Ours)
-        && let Some(program) = super::upgrade::previous_release()
-    {
+    if let Some(program) = super::upgrade::release_of_protocol_1() {
         check(&Place { program: Some(program), ..Place::default() });
     }
 }

@@ -6,7 +6,6 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use holdfast_tests::cluster::{Cluster, Node, Place};
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::slow_disk;
 use holdfast_tests::wait::wait_until;
 
@@ -15,7 +14,7 @@ const STEP_LEN: u64 = 4 << 20;
 
 fn place() -> Option<Place> {
     let place = Place { slow_disk: true, ..Place::default() };
-    (is_available(Kind::Ours) && place.is_possible()).then_some(place)
+    place.is_possible().then_some(place)
 }
 
 /// Writes keys of one slot, each in an entry of its own.

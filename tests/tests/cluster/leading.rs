@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use holdfast_tests::client::{Client, Received, encode};
 use holdfast_tests::cluster::{Cluster, Node, Place};
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::slow_disk;
 use holdfast_tests::wait::wait_until;
 
@@ -14,12 +13,10 @@ const CALM: &[&str] = &["--raft-election-timeout", "1500"];
 
 /// Plays a check with a cluster of three, its leader and a follower.
 fn with_cluster(args: &[&str], check: impl FnOnce(&Node, &Node)) {
-    if is_available(Kind::Ours) {
-        let mut cluster = Cluster::new(3, &[CALM, args].concat());
-        let leader = cluster.leader();
-        check(&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]);
-        cluster.assert_alike();
-    }
+    let mut cluster = Cluster::new(3, &[CALM, args].concat());
+    let leader = cluster.leader();
+    check(&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]);
+    cluster.assert_alike();
 }
 
 fn is_silent(client: &mut Client) -> bool {
@@ -109,7 +106,7 @@ fn members_compare_their_data_in_service() {
 #[test]
 fn nothing_of_a_write_is_seen_before_a_majority_has_it() {
     let place = Place { slow_disk: true, ..Place::default() };
-    if !is_available(Kind::Ours) || !place.is_possible() {
+    if !place.is_possible() {
         return;
     }
     let mut cluster = Cluster::at(&vec![place; 3], CALM);
@@ -138,7 +135,7 @@ fn nothing_of_a_write_is_seen_before_a_majority_has_it() {
 #[test]
 fn waiting_clients_do_not_wait_for_the_commits_of_one_another() {
     let place = Place { slow_disk: true, ..Place::default() };
-    if !is_available(Kind::Ours) || !place.is_possible() {
+    if !place.is_possible() {
         return;
     }
     let mut cluster = Cluster::at(&vec![place; 3], CALM);
@@ -164,7 +161,7 @@ fn waiting_clients_do_not_wait_for_the_commits_of_one_another() {
 
 #[test]
 fn reads_with_long_replies_are_all_answered_in_order() {
-    for groups in [1, 4].into_iter().filter(|_| is_available(Kind::Ours)) {
+    for groups in [1, 4] {
         let args = [CALM, &["--raft-ordered-pipelines", "no"]].concat();
         let cluster = Cluster::with_groups(&vec![Place::default(); 2], groups, &args);
         let (mut client, value) =
@@ -185,9 +182,6 @@ fn crashing(how: &str) -> [String; 4] {
 
 #[test]
 fn a_command_that_panics_ends_a_term_and_leaves_nothing() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     for count in [1, 3] {
         let mut cluster = Cluster::new(count, &[]);
         let leader = cluster.leader();
@@ -206,9 +200,6 @@ fn a_command_that_panics_ends_a_term_and_leaves_nothing() {
 
 #[test]
 fn a_command_that_crashes_the_process_ends_one_leader() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     let leader = cluster.leader();
     cluster.nodes[leader].client().send(&crashing("SEGFAULT")).unwrap();
@@ -223,9 +214,6 @@ fn a_command_that_crashes_the_process_ends_one_leader() {
 /// The test stands in for the kernel, which kills a process whose script has filled the memory.
 #[test]
 fn a_long_command_whose_leader_is_killed_goes_to_no_other() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     // Alone, and behind a write of its pipeline that is committed.
     for writes in [0, 1] {
         let mut cluster =
@@ -251,9 +239,6 @@ fn a_long_command_whose_leader_is_killed_goes_to_no_other() {
 
 #[test]
 fn a_forwarded_command_that_aborts_the_process_ends_one_leader() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     for groups in [1, 4] {
         let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], groups, &[]);
         let slot = i64::from(redis_protocol::redis_keyslot(b"poisoned"));
@@ -273,9 +258,6 @@ fn a_forwarded_command_that_aborts_the_process_ends_one_leader() {
 /// A leader that is killed tells nothing, so a follower tries one more.
 #[test]
 fn a_follower_sends_a_command_to_two_leaders_at_most() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(5, &[]);
     let follower = (cluster.leader() + 1) % 5;
     let mut client = cluster.nodes[follower].client();

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use holdfast_tests::client::{Client, Received, encode};
 use holdfast_tests::cluster::Cluster;
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wait::wait_until_blocked;
 use holdfast_tests::wire::Reply;
 
@@ -16,14 +15,11 @@ const CLIENTS: usize = 8;
 /// Every client must get a reply within this time.
 const PATIENCE: Duration = Duration::from_secs(8);
 
-/// Runs a check if there is a server to test. One at a time, because each of them needs the whole
-/// machine.
-fn with_server(check: impl FnOnce()) {
+/// Runs one check at a time, because each of them needs the whole machine.
+fn alone(check: impl FnOnce()) {
     static ALONE: Mutex<()> = Mutex::new(());
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    if is_available(Kind::Ours) {
-        check();
-    }
+    check();
 }
 
 /// A large value takes its time on every member's disk. Nobody loses leadership by it, and other
@@ -31,7 +27,7 @@ fn with_server(check: impl FnOnce()) {
 #[test]
 fn large_values_pass_through_a_follower() {
     const LEN: usize = 200 << 20;
-    with_server(|| {
+    alone(|| {
         let mut cluster = Cluster::new(3, &[]);
         let leader = cluster.leader();
         let term = cluster.nodes[leader].number("raft_term");
@@ -63,7 +59,7 @@ fn large_values_pass_through_a_follower() {
 #[test]
 fn a_pipeline_of_slow_commands_does_not_keep_heartbeats_waiting() {
     const COUNT: usize = 300;
-    with_server(|| {
+    alone(|| {
         let mut cluster = Cluster::new(3, &["--worker-threads", "1"]);
         let leader = cluster.leader();
         let leader = &cluster.nodes[leader];
@@ -83,11 +79,11 @@ fn a_pipeline_of_slow_commands_does_not_keep_heartbeats_waiting() {
 #[test]
 fn a_follower_serves_thousands_of_clients() {
     const CLIENTS: usize = 5_000;
-    with_server(|| {
+    alone(|| {
         let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
         let most = limit.maximum.unwrap_or(u64::MAX);
         if most < 4 * CLIENTS as u64 {
-            println!("!!! SKIPPED: a process may open only {most} files here");
+            holdfast_tests::skip_loudly(&format!("a process may open only {most} files here"));
             return;
         }
         let raised = rustix::process::Rlimit { current: limit.maximum, ..limit };
@@ -118,7 +114,7 @@ fn a_follower_serves_thousands_of_clients() {
 
 #[test]
 fn a_pipeline_longer_than_one_read_is_answered_whole() {
-    with_server(|| {
+    alone(|| {
         let mut cluster = Cluster::new(2, &[]);
         cluster.settle();
         for node in &cluster.nodes {
@@ -144,7 +140,7 @@ fn a_pipeline_longer_than_one_read_is_answered_whole() {
 fn writes_refused_for_memory_change_no_replica() {
     const ROOM: u64 = 8 << 20;
     const PIPELINE: usize = 8;
-    with_server(|| {
+    alone(|| {
         let mut cluster = Cluster::new(2, &[]);
         let used: u64 = cluster.client().info("memory", "used_memory").parse().unwrap();
         let full = (used + ROOM).to_string();
@@ -215,7 +211,7 @@ fn write_until_refused(mut client: Client, number: usize, told: &Mutex<Told>) {
 
 #[test]
 fn writes_in_flight_at_the_loss_of_the_majority_get_true_replies() {
-    with_server(|| {
+    alone(|| {
         let mut cluster = Cluster::new(3, &[]);
         let leader = cluster.leader();
         let told = Mutex::new(Told::default());
@@ -253,7 +249,7 @@ fn writes_in_flight_at_the_loss_of_the_majority_get_true_replies() {
 
 #[test]
 fn the_deepest_reply_of_a_script_passes_through_a_follower_and_the_log() {
-    with_server(|| {
+    alone(|| {
         let mut cluster = Cluster::new(3, &[]);
         let follower = (cluster.leader() + 1) % 3;
         let mut client = cluster.nodes[follower].client();
@@ -268,7 +264,7 @@ fn the_deepest_reply_of_a_script_passes_through_a_follower_and_the_log() {
 
 #[test]
 fn a_follower_that_has_just_joined_sends_invalidations_before_later_replies() {
-    with_server(|| {
+    alone(|| {
         let cluster = Cluster::new(2, &[]);
         let [mut reader, mut writer] = [(); 2].map(|()| cluster.nodes[1].client());
         reader.line("HELLO 3");
@@ -284,7 +280,7 @@ fn a_follower_that_has_just_joined_sends_invalidations_before_later_replies() {
 #[test]
 fn a_bulk_load_may_exceed_the_query_buffer_limit() {
     const COUNT: usize = 50_000;
-    with_server(|| {
+    alone(|| {
         let cluster = Cluster::new(2, &[]);
         let load = encode(&["SET", "key", &"x".repeat(200)]).repeat(COUNT);
         for node in &cluster.nodes {

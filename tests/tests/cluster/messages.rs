@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::{Cluster, Node, Place};
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wait::{TIME_LIMIT, wait_until};
 
 const CALM: &[&str] = &["--raft-election-timeout", "1500"];
@@ -44,9 +43,6 @@ fn publish_for(time: Duration, count: &mut usize, mut publish: impl FnMut(&str) 
 
 #[test]
 fn messages_keep_their_order_while_the_subscribers_node_is_slow() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let cluster = Cluster::new(3, CALM);
     let (mut publisher, mut subscriber) = (cluster.nodes[0].client(), subscribe(&cluster.nodes[2]));
     let mut publish = |text: &str| !publisher.cmd(&["PUBLISH", "news", text]).is_any_error();
@@ -65,9 +61,6 @@ fn messages_keep_their_order_while_the_subscribers_node_is_slow() {
 
 #[test]
 fn a_subscriber_is_disconnected_if_the_publishers_node_dies_while_its_own_is_paused() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, CALM);
     let (mut publisher, mut subscriber) = (cluster.nodes[1].client(), subscribe(&cluster.nodes[0]));
     cluster.nodes[0].signal("STOP");
@@ -82,9 +75,6 @@ fn a_subscriber_is_disconnected_if_the_publishers_node_dies_while_its_own_is_pau
 
 #[test]
 fn a_subscriber_is_disconnected_if_a_snapshot_replaces_the_entry_of_a_message() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[CALM, &["--raft-snapshot-log-size", "1mb"]].concat());
     let leader = cluster.leader();
     let (mut client, mut subscriber) =
@@ -105,9 +95,6 @@ fn a_subscriber_is_disconnected_if_a_snapshot_replaces_the_entry_of_a_message() 
 
 #[test]
 fn a_node_without_a_replica_gets_a_groups_messages_or_disconnects_its_subscribers() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let args = [CALM, &["--raft-replicas", "1"]].concat();
     let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], 2, &args);
     // The key `a` is in the second group.

@@ -6,14 +6,6 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use holdfast_tests::cluster::{Cluster, Node};
-use holdfast_tests::server::{Kind, is_available};
-
-/// Runs a check if there is a server to test.
-fn with_server(check: impl FnOnce()) {
-    if is_available(Kind::Ours) {
-        check();
-    }
-}
 
 /// Waits until a node has logged `text`. Then gives the members time for more attempts, and checks
 /// that it was not logged at each of them.
@@ -29,52 +21,46 @@ fn logged_once(node: &Node, text: &str) {
 
 #[test]
 fn a_wrong_secret_is_logged_on_both_sides() {
-    with_server(|| {
-        let mut cluster = Cluster::new(3, &[]);
-        let leader = cluster.leader();
-        let place = (leader + 1) % 3;
-        assert_eq!(cluster.nodes[place].stop(), Some(0));
-        cluster.nodes[place].set_args(&["--raft-secret", "mistyped"]);
-        cluster.nodes[place].start();
-        logged_once(&cluster.nodes[place], "does not know this node's raft-secret");
-        let text = "it must be the same on all members";
-        assert!(cluster.nodes[place].log().contains(text));
-        logged_once(&cluster.nodes[leader], "left when this node proved its raft-secret");
-        cluster.nodes[place].stop();
-        cluster.nodes[place].set_args(&[]);
-        cluster.nodes[place].start();
-        cluster.assert_alike();
-    });
+    let mut cluster = Cluster::new(3, &[]);
+    let leader = cluster.leader();
+    let place = (leader + 1) % 3;
+    assert_eq!(cluster.nodes[place].stop(), Some(0));
+    cluster.nodes[place].set_args(&["--raft-secret", "mistyped"]);
+    cluster.nodes[place].start();
+    logged_once(&cluster.nodes[place], "does not know this node's raft-secret");
+    let text = "it must be the same on all members";
+    assert!(cluster.nodes[place].log().contains(text));
+    logged_once(&cluster.nodes[leader], "left when this node proved its raft-secret");
+    cluster.nodes[place].stop();
+    cluster.nodes[place].set_args(&[]);
+    cluster.nodes[place].start();
+    cluster.assert_alike();
 }
 
 #[test]
 fn a_member_that_was_removed_while_it_was_down_says_so() {
-    with_server(|| {
-        let mut cluster = Cluster::new(3, &[]);
-        let leader = cluster.leader();
-        let place = (leader + 1) % 3;
-        let id = cluster.nodes[place].number("raft_node_id").to_string();
-        cluster.nodes[place].kill();
-        let removed = cluster.client().cmd(&["RAFT.NODE", "REMOVE", &id]);
-        assert!(removed.is_ok(), "{removed:?}");
-        cluster.nodes[place].start();
-        let text = format!("node {id} was removed from this cluster: stop it, or delete its Raft");
-        logged_once(&cluster.nodes[place], &text);
-    });
+    let mut cluster = Cluster::new(3, &[]);
+    let leader = cluster.leader();
+    let place = (leader + 1) % 3;
+    let id = cluster.nodes[place].number("raft_node_id").to_string();
+    cluster.nodes[place].kill();
+    let removed = cluster.client().cmd(&["RAFT.NODE", "REMOVE", &id]);
+    assert!(removed.is_ok(), "{removed:?}");
+    cluster.nodes[place].start();
+    let text = format!("node {id} was removed from this cluster: stop it, or delete its Raft");
+    logged_once(&cluster.nodes[place], &text);
 }
 
 #[test]
 fn unknown_clients_of_the_raft_port_are_logged() {
-    with_server(|| {
-        let node = Node::new(&[]);
-        // A health check connects and sends nothing. That is not logged.
-        drop(TcpStream::connect(("127.0.0.1", node.raft_port)).unwrap());
-        for _ in 0..5 {
-            let mut stream = TcpStream::connect(("127.0.0.1", node.raft_port)).unwrap();
-            stream.write_all(b"*1\r\n$4\r\nPING\r\n").unwrap();
-        }
-        logged_once(&node, "127.0.0.1 connects to the Raft port");
-        let log = node.log();
-        assert!(log.contains(&format!("clients connect to port {}", node.port)), "{log}");
-    });
+    let node = Node::new(&[]);
+    // A health check connects and sends nothing. That is not logged.
+    drop(TcpStream::connect(("127.0.0.1", node.raft_port)).unwrap());
+    for _ in 0..5 {
+        let mut stream = TcpStream::connect(("127.0.0.1", node.raft_port)).unwrap();
+        stream.write_all(b"*1\r\n$4\r\nPING\r\n").unwrap();
+    }
+    logged_once(&node, "127.0.0.1 connects to the Raft port");
+    let log = node.log();
+    assert!(log.contains(&format!("clients connect to port {}", node.port)), "{log}");
 }

@@ -13,7 +13,6 @@ use holdfast_raft::transport::handshake::{Hello, Purpose, Secret};
 use holdfast_raft::transport::message as msg;
 use holdfast_raft::transport::socket::{Encryption, Socket};
 use holdfast_tests::cluster::{Cluster, Node, SECRET};
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wait::wait_until;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -85,9 +84,6 @@ async fn until_closed(mut stream: impl AsyncRead + Unpin) -> Vec<u8> {
 
 #[tokio::test]
 async fn unknown_peers_are_refused_with_an_error_text() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     let before = Before::new(&mut cluster);
     let (leader, follower) = (before.leader, (before.leader + 1) % 3);
@@ -127,9 +123,6 @@ async fn unknown_peers_are_refused_with_an_error_text() {
 /// and both sides learn why.
 #[tokio::test]
 async fn a_peer_of_another_release_is_served_in_the_shared_version_or_refused() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     let before = Before::new(&mut cluster);
     let node = &cluster.nodes[before.leader];
@@ -168,9 +161,6 @@ async fn a_peer_of_another_release_is_served_in_the_shared_version_or_refused() 
 
 #[tokio::test]
 async fn garbage_from_strangers_changes_nothing() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     let before = Before::new(&mut cluster);
     let mut noise = 0x9e37_79b9_7f4a_7c15_u64;
@@ -194,9 +184,6 @@ async fn garbage_from_strangers_changes_nothing() {
 
 #[tokio::test]
 async fn members_that_send_nonsense_are_hung_up_on() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     let before = Before::new(&mut cluster);
     let node = &cluster.nodes[before.leader];
@@ -245,9 +232,6 @@ async fn members_that_send_nonsense_are_hung_up_on() {
 /// A snapshot with a wrong checksum is refused with an error and not installed.
 #[tokio::test]
 async fn an_invalid_snapshot_is_not_installed() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     let before = Before::new(&mut cluster);
     let node = &cluster.nodes[(before.leader + 1) % 3];
@@ -279,9 +263,6 @@ async fn an_invalid_snapshot_is_not_installed() {
 
 #[tokio::test]
 async fn a_node_whose_clock_is_far_off_does_not_join() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(2, &[]);
     let before = Before::new(&mut cluster);
     let node = &cluster.nodes[before.leader];

@@ -14,7 +14,6 @@ use holdfast_raft::transport::message as msg;
 use holdfast_raft::transport::socket::Encryption;
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::{Cluster, Node, Place, SECRET};
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::{power, skip_loudly};
 
@@ -26,9 +25,6 @@ const TIME: Duration = Duration::from_millis(900);
 /// A place where power failures can be simulated; `None` if this machine does not allow it.
 pub(crate) fn place() -> Option<Place> {
     static WORKS: OnceLock<Result<(), String>> = OnceLock::new();
-    if !is_available(Kind::Ours) {
-        return None;
-    }
     let works = WORKS.get_or_init(|| {
         let probe = std::env::temp_dir().join(format!("holdfast-power-{}", std::process::id()));
         let works = power::environment(&probe).map(drop);

@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node};
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wait::wait_until;
 
 /// A confirmation waits for twice this time at most, which a busy machine must not use up.
@@ -41,9 +40,6 @@ fn assert_counted(cluster: &Cluster, command: &str, count: i64) {
 
 #[test]
 fn a_subscription_counts_from_its_confirmation_to_that_of_its_end() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let cluster = Cluster::new(3, CALM);
     assert_counted(&cluster, "PUBLISH", 0);
     let mut subscribers = Vec::new();
@@ -69,9 +65,6 @@ fn a_subscription_counts_from_its_confirmation_to_that_of_its_end() {
 
 #[test]
 fn a_dead_node_counts_nothing_and_a_restarted_one_learns_all_counts() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, CALM);
     let leader = cluster.leader();
     let (gone, stays) = ((leader + 1) % 3, (leader + 2) % 3);
@@ -95,9 +88,6 @@ fn a_dead_node_counts_nothing_and_a_restarted_one_learns_all_counts() {
 
 #[test]
 fn a_confirmation_that_waits_comes_before_the_first_message() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let cluster = Cluster::new(3, CALM);
     let (node, is_over) = (&cluster.nodes[0], AtomicBool::new(false));
     let mut publisher = node.client();

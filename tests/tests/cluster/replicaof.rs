@@ -3,7 +3,7 @@
 
 use holdfast_tests::cluster::{Cluster, Place};
 use holdfast_tests::samples::{assert_alike, catch_up, renew_while_the_link_is_down, write_all};
-use holdfast_tests::server::{Kind, Server, available, is_available};
+use holdfast_tests::server::{Kind, Server, available};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
@@ -18,7 +18,7 @@ fn several_groups_replicate_a_server() {
 }
 
 fn replicate_through_failovers(groups: usize) {
-    if !is_available(Kind::Ours) || !available().contains(&Kind::Oracle) {
+    if !available().contains(&Kind::Oracle) {
         return;
     }
     let at_once = ["--save", "", "--repl-diskless-sync-delay", "0"];
@@ -64,9 +64,6 @@ fn replicate_through_failovers(groups: usize) {
 
 #[test]
 fn all_nodes_refuse_or_take_writes_as_soon_as_replicaof_is_answered() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let follow = format!("REPLICAOF 127.0.0.1 {}", silent.local_addr().unwrap().port());
     for groups in [1, 4] {
@@ -85,9 +82,6 @@ fn all_nodes_refuse_or_take_writes_as_soon_as_replicaof_is_answered() {
 /// Sentinel sends its REPLICAOF inside MULTI, to every node that has ever led.
 #[test]
 fn a_transaction_may_change_the_source_but_neither_begin_nor_end_the_replication() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let [first, second] = [(); 2].map(|()| Server::start(Kind::Ours, &[]));
     second.client().line("SET k second");
     let mut cluster = Cluster::new(2, &[]);
@@ -111,7 +105,7 @@ fn a_transaction_may_change_the_source_but_neither_begin_nor_end_the_replication
 
 #[test]
 fn a_member_feeds_a_replica_of_redis() {
-    if !is_available(Kind::Ours) || !available().contains(&Kind::Oracle) {
+    if !available().contains(&Kind::Oracle) {
         return;
     }
     let mut cluster = Cluster::new(2, &[]);

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::Cluster;
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
@@ -20,9 +19,6 @@ fn ids(client: &mut Client) -> Vec<String> {
 /// LOCK.INFO runs on the leader, whichever node the holder is connected to.
 #[test]
 fn every_leader_knows_the_clients_that_hold_locks() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     let mut holders: Vec<Client> = cluster.nodes.iter().map(|node| node.client()).collect();
     for (number, holder) in holders.iter_mut().enumerate() {
@@ -48,9 +44,6 @@ fn every_leader_knows_the_clients_that_hold_locks() {
 
 #[test]
 fn cluster_tells_of_replicas_links_and_losses() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     let leader = cluster.leader();
     let follower = (leader + 1) % 3;

@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::load::Load;
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wait::wait_until;
 
 fn addrs(cluster: &Cluster) -> Vec<SocketAddr> {
@@ -15,9 +14,6 @@ fn addrs(cluster: &Cluster) -> Vec<SocketAddr> {
 
 #[test]
 fn a_cluster_grows_restarts_and_shrinks_under_load() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(1, &[]);
     let load = Load::begin(addrs(&cluster), None);
     while cluster.nodes.len() < 5 {

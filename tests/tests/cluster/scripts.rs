@@ -3,7 +3,7 @@
 
 use holdfast_tests::client::{Client, encode};
 use holdfast_tests::cluster::{Cluster, Node, Place};
-use holdfast_tests::server::{self, Kind, is_available};
+use holdfast_tests::server::{self};
 use holdfast_tests::wire::Reply;
 
 const CALM: &[&str] = &["--raft-election-timeout", "1500"];
@@ -82,17 +82,13 @@ fn one_server_changes_its_cache_in_the_order_of_the_commands() {
 
 #[test]
 fn leader_and_followers_change_their_cache_in_the_order_of_the_commands() {
-    if is_available(Kind::Ours) {
-        check_cluster(&Cluster::new(3, CALM));
-    }
+    check_cluster(&Cluster::new(3, CALM));
 }
 
 #[test]
 fn nodes_with_and_without_a_replica_change_their_cache_in_the_order_of_the_commands() {
-    if is_available(Kind::Ours) {
-        let args = [CALM, &["--raft-replicas", "1"]].concat();
-        let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], 4, &args);
-        cluster.rebalance();
-        check_cluster(&cluster);
-    }
+    let args = [CALM, &["--raft-replicas", "1"]].concat();
+    let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], 4, &args);
+    cluster.rebalance();
+    check_cluster(&cluster);
 }

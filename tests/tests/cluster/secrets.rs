@@ -5,7 +5,6 @@ use std::fs;
 
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, SECRET};
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wait::wait_until;
 
 fn admits(node: &Node, user: &str, password: &str) -> bool {
@@ -36,9 +35,6 @@ fn restart(node: &mut Node, args: &[&str], (user, password): (&str, &str)) {
 
 #[test]
 fn the_password_is_replaced_on_all_members_while_both_work() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     let everywhere = |cluster: &Cluster, expected: [bool; 2]| {
         for node in &cluster.nodes {
@@ -67,9 +63,6 @@ fn the_password_is_replaced_on_all_members_while_both_work() {
 
 #[test]
 fn a_changed_requirepass_is_reported_and_the_command_in_the_log_works() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(1, &[]);
     let node = &mut cluster.nodes[0];
     assert!(node.client().line("ACL SETUSER default >old").is_ok());
@@ -83,9 +76,6 @@ fn a_changed_requirepass_is_reported_and_the_command_in_the_log_works() {
 
 #[test]
 fn a_changed_aclfile_is_reported_and_the_command_in_the_log_works() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(2, &[]);
     let args = ["--aclfile", "users.acl"];
     let restart_with = |cluster: &mut Cluster, users: &str| {
@@ -110,9 +100,6 @@ fn a_changed_aclfile_is_reported_and_the_command_in_the_log_works() {
 
 #[test]
 fn a_node_joins_by_raft_secret_alone() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let hardened = ["--user", "default", "off", "--user", "operator", "on", ">pw", "+@all", "~*"];
     let (first, second) = (Node::new(&hardened), Node::new(&hardened));
     assert!(log_in(&first, "operator", "pw").line("RAFT.CLUSTER INIT").text().starts_with("OK"));
@@ -127,9 +114,6 @@ fn a_node_joins_by_raft_secret_alone() {
 
 #[test]
 fn raft_secret_is_replaced_one_member_at_a_time() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     let rounds: [&[&str]; 3] = [
         &["--raft-secret-alternate", "new"],

@@ -7,14 +7,11 @@ use std::time::Duration;
 
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::{Cluster, Node};
-use holdfast_tests::server::{Kind, Server, free_port, is_available};
+use holdfast_tests::server::{Kind, Server, free_port};
 use holdfast_tests::wait::wait_until;
 
 #[test]
 fn every_node_names_the_leader_and_announces_the_next_one() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &["--sentinel", "yes", "--raft-election-timeout", "600"]);
     let leader = cluster.leader();
     let follower = (leader + 1) % 3;
@@ -62,9 +59,6 @@ fn write_until_switched(mut client: Client, is_switched: &AtomicBool) -> i64 {
 
 #[test]
 fn in_a_planned_hand_over_no_unanswered_write_runs() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     // The time for clients to follow a new master grows with the election timeout.
     let mut cluster = Cluster::new(3, &["--sentinel", "yes", "--raft-election-timeout", "3000"]);
     let mut answered = 0;
@@ -103,9 +97,6 @@ fn in_a_planned_hand_over_no_unanswered_write_runs() {
 
 #[test]
 fn on_its_own_port_a_node_says_that_it_is_a_sentinel() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let ports = [free_port(), free_port()];
     let nodes = ports.map(|port| {
         let mode = ["--raft-client-mode", "standalone", "--raft-election-timeout", "2000"];

@@ -4,7 +4,6 @@
 
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::Cluster;
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
@@ -23,9 +22,6 @@ fn pipeline(client: &mut Client, lines: &[&str]) -> Vec<Reply> {
 
 #[test]
 fn nothing_of_a_transaction_runs_outside_it_without_a_leader() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     let place = follower(&mut cluster);
     cluster.settle();
@@ -66,9 +62,6 @@ fn nothing_of_a_transaction_runs_outside_it_without_a_leader() {
 
 #[test]
 fn client_reply_skip_and_off_hold_on_a_follower() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     let place = follower(&mut cluster);
     let mut client = cluster.nodes[place].client();

@@ -2,7 +2,6 @@
 #![allow(clippy::unwrap_used)]
 
 use holdfast_tests::cluster::{Cluster, Node};
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wait::wait_until;
 
 const CALM: &[&str] = &["--raft-election-timeout", "1500"];
@@ -42,9 +41,6 @@ fn restart(cluster: &mut Cluster, place: usize) {
 
 #[test]
 fn what_a_founder_was_given_holds_for_all_members() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     for init in ["RAFT.CLUSTER INIT", "RAFT.CLUSTER INIT GROUPS 2"] {
         let founder = node_with("CONFIG SET stream-node-max-entries 2 notify-keyspace-events Kg");
         ok(&founder, init);
@@ -63,9 +59,6 @@ fn what_a_founder_was_given_holds_for_all_members() {
 
 #[test]
 fn a_node_that_joins_takes_the_settings_of_the_cluster() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let joining = node_with("CONFIG SET stream-node-max-entries 2");
     let in_file = Node::new(&[CALM, &["--stream-node-max-entries", "3"]].concat());
     let cluster = Cluster::form([Node::new(CALM), joining, in_file].into_iter());
@@ -75,9 +68,6 @@ fn a_node_that_joins_takes_the_settings_of_the_cluster() {
 
 #[test]
 fn a_snapshot_has_the_last_value_of_a_setting_with_two_names() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, CALM);
     ok(&cluster.nodes[0], "CONFIG SET hash-max-ziplist-entries 1");
     ok(&cluster.nodes[0], "CONFIG SET hash-max-listpack-entries 10");
@@ -91,9 +81,6 @@ fn a_snapshot_has_the_last_value_of_a_setting_with_two_names() {
 
 #[test]
 fn the_floor_of_tokens_holds_on_members_that_were_restarted() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, CALM);
     cluster.nodes[1].set_args(&[CALM, &["--lock-token-floor", "5000"]].concat());
     restart(&mut cluster, 1);
@@ -109,9 +96,6 @@ fn the_floor_of_tokens_holds_on_members_that_were_restarted() {
 
 #[test]
 fn a_founder_keeps_no_limit_of_the_journal_that_it_has_replayed() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let journal = [CALM, &["--appendonly", "yes"]].concat();
     let mut founder =
         Node::new(&[&journal[..], &["--raft", "no", "--proto-max-bulk-len", "1mb"]].concat());
@@ -126,9 +110,6 @@ fn a_founder_keeps_no_limit_of_the_journal_that_it_has_replayed() {
 
 #[test]
 fn what_a_script_writes_by_the_leaders_own_policy_is_equal_everywhere() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(2, CALM);
     wait_until("entries have the new version", || cluster.nodes[0].number("raft_protocol") > 1);
     ok(&cluster.nodes[1], "CONFIG SET maxmemory-policy allkeys-lfu");

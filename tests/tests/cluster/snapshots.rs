@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node};
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::wait::wait_until;
 
 const KEYS: i64 = 100_000;
@@ -26,9 +25,6 @@ fn fill(client: &mut Client, value: &str) {
 /// new data; never from an empty or half-filled database.
 #[test]
 fn reads_see_whole_data_while_a_snapshot_is_installed() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &["--raft-snapshot-log-size", "1mb"]);
     let leader = cluster.leader();
     let lagging = (leader + 1) % 3;
@@ -78,9 +74,6 @@ fn peak_bytes(node: &Node) -> u64 {
 
 #[test]
 fn a_member_does_not_hold_its_old_data_beside_a_snapshot() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &["--raft-election-timeout", "1500"]);
     let leader = cluster.leader();
     let mut client = cluster.nodes[leader].client();
@@ -112,9 +105,6 @@ fn a_member_does_not_hold_its_old_data_beside_a_snapshot() {
 /// DEBUG RELOAD on members changes nothing and loses no write that goes on meanwhile.
 #[test]
 fn members_reload_their_data_while_others_write() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     let mut client = cluster.client();
     for line in [

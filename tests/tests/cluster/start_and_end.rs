@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use holdfast_tests::client::{Client, Received, encode};
 use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::process::Process;
-use holdfast_tests::server::{Kind, Server, free_port, is_available};
+use holdfast_tests::server::{Kind, Server, free_port};
 use holdfast_tests::wait::{TIME_LIMIT, wait_until, wait_until_blocked};
 use holdfast_tests::wire::Reply;
 
@@ -29,9 +29,6 @@ fn status(port: u16, path: &str) -> String {
 /// The load lasts as long as the test wants, because one of the node's files is a pipe.
 #[test]
 fn a_member_that_loads_says_so_to_clients_and_health_checks() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     for (groups, file) in [(1, "raft/skipped"), (2, "raft/groups/1/0/skipped")] {
         let mut cluster = Cluster::with_groups(&[Place::default()], groups, CALM);
         let node = &mut cluster.nodes[0];
@@ -125,9 +122,6 @@ fn assert_all_were_answered(client: &mut Client, counts: &[(String, i64)]) {
 
 #[test]
 fn one_server_answers_all_that_has_run_before_it_ends() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let always = ["--appendonly", "yes", "--appendfsync", "always"];
     for args in [&always[..], &["--appendonly", "yes"], &["--save", "3600 1"]] {
         let mut server = Server::start(Kind::Ours, args);
@@ -140,9 +134,6 @@ fn one_server_answers_all_that_has_run_before_it_ends() {
 
 #[test]
 fn leader_and_follower_answer_all_that_has_run_before_they_end() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     for groups in [1, 2] {
         let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], groups, CALM);
         let leader = cluster.leader();

@@ -3,13 +3,9 @@
 
 use std::time::Duration;
 
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::torture::{Plan, run};
 
 fn short_run(nodes: usize, seconds: u64, seed: u64) {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let report = run(&Plan::new(nodes, 1, Duration::from_secs(seconds), seed));
     println!("{report:?}");
     report.assert_sound();

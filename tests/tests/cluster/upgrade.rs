@@ -1,8 +1,7 @@
-//! Members of the last release and of this one work together while a cluster is upgraded.
+//! Members of earlier releases and of this one work together while a cluster is upgraded.
 //!
-//! `scripts/previous-release` builds the server of the last release. Without one, this release stands
-//! in for it, and only the procedure is tested.
-#![allow(clippy::unwrap_used)]
+//! `scripts/previous-release` builds their servers.
+#![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 use std::io::Write;
 use std::net::{Ipv4Addr, TcpStream};
@@ -12,7 +11,6 @@ use std::time::Duration;
 use holdfast_tests::appends::Appends;
 use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::load::Load;
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::skip_loudly;
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
@@ -22,16 +20,30 @@ const ARGS: &[&str] = &["--raft-election-timeout", "1000"];
 /// What a member logs about one of the first release.
 const FIRST_RELEASE: &str = "it runs release 8a8cce52";
 
-fn places(program: Option<PathBuf>) -> Vec<Place> {
-    vec![Place { program, ..Place::default() }; 3]
+fn places(program: PathBuf) -> Vec<Place> {
+    vec![Place { program: Some(program), ..Place::default() }; 3]
 }
 
-pub(super) fn previous_release() -> Option<PathBuf> {
-    let previous = std::env::var_os("HOLDFAST_PREVIOUS_SERVER_BIN").map(PathBuf::from);
-    if previous.is_none() {
-        skip_loudly("a cluster of two releases: HOLDFAST_PREVIOUS_SERVER_BIN is not set");
+fn release_in(variable: &str) -> Option<PathBuf> {
+    let program = std::env::var_os(variable).map(PathBuf::from);
+    if program.is_none() {
+        skip_loudly(&format!("a cluster of two releases: {variable} is not set"));
     }
-    previous
+    program
+}
+
+/// The last release whose log holds commands instead of records.
+pub(super) fn release_of_protocol_1() -> Option<PathBuf> {
+    release_in("HOLDFAST_PROTOCOL_1_SERVER_BIN")
+}
+
+/// Runs a check with each release whose protocol this one speaks.
+fn with_each_release(check: fn(PathBuf)) {
+    let releases = [release_in("HOLDFAST_PREVIOUS_SERVER_BIN"), release_of_protocol_1()];
+    for program in releases.into_iter().flatten() {
+        println!("upgrading from {}", program.display());
+        check(program);
+    }
 }
 
 /// Every member takes writes, and each of these reaches the others. Setting a value twice is
@@ -74,10 +86,11 @@ fn make_leader(cluster: &mut Cluster, wanted: usize) {
 
 #[test]
 fn members_are_upgraded_one_by_one_under_writes() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
-    let mut cluster = Cluster::at(&places(previous_release()), ARGS);
+    with_each_release(upgrade_under_writes);
+}
+
+fn upgrade_under_writes(previous: PathBuf) {
+    let mut cluster = Cluster::at(&places(previous), ARGS);
     let token = cluster.client().line("LOCK.ACQUIRE lock owner 1000000").elements()[0].int();
     let load = Load::begin(cluster.nodes.iter().map(Node::addr).collect(), None);
     let mut value = 0;
@@ -106,10 +119,11 @@ fn members_are_upgraded_one_by_one_under_writes() {
 
 #[test]
 fn members_of_eight_groups_are_upgraded_under_transactions() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
-    let mut cluster = Cluster::with_groups(&places(previous_release()), 8, ARGS);
+    with_each_release(upgrade_under_transactions);
+}
+
+fn upgrade_under_transactions(previous: PathBuf) {
+    let mut cluster = Cluster::with_groups(&places(previous), 8, ARGS);
     cluster.groups();
     let addrs: Vec<_> = cluster.nodes.iter().map(Node::addr).collect();
     let appends = Appends::begin(&addrs, 3);
@@ -131,10 +145,13 @@ fn members_of_eight_groups_are_upgraded_under_transactions() {
 }
 
 #[test]
-fn a_transaction_that_the_last_release_has_prepared_ends_whole() {
-    let Some(previous) = previous_release().filter(|_| is_available(Kind::Ours)) else { return };
+fn a_transaction_that_an_earlier_release_has_prepared_ends_whole() {
+    with_each_release(upgrade_a_prepared_transaction);
+}
+
+fn upgrade_a_prepared_transaction(previous: PathBuf) {
     let args = ["--raft-replicas", "1", "--raft-election-timeout", "1500"];
-    let mut cluster = Cluster::with_groups(&places(Some(previous)), 4, &args);
+    let mut cluster = Cluster::with_groups(&places(previous), 4, &args);
     assert!(
         cluster.nodes[0]
             .operate(&format!("RAFT.GROUP MOVE 3 FROM 1 TO {}", cluster.nodes[2].id()))
@@ -164,9 +181,9 @@ fn a_transaction_that_the_last_release_has_prepared_ends_whole() {
 }
 
 #[test]
-fn members_that_differed_under_the_last_release_become_equal() {
-    let Some(previous) = previous_release().filter(|_| is_available(Kind::Ours)) else { return };
-    let nodes: Vec<_> = places(Some(previous)).iter().map(|place| Node::at(place, ARGS)).collect();
+fn members_that_differed_under_protocol_1_become_equal() {
+    let Some(previous) = release_of_protocol_1() else { return };
+    let nodes: Vec<_> = places(previous).iter().map(|place| Node::at(place, ARGS)).collect();
     // That release keeps this to the founder.
     assert!(nodes[0].operate("CONFIG SET stream-node-max-entries 2").is_ok());
     let mut cluster = Cluster::form(nodes.into_iter());
@@ -191,9 +208,6 @@ fn members_that_differed_under_the_last_release_become_equal() {
 
 #[test]
 fn a_member_of_the_first_release_is_named_in_the_log() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let cluster = Cluster::new(1, &[]);
     let node = &cluster.nodes[0];
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, node.raft_port)).unwrap();
@@ -208,7 +222,7 @@ fn a_member_of_the_first_release_is_named_in_the_log() {
 #[ignore = "needs HOLDFAST_FIRST_SERVER_BIN=$(scripts/previous-release 8a8cce52)"]
 fn a_cluster_of_the_first_release_is_upgraded_all_at_once() {
     let first = std::env::var_os("HOLDFAST_FIRST_SERVER_BIN").expect("HOLDFAST_FIRST_SERVER_BIN");
-    let mut nodes = places(Some(first.into())).into_iter().map(|place| Node::at(&place, ARGS));
+    let mut nodes = places(first.into()).into_iter().map(|place| Node::at(&place, ARGS));
     let mut cluster = Cluster { nodes: vec![nodes.next().unwrap()] };
     assert!(!cluster.nodes[0].operate("RAFT.CLUSTER INIT").is_any_error());
     for node in nodes {

@@ -3,7 +3,6 @@
 
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::Cluster;
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::transcript::notation::render_line;
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
@@ -21,9 +20,6 @@ fn as_alice(cluster: &mut Cluster) -> Vec<Client> {
 
 #[test]
 fn a_limited_user_is_limited_on_every_node_and_in_scripts() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     for node in &cluster.nodes {
         assert!(node.client().line(ALICE).is_ok());
@@ -74,9 +70,6 @@ fn a_limited_user_is_limited_on_every_node_and_in_scripts() {
 /// user.
 #[test]
 fn a_user_is_judged_where_its_client_is() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     let leader = cluster.leader();
     for (at, node) in cluster.nodes.iter().enumerate() {
@@ -93,9 +86,6 @@ fn a_user_is_judged_where_its_client_is() {
 
 #[test]
 fn lists_of_locks_have_only_the_users_own_keys() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(2, &[]);
     let mut client = cluster.client();
     wait_until("entries have a protocol that filters", || {

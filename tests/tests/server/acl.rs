@@ -4,16 +4,13 @@
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
-use holdfast_tests::server::{Kind, Server, available, is_available};
+use holdfast_tests::server::{Kind, Server, available};
 
 /// A change of rules holds for every command that arrives after the reply to the change. So `B`
 /// must be refused as soon as `A` has its OK.
 #[test]
 fn a_change_holds_for_all_that_comes_after_its_reply() {
     const ROUNDS: usize = 200;
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let server = Server::start(Kind::Ours, &[]);
     let mut admin = server.client();
     admin.line("ACL SETUSER b on nopass ~* +set +ping");
@@ -84,9 +81,6 @@ fn users_come_from_the_command_line_and_from_a_file_and_go_back_to_it() {
 
 #[test]
 fn rewriting_the_configuration_keeps_the_users() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let server = Server::start(Kind::Ours, &[]);
     let path = server.dir().join("users.conf");
     std::fs::write(&path, "# mine\nuser bob on nopass +get\nhz 20\n").unwrap();

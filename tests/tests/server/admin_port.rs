@@ -11,7 +11,7 @@ use holdfast_tests::certificates::{Authority, FILES};
 use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::netns::Net;
 use holdfast_tests::process::Process;
-use holdfast_tests::server::{Kind, Server, free_port, is_available};
+use holdfast_tests::server::{Kind, Server, free_port};
 use holdfast_tests::skip_loudly;
 use holdfast_tests::wait::wait_until;
 use serde_json::{Value, json};
@@ -77,9 +77,6 @@ fn metric(page: &str, name: &str) -> Option<f64> {
 
 #[test]
 fn only_those_who_know_a_secret_see_data() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let (server, admin) = Admin::start(&["--admin-token", "s3cret"]);
     let mut client = server.client();
     assert!(client.line("ACL SETUSER ann on >pw +info").is_ok());
@@ -116,9 +113,6 @@ fn only_those_who_know_a_secret_see_data() {
 
 #[test]
 fn the_metrics_token_only_reads_metrics() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let args = ["--admin-token", "s3cret", "--metrics-token", "scraper", "--requirepass", "pw"];
     let (_server, admin) = Admin::start(&args);
     let scraper = ["Authorization: Bearer scraper"];
@@ -132,9 +126,6 @@ fn the_metrics_token_only_reads_metrics() {
 
 #[test]
 fn the_port_obeys_the_acl() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let (server, admin) = Admin::start(&["--admin-token", "s3cret"]);
     let mut client = server.client();
     assert!(client.line("SET k v").is_ok());
@@ -154,9 +145,6 @@ fn the_port_obeys_the_acl() {
 
 #[test]
 fn another_machine_can_do_no_more_than_on_the_port_for_clients() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let net = match Net::new(1) {
         Ok(net) => net,
         Err(why) => return skip_loudly(&format!("the admin port from another machine: {why}")),
@@ -189,9 +177,6 @@ fn another_machine_can_do_no_more_than_on_the_port_for_clients() {
 
 #[test]
 fn a_user_sees_only_the_locks_of_its_own_keys() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let (server, admin) = Admin::start(&[]);
     let mut client = server.client();
     assert!(client.line("ACL SETUSER ann on >pw +info +lock.list +eval ~app:*").is_ok());
@@ -217,9 +202,6 @@ fn a_user_sees_only_the_locks_of_its_own_keys() {
 
 #[test]
 fn without_secrets_no_other_site_can_use_the_port() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let (_server, admin) = Admin::start(&[]);
     assert_eq!(admin.get("/status", &[]).0, 200);
     // default:x, as for clients of the server
@@ -233,9 +215,6 @@ fn without_secrets_no_other_site_can_use_the_port() {
 
 #[test]
 fn metrics_have_the_names_that_dashboards_know() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let (server, admin) = Admin::start(&["--appendonly", "yes", "--appendfsync", "always"]);
     let mut client = server.client();
     assert!(client.line("SET k v EX 100").is_ok());
@@ -278,9 +257,6 @@ fn metrics_have_the_names_that_dashboards_know() {
 
 #[test]
 fn a_lock_is_shown_and_broken() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let (server, admin) = Admin::start(&[]);
     let mut holder = server.client();
     assert!(holder.line("CLIENT SETNAME worker-7").is_ok());
@@ -318,9 +294,6 @@ fn a_lock_is_shown_and_broken() {
 
 #[test]
 fn a_node_is_ready_once_it_has_a_leader() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let port = free_port();
     let node = Node::new(&["--admin-port", &port.to_string()]);
     let admin = Admin::at(port);
@@ -347,9 +320,6 @@ fn a_node_is_ready_once_it_has_a_leader() {
 
 #[test]
 fn a_leader_without_a_majority_is_not_ready() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let ports = [free_port(), free_port()];
     let nodes = ports.map(|port| Node::new(&["--admin-port", &port.to_string()]));
     let mut cluster = Cluster::form(nodes.into_iter());
@@ -368,9 +338,6 @@ fn a_leader_without_a_majority_is_not_ready() {
 
 #[test]
 fn members_tell_how_far_apart_they_are_and_what_they_pass_on() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let ports = [free_port(), free_port()];
     let nodes = ports.map(|port| Node::new(&["--admin-port", &port.to_string()]));
     let mut cluster = Cluster::form(nodes.into_iter());
@@ -407,9 +374,6 @@ fn members_tell_how_far_apart_they_are_and_what_they_pass_on() {
 
 #[test]
 fn status_and_metrics_show_groups_that_the_node_lacks() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::with_groups(&[Place::default()], 2, &["--raft-replicas", "1"]);
     let port = free_port();
     cluster.add(&["--raft-replicas", "1", "--admin-port", &port.to_string()]);
@@ -431,9 +395,6 @@ fn status_and_metrics_show_groups_that_the_node_lacks() {
 
 #[test]
 fn strangers_cannot_use_up_the_server() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let (server, admin) = Admin::start(&["--admin-token", "s3cret"]);
     let long = format!("X-Long: {}", "x".repeat(1 << 20));
     let (status, _) = admin.get("/health/live", &[&long]);

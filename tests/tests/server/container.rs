@@ -8,13 +8,10 @@ use std::process::Command;
 
 use holdfast_tests::client::Client;
 use holdfast_tests::process::Process;
-use holdfast_tests::server::{Kind, free_port, is_available};
+use holdfast_tests::server::{Kind, free_port};
 
 #[test]
 fn the_password_holds_however_the_server_is_started() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut container = Process::new("a container");
     // As in the image: a link to the entry point comes before the server on the PATH.
     let [first, second] = ["local", "bin"].map(|name| container.dir().join(name));

@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use holdfast_tests::server::{Kind, Server, is_available};
+use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until};
 
 fn text(path: &Path) -> String {
@@ -45,9 +45,6 @@ fn names(dir: &Path) -> Vec<String> {
 
 #[test]
 fn of_two_servers_that_keep_state_in_one_directory_the_second_does_not_start() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     for first in [&["--raft", "yes"][..], &["--appendonly", "yes"], &["--save", "3600 1"]] {
         let mut server = Server::start(Kind::Ours, first);
         let dir = server.dir().to_owned();
@@ -74,9 +71,6 @@ fn of_two_servers_that_keep_state_in_one_directory_the_second_does_not_start() {
 
 #[test]
 fn servers_that_write_no_file_run_in_one_directory_until_one_grants_a_lock_or_saves() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let first = Server::start(Kind::Ours, &[]);
     let dir = text(first.dir());
     let other = Server::start(Kind::Ours, &["--dir", &dir]);
@@ -107,9 +101,6 @@ fn servers_that_write_no_file_run_in_one_directory_until_one_grants_a_lock_or_sa
 
 #[test]
 fn a_members_data_is_not_started_without_raft() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut server = Server::start(Kind::Ours, &["--raft", "yes"]);
     let mut c = server.client();
     assert!(!c.line("RAFT.CLUSTER INIT").is_any_error());
@@ -138,9 +129,6 @@ fn modes(dir: &Path, found: &mut Vec<(PathBuf, u32)>) {
 
 #[test]
 fn files_of_state_are_the_servers_alone() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let acl = ["--aclfile", "users.acl"];
     let files: &[(&str, &[u8])] = &[("users.acl", b"user default on nopass ~* &* +@all\n")];
     for args in [&["--appendonly", "yes", "--save", "3600 1"][..], &["--raft", "yes"]] {
@@ -177,9 +165,6 @@ fn files_of_state_are_the_servers_alone() {
 /// Otherwise a power failure could take a directory away, with all that was synced in it.
 #[test]
 fn a_new_directory_is_synced_in_its_parent_before_its_files() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     if !Command::new("strace").arg("true").output().is_ok_and(|done| done.status.success()) {
         return holdfast_tests::skip_loudly("the syncs of directories: strace cannot be used");
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use holdfast_tests::client::Client;
 use holdfast_tests::server::{self, Kind, Server};
-use holdfast_tests::skip_loudly;
 use holdfast_tests::wait::wait_until;
 
 const VALUE_LEN: usize = 1000;
@@ -169,10 +168,6 @@ fn evictions_are_told_and_a_lower_limit_takes_effect() {
 
 #[test]
 fn a_journal_knows_what_was_evicted() {
-    if !server::is_available(Kind::Ours) {
-        skip_loudly("our server is not built");
-        return;
-    }
     let limits = ["--maxmemory", LIMIT, "--maxmemory-policy", "allkeys-lru"];
     let journal = ["--appendonly", "yes", "--appendfsync", "always"];
     let mut server = Server::start(Kind::Ours, &[&limits[..], &journal].concat());
@@ -191,10 +186,6 @@ fn a_journal_knows_what_was_evicted() {
 
 #[test]
 fn locks_are_never_evicted() {
-    if !server::is_available(Kind::Ours) {
-        skip_loudly("our server is not built");
-        return;
-    }
     for policy in ["allkeys-random", "volatile-ttl"] {
         let limits = ["--maxmemory", LIMIT, "--maxmemory-policy", policy];
         let server = Server::start(Kind::Ours, &limits);
@@ -228,9 +219,6 @@ fn with_evictable(patterns: &str, policy: &str) -> Server {
 #[test]
 fn a_cache_of_ten_times_the_memory_evicts_no_other_key() {
     const OTHERS: usize = 1_000;
-    if !server::is_available(Kind::Ours) {
-        return;
-    }
     let server = with_evictable("cache:* page:?:*", "allkeys-lru");
     let mut c = server.client();
     // Every policy would choose these first: they are the oldest, unused, and expire soonest.
@@ -255,9 +243,6 @@ fn a_cache_of_ten_times_the_memory_evicts_no_other_key() {
 fn a_few_evictable_keys_are_found_among_many_others() {
     const OTHERS: usize = 100_000;
     const LARGE: usize = 1 << 20;
-    if !server::is_available(Kind::Ours) {
-        return;
-    }
     for policy in ["allkeys-lru", "volatile-ttl"] {
         let server = with_evictable("cache:*", policy);
         let mut c = server.client();
@@ -282,9 +267,6 @@ fn a_few_evictable_keys_are_found_among_many_others() {
 #[test]
 fn without_an_evictable_key_writes_are_refused_until_there_is_one() {
     const KEPT: usize = 5_000;
-    if !server::is_available(Kind::Ours) {
-        return;
-    }
     let server = with_evictable("cache:*", "volatile-lru");
     let mut c = server.client();
     assert_eq!(fill(&mut c, "job", KEPT, &["EX", "5000"]), 0);
@@ -320,9 +302,6 @@ fn without_an_evictable_key_writes_are_refused_until_there_is_one() {
 
 #[test]
 fn bad_patterns_are_refused_and_change_nothing() {
-    if !server::is_available(Kind::Ours) {
-        return;
-    }
     let mut server =
         Server::start(Kind::Ours, &["--evictable-keys", "a:*", "--evictable-keys", "b:*", "a:*"]);
     let mut c = server.client();

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::Client;
-use holdfast_tests::server::{self, Kind, Server};
+use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wire::Reply;
 
 const TWO_WORKERS: [&str; 4] = ["--worker-threads", "2", "--worker-threads-min", "2"];
@@ -14,8 +14,8 @@ const ELEMENTS: usize = 1_000_000;
 /// Time limit. Only a server that serves nobody else meanwhile takes this long.
 const SOON: Duration = Duration::from_secs(60);
 
-fn server() -> Option<Server> {
-    server::is_available(Kind::Ours).then(|| Server::start(Kind::Ours, &TWO_WORKERS))
+fn server() -> Server {
+    Server::start(Kind::Ours, &TWO_WORKERS)
 }
 
 /// Minimum number of replies while others run long commands. A client that gets its turn only
@@ -58,7 +58,7 @@ fn replies_during(server: &Server, command: &[&str], other: &str) -> usize {
 /// server needs to make them.
 #[test]
 fn others_are_served_while_commands_on_a_million_elements_run() {
-    let Some(server) = server() else { return };
+    let server = server();
     let mut c = server.client();
     for command in ["sadd", "zadd", "rpush"] {
         let fill = format!(
@@ -89,7 +89,7 @@ fn others_are_served_while_commands_on_a_million_elements_run() {
 /// While KEYS walks the whole database, others can write.
 #[test]
 fn others_write_while_keys_walks_a_million_keys() {
-    let Some(server) = server() else { return };
+    let server = server();
     let mut c = server.client();
     assert!(c.cmd(&["DEBUG", "POPULATE", &ELEMENTS.to_string()]).is_ok());
     let replies = replies_during(&server, &["KEYS", "*:1????1"], "SET other 1");
@@ -123,7 +123,7 @@ const OVERTAKEN_MAX: usize = 12;
 /// must get it between two scripts, even if they leave no gap.
 #[test]
 fn a_read_has_its_turn_between_scripts_that_hold_everything() {
-    let Some(server) = server() else { return };
+    let server = server();
     // About 20 ms each.
     let script = "redis.call('get', 'undeclared') for i = 1, 2000000 do end return 1";
     let (stop, runs) = (AtomicBool::new(false), AtomicUsize::new(0));
@@ -148,7 +148,7 @@ fn a_read_has_its_turn_between_scripts_that_hold_everything() {
 /// The reverse: scripts on single keys never leave all shards free at once, but SWAPDB needs all.
 #[test]
 fn a_command_on_every_shard_gets_its_turn_between_scripts_on_single_keys() {
-    let Some(server) = server() else { return };
+    let server = server();
     let script = "redis.call('incr', KEYS[1]) for i = 1, 2000000 do end return 1";
     let (stop, runs) = (AtomicBool::new(false), AtomicUsize::new(0));
     std::thread::scope(|scope| {
@@ -176,7 +176,7 @@ fn a_hot_key_recovers_from_a_slow_command() {
     const CLIENTS: usize = 50;
     const PIPELINE: usize = 16;
     const ROUNDS: usize = 400;
-    let Some(server) = server() else { return };
+    let server = server();
     let begin = Instant::now();
     std::thread::scope(|scope| {
         for nth in 0..CLIENTS {

@@ -132,9 +132,6 @@ fn every_field_of_redis_is_there_in_its_order() {
 
 #[test]
 fn members_of_a_cluster_have_every_field_and_a_follower_those_of_a_replica() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     let leader = cluster.leader();
     for (at, node) in cluster.nodes.iter().enumerate() {
@@ -250,4 +247,22 @@ fn time_above_maxmemory_is_counted() {
         wait_until("memory is below maxmemory", || ms("current_eviction_exceeded_time") == 0);
         assert!(ms("total_eviction_exceeded_time") > 20, "{}", kind.name());
     }
+}
+
+#[test]
+fn the_release_and_its_commit_are_named_alike_everywhere() {
+    let server = Server::start(Kind::Ours, &[]);
+    let [version, commit] =
+        ["holdfast_version", "holdfast_commit"].map(|field| server.client().info("server", field));
+    assert_eq!(version, env!("CARGO_PKG_VERSION"));
+    if let Some(given) = option_env!("HOLDFAST_COMMIT").filter(|given| !given.is_empty()) {
+        assert_eq!(commit, given);
+    }
+    let mut program = std::process::Command::new(Kind::Ours.binary().unwrap());
+    let printed = String::from_utf8(program.arg("--version").output().unwrap().stdout).unwrap();
+    assert!(printed.starts_with(&format!("Holdfast server v={version} ")), "{printed}");
+    assert!(printed.contains("7.2.4") && printed.contains(&format!(" commit={commit}\n")));
+    let log = server.log();
+    let first = log.lines().next().unwrap();
+    assert!(first.contains(&version) && first.ends_with(&format!("commit {commit}")), "{first}");
 }

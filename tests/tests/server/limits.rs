@@ -253,9 +253,6 @@ fn connect_until_refused(server: &Process, most: usize) -> (Vec<Client>, String)
 
 #[test]
 fn few_file_descriptors_reduce_maxclients_and_clients_get_an_error() {
-    if !server::is_available(Kind::Ours) {
-        return;
-    }
     // The server raises its soft limit as far as the hard limit allows.
     let raised = start_limited("-Sn 100", &["--maxclients", "400"]);
     assert_eq!(connect_until_refused(&raised, 300).0.len(), 300);

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::{Client, Received};
-use holdfast_tests::server::{Kind, Server, is_available};
+use holdfast_tests::server::{Kind, Server};
 
 /// The journal is filled by scripts: the number of scripts, and of changes in each.
 const SCRIPTS: u64 = 20;
@@ -25,9 +25,6 @@ struct Seen {
 
 #[test]
 fn clients_get_loading_and_an_estimate_during_the_replay() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let args = ["--appendonly", "yes", "--appendfsync", "always"];
     let mut server = Server::start(Kind::Ours, &args);
     let mut client = server.client();

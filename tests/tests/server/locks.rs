@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::{Client, Received, encode};
-use holdfast_tests::server::{Kind, Server, is_available};
+use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
-fn server() -> Option<Server> {
-    is_available(Kind::Ours).then(|| Server::start(Kind::Ours, &[]))
+fn server() -> Server {
+    Server::start(Kind::Ours, &[])
 }
 
 /// The token of a grant; `None` if others held the lock.
@@ -35,7 +35,7 @@ fn one_holder_at_a_time_and_tokens_grow() {
     const CLIENTS: usize = 24;
     const LOCKS: usize = 3;
     const ROUNDS: usize = 150;
-    let Some(server) = server() else { return };
+    let server = server();
     let inside: Arc<[AtomicUsize; LOCKS]> = Arc::default();
     let tokens: Arc<[AtomicU64; LOCKS]> = Arc::default();
     std::thread::scope(|scope| {
@@ -67,7 +67,7 @@ fn one_holder_at_a_time_and_tokens_grow() {
 #[test]
 fn readers_never_meet_a_writer_and_permits_keep_their_limit() {
     const LIMIT: usize = 3;
-    let Some(server) = server() else { return };
+    let server = server();
     let (readers, writers, permits) =
         (AtomicUsize::new(0), AtomicUsize::new(0), AtomicUsize::new(0));
     std::thread::scope(|scope| {
@@ -129,7 +129,7 @@ fn waiters(server: &Server, key: &str, count: usize) -> Vec<Client> {
 #[test]
 fn five_hundred_waiters_are_served_in_turn_beside_ten_thousand_locks() {
     const WAITERS: usize = 500;
-    let Some(server) = server() else { return };
+    let server = server();
     let mut control = server.client();
     let mut bytes = Vec::new();
     for n in 0..10_000 {
@@ -169,7 +169,7 @@ fn five_hundred_waiters_are_served_in_turn_beside_ten_thousand_locks() {
 
 #[test]
 fn a_release_wakes_one_client_alone() {
-    let Some(server) = server() else { return };
+    let server = server();
     let mut control = server.client();
     assert!(token(&control.line("LOCK.ACQUIRE k first 600000")).is_some());
     let mut clients = waiters(&server, "k", 50);
@@ -185,7 +185,7 @@ fn a_release_wakes_one_client_alone() {
 
 #[test]
 fn a_lock_whose_holder_dies_is_handed_on_when_its_time_is_over() {
-    let Some(server) = server() else { return };
+    let server = server();
     let mut holder = server.client();
     let began = Instant::now();
     assert!(token(&holder.line("LOCK.ACQUIRE k holder 300")).is_some());
@@ -202,7 +202,7 @@ fn a_held_lock_takes_few_bytes() {
     const LOCKS: usize = 200_000;
     /// The limit from issue 5, with room for the inaccuracy of RSS.
     const BYTES_MAX: u64 = 200;
-    let Some(server) = server() else { return };
+    let server = server();
     let mut client = server.client();
     // Send as much data once before, so that the connection's buffers are not counted.
     load(&mut client, "SET", 0, LOCKS / 10);
@@ -241,7 +241,7 @@ fn load(client: &mut Client, command: &str, from: usize, to: usize) {
 
 #[test]
 fn every_event_is_published_once() {
-    let Some(server) = server() else { return };
+    let server = server();
     let mut client = server.client();
     assert!(client.line("CONFIG SET notify-keyspace-events Ek").is_ok());
     let mut listener = server.client();

@@ -19,6 +19,7 @@ mod locks;
 mod locks_restart;
 mod memory;
 mod migrate;
+mod oracle;
 mod output;
 mod persistence;
 mod persistence_damage;

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use holdfast_tests::client::Client;
-use holdfast_tests::server::{Kind, Server, is_available};
+use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::is_true_within;
 
 const MIB: u64 = 1 << 20;
@@ -56,9 +56,6 @@ fn shrinks_after(server: &Server, client: &mut Client, what: &str, command: &str
 
 #[test]
 fn memory_goes_back_to_the_system_after_much_was_deleted() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let value = "x".repeat(400);
     for mode in [&[][..], &["--raft", "yes"]] {
         let server = Server::start(Kind::Ours, mode);
@@ -77,9 +74,6 @@ fn memory_goes_back_to_the_system_after_much_was_deleted() {
 /// While no client sends anything, less memory is worth returning: 20 MiB here.
 #[test]
 fn an_idle_server_returns_less_memory_too() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let server = Server::start(Kind::Ours, &[]);
     let mut client = server.client();
     let before = server.rss_bytes();
@@ -106,9 +100,6 @@ fn peak_bytes(server: &Server) -> Option<u64> {
 
 #[test]
 fn a_large_value_is_in_memory_only_once() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     const LEN: usize = 100 << 20;
     let server = Server::start(Kind::Ours, &[]);
     let mut client = server.client();

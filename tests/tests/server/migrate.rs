@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use holdfast_tests::client::Client;
-use holdfast_tests::server::{Kind, Server, available, is_available};
+use holdfast_tests::server::{Kind, Server, available};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
@@ -17,9 +17,6 @@ fn migrate(from: &mut Client, to: &Server, key: &str, options: &[&str]) -> Reply
 
 #[test]
 fn keys_of_every_type_move_both_ways() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     for other in available() {
         let (ours, theirs) = (Server::start(Kind::Ours, &[]), Server::start(other, &[]));
         for (from, to) in [(&ours, &theirs), (&theirs, &ours)] {
@@ -69,9 +66,6 @@ fn keys_of_every_type_move_both_ways() {
 
 #[test]
 fn options_and_refusals_of_the_target() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     for other in available() {
         let from = Server::start(Kind::Ours, &[]);
         let to = Server::start(other, &["--requirepass", "pw"]);
@@ -119,9 +113,6 @@ fn options_and_refusals_of_the_target() {
 
 #[test]
 fn a_target_that_is_silent_costs_the_timeout_and_no_key() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let from = Server::start(Kind::Ours, &[]);
     let mut source = from.client();
     source.line("SET k v");
@@ -135,9 +126,6 @@ fn a_target_that_is_silent_costs_the_timeout_and_no_key() {
 #[test]
 fn no_change_is_lost_while_a_key_moves() {
     const ROUNDS: usize = 20;
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let (from, to) = (Server::start(Kind::Ours, &[]), Server::start(Kind::Ours, &[]));
     let (mut source, mut target) = (from.client(), to.client());
     target.line("SELECT 3");

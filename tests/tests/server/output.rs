@@ -5,7 +5,7 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use holdfast_tests::server::{Kind, Server, is_available};
+use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 
 const MIB: u64 = 1 << 20;
@@ -37,9 +37,6 @@ fn peak_bytes(server: &Server) -> u64 {
 
 #[test]
 fn a_client_that_has_not_logged_in_and_never_reads_is_closed() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     for mode in [&[][..], &["--raft", "yes"]] {
         let args = [&["--requirepass", "secret"], mode].concat();
         let server = Server::start(Kind::Ours, &args);
@@ -51,9 +48,6 @@ fn a_client_that_has_not_logged_in_and_never_reads_is_closed() {
 
 #[test]
 fn the_output_limit_holds_while_a_pipeline_runs() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let always = &["--appendonly", "yes", "--appendfsync", "always"][..];
     for mode in [&[][..], always, &["--raft", "yes"]] {
         let server = Server::start(Kind::Ours, mode);

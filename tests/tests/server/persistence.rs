@@ -142,7 +142,9 @@ fn check_rdb(path: &Path) {
             let told = String::from_utf8_lossy(&done.stdout).into_owned();
             assert!(done.status.success() && told.contains("Checksum OK"), "{told}");
         }
-        Err(error) => eprintln!("SKIPPED: redis-check-rdb cannot be run: {error}"),
+        Err(error) => {
+            holdfast_tests::skip_loudly(&format!("redis-check-rdb cannot be run: {error}"))
+        }
     }
 }
 
@@ -164,7 +166,7 @@ fn holds(reply: &Reply, text: &str) -> bool {
 
 #[test]
 fn redis_loads_our_snapshot_and_we_load_its() {
-    if !is_available(Kind::Ours) || !is_available(Kind::Oracle) {
+    if !is_available(Kind::Oracle) {
         return;
     }
     for (from, to) in [(Kind::Ours, Kind::Oracle), (Kind::Oracle, Kind::Ours)] {
@@ -204,9 +206,6 @@ fn redis_loads_our_snapshot_and_we_load_its() {
 
 #[test]
 fn save_and_restart_keep_everything() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut server = Server::start(Kind::Ours, &[]);
     let mut c = server.client();
     fill(&mut c);
@@ -310,9 +309,6 @@ fn write_until_it_dies(mut c: Client, id: usize, mut told: Told, stop: &AtomicBo
 fn a_hundred_kills_lose_nothing_acknowledged() {
     const KILLS: usize = 100;
     const CLIENTS: usize = 4;
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut args = ALWAYS.to_vec();
     args.extend(["--auto-aof-rewrite-min-size", "1mb", "--auto-aof-rewrite-percentage", "20"]);
     let mut server = Server::start(Kind::Ours, &args);
@@ -369,9 +365,6 @@ fn a_hundred_kills_lose_nothing_acknowledged() {
 
 #[test]
 fn the_journal_replays_every_kind_of_change() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let args = ["--appendonly", "yes", "--appendfsync", "everysec"];
     let mut server = Server::start(Kind::Ours, &args);
     let mut c = server.client();
@@ -472,9 +465,6 @@ fn the_journal_replays_every_kind_of_change() {
 /// keeps running.
 #[test]
 fn the_end_of_the_process_saves_all_or_is_refused() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let args = ["--save", "3600 100000", "--rdbcompression", "no"];
     let mut server = Server::start(Kind::Ours, &args);
     for end in ["SIGTERM", "SHUTDOWN"] {

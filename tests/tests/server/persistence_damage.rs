@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use holdfast_tests::client::Received;
-use holdfast_tests::server::{Kind, Server, is_available};
+use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 
 const ALWAYS: &[&str] = &["--appendonly", "yes", "--appendfsync", "always"];
@@ -32,9 +32,6 @@ fn frames_len(log: &[u8]) -> usize {
 /// fails, any part of the last group may be on disk.
 #[test]
 fn a_write_into_the_room_ahead_may_be_torn_anywhere() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     const SECTOR_LEN: usize = 512;
     let mut server = Server::start(Kind::Ours, ALWAYS);
     let mut c = server.client();
@@ -99,9 +96,6 @@ fn a_write_into_the_room_ahead_may_be_torn_anywhere() {
 
 #[test]
 fn a_torn_tail_is_dropped_and_damage_is_refused_until_it_is_repaired() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut server = Server::start(Kind::Ours, ALWAYS);
     let mut c = server.client();
     for n in 0..50 {
@@ -153,9 +147,6 @@ fn a_torn_tail_is_dropped_and_damage_is_refused_until_it_is_repaired() {
 
 #[test]
 fn a_damaged_snapshot_is_refused_and_shutdown_saves() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut server = Server::start(Kind::Ours, &[]);
     let mut c = server.client();
     c.line("SET key value");
@@ -179,9 +170,6 @@ fn a_damaged_snapshot_is_refused_and_shutdown_saves() {
 /// On a full disk the server refuses changes, and no acknowledged write is lost.
 #[test]
 fn a_full_disk_refuses_changes_until_it_has_room() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     for policy in ["always", "everysec"] {
         let args = ["--appendonly", "yes", "--appendfsync", policy];
         let mut server = Server::start(Kind::Ours, &args);
@@ -258,9 +246,6 @@ fn a_full_disk_refuses_changes_until_it_has_room() {
 /// `--repair-journal` must report a damaged or missing base.
 #[test]
 fn a_damaged_base_is_not_called_good() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut server = Server::start(Kind::Ours, ALWAYS);
     let mut c = server.client();
     for n in 0..100 {
@@ -302,9 +287,6 @@ fn a_damaged_base_is_not_called_good() {
 /// `--check` reports everything that would prevent a start.
 #[test]
 fn check_refuses_what_a_start_would() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let server = Server::start_with_files(Kind::Ours, &[], &[("users.acl", b"user x nonsense\n")]);
     let dir = server.dir().to_str().unwrap().to_owned();
     let mut checks = vec![

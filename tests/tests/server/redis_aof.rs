@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use holdfast_tests::client::encode;
-use holdfast_tests::server::{Kind, Server, available, is_available};
+use holdfast_tests::server::{Kind, Server, available};
 use holdfast_tests::wait::wait_until;
 
 const ALWAYS: &[&str] = &["--save", "", "--appendonly", "yes", "--appendfsync", "always"];
@@ -29,7 +29,7 @@ fn copy_dir(from: &Path, to: &Path) {
 
 #[test]
 fn the_directory_of_redis_becomes_a_journal() {
-    if !is_available(Kind::Ours) || !available().contains(&Kind::Oracle) {
+    if !available().contains(&Kind::Oracle) {
         return;
     }
     let mut redis = Server::start(Kind::Oracle, ALWAYS);
@@ -75,9 +75,6 @@ fn the_directory_of_redis_becomes_a_journal() {
 
 #[test]
 fn a_single_file_may_end_anywhere() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let commands = ["SELECT 0", "SET a 1", "MULTI", "SET b 2", "EXEC", "PING"];
     let encoded = commands.map(|line| encode(&line.split(' ').collect::<Vec<_>>()));
     let whole = encoded.concat();
@@ -94,9 +91,6 @@ fn a_single_file_may_end_anywhere() {
 
 #[test]
 fn what_cannot_be_loaded_stops_the_start_and_stays_as_it_is() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     for (command, said) in
         [("*1\r\n$7\r\nMY.TYPE\r\n", "MY.TYPE"), ("*1\r\n$x\r\n", "invalid bulk length")]
     {

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use holdfast_tests::client::Client;
 use holdfast_tests::process::Process;
-use holdfast_tests::server::{Kind, Server, free_port, is_available};
+use holdfast_tests::server::{Kind, Server, free_port};
 use holdfast_tests::skip_loudly;
 use holdfast_tests::wait::wait_until;
 
@@ -14,9 +14,6 @@ const FILES: [&str; 2] = ["/etc/redis/redis.conf", "/etc/valkey/valkey.conf"];
 
 #[test]
 fn the_files_of_debians_packages_start_the_server() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     for file in FILES {
         if std::fs::read(file).is_err() {
             skip_loudly(&format!("a start with {file}: it is not there, or not to be read"));
@@ -65,9 +62,6 @@ fn check(conf: &[u8], files: &[(&str, &[u8])]) -> (bool, String) {
 
 #[test]
 fn what_redis_8_starts_with_is_valid() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let files: [(&str, &[u8]); 2] = [
         ("more.conf", b"maxmemory 1gb"),
         ("users.acl", b"\xef\xbb\xbf# The workers\nuser w on nopass +@all -vadd\n  # more\n"),
@@ -87,9 +81,6 @@ fn what_redis_8_starts_with_is_valid() {
 
 #[test]
 fn an_error_names_its_cause_and_no_password() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let cases: [(&[u8], &str); 9] = [
         (b"\xff\xfep\0o\0r\0t\0", "UTF-16"),
         (b"p\0o\0r\0t\0", "UTF-16"),
@@ -109,9 +100,6 @@ fn an_error_names_its_cause_and_no_password() {
 
 #[test]
 fn the_check_gives_the_warnings_of_a_start() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let (is_valid, text) = check(b"port 1", &[]);
     assert!(is_valid && text.contains("warning: the data is lost when this server ends"), "{text}");
     let (_, text) = check(b"appendonly yes\nbind *\nprotected-mode no", &[]);
@@ -120,9 +108,7 @@ fn the_check_gives_the_warnings_of_a_start() {
 
 #[test]
 fn the_level_nothing_logs_nothing() {
-    if is_available(Kind::Ours) {
-        let server = Server::start(Kind::Ours, &["--loglevel", "nothing"]);
-        assert_eq!(server.client().line("CONFIG GET loglevel").texts()[1], "nothing");
-        assert_eq!(server.log(), "");
-    }
+    let server = Server::start(Kind::Ours, &["--loglevel", "nothing"]);
+    assert_eq!(server.client().line("CONFIG GET loglevel").texts()[1], "nothing");
+    assert_eq!(server.log(), "");
 }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use holdfast_tests::client::Client;
 use holdfast_tests::samples::{catch_up, renew_while_the_link_is_down};
-use holdfast_tests::server::{Kind, Server, is_available, other_releases};
+use holdfast_tests::server::{Kind, Server, other_releases};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
@@ -75,7 +75,7 @@ fn assert_alike(theirs: &mut Client, ours: &mut Client, reads: &[&str]) {
 /// The programs of all releases, Debian's too.
 fn all_releases() -> Vec<PathBuf> {
     let all = Kind::Oracle.binary().into_iter().chain(other_releases());
-    all.filter(|_| is_available(Kind::Ours)).collect()
+    all.collect()
 }
 
 /// Starts a release that sends snapshots at once.
@@ -100,7 +100,7 @@ fn attach(replica: &mut Client, source: &Server) {
 /// Runs a check with each release and a server of ours.
 fn each(args: &[&str], check: impl Fn(&Server, &mut Server)) {
     let args = [&["--save", "", "--repl-diskless-sync-delay", "0"], args].concat();
-    for program in other_releases().iter().filter(|_| is_available(Kind::Ours)) {
+    for program in other_releases().iter() {
         eprintln!("{}", program.display());
         check(&Server::start_release(program, &args), &mut Server::start(Kind::Ours, &[]));
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use holdfast_tests::certificates::Authority;
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::samples::{assert_alike, catch_up, write_all};
-use holdfast_tests::server::{Kind, Server, available, is_available};
+use holdfast_tests::server::{Kind, Server, available};
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until};
 
 /// The options of a source that sends its snapshot at once.
@@ -20,7 +20,7 @@ const JOURNAL: &[&str] = &["--save", "", "--appendonly", "yes", "--appendfsync",
 
 /// Starts a redis-server. `None` if this machine has none.
 fn redis(args: &[&str]) -> Option<Server> {
-    let both = is_available(Kind::Ours) && available().contains(&Kind::Oracle);
+    let both = available().contains(&Kind::Oracle);
     both.then(|| Server::start(Kind::Oracle, &[AT_ONCE, args].concat()))
 }
 
@@ -92,9 +92,7 @@ fn a_replica_of_redis_gets_the_data_and_every_change_until_it_becomes_a_master()
 
 #[test]
 fn a_replica_of_ourselves_does_so_too() {
-    if is_available(Kind::Ours) {
-        follow(&Server::start(Kind::Ours, &[]), AT_ONCE);
-    }
+    follow(&Server::start(Kind::Ours, &[]), AT_ONCE);
 }
 
 #[test]
@@ -157,9 +155,6 @@ fn times_are_those_of_the_source() {
 
 #[test]
 fn a_source_may_ask_for_a_user_a_password_and_tls() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let authority = Authority::new();
     let pair = authority.issue("server", 2040);
     let (source, tls_port) = authority.server(&pair, &["--tls-auth-clients", "yes"]);
@@ -230,9 +225,6 @@ fn the_directive_holds_over_restarts_until_it_is_rewritten() {
 
 #[test]
 fn a_replica_of_ourselves_gets_expiries_of_members_and_messages_when_they_are_due() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let (source, replica) = (Server::start(Kind::Ours, &[]), Server::start(Kind::Ours, &[]));
     let (mut theirs, mut ours) = (source.client(), replica.client());
     theirs.line("XADD stream DELAY 1000 * f v");
@@ -253,9 +245,6 @@ fn a_replica_of_ourselves_gets_expiries_of_members_and_messages_when_they_are_du
 
 #[test]
 fn keys_of_modules_are_named_and_refused_unless_they_may_be_skipped() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     // A key `m` of the type `vectorset` that has expired, and then `k`.
     let module = b"\xfc\x01\0\0\0\0\0\0\0\x07\x01m\x81\xbd\xe7-\xa2\xbb\x1e\xb4\0\x05\x01e\0";
     let mut server = Server::start(Kind::Ours, &[]);
@@ -300,9 +289,6 @@ fn with_snapshot(changes: &[u8]) -> Vec<u8> {
 
 #[test]
 fn a_broken_snapshot_changes_nothing() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let whole = with_snapshot(b"");
     let mut wrong_type = whole.clone();
     wrong_type[14] = 200;
@@ -333,9 +319,6 @@ fn a_broken_snapshot_changes_nothing() {
 
 #[test]
 fn a_source_that_cannot_be_replicated_is_named_in_info() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let replica = Server::start(Kind::Ours, &["--save", ""]);
     let mut ours = replica.client();
     // A command that is not supported stops the replication: nothing after it is applied.
@@ -372,9 +355,6 @@ fn a_source_that_cannot_be_replicated_is_named_in_info() {
 
 #[test]
 fn half_a_transaction_is_never_applied() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let replica = Server::start(Kind::Ours, &["--save", ""]);
     let mut ours = replica.client();

@@ -138,9 +138,6 @@ const BUSY_IN_LIBRARIES: [&str; 15] = [
 
 #[test]
 fn a_script_is_killed_while_a_function_runs_and_others_are_served() {
-    if !server::is_available(Kind::Ours) {
-        return;
-    }
     let server = Server::start(Kind::Ours, &[]);
     let mut c = server.client();
     for body in BUSY_IN_LIBRARIES {
@@ -159,9 +156,6 @@ fn a_script_is_killed_while_a_function_runs_and_others_are_served() {
 
 #[test]
 fn members_of_a_cluster_end_a_script_at_the_same_point_and_again_after_a_restart() {
-    if !server::is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &["--lua-instruction-limit", "2000000"]);
     let mut c = cluster.client();
     for body in BUSY_IN_LIBRARIES {
@@ -249,9 +243,6 @@ fn deep_and_large_replies_are_answered() {
 /// Only on Holdfast: the oracle would use up the memory of the machine.
 #[test]
 fn a_string_that_no_memory_holds_is_an_error() {
-    if !server::is_available(Kind::Ours) {
-        return;
-    }
     let mut server = Server::start(Kind::Ours, &[]);
     for script in [
         "local s = string.rep('x', 1048576) while true do s = s .. s end",
@@ -272,9 +263,6 @@ fn a_string_that_no_memory_holds_is_an_error() {
 
 #[test]
 fn members_of_a_cluster_keep_what_a_script_wrote_until_it_ran_out_of_memory() {
-    if !server::is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     let mut c = cluster.client();
     assert_eq!(c.line("CONFIG SET lua-memory-limit 8mb").text(), "OK");

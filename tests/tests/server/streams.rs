@@ -123,9 +123,6 @@ fn waiting(server: &Server, watcher: &mut Client) -> Client {
 
 #[test]
 fn blocked_readers_get_an_error_when_the_group_is_deleted() {
-    if !server::is_available(Kind::Ours) {
-        return;
-    }
     let server = Server::start(Kind::Ours, &[]);
     let mut c = server.client();
     for (lines, code) in [
@@ -160,9 +157,6 @@ fn blocked_readers_get_an_error_when_the_group_is_deleted() {
 
 #[test]
 fn a_waiting_reader_leaves_without_a_trace() {
-    if !server::is_available(Kind::Ours) {
-        return;
-    }
     let server = Server::start(Kind::Ours, &[]);
     let mut c = server.client();
     assert!(c.line("XGROUP CREATE k g $ MKSTREAM").is_ok());
@@ -181,9 +175,6 @@ fn a_waiting_reader_leaves_without_a_trace() {
 
 #[test]
 fn what_producers_have_sent_is_freed_after_its_time() {
-    if !server::is_available(Kind::Ours) {
-        return;
-    }
     let (alone, mut cluster) = (Server::start(Kind::Ours, &[]), Cluster::new(1, &[]));
     for mut client in [alone.client(), cluster.client()] {
         client.line("XADD s 1-1 f v");

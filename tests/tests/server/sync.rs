@@ -6,13 +6,13 @@ use std::process::{Command, Stdio};
 
 use holdfast_tests::client::Client;
 use holdfast_tests::samples::{assert_alike, write_all};
-use holdfast_tests::server::{Kind, Server, available, is_available};
+use holdfast_tests::server::{Kind, Server, available};
 use holdfast_tests::wait::wait_until;
 
 /// Starts a server of ours, and a redis-server that replicates it. `None` if this machine has no
 /// redis-server.
 fn pair(args: &[&str]) -> Option<(Server, Server)> {
-    let both = is_available(Kind::Ours) && available().contains(&Kind::Oracle);
+    let both = available().contains(&Kind::Oracle);
     both.then(|| {
         let source = Server::start(Kind::Ours, args);
         let port = source.addr().port().to_string();
@@ -137,7 +137,7 @@ fn a_replica_that_comes_back_gets_what_it_lacks_unless_it_was_away_too_long() {
 
 #[test]
 fn redis_cli_copies_the_data_and_shows_the_changes() {
-    if !is_available(Kind::Ours) || Command::new("redis-cli").arg("-v").output().is_err() {
+    if Command::new("redis-cli").arg("-v").output().is_err() {
         return;
     }
     let source = Server::start(Kind::Ours, &[]);

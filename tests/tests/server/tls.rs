@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use holdfast_tests::certificates::{Authority, FILES, Pair};
 use holdfast_tests::cluster::Cluster;
-use holdfast_tests::server::{Kind, free_port, is_available};
+use holdfast_tests::server::free_port;
 use holdfast_tests::skip_loudly;
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::{Reply, decode};
@@ -77,9 +77,6 @@ impl TlsClient {
 
 #[test]
 fn clients_need_a_valid_certificate_and_can_log_in_with_it() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let authority = Authority::new();
     let alice = ["--user", "alice", "on", "nopass", "+@all", "~*"];
     let args = [&["--tls-auth-clients-user", "CN"][..], &alice].concat();
@@ -108,9 +105,6 @@ fn clients_need_a_valid_certificate_and_can_log_in_with_it() {
 
 #[test]
 fn large_values_and_pipelines_pass() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let authority = Authority::new();
     let args = ["--tls-auth-clients", "no"];
     let (_server, port) = authority.server(&authority.issue("server", 2040), &args);
@@ -127,9 +121,6 @@ fn large_values_and_pipelines_pass() {
 
 #[test]
 fn a_replaced_certificate_is_used_and_no_connection_is_lost() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let authority = Authority::new();
     let args = ["--tls-auth-clients", "no"];
     let (server, port) = authority.server(&authority.issue("server", 2040), &args);
@@ -162,9 +153,6 @@ fn a_replaced_certificate_is_used_and_no_connection_is_lost() {
 
 #[test]
 fn a_key_of_another_certificate_ends_the_start() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let authority = Authority::new();
     let (mut server, port) = authority.server(&authority.issue("server", 2040), &[]);
     server.crash();
@@ -178,9 +166,6 @@ fn a_key_of_another_certificate_ends_the_start() {
 
 #[test]
 fn the_log_warns_before_a_certificate_expires() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let authority = Authority::new();
     let day = Duration::from_secs(86_400);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
@@ -196,9 +181,6 @@ fn redis_cli_connects() {
     let help = help.map(|told| [told.stdout, told.stderr].concat()).unwrap_or_default();
     if !String::from_utf8_lossy(&help).contains("--tls") {
         skip_loudly("no redis-cli with TLS");
-        return;
-    }
-    if !is_available(Kind::Ours) {
         return;
     }
     let authority = Authority::new();
@@ -217,9 +199,6 @@ fn redis_cli_connects() {
 
 #[test]
 fn the_admin_port_accepts_https() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let authority = Authority::new();
     let admin = free_port();
     let text = admin.to_string();
@@ -240,9 +219,6 @@ fn the_admin_port_accepts_https() {
 
 #[test]
 fn strangers_that_begin_handshakes_keep_nobody_out() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let authority = Authority::new();
     let args = ["--tls-auth-clients", "no"];
     let (server, port) = authority.server(&authority.issue("server", 2040), &args);
@@ -266,9 +242,6 @@ fn strangers_that_begin_handshakes_keep_nobody_out() {
 
 #[test]
 fn a_cluster_moves_to_tls_by_rolling_restarts() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let authority = Authority::new();
     let mut cluster = Cluster::new(3, &[]);
     let mut count = 0;
@@ -298,9 +271,6 @@ fn a_cluster_moves_to_tls_by_rolling_restarts() {
 
 #[test]
 fn migrate_uses_tls() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let authority = Authority::new();
     let pair = authority.issue("server", 2040);
     let (target, port) = authority.server(&pair, &[]);

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::process::Process;
-use holdfast_tests::server::{Kind, Server, free_port, is_available};
+use holdfast_tests::server::{Kind, Server, free_port};
 use holdfast_tests::skip_loudly;
 
 const P256: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256";
@@ -22,7 +22,7 @@ impl Files {
             skip_loudly("certificates of OpenSSL: openssl or redis-cli is missing");
             return None;
         }
-        is_available(Kind::Ours).then(|| Self(Process::new("certificates")))
+        Some(Self(Process::new("certificates")))
     }
 
     fn path(&self, name: &str) -> PathBuf {

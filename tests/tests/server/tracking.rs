@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::Cluster;
-use holdfast_tests::server::{self, Kind};
+use holdfast_tests::server::{self};
 use holdfast_tests::wait::wait_until_blocked;
 use holdfast_tests::wire::{Protocol, Reply};
 
@@ -103,9 +103,6 @@ fn no_cached_value_outlives_its_invalidation() {
 /// the invalidation, on the leader and on a follower.
 #[test]
 fn a_served_client_gets_its_reply_before_its_invalidation() {
-    if !server::is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     let leader = cluster.leader();
     for node in [&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]] {

@@ -19,7 +19,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use holdfast_tests::certificates::Authority;
 use holdfast_tests::load::Load;
-use holdfast_tests::server::{Kind, Server, is_available};
+use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::skip_loudly;
 use hosts::{Hosts, PASSWORD, write_program};
 
@@ -84,7 +84,7 @@ fn turn() -> Option<MutexGuard<'static, ()>> {
         skip_loudly("the commands in the documents: redis-cli is missing");
         return None;
     }
-    is_available(Kind::Ours).then(|| ALONE.lock().unwrap_or_else(PoisonError::into_inner))
+    Some(ALONE.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
 fn page(name: &str) -> String {

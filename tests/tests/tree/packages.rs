@@ -14,7 +14,7 @@ use std::process::{Command, Stdio};
 use holdfast_config::table::find;
 use holdfast_config::{Config, Request};
 use holdfast_tests::cluster::{Cluster, Node};
-use holdfast_tests::server::{Kind, Server, free_port, is_available};
+use holdfast_tests::server::{Kind, Server, free_port};
 use holdfast_tests::skip_loudly;
 use serde_json::Value;
 
@@ -266,9 +266,6 @@ fn options(program: &str, help: &str) -> BTreeSet<String> {
 
 #[test]
 fn manuals_and_completions_know_every_option() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let server = Kind::Ours.binary().unwrap();
     for name in ["holdfast-server", "holdfast-lock"] {
         let program = server.with_file_name(name);
@@ -300,9 +297,6 @@ fn manuals_and_completions_know_every_option() {
 
 #[test]
 fn dashboard_and_alerts_use_metrics_that_exist() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let port = free_port();
     let admin = port.to_string();
     // Some metrics exist only where there is a key, another member, or another group.
@@ -344,9 +338,6 @@ fn cluster_script(args: &[&str]) -> Command {
 
 #[test]
 fn the_cluster_script_fails_if_a_node_does_not_come_up() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let other = Server::start(Kind::Ours, &[]);
     let taken = other.addr().port().to_string();
     let free = free_port().to_string();
@@ -360,9 +351,6 @@ fn the_cluster_script_fails_if_a_node_does_not_come_up() {
 
 #[test]
 fn the_cluster_script_starts_nodes_with_tls_and_admin_port() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     // The Raft port is 10,000 higher, and must lie below those that outgoing connections get.
     let port = (free_port() - 10_000).to_string();
     let args = ["1", "--port", &port, "--tls", "--admin", "--groups", "2"];

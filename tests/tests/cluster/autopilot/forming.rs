@@ -3,15 +3,12 @@
 use std::io::{Read, Write};
 
 use holdfast_tests::cluster::Node;
-use holdfast_tests::server::{Kind, Server, free_port, is_available};
+use holdfast_tests::server::{Kind, Server, free_port};
 
 use super::{assert_waits_for, formed, planned, wait_until_whole};
 
 #[test]
 fn one_node_may_bring_data_and_the_others_say_for_whom_they_wait() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let (old, (mut cluster, peers)) = (Server::start(Kind::Ours, &[]), planned(3, &[]));
     assert!(old.client().line("SET k v").is_ok() && old.client().line("SAVE").is_ok());
     let ([a, b, c], admin) = (&mut cluster.nodes[..], free_port()) else { unreachable!() };
@@ -47,9 +44,6 @@ fn one_node_may_bring_data_and_the_others_say_for_whom_they_wait() {
 
 #[test]
 fn empty_nodes_never_outvote_one_that_has_data() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let (mut cluster, _) = formed(3, &[]);
     assert!(cluster.client().line("SET k v").is_ok());
     cluster.settle();
@@ -84,9 +78,6 @@ fn empty_nodes_never_outvote_one_that_has_data() {
 
 #[test]
 fn lists_that_could_found_two_clusters_are_refused() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     for (args, why) in [
         ("--raft-peers localhost:1", "must say how many"),
         (
@@ -110,9 +101,6 @@ fn lists_that_could_found_two_clusters_are_refused() {
 
 #[test]
 fn raft_join_waits_for_a_founding_by_command_and_leaves_the_autopilot_off() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let (mut cluster, peers) = planned(3, &[]);
     for node in &mut cluster.nodes {
         node.set_args(&["--raft-join", &peers]);

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use holdfast_tests::cluster::Node;
 use holdfast_tests::load::Load;
 use holdfast_tests::process::Process;
-use holdfast_tests::server::{Kind, free_port, is_available};
+use holdfast_tests::server::{Kind, free_port};
 use holdfast_tests::wait::wait_until;
 
 use super::{assert_waits_for, formed, planned, status, wait_until_whole};
@@ -62,9 +62,6 @@ fn harm(node: &mut Node, kind: usize) -> String {
 #[test]
 #[allow(clippy::print_stdout, reason = "it tells which harm was done")]
 fn redundancy_returns_after_any_harm_to_one_directory() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let setting = |name, usual: &str| std::env::var(name).unwrap_or(usual.into());
     let (mut cluster, _) = formed(
         3,
@@ -96,9 +93,6 @@ fn redundancy_returns_after_any_harm_to_one_directory() {
 
 #[test]
 fn damaged_files_stay_until_the_others_have_a_majority() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let (mut cluster, _) = formed(3, &[]);
     cluster.nodes[1].kill();
     harm(&mut cluster.nodes[0], 6);
@@ -113,9 +107,6 @@ fn damaged_files_stay_until_the_others_have_a_majority() {
 
 #[test]
 fn a_leader_sends_no_bytes_that_its_disk_has_changed() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let (mut cluster, _) = formed(3, &[]);
     let (leader, mut client) = (cluster.leader(), cluster.client());
     (0..1500).for_each(|_| assert!(client.line("INCR n").int() > 0));
@@ -134,9 +125,6 @@ fn a_leader_sends_no_bytes_that_its_disk_has_changed() {
 
 #[test]
 fn a_spare_replaces_a_silent_member_unless_the_autopilot_is_paused() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let args = ["--raft-groups", "2", "--raft-replace-after", "2"];
     let (mut cluster, peers) = formed(3, &args);
     let (leader, load) =
@@ -168,9 +156,6 @@ fn a_spare_replaces_a_silent_member_unless_the_autopilot_is_paused() {
 
 #[test]
 fn groups_that_grow_are_split_and_spread_over_the_zones() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let ((mut cluster, peers), zones) = (planned(6, &[]), ["a", "a", "a", "b", "b", "c"]);
     for (node, zone) in cluster.nodes.iter_mut().zip(zones) {
         node.set_args(&[
@@ -215,9 +200,6 @@ fn groups_that_grow_are_split_and_spread_over_the_zones() {
 
 #[test]
 fn a_restart_keeps_the_directives_from_standard_input() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let (mut process, port) = (Process::new("piped"), free_port());
     fs::create_dir(process.dir().join("raft")).unwrap();
     fs::write(process.dir().join("raft/identity"), "damaged").unwrap();

@@ -11,7 +11,7 @@ use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 
-use super::{assert_furnished, furnish, run, token, with_server};
+use super::{assert_furnished, furnish, run, token};
 
 /// Waits until the backup has everything so far.
 pub(super) fn wait_until_backed_up(client: &mut Client) {
@@ -93,114 +93,108 @@ fn assert_undoes_flushall(client: &mut Client, url: &str) {
 
 #[test]
 fn one_server_undoes_a_flushall_and_keeps_its_url_to_itself() {
-    with_server(|| {
-        let store = Process::new("store");
-        let url = format!("file://{}/backup", store.dir().display());
-        assert_refused(&run(&["--check", "--backup-url", &url]), "needs 'appendonly yes'");
-        let args = ["--appendonly", "yes", "--backup-url", &url, "--backup-lag", "1"];
-        let mut server = Server::start(Kind::Ours, &args);
-        assert!(server.client().line("SET first 1").is_ok());
-        assert_undoes_flushall(&mut server.client(), &url);
-        Server::start(Kind::Ours, &args).wait_logged("the backup of another cluster or server");
+    let store = Process::new("store");
+    let url = format!("file://{}/backup", store.dir().display());
+    assert_refused(&run(&["--check", "--backup-url", &url]), "needs 'appendonly yes'");
+    let args = ["--appendonly", "yes", "--backup-url", &url, "--backup-lag", "1"];
+    let mut server = Server::start(Kind::Ours, &args);
+    assert!(server.client().line("SET first 1").is_ok());
+    assert_undoes_flushall(&mut server.client(), &url);
+    Server::start(Kind::Ours, &args).wait_logged("the backup of another cluster or server");
 
-        server
-            .start_again(&[&args[..], &["--backup-lag", "300", "--requirepass", "old"]].concat())
-            .unwrap();
-        server.wait_logged("the backup has a snapshot");
-        let mut client = server.client();
-        assert!(client.line("AUTH old").is_ok() && client.line("SET last words").is_ok());
-        assert_eq!(server.stop(), Some(0));
-        let mut copy = restored(&[&url]);
-        assert!(copy.client().line("GET last").is_error("NOAUTH"));
-        copy.start_again(&["--requirepass", "new"]).unwrap();
-        let mut client = copy.client();
-        assert!(client.line("AUTH old").is_any_error() && client.line("AUTH new").is_ok());
-        assert_eq!(client.line("GET last").text(), "words");
-        assert_eq!(succeeded(&run(&["--list-backups", &url])).lines().count(), 2);
-    });
+    server
+        .start_again(&[&args[..], &["--backup-lag", "300", "--requirepass", "old"]].concat())
+        .unwrap();
+    server.wait_logged("the backup has a snapshot");
+    let mut client = server.client();
+    assert!(client.line("AUTH old").is_ok() && client.line("SET last words").is_ok());
+    assert_eq!(server.stop(), Some(0));
+    let mut copy = restored(&[&url]);
+    assert!(copy.client().line("GET last").is_error("NOAUTH"));
+    copy.start_again(&["--requirepass", "new"]).unwrap();
+    let mut client = copy.client();
+    assert!(client.line("AUTH old").is_any_error() && client.line("AUTH new").is_ok());
+    assert_eq!(client.line("GET last").text(), "words");
+    assert_eq!(succeeded(&run(&["--list-backups", &url])).lines().count(), 2);
 }
 
 #[test]
 fn a_cluster_keeps_one_chain_through_elections_splits_and_merges() {
-    with_server(|| {
-        let store = Process::new("store");
-        let url = format!("file://{}/backup", store.dir().display());
-        let args = [
-            "--backup-url",
-            &url,
-            "--backup-lag",
-            "1",
-            "--backup-interval",
-            "3",
-            "--raft-snapshot-log-size",
-            "65536",
-        ];
-        let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], 1, &args);
-        let (mut client, mut mover, ends) =
-            (cluster.nodes[2].client(), cluster.nodes[2].client(), AtomicBool::new(false));
-        assert!(client.line("MSET a 0 b 0 c 0").is_ok() && client.line("RPUSH x 1 2 3").int() == 3);
-        wait_until_backed_up(&mut client);
-        let load = Load::begin(vec![cluster.nodes[2].addr()], None);
-        let moments = std::thread::scope(|scope| {
-            scope.spawn(|| {
-                for nth in (0..20_000).take_while(|_| !ends.load(Relaxed)) {
-                    [
-                        &format!("MSET a {nth} b {nth} c {nth}"),
-                        "LMOVE x f LEFT LEFT",
-                        "LMOVE f x LEFT LEFT",
-                    ]
-                    .iter()
-                    .for_each(|line| _ = mover.line(line));
-                }
-            });
-            let moments = ["SPLIT 0", "SPLIT 1", "SPLIT 0", "MERGE 1 2"].map(|order| {
-                let reply = cluster.nodes[2].operate(&format!("RAFT.GROUP {order}"));
-                assert!(reply.is_ok(), "{order}: {reply:?}");
-                if order == "SPLIT 1" {
-                    cluster.nodes[0].start();
-                }
-                moment(&mut client)
-            });
-            ends.store(true, Relaxed);
-            moments
+    let store = Process::new("store");
+    let url = format!("file://{}/backup", store.dir().display());
+    let args = [
+        "--backup-url",
+        &url,
+        "--backup-lag",
+        "1",
+        "--backup-interval",
+        "3",
+        "--raft-snapshot-log-size",
+        "65536",
+    ];
+    let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], 1, &args);
+    let (mut client, mut mover, ends) =
+        (cluster.nodes[2].client(), cluster.nodes[2].client(), AtomicBool::new(false));
+    assert!(client.line("MSET a 0 b 0 c 0").is_ok() && client.line("RPUSH x 1 2 3").int() == 3);
+    wait_until_backed_up(&mut client);
+    let load = Load::begin(vec![cluster.nodes[2].addr()], None);
+    let moments = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for nth in (0..20_000).take_while(|_| !ends.load(Relaxed)) {
+                [
+                    &format!("MSET a {nth} b {nth} c {nth}"),
+                    "LMOVE x f LEFT LEFT",
+                    "LMOVE f x LEFT LEFT",
+                ]
+                .iter()
+                .for_each(|line| _ = mover.line(line));
+            }
         });
-        load.end(cluster.nodes[2].addr());
-        wait_until_backed_up(&mut client);
-        assert_eq!(succeeded(&run(&["--list-backups", &url])).lines().count(), 1);
-        assert_eq!(restored(&[&url]).client().line("DBSIZE").int(), client.line("DBSIZE").int());
-        for moment in moments {
-            let server = restored(&[&url, "--until", &moment]);
-            let values = server.client().line("MGET a b c").texts();
-            assert!(values.iter().all(|value| *value == values[0]), "{values:?} at {moment}");
-            assert_eq!(
-                server.client().line("LLEN x").int() + server.client().line("LLEN f").int(),
-                3,
-                "at {moment}"
-            );
-        }
-        assert_undoes_flushall(&mut client, &url);
+        let moments = ["SPLIT 0", "SPLIT 1", "SPLIT 0", "MERGE 1 2"].map(|order| {
+            let reply = cluster.nodes[2].operate(&format!("RAFT.GROUP {order}"));
+            assert!(reply.is_ok(), "{order}: {reply:?}");
+            if order == "SPLIT 1" {
+                cluster.nodes[0].start();
+            }
+            moment(&mut client)
+        });
+        ends.store(true, Relaxed);
+        moments
     });
+    load.end(cluster.nodes[2].addr());
+    wait_until_backed_up(&mut client);
+    assert_eq!(succeeded(&run(&["--list-backups", &url])).lines().count(), 1);
+    assert_eq!(restored(&[&url]).client().line("DBSIZE").int(), client.line("DBSIZE").int());
+    for moment in moments {
+        let server = restored(&[&url, "--until", &moment]);
+        let values = server.client().line("MGET a b c").texts();
+        assert!(values.iter().all(|value| *value == values[0]), "{values:?} at {moment}");
+        assert_eq!(
+            server.client().line("LLEN x").int() + server.client().line("LLEN f").int(),
+            3,
+            "at {moment}"
+        );
+    }
+    assert_undoes_flushall(&mut client, &url);
 }
 
 /// Each has a snapshot, and then records. Those of the cluster include a split.
 #[test]
 fn backups_of_format_1_are_restored() {
-    with_server(|| {
-        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/releases/backup-1");
-        for (name, key) in [
-            ("server", String::new()),
-            ("groups", String::new()),
-            ("encrypted", format!("{dir}/key.txt")),
-        ] {
-            let server = restored(&[&format!("file://{dir}/{name}"), "--backup-key-file", &key]);
-            let mut client = server.client();
-            assert_eq!(client.line("MGET first a b c").texts(), ["0", "1", "2", "3"], "{name}");
-            assert_eq!(
-                [client.line("LRANGE x 0 -1").texts(), client.line("LRANGE f 0 -1").texts()],
-                [["2"], ["1"]]
-            );
-            assert_eq!(client.line("CONFIG GET hash-max-listpack-entries").texts()[1], "7");
-            assert!(client.line("AUTH alice wonder").is_ok());
-        }
-    });
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/releases/backup-1");
+    for (name, key) in [
+        ("server", String::new()),
+        ("groups", String::new()),
+        ("encrypted", format!("{dir}/key.txt")),
+    ] {
+        let server = restored(&[&format!("file://{dir}/{name}"), "--backup-key-file", &key]);
+        let mut client = server.client();
+        assert_eq!(client.line("MGET first a b c").texts(), ["0", "1", "2", "3"], "{name}");
+        assert_eq!(
+            [client.line("LRANGE x 0 -1").texts(), client.line("LRANGE f 0 -1").texts()],
+            [["2"], ["1"]]
+        );
+        assert_eq!(client.line("CONFIG GET hash-max-listpack-entries").texts()[1], "7");
+        assert!(client.line("AUTH alice wonder").is_ok());
+    }
 }

@@ -5,7 +5,6 @@ use std::time::Instant;
 use holdfast_tests::cluster::{Cluster, Place};
 use holdfast_tests::netns::Link;
 use holdfast_tests::rig::Rig;
-use holdfast_tests::server::{Kind, is_available};
 use holdfast_tests::slow_disk;
 use holdfast_tests::wait::wait_until;
 
@@ -66,7 +65,7 @@ fn a_leader_of_a_gigabyte_is_deposed_a_hundred_times() {
 fn what_waits_for_a_commit_is_bounded_in_bytes() {
     const VALUE_MIB: usize = 8;
     let place = super::slow_disk();
-    if !is_available(Kind::Ours) || !place.is_possible() {
+    if !place.is_possible() {
         return;
     }
     let mut cluster = Cluster::at(&vec![place; 3], &["--worker-threads", "2"]);

@@ -8,7 +8,7 @@ use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::netns::Net;
 use holdfast_tests::progress::{keys_in, time_to_serve, traffic_during};
 use holdfast_tests::rig::Rig;
-use holdfast_tests::server::{Kind, Server, is_available};
+use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::skip_loudly;
 use holdfast_tests::slow_disk::{set_delay, stall};
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until, wait_until_within};
@@ -29,7 +29,7 @@ struct Join {
 impl Join {
     /// `HOLDFAST_JOIN_KEYS` gives another number of keys.
     fn prepare(groups: usize) -> Option<Self> {
-        if !is_available(Kind::Ours) || !slow_disk().is_possible() {
+        if !slow_disk().is_possible() {
             return None;
         }
         let count = std::env::var("HOLDFAST_JOIN_KEYS").unwrap_or_else(|_| "300000".to_owned());
@@ -218,9 +218,6 @@ fn a_member_with_an_older_copy_does_not_vote_as_if_it_remembered() {
 
 #[test]
 fn init_over_loopback_records_a_usable_address_or_join_names_the_directive() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let net = match Net::new(2) {
         Ok(net) => net,
         Err(why) => return skip_loudly(&format!("several hosts: {why}")),
@@ -251,9 +248,6 @@ fn init_over_loopback_records_a_usable_address_or_join_names_the_directive() {
 
 #[test]
 fn an_older_copy_is_repaired_under_a_leader_that_it_has_never_known() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let mut cluster = Cluster::new(3, &[]);
     cluster.catch_up();
     cluster.nodes[2].kill();

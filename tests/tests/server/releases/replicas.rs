@@ -2,7 +2,7 @@
 
 use holdfast_tests::client::Client;
 use holdfast_tests::samples::catch_up;
-use holdfast_tests::server::{Kind, Server, is_available};
+use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 
 use super::{all_releases, assert_alike, attach, start, version};
@@ -11,8 +11,8 @@ use super::{all_releases, assert_alike, attach, start, version};
 /// one, ours included.
 fn each_replica(check: impl Fn(&Server, &mut Client)) {
     let theirs = all_releases().into_iter().map(|program| start(&program));
-    let ours = is_available(Kind::Ours).then(|| Server::start(Kind::Ours, &[]));
-    for replica in theirs.chain(ours) {
+    let ours = Server::start(Kind::Ours, &[]);
+    for replica in theirs.chain([ours]) {
         let mut client = replica.client();
         if version(&mut client) >= (7, 0) {
             check(&Server::start(Kind::Ours, &[]), &mut client);

@@ -6,12 +6,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Node, Place};
 use holdfast_tests::process::Process;
-use holdfast_tests::server::{Kind, Server, is_available};
+use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wall_clock;
 use holdfast_tests::wire::Reply;
@@ -26,11 +26,19 @@ enum Fixture {
     RaftLog,
     RaftSnapshot,
     EightGroups,
+    /// The continuous backup of a cluster: a snapshot, and records behind it.
+    Backup,
 }
 
 impl Fixture {
-    const ALL: [Self; 5] =
-        [Self::Rdb, Self::Journal, Self::RaftLog, Self::RaftSnapshot, Self::EightGroups];
+    const ALL: [Self; 6] = [
+        Self::Rdb,
+        Self::Journal,
+        Self::RaftLog,
+        Self::RaftSnapshot,
+        Self::EightGroups,
+        Self::Backup,
+    ];
 
     fn name(self) -> &'static str {
         match self {
@@ -39,11 +47,12 @@ impl Fixture {
             Self::RaftLog => "raft-log",
             Self::RaftSnapshot => "raft-snapshot",
             Self::EightGroups => "eight-groups",
+            Self::Backup => "backup",
         }
     }
 
     fn is_raft(self) -> bool {
-        !matches!(self, Self::Rdb | Self::Journal)
+        !matches!(self, Self::Rdb | Self::Journal | Self::Backup)
     }
 
     fn args(self) -> &'static [&'static str] {
@@ -51,7 +60,7 @@ impl Fixture {
             Self::Journal => &["--appendonly", "yes", "--appendfsync", "always"],
             // The least size, so that `FILLER_LEN` bytes cause a snapshot.
             Self::RaftSnapshot => &["--raft-snapshot-log-size", "65536"],
-            Self::Rdb | Self::RaftLog | Self::EightGroups => &[],
+            Self::Rdb | Self::RaftLog | Self::EightGroups | Self::Backup => &[],
         }
     }
 }
@@ -66,6 +75,9 @@ const NOT_DATA: [&str; 5] =
 const ACL_FILE: &str = "users.acl";
 /// Fewer than any release answers, to notice a fixture that was cut short.
 const QUERIES_MIN: usize = 40;
+
+/// Long enough for a backup with a lag of one second to take a snapshot, or the latest records.
+const BACKUP_TIME: Duration = Duration::from_secs(5);
 
 /// A reply on one line.
 fn show(reply: &Reply) -> String {
@@ -157,6 +169,11 @@ fn snapshot(client: &mut Client, fixture: Fixture) {
             assert!(client.cmd(&["SET", "filler", &"x".repeat(FILLER_LEN)]).is_ok());
             wait_until("there is a snapshot", || client.info("raft", "raft_snapshot_index") != "0");
         }
+        Fixture::Backup => {
+            assert!(client.line("CONFIG SET backup-interval 1").is_ok());
+            std::thread::sleep(BACKUP_TIME);
+            assert!(client.line("CONFIG SET backup-interval 3600").is_ok());
+        }
         Fixture::Rdb | Fixture::RaftLog | Fixture::EightGroups => {}
     }
 }
@@ -165,6 +182,19 @@ fn snapshot(client: &mut Client, fixture: Fixture) {
 fn start_again(server: &mut Server, fixture: Fixture) {
     let users = server.dir().join(ACL_FILE).display().to_string();
     server.start_again(&[fixture.args(), &["--aclfile", &users]].concat()).unwrap();
+}
+
+fn url_of(store: &Process) -> String {
+    format!("file://{}/backup", store.dir().display())
+}
+
+/// Starts `server` again on what `program` restores from the backup in `store`.
+fn restore(program: &mut Command, store: &Process, server: &mut Server) {
+    server.crash();
+    program.arg("--dir").arg(server.dir()).args(["--restore", &url_of(store)]);
+    let output = program.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    server.start_again(&[]).unwrap();
 }
 
 fn pack(process: &Process, archive: &Path) {
@@ -178,27 +208,14 @@ fn pack(process: &Process, archive: &Path) {
     tar(process.dir(), &args, archive);
 }
 
-/// Raft directories whose log holds records. No release has written them yet.
+/// Raft directories with the earliest records and tables of leases that protocol 2 allows.
 fn folder_of_records() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("releases/protocol-2")
 }
 
-#[test]
-#[ignore = "writes the fixtures of a new format"]
-fn record_format() {
-    let folder = folder_of_records().join("data");
-    fs::create_dir_all(&folder).unwrap();
-    let fixtures = Fixture::ALL.into_iter().filter(|fixture| fixture.is_raft());
-    record_some(&Kind::Ours.binary().unwrap(), &folder, fixtures);
-}
-
 /// Writes all fixtures that the release can make.
 pub(super) fn record(program: &Path, folder: &Path) {
-    record_some(program, folder, Fixture::ALL);
-}
-
-fn record_some(program: &Path, folder: &Path, fixtures: impl IntoIterator<Item = Fixture>) {
-    for fixture in fixtures {
+    for fixture in Fixture::ALL {
         let archive = folder.join(format!("{}.tar.gz", fixture.name()));
         let transcript = |client: &mut Client, queries: Vec<String>| -> String {
             queries.iter().map(|query| format!("> {query}\n{}\n", ask(client, query))).collect()
@@ -222,6 +239,20 @@ fn record_some(program: &Path, folder: &Path, fixtures: impl IntoIterator<Item =
             node.start();
             wait_until_serving(&node);
             transcript(&mut node.client(), queries)
+        } else if fixture == Fixture::Backup {
+            let store = Process::new("store");
+            let place = Place { program: Some(program.to_owned()), ..Place::default() };
+            let mut node =
+                Node::at(&place, &["--backup-url", &url_of(&store), "--backup-lag", "1"]);
+            assert!(!node.operate("RAFT.CLUSTER INIT").is_any_error());
+            wait_until_serving(&node);
+            let queries = write_seed(&mut node.client(), fixture);
+            std::thread::sleep(BACKUP_TIME);
+            node.kill();
+            pack(&store, &archive);
+            let mut server = Server::start_release(program, &[]);
+            restore(&mut Command::new(program), &store, &mut server);
+            transcript(&mut server.client(), queries)
         } else {
             let mut server = Server::start_release(program, fixture.args());
             server.crash();
@@ -258,12 +289,13 @@ fn assert_replies(client: &mut Client, transcript: &str, archive: &Path) {
 }
 
 fn assert_opens(fixture: Fixture) {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let file = |folder: &Path, ending| folder.join(format!("data/{}.{ending}", fixture.name()));
-    // The first release had no groups.
-    let first = usize::from(fixture == Fixture::EightGroups);
+    // The first release that wrote it.
+    let first = match fixture {
+        Fixture::EightGroups => 1,
+        Fixture::Backup => 2,
+        _ => 0,
+    };
     for folder in folders()[first..].iter().chain(&fixture.is_raft().then(folder_of_records)) {
         let archive = file(folder, "tar.gz");
         let text = fs::read_to_string(file(folder, "txt")).unwrap();
@@ -284,6 +316,13 @@ fn assert_opens(fixture: Fixture) {
                 assert_replies(&mut node.client(), transcript, &archive);
                 node.kill();
             }
+        } else if fixture == Fixture::Backup {
+            let store = Process::new("store");
+            unpack(&store, &archive);
+            let mut server = Server::start_in(Kind::Ours, &[], &environment);
+            let mut program = Command::new(Kind::Ours.binary().unwrap());
+            restore(program.envs(environment), &store, &mut server);
+            assert_replies(&mut server.client(), transcript, &archive);
         } else {
             let mut server = Server::start_in(Kind::Ours, fixture.args(), &environment);
             server.crash();
@@ -322,4 +361,9 @@ fn released_raft_snapshots_open() {
 #[test]
 fn released_directories_of_eight_groups_open() {
     assert_opens(Fixture::EightGroups);
+}
+
+#[test]
+fn released_continuous_backups_are_restored() {
+    assert_opens(Fixture::Backup);
 }

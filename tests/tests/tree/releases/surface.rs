@@ -10,7 +10,7 @@ use std::process::Command;
 use holdfast_config::table::rows;
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Place};
-use holdfast_tests::server::{Kind, Server, free_port, is_available};
+use holdfast_tests::server::{Kind, Server, free_port};
 use holdfast_tests::skip_loudly;
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within};
 use holdfast_tests::wire::Reply;
@@ -154,9 +154,6 @@ fn assert_kept(file: &str, present: &Names) {
 
 #[test]
 fn released_commands_directives_and_options_are_kept() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let server = Server::start(Kind::Ours, &[]);
     let directives = directives(&mut server.client());
     assert_kept("commands.txt", &commands(&mut server.client()));
@@ -173,9 +170,6 @@ fn released_commands_directives_and_options_are_kept() {
 
 #[test]
 fn released_metrics_are_kept_and_all_are_in_the_reference() {
-    if !is_available(Kind::Ours) {
-        return;
-    }
     let (monitored, mut present) = (Monitored::start(None), Names::new());
     // Some appear only once a member has been measured, or a snapshot has been written.
     let is_complete = is_true_within(TIME_LIMIT, || {

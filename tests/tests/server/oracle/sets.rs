@@ -1,8 +1,6 @@
 //! Compares sets and sorted sets with a real Redis: replies, keyspace events, counts of changes.
 //!
-//! Ignored by default. `HOLDFAST_ORACLE=127.0.0.1:6379 cargo test -p holdfast --test
-//! oracle_sets -- --ignored --nocapture` runs it; the server is flushed and reconfigured. Where
-//! Redis defines no order, replies are compared as sets. Random replies are compared by type and
+//! Where Redis defines no order, replies are compared as sets. Random replies are compared by type and
 //! length. This was written against Redis 7.0.15, which prints more digits of a score than 7.2 and
 //! has no listpacks for sets. The comparison accepts both.
 
@@ -22,6 +20,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
 use holdfast_engine::time::UnixMillis;
 use holdfast_resp::{Protocol, encode_into};
+use holdfast_tests::server::Server;
 
 mod dice;
 
@@ -127,9 +126,8 @@ fn words(line: &str) -> Vec<Bytes> {
 }
 
 impl Oracle {
-    fn connect() -> Self {
-        let address = std::env::var("HOLDFAST_ORACLE").expect("HOLDFAST_ORACLE=host:port");
-        let connect = || BufReader::new(TcpStream::connect(&address).unwrap());
+    fn connect(redis: &Server) -> Self {
+        let connect = || BufReader::new(TcpStream::connect(redis.addr()).unwrap());
         let mut oracle = Self { commands: connect(), events: connect(), changes: 0 };
         oracle.ask(&words("CONFIG SET notify-keyspace-events KEA save"));
         oracle.ask(&["CONFIG", "SET", "save", ""].map(|word| word.as_bytes().to_vec()));
@@ -302,8 +300,8 @@ fn compare(ours: &mut Ours, oracle: &mut Oracle, args: &[Bytes]) -> bool {
     same
 }
 
-fn random_commands(protocol: Protocol, seed: u64, small: bool, count: usize) {
-    let mut oracle = Oracle::connect();
+fn random_commands(redis: &Server, protocol: Protocol, seed: u64, small: bool, count: usize) {
+    let mut oracle = Oracle::connect(redis);
     let mut ours = Ours { engine: Engine::new(table(), 16, seed), sequence: 0, protocol };
     let limits = ours.engine.keyspace().limits();
     for (name, normal, reduced) in [
@@ -363,13 +361,13 @@ fn random_commands(protocol: Protocol, seed: u64, small: bool, count: usize) {
 }
 
 #[test]
-#[ignore = "needs a Redis"]
 fn random_commands_agree() {
+    let Some(redis) = super::redis() else { return };
     let rounds: u64 = std::env::var("HOLDFAST_ROUNDS").map_or(4, |text| text.parse().unwrap());
     for seed in 1..=rounds {
         for protocol in [Protocol::Resp2, Protocol::Resp3] {
             for small in [true, false] {
-                random_commands(protocol, seed, small, 10_000);
+                random_commands(&redis, protocol, seed, small, 10_000);
             }
         }
     }

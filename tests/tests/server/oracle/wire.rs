@@ -1,8 +1,6 @@
 //! Compares parsing and printing with a real Redis: numbers, globs, inline requests.
 //!
-//! Ignored by default. `HOLDFAST_ORACLE=127.0.0.1:6379 cargo test -p holdfast --test
-//! oracle_wire -- --ignored` runs it; the server's database is flushed. It was written against
-//! Redis 7.0.15 on x86-64.
+//! It was written against Redis 7.0.15 on x86-64.
 
 #![allow(clippy::unwrap_used, reason = "a test; helpers outside #[test] functions, too")]
 
@@ -14,6 +12,7 @@ use holdfast_engine::value::glob::Glob;
 use holdfast_engine::value::long_double::LongDouble;
 use holdfast_engine::value::number::{format_g17, parse_f64, parse_i64};
 use holdfast_resp::{Batch, Limits, RequestParser, Status};
+use holdfast_tests::server::Server;
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
@@ -29,9 +28,8 @@ enum Answer {
 struct Oracle(BufReader<TcpStream>);
 
 impl Oracle {
-    fn connect() -> Self {
-        let address = std::env::var("HOLDFAST_ORACLE").expect("HOLDFAST_ORACLE=host:port");
-        Self(BufReader::new(TcpStream::connect(address).unwrap()))
+    fn connect(redis: &Server) -> Self {
+        Self(BufReader::new(TcpStream::connect(redis.addr()).unwrap()))
     }
 
     fn send(&mut self, commands: &[Vec<&[u8]>]) {
@@ -88,9 +86,9 @@ fn number_text() -> impl Strategy<Value = String> {
 }
 
 #[test]
-#[ignore = "needs a Redis"]
 fn sums_are_those_of_incrbyfloat() {
-    let mut oracle = Oracle::connect();
+    let Some(redis) = super::redis() else { return };
+    let mut oracle = Oracle::connect(&redis);
     let mut sums = 0;
     for (a, b) in samples(20_000, (number_text(), number_text())) {
         oracle.send(&[
@@ -116,9 +114,9 @@ fn sums_are_those_of_incrbyfloat() {
 }
 
 #[test]
-#[ignore = "needs a Redis"]
 fn doubles_are_read_and_printed_as_scores() {
-    let mut oracle = Oracle::connect();
+    let Some(redis) = super::redis() else { return };
+    let mut oracle = Oracle::connect(&redis);
     let mut scores = 0;
     for text in samples(20_000, number_text()) {
         // A new key each time: an equal score, which 0 and -0 are, would not be replaced.
@@ -148,9 +146,9 @@ fn doubles_are_read_and_printed_as_scores() {
 }
 
 #[test]
-#[ignore = "needs a Redis"]
 fn integers_are_read_as_by_incrby() {
-    let mut oracle = Oracle::connect();
+    let Some(redis) = super::redis() else { return };
+    let mut oracle = Oracle::connect(&redis);
     let texts = prop_oneof![
         "[+-]?[0-9]{0,20}",
         "-?(9223372036854775[0-9]{3}|0[0-9]?)",
@@ -172,9 +170,9 @@ fn integers_are_read_as_by_incrby() {
 }
 
 #[test]
-#[ignore = "needs a Redis"]
 fn patterns_match_the_keys_that_redis_matches() {
-    let mut oracle = Oracle::connect();
+    let Some(redis) = super::redis() else { return };
+    let mut oracle = Oracle::connect(&redis);
     oracle.ask(&[b"FLUSHALL"]);
     let byte = || {
         prop_oneof![
@@ -217,9 +215,9 @@ fn patterns_match_the_keys_that_redis_matches() {
 }
 
 #[test]
-#[ignore = "needs a Redis"]
 fn inline_requests_split_as_in_redis() {
-    let mut oracle = Oracle::connect();
+    let Some(redis) = super::redis() else { return };
+    let mut oracle = Oracle::connect(&redis);
     let line = "[ab\"'\\\\ \tx4\u{b}\r]{0,14}";
     for line in samples(5000, line) {
         // EVAL returns its arguments unchanged. An odd quote must not affect what stands before
@@ -237,7 +235,7 @@ fn inline_requests_split_as_in_redis() {
             Status::Failed(error) => {
                 let expected = [b"-ERR ", &error.text()[..]].concat();
                 assert_eq!(oracle.answer(), Answer::Line(expected), "{line:?}");
-                oracle = Oracle::connect();
+                oracle = Oracle::connect(&redis);
             }
             Status::Partial { .. } => panic!("{line:?} is a whole line"),
         }
@@ -245,8 +243,8 @@ fn inline_requests_split_as_in_redis() {
 }
 
 #[test]
-#[ignore = "needs a Redis"]
 fn protocol_errors_are_those_of_redis() {
+    let Some(redis) = super::redis() else { return };
     let requests = prop_oneof![
         "\\*[0-9+a-]{0,3}\r\n",
         "\\*1\r\n[$:*a\r\n '\"][0-9+a-]{0,3}\r\n",
@@ -261,7 +259,7 @@ fn protocol_errors_are_those_of_redis() {
         let limits = Limits::default().args_max(i32::MAX as usize);
         let (mut parser, mut batch) = (RequestParser::new(limits), Batch::new());
         let parsed = parser.parse(request, &mut batch);
-        let mut oracle = Oracle::connect();
+        let mut oracle = Oracle::connect(&redis);
         oracle.0.get_mut().write_all(request).unwrap();
         match parsed.status {
             Status::Failed(error) => {
