@@ -18,8 +18,6 @@ pub enum Act {
     Obey,
     /// Do not execute it. Answer neither it nor anything after it on this connection.
     Ignore,
-    /// Execute it, but never answer on this connection again: the reply is lost.
-    Mute,
     /// Execute it after a delay. Later commands on the connection wait.
     Delay(Duration),
     /// Execute it at once, and answer after a delay.
@@ -27,8 +25,6 @@ pub enum Act {
     Error(&'static str),
     /// Execute it, then close the connection instead of answering.
     HangUp,
-    /// Close the connection without executing it.
-    Refuse,
 }
 
 type Rule = Box<dyn FnMut(&str) -> Act + Send>;
@@ -245,7 +241,7 @@ async fn connection(stream: TcpStream, id: usize, state: Arc<Mutex<State>>) {
     let _ = stream.set_nodelay(true);
     let (reader, mut writer) = stream.into_split();
     let mut reader = BufReader::new(reader);
-    let (mut silent, mut idle) = (false, false);
+    let mut idle = false;
     while let Some(args) = read_command(&mut reader).await {
         let (name, act) = {
             let mut state = state.lock().unwrap();
@@ -256,9 +252,7 @@ async fn connection(stream: TcpStream, id: usize, state: Arc<Mutex<State>>) {
         };
         match act {
             Act::Ignore => idle = true,
-            Act::Mute => silent = true,
             Act::Delay(delay) => tokio::time::sleep(delay).await,
-            Act::Refuse => return,
             _ => {}
         }
         if idle {
@@ -288,7 +282,7 @@ async fn connection(stream: TcpStream, id: usize, state: Arc<Mutex<State>>) {
             Act::AnswerLate(delay) => tokio::time::sleep(delay).await,
             _ => {}
         }
-        if !silent && writer.write_all(reply.as_bytes()).await.is_err() {
+        if writer.write_all(reply.as_bytes()).await.is_err() {
             return;
         }
     }
