@@ -43,6 +43,11 @@ impl BootInstant {
         Self(self.0.saturating_add(duration))
     }
 
+    /// Returns the moment `duration` before this one, or the start of the clock.
+    pub(crate) fn before(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(duration))
+    }
+
     /// Time from `earlier` to `self`, zero if `earlier` is later.
     pub(crate) fn since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)

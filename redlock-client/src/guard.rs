@@ -27,7 +27,7 @@ use crate::nodes::Nodes;
 use crate::owner::Owner;
 use crate::round::{Round, Verdict};
 use crate::stats::Event;
-use crate::term::{Term, over};
+use crate::term::{Term, ending};
 
 /// A read-only view of an acquired lock. It can be cloned and sent to other tasks. The lock is
 /// released with its guard, whether or not views are left.
@@ -64,7 +64,21 @@ impl Lease {
     /// # Cancel safety
     /// Safe to drop and to call again.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
-        over(self.term.clone())
+        self.ending(Duration::ZERO)
+    }
+
+    /// Completes when at most `margin` is left of the lease, so that work that needs this long to
+    /// stop can do so under the lock. Also completes when the lock is released, or the nodes deny
+    /// it: then no time is left.
+    ///
+    /// A lock that is renewed in the background has about two thirds of its TTL left at each
+    /// renewal. So choose a TTL of at least three times the margin: this then completes only after
+    /// renewals have failed for a third of the TTL. They go on, and may still succeed.
+    ///
+    /// # Cancel safety
+    /// Safe to drop and to call again.
+    pub fn ending(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static + use<> {
+        ending(self.term.clone(), margin)
     }
 
     /// The owner token, which identifies this acquisition on the nodes.

@@ -31,7 +31,7 @@ use crate::owner::Owner;
 use crate::round::{Round, Verdict};
 use crate::run::{RENEW_DIVISOR, retry_delay};
 use crate::stats::Event;
-use crate::term::{Term, over};
+use crate::term::{Term, ending};
 
 /// Most locks to tie again on one node at each renewal. More would leave no room for other
 /// requests.
@@ -157,7 +157,15 @@ impl Session {
     /// # Cancel safety
     /// Safe to drop and to call again.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
-        over(self.term.clone())
+        self.ending(Duration::ZERO)
+    }
+
+    /// Completes when at most `margin` is left of the session; see [`Lease::ending`].
+    ///
+    /// # Cancel safety
+    /// Safe to drop and to call again.
+    pub fn ending(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static + use<> {
+        ending(self.term.clone(), margin)
     }
 
     /// Ends the session and with it all its locks, and reports whether the nodes confirm that.

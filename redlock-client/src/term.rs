@@ -52,15 +52,15 @@ impl Term {
     }
 }
 
-/// Completes when the lease has ended.
-pub(crate) async fn over(mut term: watch::Receiver<Term>) {
+/// Completes when at most `margin` is left of the lease.
+pub(crate) async fn ending(mut term: watch::Receiver<Term>, margin: Duration) {
     loop {
         let deadline = {
             let term = term.borrow_and_update();
-            if term.left().is_zero() {
+            if term.left() <= margin {
                 return;
             }
-            term.deadline
+            term.deadline.before(margin)
         };
         tokio::select! {
             () = sleep_until(deadline) => {}

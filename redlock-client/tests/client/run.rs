@@ -189,3 +189,17 @@ async fn work_that_hangs_loses_the_lock_in_the_end() {
     assert!(start.elapsed() > ttl, "it was not renewed");
     all_clear(&nodes).await;
 }
+
+#[tokio::test]
+async fn work_hears_that_its_lock_is_about_to_end_and_stops_under_it() {
+    let nodes = FakeNode::many(3).await;
+    let redlock = patient(&nodes).build().unwrap();
+    let margin = Duration::from_secs(1);
+    let kept = redlock.lock("k", 3 * margin).hold().await.unwrap();
+    let ending = tokio::spawn(kept.ending(margin));
+    eventually("renewed twice", || redlock.stats().extended >= 2).await;
+    assert!(!ending.is_finished(), "the renewals succeed");
+    nodes.iter().for_each(FakeNode::blackhole);
+    ending.await.unwrap();
+    assert!(kept.is_held() && kept.remaining() <= margin, "{kept:?}");
+}
