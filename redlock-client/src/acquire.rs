@@ -3,8 +3,11 @@
 //! The tasks of a client line up in [`local_queue`](crate::local_queue). The first one asks as soon
 //! as the lock may be free. If another client has it, the task waits for its [`turn`](crate::turn)
 //! where the nodes have queues. Otherwise, or if the queues cannot help, it asks again and again.
+//! Several resources have no queue in the client, and are [`gather`](crate::gather)ed in those of
+//! the nodes.
 
 use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,28 +18,25 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use crate::attempt::{Terms, attempt};
 use crate::claim::Held;
 use crate::error::{Error, NodeCause};
+use crate::gather::Gathering;
 use crate::guard::Guard;
 use crate::local_queue::{First, LocalQueue};
 use crate::net::claim::{Claim, Mode};
 use crate::net::command::Dialect;
-use crate::net::wait::Patience;
+use crate::net::wait::SLICE;
 use crate::nodes::Nodes;
 use crate::owner::{Owner, random_fraction};
 use crate::presence::SILENCE_MAX;
 use crate::retry::Retry;
 use crate::round::Tally;
 use crate::stats::Event;
-use crate::turn::{NoTurn, wait_for_turn};
+use crate::turn::{NoTurn, Waiter, wait_for_turn};
+use crate::window::{NoSlot, Slot};
 
 /// No further attempt is made if less time than this is left before the deadline.
 const LAST_ATTEMPT_MIN: Duration = Duration::from_millis(5);
-/// Upper bound of the random addition to a waiter's age, so that clients that arrive within 15 ms
-/// of one another are ordered alike on all nodes.
-const ORDER_SPREAD: Duration = Duration::from_millis(15);
 /// How often a client asks again soon after a release, if its attempts are split.
 const SPLITS_MAX: u32 = 4;
-/// Longest time for which a client keeps grants that are too few, after several splits.
-const SPREAD_MAX: Duration = Duration::from_millis(250);
 
 /// What to lock, and how.
 #[derive(Clone)]
@@ -60,6 +60,8 @@ pub(crate) struct Acquisition<'a> {
     first_since: Instant,
     /// When waiting in queues ends; `None` if never.
     until: Option<Instant>,
+    /// When the nodes were last asked for the lock.
+    asked_at: Instant,
     retries: u32,
     /// Whether this acquisition is counted as one that waited in a queue.
     queued: bool,
@@ -94,6 +96,7 @@ impl<'a> Acquisition<'a> {
             deadline,
             first_since: began,
             until,
+            asked_at: began,
             retries: 0,
             queued: false,
             woken: false,
@@ -126,7 +129,7 @@ impl<'a> Acquisition<'a> {
         let Some(check) = check.filter(|_| matches!(result, Err(Error::Contended { .. }))) else {
             return result;
         };
-        if self.heard && check.asked_at.elapsed() < nodes.node_timeout {
+        if self.heard && check.asked_at.elapsed() < nodes.timeout() {
             // The nodes have answered before, and still have time to do so again.
             return result;
         }
@@ -141,9 +144,9 @@ impl<'a> Acquisition<'a> {
     fn check_at(&self) -> Option<Instant> {
         let (until, began) = (self.until?, self.first_since);
         let patience = until.saturating_duration_since(began);
-        let spread = self.nodes.round_trip.spread(self.nodes.node_timeout);
+        let spread = self.nodes.spread();
         let earliest = began + spread.min(patience / 8);
-        let latest = until.checked_sub(self.nodes.node_timeout.saturating_mul(2));
+        let latest = until.checked_sub(self.nodes.timeout().saturating_mul(2));
         (!patience.is_zero()).then(|| latest.map_or(earliest, |latest| latest.max(earliest)))
     }
 
@@ -158,6 +161,7 @@ impl<'a> Acquisition<'a> {
             first = Some(self.line_up(queue).await?);
         }
         let mut previous = None;
+        let mut gathering = None;
         loop {
             let mut error = None;
             // A node may have connected only now.
@@ -175,13 +179,12 @@ impl<'a> Acquisition<'a> {
                 _ => true,
             };
             if ask {
-                let asked_at = Instant::now();
                 match self.ask(queue.as_ref()).await {
                     Ok(guard) => return Ok(self.hand_over(guard, first)),
                     Err(failed) => error = Some(failed),
                 }
                 self.heard |= matches!(error, Some(Error::Contended { .. }));
-                if self.is_cut_short(error.as_ref(), asked_at) {
+                if self.is_cut_short(error.as_ref()) {
                     // This error says nothing about the nodes. Keep the previous one.
                     let known = previous.take().or_else(|| queue.as_ref()?.why());
                     error = known.or(error);
@@ -203,6 +206,20 @@ impl<'a> Acquisition<'a> {
                 match self.wait_in_queues(queue).await {
                     Ok(guard) => return Ok(self.hand_over(guard, first)),
                     Err(NoTurn::TimeIsUp(failed)) => return Err(self.counted(failed)),
+                    Err(NoTurn::Deaf(failed)) => error = Some(failed),
+                }
+            }
+            let gathers = waits && self.nodes.queueing && self.wanted.keys.len() > 1;
+            if let Some(contended) = error.take_if(|_| gathers) {
+                let gathering = gathering.get_or_insert_with(|| Gathering::new(self.waiter()));
+                // Boxed, so that the futures of all other acquisitions stay small.
+                match Box::pin(self.gather(gathering, contended)).await {
+                    Ok(guard) => return Ok(guard),
+                    // Passes take several round trips, for which a short policy has no time.
+                    Err(NoTurn::TimeIsUp(_)) if self.deadline.is_none() => {
+                        return self.ask(None).await;
+                    }
+                    Err(NoTurn::TimeIsUp(failed)) => return Err(failed),
                     Err(NoTurn::Deaf(failed)) => error = Some(failed),
                 }
             }
@@ -244,74 +261,138 @@ impl<'a> Acquisition<'a> {
         if queue.is_busy() {
             self.count_queued();
         }
-        let first = match self.until {
-            Some(until) => timeout_at(until, queue.first()).await.ok(),
-            None => Some(queue.first().await),
-        };
+        let first = before(self.until, queue.first()).await;
         self.first_since = Instant::now();
         first.ok_or_else(|| self.counted(queue.why().unwrap_or_else(|| self.silence())))
     }
 
     /// Makes one attempt on all nodes, with its own owner token.
-    async fn ask(&self, queue: Option<&LocalQueue>) -> Result<Guard, Error> {
+    async fn ask(&mut self, queue: Option<&LocalQueue>) -> Result<Guard, Error> {
         self.nodes.counters.count(Event::attempts);
-        let attempted = attempt(self.claim(queue)?, self.wanted.terms, self.deadline).await;
+        let slot = self.wait_for_slot().await.map_err(|error| self.counted(error))?;
+        let held = self.held(self.claim(queue)?);
+        let attempted = attempt(held, self.wanted.terms, self.deadline, Some(slot)).await;
+        if let Err(error @ Error::Unreachable { .. }) = &attempted {
+            self.nodes.window(self.quorum()).explain(error.clone());
+        }
         attempted.map_err(|error| self.counted(error))
+    }
+
+    /// Waits until the nodes have room for another attempt of this client.
+    async fn wait_for_slot(&mut self) -> Result<Slot, Error> {
+        let (quorum, timeout) = (self.quorum(), self.nodes.timeout_for(self.wanted.terms.ttl));
+        self.asked_at = Instant::now();
+        let slot = match self.nodes.window(quorum).enter(quorum, timeout, self.deadline).await {
+            Ok(slot) => Ok(slot),
+            Err(NoSlot::Deadline) => Err(self.unanswered(&NodeCause::Overloaded)),
+            Err(NoSlot::Stalled(why)) => return Err(why.unwrap_or_else(|| self.silence())),
+        };
+        let waited = self.asked_at.elapsed();
+        self.asked_at += waited;
+        if self.deadline.is_none() {
+            // The retry policy limits the wait for other owners, which this was not.
+            self.until = self.until.and_then(|until| until.checked_add(waited));
+        }
+        slot
+    }
+
+    fn waiter(&self) -> Waiter {
+        Waiter::new(self.wanted.terms.ttl, self.first_since, self.nodes.spread())
+    }
+
+    /// Waits for several resources in the nodes' queues, after an attempt found them `contended`.
+    /// While other tasks of this client have all the places for that, asks again and again.
+    async fn gather(
+        &mut self,
+        gathering: &mut Gathering,
+        contended: Error,
+    ) -> Result<Guard, NoTurn> {
+        self.count_queued();
+        let nodes = self.nodes;
+        let mut next_place = pin!(nodes.gathering.acquire());
+        loop {
+            let place = timeout(self.retry.next_delay(), &mut next_place);
+            let attempted = match before(self.until, place).await {
+                None => return Err(NoTurn::TimeIsUp(contended)),
+                Some(Err(_)) => self.ask(None).await,
+                Some(Ok(_place)) => {
+                    next_place.set(nodes.gathering.acquire());
+                    let Some(reserved) = before(self.until, self.reserve(gathering)).await else {
+                        return Err(NoTurn::TimeIsUp(contended));
+                    };
+                    let Some(held) = reserved.map_err(NoTurn::Deaf)? else { continue };
+                    self.asked_at = Instant::now();
+                    let attempted = attempt(held, self.wanted.terms, self.deadline, None).await;
+                    if matches!(attempted, Err(Error::Contended { .. })) {
+                        // Each key had a quorum, but not of the same nodes.
+                        before(self.until, gathering.waiter.give_way()).await;
+                    }
+                    attempted
+                }
+            };
+            match attempted {
+                Ok(guard) => return Ok(guard),
+                Err(Error::Contended { .. }) => {}
+                Err(error) if self.is_cut_short(Some(&error)) => {}
+                Err(error) => return Err(NoTurn::Deaf(error)),
+            }
+        }
+    }
+
+    /// Makes passes until all resources are reserved, or it is the turn of the client's next task.
+    async fn reserve(&self, gathering: &mut Gathering) -> Result<Option<Held>, Error> {
+        let began = Instant::now();
+        while began.elapsed() < SLICE {
+            let mut claim = self.claim(None)?;
+            claim.is_gathered = true;
+            if let Some(held) = gathering.pass(self.held(claim)).await? {
+                return Ok(Some(held));
+            }
+        }
+        Ok(None)
     }
 
     /// Waits in the nodes' queues. After a split vote it releases and queues again.
     async fn wait_in_queues(&mut self, queue: &LocalQueue) -> Result<Guard, NoTurn> {
         self.count_queued();
-        let mut bonus = Duration::ZERO;
-        let mut spread = self.nodes.round_trip.spread(self.nodes.node_timeout);
+        let mut waiter = self.waiter();
         loop {
-            let since = Instant::now();
-            let age = since.saturating_duration_since(self.first_since) + bonus;
-            let patience = Patience {
-                ttl: self.wanted.terms.ttl,
-                age: Duration::from_millis(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)),
-                since,
-                until: self.until,
-            };
-            let held = self.claim(Some(queue)).map_err(NoTurn::Deaf)?;
+            let patience = waiter.patience(0, self.until);
+            let held = self.held(self.claim(Some(queue)).map_err(NoTurn::Deaf)?);
             // It takes a while to find out which nodes are silent. Until then, earlier tasks know
             // more.
             let known = queue.why();
-            let knows_more = || since.elapsed() < SILENCE_MAX && known.is_some();
+            let knows_more = || patience.since.elapsed() < SILENCE_MAX && known.is_some();
             let explain = |why| {
                 if !knows_more() {
                     queue.explain(why);
                 }
             };
-            let held = match wait_for_turn(held, patience, spread, explain).await {
+            match wait_for_turn(&held, patience, waiter.spread, explain).await {
                 // Silence that this task has noticed itself is newer.
                 Err(NoTurn::TimeIsUp(why @ Error::Contended { .. })) if knows_more() => {
                     return Err(NoTurn::TimeIsUp(known.unwrap_or(why)));
                 }
                 turn => turn?,
-            };
-            let asked_at = Instant::now();
-            match attempt(held, self.wanted.terms, self.deadline).await {
+            }
+            self.asked_at = Instant::now();
+            match attempt(held, self.wanted.terms, self.deadline, None).await {
                 Ok(guard) => return Ok(guard),
                 Err(Error::Contended { .. }) => {
                     self.heard = true;
                     self.nodes.counters.count(Event::split);
                 }
-                Err(error) if self.is_cut_short(Some(&error), asked_at) => {
+                Err(error) if self.is_cut_short(Some(&error)) => {
                     return Err(NoTurn::TimeIsUp(queue.why().unwrap_or(error)));
                 }
                 Err(error) => return Err(NoTurn::Deaf(error)),
             }
-            if bonus.is_zero() {
-                bonus = ORDER_SPREAD.mul_f64(random_fraction()) + Duration::from_millis(1);
-            }
-            sleep(spread.mul_f64(random_fraction())).await;
-            spread = (spread * 2).min(SPREAD_MAX);
+            waiter.give_way().await;
         }
     }
 
-    /// Creates a claim. Dropping it releases whatever nodes grant.
-    fn claim(&self, queue: Option<&LocalQueue>) -> Result<Held, Error> {
+    /// Creates a claim with a new owner token.
+    fn claim(&self, queue: Option<&LocalQueue>) -> Result<Claim, Error> {
         let (nodes, wanted) = (self.nodes, self.wanted);
         let mut claim = Claim::new(wanted.keys.clone(), Owner::random()?, nodes.count());
         claim.mode = wanted.mode;
@@ -319,7 +400,12 @@ impl<'a> Acquisition<'a> {
         claim.set_data(wanted.data.clone());
         claim.delay = wanted.delay;
         claim.refused = queue.map(LocalQueue::refused);
-        Ok(Held::new(Arc::clone(nodes), Arc::new(claim), wanted.terms.ttl))
+        Ok(claim)
+    }
+
+    /// Dropping the result releases whatever nodes grant to `claim`.
+    fn held(&self, claim: Claim) -> Held {
+        Held::new(Arc::clone(self.nodes), Arc::new(claim), self.wanted.terms.ttl)
     }
 
     /// Passes the first place on to the next task of this client.
@@ -346,7 +432,7 @@ impl<'a> Acquisition<'a> {
     async fn let_others_in(&mut self, first: &First) {
         let is_due = first.is_due_to_pause() && !first.is_held_here();
         if is_due && !std::mem::replace(&mut self.yielded, true) {
-            sleep(self.nodes.round_trip.spread(self.nodes.node_timeout)).await;
+            sleep(self.nodes.spread()).await;
         }
     }
 
@@ -360,7 +446,7 @@ impl<'a> Acquisition<'a> {
             // Other clients have heard the release too, and nobody may have got a majority.
             self.splits += 1;
             self.retries = self.retries.saturating_sub(1);
-            let spread = self.nodes.round_trip.spread(self.nodes.node_timeout) * (1 << self.splits);
+            let spread = self.nodes.spread() * (1 << self.splits);
             return sleep(spread.min(delay).mul_f64(random_fraction())).await;
         }
         let is_early = if let Some(first) = first.filter(|first| first.is_held_here()) {
@@ -382,9 +468,9 @@ impl<'a> Acquisition<'a> {
 
     /// Whether the deadline came so soon after the question that silence says nothing about the
     /// nodes.
-    fn is_cut_short(&self, error: Option<&Error>, asked_at: Instant) -> bool {
+    fn is_cut_short(&self, error: Option<&Error>) -> bool {
         self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
-            && asked_at.elapsed() < self.nodes.node_timeout
+            && self.asked_at.elapsed() < self.nodes.timeout()
             && matches!(error, Some(Error::Unreachable { .. }))
     }
 
@@ -403,8 +489,12 @@ impl<'a> Acquisition<'a> {
 
     /// The error if no node had time to answer.
     fn silence(&self) -> Error {
+        self.unanswered(&NodeCause::Timeout)
+    }
+
+    fn unanswered(&self, cause: &NodeCause) -> Error {
         let mut tally = Tally::new(self.nodes.count(), self.quorum());
-        tally.give_up_on_open(&NodeCause::Timeout);
+        tally.give_up_on_open(cause);
         tally.unreachable(&self.nodes.labels())
     }
 
@@ -424,5 +514,13 @@ impl<'a> Acquisition<'a> {
             _ => return error,
         });
         error
+    }
+}
+
+/// The result of `work`; `None` if `until` comes first.
+async fn before<T>(until: Option<Instant>, work: impl Future<Output = T>) -> Option<T> {
+    match until {
+        Some(until) => timeout_at(until, work).await.ok(),
+        None => Some(work.await),
     }
 }

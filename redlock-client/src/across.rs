@@ -41,6 +41,9 @@ pub(crate) async fn take(held: &Held, ttl: Ttl, deadline: Instant) -> Outcome {
 }
 
 async fn take_if_free(held: &Held, ttl: Ttl, deadline: Instant) -> Outcome {
+    if held.claim().is_gathered {
+        return ask(held, Verb::Across(Across::Retake(ttl)), deadline).await;
+    }
     loop {
         let _alone = held.nodes().watching.lock().await;
         match ask(held, Verb::Across(Across::Watch), deadline).await? {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use crate::across;
 use crate::ballot::{Ballot, Step};
@@ -14,9 +14,10 @@ use crate::error::Error;
 use crate::guarantee::Guarantee;
 use crate::guard::Guard;
 use crate::lease::Ttl;
-use crate::net::command::{Outcome, Outcomes};
+use crate::net::command::Outcomes;
 use crate::net::verb::Verb;
 use crate::stats::Event;
+use crate::window::{Answers, Slot};
 
 /// Minimum time that nodes have to fence before a greater token is tried.
 const HEDGE_MIN: Duration = Duration::from_millis(1);
@@ -37,7 +38,7 @@ struct Attempt {
     ballot: Ballot,
     /// The start of the lease.
     start: BootInstant,
-    answers: mpsc::UnboundedReceiver<(usize, Outcome)>,
+    answers: Answers,
     outcomes: Outcomes,
     deadline: Instant,
     /// When to stop waiting for a slow node and fence a greater token, if another node could then
@@ -48,6 +49,7 @@ struct Attempt {
 /// Makes one attempt on all nodes at once. It ends at `deadline`, if there is one.
 ///
 /// Nodes that have granted `held` already, in their queues, renew its lease and confirm its token.
+/// Such an attempt needs no `slot`: others wait for that lock, and there are few of them.
 ///
 /// # Cancel safety
 /// Dropping the future releases the claim on every node.
@@ -55,20 +57,22 @@ pub(crate) async fn attempt(
     held: Held,
     terms: Terms,
     deadline: Option<Instant>,
+    slot: Option<Slot>,
 ) -> Result<Guard, Error> {
     let (nodes, ttl) = (Arc::clone(held.nodes()), terms.ttl);
     let ballot = Ballot::new(&nodes.dialects(), held.claim().quorum(), terms.require)
         .with_forgetful(nodes.forgetful());
     let (outcomes, answers) = mpsc::unbounded_channel();
-    let timeout = ttl.round_timeout(nodes.node_timeout);
-    let answer_by = Instant::now() + timeout;
+    let timeout = nodes.round_timeout(ttl);
+    let asked_at = Instant::now();
+    let answer_by = asked_at + timeout;
     let answer_by = deadline.map_or(answer_by, |deadline| deadline.min(answer_by));
     let mut this = Attempt {
         held,
         ttl,
         ballot,
         start: BootInstant::now(),
-        answers,
+        answers: Answers::new(answers, slot),
         outcomes,
         deadline: answer_by,
         hedge_at: None,
@@ -101,13 +105,19 @@ pub(crate) async fn attempt(
                 }
             }
             Step::Wait => {
-                let by = this.deadline;
+                let mut by = this.deadline;
+                if this.hedge_at.is_none() && this.ballot.tally.is_explained() {
+                    // A quorum has answered, but not alike. The others may be dead, and must not
+                    // cost all the time that the TTL allows.
+                    by = by.min(asked_at + nodes.timeout());
+                }
                 let hedge_at = this.hedge_at.filter(|at| this.ballot.could_raise() && *at < by);
                 let wait_until = hedge_at.unwrap_or(by);
-                match timeout_at(wait_until, this.answers.recv()).await.ok().flatten() {
+                match this.answers.next(wait_until).await {
                     Some((node, outcome)) if across::is_needed(&this.held, &outcome) => {
                         // Boxed, so that the futures of all other attempts stay small.
                         let outcome = Box::pin(across::take(&this.held, ttl, by)).await;
+                        this.answers.count(&outcome);
                         this.ballot.record(node, outcome);
                     }
                     Some((node, outcome)) => this.ballot.record(node, outcome),
@@ -128,7 +138,7 @@ impl Attempt {
     /// Waits until the answers show why the attempt has failed.
     async fn hear_reason(&mut self) {
         while !self.ballot.tally.is_explained() {
-            match timeout_at(self.deadline, self.answers.recv()).await.ok().flatten() {
+            match self.answers.next(self.deadline).await {
                 Some((node, outcome)) => self.ballot.record(node, outcome),
                 None => self.ballot.time_is_up(),
             }

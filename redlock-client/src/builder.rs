@@ -11,26 +11,19 @@ use crate::net::command::Dialect;
 use crate::net::memory::Memory;
 use crate::net::node::Node;
 use crate::net::peers::Peers;
+use crate::net::round_trip::RoundTrip;
 use crate::net::settings::{LastDialect, NodeConfig, NodeKind, Reach, Reached};
 use crate::net::target::Target;
 use crate::net::tls::Tls;
 use crate::nodes::Nodes;
 use crate::retry::Retry;
 use crate::stats::Counters;
+use crate::timeout::NodeTimeout;
 
-const NODE_TIMEOUT_DEFAULT: Duration = Duration::from_millis(50);
-/// Longer than for a server, because a cluster syncs to disk before it answers, and an election
-/// takes time.
-const CLUSTER_TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 /// Connecting takes several round trips, and perhaps a DNS lookup.
 const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(1);
 /// Upper limit of every timeout. A node that takes longer to answer is of no use for locks.
 const TIMEOUT_MAX: Duration = Duration::from_secs(3600);
-/// Lower limit of the default silence timeout.
-const SILENCE_TIMEOUT_MIN: Duration = Duration::from_millis(500);
-/// Default silence timeout as a multiple of the node timeout. It is longer, so that a node that is
-/// slow now and then keeps its connection.
-const SILENCE_PER_NODE_TIMEOUT: u32 = 10;
 
 impl RedLock {
     /// Creates a builder with the default settings.
@@ -106,7 +99,8 @@ impl Builder {
         self
     }
 
-    /// Adds several nodes; see [`node`](Self::node).
+    /// Adds several nodes; see [`node`](Self::node). Spaces around a URL do not count, nor do empty
+    /// items, as splitting `"a, b,"` at its commas gives them.
     pub fn nodes<U: Into<String>>(mut self, urls: impl IntoIterator<Item = U>) -> Self {
         self.urls.extend(urls.into_iter().map(Into::into));
         self
@@ -123,7 +117,10 @@ impl Builder {
         self
     }
 
-    /// Sets how long to wait for a node's answer. Default: 50 ms, 2 s for a cluster.
+    /// Sets how long to wait for a node's answer.
+    ///
+    /// Default: a tenth of the TTL, from 50 to 500 ms, or four measured round trips if that is
+    /// longer. For a cluster, 2 s.
     ///
     /// Keep it far below the TTL. Whatever is set here, a round of requests waits for at most half
     /// the TTL.
@@ -144,8 +141,8 @@ impl Builder {
     /// Sets the time after which a connection is closed and replaced if answers are due and nothing
     /// arrives.
     ///
-    /// Default: ten times the node timeout, or for a cluster the node timeout itself; at least 500
-    /// ms.
+    /// Default: ten times a node timeout that was set, or for a cluster the node timeout itself; at
+    /// least 500 ms.
     pub fn silence_timeout(mut self, timeout: Duration) -> Self {
         self.silence_timeout = Some(timeout);
         self
@@ -198,10 +195,12 @@ impl Builder {
     /// # Errors
     /// [`Error::Config`], which names the wrong setting.
     pub fn build(self) -> Result<RedLock, Error> {
-        let timeout_default =
-            if self.cluster { CLUSTER_TIMEOUT_DEFAULT } else { NODE_TIMEOUT_DEFAULT };
-        let node_timeout = self.node_timeout.unwrap_or(timeout_default);
-        self.check_timeouts(node_timeout)?;
+        self.check_timeouts()?;
+        let node_timeout = match self.node_timeout {
+            timeout if self.cluster => NodeTimeout::Cluster(timeout),
+            Some(timeout) => NodeTimeout::Fixed(timeout),
+            None => NodeTimeout::Adaptive,
+        };
         let targets = self.targets()?;
         let mut addresses = targets.iter().flat_map(|target| &target.addresses);
         let wants_tls = addresses.any(|address| matches!(address.endpoint, Endpoint::Tls { .. }));
@@ -217,11 +216,7 @@ impl Builder {
             None if wants_tls => Some(Tls::system()?),
             None => None,
         };
-        // Giving up a silent leader early means finding the new one early.
-        let silence_default =
-            node_timeout * if self.cluster { 1 } else { SILENCE_PER_NODE_TIMEOUT };
-        let silence_timeout =
-            self.silence_timeout.unwrap_or(silence_default.max(SILENCE_TIMEOUT_MIN));
+        let silence_timeout = self.silence_timeout.unwrap_or(node_timeout.silence());
         let counters = Arc::new(Counters::default());
         let peers = Arc::new(Peers::new(targets.iter().map(Target::label)));
         let node = |(place, target): (usize, Target)| NodeConfig {
@@ -233,6 +228,7 @@ impl Builder {
             peers: Arc::clone(&peers),
             dialect: LastDialect::default(),
             reach: Reach::default(),
+            round_trip: RoundTrip::default(),
             memory: None,
             tls: tls.clone(),
             connect_timeout: self.connect_timeout,
@@ -254,9 +250,9 @@ impl Builder {
         Ok(RedLock { nodes: Arc::new(nodes) })
     }
 
-    fn check_timeouts(&self, node_timeout: Duration) -> Result<(), Error> {
+    fn check_timeouts(&self) -> Result<(), Error> {
         for (name, timeout) in [
-            ("node_timeout", Some(node_timeout)),
+            ("node_timeout", self.node_timeout),
             ("connect_timeout", Some(self.connect_timeout)),
             ("silence_timeout", self.silence_timeout),
         ] {
@@ -280,14 +276,15 @@ impl Builder {
             let addresses = Vec::new();
             return Ok(vec![Target { kind: NodeKind::Server, addresses, service: None }]);
         }
-        if self.urls.is_empty() {
+        let is_blank = |url: &String| url.trim().is_empty();
+        if self.urls.iter().all(is_blank) {
             return Err(Error::Config(
                 "no nodes: name at least one, and three or five for a lock that survives failures"
                     .to_owned(),
             ));
         }
         let mut targets: Vec<Target> = Vec::with_capacity(self.urls.len());
-        for (number, url) in self.urls.iter().enumerate() {
+        for (number, url) in self.urls.iter().enumerate().filter(|(_, url)| !is_blank(url)) {
             let target = Target::parse(url).map_err(|problem| {
                 let count = self.urls.len();
                 Error::Config(format!("node {} of {count}, {problem}", number + 1))

@@ -106,6 +106,12 @@ impl fmt::Display for Error {
                 if !failures.is_empty() {
                     write!(f, ": check these nodes: {}", List(failures))?;
                 }
+                if failures.iter().any(|failure| failure.cause == NodeCause::Timeout) {
+                    f.write_str(
+                        "; if they are only slow or far away, raise node_timeout (nodeTimeout, \
+                         --node-timeout), and keep the TTL above twice that",
+                    )?;
+                }
                 Ok(())
             }
             Self::Unsupported { failures } => {
@@ -185,7 +191,7 @@ pub enum NodeCause {
     Refused(String),
     /// The server's reply does not fit the request.
     Protocol(String),
-    /// Too many requests are already waiting for this node.
+    /// The request was not sent, because too many others of this client came before it.
     Overloaded,
     /// The lock is not on this node, or belongs to another owner there.
     NotHeld,
@@ -203,7 +209,7 @@ impl fmt::Display for NodeCause {
             Self::Disconnected(why) => write!(f, "connection lost: {why}"),
             Self::Refused(text) => write!(f, "refused: {text}"),
             Self::Protocol(what) => write!(f, "not a sensible reply: {what}"),
-            Self::Overloaded => f.write_str("too many requests are waiting for it"),
+            Self::Overloaded => f.write_str("too many requests are waiting for it: allow more time, or ask for fewer locks at once"),
             Self::NotHeld => f.write_str("does not hold this lock"),
             Self::Unsupported(what) => f.write_str(what),
             Self::Quarantined(left) => write!(f, "in quarantine for {left:?}"),
@@ -221,7 +227,7 @@ mod tests {
         let error = |failures| Error::Unreachable { answered: 1, quorum: 2, failures };
         assert!(!error(vec![]).to_string().contains("these nodes"));
         let text = error(vec![failure.clone(), failure]).to_string();
-        assert!(text.ends_with(
+        assert!(text.contains(
             "check these nodes: redis://a: no answer in time; redis://a: no answer in time"
         ));
     }

@@ -219,7 +219,7 @@ impl Guard {
         self.held.lasts(ttl);
         let nodes = Arc::clone(self.held.nodes());
         // Do not wait past the deadline, because a later answer would change nothing.
-        let timeout = ttl.round_timeout(nodes.node_timeout).min(self.lease.remaining());
+        let timeout = nodes.round_timeout(ttl).min(self.lease.remaining());
         let start = BootInstant::now();
         let mut round = nodes.ask(Verb::Extend(ttl), self.held.claim(), timeout);
         let verdict = round.decide().await;
@@ -265,10 +265,10 @@ impl Guard {
         self.extend(ttl).await?;
         let ttl = Ttl::new(ttl)?.at_least(self.lease.remaining());
         let nodes = self.held.nodes();
-        let timeout = ttl.round_timeout(nodes.node_timeout).min(self.lease.remaining());
+        let timeout = nodes.round_timeout(ttl).min(self.lease.remaining());
         let claim = self.held.claim();
         let verb =
-            if claim.by_key { Verb::Across(Across::Describe(ttl)) } else { Verb::Acquire(ttl) };
+            if claim.by_key { Verb::Across(Across::Retake(ttl)) } else { Verb::Acquire(ttl) };
         let mut round = nodes.ask(verb, claim, timeout);
         // Without a token, the lock may depend on nodes that refuse this.
         let is_stored = self.lease.token.is_some();
@@ -294,7 +294,7 @@ impl Guard {
                 // interruption.
                 if lease.is_held() && !claim.is_abandoned() {
                     nodes.counters.count(Event::topped_up);
-                    let deadline = Instant::now() + ttl.round_timeout(nodes.node_timeout);
+                    let deadline = Instant::now() + nodes.round_timeout(ttl);
                     nodes.tell(node, Verb::Acquire(ttl), &claim, deadline, None);
                 }
             }

@@ -51,7 +51,7 @@ impl RedLock {
         let nodes = &self.nodes;
         let claim = self.inquiry(self.nodes.key(key))?;
         nodes.connect(claim.quorum(), None).await?;
-        let mut round = nodes.ask(Verb::Look, &claim, nodes.node_timeout);
+        let mut round = nodes.ask(Verb::Look, &claim, nodes.timeout());
         let quorum = round.tally.quorum();
         loop {
             let (mut heard, mut open) = (0, 0);
@@ -112,7 +112,7 @@ impl RedLock {
         let nodes = &self.nodes;
         let claim = self.inquiry(nodes.key(key))?;
         nodes.connect(nodes.count(), None).await?;
-        let mut round = nodes.ask(Verb::Break, &claim, nodes.node_timeout);
+        let mut round = nodes.ask(Verb::Break, &claim, nodes.timeout());
         round.complete().await;
         let answers = round.tally.outcomes().iter().flatten().filter(|outcome| outcome.is_ok());
         if answers.count() < round.tally.quorum() {

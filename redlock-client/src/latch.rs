@@ -176,7 +176,7 @@ impl Latch {
             nodes.connect(quorum(nodes.count()), None).await?;
             let mut claim = Claim::new(vec![self.key.clone()], Owner::random()?, nodes.count());
             claim.parties = parties.iter().cloned().collect();
-            let mut round = nodes.ask(Verb::Meet(ttl), &Arc::new(claim), nodes.node_timeout);
+            let mut round = nodes.ask(Verb::Meet(ttl), &Arc::new(claim), nodes.timeout_for(ttl));
             let heard = loop {
                 let answers = round.tally.outcomes().iter().flatten();
                 let heard: Vec<&Vec<Bytes>> = answers

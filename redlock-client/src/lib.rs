@@ -20,6 +20,7 @@ mod clock;
 mod election;
 mod error;
 pub mod fence;
+mod gather;
 mod guarantee;
 mod guard;
 mod holder;
@@ -41,7 +42,9 @@ mod session;
 mod silence;
 mod stats;
 mod term;
+mod timeout;
 mod turn;
+mod window;
 
 pub use builder::Builder;
 pub use client::RedLock;

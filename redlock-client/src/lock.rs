@@ -33,8 +33,9 @@ impl RedLock {
 
     /// Describes a lock on several resources, which are acquired together or not at all.
     ///
-    /// Each node grants all of them atomically or none, so two callers that name the same resources
-    /// in different order cannot deadlock. A resource named twice counts once.
+    /// Callers that name the same resources in different order cannot deadlock. A resource named
+    /// twice counts once. While it waits in the queues of Holdfast servers, a caller reserves some
+    /// of the resources for a limited time, so that it gets its turn.
     ///
     /// In a cluster, up to 1000 resources may belong to different Raft groups. A shared lock or a
     /// semaphore that fails there may hold some of them until its release arrives.
@@ -154,7 +155,8 @@ impl Lock {
         self
     }
 
-    /// Makes one attempt.
+    /// Makes one attempt. In a burst, it first waits for the earlier attempts of this client, for
+    /// as long as the nodes answer them.
     ///
     /// # Errors
     /// [`Error::Contended`], [`Error::Unreachable`], [`Error::TooSlow`] or [`Error::Quarantined`],
@@ -211,10 +213,14 @@ impl Lock {
 
     /// Acquires the lock, runs `body`, and releases the lock.
     ///
+    /// By default it gives up after 0.6 s if another owner holds the lock. To wait longer, set a
+    /// [`retry`](Self::retry) policy.
+    ///
     /// While the body runs, a task renews the lock every third of the TTL. After a failed renewal
     /// it tries again sooner, until the lease ends. If the lock is lost, the body is cancelled:
     /// dropped at its current await. A body that blocks its thread cannot be cancelled and should
-    /// check [`Lease::is_held`] before each effect.
+    /// check [`Lease::is_held`] before each effect. One that needs time to stop awaits
+    /// [`Lease::ending`].
     ///
     /// # Errors
     /// Those of [`acquire`](Self::acquire). [`Error::Lost`] if the lock was lost before the body

@@ -20,6 +20,7 @@ pub(crate) mod node;
 pub(crate) mod peers;
 pub(crate) mod replies;
 pub(crate) mod rescue;
+pub(crate) mod round_trip;
 pub(crate) mod script;
 pub(crate) mod settings;
 pub(crate) mod socket;

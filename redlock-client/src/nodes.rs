@@ -1,21 +1,24 @@
 //! The nodes of a client, and requests to all of them at once.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::runtime::Handle;
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::{Mutex, Semaphore, mpsc};
 use tokio::time::{Instant, timeout_at};
 
 use crate::error::Error;
+use crate::lease::{Ttl, quorum};
 use crate::local_queue::LocalQueues;
 use crate::net::bell::Bells;
 use crate::net::claim::Claim;
 use crate::net::command::{Dialect, Outcomes, Request};
+use crate::net::lane::LANES_MAX;
 use crate::net::node::Node;
 use crate::net::peers::Peers;
+use crate::net::round_trip::RoundTrip;
 use crate::net::settings::{NodeKind, Reached};
 use crate::net::verb::Verb;
 use crate::owner::Owner;
@@ -23,6 +26,8 @@ use crate::retry::Retry;
 use crate::round::{Round, Tally};
 use crate::silence::Checks;
 use crate::stats::Counters;
+use crate::timeout::NodeTimeout;
+use crate::window::Window;
 
 /// How long the first acquisition of a client waits for the remaining nodes after a majority is
 /// connected. Only connected nodes can be compared with one another.
@@ -31,32 +36,11 @@ const STRAGGLER_PATIENCE: Duration = Duration::from_millis(50);
 /// more precise than that.
 const SPREAD_MIN: Duration = Duration::from_millis(2);
 
-/// A measure of how long the nodes take to answer: the maximum of late, which decays.
-#[derive(Default)]
-pub(crate) struct RoundTrip(AtomicU64);
-
-impl RoundTrip {
-    /// Records how long a round of requests took.
-    pub(crate) fn note(&self, elapsed: Duration) {
-        let elapsed_us = u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX);
-        let decayed = self.0.load(Ordering::Relaxed) / 8 * 7;
-        // Two tasks may overwrite one another. The next rounds correct that.
-        self.0.store(decayed.max(elapsed_us), Ordering::Relaxed);
-    }
-
-    /// Time within which the nodes should have noticed the same event: a few round trips, and at
-    /// most `timeout`.
-    pub(crate) fn spread(&self, timeout: Duration) -> Duration {
-        let round_trip = Duration::from_micros(self.0.load(Ordering::Relaxed));
-        (SPREAD_MIN + round_trip.saturating_mul(4)).min(timeout.max(SPREAD_MIN))
-    }
-}
-
 /// The nodes, with what all locks of one client share.
 pub(crate) struct Nodes {
     list: Vec<Arc<Node>>,
     peers: Arc<Peers>,
-    pub(crate) node_timeout: Duration,
+    pub(crate) node_timeout: NodeTimeout,
     pub(crate) retry: Retry,
     pub(crate) counters: Arc<Counters>,
     /// Comes before each key on the servers.
@@ -65,7 +49,15 @@ pub(crate) struct Nodes {
     pub(crate) queueing: bool,
     pub(crate) queues: LocalQueues,
     pub(crate) bells: Bells,
+    /// How long attempts take until they are decided.
     pub(crate) round_trip: RoundTrip,
+    majority_window: Arc<Window>,
+    /// For semaphores that need more than a majority. One silent node stalls them, and that must
+    /// not hold up other locks.
+    supermajority_window: Arc<Window>,
+    /// Places for tasks that [`gather`](crate::gather) resources. Fewer than there are lanes, so
+    /// that those who wait for a reserved resource leave a lane to the task that has it.
+    pub(crate) gathering: Semaphore,
     pub(crate) checks: Checks,
     /// Held from WATCH to EXEC, because all tasks share the connection and so its watched keys.
     pub(crate) watching: Mutex<()>,
@@ -80,7 +72,7 @@ impl Nodes {
     pub(crate) fn new(
         list: Vec<Node>,
         peers: Arc<Peers>,
-        node_timeout: Duration,
+        node_timeout: NodeTimeout,
         retry: Retry,
         counters: Arc<Counters>,
     ) -> Self {
@@ -95,6 +87,9 @@ impl Nodes {
             queues: LocalQueues::default(),
             bells: Bells::default(),
             round_trip: RoundTrip::default(),
+            majority_window: Arc::default(),
+            supermajority_window: Arc::default(),
+            gathering: Semaphore::new(LANES_MAX - 1),
             checks: Checks::default(),
             watching: Mutex::new(()),
             met: AtomicBool::new(false),
@@ -119,6 +114,43 @@ impl Nodes {
 
     pub(crate) fn node(&self, node: usize) -> &Arc<Node> {
         &self.list[node]
+    }
+
+    /// Time within which the slowest connected node should answer, as measured.
+    pub(crate) fn allowance(&self) -> Duration {
+        let configs = self.list.iter().map(|node| node.config());
+        let connected = configs.filter(|config| config.reach.get() == Reached::Open);
+        connected.map(|config| config.round_trip.allowance()).max().unwrap_or_default()
+    }
+
+    /// The node timeout where no TTL allows more.
+    pub(crate) fn timeout(&self) -> Duration {
+        self.node_timeout.get(Duration::ZERO, self.allowance())
+    }
+
+    /// The node timeout for a lock with this TTL.
+    pub(crate) fn timeout_for(&self, ttl: Ttl) -> Duration {
+        self.node_timeout.get(ttl.as_duration(), self.allowance())
+    }
+
+    /// Time limit for a round of requests that begins a lease of `ttl`.
+    pub(crate) fn round_timeout(&self, ttl: Ttl) -> Duration {
+        ttl.round_timeout(self.timeout_for(ttl))
+    }
+
+    /// Time within which the nodes should have noticed the same event: a few round trips, and at
+    /// most the node timeout.
+    pub(crate) fn spread(&self) -> Duration {
+        (SPREAD_MIN + self.round_trip.allowance()).min(self.timeout().max(SPREAD_MIN))
+    }
+
+    /// The window for attempts that need `needed` nodes.
+    pub(crate) fn window(&self, needed: usize) -> &Arc<Window> {
+        if needed > quorum(self.count()) {
+            &self.supermajority_window
+        } else {
+            &self.majority_window
+        }
     }
 
     /// Waits until `quorum` nodes are connected, or cannot be reached.
@@ -195,7 +227,7 @@ impl Nodes {
     pub(crate) fn ping(&self) -> Result<Round, Error> {
         let claim = Arc::new(Claim::new(Vec::new(), Owner::random()?, self.count()));
         let connect_timeout = self.list.iter().map(|node| node.config().connect_timeout).max();
-        let timeout = connect_timeout.unwrap_or_default() + self.node_timeout;
+        let timeout = connect_timeout.unwrap_or_default() + self.timeout();
         Ok(self.ask(Verb::Ping, &claim, timeout))
     }
 

@@ -17,7 +17,7 @@ use crate::round::Tally;
 const INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// Longest interval. A program can wait for thousands of locks at once, each with its questions.
 const INTERVAL_MAX: Duration = Duration::from_millis(500);
-/// A node is silent after this time, or after the node timeout if that is shorter.
+/// A near node is silent after this time, or after the node timeout if that is shorter.
 pub(crate) const SILENCE_MAX: Duration = Duration::from_millis(250);
 
 /// What is known about each node.
@@ -47,7 +47,7 @@ impl Presence {
     /// Prepares the questions for a wait that ends at `until`. Asks nothing yet.
     pub(crate) fn new(claim: &Arc<Claim>, nodes: &Nodes, until: Option<Instant>) -> Self {
         let (outcomes, answers) = mpsc::unbounded_channel();
-        let silence = SILENCE_MAX.min(nodes.node_timeout);
+        let silence = SILENCE_MAX.max(nodes.allowance()).min(nodes.timeout());
         let last_at = until.and_then(|until| until.checked_sub(silence * 2));
         let now = Instant::now();
         let soon = now + INTERVAL_MIN;

@@ -137,7 +137,7 @@ impl Session {
         for node in 0..leases.nodes.count() {
             claim.set_lease(node, leases.claim.lease(node));
         }
-        let timeout = leases.ttl.round_timeout(leases.nodes.node_timeout);
+        let timeout = leases.nodes.round_timeout(leases.ttl);
         let mut round = leases.nodes.ask(Verb::Tie, &claim, timeout);
         if round.decide().await != Verdict::Reached {
             return Err(round.tally.unreachable(&leases.nodes.labels()));
@@ -262,7 +262,7 @@ impl Leases {
 
     /// Renews the lease of each node, or asks for a new one if a node has lost it.
     fn renew(&self) -> Round {
-        let timeout = self.ttl.round_timeout(self.nodes.node_timeout);
+        let timeout = self.nodes.round_timeout(self.ttl);
         let verb = |node| match self.claim.lease(node) {
             None => Verb::Acquire(self.ttl),
             Some(_) => Verb::Extend(self.ttl),
@@ -317,7 +317,7 @@ impl Leases {
     /// Ties locks to the leases of nodes that do not have them: the lease came late, or the node
     /// has lost the lock.
     fn tie_missing(&self) {
-        let deadline = Instant::now() + self.ttl.round_timeout(self.nodes.node_timeout);
+        let deadline = Instant::now() + self.nodes.round_timeout(self.ttl);
         let state = self.lock();
         for node in 0..self.nodes.count() {
             let lease = self.claim.lease(node);

@@ -11,16 +11,58 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::claim::Held;
 use crate::error::Error;
+use crate::lease::Ttl;
 use crate::net::command::{Answer, Dialect};
 use crate::net::wait::{self, Patience};
+use crate::owner::random_fraction;
 use crate::presence::Presence;
 
-/// How long to wait for a free lane to each node. After that, asking again is better.
+/// How long to wait for a free lane to each node, beside the time to connect it. After that, asking
+/// again is better.
 const LANE_PATIENCE: Duration = Duration::from_millis(100);
+/// Upper bound of the random addition to a waiter's age, so that clients that arrive within 15 ms
+/// of one another are ordered alike on all nodes.
+const ORDER_SPREAD: Duration = Duration::from_millis(15);
+/// Longest time for which a client keeps grants that are too few, after several splits.
+const SPREAD_MAX: Duration = Duration::from_millis(250);
+
+/// What a waiter keeps from one wait to the next.
+pub(crate) struct Waiter {
+    ttl: Ttl,
+    /// The nodes serve clients in the order of this time.
+    arrived_at: Instant,
+    /// Added to the age after a split vote.
+    bonus: Duration,
+    /// How long to keep grants that are too few.
+    pub(crate) spread: Duration,
+}
+
+impl Waiter {
+    pub(crate) fn new(ttl: Ttl, arrived_at: Instant, spread: Duration) -> Self {
+        Self { ttl, arrived_at, bonus: Duration::ZERO, spread }
+    }
+
+    /// Describes a wait for the key with this index, from now on.
+    pub(crate) fn patience(&self, key: usize, until: Option<Instant>) -> Patience {
+        let since = Instant::now();
+        let age = since.saturating_duration_since(self.arrived_at) + self.bonus;
+        let age = Duration::from_millis(u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
+        Patience { key, ttl: self.ttl, age, since, until }
+    }
+
+    /// Pauses after a split vote, and makes the next one less likely.
+    pub(crate) async fn give_way(&mut self) {
+        if self.bonus.is_zero() {
+            self.bonus = ORDER_SPREAD.mul_f64(random_fraction()) + Duration::from_millis(1);
+        }
+        sleep(self.spread.mul_f64(random_fraction())).await;
+        self.spread = (self.spread * 2).min(SPREAD_MAX);
+    }
+}
 
 /// Why a wait ended without a turn.
 pub(crate) enum NoTurn {
@@ -37,16 +79,17 @@ pub(crate) enum NoTurn {
 /// with the reason for the wait.
 ///
 /// # Cancel safety
-/// Dropping the future leaves the queues and releases what was granted.
+/// Safe to drop. Dropping `held` leaves the queues and releases what was granted.
 pub(crate) async fn wait_for_turn(
-    held: Held,
+    held: &Held,
     patience: Patience,
     spread: Duration,
     explain: impl Fn(Error),
-) -> Result<Held, NoTurn> {
+) -> Result<(), NoTurn> {
     let (nodes, claim) = (Arc::clone(held.nodes()), Arc::clone(held.claim()));
     let (count, quorum) = (nodes.count(), claim.quorum());
     let (outcomes, mut answers) = mpsc::unbounded_channel();
+    let earlier_waits: Vec<u32> = (0..count).map(|node| claim.waits(node)).collect();
     // The nodes in whose queues the client is, as far as it knows.
     let mut queues = vec![false; count];
     for (node, dialect) in nodes.dialects().into_iter().enumerate() {
@@ -61,13 +104,13 @@ pub(crate) async fn wait_for_turn(
     drop(outcomes);
     let mut granted = vec![false; count];
     let mut presence = Presence::new(&claim, &nodes, patience.until);
-    let mut lanes_by = Some(Instant::now() + LANE_PATIENCE);
+    let mut lanes_by = Some(Instant::now() + LANE_PATIENCE + nodes.allowance() * 2);
     let mut settled_by: Option<Instant> = None;
     loop {
         let now = Instant::now();
         let grants = granted.iter().filter(|granted| **granted).count();
         if grants >= quorum || settled_by.is_some_and(|by| by <= now) {
-            return Ok(held);
+            return Ok(());
         }
         if patience.until.is_some_and(|until| until <= now) {
             return Err(NoTurn::TimeIsUp(presence.why(&nodes, &granted)));
@@ -75,7 +118,7 @@ pub(crate) async fn wait_for_turn(
         if lanes_by.is_some_and(|by| by <= now) {
             lanes_by = None;
             for (node, is_in) in queues.iter_mut().enumerate() {
-                *is_in &= claim.is_sent(node);
+                *is_in &= claim.waits(node) > earlier_waits[node];
             }
         }
         if queues.iter().filter(|is_in| !**is_in).count() >= quorum {

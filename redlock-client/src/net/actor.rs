@@ -18,18 +18,19 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 
 use crate::error::NodeCause;
 use crate::net::by_key;
 use crate::net::codec::{Reply, decode};
-use crate::net::command::{Answer, Dialect, Outcome, Request};
+use crate::net::command::{Answer, Dialect, Request};
 use crate::net::link::Link;
 use crate::net::locate;
 use crate::net::peers::ServerId;
+use crate::net::replies::{is_not_here, is_not_master};
 use crate::net::rescue;
 use crate::net::script::Form;
-use crate::net::settings::{NodeConfig, NodeKind, Reached};
+use crate::net::settings::{NodeConfig, Reached};
 use crate::net::verb::{Across, Verb};
 use crate::owner::random_fraction;
 use crate::stats::Event;
@@ -41,6 +42,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Delay before repeating a release that was refused, or that undoes a request written to a
 /// connection which broke: the server may process that request only after the first release.
 const REPEAT_DELAY: Duration = Duration::from_secs(1);
+/// Least time from one connection to the next while the server answers "not here" from the start.
+/// An address can lead to a replica for a long time.
+const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 /// Most requests taken from the queue before they are written.
 const BATCH_MAX: usize = 256;
 const READ_CAPACITY: usize = 4096;
@@ -52,6 +56,7 @@ struct InFlight {
     /// Number of its commands, and the replies so far if it has one for each key.
     commands: usize,
     replies: Vec<Reply>,
+    sent_at: Instant,
 }
 
 /// How a connection ended.
@@ -59,6 +64,8 @@ enum End {
     /// Every handle of the node is gone, and no work is left.
     Finished,
     Broken(String),
+    /// The server gave this answer, which means that requests belong elsewhere.
+    NotHere(String),
 }
 
 pub(crate) struct Actor {
@@ -75,6 +82,10 @@ pub(crate) struct Actor {
     dialect: Dialect,
     /// The server process at the other end of the current connection.
     server: Option<ServerId>,
+    /// Whether the current connection leads to a proxy.
+    is_proxy: bool,
+    /// Whether the current connection has carried out a request.
+    has_served: bool,
 }
 
 impl Actor {
@@ -88,25 +99,34 @@ impl Actor {
             connect_failures: 0,
             dialect: Dialect::Plain,
             server: None,
+            is_proxy: false,
+            has_served: false,
         }
     }
 
     /// Runs until every handle of the node is gone and every release is settled.
     pub(crate) async fn run(mut self) {
         while self.has_work().await {
-            let connected =
-                timeout(self.config.connect_timeout, locate::connect(&self.config)).await;
-            match connected.unwrap_or_else(|_| Err("no answer in time".to_owned())) {
+            let began = Instant::now();
+            match locate::connect(&self.config).await {
                 Ok(link) => {
                     self.connect_failures = 0;
                     self.dialect = link.dialect;
                     self.server = link.server;
+                    (self.is_proxy, self.has_served) = (link.is_proxy, false);
+                    self.config.round_trip.note(link.round_trip);
                     self.config.reach.set(Reached::Open);
                     self.config.counters.count(Event::connected);
                     tracing::debug!(node = %self.config.label, "connected");
                     match self.serve(link).await {
                         End::Finished => return,
                         End::Broken(why) => self.broken(&why),
+                        End::NotHere(why) => {
+                            self.broken(&why);
+                            if !self.has_served {
+                                sleep_until(began + RECONNECT_INTERVAL).await;
+                            }
+                        }
                     }
                 }
                 Err(why) => {
@@ -208,8 +228,8 @@ impl Actor {
                     loop {
                         match decode(&mut input) {
                             Ok(None) => break,
-                            Ok(Some(reply)) => if let Err(why) = self.receive(reply, &mut output) {
-                                return End::Broken(why);
+                            Ok(Some(reply)) => if let Err(end) = self.receive(reply, &mut output) {
+                                return end;
                             },
                             Err(why) => return End::Broken(why),
                         }
@@ -267,23 +287,28 @@ impl Actor {
             request.claim.mark_sent(request.node);
         }
         let dialect = self.dialect;
-        let commands = request.write(output, form, dialect, self.config.kind.key_tag());
+        let commands = if self.is_proxy {
+            request.write_for_proxy(output, form)
+        } else {
+            request.write(output, form, dialect, self.config.kind.key_tag())
+        };
         self.in_flight.push_back(InFlight {
             request,
             form,
             dialect,
             commands,
             replies: Vec::new(),
+            sent_at: Instant::now(),
         });
     }
 
     /// Matches a reply to the oldest request in flight.
-    fn receive(&mut self, mut reply: Reply, output: &mut BytesMut) -> Result<(), String> {
+    fn receive(&mut self, mut reply: Reply, output: &mut BytesMut) -> Result<(), End> {
         if matches!(reply, Reply::Push(_)) {
             return Ok(());
         }
         if let Some(InFlight { request, commands, replies, .. }) = self.in_flight.front_mut()
-            && by_key::applies(request.verb, &request.claim)
+            && (*commands > 1 || by_key::applies(request.verb, &request.claim))
         {
             replies.push(reply);
             if replies.len() < *commands {
@@ -295,10 +320,13 @@ impl Actor {
     }
 
     /// Ends the oldest request in flight with its whole reply.
-    fn complete(&mut self, reply: &Reply, output: &mut BytesMut) -> Result<(), String> {
-        let Some(InFlight { mut request, form, dialect, .. }) = self.in_flight.pop_front() else {
-            return Err("reply to no request".to_owned());
+    fn complete(&mut self, reply: &Reply, output: &mut BytesMut) -> Result<(), End> {
+        let Some(InFlight { mut request, form, dialect, commands, sent_at, .. }) =
+            self.in_flight.pop_front()
+        else {
+            return Err(End::Broken("reply to no request".to_owned()));
         };
+        self.config.round_trip.note(sent_at.elapsed());
         if let Reply::Error(text) = reply
             && text.starts_with("NOSCRIPT")
             && form == Form::Digest
@@ -318,9 +346,23 @@ impl Actor {
             self.submit(request, Form::Digest, output);
             return Ok(());
         }
+        let not_here = match reply {
+            Reply::Error(text) if is_not_here(text) => Some(text),
+            _ => None,
+        };
+        if let Some(text) = not_here
+            && is_not_master(text)
+            && self.has_served
+            && commands == 1
+        {
+            // Nothing was done, so the request can follow the address. If the next connection
+            // refuses it too, the caller hears of that.
+            self.waiting.push_back(request);
+            return Err(End::NotHere(text.clone()));
+        }
         let outcome = request.read(reply, dialect);
-        let leaderless = self.config.kind != NodeKind::Server && is_leaderless(&outcome);
-        if leaderless && request.takes_keys() {
+        self.has_served |= outcome.is_ok();
+        if not_here.is_some() && request.takes_keys() {
             // The old leader may or may not have committed the request.
             request.claim.mark_suspect(request.node);
         }
@@ -334,7 +376,7 @@ impl Actor {
         } else {
             request.report(outcome);
         }
-        if leaderless { Err("another server leads, or none".to_owned()) } else { Ok(()) }
+        not_here.map_or(Ok(()), |text| Err(End::NotHere(text.clone())))
     }
 
     /// Settles the requests in flight on a broken connection.
@@ -349,7 +391,9 @@ impl Actor {
                     self.waiting.push_back(request);
                     continue;
                 }
-                Verb::Acquire(ttl) | Verb::Across(Across::Take(ttl) | Across::Describe(ttl)) => {
+                Verb::Acquire(ttl)
+                | Verb::Reserve { ttl, .. }
+                | Verb::Across(Across::Take(ttl) | Across::Retake(ttl)) => {
                     request.claim.mark_suspect(request.node);
                     request.claim.mark_stray_extend(request.node, ttl);
                 }
@@ -385,13 +429,6 @@ impl Drop for Actor {
         }
         rescue::spawn(Arc::clone(&self.config), left);
     }
-}
-
-/// Whether a server answered that it cannot reach the leader, does not know the outcome, or is no
-/// master any more.
-fn is_leaderless(outcome: &Outcome) -> bool {
-    let Err(NodeCause::Refused(text)) = outcome else { return false };
-    ["CLUSTERDOWN", "UNKNOWN", "MOVED", "READONLY"].iter().any(|code| text.starts_with(code))
 }
 
 /// Reports the outcome of a request that is not sent, because it has become pointless.

@@ -13,7 +13,7 @@ use crate::net::verb::{Across, Lifetime, Verb, with_acquire_args};
 
 /// Whether the request is written by this module.
 pub(crate) fn applies(verb: Verb, claim: &Claim) -> bool {
-    claim.by_key && !matches!(verb, Verb::Acquire(_))
+    claim.by_key && verb.is_for_all_keys() && !matches!(verb, Verb::Acquire(_))
 }
 
 /// Appends the commands, and returns their number.
@@ -46,7 +46,7 @@ pub(crate) fn write(out: &mut BytesMut, verb: Verb, claim: &Claim) -> usize {
             encode(out, &[b"EXEC"]);
             queued + 2
         }
-        Verb::Across(Across::Describe(ttl)) => acquire(out, ttl),
+        Verb::Across(Across::Retake(ttl)) => acquire(out, ttl),
         Verb::Fence { ttl, token } => {
             each(out, b"LOCK.RENEW", &[owner, &millis(ttl), b"FENCE", token.to_string().as_bytes()])
         }
@@ -73,7 +73,7 @@ pub(crate) fn merge(verb: Verb, mut replies: Vec<Reply>) -> Reply {
             Some(Reply::Int(i64::from(!matches!(replies.last(), Some(Reply::Int(1..))))))
         }
         Verb::Across(Across::Take(ttl)) => match replies.pop() {
-            Some(Reply::List(grants)) => Some(merge(Verb::Across(Across::Describe(ttl)), grants)),
+            Some(Reply::List(grants)) => Some(merge(Verb::Across(Across::Retake(ttl)), grants)),
             aborted => aborted,
         },
         Verb::Across(_) if replies.iter().all(|reply| granted(reply).is_some()) => {

@@ -1,6 +1,6 @@
 //! A claim: what one acquisition asks of the nodes, and what is known about each node.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -55,6 +55,8 @@ pub(crate) struct Claim {
     pub(crate) mode: Mode,
     /// Whether the keys may be in several Raft groups, now or after a split.
     pub(crate) by_key: bool,
+    /// Whether the keys are reserved one by one before the attempt.
+    pub(crate) is_gathered: bool,
     /// The text that LOCK.INFO shows beside the owner.
     data: Mutex<Option<Bytes>>,
     /// For how long the nodes refuse other owners after this one has lost the lock.
@@ -71,8 +73,12 @@ pub(crate) struct Claim {
 
 /// The state of the claim on one node.
 struct Part {
-    /// A set of [`SENT`], [`SUSPECT`], [`ASKED`], [`TIED`] and [`FREED`].
+    /// A set of [`SENT`], [`SUSPECT`], [`TIED`] and [`FREED`].
     marks: AtomicU8,
+    /// Number of requests that were written to wait in the node's queues, each over a lane.
+    waits: AtomicU32,
+    /// How many of them are unanswered.
+    open_waits: AtomicU32,
     /// The session's lease on this node; 0 if there is none.
     lease: AtomicU64,
     /// Shortest TTL in ms of an extension that was written to a connection which then broke.
@@ -83,17 +89,17 @@ struct Part {
 const SENT: u8 = 1;
 /// Such a request was written to a connection that then broke, so it may take effect later.
 const SUSPECT: u8 = 2;
-/// A request that waits in the node's queue was written to its own connection and is unanswered.
-const ASKED: u8 = 4;
 /// The node has tied the lock to the lease.
-const TIED: u8 = 8;
+const TIED: u8 = 4;
 /// A release was written whose answer the caller does not get. It may have deleted the keys.
-const FREED: u8 = 16;
+const FREED: u8 = 8;
 
 impl Claim {
     pub(crate) fn new(keys: Vec<Bytes>, owner: Owner, nodes: usize) -> Self {
         let part = || Part {
             marks: AtomicU8::new(0),
+            waits: AtomicU32::new(0),
+            open_waits: AtomicU32::new(0),
             lease: AtomicU64::new(0),
             stray_extend_ms: AtomicU64::new(u64::MAX),
         };
@@ -102,6 +108,7 @@ impl Claim {
             owner,
             mode: Mode::Exclusive,
             by_key: false,
+            is_gathered: false,
             data: Mutex::new(None),
             delay: None,
             parties: Vec::new(),
@@ -168,12 +175,21 @@ impl Claim {
 
     /// Records that a request is about to wait in the node's queue, over its own connection.
     pub(crate) fn mark_asked(&self, node: usize) {
-        self.mark(node, SENT | ASKED);
+        self.nodes[node].waits.fetch_add(1, Ordering::SeqCst);
+        self.nodes[node].open_waits.fetch_add(1, Ordering::SeqCst);
+        self.mark(node, SENT);
     }
 
-    /// Records that the node has answered that request.
+    /// Number of such requests so far.
+    pub(crate) fn waits(&self, node: usize) -> u32 {
+        self.nodes[node].waits.load(Ordering::SeqCst)
+    }
+
+    /// Records that the node has answered one of them.
     pub(crate) fn mark_answered(&self, node: usize) {
-        self.nodes[node].marks.fetch_and(!ASKED, Ordering::SeqCst);
+        // A release may have cleared the count.
+        let open = &self.nodes[node].open_waits;
+        let _ = open.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |open| open.checked_sub(1));
     }
 
     /// Records that a release may have deleted the keys without the caller getting its answer.
@@ -188,8 +204,8 @@ impl Claim {
 
     /// Whether a request may take effect on the node after a release. Clears the marks.
     pub(crate) fn take_suspect(&self, node: usize) -> bool {
-        let marks = self.nodes[node].marks.fetch_and(!(SUSPECT | ASKED), Ordering::SeqCst);
-        marks & (SUSPECT | ASKED) != 0
+        let marks = self.nodes[node].marks.fetch_and(!SUSPECT, Ordering::SeqCst);
+        self.nodes[node].open_waits.swap(0, Ordering::SeqCst) > 0 || marks & SUSPECT != 0
     }
 
     /// The session's lease on this node.

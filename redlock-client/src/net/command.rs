@@ -18,7 +18,7 @@ use crate::net::codec::{Reply, encode};
 use crate::net::peers::ServerId;
 use crate::net::replies::{Sighting, granted, quarantine, refusal, sightings};
 use crate::net::script::{self, Form};
-use crate::net::verb::{Across, Lifetime, Verb, write_acquire};
+use crate::net::verb::{Across, Lifetime, Verb, write_acquire, write_acquire_one};
 
 /// Which lock commands a node understands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,8 +69,8 @@ impl Request {
 
     /// Whether the node may hold the keys after this request.
     pub(crate) fn takes_keys(&self) -> bool {
-        let takes_across = matches!(self.verb, Verb::Across(Across::Take(_) | Across::Describe(_)));
-        takes_across || matches!(self.verb, Verb::Acquire(_) | Verb::Tie)
+        let takes_across = matches!(self.verb, Verb::Across(Across::Take(_) | Across::Retake(_)));
+        takes_across || matches!(self.verb, Verb::Acquire(_) | Verb::Reserve { .. } | Verb::Tie)
     }
 
     /// Whether writing the request now could still have a useful effect.
@@ -117,7 +117,9 @@ impl Request {
             return Some(NodeCause::Refused("the session has no lease there now".to_owned()));
         }
         let is_special = match self.verb {
-            Verb::Acquire(_) => self.claim.mode != Mode::Exclusive || self.claim.delay.is_some(),
+            Verb::Acquire(_) | Verb::Reserve { .. } => {
+                self.claim.mode != Mode::Exclusive || self.claim.delay.is_some()
+            }
             Verb::Tie => true,
             Verb::Extend(_) => self.claim.mode == Mode::Session,
             _ => false,
@@ -153,17 +155,33 @@ impl Request {
         1
     }
 
+    /// As [`write`](Self::write), with one command per key. A proxy sends a script to the server of
+    /// its first key, where locks on the other keys would exclude nobody.
+    pub(crate) fn write_for_proxy(&self, out: &mut BytesMut, form: Form) -> usize {
+        let keys = &self.claim.keys;
+        if keys.len() <= 1 || !self.verb.is_for_all_keys() {
+            return self.write(out, form, Dialect::Plain, "");
+        }
+        // The source, because some of the servers might know the digest and others not.
+        keys.chunks(1).for_each(|key| self.write_plain(out, Form::Source, key));
+        keys.len()
+    }
+
     fn write_plain(&self, out: &mut BytesMut, form: Form, keys: &[Bytes]) {
         let claim = &self.claim;
         let owner = claim.owner.as_str().as_bytes();
         match self.verb {
             Verb::Acquire(ttl) => {
                 let ttl = ttl.as_millis().to_string();
-                if let [key] = keys {
+                if let ([key], 1) = (keys, claim.keys.len()) {
                     encode(out, &[b"SET", key, owner, b"NX", b"PX", ttl.as_bytes()]);
                 } else {
                     script::TAKE.write(out, form, keys, &[owner, ttl.as_bytes()]);
                 }
+            }
+            Verb::Reserve { ttl, key } => {
+                let ttl = ttl.as_millis().to_string();
+                script::TAKE.write(out, form, &keys[key..=key], &[owner, ttl.as_bytes()]);
             }
             // A node without tokens cannot fence, but can say whether it still has the lock.
             Verb::Extend(ttl) | Verb::Fence { ttl, .. } => {
@@ -186,10 +204,11 @@ impl Request {
         // A request that concerns the connection has no key.
         let key = claim.keys.first().map_or(&[][..], |key| &key[..]);
         match self.verb {
-            Verb::Acquire(ttl) => write_acquire(out, form, claim, Lifetime::Ttl(ttl), &[]),
+            Verb::Acquire(ttl) => write_acquire(out, form, claim, Lifetime::Ttl(ttl)),
+            Verb::Reserve { ttl, key } => write_acquire_one(out, claim, key, ttl, &[]),
             Verb::Tie => {
                 let lease = claim.lease(self.node).unwrap_or(0);
-                write_acquire(out, form, claim, Lifetime::Lease(lease), &[]);
+                write_acquire(out, form, claim, Lifetime::Lease(lease));
             }
             Verb::Fence { ttl, token } => {
                 let (ttl, token) = (ttl.as_millis().to_string(), token.to_string());
@@ -288,10 +307,13 @@ impl Request {
             (_, reply) if self.takes_keys() && granted(reply).is_some() => {
                 Ok(Answer::Granted(granted(reply).unwrap_or_default()))
             }
-            (Verb::Acquire(_) | Verb::Release { .. } | Verb::Break, Reply::Int(1)) => {
-                Ok(Answer::Done)
+            (
+                Verb::Acquire(_) | Verb::Reserve { .. } | Verb::Release { .. } | Verb::Break,
+                Reply::Int(1),
+            ) => Ok(Answer::Done),
+            (Verb::Acquire(_) | Verb::Reserve { .. } | Verb::Tie, Reply::Nil | Reply::Int(0)) => {
+                Ok(Answer::Foreign)
             }
-            (Verb::Acquire(_) | Verb::Tie, Reply::Nil | Reply::Int(0)) => Ok(Answer::Foreign),
             (Verb::Extend(ttl) | Verb::Fence { ttl, .. }, Reply::Int(1..)) => {
                 if dialect == Dialect::Native && self.claim.may_be_cut_short(self.node, ttl) {
                     return Err(NodeCause::Disconnected(

@@ -2,6 +2,7 @@
 //! answers.
 
 use bytes::BytesMut;
+use tokio::time::Instant;
 
 use crate::net::address::{Address, Protocol};
 use crate::net::codec::{Reply, encode};
@@ -10,6 +11,25 @@ use crate::net::link::Link;
 use crate::net::peers::Identity;
 use crate::net::stream;
 use crate::net::tls::Tls;
+
+/// What a handshake asks, after the log-in and before the PING.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Questions {
+    None,
+    DialectAndIdentity,
+}
+
+enum Failure {
+    /// The connection ended instead of an answer.
+    Closed(String),
+    Refused(String),
+}
+
+impl From<Failure> for String {
+    fn from((Failure::Closed(why) | Failure::Refused(why)): Failure) -> Self {
+        why
+    }
+}
 
 /// Connects, logs in, selects the database, asks for the lock commands and the server's identity,
 /// and waits for the reply to a PING.
@@ -20,14 +40,65 @@ pub(crate) async fn greet(
     address: &Address,
     tls: Option<&Tls>,
 ) -> Result<(Link, Identity), String> {
-    let mut link = Link::new(stream::open(&address.endpoint, tls).await?);
+    let mut link = open(address, tls).await?;
+    let identity = exchange(&mut link, address, Questions::DialectAndIdentity).await?;
+    Ok((link, identity))
+}
+
+/// As [`greet`], and also for a proxy such as twemproxy, which closes the connection at any command
+/// that it does not know.
+pub(crate) async fn greet_server_or_proxy(
+    address: &Address,
+    tls: Option<&Tls>,
+) -> Result<(Link, Identity), String> {
+    let mut link = open(address, tls).await?;
+    let mut asked = exchange(&mut link, address, Questions::DialectAndIdentity).await;
+    if matches!(asked, Err(Failure::Closed(_))) {
+        // A server that restarts closes connections too. Only a proxy does so again, on a
+        // connection that has just worked.
+        link = log_in(address, tls).await?;
+        asked = exchange(&mut link, address, Questions::DialectAndIdentity).await;
+    }
+    if matches!(asked, Err(Failure::Closed(_))) {
+        link = Link { dialect: Dialect::Plain, is_proxy: true, ..log_in(address, tls).await? };
+        return Ok((link, Identity::default()));
+    }
+    Ok((link, asked?))
+}
+
+async fn open(address: &Address, tls: Option<&Tls>) -> Result<Link, String> {
+    stream::open(&address.endpoint, tls).await.map(Link::new)
+}
+
+/// Connects without any question about the server.
+async fn log_in(address: &Address, tls: Option<&Tls>) -> Result<Link, String> {
+    let mut link = open(address, tls).await?;
+    let has_extras =
+        address.database != 0 || address.user.is_some() || address.protocol == Protocol::Resp3;
+    match exchange(&mut link, address, Questions::None).await {
+        Ok(_) => Ok(link),
+        Err(Failure::Closed(why)) if has_extras => {
+            Err(format!("{why}: for a proxy, name no database, user or protocol in the URL"))
+        }
+        Err(failure) => Err(failure.into()),
+    }
+}
+
+/// Sends the set-up commands, and records in `link` what their replies say.
+async fn exchange(
+    link: &mut Link,
+    address: &Address,
+    questions: Questions,
+) -> Result<Identity, Failure> {
     let mut out = BytesMut::new();
-    let names = greeting(address, &mut out);
-    link.send(&mut out).await?;
+    let names = greeting(address, questions, &mut out);
+    let sent_at = Instant::now();
+    link.send(&mut out).await.map_err(Failure::Closed)?;
     let mut identity = Identity::default();
     let mut knows_dialect = true;
     for name in names {
-        let reply = link.reply().await.map_err(|why| format!("{why} at {name}"))?;
+        let reply =
+            link.reply().await.map_err(|why| Failure::Closed(format!("{why} at {name}")))?;
         match (name, reply) {
             ("COMMAND", Reply::Error(_)) => knows_dialect = false,
             // A server that does not say who it is cannot be compared with the others.
@@ -35,18 +106,19 @@ pub(crate) async fn greet(
             ("INFO", Reply::Text(info)) => identity.read(&String::from_utf8_lossy(&info)),
             // A refused PING is still an answer.
             ("PING", Reply::Error(text)) if text.starts_with("NOPERM") => {}
-            (_, Reply::Error(text)) => return Err(refused(name, &text)),
+            (_, Reply::Error(text)) => return Err(Failure::Refused(refused(name, &text))),
             ("COMMAND", Reply::List(rows)) if !matches!(rows.first(), Some(Reply::List(_))) => {
                 link.dialect = Dialect::Plain;
             }
             _ => {}
         }
     }
+    link.round_trip = sent_at.elapsed();
     if !knows_dialect {
-        link.dialect = probe_dialect(&mut link).await?;
+        link.dialect = probe_dialect(link).await.map_err(Failure::Closed)?;
     }
     link.server = identity.server;
-    Ok((link, identity))
+    Ok(identity)
 }
 
 /// Finds the dialect for a user who may not run COMMAND. A server looks a command up before it
@@ -69,7 +141,7 @@ pub(crate) fn refused(command: &str, error: &str) -> String {
 }
 
 /// Writes the set-up commands. Returns their names in the order of the replies.
-fn greeting(address: &Address, out: &mut BytesMut) -> Vec<&'static str> {
+fn greeting(address: &Address, questions: Questions, out: &mut BytesMut) -> Vec<&'static str> {
     let mut names = Vec::new();
     let user = address.user.as_deref().map(str::as_bytes);
     let password = address.password.as_deref().map(str::as_bytes);
@@ -93,10 +165,13 @@ fn greeting(address: &Address, out: &mut BytesMut) -> Vec<&'static str> {
         names.push("SELECT");
         encode(out, &[b"SELECT", address.database.to_string().as_bytes()]);
     }
-    names.extend(["COMMAND", "INFO", "INFO", "PING"]);
-    encode(out, &[b"COMMAND", b"INFO", b"LOCK.ACQUIRE"]);
-    encode(out, &[b"INFO", b"server"]);
-    encode(out, &[b"INFO", b"raft"]);
+    if questions == Questions::DialectAndIdentity {
+        names.extend(["COMMAND", "INFO", "INFO"]);
+        encode(out, &[b"COMMAND", b"INFO", b"LOCK.ACQUIRE"]);
+        encode(out, &[b"INFO", b"server"]);
+        encode(out, &[b"INFO", b"raft"]);
+    }
+    names.push("PING");
     encode(out, &[b"PING"]);
     names
 }

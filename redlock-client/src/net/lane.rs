@@ -21,15 +21,14 @@ use crate::net::codec::{Reply, encode};
 use crate::net::command::{Answer, Dialect, Outcome};
 use crate::net::link::Link;
 use crate::net::locate;
-use crate::net::replies::{granted, quarantine, refusal};
-use crate::net::script::Form;
+use crate::net::replies::{granted, is_not_here, quarantine, refusal};
 use crate::net::settings::NodeConfig;
-use crate::net::verb::{Lifetime, Verb, write_acquire};
+use crate::net::verb::{Verb, write_acquire_one};
 use crate::stats::Event;
 
 /// Most lanes per node. Together with the main connection a process has at most four connections to
 /// a node.
-const LANES_MAX: usize = 3;
+pub(crate) const LANES_MAX: usize = 3;
 /// Delay before CLIENT UNBLOCK is repeated: it may arrive before the wait that it should end. It
 /// doubles each time.
 const UNBLOCK_DELAY: Duration = Duration::from_millis(2);
@@ -48,12 +47,16 @@ pub(crate) struct Lane {
     /// The connection's id on the server, by which another connection can end its wait.
     client_id: Option<i64>,
     place: Option<OwnedSemaphorePermit>,
+    /// Whether the server has answered "not here".
+    is_stale: bool,
 }
 
 /// One request to wait.
 pub(crate) struct Wait<'a> {
     pub(crate) claim: &'a Claim,
     pub(crate) node: usize,
+    /// Index of the claim's key to wait for.
+    pub(crate) key: usize,
     /// LOCK.ACQUIRE's arguments: lifetime, time to wait, time already waited.
     pub(crate) ttl: Ttl,
     pub(crate) block: Duration,
@@ -76,17 +79,14 @@ impl Lanes {
             let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
             let Some(mut lane) = idle else { break };
             // The server may have closed it, or its runtime may have ended.
-            if lane.is_open() {
+            if !lane.is_stale && lane.is_open() {
                 lane.place = place;
                 return Ok(lane);
             }
         }
-        let link = timeout(config.connect_timeout, locate::connect(config)).await;
-        let link = link
-            .unwrap_or_else(|_| Err("no answer in time".to_owned()))
-            .map_err(NodeCause::Connect)?;
+        let link = locate::connect(config).await.map_err(NodeCause::Connect)?;
         config.counters.count(Event::connected);
-        Ok(Lane { link, client_id: None, place })
+        Ok(Lane { link, client_id: None, place, is_stale: false })
     }
 
     /// Keeps the lane for the next wait.
@@ -154,7 +154,7 @@ impl Lane {
         let block = wait.block.as_millis().max(1).to_string();
         let age = wait.age.as_millis().to_string();
         let options: [&[u8]; 4] = [b"BLOCK", block.as_bytes(), b"AGE", age.as_bytes()];
-        write_acquire(&mut output, Form::Digest, claim, Lifetime::Ttl(wait.ttl), &options);
+        write_acquire_one(&mut output, claim, wait.key, wait.ttl, &options);
         claim.mark_asked(node);
         let answered_by = Instant::now() + wait.block + silence_timeout;
         let sent = timeout_at(answered_by, self.link.send(&mut output)).await;
@@ -202,7 +202,7 @@ impl Lane {
             claim.mark_freed(node);
             encode(
                 &mut output,
-                &[b"LOCK.RELEASE", &claim.keys[0], claim.owner.as_str().as_bytes()],
+                &[b"LOCK.RELEASE", &claim.keys[wait.key], claim.owner.as_str().as_bytes()],
             );
             let released = async {
                 self.link.send(&mut output).await?;
@@ -211,6 +211,7 @@ impl Lane {
             timeout(silence_timeout, released).await.map_err(|_| "no answer in time")??;
         }
         claim.mark_answered(node);
+        self.is_stale = matches!(&reply, Reply::Error(text) if is_not_here(text));
         Ok(match reply {
             Reply::Nil => None,
             Reply::Error(text) => Some(match quarantine(&text) {

@@ -1,5 +1,7 @@
 //! An open connection to a server: sends bytes, returns whole replies.
 
+use std::time::Duration;
+
 use bytes::BytesMut;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -16,12 +18,23 @@ pub(crate) struct Link {
     pub(crate) dialect: Dialect,
     /// The server process at the other end, if it says which one it is.
     pub(crate) server: Option<ServerId>,
+    /// Whether a proxy is at the other end, which may keep each key on another server.
+    pub(crate) is_proxy: bool,
+    /// How long the answers of the handshake took.
+    pub(crate) round_trip: Duration,
 }
 
 impl Link {
     pub(crate) fn new(stream: Stream) -> Self {
         // Assume Holdfast until the server denies it.
-        Self { stream, input: BytesMut::new(), dialect: Dialect::Native, server: None }
+        Self {
+            stream,
+            input: BytesMut::new(),
+            dialect: Dialect::Native,
+            server: None,
+            is_proxy: false,
+            round_trip: Duration::ZERO,
+        }
     }
 
     /// Writes all of `output`.

@@ -1,15 +1,17 @@
 //! Finds the server to talk to, where several servers are one node: the leader of a Raft cluster,
 //! the master that Sentinels name, or the master of a slot in a Redis Cluster.
 
+use std::future::poll_fn;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::net::address::Address;
 use crate::net::codec::{Reply, encode};
 use crate::net::command::Dialect;
-use crate::net::handshake::{greet, refused};
+use crate::net::handshake::{greet, greet_server_or_proxy, refused};
 use crate::net::link::Link;
 use crate::net::peers::Identity;
 use crate::net::settings::{NodeConfig, NodeKind};
@@ -19,7 +21,8 @@ use crate::owner::random_fraction;
 /// Most redirections to follow. One is enough unless the slot moves at this moment.
 const MOVES_MAX: usize = 3;
 
-/// Connects to the node, or to the right one of its servers if it has several.
+/// Connects to the node, or to the right one of its servers if it has several, within the connect
+/// timeout.
 ///
 /// # Errors
 /// A text for people that says what went wrong. It never holds a password.
@@ -27,9 +30,16 @@ const MOVES_MAX: usize = 3;
 /// # Cancel safety
 /// Dropping the future closes the connection. No state is kept.
 pub(crate) async fn connect(config: &NodeConfig) -> Result<Link, String> {
+    let (deadline, tls) = (Instant::now() + config.connect_timeout, config.tls.as_ref());
     let (link, identity) = match config.kind {
-        NodeKind::Server => greet(&config.addresses[0], config.tls.as_ref()).await?,
-        _ => find(config).await?,
+        // Taken for a proxy, a Holdfast server would get commands that deny its native locks.
+        NodeKind::Server if config.dialect.get() == Some(Dialect::Native) => {
+            before(deadline, greet(&config.addresses[0], tls)).await?
+        }
+        NodeKind::Server => {
+            before(deadline, greet_server_or_proxy(&config.addresses[0], tls)).await?
+        }
+        _ => find(config, deadline).await?,
     };
     config.peers.meet(config.place, identity)?;
     config.dialect.set(link.dialect);
@@ -37,24 +47,32 @@ pub(crate) async fn connect(config: &NodeConfig) -> Result<Link, String> {
 }
 
 /// Asks the servers of the node in turn, starting with a random one, until one leads to a
-/// connection.
-async fn find(config: &NodeConfig) -> Result<(Link, Identity), String> {
+/// connection. A slow one is not given up when the next is asked: all of them may be far away.
+async fn find(config: &NodeConfig, deadline: Instant) -> Result<(Link, Identity), String> {
     let members = &config.addresses;
     // The index is in range because the fraction is below 1.
     let first = (random_fraction() * members.len() as f64) as usize;
-    // Limit the time per member, so that a silent one leaves time for the others.
+    // A silent member must leave time for the others.
     let patience = config.connect_timeout / u32::try_from(members.len() + 1).unwrap_or(u32::MAX);
     let mut causes = Vec::new();
-    for member in members.iter().cycle().skip(first).take(members.len()) {
-        let guide = Guide { config, member, patience };
-        let found = match config.kind {
-            NodeKind::Server | NodeKind::Cluster => guide.leader().await,
-            NodeKind::Sentinel => guide.master().await,
-            NodeKind::RedisCluster => guide.owner_of_slot().await,
-        };
-        match found {
-            Ok(found) => return Ok(found),
-            Err(why) => causes.push(format!("{member}: {why}")),
+    let mut unasked = members.iter().cycle().skip(first).take(members.len());
+    let mut searches = Vec::new();
+    while causes.len() < members.len() {
+        let guide = unasked.next().map(|member| Guide { config, member, patience, deadline });
+        searches.extend(guide.map(|guide| Box::pin(guide.search())));
+        let next_result = poll_fn(|context| {
+            for index in 0..searches.len() {
+                if let Poll::Ready(result) = searches[index].as_mut().poll(context) {
+                    drop(searches.swap_remove(index));
+                    return Poll::Ready(result);
+                }
+            }
+            Poll::Pending
+        });
+        match timeout(patience, next_result).await {
+            Ok(Ok(found)) => return Ok(found),
+            Ok(Err(why)) => causes.push(why),
+            Err(_) => {}
         }
     }
     Err(causes.join(", "))
@@ -64,20 +82,31 @@ async fn find(config: &NodeConfig) -> Result<(Link, Identity), String> {
 struct Guide<'a> {
     config: &'a NodeConfig,
     member: &'a Address,
-    /// Time limit for each server.
+    /// How long to wait for one server before turning to another.
     patience: Duration,
+    deadline: Instant,
 }
 
 impl Guide<'_> {
+    async fn search(self) -> Result<(Link, Identity), String> {
+        let found = match self.config.kind {
+            NodeKind::Server | NodeKind::Cluster => self.leader().await,
+            NodeKind::Sentinel => before(self.deadline, self.master()).await,
+            NodeKind::RedisCluster => before(self.deadline, self.owner_of_slot()).await,
+        };
+        found.map_err(|why| format!("{}: {why}", self.member))
+    }
+
     async fn greet(&self, address: &Address) -> Result<(Link, Identity), String> {
-        within(self.patience, greet(address, self.config.tls.as_ref())).await
+        greet(address, self.config.tls.as_ref()).await
     }
 
     /// The leader that the member names. If it names none, or one that cannot be reached from here,
     /// the member itself, because a follower forwards requests to the leader.
     async fn leader(&self) -> Result<(Link, Identity), String> {
-        let (mut link, identity) = self.greet(self.member).await?;
-        let fields = match within(self.patience, ask(&mut link, &[b"RAFT.STATUS"])).await? {
+        let began = Instant::now();
+        let (mut link, identity) = before(self.deadline, self.greet(self.member)).await?;
+        let fields = match before(self.deadline, ask(&mut link, &[b"RAFT.STATUS"])).await? {
             Reply::List(fields) => fields,
             Reply::Error(text) => {
                 return Err(format!(
@@ -86,9 +115,11 @@ impl Guide<'_> {
             }
             _ => Vec::new(),
         };
+        // The leader may be as far away as this member.
+        let leader_by = (Instant::now() + self.patience.max(began.elapsed())).min(self.deadline);
         if let Some(leader) = leader_in(&fields).and_then(|place| self.member.at(&place))
             && leader.endpoint != self.member.endpoint
-            && let Ok(there) = self.greet(&leader).await
+            && let Ok(there) = before(leader_by, self.greet(&leader)).await
         {
             return Ok(there);
         }
@@ -97,7 +128,7 @@ impl Guide<'_> {
 
     /// The master that the Sentinel names.
     async fn master(&self) -> Result<(Link, Identity), String> {
-        let address = within(self.patience, self.master_address()).await?;
+        let address = self.master_address().await?;
         let (mut link, identity) = self.greet(&address).await?;
         let role = ask(&mut link, &[b"ROLE"]).await?;
         if let Reply::List(role) = role
@@ -154,11 +185,13 @@ impl Guide<'_> {
     }
 }
 
-async fn within<T>(
-    patience: Duration,
+async fn before<T>(
+    deadline: Instant,
     work: impl Future<Output = Result<T, String>>,
 ) -> Result<T, String> {
-    timeout(patience, work).await.unwrap_or_else(|_| Err("no answer in time".to_owned()))
+    timeout_at(deadline, work)
+        .await
+        .unwrap_or_else(|_| Err("no answer in time (connect_timeout)".to_owned()))
 }
 
 /// The field `leader` in a reply of RAFT.STATUS: `host:port`, or empty if there is no leader.

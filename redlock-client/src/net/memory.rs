@@ -82,6 +82,7 @@ impl Memory {
                 Ok(if was_held { Answer::Done } else { Answer::Missing })
             }
             Verb::Ping | Verb::Unblock { .. } => Ok(Answer::Done),
+            Verb::Reserve { .. } => unreachable!("a node in memory has no queues"),
             Verb::Across(_) => unreachable!("a node in memory is no cluster"),
         }
     }

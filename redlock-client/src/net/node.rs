@@ -10,18 +10,24 @@ use tokio::sync::{Semaphore, mpsc};
 
 use crate::error::NodeCause;
 use crate::net::actor::{Actor, report_dead};
+use crate::net::claim::Mode;
 use crate::net::command::Request;
 use crate::net::lane::Lanes;
 use crate::net::rescue;
 use crate::net::settings::NodeConfig;
+use crate::net::verb::Verb;
 
-/// Most requests in progress per node. Releases are not counted and never refused; there is at most
-/// one for each accepted request.
-const REQUESTS_MAX: usize = 1024;
+/// Most acquisitions in progress per node. Twice the largest [`window`](crate::window), so a node
+/// reaches this only if it lags behind a quorum, which does not need it then.
+pub(crate) const ACQUISITIONS_MAX: usize = 1024;
+/// Most other requests, counted apart so that no renewal is refused because of acquisitions. This
+/// only bounds the memory. Releases are never refused; there is at most one for each claim.
+const OTHERS_MAX: usize = 1 << 18;
 
 pub(crate) struct Node {
     config: Arc<NodeConfig>,
-    permits: Arc<Semaphore>,
+    acquisitions: Arc<Semaphore>,
+    others: Arc<Semaphore>,
     lanes: Lanes,
     /// Queue of the running task, if one was started. The task ends with its runtime.
     task: Mutex<Option<mpsc::UnboundedSender<Request>>>,
@@ -31,7 +37,8 @@ impl Node {
     pub(crate) fn new(config: NodeConfig) -> Self {
         Self {
             config: Arc::new(config),
-            permits: Arc::new(Semaphore::new(REQUESTS_MAX)),
+            acquisitions: Arc::new(Semaphore::new(ACQUISITIONS_MAX)),
+            others: Arc::new(Semaphore::new(OTHERS_MAX)),
             lanes: Lanes::new(),
             task: Mutex::new(None),
         }
@@ -60,7 +67,10 @@ impl Node {
             return request.report(outcome);
         }
         if !request.is_release() {
-            match Arc::clone(&self.permits).try_acquire_owned() {
+            let is_acquisition =
+                matches!(request.verb, Verb::Acquire(_)) && request.claim.mode != Mode::Session;
+            let permits = if is_acquisition { &self.acquisitions } else { &self.others };
+            match Arc::clone(permits).try_acquire_owned() {
                 Ok(permit) => request.permit = Some(permit),
                 Err(_) => return request.report(Err(NodeCause::Overloaded)),
             }

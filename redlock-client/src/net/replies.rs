@@ -85,3 +85,20 @@ pub(crate) fn quarantine(text: &str) -> Option<Duration> {
     let left_ms = words.next().and_then(|ms| ms.parse().ok()).unwrap_or(0);
     Some(Duration::from_millis(left_ms))
 }
+
+/// Whether the error says that this server does not take writes now, and has done nothing. The
+/// node's address may lead to another one by now.
+pub(crate) fn is_not_master(text: &str) -> bool {
+    const CODES: [&str; 6] =
+        ["READONLY", "MASTERDOWN", "LOADING", "NOREPLICAS", "MOVED", "REDIRECT"];
+    // Before version 7, Redis puts its own words before the error of a script's command.
+    let wrapped =
+        text.strip_prefix("ERR Error running script").and_then(|rest| rest.split_once(" -"));
+    let text = wrapped.map_or(text, |(_, inner)| inner);
+    CODES.iter().any(|code| text.starts_with(code))
+}
+
+/// Whether the error is a reason to connect anew: the server is no master, or has lost its leader.
+pub(crate) fn is_not_here(text: &str) -> bool {
+    is_not_master(text) || text.starts_with("CLUSTERDOWN") || text.starts_with("UNKNOWN")
+}

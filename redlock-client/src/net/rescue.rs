@@ -55,7 +55,11 @@ async fn release(config: &NodeConfig, requests: &mut [Request]) -> Result<(), St
     let mut counts = Vec::new();
     for request in requests.iter() {
         // Send the source: finding out whether the server knows the digest could cost a round trip.
-        counts.push(request.write(&mut out, Form::Source, link.dialect, config.kind.key_tag()));
+        counts.push(if link.is_proxy {
+            request.write_for_proxy(&mut out, Form::Source)
+        } else {
+            request.write(&mut out, Form::Source, link.dialect, config.kind.key_tag())
+        });
     }
     link.send(&mut out).await?;
     for (request, count) in requests.iter_mut().zip(counts) {

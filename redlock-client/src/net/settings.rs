@@ -8,6 +8,7 @@ use crate::net::address::Address;
 use crate::net::command::Dialect;
 use crate::net::memory::Memory;
 use crate::net::peers::Peers;
+use crate::net::round_trip::RoundTrip;
 use crate::net::tls::Tls;
 use crate::stats::Counters;
 
@@ -26,6 +27,8 @@ pub(crate) struct NodeConfig {
     pub(crate) peers: Arc<Peers>,
     pub(crate) dialect: LastDialect,
     pub(crate) reach: Reach,
+    /// Measured on the main connection, from its handshake on.
+    pub(crate) round_trip: RoundTrip,
     /// Stands in for the server in tests of other programs.
     pub(crate) memory: Option<Memory>,
     pub(crate) tls: Option<Tls>,

@@ -65,7 +65,11 @@ impl Target {
             };
             Address::parse(&format!("{scheme}://{credentials}{host}{port}/{database}?{query}"))
         };
-        let addresses = hosts.split(',').map(str::trim).map(address).collect::<Result<_, _>>()?;
+        let hosts = hosts.split(',').map(str::trim).filter(|host| !host.is_empty());
+        let addresses: Vec<Address> = hosts.map(address).collect::<Result<_, _>>()?;
+        if addresses.is_empty() {
+            return Err("has no host".to_owned());
+        }
         Ok(Self { kind, addresses, service })
     }
 

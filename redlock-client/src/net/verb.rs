@@ -14,6 +14,11 @@ use crate::net::script::{self, Form};
 pub(crate) enum Verb {
     /// Take the keys if they are free. Also restores them on a node that has forgotten them.
     Acquire(Ttl),
+    /// Take only the key with this index, or renew it. See [`gather`](crate::gather).
+    Reserve {
+        ttl: Ttl,
+        key: usize,
+    },
     /// Second phase: from now on, grant only tokens greater than this one.
     Fence {
         ttl: Ttl,
@@ -43,6 +48,20 @@ pub(crate) enum Verb {
     },
 }
 
+impl Verb {
+    /// Whether it acts on every key of its claim.
+    pub(crate) fn is_for_all_keys(self) -> bool {
+        matches!(
+            self,
+            Self::Acquire(_)
+                | Self::Fence { .. }
+                | Self::Extend(_)
+                | Self::Across(_)
+                | Self::Release { .. }
+        )
+    }
+}
+
 /// What only a claim on keys of several groups asks. See [`across`](crate::across).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Across {
@@ -50,9 +69,9 @@ pub(crate) enum Across {
     Watch,
     /// Take the keys in one transaction. The answer is `Missing` if one has changed since `Watch`.
     Take(Ttl),
-    /// Store the description for keys that are held. No transaction, because that would use up
-    /// another claim's `Watch`.
-    Describe(Ttl),
+    /// Take keys again that are held or reserved, and store their description. No transaction,
+    /// because that would use up another claim's `Watch`.
+    Retake(Ttl),
 }
 
 /// How long a node keeps a lock.
@@ -63,17 +82,24 @@ pub(crate) enum Lifetime {
     Lease(u64),
 }
 
-/// Appends LOCK.ACQUIRE, or its script if there are several keys. `more` holds further options.
-pub(crate) fn write_acquire(
+/// Appends LOCK.ACQUIRE, or its script if there are several keys.
+pub(crate) fn write_acquire(out: &mut BytesMut, form: Form, claim: &Claim, lifetime: Lifetime) {
+    with_acquire_args(claim, lifetime, |args| match claim.keys.as_slice() {
+        [key] => encode(out, &[&[&b"LOCK.ACQUIRE"[..], key], args].concat()),
+        keys => script::LOCK_TAKE.write(out, form, keys, args),
+    });
+}
+
+/// Appends LOCK.ACQUIRE for the key with this index. `more` holds further options.
+pub(crate) fn write_acquire_one(
     out: &mut BytesMut,
-    form: Form,
     claim: &Claim,
-    lifetime: Lifetime,
+    key: usize,
+    ttl: Ttl,
     more: &[&[u8]],
 ) {
-    with_acquire_args(claim, lifetime, |args| match claim.keys.as_slice() {
-        [key] => encode(out, &[&[&b"LOCK.ACQUIRE"[..], key], args, more].concat()),
-        keys => script::LOCK_TAKE.write(out, form, keys, &[args, more].concat()),
+    with_acquire_args(claim, Lifetime::Ttl(ttl), |args| {
+        encode(out, &[&[&b"LOCK.ACQUIRE"[..], &claim.keys[key]], args, more].concat());
     });
 }
 

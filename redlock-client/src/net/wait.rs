@@ -16,7 +16,7 @@ use crate::net::lane::Wait;
 use crate::net::node::Node;
 
 /// Longest time that one request waits.
-const SLICE: Duration = Duration::from_secs(1);
+pub(crate) const SLICE: Duration = Duration::from_secs(1);
 
 /// Delay before trying again to connect a lane. The node may only be busy, and the client should
 /// have its place in every queue.
@@ -25,6 +25,8 @@ const CONNECT_DELAY: Duration = Duration::from_millis(250);
 /// How to wait.
 #[derive(Clone, Copy)]
 pub(crate) struct Patience {
+    /// Index of the claim's key to wait for.
+    pub(crate) key: usize,
     pub(crate) ttl: Ttl,
     /// How long the caller had waited at `since`, in whole milliseconds. The nodes order their
     /// queues by this age. It is measured once for all of them: rounded on each, it could differ by
@@ -93,6 +95,7 @@ async fn wait_for_grant(
         let wait = Wait {
             claim,
             node: place,
+            key: patience.key,
             ttl: patience.ttl,
             block: left.min(SLICE),
             age: patience.age + now.saturating_duration_since(patience.since),

@@ -190,24 +190,3 @@ async fn replies_that_make_no_sense_end_the_connection_not_the_client() {
     insist(&lock).await.release().await.unwrap();
     all_clear(&nodes).await;
 }
-
-#[tokio::test]
-async fn more_requests_than_the_queue_holds_are_refused_at_once() {
-    let nodes = FakeNode::many(1).await;
-    let redlock = patient(&nodes).build().unwrap();
-    redlock.lock("warm", LONG).acquire().await.unwrap().release().await.unwrap();
-    all_clear(&nodes).await;
-    nodes[0].always(Act::Ignore);
-    let mut waiting = tokio::task::JoinSet::new();
-    for i in 0..1100 {
-        let lock = redlock.lock(format!("k{i}"), LONG);
-        waiting.spawn(async move { lock.try_acquire().await });
-    }
-    let mut refused = 0;
-    while refused < 76 {
-        let error = waiting.join_next().await.unwrap().unwrap().unwrap_err();
-        assert!(error.to_string().contains("too many requests"), "{error}");
-        refused += 1;
-    }
-    waiting.abort_all();
-}

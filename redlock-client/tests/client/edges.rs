@@ -109,3 +109,14 @@ async fn a_server_that_repeats_the_password_is_not_quoted() {
     let text = redlock.lock("k", LONG).acquire().await.unwrap_err().to_string();
     assert!(text.contains("AUTH refused") && !text.contains("hunter2"), "{text}");
 }
+
+#[test]
+fn empty_items_of_a_list_are_no_nodes() {
+    let build = |list: &str| RedLock::builder().nodes(list.split(';')).build();
+    assert_eq!(build("redis://a; redis://b; ;").unwrap().nodes(), 2);
+    assert_eq!(build("redis+sentinel://a, b,/main;redis+cluster://,c, ,d,").unwrap().nodes(), 2);
+    for (list, cause) in [(" ;", "no nodes"), ("redis+cluster://, ", "has no host")] {
+        let error = build(list).unwrap_err();
+        assert!(error.to_string().contains(cause), "{error}");
+    }
+}

@@ -11,31 +11,11 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::common::server::{Server, nowhere, our_binary};
+use crate::common::server::{Server, cluster, nowhere, operate};
 use crate::common::{BOUND, LONG, eventually, eventually_async};
 
 /// One key in each quarter of the slots, in their order.
 const KEYS: [&str; 4] = ["b", "c", "d", "a"];
-
-async fn cluster(nodes: usize, groups: usize) -> Vec<Server> {
-    let binary = our_binary();
-    // A busy machine should not cause elections.
-    let options = ["--raft", "yes", "--raft-election-timeout", "1000"];
-    let mut servers = Vec::new();
-    for _ in 0..nodes {
-        servers.push(Server::start(&binary, &options).await);
-    }
-    operate(&servers[0], &format!("RAFT.CLUSTER INIT GROUPS {groups}")).await;
-    for server in &servers[1..] {
-        operate(server, &format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", servers[0].port)).await;
-    }
-    operate(&servers[0], "DBSIZE").await;
-    servers
-}
-
-async fn operate(server: &Server, command: &str) {
-    eventually_async(command, async || !server.call(command).await.starts_with('-')).await;
-}
 
 fn client(servers: &[Server]) -> RedLock {
     let builder = RedLock::builder().nodes(servers.iter().map(Server::url)).cluster();

@@ -10,6 +10,7 @@ mod common;
 mod acquire;
 #[cfg(feature = "blocking")]
 mod blocking;
+mod bursts;
 mod cancellation;
 #[cfg(feature = "cli")]
 mod cli;
@@ -17,6 +18,7 @@ mod cluster;
 mod connection;
 mod crowd;
 mod defects;
+mod distance;
 mod documents;
 mod edges;
 mod fence;
@@ -27,10 +29,12 @@ mod latches;
 mod memory;
 mod native_servers;
 mod overtaking;
+mod proxies;
 mod real_servers;
 mod refusals;
 mod replicated;
 mod run;
 mod sessions;
+mod several;
 #[cfg(feature = "tls")]
 mod tls;

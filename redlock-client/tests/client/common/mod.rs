@@ -3,6 +3,7 @@
 
 pub mod drops;
 pub mod fake;
+pub mod relay;
 pub mod server;
 
 use std::time::{Duration, Instant};

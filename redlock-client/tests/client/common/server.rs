@@ -8,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use std::time::Duration;
 
+use redlock_client::{Builder, RedLock};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -58,6 +59,33 @@ pub async fn ours(count: usize) -> Vec<Server> {
     Server::many(&our_binary(), count).await
 }
 
+/// Starts a Raft cluster.
+pub async fn cluster(nodes: usize, groups: usize) -> Vec<Server> {
+    let binary = our_binary();
+    // A busy machine should not cause elections.
+    let options = ["--raft", "yes", "--raft-election-timeout", "1000"];
+    let mut servers = Vec::new();
+    for _ in 0..nodes {
+        servers.push(Server::start(&binary, &options).await);
+    }
+    operate(&servers[0], &format!("RAFT.CLUSTER INIT GROUPS {groups}")).await;
+    for server in &servers[1..] {
+        operate(server, &format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", servers[0].port)).await;
+    }
+    operate(&servers[0], "DBSIZE").await;
+    servers
+}
+
+/// Repeats a command until it succeeds.
+pub async fn operate(server: &Server, command: &str) {
+    super::eventually_async(command, async || !server.call(command).await.starts_with('-')).await;
+}
+
+/// Client settings for these servers, with all defaults.
+pub fn defaults(servers: &[Server]) -> Builder {
+    RedLock::builder().nodes(servers.iter().map(Server::url))
+}
+
 /// Waits until no server has the key.
 pub async fn nowhere(servers: &[Server], key: &str) {
     eventually_held(servers, key, false).await;
@@ -92,7 +120,7 @@ pub fn find(name: &str) -> Option<PathBuf> {
 ///
 /// A process claims a block of ports by binding the first one for UDP, so that no other test takes
 /// the port of a server that is down.
-fn free_port() -> u16 {
+pub fn free_port() -> u16 {
     static CLAIMED: Mutex<(Vec<UdpSocket>, Range<u16>)> = Mutex::new((Vec::new(), 0..0));
     let (claims, unused) = &mut *CLAIMED.lock().unwrap();
     let start = u16::try_from(std::process::id() % u32::from(BLOCKS)).unwrap();
