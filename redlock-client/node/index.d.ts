@@ -62,8 +62,8 @@ export interface LockSettings {
 export interface Settings extends LockSettings {
   /** The nodes are members of one Raft cluster, not independent servers. */
   cluster?: boolean;
-  /** How long to wait for the answer of one node, in ms. Default: 50; 1000 with clients of ioredis;
-   * 2000 for a cluster. */
+  /** How long to wait for the answer of one node, in ms. Default: a tenth of the duration, from 50 to
+   * 500, or four measured round trips if that is longer; 1000 with clients of ioredis; 2000 for a cluster. */
   nodeTimeout?: number;
   /** Comes before the name of every resource. */
   keyPrefix?: string;
@@ -100,6 +100,10 @@ export class Lock {
   readonly remaining: number;
   /** When the lock ends, as `Date.now()` would say it. */
   readonly expiration: number;
+  /** Resolves when at most `margin` ms of the lock are left, so that work can stop under it; also when
+   * it is released or lost. In `using`, choose a duration of at least three times the margin. Like a
+   * timer, it keeps the process alive until then. */
+  ending(margin: number): Promise<void>;
   /** Makes the lock last at least `duration` ms from now. */
   extend(duration: number): Promise<Lock>;
   /** Rejects with `LockLostError` if the lock had been lost. */

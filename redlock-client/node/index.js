@@ -92,6 +92,15 @@ class Lock {
     return Date.now() + this.#held.remaining;
   }
 
+  /**
+   * Resolves when at most `margin` ms of the lock are left.
+   * @param {number} margin
+   * @returns {Promise<void>}
+   */
+  async ending(margin) {
+    await call(this.#held.ending(margin));
+  }
+
   async extend(duration) {
     await this.#watched(call(this.#held.extend(duration)));
     return this;

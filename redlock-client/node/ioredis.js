@@ -112,7 +112,7 @@ function nodeOf(client) {
  * @returns {{ urls: string[], tls?: Tls, keyPrefix: string }}
  */
 function resolveNodes(clients) {
-  const nodes = clients.map(nodeOf);
+  const nodes = clients.map(nodeOf).filter(({ url }) => url.trim() !== '');
   const encrypted = nodes.filter(({ url }) => url.trim().startsWith('rediss'));
   if (new Set(encrypted.map(({ tls }) => JSON.stringify(tls ?? { verify: true }))).size > 1) {
     throw new Error('config:all nodes must have the same settings for TLS');

@@ -209,7 +209,10 @@ impl fmt::Display for NodeCause {
             Self::Disconnected(why) => write!(f, "connection lost: {why}"),
             Self::Refused(text) => write!(f, "refused: {text}"),
             Self::Protocol(what) => write!(f, "not a sensible reply: {what}"),
-            Self::Overloaded => f.write_str("too many requests are waiting for it: allow more time, or ask for fewer locks at once"),
+            Self::Overloaded => f.write_str(
+                "too many requests are waiting for it: allow more time, or ask for fewer locks \
+                 at once",
+            ),
             Self::NotHeld => f.write_str("does not hold this lock"),
             Self::Unsupported(what) => f.write_str(what),
             Self::Quarantined(left) => write!(f, "in quarantine for {left:?}"),

@@ -265,6 +265,13 @@ impl Held {
         self.lease.lost().await;
     }
 
+    /// Waits until at most `margin` ms of the lock are left.
+    #[napi]
+    pub async fn ending(&self, margin: f64) -> Result<()> {
+        self.lease.ending(milliseconds(margin)?).await;
+        Ok(())
+    }
+
     #[napi]
     pub async fn extend(&self, duration: f64) -> Result<()> {
         let duration = milliseconds(duration)?;

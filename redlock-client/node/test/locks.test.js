@@ -3,7 +3,9 @@
 
 const assert = require('node:assert/strict');
 const { execFileSync } = require('node:child_process');
+const { once } = require('node:events');
 const { readFileSync } = require('node:fs');
+const { connect } = require('node:net');
 const { join } = require('node:path');
 const { after, before, test } = require('node:test');
 const { setTimeout: sleep } = require('node:timers/promises');
@@ -122,6 +124,47 @@ test('errors say what is wrong', options, async () => {
   await assert.rejects(nobody.acquire(['a'], 1000), (error) => (
     error instanceof ExecutionError && error.message.includes('redis://127.0.0.1:1')
   ));
+});
+
+test('work hears that its lock is about to end', options, async () => {
+  const lock = await redlock.acquire(['ending'], 10000);
+  await assert.rejects(lock.ending(-1), ConfigurationError);
+  await lock.ending(9500);
+  assert.ok(lock.remaining > 0 && lock.remaining <= 9500);
+  await Promise.all([lock.ending(0), lock.release()]);
+  await redlock.using(['ending'], 3000, async (_, held) => {
+    assert.equal(await Promise.race([held.ending(1000), sleep(2200, 'renewed')]), 'renewed');
+  });
+});
+
+test('a burst fails nobody', options, async () => {
+  const client = new Redlock(urls, { retryCount: 0, nodeTimeout: 2000 });
+  const take = async (_, number) => (await client.acquire([`burst:${number}`], 10000)).release();
+  const results = await client.using(['burst'], 3000, async () => {
+    // Local servers answer faster than JavaScript asks.
+    for (const url of urls) {
+      await once(connect(new URL(url).port, '127.0.0.1').end('CLIENT PAUSE 800\r\n'), 'data');
+    }
+    return Promise.allSettled(Array.from({ length: 3000 }, take));
+  });
+  assert.equal(results.find(({ reason }) => reason), undefined);
+});
+
+test('several resources get their turn', options, async () => {
+  let [turns, done] = [0, false];
+  const rivals = Array.from({ length: 3 }, async () => {
+    const client = new Redlock(urls, { retryCount: -1 });
+    for (; !done; turns += 1) await client.using(['turn:1'], 10000, () => sleep(20));
+  });
+  while (turns < 6) await sleep(10);
+  const both = new Redlock(urls, { retryCount: 50 }).using(['turn:1', 'turn:2'], 10000, async (_, lock) => lock.token);
+  assert.ok(await both.finally(() => { done = true; }) > 0);
+  await Promise.all(rivals);
+});
+
+test('empty items are no nodes', options, async () => {
+  const client = new Redlock(`${urls.join(', ')},`.split(','));
+  assert.ok(await client.using(['listed'], 10000, async (_, lock) => lock.token) > 0);
 });
 
 test('the code in the README runs', options, async () => {

@@ -8,6 +8,7 @@ export async function use(): Promise<number> {
   const redlock = new Redlock(['redis://a', 'redis://b'], { nodeTimeout: 100, retryCount: -1 });
   const lock: Lock = await redlock.acquire(['a', 'b'], 1000, { shared: true });
   const token: number | null = lock.token;
+  await lock.ending(100);
   await (await lock.extend(500)).release();
   const holder: Holder | null = await redlock.holder('a');
   const result: string = await redlock.using(['a'], 1000, async (signal, held) => {

@@ -20,6 +20,7 @@ from typing import Any, Callable, List, Optional, Type, TypeVar, cast
 from . import _native
 from ._waiting import wait
 from .base import HELD_BY_ANOTHER, BaseClient, BaseLock, Holder, Name, to_bytes, to_holder
+from .ending import Ending
 from .errors import (
     LockConfigError,
     LockContendedError,
@@ -32,6 +33,7 @@ from .fence import Fenced, StaleTokenError
 
 __all__ = [
     "Client",
+    "Ending",
     "Fenced",
     "Holder",
     "Lock",
@@ -91,6 +93,14 @@ class Lock(BaseLock):
     def owned(self) -> bool:
         """Whether the caller holds the lock."""
         return self.remaining > 0
+
+    def ending(self, margin: float) -> Ending:
+        """An event that is set when at most `margin` seconds of the caller's lock are left.
+
+        Work that needs that long to stop can then do so under the lock. It is also set when the
+        lock is released or lost. Choose a `timeout` of at least three times the margin.
+        """
+        return Ending(self.name, self._held, margin)
 
     @_also_in_the_order_of_redis_py
     def acquire(

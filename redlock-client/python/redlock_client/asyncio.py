@@ -19,9 +19,10 @@ from .base import (
     to_bytes,
     to_holder,
 )
+from .ending import AsyncEnding
 from .errors import LockContendedError, LockError, LockNotOwnedError
 
-__all__ = ["Client", "Lock"]
+__all__ = ["AsyncEnding", "Client", "Lock"]
 
 
 class Answer(int):
@@ -83,6 +84,10 @@ class Lock(BaseLock):
     def owned(self) -> Answer:
         """Whether the caller holds the lock. Need not be awaited."""
         return Answer(self.remaining > 0)
+
+    def ending(self, margin: float) -> AsyncEnding:
+        """An event that is set when the lock is about to end; see `redlock_client.Lock.ending`."""
+        return AsyncEnding(self.name, self._held, margin)
 
     # What depends on the caller is no `async def`: its body could run in another task.
 

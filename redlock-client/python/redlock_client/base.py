@@ -169,7 +169,8 @@ class BaseClient(Generic[L]):
 
     `nodes` are URLs such as `redis://host:6379` or `rediss://user:password@host`. Every client must
     name the same nodes. With `cluster` they are members of one Raft cluster. `node_timeout` is how
-    long to wait for the answer of one node, in seconds. `key_prefix` comes before every name.
+    long to wait for the answer of one node, in seconds; by default it follows the `timeout` of the
+    lock and the measured round trips. `key_prefix` comes before every name.
     `ca_pem` holds the certificates to trust for `rediss://` nodes, instead of those of the system.
 
     A node can also be a client of redis-py. Its address, credentials and settings for TLS are used,

@@ -280,6 +280,17 @@ impl Held {
         hold.get().map_or(0.0, |hold| hold.lease().remaining().as_secs_f64())
     }
 
+    /// Waits until at most `margin` seconds of the lock are left. The result is false if `wait`
+    /// seconds pass first.
+    fn ending(&self, margin: f64, wait: Option<f64>) -> PyResult<Call> {
+        let (margin, wait) = (limit(margin)?, wait.map_or(Ok(Duration::MAX), limit)?);
+        let ending = lock(&self.hold).get().map(|hold| hold.lease().ending(margin));
+        Call::start(async move {
+            let Some(ending) = ending else { return Ok(true) };
+            Ok(tokio::time::timeout(wait, ending).await.is_ok())
+        })
+    }
+
     /// Makes a lock that is not renewed last for at least `duration` seconds from now.
     fn extend(&self, duration: f64) -> PyResult<Call> {
         let duration = seconds(duration)?;
