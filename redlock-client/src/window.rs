@@ -9,13 +9,12 @@
 //! the caller has given up. Otherwise short deadlines would let any number of requests through.
 
 use std::mem;
-use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc};
-use tokio::time::{Instant, timeout_at};
+use tokio::sync::{Mutex as AsyncMutex, Semaphore, mpsc};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::error::Error;
 use crate::net::command::Outcome;
@@ -33,6 +32,9 @@ const BACKLOG_MAX: Duration = Duration::from_millis(25);
 pub(crate) struct Window {
     /// The semaphore is fair.
     free: Semaphore,
+    /// Held by the first waiter, which watches for a stall. Timers in all of thousands of waiters
+    /// would keep the runtime from renewing locks.
+    watching: AsyncMutex<()>,
     state: Mutex<State>,
 }
 
@@ -40,8 +42,8 @@ struct State {
     size: usize,
     /// How long an answer takes without a backlog.
     baseline: Duration,
-    /// Number of attempts that a quorum has answered.
-    answered: u64,
+    /// When a quorum last answered an attempt.
+    answered_at: Option<Instant>,
     /// Why the latest attempt failed, if none has been answered since.
     failure: Option<Error>,
 }
@@ -57,8 +59,12 @@ pub(crate) enum NoSlot {
 impl Default for Window {
     fn default() -> Self {
         let state =
-            State { size: SIZE_INITIAL, baseline: Duration::MAX, answered: 0, failure: None };
-        Self { free: Semaphore::new(SIZE_INITIAL), state: Mutex::new(state) }
+            State { size: SIZE_INITIAL, baseline: Duration::MAX, answered_at: None, failure: None };
+        Self {
+            free: Semaphore::new(SIZE_INITIAL),
+            watching: AsyncMutex::new(()),
+            state: Mutex::new(state),
+        }
     }
 }
 
@@ -89,23 +95,30 @@ impl Window {
     }
 
     async fn wait(&self, timeout: Duration, deadline: Option<Instant>) -> Result<(), NoSlot> {
-        let mut turn = pin!(self.free.acquire());
-        let at_first = self.lock().answered;
-        let mut seen = at_first;
-        loop {
-            let look_at = Instant::now() + timeout;
-            let due = deadline.filter(|deadline| *deadline <= look_at);
-            if let Ok(permit) = timeout_at(due.unwrap_or(look_at), &mut turn).await {
+        let since = Instant::now();
+        tokio::select! {
+            biased;
+            permit = self.free.acquire() => {
                 permit.expect("Invariant: the semaphore is never closed").forget();
                 return Ok(());
             }
-            let state = self.lock();
-            if due.is_some() && state.answered > at_first {
-                return Err(NoSlot::Deadline);
+            () = sleep_until(deadline.unwrap_or(since)), if deadline.is_some() => {
+                if self.lock().answered_at > Some(since) {
+                    return Err(NoSlot::Deadline);
+                }
             }
-            if mem::replace(&mut seen, state.answered) == state.answered {
-                return Err(NoSlot::Stalled(state.failure.clone()));
-            }
+            () = self.stalled(since, timeout) => {}
+        }
+        Err(NoSlot::Stalled(self.lock().failure.clone()))
+    }
+
+    /// Completes when no attempt has been answered for `timeout`, counted from `since` at the
+    /// earliest.
+    async fn stalled(&self, since: Instant, timeout: Duration) {
+        let _first = self.watching.lock().await;
+        let due = || self.lock().answered_at.map_or(since, |at| at.max(since)) + timeout;
+        while Instant::now() < due() {
+            sleep_until(due()).await;
         }
     }
 
@@ -136,7 +149,7 @@ impl Drop for Slot {
         let (elapsed, is_answered) = (self.taken_at.elapsed(), self.missing == 0);
         let mut state = self.window.lock();
         if is_answered {
-            state.answered += 1;
+            state.answered_at = Some(self.taken_at + elapsed);
             state.failure = None;
             state.baseline = if self.sets_baseline { elapsed } else { state.baseline.min(elapsed) };
         }
