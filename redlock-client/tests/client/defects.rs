@@ -74,11 +74,12 @@ async fn retry_blocked_by_a_key_on_a_node_that_had_granted() {
     let lock = redlock.lock("k", LONG).retry(Retry::forever(Duration::from_millis(10)));
     let acquiring = tokio::spawn(async move { lock.acquire().await });
     eventually("tried twice", || redlock.stats().attempts >= 2).await;
-    nodes[1].vacate("k");
     nodes[1].stop();
     nodes[2].vacate("k");
     // The only nodes left are the one that granted before and one more. Both are needed.
     let guard = tokio::time::timeout(BOUND, acquiring).await.unwrap().unwrap().unwrap();
+    // Only now: while it stops, the node could still grant, and no release would reach it.
+    nodes[1].vacate("k");
     guard.release().await.unwrap();
     all_clear(&nodes).await;
 }
