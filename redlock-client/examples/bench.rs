@@ -1,7 +1,8 @@
 //! Measures locks per second and the time of one acquisition: `bench SECONDS TASKS URL…`.
 //!
 //! Each task acquires and releases its own lock in a loop. Prints locks per second, then p50 and
-//! p99 of an acquisition in microseconds. THREADS=1 runs all tasks on one thread.
+//! p99 of an acquisition in microseconds. THREADS=1 runs all tasks on one thread. CLUSTER=1 takes
+//! the URLs for members of one Raft cluster.
 //! `scripts/bench-locks` compares the figures with those of other programs.
 #![allow(clippy::print_stdout, reason = "what it is for")]
 
@@ -29,7 +30,11 @@ async fn bench() -> Result<(), Error> {
         |text: &str| text.parse::<u64>().map_err(|e| Error::Config(format!("{text:?}: {e}")));
     let (seconds, tasks) = (number(seconds)?.max(1), number(tasks)?.max(1));
     // A busy machine must not look like a dead node.
-    let redlock = RedLock::builder().nodes(urls).node_timeout(Duration::from_secs(2)).build()?;
+    let mut builder = RedLock::builder().nodes(urls).node_timeout(Duration::from_secs(2));
+    if std::env::var("CLUSTER").as_deref() == Ok("1") {
+        builder = builder.cluster();
+    }
+    let redlock = builder.build()?;
     let until = Instant::now() + Duration::from_secs(seconds);
     let mut running = JoinSet::new();
     for task in 0..tasks {
