@@ -27,7 +27,7 @@ use crate::nodes::Nodes;
 use crate::owner::Owner;
 use crate::round::{Round, Verdict};
 use crate::stats::Event;
-use crate::term::{Term, over};
+use crate::term::{Term, ending};
 
 /// A read-only view of an acquired lock. It can be cloned and sent to other tasks. The lock is
 /// released with its guard, whether or not views are left.
@@ -64,7 +64,21 @@ impl Lease {
     /// # Cancel safety
     /// Safe to drop and to call again.
     pub fn lost(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
-        over(self.term.clone())
+        self.ending(Duration::ZERO)
+    }
+
+    /// Completes when at most `margin` is left of the lease, so that work that needs this long to
+    /// stop can do so under the lock. Also completes when the lock is released, or the nodes deny
+    /// it: then no time is left.
+    ///
+    /// A lock that is renewed in the background has about two thirds of its TTL left at each
+    /// renewal. So choose a TTL of at least three times the margin: this then completes only after
+    /// renewals have failed for a third of the TTL. They go on, and may still succeed.
+    ///
+    /// # Cancel safety
+    /// Safe to drop and to call again.
+    pub fn ending(&self, margin: Duration) -> impl Future<Output = ()> + Send + 'static + use<> {
+        ending(self.term.clone(), margin)
     }
 
     /// The owner token, which identifies this acquisition on the nodes.
@@ -205,7 +219,7 @@ impl Guard {
         self.held.lasts(ttl);
         let nodes = Arc::clone(self.held.nodes());
         // Do not wait past the deadline, because a later answer would change nothing.
-        let timeout = ttl.round_timeout(nodes.node_timeout).min(self.lease.remaining());
+        let timeout = nodes.round_timeout(ttl).min(self.lease.remaining());
         let start = BootInstant::now();
         let mut round = nodes.ask(Verb::Extend(ttl), self.held.claim(), timeout);
         let verdict = round.decide().await;
@@ -251,10 +265,10 @@ impl Guard {
         self.extend(ttl).await?;
         let ttl = Ttl::new(ttl)?.at_least(self.lease.remaining());
         let nodes = self.held.nodes();
-        let timeout = ttl.round_timeout(nodes.node_timeout).min(self.lease.remaining());
+        let timeout = nodes.round_timeout(ttl).min(self.lease.remaining());
         let claim = self.held.claim();
         let verb =
-            if claim.by_key { Verb::Across(Across::Describe(ttl)) } else { Verb::Acquire(ttl) };
+            if claim.by_key { Verb::Across(Across::Retake(ttl)) } else { Verb::Acquire(ttl) };
         let mut round = nodes.ask(verb, claim, timeout);
         // Without a token, the lock may depend on nodes that refuse this.
         let is_stored = self.lease.token.is_some();
@@ -280,7 +294,7 @@ impl Guard {
                 // interruption.
                 if lease.is_held() && !claim.is_abandoned() {
                     nodes.counters.count(Event::topped_up);
-                    let deadline = Instant::now() + ttl.round_timeout(nodes.node_timeout);
+                    let deadline = Instant::now() + nodes.round_timeout(ttl);
                     nodes.tell(node, Verb::Acquire(ttl), &claim, deadline, None);
                 }
             }
