@@ -9,6 +9,7 @@ use bytes::Bytes;
 use holdfast_cluster::RaftNode;
 use holdfast_cluster::entry::batch::{Items, Seen, Sender, Tag};
 use holdfast_cluster::remote::Publication;
+use holdfast_commands::lock::acquire::patience;
 use holdfast_commands::would_wait;
 use holdfast_engine::command::{Access, Args, Flags, Group};
 use holdfast_engine::effects::Audience;
@@ -82,6 +83,27 @@ pub fn is_read(entry: &CommandEntry) -> bool {
         Handler::Read(_) => true,
         Handler::Script(_) => entry.row.flags.has(Flags::READONLY),
         _ => false,
+    }
+}
+
+/// Whether a command of the engine may block with these arguments.
+#[must_use]
+pub fn may_block(row: &Command, args: Args<'_>) -> bool {
+    row.flags.has(Flags::BLOCKING)
+        && match row.group {
+            Group::Stream => would_wait(args),
+            Group::Lock => patience(args).is_some(),
+            _ => true,
+        }
+}
+
+/// Whether a command only begins, fills or drops the queue of a transaction.
+#[must_use]
+pub fn only_queues(session: &Session, entry: &CommandEntry) -> bool {
+    match entry.row.flags.has(Flags::NOT_QUEUED) {
+        true => entry.row.group == Group::Transactions && entry.at == At::Here,
+        // CLIENT TRACKING waits for the other groups when it is queued.
+        false => session.queue.is_some() && entry.at != At::Tracking,
     }
 }
 

@@ -109,6 +109,12 @@ impl Transaction {
         }
     }
 
+    /// Whether it has commands of the server, which may change the session when [`finish`] runs them.
+    #[must_use]
+    pub fn has_server_commands(&self) -> bool {
+        self.commands.iter().any(|queued| !queued.entry.is_of_engine())
+    }
+
     /// What its commands do to the script cache, in order.
     #[must_use]
     pub fn script_changes(&self) -> Vec<Change<'_>> {

@@ -8,9 +8,8 @@ use holdfast_cluster::entry::batch::Decoder;
 use holdfast_cluster::groups::{Machine, PipelineOrder};
 use holdfast_cluster::state::applied::Applied;
 use holdfast_cluster::{Bounce, Cluster, Outcome, RaftNode, Refusal, Surroundings};
-use holdfast_commands::would_wait;
 use holdfast_engine::CommandError;
-use holdfast_engine::command::{Args, Flags, Group};
+use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::{Effects, Straying, Wait};
 use holdfast_engine::handler::{Command, Handler, Spread};
@@ -218,7 +217,7 @@ impl Machine for Server {
     }
 
     fn blocks(&self, row: &Command, args: Args<'_>) -> bool {
-        row.flags.has(Flags::BLOCKING) && (row.group != Group::Stream || would_wait(args))
+        super::cluster::may_block(row, args)
     }
 
     fn is_full(&self) -> bool {

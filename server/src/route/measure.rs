@@ -68,10 +68,15 @@ pub(super) fn executed(
     if counts_keys(node)
         && let Some(reply) = reply
     {
-        let mut encoded = Output::new();
-        encode(reply, session.protocol, &mut encoded);
-        count_for_keys(node, command, tally, encoded.len());
+        count_for_keys(node, command, tally, encoded_len(session, reply));
     }
+}
+
+/// The length of a reply in the session's protocol.
+pub(super) fn encoded_len(session: &Session, reply: &Reply) -> usize {
+    let mut encoded = Output::new();
+    encode(reply, session.protocol, &mut encoded);
+    encoded.len()
 }
 
 /// A threshold of -1 becomes the greatest number, which no length reaches.

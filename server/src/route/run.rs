@@ -96,6 +96,25 @@ pub fn run(
     flow
 }
 
+/// Runs MULTI or DISCARD, or queues a command, and returns the reply instead of sending it.
+pub fn queue(
+    node: &Arc<Node>,
+    session: &mut Session,
+    entry: &'static CommandEntry,
+    args: Args<'_>,
+    scratch: &mut Scratch,
+) -> Reply {
+    session.client.shown.last_command.store(u32::from(entry.id) + 1, Relaxed);
+    let Answer::Reply(reply) = answer(node, session, entry, args, scratch) else {
+        unreachable!("Invariant: these commands have one reply, and no pause holds them")
+    };
+    if measure::is_wanted(node, &scratch.tally, "+QUEUED\r\n".len()) {
+        let reply_len = measure::encoded_len(session, &reply);
+        measure::answered(node, session, (entry.row, args), &scratch.tally, reply_len);
+    }
+    reply
+}
+
 /// Whether [`answer`] would only call [`run_in_engine`]. The reply is then encoded where the
 /// handler has left it, because moving the reply of a fast command costs more than encoding it.
 #[inline(always)]

@@ -23,6 +23,7 @@ mod members;
 mod messages;
 mod notices;
 mod peers;
+mod pipelines;
 mod power;
 mod progress;
 mod receivers;

@@ -1,8 +1,9 @@
 //! A client's connection on a node that runs Raft.
 //!
 //! Commands from the front of the pipeline form a batch. The cluster runs the batch, and the replies are
-//! sent in order. Commands that touch only the session run between batches. The session stays on this
-//! node, whichever node leads.
+//! sent in order. A batch ends with a command that may block or change the session. Commands that touch
+//! only the session run between batches, except those that queue a transaction. The session stays on
+//! this node, whichever node leads.
 
 mod elsewhere;
 mod scripts;
@@ -85,6 +86,15 @@ impl Gathered {
         }
     }
 
+    /// Whether it has commands on keys.
+    fn has_items(&self) -> bool {
+        self.items.count() > 0
+    }
+
+    fn is_full(&self) -> bool {
+        self.slots.len() >= BATCH_COUNT_MAX || self.items.len_bytes() >= BATCH_LEN_AIM
+    }
+
     /// Adds a command to the batch. Returns whether the batch must end with it.
     fn add(
         &mut self,
@@ -93,7 +103,7 @@ impl Gathered {
         (kind, entry): (Kind, &'static CommandEntry),
         args: &[&[u8]],
     ) -> bool {
-        let mut blocks = false;
+        let mut is_last = false;
         let slot = match kind {
             Kind::Read | Kind::ReadAtLeader | Kind::Write => {
                 match cluster::propose(
@@ -104,7 +114,7 @@ impl Gathered {
                     &mut self.items,
                 ) {
                     Ok(()) => {
-                        blocks = entry.row.flags.has(Flags::BLOCKING);
+                        is_last = cluster::may_block(entry.row, args);
                         Slot::One(entry, owned(args))
                     }
                     Err(error) => Slot::Known(Reply::error(error)),
@@ -121,14 +131,14 @@ impl Gathered {
             Kind::Script => {
                 cluster::propose_script(entry, args, &mut self.items);
                 // Later commands may name the script.
-                blocks = true;
+                is_last = true;
                 Slot::One(entry, owned(args))
             }
             Kind::Exec => match exec::prepare(node, session) {
                 Ok(transaction) => {
                     exec::propose(node, session, &transaction, &mut self.items);
-                    // Its server commands may change the session.
-                    blocks = true;
+                    // MONITOR shows a transaction when it is answered, and other commands before.
+                    is_last = transaction.has_server_commands() || node.monitors.any();
                     Slot::Transaction(entry, owned(args), transaction)
                 }
                 Err(reply) => Slot::Known(reply),
@@ -138,7 +148,7 @@ impl Gathered {
             }
         };
         self.slots.push(slot);
-        blocks
+        is_last
     }
 }
 
@@ -219,6 +229,11 @@ impl Lane for ThroughLog {
                 return Submitted::Done;
             }
         };
+        if self.batch.has_items() && cluster::only_queues(parts.session, entry) {
+            let reply = route::run::queue(node, parts.session, entry, args, parts.scratch);
+            self.batch.slots.push(Slot::Known(reply));
+            return if self.batch.is_full() { Submitted::Last } else { Submitted::Done };
+        }
         let kind = cluster::classify(node, parts.session, entry, args);
         let way = way_of(node, parts.session, kind);
         let is_alone = way.is_none() || kind == Kind::Script || node.pause.any();
@@ -316,17 +331,18 @@ impl Lane for ThroughLog {
         }
         let sender = cluster::track(node, parts.session, (kind, entry), args);
         self.batch.items.sent_by(sender);
-        let blocks = self.batch.add(node, parts.session, (kind, entry), args);
-        let is_full = self.batch.slots.len() >= BATCH_COUNT_MAX
-            || self.batch.items.len_bytes() >= BATCH_LEN_AIM;
-        if blocks || is_full { Submitted::Last } else { Submitted::Done }
+        let is_last = self.batch.add(node, parts.session, (kind, entry), args);
+        if is_last || self.batch.is_full() { Submitted::Last } else { Submitted::Done }
     }
 
     async fn settle(&mut self, connection: &mut Connection) -> Result<bool, End> {
         let batch = std::mem::take(&mut self.batch);
         let has_commands = !batch.slots.is_empty();
         if has_commands {
+            // A transaction that is still open began after the commands that are answered now.
+            let queue = connection.session.queue.take();
             connection.settle(&self.cluster, batch).await?;
+            connection.session.queue = queue;
         }
         connection.session.client.shown.in_flight.store(false, Relaxed);
         Ok(has_commands)

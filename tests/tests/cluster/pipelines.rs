@@ -1,0 +1,117 @@
+//! A pipeline takes a few commits. It ends a batch only where a command may block or change the session.
+#![allow(clippy::unwrap_used)]
+
+use holdfast_tests::client::{Client, encode};
+use holdfast_tests::cluster::{Cluster, Place};
+use holdfast_tests::wait::wait_until_blocked;
+use holdfast_tests::wire::Reply;
+
+const CALM: &[&str] = &["--raft-election-timeout", "1500"];
+
+/// Sends commands that are separated by `;` in one write. Returns their number.
+fn send(client: &mut Client, lines: &str) -> usize {
+    let encoded = |line: &str| encode(&line.split_whitespace().collect::<Vec<_>>());
+    let commands: Vec<_> = lines.split_terminator(';').map(encoded).collect();
+    client.send_raw(&commands.concat()).unwrap();
+    commands.len()
+}
+
+/// Reads replies, and writes them on one line. Of an error only the code remains.
+fn read(client: &mut Client, count: usize) -> String {
+    (0..count).map(|_| flat(&client.read())).collect::<Vec<_>>().join(" ")
+}
+
+fn flat(reply: &Reply) -> String {
+    match reply {
+        Reply::Array(all) => format!("[{}]", all.iter().map(flat).collect::<Vec<_>>().join(" ")),
+        Reply::Nil | Reply::NilArray => "nil".to_owned(),
+        other => other.text().split(' ').next().unwrap().to_owned(),
+    }
+}
+
+fn run(client: &mut Client, lines: &str) -> String {
+    let count = send(client, lines);
+    read(client, count)
+}
+
+/// `text` a hundred times, with 1 to 100 in the place of `#`.
+fn hundred(text: &str) -> String {
+    (1..=100).map(|n| text.replace('#', &n.to_string())).collect()
+}
+
+#[test]
+fn commands_that_cannot_block_share_their_commits() {
+    let mut cluster = Cluster::new(3, CALM);
+    let leader = cluster.leader();
+    let last_index = || cluster.nodes[leader].number("raft_last_index");
+    let mut entries = Vec::new();
+    for node in [leader, (leader + 1) % 3] {
+        let mut client = cluster.nodes[node].client();
+        run(&mut client, "FLUSHALL; XGROUP CREATE s g 0 MKSTREAM");
+        run(&mut client, &hundred("XADD s #-0 f v;"));
+        for (lines, reply) in [
+            ("LOCK.ACQUIRE lock:# block 60000 DATA block;", " 60000]"),
+            ("MULTI; INCR a; INCR b; EXEC;", "OK QUEUED QUEUED ["),
+            ("XREADGROUP GROUP g block COUNT 1 STREAMS s >;", "-0 [f v]"),
+        ] {
+            let before = last_index();
+            let replies = run(&mut client, &hundred(lines));
+            assert_eq!(replies.matches(reply).count(), 100, "{replies}");
+            entries.push((lines, last_index() - before));
+        }
+    }
+    assert!(entries.iter().all(|(_, count)| *count <= 5), "{entries:?}");
+    cluster.assert_alike();
+}
+
+fn assert_transactions_keep_their_meaning(client: &mut Client) {
+    for (lines, replies) in [
+        ("SET a 1; MULTI; INCR a; DISCARD; GET a", "OK OK QUEUED OK 1"),
+        ("GET a; MULTI; MULTI; INCR a; EXEC; EXEC; GET a", "nil OK -ERR QUEUED [1] -ERR 1"),
+        ("SET a 1; MULTI; INCR a; NOSUCH; EXEC; GET a", "OK OK QUEUED -ERR -EXECABORT 1"),
+        ("WATCH a; MULTI; INCR a; EXEC; MULTI; INCR a; EXEC", "OK OK QUEUED [1] OK QUEUED [2]"),
+        ("WATCH a; INCR a; MULTI; INCR a; EXEC; INCR a", "OK 1 OK QUEUED nil 2"),
+        ("MULTI; INCR a; SELECT 1; EXEC; GET a; SELECT 0", "OK QUEUED QUEUED [1 OK] nil OK"),
+        ("PUBLISH c m; MULTI; BLPOP l 0; EXEC; PUBLISH c m", "0 OK QUEUED [nil] 0"),
+        (
+            &hundred("MULTI; INCR a; EXEC; MULTI; GET a; INCR b; EXEC;"),
+            hundred("OK QUEUED [#] OK QUEUED QUEUED [# #] ").trim_end(),
+        ),
+    ] {
+        assert!(client.line("FLUSHALL").is_ok());
+        assert_eq!(run(client, lines), replies, "{lines}");
+    }
+    assert_eq!(run(client, "SET a 1; MULTI; INCR a"), "OK OK QUEUED");
+    assert_eq!(run(client, "INCR a; EXEC"), "QUEUED [2 3]");
+    send(client, "CLIENT REPLY SKIP; INCR a; MULTI; INCR a; EXEC");
+    assert_eq!(read(client, 3), "OK QUEUED [5]");
+}
+
+#[test]
+fn transactions_in_a_batch_keep_their_meaning_with_one_group_and_with_several() {
+    for groups in [1, 4] {
+        let cluster = Cluster::with_groups(&vec![Place::default(); 2], groups, CALM);
+        for node in &cluster.nodes {
+            assert_transactions_keep_their_meaning(&mut node.client());
+        }
+    }
+}
+
+#[test]
+fn nothing_overtakes_a_command_that_blocks() {
+    let cluster = Cluster::new(2, CALM);
+    for node in &cluster.nodes {
+        let (mut waiter, mut other) = (node.client(), node.client());
+        for (blocks, wakes) in [
+            ("LOCK.ACQUIRE k b 60000 BLOCK 0", "LOCK.RELEASE k a"),
+            ("XREADGROUP GROUP g c NOACK BLOCK 0 STREAMS s >", "XADD s * f v"),
+        ] {
+            run(&mut other, "FLUSHALL; XGROUP CREATE s g 0 MKSTREAM; LOCK.ACQUIRE k a 60000");
+            let count = send(&mut waiter, &format!("INCR n; {blocks}; MULTI; INCR n; EXEC"));
+            wait_until_blocked(&mut other, 1);
+            assert_eq!(other.line("GET n").text(), "1");
+            other.line(wakes);
+            assert!(read(&mut waiter, count).ends_with("] OK QUEUED [2]"));
+        }
+    }
+}
