@@ -54,7 +54,7 @@ pub trait Host: Sync {
     ///
     /// # Errors
     /// `QUARANTINE <ms left>` while holders may still rely on locks that the last restart has lost.
-    fn may_grant(&self, grant: Grant) -> Result<(), CommandError>;
+    fn may_grant(&self, grant: Grant<'_>) -> Result<(), CommandError>;
 
     /// The earliest expiry that a renewal may give a lease, if that is the copy of one with another clock.
     fn lease_floor(&self) -> Option<UnixMillis> {
@@ -202,7 +202,7 @@ pub trait SimpleHost: Sync {
     }
 
     /// See [`Host::may_grant`].
-    fn may_grant(&self, grant: Grant) -> Result<(), CommandError> {
+    fn may_grant(&self, grant: Grant<'_>) -> Result<(), CommandError> {
         let _ = grant;
         Ok(())
     }
@@ -338,7 +338,7 @@ impl<T: SimpleHost> Host for T {
         SimpleHost::lock_holder(self, db, key, token)
     }
 
-    fn may_grant(&self, grant: Grant) -> Result<(), CommandError> {
+    fn may_grant(&self, grant: Grant<'_>) -> Result<(), CommandError> {
         SimpleHost::may_grant(self, grant)
     }
 
@@ -458,13 +458,24 @@ pub struct LockHolder {
 
 /// A lock that is about to be granted or renewed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Grant {
+pub struct Grant<'a> {
     /// What is granted.
     pub kind: GrantKind,
+    /// Which lock or lease it is.
+    pub target: GrantTarget<'a>,
     /// Lifetime in ms if it is not renewed, including the lock-delay.
     pub lifetime_ms: i64,
     /// Upper bound of the token that this grant will use. Concurrent grants may use greater ones.
     pub token: u64,
+}
+
+/// The name of what is granted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum GrantTarget<'a> {
+    /// The lock with this key.
+    Key(&'a [u8]),
+    /// The lease with this id.
+    Lease(u64),
 }
 
 /// The kind of a lock.

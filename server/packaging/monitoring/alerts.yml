@@ -156,5 +156,5 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} grants no locks for another {{ $value | humanizeDuration }}"
+          summary: "{{ $labels.instance }} refuses locks for another {{ $value | humanizeDuration }}"
           description: It may have forgotten locks in a crash. A synced journal or a cluster avoids this.

@@ -81,7 +81,7 @@ function judge({ ready, reason, raft, memory, disk, locks, backup }) {
   ].filter(Boolean);
   const risks = [
     lost.length && `no answer from ${named("node", lost)}`,
-    locks.quarantine_left_ms && `no locks are granted for another ${Math.ceil(locks.quarantine_left_ms / 1000)} s (quarantine)`,
+    locks.quarantine_left_ms && `locks that may be held are refused for another ${Math.ceil(locks.quarantine_left_ms / 1000)} s (quarantine)`,
     memory.max && memory.used > (1 - FREE_MIN) * memory.max && "memory is at maxmemory",
     disk && disk.free < FREE_MIN * disk.total && "the disk is nearly full",
     backup?.error && "the backup is failing",

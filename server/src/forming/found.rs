@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use holdfast_cluster::RaftNode;
+use holdfast_store::quarantine::HOW_TO_END;
 
 use crate::lifecycle::shared_settings::{Entering, enter};
 use crate::node::{Node, steady_us};
@@ -18,7 +19,7 @@ pub(crate) async fn found(
     if left_ms > 0 && raft.running().is_none() {
         return Err(format!(
             "QUARANTINE {left_ms} locks granted before the restart may still be held, and a \
-             cluster would not know of them"
+             cluster would not know of them; {HOW_TO_END}"
         ));
     }
     let id = enter(node, Entering::Founds, raft.init(local)).await?;

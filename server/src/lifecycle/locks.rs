@@ -6,10 +6,11 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_cluster::threads::run_long;
 use holdfast_config::settings::FsyncPolicy;
+use holdfast_engine::host::GrantKind;
 use holdfast_engine::time::UnixMillis;
 use holdfast_store::clock::{Clock, kept};
 use holdfast_store::journal::Policy as Sync;
-use holdfast_store::quarantine::{Policy, Recovery};
+use holdfast_store::quarantine::{HOW_TO_END, HeldLocks, Policy, Recovery};
 
 use crate::node::{Node, steady_us};
 use crate::route::live::Live;
@@ -40,7 +41,7 @@ pub fn open(node: &Arc<Node>) -> std::io::Result<()> {
     let policy = Policy::parse(&node.settings.lock_quarantine()).unwrap_or(Policy::Auto);
     let (dir, now_us) = (node.settings.dir(), steady_us());
     let keyspace = node.replica.engine.keyspace();
-    let held_ms = keyspace.longest_lock_ms(node.now(), node.settings.lock_quarantine_all());
+    let held_ms = held_locks(node, None).longest_ms();
     let (left_ms, tokens) = node.quarantine.open(&dir, policy, recovery, held_ms, now_us)?;
     let locks = keyspace.locks();
     locks.raise_token(tokens.max(node.settings.lock_token_floor()));
@@ -49,6 +50,15 @@ pub fn open(node: &Arc<Node>) -> std::io::Result<()> {
         // Tokens only grow, so a lower floor changes nothing.
         if let Some(node) = weak.upgrade() {
             node.replica.engine.keyspace().locks().raise_token(settings.lock_token_floor());
+        }
+        Ok(())
+    });
+    let weak = Arc::downgrade(node);
+    node.config.on_change(&["lock-quarantine"], move |settings| {
+        if Policy::parse(&settings.lock_quarantine()) == Some(Policy::No)
+            && let Some(node) = weak.upgrade()
+        {
+            node.quarantine.end();
         }
         Ok(())
     });
@@ -66,11 +76,33 @@ pub fn open(node: &Arc<Node>) -> std::io::Result<()> {
     }
     if left_ms > 0 {
         tracing::warn!(
-            "Locks granted before the restart may still be held: none is granted for \
-             {left_ms} ms (lock-quarantine)"
+            "Locks granted before the restart may still be held: none is granted for {} ms, and \
+             the longest of them not for {left_ms} ms; {HOW_TO_END}",
+            node.quarantine.left_for_all_ms(now_us)
         );
     }
     Ok(())
+}
+
+/// The locks in the quarantine's scope. `plain_ms` replaces the remaining time of plain ones.
+fn held_locks(node: &Node, plain_ms: Option<i64>) -> HeldLocks {
+    let mut held = HeldLocks::default();
+    let scope =
+        if node.settings.lock_quarantine_all() { GrantKind::Plain } else { GrantKind::Native };
+    node.replica.engine.keyspace().each_lock(node.now(), scope, |key, kind, left_ms| {
+        held.add(key, plain_ms.filter(|_| kind == GrantKind::Plain).unwrap_or(left_ms));
+    });
+    held
+}
+
+/// Limits the next run's quarantine to the locks that may still be held. Must be called periodically.
+pub fn lower_bounds(node: &Node) {
+    node.quarantine.lower(steady_us, |granted_ms| {
+        let was_loading = node.persist.loading.is_active();
+        // PEXPIRE renews a plain lock without asking the quarantine, so it counts in full.
+        let held = held_locks(node, Some(granted_ms));
+        (!was_loading && !node.persist.loading.is_active()).then_some(held)
+    });
 }
 
 /// Sets the clock to wall time if it is far off and nothing expires by it. Otherwise logs that it
@@ -143,11 +175,10 @@ fn keep_clock_for_the_next(node: &Node) {
 /// not necessary if the locks themselves are `kept` on disk. The caller must refuse grants first.
 pub fn close(node: &Node, kept: bool) {
     let keyspace = node.replica.engine.keyspace();
-    let plain = node.settings.lock_quarantine_all();
     let kept = kept || node.quarantine.is_saved();
     if kept && node.replica.log_time().is_none() {
         keep_clock_for_the_next(node);
     }
-    let left_ms = if kept { 0 } else { keyspace.longest_lock_ms(node.now(), plain) };
-    node.quarantine.close(left_ms, keyspace.locks().token(), steady_us());
+    let held = if kept { HeldLocks::default() } else { held_locks(node, None) };
+    node.quarantine.close(&held, keyspace.locks().token(), steady_us());
 }

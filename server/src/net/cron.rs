@@ -21,7 +21,7 @@ use super::workers::Workers;
 use crate::admin::sentinel;
 use crate::context;
 use crate::lifecycle::locks;
-use crate::node::{Node, Shutdown, steady_us};
+use crate::node::{Node, Shutdown};
 use crate::observe::stats::Totals;
 use crate::observe::{Counter, logging};
 use crate::route::deliver;
@@ -170,7 +170,7 @@ fn note_pauses(node: &Node) {
 fn lower_mark(node: &Arc<Node>) {
     let node = Arc::clone(node);
     tokio::task::spawn_blocking(move || {
-        node.quarantine.lower(steady_us());
+        locks::lower_bounds(&node);
         locks::keep_clock(&node);
         forget_holders(&node);
     });

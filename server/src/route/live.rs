@@ -117,7 +117,7 @@ impl Host for Live<'_> {
         self.node.holders.find(db, key, token)
     }
 
-    fn may_grant(&self, grant: Grant) -> Result<(), CommandError> {
+    fn may_grant(&self, grant: Grant<'_>) -> Result<(), CommandError> {
         if grant.kind == GrantKind::Plain && !self.node.settings.lock_quarantine_all() {
             return Ok(());
         }

@@ -122,6 +122,72 @@ fn a_clean_stop_waits_only_for_what_is_held() {
     assert!((20_000..=30_000).contains(&left_ms), "{left_ms}");
 }
 
+fn crash_and_start(server: &mut Server, args: &[&str]) -> Client {
+    server.crash();
+    server.start_again(args).unwrap();
+    server.client()
+}
+
+fn wait_until_the_bound_is_zero(server: &Server) {
+    wait_until_within(Duration::from_secs(20), "the bound for all locks is lowered", || {
+        fs::read_to_string(server.dir().join("holdfast-locks")).unwrap().contains("lifetime-ms 0\n")
+    });
+}
+
+#[test]
+fn a_crash_quarantines_only_the_long_locks_that_were_held() {
+    let args = ["--lock-quarantine-scope", "all"];
+    let mut server = Server::start(Kind::Ours, &args);
+    let mut client = server.client();
+    let lease = client.line("LEASE.GRANT 86400000").int();
+    token(&client.line(&format!("LOCK.ACQUIRE leased a LEASE {lease}")));
+    token(&client.line("LOCK.ACQUIRE held a 86400000"));
+    assert!(client.line("SET plain a NX PX 86400000").is_ok());
+    let last = token(&client.line("LOCK.ACQUIRE released a 86400000"));
+    assert_eq!(client.line("LOCK.RELEASE released a").int(), 1);
+    wait_until_the_bound_is_zero(&server);
+    let mut client = crash_and_start(&mut server, &args);
+    assert!(token(&client.line("LOCK.ACQUIRE released b 10")) > last);
+    for _ in 0..2 {
+        for line in ["LOCK.ACQUIRE held b 10", "LOCK.ACQUIRE leased b 10", "SET plain b NX PX 10"] {
+            assert!(quarantine_ms(&client.line(line)) > 86_000_000, "{line}");
+        }
+        client = crash_and_start(&mut server, &args);
+    }
+}
+
+#[test]
+fn a_clean_stop_quarantines_a_long_lock_alone() {
+    let mut server = Server::start(Kind::Ours, &[]);
+    token(&server.client().line("LOCK.ACQUIRE held a 86400000"));
+    terminate(&mut server);
+    server.start_again(&[]).unwrap();
+    quarantine_ms(&server.client().line("LOCK.ACQUIRE held b 10"));
+    token(&server.client().line("LOCK.ACQUIRE other b 10"));
+}
+
+#[test]
+fn an_operator_ends_the_quarantine_as_the_error_says() {
+    let mut server = Server::start(Kind::Ours, &[]);
+    token(&server.client().line("LOCK.ACQUIRE k a 86400000"));
+    let mut client = crash_and_start(&mut server, &[]);
+    let (refusal, advice) = (client.line("LOCK.ACQUIRE k b 10"), "CONFIG SET lock-quarantine no");
+    assert!(refusal.text().contains(advice), "{refusal:?}");
+    assert!(client.line(advice).is_ok());
+    assert!(client.line("CONFIG SET lock-quarantine auto").is_ok());
+    assert_eq!(client.info("locks", "locks_quarantine_left_ms"), "0");
+    wait_until_the_bound_is_zero(&server);
+    token(&crash_and_start(&mut server, &[]).line("LOCK.ACQUIRE k b 10"));
+}
+
+#[test]
+fn changing_appendfsync_does_not_erase_the_quarantine() {
+    let mut server = Server::start(Kind::Ours, &[]);
+    token(&server.client().line("LOCK.ACQUIRE k a 60000"));
+    assert!(crash_and_start(&mut server, &JOURNAL).line("CONFIG SET appendfsync no").is_ok());
+    quarantine_ms(&crash_and_start(&mut server, &[]).line("LOCK.ACQUIRE k b 10"));
+}
+
 #[test]
 fn an_operator_may_say_how_long() {
     let Some(dir) = Dir::new() else { return };

@@ -322,7 +322,7 @@ impl Host for Replica<'_> {
         self.server()?.lock_holder(db, key, token)
     }
 
-    fn may_grant(&self, _grant: Grant) -> Result<(), CommandError> {
+    fn may_grant(&self, _grant: Grant<'_>) -> Result<(), CommandError> {
         // Never in quarantine: the log contains all earlier grants.
         Ok(())
     }

@@ -5,7 +5,7 @@ use holdfast_engine::effects::{Effects, EventClass, Wait};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{Options, integer, is};
 use holdfast_engine::handler::{Command, LeaseUse, Retold};
-use holdfast_engine::host::{Grant, GrantKind};
+use holdfast_engine::host::{Grant, GrantKind, GrantTarget};
 use holdfast_engine::keyspace::{View, locks};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
@@ -132,7 +132,8 @@ impl<'a> Wish<'a> {
     /// Asks the host whether it may grant the lock for `term` with a token up to `token`.
     fn ask(&self, view: &View<'_>, term: &Term, token: u64) -> Result<(), CommandError> {
         let lifetime_ms = term.ttl_ms.saturating_add(self.delay_ms.unwrap_or(0));
-        view.host().may_grant(Grant { kind: GrantKind::Native, lifetime_ms, token })
+        let target = GrantTarget::Key(self.key);
+        view.host().may_grant(Grant { kind: GrantKind::Native, target, lifetime_ms, token })
     }
 
     /// The reply if the lock is not available. With BLOCK, the effects say that the client waits.

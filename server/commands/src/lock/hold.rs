@@ -5,7 +5,7 @@ use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::is;
 use holdfast_engine::handler::{Command, Retold};
-use holdfast_engine::host::{Grant, GrantKind};
+use holdfast_engine::host::{Grant, GrantKind, GrantTarget};
 use holdfast_engine::keyspace::{View, locks};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
@@ -45,7 +45,8 @@ fn renew(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
     let lifetime_ms = ttl_ms.saturating_add(holder.delay_ms);
     let sooner = now.0.saturating_add(ttl_ms) < holder.expires_at.0;
     let (is_short, same) = (matches!(lock, Lock::Short(_)), token == holder.token);
-    view.host().may_grant(Grant { kind: GrantKind::Native, lifetime_ms, token })?;
+    let target = GrantTarget::Key(key);
+    view.host().may_grant(Grant { kind: GrantKind::Native, target, lifetime_ms, token })?;
     let expires_at = UnixMillis(now.0.saturating_add(ttl_ms));
     if holder.is_unconfirmed {
         confirm(view, key, owner, effects);

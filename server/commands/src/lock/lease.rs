@@ -14,7 +14,7 @@ use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::integer;
 use holdfast_engine::handler::{Command, LeaseUse, Merge, Retold, Spread};
-use holdfast_engine::host::{Grant, GrantKind};
+use holdfast_engine::host::{Grant, GrantKind, GrantTarget};
 use holdfast_engine::keyspace::{View, locks};
 use holdfast_engine::record::is_lock;
 use holdfast_engine::reply::{CommandResult, Reply};
@@ -61,7 +61,8 @@ fn number(n: u64) -> Reply {
 fn grant(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let ttl_ms = ttl_of(args[1], view.now(), "lease.grant")?;
     let token = view.locks().token() + 1;
-    view.host().may_grant(Grant { kind: GrantKind::Native, lifetime_ms: ttl_ms, token })?;
+    let target = GrantTarget::Lease(token);
+    view.host().may_grant(Grant { kind: GrantKind::Native, target, lifetime_ms: ttl_ms, token })?;
     // Ids come from the token counter, because it never returns the same number twice.
     let id = view.draw_token();
     if !view.locks().add_lease(id, ttl_ms, view.now()) {
@@ -101,7 +102,8 @@ fn renew(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
     let (id, now) = (id_of(args[1])?, view.now());
     let Some(lease) = view.locks().lease(id, now) else { return Ok(Reply::Nil) };
     let token = view.locks().token();
-    let grant = Grant { kind: GrantKind::Native, lifetime_ms: lease.ttl_ms, token };
+    let target = GrantTarget::Lease(id);
+    let grant = Grant { kind: GrantKind::Native, target, lifetime_ms: lease.ttl_ms, token };
     view.host().may_grant(grant)?;
     let from_now = UnixMillis(now.0.saturating_add(lease.ttl_ms));
     let expires_at = view.host().lease_floor().map_or(from_now, |floor| floor.max(from_now));

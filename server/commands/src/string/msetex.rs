@@ -5,7 +5,7 @@ use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{Options, integer, is};
-use holdfast_engine::host::{Grant, GrantKind};
+use holdfast_engine::host::{Grant, GrantKind, GrantTarget};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::record::StringValue;
 use holdfast_engine::reply::{CommandResult, Reply};
@@ -73,7 +73,10 @@ fn msetex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         // As with SET NX, these keys may be locks.
         let lifetime_ms = expires_at.ms_since(view.now());
         let token = view.locks().token();
-        view.host().may_grant(Grant { kind: GrantKind::Plain, lifetime_ms, token })?;
+        for [key, _] in pairs {
+            let target = GrantTarget::Key(key);
+            view.host().may_grant(Grant { kind: GrantKind::Plain, target, lifetime_ms, token })?;
+        }
     }
     for &[key, value] in pairs {
         let expires_at = match lifetime {

@@ -5,7 +5,7 @@ use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{ExpiryArg, ExpiryForm, Options, is};
 use holdfast_engine::handler::{Command, KeyUse, LeaseUse, Retold};
-use holdfast_engine::host::{Grant, GrantKind};
+use holdfast_engine::host::{Grant, GrantKind, GrantTarget};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::record::StringValue;
 use holdfast_engine::reply::{CommandResult, Reply};
@@ -206,7 +206,8 @@ fn set_with_options(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) 
     if let (Condition::Absent, Some(expires_at)) = (options.condition, until) {
         let lifetime_ms = expires_at.ms_since(view.now());
         let token = view.locks().token();
-        view.host().may_grant(Grant { kind: GrantKind::Plain, lifetime_ms, token })?;
+        let target = GrantTarget::Key(key);
+        view.host().may_grant(Grant { kind: GrantKind::Plain, target, lifetime_ms, token })?;
     }
     match (until, options.lifetime) {
         (Some(expires_at), _) => assign_until(view, (key, value), expires_at, effects)?,

@@ -88,12 +88,12 @@ pub(super) const SCRIPTS: &[Directive] = &[
 ];
 
 pub(super) const LOCKS: &[Directive] = &[
-    // Takes effect at the next start, because the quarantine is decided when the server starts.
     Directive::text("lock-quarantine", "auto").check(quarantine).about(
-        "How long no lock is granted after a start that may have forgotten locks. 'auto' \
-             waits for the longest lease that the data directory records, 'no' never waits, and \
+        "How long locks are refused after a start that may have forgotten some. 'auto' \
+             waits for the locks that the data directory records, 'no' never waits, and \
              a number waits that many milliseconds at every start, which a server with a \
-             replaced disk needs. A change applies from the next start.",
+             replaced disk needs. Setting 'no' also ends a running quarantine; other values \
+             apply from the next start.",
     ),
     Directive::one_of("lock-quarantine-scope", LOCK_SCOPES, "native")
         .about("Which locks the quarantine covers. 'all' includes SET NX PX."),

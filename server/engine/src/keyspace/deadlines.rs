@@ -9,7 +9,7 @@ use super::view::View;
 use crate::context::Context;
 use crate::effects::Effects;
 use crate::error::CommandError;
-use crate::host::Host;
+use crate::host::{GrantKind, Host};
 use crate::record::{Record, Value, is_lock, iterate};
 use crate::time::UnixMillis;
 use crate::value::{Object, lock};
@@ -113,22 +113,26 @@ impl Keyspace {
 }
 
 impl Keyspace {
-    /// Time until the last lock held at `now` ends if no hold is renewed, including lock-delays,
-    /// ms. With `plain`, every key with an expiry counts as a lock.
-    #[must_use]
-    pub fn longest_lock_ms(&self, now: UnixMillis, plain: bool) -> i64 {
-        let mut longest_ms = 0;
-        if !plain && lock::count() == 0 {
-            return longest_ms;
-        }
+    /// Calls `found` with the key, the kind and the remaining ms of each lock, including its
+    /// lock-delay. If `scope` is `Plain`, every other key with an expiry counts as such a lock.
+    ///
+    /// It waits for each shard in turn, so it sees the grants of commands that are already running.
+    pub fn each_lock(
+        &self,
+        now: UnixMillis,
+        scope: GrantKind,
+        mut found: impl FnMut(&[u8], GrantKind, i64),
+    ) {
+        let plain = scope == GrantKind::Plain;
         for db in self.dbs.iter().filter_map(std::sync::OnceLock::get) {
-            for table in db.tables() {
+            for table in db.tables().filter(|_| plain || lock::count() > 0) {
                 for record in iterate(&table).filter(|record| plain || is_lock(record)) {
-                    let left_ms = record.expires_at().map_or(0, |at| at.ms_since(now));
-                    longest_ms = longest_ms.max(left_ms);
+                    let kind = if is_lock(record) { GrantKind::Native } else { GrantKind::Plain };
+                    if let Some(left_ms @ 1..) = record.expires_at().map(|at| at.ms_since(now)) {
+                        found(record.key(), kind, left_ms);
+                    }
                 }
             }
         }
-        longest_ms
     }
 }

@@ -6,18 +6,27 @@
 //! did not record the remaining locks, grants are refused for that long with
 //! `QUARANTINE <ms left>`. The same file holds an upper bound on the tokens given out, reserved in
 //! blocks, so that no token is given twice.
+//!
+//! A long lock must not keep that bound high. So the held locks are scanned soon after such a grant,
+//! and the file then names the long ones, whose quarantine concerns no other lock.
 
+mod bounds;
 mod file;
+mod forgotten;
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::{Acquire, Release, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
-use file::{State, Stop};
+pub use bounds::HeldLocks;
+use bounds::{LONG_MS, Window, rounded_up};
+use file::{Names, State, Stop};
+use forgotten::Forgotten;
 use holdfast_engine::CommandError;
 use holdfast_engine::host::{Grant, GrantKind};
+use parking_lot::Mutex;
 
 use crate::claim::Claims;
 
@@ -26,6 +35,14 @@ const RESERVED_AHEAD: u64 = 1 << 20;
 /// Reserve again once fewer than this many tokens are left: concurrent grants check first and take
 /// their tokens later.
 const RESERVED_MIN: u64 = 1 << 12;
+/// The least time between two scans, each of which may make the next long grant write the file.
+const SCAN_PAUSE_MIN_US: u64 = 2_000_000;
+/// The pause is this many times as long as the scan, so that scans take at most 1 % of a core.
+const SCAN_PAUSE_FACTOR: u64 = 100;
+
+/// The end of the error `QUARANTINE`.
+pub const HOW_TO_END: &str =
+    "if their holders have stopped, CONFIG SET lock-quarantine no ends the quarantine";
 
 /// The value of `lock-quarantine`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,19 +83,22 @@ pub struct Quarantine {
     opened: AtomicBool,
     /// Whether every grant is written to a journal that is synced before the reply.
     journaled: AtomicBool,
-    /// End of the quarantine in monotonic µs; 0 once it is over, `u64::MAX` during a shutdown.
-    ends_us: AtomicU64,
-    /// End of the quarantine before `refuse` replaced it.
-    would_end_us: AtomicU64,
+    forgotten: OnceLock<Forgotten>,
+    /// Whether `forgotten` no longer counts: its locks have expired, or an operator has said so.
+    is_over: AtomicBool,
+    /// Whether the server is shutting down.
+    is_closing: AtomicBool,
     /// Whether the final snapshot, after which nothing changes, contains every lock.
     saved: AtomicBool,
-    /// Upper bound on disk of the lifetime of any lock.
+    /// Upper bound on disk of the lifetime of any lock that the file does not name.
     lifetime_ms: AtomicI64,
     /// Upper bound on disk of the tokens given out.
     tokens: AtomicU64,
-    /// The longest lifetime granted in the current window, see [`Quarantine::lower`].
+    /// The longest lifetime granted since [`Quarantine::lower`] last looked.
     longest_ms: AtomicI64,
+    /// Grants lock this while they hold a shard, so it is never held during a scan.
     writer: Mutex<Writer>,
+    history: Mutex<History>,
     /// Claims the data directory before the first write. Unset in unit tests.
     claims: OnceLock<Arc<Claims>>,
 }
@@ -88,14 +108,24 @@ struct Writer {
     dir: PathBuf,
     /// Whether the file existed when the server started.
     existed: bool,
-    window_began_us: u64,
+    /// Whether this run has written it.
+    has_written: bool,
+    /// The locks of this run that outlast the bound.
+    held: Names,
+    /// The named locks of earlier runs, as of the last call of [`Quarantine::lower`].
+    forgotten: Names,
+}
+
+/// What [`Quarantine::lower`] remembers of the grants.
+#[derive(Debug, Default)]
+struct History {
+    all: Window,
+    /// Keeps the bound from falling between the grants of ordinary locks.
+    short: Window,
+    next_scan_us: u64,
 }
 
 impl Quarantine {
-    fn writer(&self) -> MutexGuard<'_, Writer> {
-        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether any server has granted native locks in `dir`.
     #[must_use]
     pub fn was_used(dir: &Path) -> bool {
@@ -117,23 +147,26 @@ impl Quarantine {
         now_us: u64,
     ) -> io::Result<(i64, u64)> {
         let state = file::read(dir).map_err(|error| told(&file::path(dir), &error))?;
-        let left_ms = match (policy, recovery, state) {
-            (Policy::No, ..) => 0,
-            (Policy::Millis(ms), ..) => ms,
-            (Policy::Auto, _, None) => 0,
-            (Policy::Auto, Recovery::Complete, Some(state)) if state.stop == Stop::Journaled => 0,
-            (Policy::Auto, _, Some(state)) => state.lifetime_ms,
+        let (existed, tokens) = (state.is_some(), state.as_ref().map_or(0, |state| state.tokens));
+        let (any_ms, names) = match (policy, recovery, state) {
+            (Policy::No, ..) | (Policy::Auto, _, None) => (0, Names::new()),
+            (Policy::Millis(ms), ..) => (ms, Names::new()),
+            (Policy::Auto, Recovery::Complete, Some(state)) if state.stop == Stop::Journaled => {
+                (0, state.forgotten)
+            }
+            (Policy::Auto, _, Some(State { lifetime_ms, held, mut forgotten, .. })) => {
+                for (name, ms) in held {
+                    forgotten.entry(name).and_modify(|other| *other = ms.max(*other)).or_insert(ms);
+                }
+                (lifetime_ms, forgotten)
+            }
         };
-        let tokens = state.map_or(0, |state| state.tokens);
-        {
-            let mut writer = self.writer();
-            writer.dir = dir.to_owned();
-            writer.existed = state.is_some();
-            writer.window_began_us = now_us;
-        }
+        *self.writer.lock() =
+            Writer { dir: dir.to_owned(), existed, forgotten: names.clone(), ..Writer::default() };
+        let forgotten = Forgotten { started_us: now_us, any_ms, names, last_lease: tokens };
+        let left_ms = forgotten.last_left_ms(now_us);
         if left_ms > 0 {
-            let left_us = u64::try_from(left_ms).unwrap_or(0).saturating_mul(1000);
-            self.ends_us.store(now_us.saturating_add(left_us).max(1), Release);
+            let _ = self.forgotten.set(forgotten);
         }
         // Loaded locks count as granted by this run: a crash may forget them too.
         self.longest_ms.store(held_ms, SeqCst);
@@ -164,10 +197,31 @@ impl Quarantine {
         Ok(())
     }
 
-    /// Remaining time of the quarantine in ms, rounded up.
+    /// Whether there is a file, which no other server uses.
+    fn owns_file(&self, writer: &Writer) -> bool {
+        (writer.existed || writer.has_written)
+            && self.claims.get().is_none_or(|claims| claims.holds(&writer.dir))
+    }
+
+    fn forgotten(&self) -> Option<&Forgotten> {
+        self.forgotten.get().filter(|_| !self.is_over.load(Acquire))
+    }
+
+    /// The time in ms until the last lock leaves the quarantine.
     #[must_use]
     pub fn left_ms(&self, now_us: u64) -> u64 {
-        self.ends_us.load(Acquire).saturating_sub(now_us).div_ceil(1000)
+        self.forgotten().map_or(0, |locks| locks.last_left_ms(now_us).unsigned_abs())
+    }
+
+    /// The time in ms for which the quarantine covers every lock.
+    #[must_use]
+    pub fn left_for_all_ms(&self, now_us: u64) -> i64 {
+        self.forgotten().map_or(0, |locks| locks.any_left_ms(now_us))
+    }
+
+    /// Ends the quarantine.
+    pub fn end(&self) {
+        self.is_over.store(true, Release);
     }
 
     /// Checks that a lock may be granted. Before it returns, the lifetime and the token are covered
@@ -175,14 +229,24 @@ impl Quarantine {
     ///
     /// # Errors
     /// `QUARANTINE <ms left>`; `MISCONF …` when the data directory cannot be written.
-    pub fn may_grant(&self, grant: Grant, now_us: impl Fn() -> u64) -> Result<(), CommandError> {
+    pub fn may_grant(
+        &self,
+        grant: Grant<'_>,
+        now_us: impl Fn() -> u64,
+    ) -> Result<(), CommandError> {
         if !self.opened.load(Acquire) {
             return Ok(());
         }
-        if self.ends_us.load(Acquire) != 0 {
-            self.check_over(now_us())?;
+        if self.is_closing.load(Acquire) {
+            return Err(CommandError::known("QUARANTINE 1000 the server is shutting down"));
         }
-        let Grant { kind, lifetime_ms, token } = grant;
+        let Grant { kind, target, lifetime_ms, token } = grant;
+        if let Some(left_ms @ 1..) = self.forgotten().map(|locks| locks.left_ms(target, now_us())) {
+            return Err(CommandError::new(format!(
+                "QUARANTINE {left_ms} locks granted before the restart may still be held; \
+                 {HOW_TO_END}"
+            )));
+        }
         // Record the lifetime before checking it against the bound: `lower` relies on this order.
         if self.longest_ms.load(SeqCst) < lifetime_ms {
             self.longest_ms.fetch_max(lifetime_ms, SeqCst);
@@ -196,23 +260,10 @@ impl Quarantine {
         self.promise(lifetime_ms, token)
     }
 
-    #[cold]
-    fn check_over(&self, now_us: u64) -> Result<(), CommandError> {
-        match self.left_ms(now_us) {
-            0 => {
-                self.ends_us.store(0, Release);
-                Ok(())
-            }
-            left_ms => Err(CommandError::new(format!(
-                "QUARANTINE {left_ms} locks granted before the restart may still be held"
-            ))),
-        }
-    }
-
     /// Raises the bounds on disk to cover this lifetime and this token.
     #[cold]
     fn promise(&self, lifetime_ms: i64, token: u64) -> Result<(), CommandError> {
-        let writer = self.writer();
+        let mut writer = self.writer.lock();
         let before = (self.lifetime_ms.load(Acquire), self.tokens.load(Acquire));
         let enough = token.saturating_add(RESERVED_MIN) <= before.1;
         if lifetime_ms <= before.0 && enough {
@@ -222,7 +273,7 @@ impl Quarantine {
         let lifetime_ms = lifetime_ms.max(self.longest_ms.load(SeqCst));
         let lifetime_ms = if lifetime_ms <= before.0 { before.0 } else { rounded_up(lifetime_ms) };
         let tokens = if enough { before.1 } else { before.1.max(token) + RESERVED_AHEAD };
-        self.write(&writer, State { stop: self.stop(), lifetime_ms, tokens })
+        self.write(&mut writer, self.stop(), lifetime_ms, tokens)
             .map_err(|error| CommandError::new(format!("MISCONF locks cannot be granted: {error}")))
     }
 
@@ -236,66 +287,133 @@ impl Quarantine {
     /// # Errors
     /// When the file cannot be written.
     pub fn set_journaled(&self, journaled: bool) -> io::Result<()> {
-        let writer = self.writer();
+        let mut writer = self.writer.lock();
         let changed = self.journaled.swap(journaled, Release) != journaled;
-        let ours = self.claims.get().is_none_or(|claims| claims.holds(&writer.dir));
-        let opened = self.opened.load(Acquire) && ours;
-        if !changed || !opened || file::read(&writer.dir)?.is_none() {
+        // The file of the last run stays true until this run grants a lock, and must keep its bound.
+        if !changed || !self.owns_file(&writer) || !writer.has_written && self.forgotten().is_some()
+        {
             return Ok(());
         }
-        let lifetime_ms = self.lifetime_ms.load(Acquire);
-        self.write(
-            &writer,
-            State { stop: self.stop(), lifetime_ms, tokens: self.tokens.load(Acquire) },
-        )
+        self.rewrite(&mut writer)
     }
 
-    fn write(&self, writer: &Writer, state: State) -> io::Result<()> {
-        let path = file::path(&writer.dir);
-        self.claim(writer).map_err(|error| told(&path, &error))?;
-        file::write(&writer.dir, state).map_err(|error| told(&path, &error))?;
-        self.lifetime_ms.store(state.lifetime_ms, Release);
-        self.tokens.store(state.tokens, Release);
+    /// Writes the present bounds, which must also cover the loaded locks.
+    fn rewrite(&self, writer: &mut Writer) -> io::Result<()> {
+        let lifetime_ms = self.lifetime_ms.load(Acquire).max(self.longest_ms.load(SeqCst));
+        self.write(writer, self.stop(), rounded_up(lifetime_ms), self.tokens.load(Acquire))
+    }
+
+    fn write(
+        &self,
+        writer: &mut Writer,
+        stop: Stop,
+        lifetime_ms: i64,
+        tokens: u64,
+    ) -> io::Result<()> {
+        let (held, forgotten) = (writer.held.clone(), writer.forgotten.clone());
+        let state = State { stop, lifetime_ms, tokens, held, forgotten };
+        let written = self.claim(writer).and_then(|()| file::write(&writer.dir, &state));
+        written.map_err(|error| told(&file::path(&writer.dir), &error))?;
+        writer.has_written = true;
+        self.lifetime_ms.store(lifetime_ms, Release);
+        self.tokens.store(tokens, Release);
         Ok(())
     }
 
-    /// Lowers the bound on lock lifetimes to the longest grant of the last window. A window lasts
-    /// as long as the bound, so locks granted before it have expired when it ends. To be called
-    /// periodically.
-    pub fn lower(&self, now_us: u64) {
-        if !self.opened.load(Acquire) || self.ends_us.load(Acquire) != 0 {
+    /// Lowers the bounds on disk to the locks that may still be held. To be called periodically.
+    ///
+    /// `scan` gets the longest lifetime that a held lock may have been granted for, and returns the
+    /// held locks if it can. Invariant: it waits for the commands that have passed `may_grant`.
+    pub fn lower(&self, now_us: impl Fn() -> u64, scan: impl FnOnce(i64) -> Option<HeldLocks>) {
+        let Some(mut history) = self.history.try_lock() else { return };
+        if !self.opened.load(Acquire) || self.left_for_all_ms(now_us()) > 0 {
             return;
         }
-        let mut writer = self.writer();
-        let mark_ms = self.lifetime_ms.load(Acquire);
-        let window_us = u64::try_from(mark_ms).unwrap_or(0).saturating_mul(1000);
-        if mark_ms == 0 || now_us.saturating_sub(writer.window_began_us) <= window_us {
-            return;
-        }
-        writer.window_began_us = now_us;
-        let longest_ms = self.longest_ms.swap(0, SeqCst);
-        let lifetime_ms = if longest_ms == 0 { 0 } else { rounded_up(longest_ms) };
-        if lifetime_ms >= mark_ms {
-            return;
-        }
-        // From here grants check the new bound. Those that checked the old one have already
-        // recorded their lifetime in `longest_ms`.
-        self.lifetime_ms.store(lifetime_ms, SeqCst);
-        if self.longest_ms.load(SeqCst) > lifetime_ms {
-            self.lifetime_ms.store(mark_ms, SeqCst);
-            return;
-        }
-        let state = State { stop: self.stop(), lifetime_ms, tokens: self.tokens.load(Acquire) };
-        if let Err(error) = self.write(&writer, state) {
+        let lowered = self.expire_forgotten(now_us()).and_then(|()| {
+            let bounds = self.find_bounds(&mut history, now_us, scan);
+            bounds.map_or(Ok(()), |(lifetime_ms, held)| self.replace_bounds(lifetime_ms, held))
+        });
+        if let Err(error) = lowered {
             tracing::warn!("the bound on lock lifetimes was not lowered: {error}");
         }
     }
 
+    /// Takes the time that has been waited out of the file, so that the next run does not wait again.
+    fn expire_forgotten(&self, now_us: u64) -> io::Result<()> {
+        if self.forgotten.get().is_none() {
+            return Ok(());
+        }
+        let mut names = self.forgotten().map(|locks| locks.names_left(now_us)).unwrap_or_default();
+        names.values_mut().for_each(|ms| *ms = rounded_up(*ms));
+        if names.is_empty() {
+            self.end();
+        }
+        let mut writer = self.writer.lock();
+        let is_current = writer.has_written && writer.forgotten == names;
+        if is_current || !self.owns_file(&writer) || self.is_closing.load(Acquire) {
+            return Ok(());
+        }
+        writer.forgotten = names;
+        self.rewrite(&mut writer)
+    }
+
+    /// Returns a bound and the locks that outlast it, unless the present ones cannot be improved now.
+    fn find_bounds(
+        &self,
+        history: &mut History,
+        now_us: impl Fn() -> u64,
+        scan: impl FnOnce(i64) -> Option<HeldLocks>,
+    ) -> Option<(i64, Names)> {
+        let (has_written, has_names) = {
+            let writer = self.writer.lock();
+            (writer.has_written, !writer.held.is_empty())
+        };
+        // Until the first write, `longest_ms` keeps the loaded locks for it.
+        if !has_written || now_us() < history.next_scan_us {
+            return None;
+        }
+        let granted_ms = rounded_up(self.longest_ms.swap(0, SeqCst));
+        let began_us = now_us();
+        let all_ms = history.all.advance(granted_ms, began_us);
+        let short_ms = if granted_ms <= LONG_MS { granted_ms } else { 0 };
+        let floor_ms = history.short.advance(short_ms, began_us).max(granted_ms);
+        let is_useful = |bound_ms| has_names || bound_ms < self.lifetime_ms.load(Acquire);
+        if all_ms <= LONG_MS {
+            return is_useful(all_ms).then(|| (all_ms, Names::new()));
+        }
+        let held = if is_useful(floor_ms) { scan(all_ms) } else { None };
+        let pause_us = now_us().saturating_sub(began_us) * SCAN_PAUSE_FACTOR;
+        history.next_scan_us = began_us + pause_us.max(SCAN_PAUSE_MIN_US);
+        let (bound_ms, mut names) = held?.split(floor_ms);
+        names.values_mut().for_each(|ms| *ms = rounded_up(*ms));
+        Some((rounded_up(bound_ms), names))
+    }
+
+    fn replace_bounds(&self, lifetime_ms: i64, held: Names) -> io::Result<()> {
+        let mut writer = self.writer.lock();
+        if self.is_closing.load(Acquire) {
+            return Ok(());
+        }
+        // From here grants check the new bound. Those that checked the old one have already
+        // recorded their lifetime in `longest_ms`.
+        let before_ms = self.lifetime_ms.fetch_min(lifetime_ms, SeqCst);
+        let lifetime_ms = lifetime_ms.max(rounded_up(self.longest_ms.load(SeqCst)));
+        self.lifetime_ms.store(lifetime_ms.min(before_ms), SeqCst);
+        if lifetime_ms == before_ms && held == writer.held {
+            return Ok(());
+        }
+        writer.held = held;
+        let written = self.write(&mut writer, self.stop(), lifetime_ms, self.tokens.load(Acquire));
+        if written.is_err() {
+            // The next write has these names, so it needs this bound.
+            self.longest_ms.fetch_max(lifetime_ms, SeqCst);
+        }
+        written
+    }
+
     /// Refuses every grant from now on, because the server is shutting down.
     pub fn refuse(&self) {
-        if self.opened.load(Acquire) && self.ends_us.load(Acquire) != u64::MAX {
-            self.would_end_us.store(self.ends_us.swap(u64::MAX, Release), Release);
-        }
+        self.is_closing.store(true, Release);
     }
 
     /// Records that the final snapshot, after which nothing changes, contains every lock.
@@ -309,30 +427,24 @@ impl Quarantine {
         self.saved.load(Acquire)
     }
 
-    /// Records a clean stop: the remaining time of the longest lock, which the next run must wait
-    /// for, and the last token. Writes nothing if no lock was ever granted.
-    pub fn close(&self, left_ms: i64, token: u64, now_us: u64) {
-        let writer = self.writer();
-        let ours = self.claims.get().is_none_or(|claims| claims.holds(&writer.dir));
-        let granted = || !file::read(&writer.dir).is_ok_and(|state| state.is_none());
-        if !self.opened.load(Acquire) || !ours || !granted() {
+    /// Records a clean stop: the locks that the next run must wait for, and the last token. Writes
+    /// nothing if no lock was ever granted.
+    pub fn close(&self, held: &HeldLocks, token: u64, now_us: u64) {
+        let mut writer = self.writer.lock();
+        if !self.owns_file(&writer) {
             return;
         }
         // Locks of an earlier run may last longer than those of this one.
-        let waits_us = self.would_end_us.load(Acquire).saturating_sub(now_us);
-        let left_ms = left_ms.max(i64::try_from(waits_us.div_ceil(1000)).unwrap_or(i64::MAX));
+        let (left_ms, names) =
+            held.split(held.longest_short_ms().max(self.left_for_all_ms(now_us)));
+        writer.held = names;
+        writer.forgotten =
+            self.forgotten().map(|locks| locks.names_left(now_us)).unwrap_or_default();
         let tokens = token.max(self.tokens.load(Acquire).saturating_sub(RESERVED_AHEAD));
-        let state = State { stop: Stop::Clean, lifetime_ms: left_ms, tokens };
-        if let Err(error) = self.write(&writer, state) {
+        if let Err(error) = self.write(&mut writer, Stop::Clean, left_ms, tokens) {
             tracing::warn!("the clean stop was not recorded for the locks: {error}");
         }
     }
-}
-
-/// Rounds `ms` up by at most an eighth, so that slowly growing lifetimes cost few writes.
-fn rounded_up(ms: i64) -> i64 {
-    let step = 1 << (63 - ms.max(8).leading_zeros()).saturating_sub(3);
-    ms.checked_add(step - 1).map_or(i64::MAX, |ms| ms / step * step)
 }
 
 fn told(path: &Path, error: &io::Error) -> io::Error {
