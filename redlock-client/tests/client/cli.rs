@@ -4,6 +4,10 @@
 //! Runs against Holdfast. Tests that need no token run against redis-server
 //! too.
 
+mod jobs;
+mod shell;
+mod terminals;
+
 use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::{Duration, Instant};
@@ -269,9 +273,17 @@ async fn a_list_of_nodes_may_have_spaces_and_a_stray_url_is_not_repeated() {
         let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast-lock"));
         command.args(args).args(["job", "--", "true"]).output().await.unwrap()
     };
-    let list = format!("{}, {}", servers[0].url(), servers[1].url());
+    let list = format!("{}, {},", servers[0].url(), servers[1].url());
     let output = run(&["--node-timeout", "10s", "--nodes", &list]).await;
     assert!(output.status.success(), "{output:?}");
+    let stray = servers[1].url().replace("//", "//:hunter2@");
+    for rest in [&[&stray, "job", "--", "true"][..], &[&stray, "--", "true"]] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_holdfast-lock"));
+        let output = command.args(["--nodes", &list]).args(rest).output().await.unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(64));
+        assert!(!errors.contains("hunter2"), "{errors}");
+    }
     let output = run(&["--nodes", "redis://a,", "redis://b,", "redis://:hunter2@c"]).await;
     assert_eq!(output.status.code(), Some(64));
     assert!(!String::from_utf8_lossy(&output.stderr).contains("hunter2"), "{output:?}");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Parser;
 use clap::builder::NonEmptyStringValueParser;
 
-use crate::NODES_VARIABLE;
+const NODES_VARIABLE: &str = "HOLDFAST_NODES";
 
 const AFTER_HELP: &str = "\
 The environment of the command has HOLDFAST_LOCK, the name of the lock, and HOLDFAST_TOKEN, the
@@ -14,14 +14,14 @@ fencing token. Redis and Valkey give no token. A lock is a lease: a machine that
 wake up when somebody else holds it. Where that would do harm, send the token with every read and
 write, and let the resource refuse tokens smaller than the greatest it has seen.
 
-The lock is renewed while the command runs. If it is lost, the command gets SIGTERM, and SIGKILL
-after --grace. If this program is killed, the command gets SIGKILL at once. Its children are stopped
-too, unless standard input is a terminal: then only the command itself is stopped.
+The lock is renewed until the command and all its processes have ended, except daemons that have
+called setsid. If it cannot be renewed, they get SIGTERM, and SIGKILL after --grace, both before the
+lock expires. If this program is killed, they get SIGKILL at once.
 
 Exit status: that of the command, 128 + n if signal n ended it, or
    64  the command line is invalid
    69  too few servers could be reached, or they are in quarantine after a restart
-   74  the lock was lost while the command ran
+   74  the lock was lost, or about to be, while the command ran
    75  somebody else holds the lock, and the time to wait is over
   126  the command cannot be run
   127  the command was not found
@@ -54,9 +54,14 @@ pub(crate) struct Options {
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub(crate) wait: Option<Duration>,
 
-    /// Time from SIGTERM to SIGKILL for the command when the lock is lost
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
-    pub(crate) grace: Duration,
+    /// Time from SIGTERM to SIGKILL when the lock cannot be renewed. It is shortened if it does
+    /// not fit the TTL [default: 3s with the default TTL, at most 5s]
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    pub(crate) grace: Option<Duration>,
+
+    /// Release the lock when the command itself ends, even if processes that it started go on
+    #[arg(long)]
+    pub(crate) no_wait_for_children: bool,
 
     /// Time limit for the answer of one server [default: 50ms, 2s for a cluster]
     #[arg(long, value_name = "TIME", value_parser = duration)]
@@ -93,8 +98,12 @@ impl Options {
         if !self.nodes.is_empty() {
             return self.nodes.iter().flat_map(|list| split_urls(list)).collect();
         }
-        let given = std::env::var(NODES_VARIABLE).unwrap_or_default();
-        split_urls(&given).into_iter().filter(|url| !url.is_empty()).collect()
+        split_urls(&std::env::var(NODES_VARIABLE).unwrap_or_default())
+    }
+
+    /// Whether the shell has split a list of nodes at a space, so that its last URL became the name.
+    pub(crate) fn has_url_for_name(&self) -> bool {
+        self.nodes.iter().any(|list| list.ends_with(',')) && begins_url(&self.name)
     }
 
     /// Whether nobody else can hold the lock at the same time.
@@ -113,12 +122,8 @@ impl Options {
 }
 
 /// Splits a list at the commas between its URLs. Other commas belong to a password, or separate the
-/// hosts of Sentinels. A comma at the end gives an empty URL.
+/// hosts of Sentinels.
 fn split_urls(list: &str) -> Vec<String> {
-    let begins_url = |piece: &str| {
-        let scheme = piece.trim_start().split_once("://").map(|(scheme, _)| scheme);
-        scheme.is_some_and(|scheme| scheme.chars().all(|c| c.is_ascii_alphabetic() || c == '+'))
-    };
     let mut urls: Vec<String> = Vec::new();
     for piece in list.split(',') {
         match urls.last_mut() {
@@ -126,13 +131,13 @@ fn split_urls(list: &str) -> Vec<String> {
             _ => urls.push(piece.to_owned()),
         }
     }
-    let mut urls: Vec<String> =
-        urls.iter().map(|url| url.trim_end_matches([',', ' ']).trim().to_owned()).collect();
-    if list.trim_end().ends_with(',') {
-        // The shell may have taken the next URL for the name of the lock.
-        urls.push(String::new());
-    }
-    urls
+    let trimmed = urls.iter().map(|url| url.trim_matches(|c: char| c == ',' || c.is_whitespace()));
+    trimmed.filter(|url| !url.is_empty()).map(str::to_owned).collect()
+}
+
+fn begins_url(text: &str) -> bool {
+    let scheme = text.trim_start().split_once("://").map(|(scheme, _)| scheme);
+    scheme.is_some_and(|scheme| scheme.chars().all(|c| c.is_ascii_alphabetic() || c == '+'))
 }
 
 /// Far below the servers' limit of 4096 bytes. A path may be long.
@@ -174,7 +179,7 @@ mod tests {
         assert_eq!(split_urls(" redis://a , redis://b"), ["redis://a", "redis://b"]);
         let urls = ["redis://:x,,y@a", "redis+sentinel://b, c/main", "unix:///s"];
         assert_eq!(split_urls(&urls.join(",")), urls);
-        assert_eq!(split_urls("redis://a,"), ["redis://a", ""]);
+        assert_eq!(split_urls(",redis://a,, redis://b,\n"), ["redis://a", "redis://b"]);
     }
 
     #[test]
