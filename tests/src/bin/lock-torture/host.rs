@@ -57,7 +57,7 @@ impl Keeping {
         }
     }
 
-    const fn args(self) -> &'static [&'static str] {
+    pub(crate) const fn args(self) -> &'static [&'static str] {
         match self {
             Self::Memory | Self::Raft => &[],
             Self::EverySecond => &["--appendonly", "yes", "--appendfsync", "everysec"],

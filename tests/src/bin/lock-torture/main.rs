@@ -8,7 +8,7 @@
 //! Rules: at most one holder at a time, by the holders' own deadlines; tokens are unique and in the
 //! order of the grants; a register that checks tokens loses no acknowledged write; no lock outlives
 //! its TTL after its owner has died; locks can be acquired soon after a fault; a repeated request
-//! has one effect.
+//! has one effect. Then [`work`] judges whole process trees under `holdfast-lock`.
 #![allow(clippy::print_stdout)]
 
 mod check;
@@ -20,6 +20,7 @@ mod proxy;
 mod rig;
 mod scenario;
 mod store;
+mod work;
 mod worker;
 
 use std::process::ExitCode;
@@ -40,7 +41,7 @@ struct Arguments {
 /// The options of a run.
 #[derive(clap::Args, Debug, Clone)]
 struct Plan {
-    /// How long faults are inflicted
+    /// How long faults are inflicted, in each part
     #[arg(long, default_value_t = 30)]
     seconds: u64,
     /// Seed of the random choices. It is printed, so that a run can be repeated
@@ -64,6 +65,24 @@ struct Plan {
     /// Break this first. The run then succeeds if a violation is found
     #[arg(long, value_enum)]
     mutant: Option<Mutant>,
+    /// Run only this part [default: both; leases with --only or --mutant]
+    #[arg(long, value_enum, conflicts_with = "mutant")]
+    part: Option<Part>,
+    /// Delay each way between the hosts of the work, in ms
+    #[arg(long, default_value_t = 1)]
+    delay_ms: u16,
+    /// Number of tasks in a burst
+    #[arg(long, default_value_t = 800)]
+    burst: usize,
+}
+
+/// What a run judges.
+#[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
+enum Part {
+    /// The deadlines and tokens of the library's clients, on loopback.
+    Leases,
+    /// The processes under holdfast-lock, in network namespaces.
+    Work,
 }
 
 /// A defect that makes locks unsafe.
@@ -82,6 +101,9 @@ enum Role {
     /// One client, started by the rig
     #[command(hide = true)]
     Worker(worker::Orders),
+    /// The client of a burst
+    #[command(hide = true)]
+    Burst(work::burst::Burst),
 }
 
 fn main() -> ExitCode {
@@ -100,30 +122,18 @@ fn main() -> ExitCode {
             runtime.block_on(worker::run(orders));
             ExitCode::SUCCESS
         }
+        Some(Role::Burst(burst)) => match runtime.block_on(burst.run()) {
+            Ok(()) => ExitCode::SUCCESS,
+            Err(error) => {
+                eprintln!("{error}");
+                ExitCode::FAILURE
+            }
+        },
         None => run(&arguments.plan, &runtime),
     }
 }
 
-fn run(plan: &Plan, runtime: &tokio::runtime::Runtime) -> ExitCode {
-    if plan.mutant.is_some() && plan.servers == host::Servers::Raft {
-        eprintln!("lock-torture: the mutants are of independent servers");
-        return ExitCode::FAILURE;
-    }
-    let seed = plan.seed.unwrap_or_else(|| clock::now_ns() % 1_000_000);
-    println!(
-        "lock-torture: {} servers, {} clients, {} s of faults, seed {seed}{}",
-        plan.nodes,
-        plan.clients,
-        plan.seconds,
-        plan.mutant.map_or_else(String::new, |mutant| format!(", mutant {mutant:?}"))
-    );
-    let mut rig = match rig::Rig::start(plan, seed, runtime) {
-        Ok(rig) => rig,
-        Err(error) => {
-            eprintln!("lock-torture: the rig did not start: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
+fn judge_leases(plan: &Plan, mut rig: rig::Rig) -> Vec<String> {
     let mut violations = scenario::repeated_request(&mut rig);
     violations.extend(match plan.mutant {
         Some(Mutant::NoQuarantine) => scenario::forgetful_servers(&mut rig),
@@ -143,6 +153,36 @@ fn run(plan: &Plan, runtime: &tokio::runtime::Runtime) -> ExitCode {
     let report = check::judge(&rig.history(), &rig.registers(), plan.mutant);
     print!("{}", report.table(rig.faults()));
     violations.extend(report.violations);
+    violations
+}
+
+fn run(plan: &Plan, runtime: &tokio::runtime::Runtime) -> ExitCode {
+    if plan.mutant.is_some() && plan.servers == host::Servers::Raft {
+        eprintln!("lock-torture: the mutants are of independent servers");
+        return ExitCode::FAILURE;
+    }
+    let seed = plan.seed.unwrap_or_else(|| clock::now_ns() % 1_000_000);
+    println!(
+        "lock-torture: {} servers, {} clients, {} s of faults, seed {seed}{}",
+        plan.nodes,
+        plan.clients,
+        plan.seconds,
+        plan.mutant.map_or_else(String::new, |mutant| format!(", mutant {mutant:?}"))
+    );
+    let part = plan.part.or((plan.mutant.is_some() || plan.only.is_some()).then_some(Part::Leases));
+    let mut violations = Vec::new();
+    if part != Some(Part::Work) {
+        match rig::Rig::start(plan, seed, runtime) {
+            Ok(rig) => violations = judge_leases(plan, rig),
+            Err(error) => {
+                eprintln!("lock-torture: the rig did not start: {error}");
+                return ExitCode::FAILURE;
+            }
+        }
+    }
+    if part != Some(Part::Leases) {
+        violations.extend(work::run(plan, seed));
+    }
     for violation in &violations {
         println!("VIOLATION: {violation}");
     }
