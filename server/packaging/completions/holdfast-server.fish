@@ -65,7 +65,7 @@ complete --command holdfast-server --long-option busy-reply-threshold --require-
 complete --command holdfast-server --long-option busy-reply-scope --exclusive --arguments 'keys all' --description 'Who gets BUSY'
 complete --command holdfast-server --long-option lua-instruction-limit --require-parameter --description 'Instructions that a script may run, 0 for no limit'
 complete --command holdfast-server --long-option lua-memory-limit --require-parameter --description 'Bytes that a script'\''s heap may take, 0 for no limit'
-complete --command holdfast-server --long-option lock-quarantine --require-parameter --description 'How long no lock is granted after a start that may have forgotten locks'
+complete --command holdfast-server --long-option lock-quarantine --require-parameter --description 'How long locks are refused after a start that may have forgotten some'
 complete --command holdfast-server --long-option lock-quarantine-scope --exclusive --arguments 'native all' --description 'Which locks the quarantine covers'
 complete --command holdfast-server --long-option lock-token-floor --require-parameter --description 'Lower bound for fencing tokens'
 complete --command holdfast-server --long-option hash-max-listpack-entries --require-parameter --description 'Maximum fields of a hash in the compact encoding'

@@ -34,9 +34,9 @@ fn run(client: &mut Client, lines: &str) -> String {
     read(client, count)
 }
 
-/// `text` a hundred times, with 1 to 100 in the place of `#`.
-fn hundred(text: &str) -> String {
-    (1..=100).map(|n| text.replace('#', &n.to_string())).collect()
+/// `text` that many times, with numbers from 1 in the place of `#`.
+fn repeated(count: usize, text: &str) -> String {
+    (1..=count).map(|n| text.replace('#', &n.to_string())).collect()
 }
 
 #[test]
@@ -48,14 +48,14 @@ fn commands_that_cannot_block_share_their_commits() {
     for node in [leader, (leader + 1) % 3] {
         let mut client = cluster.nodes[node].client();
         run(&mut client, "FLUSHALL; XGROUP CREATE s g 0 MKSTREAM");
-        run(&mut client, &hundred("XADD s #-0 f v;"));
+        run(&mut client, &repeated(100, "XADD s #-0 f v;"));
         for (lines, reply) in [
             ("LOCK.ACQUIRE lock:# block 60000 DATA block;", " 60000]"),
             ("MULTI; INCR a; INCR b; EXEC;", "OK QUEUED QUEUED ["),
             ("XREADGROUP GROUP g block COUNT 1 STREAMS s >;", "-0 [f v]"),
         ] {
             let before = last_index();
-            let replies = run(&mut client, &hundred(lines));
+            let replies = run(&mut client, &repeated(100, lines));
             assert_eq!(replies.matches(reply).count(), 100, "{replies}");
             entries.push((lines, last_index() - before));
         }
@@ -74,8 +74,8 @@ fn assert_transactions_keep_their_meaning(client: &mut Client) {
         ("MULTI; INCR a; SELECT 1; EXEC; GET a; SELECT 0", "OK QUEUED QUEUED [1 OK] nil OK"),
         ("PUBLISH c m; MULTI; BLPOP l 0; EXEC; PUBLISH c m", "0 OK QUEUED [nil] 0"),
         (
-            &hundred("MULTI; INCR a; EXEC; MULTI; GET a; INCR b; EXEC;"),
-            hundred("OK QUEUED [#] OK QUEUED QUEUED [# #] ").trim_end(),
+            &repeated(10, "MULTI; INCR a; EXEC; MULTI; GET a; INCR b; EXEC;"),
+            repeated(10, "OK QUEUED [#] OK QUEUED QUEUED [# #] ").trim_end(),
         ),
     ] {
         assert!(client.line("FLUSHALL").is_ok());

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::Client;
-use holdfast_tests::server::{Kind, Server, is_available};
+use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::{wait_until, wait_until_within};
 use holdfast_tests::wire::Reply;
 use holdfast_tests::{skip_loudly, wall_clock};
@@ -17,15 +17,12 @@ use holdfast_tests::{skip_loudly, wall_clock};
 struct Dir(PathBuf);
 
 impl Dir {
-    fn new() -> Option<Self> {
+    fn new() -> Self {
         static SERIAL: AtomicU32 = AtomicU32::new(0);
-        if !is_available(Kind::Ours) {
-            return None;
-        }
         let name = format!("{}-{}", std::process::id(), SERIAL.fetch_add(1, Relaxed));
         let dir = std::env::temp_dir().join(format!("holdfast-restart-{name}"));
         fs::create_dir_all(&dir).unwrap();
-        Some(Self(dir))
+        Self(dir)
     }
 
     /// Starts a server in this directory. Dropping it sends SIGKILL.
@@ -59,7 +56,7 @@ fn terminate(server: &mut Server) {
 
 #[test]
 fn a_killed_server_grants_nothing_until_its_locks_are_over() {
-    let Some(dir) = Dir::new() else { return };
+    let dir = Dir::new();
     let server = dir.start(&[]);
     let mut client = server.client();
     let before = token(&client.line("LOCK.ACQUIRE k a 1500"));
@@ -90,7 +87,7 @@ fn a_killed_server_grants_nothing_until_its_locks_are_over() {
 
 #[test]
 fn killed_again_and_again_it_never_repeats_a_token() {
-    let Some(dir) = Dir::new() else { return };
+    let dir = Dir::new();
     let mut last = 0;
     for _ in 0..4 {
         let server = dir.start(&["--lock-quarantine", "no"]);
@@ -107,7 +104,7 @@ fn killed_again_and_again_it_never_repeats_a_token() {
 
 #[test]
 fn a_clean_stop_waits_only_for_what_is_held() {
-    let Some(dir) = Dir::new() else { return };
+    let dir = Dir::new();
     let mut server = dir.start(&[]);
     let mut client = server.client();
     client.line("LOCK.ACQUIRE k a 600000");
@@ -190,11 +187,11 @@ fn changing_appendfsync_does_not_erase_the_quarantine() {
 
 #[test]
 fn an_operator_may_say_how_long() {
-    let Some(dir) = Dir::new() else { return };
+    let dir = Dir::new();
     // An empty directory is a new node, unless the operator says that it replaces a lost one.
     token(&dir.start(&[]).client().line("LOCK.ACQUIRE k a 600000"));
     token(&dir.start(&["--lock-quarantine", "no"]).client().line("LOCK.ACQUIRE k a 600000"));
-    let Some(empty) = Dir::new() else { return };
+    let empty = Dir::new();
     let server = empty.start(&["--lock-quarantine", "300"]);
     let mut client = server.client();
     assert!(quarantine_ms(&client.line("LOCK.ACQUIRE k a 10")) <= 300);
@@ -205,7 +202,7 @@ fn an_operator_may_say_how_long() {
 
 #[test]
 fn the_scope_may_include_plain_locks() {
-    let Some(dir) = Dir::new() else { return };
+    let dir = Dir::new();
     let args = ["--lock-quarantine-scope", "all"];
     let server = dir.start(&args);
     assert!(server.client().line("SET k a NX PX 1000").is_ok());
@@ -224,7 +221,7 @@ fn the_scope_may_include_plain_locks() {
 
 #[test]
 fn a_damaged_file_is_told_and_not_ignored() {
-    let Some(dir) = Dir::new() else { return };
+    let dir = Dir::new();
     token(&dir.start(&[]).client().line("LOCK.ACQUIRE k a 1000"));
     let path = dir.0.join("holdfast-locks");
     let mut bytes = fs::read(&path).unwrap();
@@ -241,7 +238,7 @@ fn a_damaged_file_is_told_and_not_ignored() {
 
 #[test]
 fn a_server_without_locks_leaves_no_file() {
-    let Some(dir) = Dir::new() else { return };
+    let dir = Dir::new();
     let mut server = dir.start(&[]);
     assert!(server.client().line("SET k v NX PX 1000").is_ok());
     terminate(&mut server);
@@ -252,7 +249,7 @@ const JOURNAL: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
 
 #[test]
 fn a_synced_journal_brings_locks_and_tokens_back() {
-    let Some(dir) = Dir::new() else { return };
+    let dir = Dir::new();
     let server = dir.start(&JOURNAL);
     let mut client = server.client();
     let lease = client.line("LEASE.GRANT 600000").int();
@@ -318,7 +315,7 @@ fn a_synced_journal_brings_locks_and_tokens_back() {
 
 #[test]
 fn a_restart_at_another_wall_time_neither_ends_locks_nor_keeps_them() {
-    let Some(dir) = Dir::new() else { return };
+    let dir = Dir::new();
     let environment = match wall_clock::environment(&dir.0) {
         Ok(environment) => environment,
         Err(why) => return skip_loudly(&format!("a wall clock that is set: {why}")),
@@ -351,7 +348,7 @@ fn a_restart_at_another_wall_time_neither_ends_locks_nor_keeps_them() {
 /// to it, unless a lock or an expiry depends on the clock.
 #[test]
 fn a_wall_clock_that_is_set_right_is_followed_while_nothing_expires() {
-    let Some(dir) = Dir::new() else { return };
+    let dir = Dir::new();
     let environment = match wall_clock::environment(&dir.0) {
         Ok(environment) => environment,
         Err(why) => return skip_loudly(&format!("a wall clock that is set: {why}")),
@@ -390,14 +387,14 @@ fn a_wall_clock_that_is_set_right_is_followed_while_nothing_expires() {
 
 #[test]
 fn a_journal_that_may_have_lost_its_end_needs_the_quarantine() {
-    let Some(dir) = Dir::new() else { return };
+    let dir = Dir::new();
     let args = ["--appendonly", "yes", "--appendfsync", "everysec"];
     token(&dir.start(&args).client().line("LOCK.ACQUIRE k a 600000"));
     // The journal is synced always now, but it was not when the lock was granted.
     let server = dir.start(&JOURNAL);
     quarantine_ms(&server.client().line("LOCK.ACQUIRE other b 10"));
     drop(server);
-    let Some(dir) = Dir::new() else { return };
+    let dir = Dir::new();
     let server = dir.start(&JOURNAL);
     let mut client = server.client();
     token(&client.line("LOCK.ACQUIRE k a 600000"));
@@ -408,7 +405,7 @@ fn a_journal_that_may_have_lost_its_end_needs_the_quarantine() {
 
 #[test]
 fn a_snapshot_at_the_end_keeps_locks() {
-    let Some(dir) = Dir::new() else { return };
+    let dir = Dir::new();
     let args = ["--save", "3600 1"];
     let mut server = dir.start(&args);
     let mut client = server.client();
