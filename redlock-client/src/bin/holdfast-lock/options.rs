@@ -63,7 +63,8 @@ pub(crate) struct Options {
     #[arg(long)]
     pub(crate) no_wait_for_children: bool,
 
-    /// Time limit for the answer of one server [default: 50ms, 2s for a cluster]
+    /// Time limit for the answer of one server [default: follows the TTL and the round trips; 2s
+    /// for a cluster]
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub(crate) node_timeout: Option<Duration>,
 
