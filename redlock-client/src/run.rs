@@ -184,6 +184,7 @@ async fn renew(
             }
             return guard;
         }
+        let began = Instant::now();
         let renewed = tokio::select! {
             biased;
             _ = &mut stopped => return guard,
@@ -205,7 +206,8 @@ async fn renew(
             Err(error) => {
                 tracing::debug!(%error, "renewal failed; trying again");
                 failure = Some(error);
-                retry_delay(guard.remaining(), ttl)
+                // An attempt that timed out has waited already, and a new leader may be ready.
+                retry_delay(guard.remaining(), ttl).saturating_sub(began.elapsed())
             }
         };
         renew_at = Instant::now() + wait;
