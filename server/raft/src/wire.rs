@@ -70,6 +70,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// When too few bytes are left.
+    #[inline]
     pub fn u8(&mut self, what: &'static str) -> Result<u8, Malformed> {
         Ok(self.take::<1>(what)?[0])
     }
@@ -78,6 +79,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// As [`Reader::u8`].
+    #[inline]
     pub fn u16(&mut self, what: &'static str) -> Result<u16, Malformed> {
         self.take(what).map(u16::from_le_bytes)
     }
@@ -86,6 +88,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// As [`Reader::u8`].
+    #[inline]
     pub fn u32(&mut self, what: &'static str) -> Result<u32, Malformed> {
         self.take(what).map(u32::from_le_bytes)
     }
@@ -94,6 +97,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// As [`Reader::u8`].
+    #[inline]
     pub fn u64(&mut self, what: &'static str) -> Result<u64, Malformed> {
         self.take(what).map(u64::from_le_bytes)
     }
@@ -102,6 +106,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// As [`Reader::u8`].
+    #[inline]
     pub fn bytes(&mut self, what: &'static str) -> Result<&'a [u8], Malformed> {
         let len = self.u32(what)? as usize;
         if len > self.rest.len() {
@@ -125,6 +130,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// When the remaining bytes are too few for that many elements.
+    #[inline]
     pub fn count(&mut self, len_min: usize, what: &'static str) -> Result<usize, Malformed> {
         let count = self.u32(what)? as usize;
         if count.checked_mul(len_min).is_none_or(|len| len > self.rest.len()) {
@@ -135,6 +141,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Appends a length and the bytes.
+#[inline]
 pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     // Invariant: no proposal reaches 4 GiB, because records are limited to far less.
     out.extend_from_slice(&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes());
@@ -142,11 +149,13 @@ pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Appends a number, lowest byte first.
+#[inline]
 pub fn put_u64(out: &mut Vec<u8>, n: u64) {
     out.extend_from_slice(&n.to_le_bytes());
 }
 
 /// Appends a number, lowest byte first.
+#[inline]
 pub fn put_u32(out: &mut Vec<u8>, n: u32) {
     out.extend_from_slice(&n.to_le_bytes());
 }

@@ -1,9 +1,11 @@
 //! Answers the appends, votes and other single requests of another member.
 
+use std::collections::VecDeque;
 use std::io;
 
 use futures_util::StreamExt;
 use holdfast_raft::peers::versions::PROBES_SINCE;
+use holdfast_raft::runtime::tasks;
 use holdfast_raft::runtime::threads::run_copy;
 use holdfast_raft::transport::frame::Connection;
 use holdfast_raft::transport::handshake::Hello;
@@ -33,26 +35,40 @@ pub(crate) async fn appends(
     let (pass, mut passed) = mpsc::unbounded_channel();
     let requests = futures_util::stream::poll_fn(move |context| passed.poll_recv(context));
     let mut answers = std::pin::pin!(running.raft.stream_append(requests));
-    let mut unanswered = 0;
+    let mut unanswered = VecDeque::new();
     loop {
         let answer = tokio::select! {
             biased;
-            answer = answers.next(), if unanswered > 0 => {
-                let Some(answer) = answer else { return Ok(()) };
-                unanswered -= 1;
-                answer.map_err(io::Error::other)?
+            answer = answers.next(), if !unanswered.is_empty() => {
+                let (Some(answer), Some(vote)) = (answer, unanswered.pop_front()) else {
+                    return Ok(());
+                };
+                let answer = answer.map_err(io::Error::other)?;
+                if let Ok(last) = answer {
+                    running.acknowledged.note(vote, last);
+                }
+                answer
             }
-            frame = reader.next(), if unanswered < UNANSWERED_MAX => {
+            frame = reader.next(), if unanswered.len() < UNANSWERED_MAX => {
                 let Some(request) = frame?.and_then(read_append) else { return Ok(()) };
                 node.assurance().ok_or(io::ErrorKind::ConnectionRefused)?;
                 if version < PROBES_SINCE {
                     // With one group, a leader of protocol 1 sends no pulses.
                     node.pulses.note_pulse(request.vote.leader_id, Instant::now());
                 }
-                unanswered += 1;
-                // Fails only if Raft has stopped, which the answers say.
-                let _ = pass.send(request);
-                continue;
+                if !unanswered.is_empty() || !running.has_acknowledged(&request) {
+                    unanswered.push_back(request.vote);
+                    running.acknowledged.is_new_commit(request.leader_commit);
+                    // Fails only if Raft has stopped, which the answers say.
+                    let _ = pass.send(request);
+                    continue;
+                }
+                let answer = Ok(request.prev_log_id);
+                if running.acknowledged.is_new_commit(request.leader_commit) {
+                    let raft = running.raft.clone();
+                    tasks::spawn(async move { drop(raft.append_entries(request).await) });
+                }
+                answer
             }
         };
         if answer.is_ok() {
@@ -77,6 +93,20 @@ fn read_append((kind, bytes): (u8, bytes::BytesMut)) -> Option<Append> {
     // A leader of protocol 1 may skip entries that it has purged. It starts anew on another connection.
     let next_index = request.prev_log_id.map_or(0, |prev| prev.index + 1);
     request.entries.first().is_none_or(|first| first.log_id.index == next_index).then_some(request)
+}
+
+impl Running {
+    /// Whether an append asks nothing but what this replica has acknowledged to the same leader before,
+    /// as a heartbeat does. Every read waits for one, so it is answered without openraft's tasks.
+    ///
+    /// Invariant: the log has the vote for a later leader before anybody is told of it. So such an
+    /// answer confirms no leader that may have been replaced.
+    fn has_acknowledged(&self, request: &Append) -> bool {
+        request.entries.is_empty()
+            && self.acknowledged.covers(request.vote, request.prev_log_id)
+            && self.log.end().0 == Some(request.vote)
+            && self.is_running()
+    }
 }
 
 /// Answers single requests until the connection ends.

@@ -17,6 +17,7 @@ use holdfast_raft::peers::doubt::Doubt;
 use holdfast_raft::peers::pulses::Pulses;
 use holdfast_raft::peers::reach::Reach;
 use holdfast_raft::peers::versions::Spoken;
+use holdfast_raft::transport::acknowledged::Acknowledged;
 use holdfast_raft::transport::handshake::Secret;
 use holdfast_raft::transport::peer::Network;
 use holdfast_raft::transport::socket::Encryption;
@@ -149,6 +150,7 @@ pub struct Running {
     pub(crate) metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     pub(crate) log: LogStore,
     pub(crate) network: Network,
+    pub(crate) acknowledged: Acknowledged,
     pub(crate) snapshots: Arc<Store>,
     /// Whether this node has stopped applying the log.
     pub(crate) hold: Arc<Hold>,
@@ -169,6 +171,11 @@ impl Running {
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.hold.get().is_some()
+    }
+
+    /// Whether Raft has not stopped.
+    pub(crate) fn is_running(&self) -> bool {
+        self.metrics.borrow_watched().running_state.is_ok()
     }
 
     pub(crate) fn voter_ids(&self) -> Vec<NodeId> {

@@ -262,6 +262,7 @@ impl RaftNode {
             metrics: raft.metrics(),
             log: log.clone(),
             network,
+            acknowledged: Default::default(),
             snapshots,
             hold,
             receiving: Default::default(),

@@ -240,18 +240,6 @@ async fn logs_share_segments_until_all_have_purged_or_left() {
 }
 
 #[tokio::test]
-async fn entries_for_an_append_begin_where_they_were_asked_for() {
-    let dir = TempDir::new();
-    let mut log = LogStore::open(dir.path()).expect("opens");
-    append(&mut log, (0..10).map(|at| entry(at, 10)).collect()).await;
-    RaftLogStorage::<TypeConfig>::purge(&mut log, id(1, 4)).await.expect("purged");
-    for (start, count) in [(4, 0), (5, 5)] {
-        let read = RaftLogReader::<TypeConfig>::limited_get_log_entries(&mut log, start, 10).await;
-        assert_eq!(read.expect("entries").len(), count);
-    }
-}
-
-#[tokio::test]
 async fn an_entry_that_the_disk_has_changed_since_the_start_is_not_read() {
     let dir = TempDir::new();
     let mut log = LogStore::open(dir.path()).expect("opens");

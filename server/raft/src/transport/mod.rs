@@ -5,6 +5,7 @@
 //! follow ([`frame`]). Heartbeats, votes, replication and snapshots use separate connections, so
 //! that none waits for another. Several groups share theirs (`trunks`).
 
+pub mod acknowledged;
 pub mod appends;
 pub mod channel;
 pub mod client;
