@@ -1,0 +1,88 @@
+# shellcheck shell=bash disable=SC2154 # parts.bash has the variables.
+# The second tier of scripts/test. What cannot be installed is reported as skipped.
+
+# Installs Debian's packages without starting their services, which would take ports such as 6379.
+apt_install() (
+    [[ $(id -u) = 0 ]] && command -v apt-get || exit
+    policy=/usr/sbin/policy-rc.d
+    if [[ ! -e $policy ]]; then
+        trap 'rm -f "$policy"' EXIT
+        printf '#!/bin/sh\nexit 101\n' >"$policy" && chmod +x "$policy"
+    fi
+    apt-get -q update && DEBIAN_FRONTEND=noninteractive apt-get -q install -y --no-install-recommends "$@"
+)
+
+# from_conda FOLDER PACKAGE PROGRAM: installs once into the user's cache, and sets $program.
+from_conda() {
+    program=$cache/holdfast-$1/bin/$3
+    [[ -x $program ]] || micromamba create -y -q -p "$cache/holdfast-$1" -c conda-forge "$2" >/dev/null 2>&1 ||
+        { skip "$2" "micromamba is missing, or cannot install it"; return 1; }
+}
+
+install_peers() {
+    local pair missing=() release program
+    for pair in redis-server:redis-server redis-cli:redis-tools nutcracker:nutcracker ip:iproute2 chromium:chromium; do
+        command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")
+    done
+    if ((${#missing[@]})); then
+        echo "installing ${missing[*]}"
+        apt_install "${missing[@]}" >/dev/null 2>&1 || skip "${missing[*]}" "apt-get cannot install them here"
+    fi
+    if [[ -z ${HOLDFAST_OTHER_RELEASES:-} ]]; then
+        for release in redis-server=6.2 redis-server=8.8 valkey-server=9.1; do
+            from_conda "${release/=/-}" "$release" "${release%=*}" && export HOLDFAST_OTHER_RELEASES+=:$program
+        done
+    fi
+    if [[ -z ${HOLDFAST_WEED_BIN:-} ]] && from_conda seaweedfs seaweedfs=4.18 weed; then
+        export HOLDFAST_WEED_BIN=$program
+    fi
+    if ! have_nextest && from_conda nextest 'cargo-nextest>=0.9.132' cargo-nextest; then
+        PATH=$PATH:${program%/*}
+    fi
+}
+
+have_nextest() { cargo nextest --version >/dev/null 2>&1; }
+
+# Runs a profile of .config/nextest.toml. Then shows what its tests have skipped, which only their report has.
+nextest() {
+    local report=target/nextest/$1/junit.xml status
+    rm -f "$report"
+    cargo nextest run "${workspace[@]}" --tests --cargo-quiet --profile "$1" --filterset "not ($(quick_filter))"
+    status=$?
+    grep -s '^!!!' "$report" | sort -u
+    sed -n 's/.*<testcase name="\([^"]*\)".* time="\([^"]*\)".*/\2 \1/p' "$report" >>"${HOLDFAST_TEST_TIMES:-/dev/null}"
+    return $status
+}
+
+# Builds the releases whose protocols this one speaks, for `cluster::upgrade`.
+build_releases() {
+    local programs
+    programs=$(scripts/previous-release 9840ad2b last) || return
+    [[ -z $programs ]] || export HOLDFAST_PROTOCOL_1_SERVER_BIN=${programs%$'\n'*} HOLDFAST_PREVIOUS_SERVER_BIN=${programs#*$'\n'}
+}
+
+# Uses the processor time that the tests of single servers leave. Later parts report what has failed.
+prepare_clients() {
+    renice -n 19 "$BASHPID"
+    scripts/languages prepare
+    scripts/clients prepare
+}
+
+integration() {
+    part installing install_peers
+    build || return
+    part "documentation tests" cargo test "${workspace[@]}" --doc
+    if have_nextest; then
+        CARGO_BUILD_JOBS=1 prepare_clients >/dev/null 2>&1 </dev/null &
+        part "single servers" nextest servers
+        part simulation nextest simulation
+        part "earlier releases" build_releases
+        part "preparing clients" wait
+        part clusters nextest clusters
+    else
+        part "earlier releases" build_releases
+        HOLDFAST_TEST_TIMEOUT=1800 part "all tests of cargo" cargo test "${workspace[@]}" --tests --no-fail-fast
+    fi
+    TMPDIR=$HOLDFAST_MEMORY_DIR part "Python and Node.js" scripts/languages
+    part clients scripts/clients
+}

@@ -1,0 +1,53 @@
+# shellcheck shell=bash disable=SC2154 # parts.bash has the variables.
+# The third tier of scripts/test. HOLDFAST_SOAK_MINUTES is the length of each torture and fuzz run, and
+# scales the number of seeds.
+
+soak_parts=(mutants torture locks seeds compat fuzz packages)
+minutes=${HOLDFAST_SOAK_MINUTES:-10}
+seed=${HOLDFAST_SOAK_SEED:-$((RANDOM * 32768 + RANDOM))}
+
+soak_mutants() { scripts/mutants; }
+
+soak_torture() {
+    scripts/torture --minutes "$minutes" --seed "$seed" --runs 4 --nodes 3,5 &&
+        scripts/torture --minutes "$minutes" --seed "$seed" --runs 4 --nodes 4,5 --groups 8
+}
+
+soak_locks() {
+    scripts/lock-torture --seconds $((minutes * 60)) --seed "$seed" &&
+        scripts/lock-torture --seconds $((minutes * 60)) --seed "$seed" --servers raft
+}
+
+# play COUNT TEST…
+play() { HOLDFAST_SIM_FIRST_SEED=$seed HOLDFAST_SIM_SEEDS=$1 cargo test "${workspace[@]}" --quiet --lib -- "${@:2}"; }
+
+soak_seeds() {
+    play $((minutes * 200)) sim::many_seeds deposals &&
+        play $((minutes * 20)) nodes::many_seeds time::many_seeds weather::many_seeds
+}
+
+soak_compat() { cargo build --locked --release --bin holdfast-server && scripts/compat && scripts/compat --cluster; }
+
+soak_fuzz() {
+    local file status=0
+    if ! cargo +nightly fuzz --version >/dev/null 2>&1; then
+        skip "fuzz targets" "they need a nightly toolchain and cargo-fuzz"
+        return
+    fi
+    for file in fuzz/fuzz_targets/*.rs; do
+        scripts/fuzz "$(basename "$file" .rs)" "$minutes" || status=1
+    done
+    return $status
+}
+
+soak_packages() { cargo build "${workspace[@]}" --bins --tests && scripts/packages; }
+
+soak() {
+    local name
+    (($#)) || set -- "${soak_parts[@]}"
+    for name; do
+        [[ " ${soak_parts[*]} " == *" $name "* ]] || { echo "test: no part $name; choose of ${soak_parts[*]}" >&2; exit 2; }
+    done
+    echo "HOLDFAST_SOAK_SEED=$seed repeats this run"
+    for name; do part "$name" "soak_$name"; done
+}
