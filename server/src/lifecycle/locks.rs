@@ -8,6 +8,7 @@ use holdfast_cluster::threads::run_long;
 use holdfast_config::settings::FsyncPolicy;
 use holdfast_engine::host::GrantKind;
 use holdfast_engine::time::UnixMillis;
+use holdfast_engine::value::lock;
 use holdfast_store::clock::{Clock, kept};
 use holdfast_store::journal::Policy as Sync;
 use holdfast_store::quarantine::{HOW_TO_END, HeldLocks, Policy, Recovery};
@@ -179,6 +180,11 @@ pub fn close(node: &Node, kept: bool) {
     if kept && node.replica.log_time().is_none() {
         keep_clock_for_the_next(node);
     }
-    let held = if kept { HeldLocks::default() } else { held_locks(node, None) };
+    let may_hold = !kept && (lock::count() > 0 || node.settings.lock_quarantine_all());
+    if may_hold && node.scripts.any_busy() {
+        // The scan would wait for the script's keys. The bounds on disk hold, as after a crash.
+        return;
+    }
+    let held = if may_hold { held_locks(node, None) } else { HeldLocks::default() };
     node.quarantine.close(&held, keyspace.locks().token(), steady_us());
 }

@@ -228,6 +228,9 @@ fn a_full_disk_refuses_changes_until_it_has_room() {
             assert!(c.line("SAVE").is_ok());
             assert!(c.cmd(&["CONFIG", "SET", "save", "3600 1000000"]).is_ok());
             assert!(c.line("CONFIG SET rdbcompression no").is_ok());
+            // The journal must have nothing left to write, or it would fail too.
+            assert!(c.line("SET key earlier").is_ok());
+            assert_eq!(c.line("WAITAOF 1 0 5000").elements()[0].int(), 1);
             assert!(server.limit_files("5000"));
             assert!(c.line("SAVE").is_any_error());
             assert!(!c.line("BGSAVE").is_any_error());

@@ -273,3 +273,17 @@ fn members_of_a_cluster_keep_what_a_script_wrote_until_it_ran_out_of_memory() {
     assert!((750..839).contains(&count), "8 MB hold 838 such strings, not {count}");
     cluster.assert_alike();
 }
+
+#[test]
+fn a_shutdown_ends_a_script_while_a_lock_is_held_and_quarantines_the_lock() {
+    let mut server = Server::start(Kind::Ours, &SHORT);
+    let mut runaway = server.client();
+    assert!(!runaway.line("LOCK.ACQUIRE lock first 60000").is_any_error());
+    runaway.send(&["EVAL", "redis.call('set', KEYS[1], 1) while true do end", "1", "k"]).unwrap();
+    let mut client = server.client();
+    wait_busy(&mut client);
+    client.send(&["SHUTDOWN", "NOSAVE"]).unwrap();
+    assert_eq!(server.wait_exit(SOON), Some(0));
+    server.start_again(&[]).unwrap();
+    assert!(server.client().line("LOCK.ACQUIRE lock second 1000").is_error("QUARANTINE"));
+}

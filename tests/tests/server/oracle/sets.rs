@@ -28,6 +28,10 @@ use dice::Dice;
 
 type Bytes = Vec<u8>;
 
+/// The classes of events that Redis is not asked for.
+const NOT_IN_A: [EventClass; 3] =
+    [EventClass::NEW, EventClass::OVERWRITTEN, EventClass::TYPE_CHANGED];
+
 /// One reply: a line with its type, a bulk, or a list with its type.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Answer {
@@ -213,7 +217,7 @@ impl Ours {
         let mut bytes = Vec::new();
         encode_into(&outcome.reply, self.protocol, &mut bytes);
         let events = effects.notices.iter().filter_map(|notice| match notice {
-            Notice::Event(event) if event.class != EventClass::NEW => {
+            Notice::Event(event) if !NOT_IN_A.contains(&event.class) => {
                 Some(format!("{} {}", event.name, String::from_utf8_lossy(&event.key)))
             }
             _ => None,
