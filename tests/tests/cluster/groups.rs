@@ -23,7 +23,7 @@ use holdfast_tests::wire::Reply;
 /// A long timeout, so that no leader loses its leadership on a busy machine.
 const CALM: &[&str] = &["--raft-election-timeout", "1500"];
 
-/// Runs a check if there is a server to test. One at a time, because each has many Rafts.
+/// Runs one check at a time, because each has many Rafts.
 fn alone(check: impl FnOnce()) {
     static ALONE: Mutex<()> = Mutex::new(());
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
