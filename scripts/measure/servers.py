@@ -71,9 +71,14 @@ class Server:
     def free_port():
         while True:
             Server.next_port += 1
-            with socket.socket() as s:
-                if s.connect_ex(("127.0.0.1", Server.next_port)) != 0:
-                    return Server.next_port
+            # A closed connection of the load may still hold the port that Raft would take.
+            with socket.socket() as clients, socket.socket() as members:
+                try:
+                    clients.bind(("127.0.0.1", Server.next_port))
+                    members.bind(("127.0.0.1", Server.next_port + 10_000))
+                except OSError:
+                    continue
+            return Server.next_port
 
     def __init__(self, name, binary, args):
         self.name, self.loaded = name, None
