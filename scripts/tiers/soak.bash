@@ -26,7 +26,7 @@ soak_seeds() {
         play $((minutes * 20)) nodes::many_seeds time::many_seeds weather::many_seeds
 }
 
-soak_compat() { cargo build --locked --release --bin holdfast-server && scripts/compat && scripts/compat --cluster; }
+soak_compat() { cargo build --locked --release -p holdfast --bin holdfast-server && scripts/compat && scripts/compat --cluster; }
 
 soak_fuzz() {
     local file status=0
