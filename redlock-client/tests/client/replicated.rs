@@ -75,9 +75,12 @@ async fn the_master_that_sentinels_name_is_one_node() {
             let mut sentinel = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
             sentinel.write_all(b"SENTINEL FAILOVER main\r\n").await.unwrap();
             tokio::time::sleep(Duration::from_millis(200)).await;
-            replica.call("ROLE").await.contains("master")
+            // The replica cannot be asked yet, because its promotion kills its clients.
+            let config = std::fs::read_to_string(master.dir().join("sentinel.conf")).unwrap();
+            config.contains(&format!("sentinel monitor main 127.0.0.1 {} ", replica.port))
         })
         .await;
+        assert!(replica.call("ROLE").await.contains("master"));
         eventually_async("the client has followed", async || {
             let Ok(guard) = lock.acquire().await else { return false };
             let is_there = replica.holds("k").await;
