@@ -21,8 +21,8 @@ pub struct Versions {
     pub newest: u8,
 }
 
-/// The versions that this release speaks: its own, and the one before it.
-pub const OURS: Versions = Versions { oldest: 1, newest: 2 };
+/// The versions that this release speaks: its own, and those of the releases before it.
+pub const OURS: Versions = Versions { oldest: 1, newest: 3 };
 
 /// From this version on, members probe one another, tell the time in pulses, and step the clock.
 pub const PROBES_SINCE: u8 = 2;
