@@ -2,6 +2,7 @@
 
 pub mod aborts;
 pub mod addresses;
+mod backoff;
 pub mod breaker;
 pub mod contacts;
 pub mod doubt;

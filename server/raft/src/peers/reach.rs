@@ -15,6 +15,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::aborts::Aborts;
+use super::backoff::Backoff;
 use super::breaker::Breaker;
 use super::vitals::{Mark, Vitals};
 use crate::types::NodeId;
@@ -41,6 +42,7 @@ struct Peer {
     /// The mark of its previous process, kept until the current one knows it.
     earlier: Option<Mark>,
     breakers: Vec<Weak<Breaker>>,
+    backoff: Backoff,
 }
 
 impl Peer {
@@ -81,6 +83,16 @@ impl Reach {
         work(self.peers().entry(id).or_default())
     }
 
+    /// Notes an attempt to connect to a node. Returns `false` instead while earlier ones have met silence.
+    pub(crate) fn try_attempt(&self, id: NodeId) -> bool {
+        self.change(id, |peer| peer.backoff.try_attempt(Instant::now()))
+    }
+
+    /// Notes that the link to a node is not silent.
+    pub(crate) fn end_backoff(&self, id: NodeId) {
+        self.change(id, |peer| peer.backoff = Backoff::Answered);
+    }
+
     /// The address of the relay to a node, if it needs one, and the breaker for a new connection.
     pub(crate) fn way_to(&self, id: NodeId) -> (Option<String>, Arc<Breaker>) {
         let breaker = Arc::<Breaker>::default();
@@ -105,6 +117,7 @@ impl Reach {
     pub fn set_relay(&self, id: NodeId, relay: Option<(NodeId, String)>) {
         self.change(id, |peer| {
             peer.relay = relay;
+            peer.backoff = Backoff::Answered;
             peer.break_connections();
         });
     }
@@ -163,6 +176,7 @@ impl Reach {
     pub fn note_answer(&self, id: NodeId, took: Duration, told: Option<Mark>) {
         self.change(id, |peer| {
             peer.answered = Some(Instant::now());
+            peer.backoff = Backoff::Answered;
             if peer.round_trips.len() == ROUND_TRIPS_MAX {
                 peer.round_trips.pop_front();
             }
@@ -182,6 +196,7 @@ impl Reach {
                 peer.earlier = peer.earlier.into_iter().chain([before]).max_by_key(|of| of.frame);
             }
             peer.vitals = Some(vitals);
+            peer.backoff = Backoff::Answered;
         });
     }
 

@@ -104,6 +104,9 @@ impl Trunks {
 
     /// Opens a connection on the way that reaches the node at present.
     async fn connect(&self, addr: &str, hello: &Hello) -> io::Result<Connection> {
+        if !self.reach.try_attempt(hello.to) {
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "the link is silent"));
+        }
         let (relay_addr, breaker) = self.reach.way_to(hello.to);
         let (secret, encryption) = (&self.secret, &self.encryption);
         let opening = async {
@@ -112,7 +115,16 @@ impl Trunks {
                 None => Connection::open(addr, hello, secret, encryption).await,
             }
         };
-        let mut connection = breaker.read(opening).await?;
+        let opened = breaker.read(opening).await;
+        // A host that refuses is there, and its server may be about to start.
+        if opened
+            .as_ref()
+            .err()
+            .is_none_or(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+        {
+            self.reach.end_backoff(hello.to);
+        }
+        let mut connection = opened?;
         connection.end_with(breaker);
         Ok(connection)
     }

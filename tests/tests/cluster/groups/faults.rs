@@ -1,6 +1,7 @@
 //! Nodes that die, miss a split, or take a group's majority with them.
 
-use std::time::Duration;
+use std::net::TcpListener;
+use std::time::{Duration, Instant};
 
 use holdfast_tests::appends::Appends;
 use holdfast_tests::client::Received;
@@ -169,5 +170,26 @@ fn a_transfer_to_a_dead_node_costs_no_term() {
             assert!(reply.text().contains("does not answer"), "{reply:?}");
         }
         assert_eq!(cluster.nodes[0].number("raft_term"), term);
+    });
+}
+
+#[test]
+fn connections_to_a_silent_node_back_off() {
+    const COUNTED: Duration = Duration::from_secs(2);
+    alone(|| {
+        let mut cluster = form(3, 8, &[]);
+        cluster.nodes[2].kill();
+        let silent = TcpListener::bind(("127.0.0.1", cluster.nodes[2].raft_port)).unwrap();
+        // They stay open until the end, because closing one would be an answer.
+        let [early, late] = [(); 2].map(|()| {
+            let began = Instant::now();
+            silent.incoming().take_while(|_| began.elapsed() < COUNTED).collect::<Vec<_>>()
+        });
+        println!("{} connections, then {}", early.len(), late.len());
+        // Each of two nodes also probes about three times a second.
+        assert!(late.len() < 40, "{} connections in {COUNTED:?}", late.len());
+        drop((silent, early, late));
+        cluster.nodes[2].start();
+        cluster.assert_groups_alike();
     });
 }
