@@ -1,9 +1,11 @@
-//! Leases across groups, without locks. Group 0 has the original, and a group gets a copy with its first key.
+//! Leases across groups. Group 0 has the original, and a group gets a copy with its first key.
 //!
 //! A renewal goes to the copies first, and a revocation to the original. So whichever node dies, no key ends
-//! while its lease can still be renewed.
+//! while its lease can still be renewed. Only the revocation of a lease with copies takes locks, as a program, so that
+//! no reader sees half of it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 use holdfast_engine::Reply;
@@ -63,6 +65,10 @@ pub(super) fn changes_lease(call: &Call<'_>) -> bool {
     matches!(call.row.lease, Some(LeaseUse::Grants | LeaseUse::Renews | LeaseUse::Revokes))
 }
 
+fn revokes(call: &Call<'_>) -> bool {
+    call.row.lease == Some(LeaseUse::Revokes)
+}
+
 fn id_of(call: &Call<'_>) -> Option<u64> {
     u64::try_from(integer_text(call.args[1])?).ok()
 }
@@ -83,7 +89,7 @@ pub(super) async fn change<C: Courier>(
             .await?
             .remove(0));
     };
-    if call.row.lease == Some(LeaseUse::Revokes) {
+    if revokes(call) {
         let ended = courier.send(Holders::Original, LeaseStep::Revoke { id }, Some(call)).await?;
         let Some(terms) = terms_in(&ended) else { return Ok(Reply::Integer(0)) };
         courier.send(Holders::Copies(&terms.ranges), LeaseStep::Revoke { id }, Some(call)).await?;
@@ -150,7 +156,7 @@ impl Direct<'_> {
         let items = self.job.items(&action, call.cloned().as_slice(), &[]);
         let outcome = match self.cluster.propose(route, &items).await {
             // The others may run twice.
-            Err(Refusal::Unknown) if !matches!(step, LeaseStep::Revoke { .. }) => return Ok(None),
+            Err(Refusal::Unknown) if !call.is_some_and(revokes) => return Ok(None),
             outcomes => {
                 outcomes.and_then(|mut all| all.pop().ok_or(Refusal::Unknown)).map_err(Err)?
             }
@@ -163,11 +169,15 @@ impl Direct<'_> {
             (_, outcome) => Err(Ok(outcome)),
         }
     }
+}
 
-    async fn send_all(
-        &self,
+impl Courier for Direct<'_> {
+    type Error = End;
+
+    async fn send(
+        &mut self,
         to: Holders<'_>,
-        step: &LeaseStep,
+        step: LeaseStep,
         call: Option<&Call<'_>>,
     ) -> Result<Vec<Reply>, End> {
         let (began, mut tries) = (Instant::now(), 0);
@@ -180,7 +190,7 @@ impl Direct<'_> {
                 .iter()
                 .filter(|of| to.include(of.view.slots) && !reached.contains(&of.view.slots))
                 .collect();
-            let ends = join_all(open.iter().map(|route| self.try_at(route, step, call))).await;
+            let ends = join_all(open.iter().map(|route| self.try_at(route, &step, call))).await;
             let mut is_done =
                 if matches!(to, Holders::Original) { !open.is_empty() } else { map.is_complete() };
             for (route, end) in open.iter().zip(ends) {
@@ -199,29 +209,25 @@ impl Direct<'_> {
     }
 }
 
-impl Courier for Direct<'_> {
-    type Error = End;
-
-    async fn send(
-        &mut self,
-        to: Holders<'_>,
-        step: LeaseStep,
-        call: Option<&Call<'_>>,
-    ) -> Result<Vec<Reply>, End> {
-        let is_half_done = matches!((to, &step), (Holders::Copies(_), LeaseStep::Revoke { .. }));
-        self.send_all(to, &step, call)
-            .await
-            .map_err(|end| if is_half_done { Err(Refusal::Unknown) } else { end })
-    }
-}
-
 impl Cluster {
     /// Runs a job that is one call for [`change`].
-    pub(super) async fn change_lease(&self, job: &Job<'_>) -> End {
-        change(&mut Direct { cluster: self, job }, &job.calls[0])
-            .await
-            .map(Outcome::from)
-            .or_else(|end| end)
+    pub(super) async fn change_lease(self: &Arc<Self>, job: &Job<'_>, map: &Map) -> End {
+        let (mut direct, call) = (Direct { cluster: self, job }, &job.calls[0]);
+        let Some(id) = id_of(call).filter(|_| revokes(call)) else {
+            return change(&mut direct, call).await.map(Outcome::from).or_else(|end| end);
+        };
+        // This step runs its command only if the lease has no copies.
+        let unless_copied = LeaseStep::Renew { id, ranges: Vec::new(), at: UnixMillis(i64::MAX) };
+        let replies = match direct.send(Holders::Original, unless_copied, Some(call)).await {
+            Ok(replies) => replies,
+            Err(end) => return end,
+        };
+        let Some(terms) = terms_in(&replies) else {
+            return Ok(Reply::Integer(replies.contains(&Reply::Integer(1)).into()).into());
+        };
+        let has_copy = |route: &&Route| Holders::Copies(&terms.ranges).include(route.view.slots);
+        self.check_up(map.routes().iter().filter(has_copy).collect()).await?;
+        self.run_stepwise(job, map).await
     }
 
     /// Renews the leases of consecutive jobs with one proposal for each group. A job without a reply must go

@@ -443,7 +443,7 @@ impl Cluster {
             && leases::changes_lease(&job.calls[0])
             && self.home.logs_records()
         {
-            return self.change_lease(job).await;
+            return self.change_lease(job, map).await;
         }
         if tries == 0 {
             self.note_crossing(job);

@@ -3,7 +3,7 @@
 use holdfast_tests::client::Client;
 use holdfast_tests::wait::wait_until;
 
-use super::{alone, expect, flat, form_with_lone_group};
+use super::{alone, begin, expect, flat, form, form_with_lone_group};
 
 #[test]
 fn a_group_that_is_down_stops_only_the_leases_that_have_a_key_there() {
@@ -39,6 +39,7 @@ fn a_group_that_is_down_stops_only_the_leases_that_have_a_key_there() {
             &format!("CONFIG SET raft-wait-timeout 500;LEASE.RENEW {struck}"),
             "-CLUSTERDOWN",
         );
+        expect(client, &format!("LEASE.REVOKE {struck}"), "-CLUSTERDOWN");
         cluster.nodes[2].start();
         cluster.groups();
         expect(
@@ -46,5 +47,36 @@ fn a_group_that_is_down_stops_only_the_leases_that_have_a_key_there() {
             &format!("CONFIG SET raft-wait-timeout 5000;MULTI;LEASE.RENEW {struck};GET a;EXEC"),
             "600000 1",
         );
+    });
+}
+
+#[test]
+fn no_reader_sees_half_of_a_revocation() {
+    alone(|| {
+        let cluster = form(3, 4, &[]);
+        let client = &mut cluster.nodes[0].client();
+        for _ in 0..60 {
+            let lease = client.line("LEASE.GRANT 600000").int();
+            expect(client, &format!("SET a 1 LEASE {lease};SET b 1 LEASE {lease}"), "OK");
+            let mut revoker = begin(&cluster.nodes[1], &format!("LEASE.REVOKE {lease}"));
+            // Group 0 is the first to remove its key.
+            let began = std::time::Instant::now();
+            while flat(&client.line("GET b")) == "1" {
+                assert!(began.elapsed() < holdfast_tests::wait::TIME_LIMIT);
+            }
+            expect(client, "MGET a b", "nil nil");
+            assert_eq!(revoker.read().int(), 1);
+        }
+        let lease = client.line("LEASE.GRANT 600000").int();
+        expect(
+            client,
+            &format!(
+                "SET b 1 LEASE {lease};LOCK.ACQUIRE {{b}}lock me LEASE {lease};EXISTS b {{b}}lock"
+            ),
+            "2",
+        );
+        expect(client, &format!("LEASE.REVOKE {lease}"), "1");
+        expect(client, "EXISTS b {b}lock", "0");
+        expect(client, &format!("LEASE.REVOKE {lease}"), "0");
     });
 }
