@@ -38,8 +38,16 @@ def measure_mset(bench: Bench) -> None:
     compare("MSET/s of ten keys, eight groups", eight, "one group", one)
 
 
-def compare_bullmq(bench: Bench, what: str, cluster: Cluster) -> None:
-    load = Program(bench.site.stack, bench.site.network.clients, libraries.node("bullmq.js", "16", "1"))
+def bullmq() -> list[str]:
+    return libraries.node("bullmq.js", "16", "1")
+
+
+def celery() -> list[str]:
+    return libraries.python("celery_tasks.py")
+
+
+def compare_jobs(bench: Bench, program: list[str], what: str, cluster: Cluster) -> None:
+    load = Program(bench.site.stack, bench.site.network.clients, program)
     one, several = bench.samples(load, bench.cluster(1), cluster)
     compare(f"jobs/s, {what}", (sample.rate for sample in several), "one group", (sample.rate for sample in one))
 
@@ -47,11 +55,16 @@ def compare_bullmq(bench: Bench, what: str, cluster: Cluster) -> None:
 def measure_colocated(bench: Bench) -> None:
     cluster = bench.cluster(8)
     cluster.leader().ask("RAFT.CLUSTER", "COLOCATE", "bull:")
-    compare_bullmq(bench, "eight groups with COLOCATE", cluster)
+    compare_jobs(bench, bullmq(), "eight groups with COLOCATE", cluster)
+
+
+def measure_spread(program: Callable[[], list[str]], bench: Bench) -> None:
+    cluster = bench.cluster(8, "--raft-spread-keys", "cache: session:")
+    compare_jobs(bench, program(), "eight groups with raft-spread-keys", cluster)
 
 
 def measure_bullmq(bench: Bench) -> None:
-    compare_bullmq(bench, "eight groups", bench.cluster(8))
+    compare_jobs(bench, bullmq(), "eight groups", bench.cluster(8))
 
 
 def move_us(client: Conn, seconds: float) -> tuple[float, float]:
@@ -99,5 +112,8 @@ def measure_leases(bench: Bench) -> None:
         print(f"  renewals/s, {name}: {median(leases.rates[-len(beside):]):,.0f} of {count / PERIOD_S:,.0f}")
 
 
-ROWS = {"SET": measure_set, "MSET": measure_mset, "BULLMQ_COLOCATED": measure_colocated, "BULLMQ": measure_bullmq,
-        "LMOVE": measure_lmove, "LEASES": measure_leases}
+ROWS: dict[str, Callable[[Bench], None]] = {
+    "SET": measure_set, "MSET": measure_mset, "BULLMQ_COLOCATED": measure_colocated, "BULLMQ": measure_bullmq,
+    "SPREAD_BULLMQ": partial(measure_spread, bullmq), "SPREAD_CELERY": partial(measure_spread, celery),
+    "LMOVE": measure_lmove, "LEASES": measure_leases,
+}

@@ -450,6 +450,7 @@ struct Lists {
     bind: RwLock<Arc<[String]>>,
     peers: RwLock<Arc<[String]>>,
     join: RwLock<Arc<[String]>>,
+    spread: RwLock<Vec<Vec<u8>>>,
     save: RwLock<Arc<[SavePoint]>>,
     percentiles: RwLock<Arc<[f64]>>,
     evictable: RwLock<Arc<Evictable>>,
@@ -463,6 +464,7 @@ impl Lists {
             ("bind", Value::Addresses(list)) => *self.bind.write() = list.as_slice().into(),
             ("raft-join", Value::Addresses(list)) => *self.join.write() = list.as_slice().into(),
             ("raft-peers", Value::Addresses(list)) => *self.peers.write() = list.as_slice().into(),
+            ("raft-spread-keys", Value::Patterns(list)) => self.spread.write().clone_from(list),
             ("save", Value::SavePoints(points)) => *self.save.write() = points.as_slice().into(),
             (_, Value::Percentiles(list)) => *self.percentiles.write() = list.as_slice().into(),
             (_, Value::Patterns(list)) => *self.evictable.write() = Arc::new(Evictable::new(list)),
@@ -507,6 +509,12 @@ impl Settings {
     #[must_use]
     pub fn raft_join(&self) -> Arc<[String]> {
         Arc::clone(&self.lists.join.read())
+    }
+
+    /// `raft-spread-keys`, sorted.
+    #[must_use]
+    pub fn raft_spread_keys(&self) -> Vec<Vec<u8>> {
+        self.lists.spread.read().clone()
     }
 
     /// The number of nodes that `raft-peers` stands for.

@@ -59,33 +59,55 @@ impl std::fmt::Display for SlotRange {
     }
 }
 
-/// Prefixes whose keys all have the slot of the prefix itself. None of them begins with another.
+/// The placement rules, which give keys another slot than the one that clients compute.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Colocation(Option<Arc<[Bytes]>>);
+pub struct Colocation(Option<Arc<Rules>>);
+
+#[derive(Debug, PartialEq, Eq)]
+struct Rules {
+    prefixes: Vec<Bytes>,
+    spread: Vec<Bytes>,
+}
 
 impl Colocation {
-    /// The rules for these prefixes.
+    /// The rules with these [`Self::prefixes`] and [`Self::spread`].
     #[must_use]
-    pub fn of(prefixes: &[Bytes]) -> Self {
-        Self((!prefixes.is_empty()).then(|| prefixes.into()))
+    pub fn of(prefixes: &[Bytes], spread: &[Bytes]) -> Self {
+        let rules = || Arc::new(Rules { prefixes: prefixes.into(), spread: spread.into() });
+        Self((!prefixes.is_empty() || !spread.is_empty()).then(rules))
     }
 
-    /// The prefixes, the oldest first.
+    /// Whether every key has the slot that clients compute.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    /// Prefixes whose keys all have the slot of the prefix itself, the oldest first. None begins with another.
     #[must_use]
     pub fn prefixes(&self) -> &[Bytes] {
-        self.0.as_deref().unwrap_or_default()
+        self.0.as_ref().map_or(&[], |rules| &rules.prefixes)
+    }
+
+    /// Prefixes whose keys are spread over the slots. If there are any, a key without a rule has slot 0, which
+    /// group 0 owns for good.
+    #[must_use]
+    pub fn spread(&self) -> &[Bytes] {
+        self.0.as_ref().map_or(&[], |rules| &rules.spread)
     }
 
     /// The slot that decides which Raft group has a key.
     #[inline]
     #[must_use]
     pub fn slot_of(&self, key: &[u8]) -> u16 {
-        slot_of(
-            self.prefixes()
-                .iter()
-                .find(|prefix| key.starts_with(prefix))
-                .map_or(key, |prefix| prefix),
-        )
+        let Some(Rules { prefixes, spread }) = self.0.as_deref() else { return slot_of(key) };
+        match prefixes.iter().find(|prefix| key.starts_with(prefix)) {
+            Some(prefix) => slot_of(prefix),
+            None if spread.is_empty() || spread.iter().any(|prefix| key.starts_with(prefix)) => {
+                slot_of(key)
+            }
+            None => 0,
+        }
     }
 }
 

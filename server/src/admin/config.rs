@@ -4,6 +4,7 @@ use holdfast_config::table::is_sensitive;
 use std::sync::Arc;
 
 use holdfast_cluster::entry::batch::Items;
+use holdfast_cluster::entry::layout::SPREAD_SINCE;
 use holdfast_config::commands;
 use holdfast_config::rewrite::rewrite;
 use holdfast_config::settings::Origin;
@@ -36,6 +37,13 @@ fn get(call: &mut Call<'_>) -> Answer {
 /// Directives that determine where the data set comes from. They cannot change while it is loaded.
 const FIXED_WHILE_LOADING: &[&[u8]] = &[b"dir", b"appendonly"];
 
+const SPREAD_IS_FIXED: CommandError = CommandError::known(
+    "ERR the first split has fixed 'raft-spread-keys'. RAFT.CLUSTER COLOCATE still keeps a prefix in one group",
+);
+const SPREAD_IS_UNKNOWN: CommandError = CommandError::known(
+    "ERR not every member of the cluster knows 'raft-spread-keys': upgrade all to one release",
+);
+
 /// `CONFIG SET parameter value [parameter value ...]`
 fn set(call: &mut Call<'_>) -> Answer {
     let args = &call.args[2..];
@@ -62,6 +70,14 @@ fn set(call: &mut Call<'_>) -> Answer {
             "ERR not every member of the cluster knows 'evictable-keys': upgrade all to one release",
         )
         .into();
+    }
+    if split.shared.iter().step_by(2).any(|name| name == b"raft-spread-keys") {
+        if call.node.replica.engine.keyspace().was_divided() {
+            return SPREAD_IS_FIXED.into();
+        }
+        if raft.applied().protocol() < SPREAD_SINCE {
+            return SPREAD_IS_UNKNOWN.into();
+        }
     }
     if call.in_transaction {
         return shared_in_transaction("CONFIG SET of what the members of a cluster share");

@@ -107,6 +107,10 @@ pub(super) fn info(groups: &Cluster, out: &mut String) {
         "raft_transactions_prepared": prepared,
         "raft_transactions_decided": decided,
     );
+    let spread = groups.home().surroundings().engine().keyspace().colocation().spread().join(&b' ');
+    if !spread.is_empty() {
+        lines!(out, "raft_spread_keys": String::from_utf8_lossy(&spread));
+    }
     for (nth, (prefix, count)) in groups.crossings.most().iter().enumerate() {
         let _ = write!(out, "raft_crossing{nth}:prefix={prefix},commands={count}\r\n");
     }

@@ -20,7 +20,25 @@ pub fn start(home: &Arc<Node>) {
         task::spawn(Arc::clone(groups).watch_for_missed_messages());
         task::spawn(memory::relieve(Arc::clone(home), Arc::clone(groups)));
         task::spawn(census::run(Arc::clone(home), Arc::clone(groups)));
+        task::spawn(check_spread_keys(Arc::clone(home), Arc::clone(groups)));
         task::spawn(follow_holders(Arc::clone(home), Arc::clone(groups)));
+    }
+}
+
+/// Warns once if the first split has fixed other prefixes than this node's `raft-spread-keys`.
+async fn check_spread_keys(home: Arc<Node>, groups: Arc<Cluster>) {
+    let (keyspace, mut ticks) =
+        (home.replica.engine.keyspace(), groups.home().ticks(HOLDERS_EVERY));
+    while !(keyspace.was_divided() && groups.has_caught_up()) {
+        ticks.tick().await;
+    }
+    let (own, rules) = (home.settings.raft_spread_keys(), keyspace.colocation());
+    if own != rules.spread() {
+        tracing::warn!(
+            "WARNING 'raft-spread-keys' of this node's configuration is not in effect: the first split \
+             has fixed it as \"{}\". Correct the configuration",
+            String::from_utf8_lossy(&rules.spread().join(&b' '))
+        );
     }
 }
 

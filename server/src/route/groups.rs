@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use bytes::Bytes;
 use holdfast_cluster::entry::batch::Decoder;
 use holdfast_cluster::groups::{Machine, PipelineOrder};
 use holdfast_cluster::state::applied::Applied;
@@ -230,6 +231,10 @@ impl Machine for Server {
 
     fn has_source(&self) -> bool {
         !self.home.settings.replicaof_state().is_empty()
+    }
+
+    fn spread_keys(&self) -> Vec<Bytes> {
+        self.home.settings.raft_spread_keys().into_iter().map(Bytes::from).collect()
     }
 
     fn token_floor(&self) -> u64 {

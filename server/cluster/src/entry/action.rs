@@ -90,6 +90,9 @@ pub(crate) enum Action {
     Recover,
     /// Let keys expire again, because the cluster replicates no server any more.
     LeaveSource,
+    /// Spread only the keys with these prefixes, or all if there are none. It does nothing after the first split.
+    /// Since version 3 of the protocol.
+    Spread { prefixes: Vec<Bytes> },
 }
 
 /// What the coordinator learns from the prepared groups and from the client.
@@ -178,6 +181,7 @@ wire_enum!(Action:
     22 => Recover {},
     23 => LeaveSource {},
     24 => Copy { len_max, reservation },
+    25 => Spread { prefixes },
 );
 wire_enum!(Answer:
     1 => Prepared { loans, token },
@@ -203,6 +207,7 @@ impl Action {
                 | Self::NewGroup
                 | Self::StepClock
                 | Self::LeaveSource
+                | Self::Spread { .. }
                 | Self::Adjust { .. }
                 | Self::Retire { .. }
                 | Self::Program { step: Move::Step { work: Work::Place { .. }, .. } }
@@ -253,6 +258,8 @@ mod tests {
     fn the_layout_of_actions_is_frozen() {
         let split = Action::Split { slots: SlotRange::ALL, at: 0x0102, group: 7 };
         assert_eq!(split.encoded()[..], [8, 0, 0, 0, 0x40, 2, 1, 7, 0, 0, 0]);
+        let spread = Action::Spread { prefixes: vec!["c:".into()] };
+        assert_eq!(spread.encoded()[..], [25, 1, 0, 0, 0, 2, 0, 0, 0, b'c', b':']);
         let abort = Action::Finish { id: 5, commit: None };
         assert_eq!(abort.encoded()[..], [3, 5, 0, 0, 0, 0, 0, 0, 0, 0]);
     }

@@ -5,7 +5,7 @@ pub mod batch;
 pub(crate) mod codec;
 pub mod config;
 pub mod first_release;
-pub(crate) mod layout;
+pub mod layout;
 pub(crate) mod lease;
 pub mod outcome;
 pub(crate) mod program;

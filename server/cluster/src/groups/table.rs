@@ -77,6 +77,11 @@ pub trait Machine: Send + Sync {
         0
     }
 
+    /// `raft-spread-keys`
+    fn spread_keys(&self) -> Vec<Bytes> {
+        Vec::new()
+    }
+
     /// Whether a command may access several slots.
     fn crosses_slots(&self) -> bool {
         true

@@ -111,13 +111,13 @@ impl Run<'_> {
         view.map(|view| view.far_dead_letters(row, args)).unwrap_or_default()
     }
 
-    /// Bounces a part of a transaction that was planned before a prefix was colocated, or that reaches out.
+    /// Bounces a part of a transaction that was planned by earlier placement rules, or that reaches out.
     fn check_part(&self, work: Work<'_>, lent: &[Loan], borrowed: &[Loan]) -> Result<(), Outcome> {
         let keyspace = self.node.engine().keyspace();
         self.check_databases(
             lent.iter().chain(borrowed).map(|of| of.db).chain(work.0.iter().map(|of| of.0)),
         )?;
-        if !keyspace.colocation().prefixes().is_empty() {
+        if !keyspace.colocation().is_empty() {
             let borrowed: BTreeSet<&[u8]> = borrowed.iter().map(|loan| &loan.key[..]).collect();
             let mut own = lent
                 .iter()
@@ -238,6 +238,10 @@ impl Run<'_> {
             }
             Ok(Action::LeaveSource) => {
                 applied.ledger().layout.has_source = false;
+                Ok(Answer::Done)
+            }
+            Ok(Action::Spread { prefixes }) => {
+                self.spread(applied, prefixes);
                 Ok(Answer::Done)
             }
             Ok(Action::Recover) => {

@@ -11,6 +11,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use bytes::Bytes;
 use holdfast_engine::CommandError;
 use holdfast_engine::context::Context;
 use holdfast_engine::effects::Notice;
@@ -31,6 +32,15 @@ use crate::state::shared::Shared;
 use crate::state::snapshot::Loaded;
 
 impl Run<'_> {
+    /// Sets which keys the splits will spread. After the first one, keys would have to move.
+    pub(super) fn spread(&self, applied: &Applied, prefixes: Vec<Bytes>) {
+        let (keyspace, mut ledger) = (self.node.engine().keyspace(), applied.ledger());
+        if !keyspace.was_divided() {
+            ledger.layout.spread = prefixes;
+            keyspace.set_colocation(ledger.layout.colocation());
+        }
+    }
+
     /// Checks that the group can be split now.
     pub(super) fn may_split(
         &self,

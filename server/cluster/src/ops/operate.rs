@@ -20,6 +20,7 @@ use tokio::time::sleep;
 use super::balance;
 use super::orders::silent;
 use crate::entry::action::{Action, Answer};
+use crate::entry::layout::SPREAD_SINCE;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::groups::map::{GroupView, Map};
 use crate::groups::message::{Message, Order};
@@ -337,6 +338,7 @@ impl Cluster {
 
     /// Proposes a split, again while transactions are prepared in the group.
     async fn cut(&self, view: &GroupView, at: u16, group: GroupId) -> Result<(), String> {
+        fix_spread_keys(self).await?;
         let (split, began) = (Action::Split { slots: view.slots, at, group }, Instant::now());
         let mut may_have_run = false;
         while began.elapsed() < PATIENCE {
@@ -416,6 +418,25 @@ impl Cluster {
             Err(refusal) => Err(text_of(refusal)),
         }
     }
+}
+
+/// Before the first split: puts this node's `raft-spread-keys` into the log, so that all members cut alike.
+async fn fix_spread_keys(cluster: &Cluster) -> Result<(), String> {
+    let (home, keyspace) = (&cluster.home, cluster.home.surroundings.engine().keyspace());
+    if keyspace.was_divided() {
+        return Ok(());
+    }
+    // Another node may have answered CONFIG SET a moment ago.
+    home.read().await.map_err(text_of)?;
+    let prefixes = cluster.machine.spread_keys();
+    if prefixes == keyspace.colocation().spread() {
+        return Ok(());
+    }
+    if home.applied().protocol() < SPREAD_SINCE {
+        return Err(refused("not all nodes know 'raft-spread-keys': upgrade them first"));
+    }
+    let answer = cluster.act(0, &Action::Spread { prefixes }).await;
+    answer.map(drop).ok_or_else(|| text_of(Refusal::NoQuorum))
 }
 
 fn check_voter(view: &GroupView, node: NodeId) -> Result<(), String> {

@@ -95,12 +95,18 @@ pub(crate) struct Layout {
     pub(crate) retired: BTreeSet<GroupId>,
     /// Whether it has got keys from a server that the cluster may still replicate.
     pub(crate) has_source: bool,
+    /// `raft-spread-keys` as of the first split.
+    pub(crate) spread: Vec<Bytes>,
 }
 
 impl Layout {
+    pub(crate) fn colocation(&self) -> Colocation {
+        Colocation::of(&self.prefixes, &self.spread)
+    }
+
     /// Makes a keyspace own these slots, by these rules.
     pub(crate) fn impose(&self, slots: SlotRange, keyspace: &Keyspace) {
-        keyspace.set_colocation(Colocation::of(&self.prefixes));
+        keyspace.set_colocation(self.colocation());
         keyspace.set_shifted_slots(self.shifts, slots);
     }
 }
@@ -149,7 +155,11 @@ impl Ledger {
     /// The ledger of a group that is split from this one.
     pub(crate) fn of_half(&self) -> Self {
         let programs = Programs { ended: self.programs.ended, ..Programs::default() };
-        let layout = Layout { prefixes: self.layout.prefixes.clone(), ..Layout::default() };
+        let layout = Layout {
+            prefixes: self.layout.prefixes.clone(),
+            spread: self.layout.spread.clone(),
+            ..Layout::default()
+        };
         Self { programs, layout, ..Self::default() }
     }
 
@@ -230,11 +240,35 @@ impl Saved {
     }
 }
 
-wire_struct!(Layout: shifts, prefixes, children, retired, has_source);
 wire_struct!(Needs: slots, all);
 wire_struct!(Prepared: attempt, at, locks, proposal, pieces);
 wire_struct!(Decided: token, returns);
 wire_struct!(Saved: slots, limits, ledger);
+
+/// Nothing follows a layout. Version 2 of the protocol spreads all keys, and has no bytes for that.
+impl Wire for Layout {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.shifts.put(out);
+        self.prefixes.put(out);
+        self.children.put(out);
+        self.retired.put(out);
+        self.has_source.put(out);
+        if !self.spread.is_empty() {
+            self.spread.put(out);
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Ok(Self {
+            shifts: Wire::read(from)?,
+            prefixes: Wire::read(from)?,
+            children: Wire::read(from)?,
+            retired: Wire::read(from)?,
+            has_source: Wire::read(from)?,
+            spread: if from.is_empty() { Vec::new() } else { Wire::read(from)? },
+        })
+    }
+}
 
 /// Nothing follows a ledger. Version 1 of the protocol has neither programs nor a layout, and no bytes for them.
 impl Wire for Ledger {

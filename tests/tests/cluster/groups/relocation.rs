@@ -130,3 +130,45 @@ fn impossible_merges_and_prefixes_change_nothing() {
         cluster.assert_groups_alike();
     });
 }
+
+#[test]
+fn only_the_named_prefixes_are_spread() {
+    alone(|| {
+        let mut cluster = form(2, 1, &["--raft-spread-keys", "other:"]);
+        let client = &mut cluster.nodes[1].client();
+        expect(client, "MSET a 1 c 1 d 1 cache:{a} 1 cache:{c} 1 session:{a} 1", "OK");
+        assert!(flat(&client.line("CONFIG SET raft-spread-keys cache:*")).contains("not patterns"));
+        operate(&cluster.nodes[0], "CONFIG SET raft-spread-keys session:,cache:");
+        operate(&cluster.nodes[1], "RAFT.GROUP SPLIT 0");
+        expect(client, "CONFIG SET raft-spread-keys x", "-ERR the first split has fixed");
+        // The rule outlasts a restart from snapshots, and reaches a node whose configuration lacks it.
+        client.line("BGREWRITEAOF");
+        wait_until("a snapshot", || cluster.nodes[1].number("raft_snapshot_index") > 0);
+        cluster.nodes[1].start();
+        cluster.groups();
+        cluster.add(&[]);
+        cluster.assert_groups_alike();
+        for node in &cluster.nodes {
+            assert_eq!(node.info("raft_spread_keys").unwrap(), "cache: session:");
+            let client = &mut node.client();
+            expect(client, "MGET a c d;EVAL return(redis.call('mget','c','d')) 1 a", "1 1");
+            expect(client, "MGET cache:{a} session:{a}", "1 1");
+            assert_eq!(node.info("raft_crossing0"), None);
+            expect(client, "MGET cache:{a} cache:{c} a", "1 1 1");
+            assert_eq!(node.info("raft_crossing0").unwrap(), "prefix=cache:,commands=1");
+        }
+        let client = &mut cluster.nodes[2].client();
+        expect(client, "RAFT.CLUSTER COLOCATE a;MGET a c", "1 1");
+        operate(&cluster.nodes[0], "RAFT.GROUP MERGE 0 1");
+        expect(client, "EXISTS a c d cache:{a} cache:{c} session:{a}", "6");
+    });
+}
+
+#[test]
+fn the_founder_decides_which_prefixes_are_spread() {
+    alone(|| {
+        let mut cluster = form(1, 2, &["--raft-spread-keys", "cache:"]);
+        let new = cluster.add(&["--raft-spread-keys", "page:"]);
+        cluster.nodes[new].wait_logged("the first split has fixed it as \"cache:\"");
+    });
+}

@@ -5,7 +5,6 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use holdfast_engine::slots::Colocation;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::GroupId;
 use tokio::sync::oneshot;
@@ -72,7 +71,7 @@ impl<'a> Driver<'a> {
     pub(super) async fn run(mut self, program: Program) {
         let (cluster, number) = (self.cluster, self.number);
         let (node, owners) = (Arc::clone(&cluster.home.surroundings), self.owners().await);
-        let colocation = Colocation::of(&cluster.home.applied().ledger().layout.prefixes);
+        let colocation = cluster.home.applied().ledger().layout.colocation();
         let mut thread = tasks::converse(move |tell| {
             let send = |round| {
                 let (answer, answered) = mpsc::sync_channel(1);
