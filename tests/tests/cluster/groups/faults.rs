@@ -178,18 +178,19 @@ fn connections_to_a_silent_node_back_off() {
     const COUNTED: Duration = Duration::from_secs(2);
     alone(|| {
         let mut cluster = form(3, 8, &[]);
-        cluster.nodes[2].kill();
-        let silent = TcpListener::bind(("127.0.0.1", cluster.nodes[2].raft_port)).unwrap();
+        // The last node then asks for votes in every group.
+        cluster.nodes[..2].iter_mut().for_each(|node| node.kill());
+        let silent = TcpListener::bind(("127.0.0.1", cluster.nodes[0].raft_port)).unwrap();
         // They stay open until the end, because closing one would be an answer.
         let [early, late] = [(); 2].map(|()| {
             let began = Instant::now();
             silent.incoming().take_while(|_| began.elapsed() < COUNTED).collect::<Vec<_>>()
         });
         println!("{} connections, then {}", early.len(), late.len());
-        // Each of two nodes also probes about three times a second.
-        assert!(late.len() < 40, "{} connections in {COUNTED:?}", late.len());
+        // It also probes about three times a second.
+        assert!(late.len() < 25, "{} connections in {COUNTED:?}", late.len());
         drop((silent, early, late));
-        cluster.nodes[2].start();
+        cluster.start_all();
         cluster.assert_groups_alike();
     });
 }
