@@ -104,6 +104,9 @@ pub fn set(config: &Config, args: &[&[u8]], client: Origin) -> CommandResult {
         if let Class::Inert(why) = rows()[pair.index].class {
             tracing::warn!("CONFIG SET: '{}' has no effect here: {why}", pair.name);
         }
+        if let Some(text) = rows()[pair.index].warning(pair.value) {
+            tracing::warn!("CONFIG SET: {text}");
+        }
     }
     Ok(Reply::Ok)
 }
@@ -128,10 +131,15 @@ pub fn split(config: &Config, args: &[&[u8]], client: Origin) -> Result<Split, C
     let values = config.values.read().clone();
     let mut split = Split::default();
     for pair in named(config, pairs, client)? {
-        read(&pair, &values[pair.index])?;
-        let side = if rows()[pair.index].shared { &mut split.shared } else { &mut split.own };
+        let (row, value) = (rows()[pair.index], read(&pair, &values[pair.index])?);
+        let side = if row.shared { &mut split.shared } else { &mut split.own };
         side.push(pair.name.into_bytes());
-        side.push(pair.value.to_vec());
+        // A member of an earlier release knows no units.
+        side.push(if row.shared && row.unit.is_some() {
+            row.print(&value)
+        } else {
+            pair.value.to_vec()
+        });
     }
     Ok(split)
 }

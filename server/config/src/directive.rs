@@ -4,6 +4,7 @@
 //! The rows are in `table`, values and their parsing in `value`. Nothing in this file reads or
 //! holds a value.
 
+use super::duration::Unit;
 use super::value::Value;
 
 /// An enumeration: each word and its number. If two words share a number, the first is printed.
@@ -129,6 +130,10 @@ pub struct Directive {
     pub is_reset_on_members: bool,
     /// Values outside these bounds are replaced by the nearer bound instead of being rejected.
     pub clamp: Option<(i128, i128)>,
+    /// Set for a duration that takes units: what a bare number counts.
+    pub unit: Option<Unit>,
+    /// A bare number outside these bounds, other than 0, was probably meant in another unit.
+    pub plausible: Option<(i128, i128)>,
     /// A condition beyond the type.
     pub check: Option<Rule>,
     /// What an active directive does, for operators. The first sentence stands alone in `--help`
@@ -155,6 +160,8 @@ impl Directive {
             decides_results: false,
             is_reset_on_members: false,
             clamp: None,
+            unit: None,
+            plausible: None,
             check: None,
             about: "",
             example: None,
@@ -172,6 +179,18 @@ impl Directive {
     #[must_use]
     pub const fn int(name: &'static str, default: &'static str, min: i128, max: i128) -> Self {
         Self::new(name, Kind::Int(min, max), default)
+    }
+
+    /// A duration in seconds. Redis's own durations are integers, because it refuses units.
+    #[must_use]
+    pub const fn seconds(name: &'static str, default: &'static str, min: i128, max: i128) -> Self {
+        Self::int(name, default, min, max).unit(Unit::Seconds)
+    }
+
+    /// A duration in milliseconds.
+    #[must_use]
+    pub const fn millis(name: &'static str, default: &'static str, min: i128, max: i128) -> Self {
+        Self::int(name, default, min, max).unit(Unit::Milliseconds)
     }
 
     /// A number of bytes.
@@ -279,6 +298,20 @@ impl Directive {
     #[must_use]
     pub const fn clamp(mut self, min: i128, max: i128) -> Self {
         self.clamp = Some((min, max));
+        self
+    }
+
+    /// Takes durations, and counts a bare number in this unit.
+    #[must_use]
+    pub const fn unit(mut self, unit: Unit) -> Self {
+        self.unit = Some(unit);
+        self
+    }
+
+    /// Warns of a bare number outside these bounds.
+    #[must_use]
+    pub const fn plausible(mut self, min: i128, max: i128) -> Self {
+        self.plausible = Some((min, max));
         self
     }
 

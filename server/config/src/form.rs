@@ -29,7 +29,13 @@ impl Directive {
             Kind::Patterns => special::patterns(words, before, lines)?,
             _ => {
                 let &[word] = words else {
-                    return Err("wrong number of arguments".into());
+                    return Err(match self.unit {
+                        Some(_) => {
+                            "wrong number of arguments: a duration is one word, as in 90s or 7d"
+                        }
+                        None => "wrong number of arguments",
+                    }
+                    .into());
                 };
                 self.read_word(word)?
             }
@@ -50,8 +56,16 @@ impl Directive {
                 () => Err("argument must be 'yes' or 'no'".into()),
             },
             Kind::Int(min, max) => {
-                let n = number(word).ok_or("argument couldn't be parsed into an integer")?;
-                let n = within(i128::from(n), min, max)?;
+                let n = match self.unit {
+                    Some(unit) => unit.read(word)?,
+                    None => {
+                        number(word).ok_or("argument couldn't be parsed into an integer")?.into()
+                    }
+                };
+                let n = within(n, min, max).map_err(|reason| match self.unit {
+                    Some(unit) => format!("{reason}, in {}", unit.name()).into(),
+                    None => reason,
+                })?;
                 Ok(Value::Number(self.clamp.map_or(n, |(low, high)| n.clamp(low, high))))
             }
             Kind::Octal(min, max) => {
@@ -87,8 +101,29 @@ impl Directive {
                 .map(Value::Events)
                 .ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".into()),
             Kind::Directory => special::directory(word),
-            _ => Ok(Value::Text(word.into())),
+            _ => Ok(Value::Text(match self.unit.and_then(|unit| unit.read(word).ok()) {
+                Some(count) => count.to_string().as_bytes().into(),
+                None => word.into(),
+            })),
         }
+    }
+
+    /// A warning about a valid argument that probably does not mean what its author thinks.
+    pub(super) fn warning(&self, argument: &[u8]) -> Option<String> {
+        let (name, text) = (self.name, String::from_utf8_lossy(argument));
+        if matches!(self.kind, Kind::Patterns) {
+            // Splitting would be dangerous: `geo:*,*` would make every key evictable.
+            return text.replace("[,]", "").contains(',').then(|| {
+                format!(
+                    "'{name} {text}': a comma is part of its pattern, which then matches only keys with that \
+                     comma. Separate patterns by spaces, or write [,] if the comma is meant"
+                )
+            });
+        }
+        let ((min, max), unit, count) = (self.plausible?, self.unit?, text.parse::<i128>().ok()?);
+        (count != 0 && !(min..=max).contains(&count)).then(|| {
+            format!("'{name} {count}' means {count} {}. If that is not meant, add a unit: ms, s, m, h or d", unit.name())
+        })
     }
 
     /// The value as CONFIG GET prints it.

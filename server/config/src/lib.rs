@@ -13,6 +13,7 @@ mod args;
 pub mod commands;
 mod config;
 pub mod directive;
+pub mod duration;
 mod error;
 mod form;
 pub mod help;

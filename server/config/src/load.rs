@@ -64,13 +64,15 @@ pub(super) struct Draft {
     pub(super) renamed: Vec<Renaming>,
     /// The `user` lines, each a name and its rules.
     pub(super) users: Vec<(Line, Vec<Vec<u8>>)>,
+    /// About the arguments that are in effect, each with the index of its directive.
+    warnings: Vec<(usize, String)>,
 }
 
 impl Draft {
     pub(super) fn new() -> Self {
         let values = rows().iter().map(|row| default_of(row)).collect::<Vec<_>>();
         let lines = vec![None; values.len()];
-        Self { values, lines, renamed: Vec::new(), users: Vec::new() }
+        Self { values, lines, renamed: Vec::new(), users: Vec::new(), warnings: Vec::new() }
     }
 
     /// Reads a file, or standard input for `-`.
@@ -155,8 +157,19 @@ impl Draft {
             Some(_) => Lines::AddUp,
             None => Lines::Replace,
         };
-        let value =
-            row.read(&split, &self.values[index], lines).map_err(|reason| line.error(reason))?;
+        let value = row.read(&split, &self.values[index], lines).map_err(|reason| match split[..] {
+            // It is not created: after a typing error, or without its volume, the server would start empty.
+            [dir] if matches!(row.kind, Kind::Directory) && super::settings::path(dir).try_exists().is_ok_and(|exists| !exists) => {
+                line.error(format!(
+                    "{reason}\nThe data directory must exist: mount its volume or, for a new server, create it \
+                     with 'mkdir -p {}'",
+                    String::from_utf8_lossy(dir)
+                ))
+            }
+            _ => line.error(reason),
+        })?;
+        self.warnings.retain(|(other, _)| *other != index || row.kind.takes_several());
+        self.warnings.extend(row.warning(&split.join(&b' ')).map(|text| (index, text)));
         self.values[index] = value;
         self.lines[index] = Some(line);
         Ok(())
@@ -248,7 +261,7 @@ impl Draft {
                  directly in your redis.conf, but not both.",
             ));
         }
-        let mut warnings = Vec::new();
+        let mut warnings: Vec<_> = self.warnings.iter().map(|(_, text)| text.clone()).collect();
         for ((row, value), line) in rows().iter().zip(&self.values).zip(&self.lines) {
             let Some(line) = line else { continue };
             if *value == default_of(row) {

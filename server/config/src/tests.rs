@@ -540,3 +540,49 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn durations_take_units_and_members_get_bare_numbers() {
+    for (name, typed, count) in [
+        ("backup-retention", "7d", "604800"),
+        ("backup-retention", "7s", "7"),
+        ("backup-interval", "1h30m", "5400"),
+        ("backup-lag", "2000ms", "2"),
+        ("raft-replace-after", "5min", "300"),
+        ("raft-compare-interval", "1H", "3600"),
+        ("raft-election-timeout", "1s", "1000"),
+        ("raft-wait-timeout", "2500", "2500"),
+        ("lock-quarantine", "30s", "30000"),
+    ] {
+        let config = config_of(&[&format!("--{name}"), typed]);
+        assert_eq!((&*value(&config, name), config.warnings()), (count, &[][..]), "{name}");
+    }
+    let config = Config::default();
+    for typed in ["1M", "1.5h", "d", "1h30", "-1d", "1500ms", "99999999w", ""] {
+        assert!(set_text(&config, &["backup-retention", typed]).contains("seconds"), "{typed}");
+    }
+    let split = commands::split(&config, &[b"backup-lag", b"1m"], Origin::Remote).expect("valid");
+    assert_eq!(split.shared[1], b"60");
+}
+
+#[test]
+fn likely_mistakes_are_named() {
+    let warned = |args: &[&str]| config_of(args).warnings().concat();
+    assert!(warned(&["--backup-retention", "7"]).contains("means 7 seconds"));
+    assert!(warned(&["--lock-quarantine", "30"]).contains("means 30 milliseconds"));
+    assert_eq!(warned(&["--backup-retention", "7", "--backup-retention", "0"]), "");
+    assert!(warned(&["--evictable-keys", "cache:*,page:*"]).contains("by spaces"));
+    assert_eq!(warned(&["--evictable-keys", "geo:*[,]*"]), "");
+    let missing = scratch("a", "").with_file_name("data");
+    let refusal = request(&["--dir", missing.to_str().expect("utf-8")]).expect_err("no directory");
+    assert!(refusal.to_string().contains("mkdir -p"), "{refusal}");
+}
+
+#[test]
+fn lines_may_end_with_cr_alone() {
+    let path = scratch("cr.conf", "# comment\rport 7000\rmaxclients 5\r");
+    let config = config_of(&[path.to_str().expect("utf-8"), "--port", "7001"]);
+    assert_eq!(value(&config, "maxclients"), "5");
+    rewrite::rewrite(&config, &[]).expect("written");
+    assert_eq!(std::fs::read(path).expect("a file"), b"# comment\nport 7001\nmaxclients 5\n");
+}

@@ -1,18 +1,27 @@
 //! Splits lines of a configuration file into words and quotes them, by Redis's rules.
 
-/// The text of a file, without the byte order mark that some editors put before UTF-8.
+use std::borrow::Cow;
+
+/// The text of a file, without the byte order mark that some editors put before UTF-8. Each line ends with LF,
+/// also one that ended with CR alone.
 ///
 /// # Errors
 /// What to do about a file in UTF-16.
-pub fn text_of(content: &[u8]) -> Result<&[u8], &'static str> {
-    match content {
-        [0xef, 0xbb, 0xbf, text @ ..] => Ok(text),
+pub fn text_of(content: &[u8]) -> Result<Cow<'_, [u8]>, &'static str> {
+    let mut text = Cow::Borrowed(match content {
+        [0xef, 0xbb, 0xbf, text @ ..] => text,
         [0xff, 0xfe, ..]
         | [0xfe, 0xff, ..]
         | [1..=0xff, 0, 1..=0xff, 0, ..]
-        | [0, 1..=0xff, 0, 1..=0xff, ..] => Err("it is in UTF-16: save it as UTF-8"),
-        text => Ok(text),
+        | [0, 1..=0xff, 0, 1..=0xff, ..] => return Err("it is in UTF-16: save it as UTF-8"),
+        text => text,
+    });
+    for at in 0..text.len() {
+        if text[at] == b'\r' && text.get(at + 1) != Some(&b'\n') {
+            text.to_mut()[at] = b'\n';
+        }
     }
+    Ok(text)
 }
 
 /// A likely cause of an error in this line that is hard to see, as the end of a message.

@@ -7,12 +7,11 @@ use holdfast_config::rewrite::replace;
 use holdfast_config::special::reason_of;
 use holdfast_config::words;
 
-use super::user::DEFAULT;
 use super::users::ByName;
 use super::{RuleError, User, Users, has_spaces, merge_selectors};
 
-/// Replaces all users by those of a file. If the file does not name `default`, that user is reset
-/// to its unrestricted initial state.
+/// Replaces all users by those of a file. If the file does not name `default`, that user has all
+/// rights, and the password of `requirepass`.
 ///
 /// # Errors
 /// All errors in the file, in Redis's words. The users are then unchanged.
@@ -27,6 +26,18 @@ pub fn load(users: &Users, path: &Path) -> Result<(), String> {
 /// # Errors
 /// As [`load`].
 pub fn read(users: &Users, path: &Path) -> Result<Vec<Arc<User>>, String> {
+    let mut all = read_named(users, path)?;
+    if !all.iter().any(|user| user.is_default()) {
+        all.push(Arc::new(users.configured_default()));
+    }
+    Ok(all)
+}
+
+/// The users that a file names.
+///
+/// # Errors
+/// As [`load`].
+pub fn read_named(users: &Users, path: &Path) -> Result<Vec<Arc<User>>, String> {
     let shown = path.display().to_string();
     let content = std::fs::read(path).map_err(|error| {
         format!("Error loading ACLs, opening file '{shown}': {}", reason_of(&error))
@@ -53,8 +64,6 @@ pub fn read(users: &Users, path: &Path) -> Result<Vec<Arc<User>>, String> {
             + "WARNING: ACL errors detected, no change to the previously active ACL rules was \
                performed");
     }
-    let reading = users.reading();
-    by_name.entry(DEFAULT.to_vec()).or_insert_with(|| Arc::new(User::new_default(&reading)));
     Ok(by_name.into_values().collect())
 }
 
@@ -66,7 +75,7 @@ fn read_line(
 ) -> Result<User, String> {
     let text = String::from_utf8_lossy;
     let words: Vec<&[u8]> =
-        line.split(|byte| *byte == b' ').filter(|word| !word.is_empty()).collect();
+        line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();
     let [b"user", name, rules @ ..] = &words[..] else {
         return Err(format!(
             "{path}:{number} should start with user keyword followed by the username. "

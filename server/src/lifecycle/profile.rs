@@ -88,8 +88,9 @@ pub fn begin(node: &Arc<Node>) -> Result<(), String> {
     let (dir, mut items) = (node.settings.dir(), Items::default());
     let (users, settings) = (dir.join(USERS), dir.join(SETTINGS));
     if users.exists() {
-        for user in
-            acl::file::read(&node.acl, &users)?.into_iter().filter(|user| is_configured(node, user))
+        for user in acl::file::read_named(&node.acl, &users)?
+            .into_iter()
+            .filter(|user| is_configured(node, user))
         {
             match node.acl.get(user.name()).filter(|own| is_configured(node, own)) {
                 Some(own) if own.line() == user.line() => {}
@@ -123,7 +124,8 @@ fn apply_settings(node: &Node, path: &Path, items: &mut Items) -> Result<(), Str
         std::fs::read(path).map_err(|error| error.to_string())?,
         node.config.changed(Directive::is_backed_up),
     );
-    let lines = words::text_of(&content)?.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    let content = words::text_of(&content)?;
+    let lines = content.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     for (number, line) in
         (1..).zip(lines).filter(|(_, line)| !line.is_empty() && !line.starts_with(b"#"))
     {

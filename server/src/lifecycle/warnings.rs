@@ -36,7 +36,15 @@ pub fn of_start(settings: &Settings, users: &Users) -> Vec<String> {
         is_open: users.default_takes_any_password(),
         is_clock_unset: is_clock_unset(Path::new("/run/systemd/timesync")),
     };
-    warnings(settings, around)
+    let (mut found, password) = (warnings(settings, around), settings.requirepass());
+    if !password.is_empty() && !users.default_user().has_password(&password) {
+        let state = if around.is_open { "needs no password" } else { "has other passwords" };
+        found.push(format!(
+            "'requirepass' has no effect: the user 'default' {state} by its own rules, as in the aclfile or a \
+             'user' line. Set the password there"
+        ));
+    }
+    found
 }
 
 fn warnings(settings: &Settings, around: Surroundings) -> Vec<String> {

@@ -100,3 +100,19 @@ fn rewriting_the_configuration_keeps_the_users() {
     assert!(client.line("AUTH pw").is_ok());
     assert_eq!(client.line("ACL LIST").texts(), before);
 }
+
+#[test]
+fn an_aclfile_may_have_tabs_and_leaves_default_to_requirepass() {
+    let args = ["--aclfile", "users.acl", "--requirepass", "secret"];
+    let file = b"# users\ruser\talice on >pw\t~a*\t+get\r";
+    let mut server = Server::start_with_files(Kind::Ours, &args, &[("users.acl", file)]);
+    for _ in 0..2 {
+        let mut client = server.client();
+        assert!(client.line("GET a").is_error("NOAUTH"));
+        assert!(client.line("AUTH alice pw").is_ok() && client.line("GET a").is_nil());
+        assert!(client.line("AUTH default secret").is_ok() && client.line("ACL LOAD").is_ok());
+    }
+    std::fs::write(server.dir().join("users.acl"), "user default on nopass +@all\n").unwrap();
+    server.start_again(&args).unwrap();
+    server.wait_logged("'requirepass' has no effect: the user 'default' needs no password");
+}

@@ -2,8 +2,10 @@
 
 use super::common::{INT, LONG, NO_CRASH_LOG, NO_REPLICAS, ULONG};
 use crate::directive::{Directive, Kind, Words};
+use crate::duration::Unit;
 use crate::value::Value;
 
+const DAY_S: i128 = 86_400;
 const NO_RDB: &str = "loading and saving are never slowed down";
 const NO_AOF: &str = "the journal is not Redis's append-only file";
 const NO_DEFRAG: &str = "the allocator is mimalloc, which has no active defragmentation";
@@ -36,11 +38,14 @@ pub(super) const MEMORY: &[Directive] = &[
              recently, whatever is read. For locks and queues keep 'noeviction', or set \
              evictable-keys. In a cluster the leader evicts, by its own limit and policy.",
     ),
-    Directive::special("evictable-keys", Kind::Patterns, "").shared().example("cache:* page:*").about(
-        "Evict only keys that match one of these glob patterns, empty for all keys. It applies \
-             under every maxmemory-policy, and writes are refused when no such key is left. Several \
-             lines add up, to at most 64 patterns.",
-    ),
+    Directive::special("evictable-keys", Kind::Patterns, "")
+        .shared()
+        .example("cache:* page:*")
+        .about(
+            "Evict only keys that match one of these glob patterns, empty for all keys. It applies \
+             under every maxmemory-policy, and writes are refused when no such key is left. Spaces \
+             separate patterns. Several lines add up, to at most 64 patterns.",
+        ),
     Directive::int("maxmemory-samples", "5", 1, INT).about("Keys sampled for each eviction."),
     Directive::int("maxmemory-eviction-tenacity", "10", 0, 100)
         .about("How long eviction may delay a command."),
@@ -88,13 +93,17 @@ pub(super) const SCRIPTS: &[Directive] = &[
 ];
 
 pub(super) const LOCKS: &[Directive] = &[
-    Directive::text("lock-quarantine", "auto").check(quarantine).about(
-        "How long locks are refused after a start that may have forgotten some. 'auto' \
+    Directive::text("lock-quarantine", "auto")
+        .unit(Unit::Milliseconds)
+        .plausible(1000, LONG)
+        .check(quarantine)
+        .about(
+            "How long locks are refused after a start that may have forgotten some. 'auto' \
              waits for the locks that the data directory records, 'no' never waits, and \
              a number waits that many milliseconds at every start, which a server with a \
              replaced disk needs. Setting 'no' also ends a running quarantine; other values \
              apply from the next start.",
-    ),
+        ),
     Directive::one_of("lock-quarantine-scope", LOCK_SCOPES, "native")
         .about("Which locks the quarantine covers. 'all' includes SET NX PX."),
     // Operators raise it after restoring an old backup, whose token counter is behind.
@@ -238,7 +247,7 @@ fn quarantine(value: &Value) -> Result<(), &'static str> {
     if is_number || text.eq_ignore_ascii_case(b"auto") || text.eq_ignore_ascii_case(b"no") {
         return Ok(());
     }
-    Err("argument must be 'auto', 'no' or a number of milliseconds")
+    Err("argument must be 'auto', 'no' or a number of milliseconds, or a duration such as 30s")
 }
 
 fn is_path(value: &Value) -> bool {
@@ -274,15 +283,15 @@ pub(super) const BACKUP: &[Directive] = &[
         "Back up continuously to s3://bucket/prefix or file:///path. One server needs 'appendonly \
          yes' for it. Credentials come from the usual AWS_ variables of the environment.",
     ),
-    Directive::text("backup-endpoint", "").immutable().example("https://s3.example.com").about("URL of the S3 server, if it is not Amazon's."),
+    Directive::text("backup-endpoint", "").immutable().example("https://s3.example.com").about("URL of the S3 server, if it is not Amazon's. It wins over the environment."),
     Directive::text("backup-region", "").immutable().example("eu-central-1").about("Region of the bucket, if AWS_REGION does not name it."),
     Directive::text("backup-key-file", "").immutable().example("/etc/holdfast/backup.key").about(
         "File with the key that encrypts the backup. Make one with 'openssl rand -hex 32', and keep a \
          copy elsewhere.",
     ),
-    Directive::int("backup-lag", "5", 1, 300).shared().about("Seconds by which the backup may be behind."),
-    Directive::int("backup-interval", "21600", 1, INT).shared().about(
+    Directive::seconds("backup-lag", "5", 1, 300).shared().about("Seconds by which the backup may be behind."),
+    Directive::seconds("backup-interval", "21600", 1, INT).plausible(61, 90 * DAY_S).example("6h").shared().about(
         "Seconds between two snapshots of the backup. A restore replays the records since the last one.",
     ),
-    Directive::int("backup-retention", "604800", 0, INT).shared().about("Seconds for which every moment stays restorable, 0 for ever."),
+    Directive::seconds("backup-retention", "604800", 0, INT).plausible(3600, 3660 * DAY_S).example("7d").shared().about("Seconds for which every moment stays restorable, 0 for ever."),
 ];

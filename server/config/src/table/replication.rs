@@ -99,7 +99,7 @@ pub(super) const RAFT: &[Directive] = &[
          never founds a cluster, and the autopilot stays off.",
     ),
     Directive::int("raft-groups", "1", 1, 64).immutable().about("Number of Raft groups of a cluster that raft-peers founds."),
-    Directive::int("raft-replace-after", "300", 0, INT).shared().about(
+    Directive::seconds("raft-replace-after", "300", 0, INT).plausible(30, 86_400).shared().about(
         "Seconds of silence after which a spare node replaces a member, 0 for never.",
     ),
     Directive::size("raft-split-size", "0", 0, ULONG).shared().example("4gb").about(
@@ -136,16 +136,16 @@ pub(super) const RAFT: &[Directive] = &[
         "Host that other members are told to connect to. By default it is the address by \
              which this node was reached.",
     ),
-    Directive::int("raft-election-timeout", "150", 100, 60_000).about(
+    Directive::millis("raft-election-timeout", "150", 100, 60_000).about(
         "Base of the timers between members, in milliseconds. A follower that misses its \
              leader for 1.5 to 2 times this long, plus two measured round trips, starts an \
              election. Set it to at least the round trip between members.",
     ),
-    Directive::int("raft-wait-timeout", "5000", 100, 3_600_000).about(
+    Directive::millis("raft-wait-timeout", "5000", 100, 3_600_000).plausible(500, LONG).about(
         "Milliseconds for which a command waits for a leader and a majority. It then gets \
              CLUSTERDOWN, or UNKNOWN if it is in the log already.",
     ),
-    Directive::int("raft-compare-interval", "60", 0, 86_400).about(
+    Directive::seconds("raft-compare-interval", "60", 0, 86_400).about(
         "Seconds between two comparisons of the members' data, if it has changed. They take \
              1 % of a processor at most. A member whose data differs takes the leader's snapshot. \
              0 turns this off.",

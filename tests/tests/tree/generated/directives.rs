@@ -47,6 +47,7 @@ const SAMPLE_HEADER: &str = r#"# A sample configuration of Holdfast, with every 
 const INTRODUCTION: &str = "\
 Directives stand one per line in a configuration file, such as [holdfast.conf](../../holdfast.conf), or as `--name value` on the command line,
 which overrides the file. Sizes take the units `k`, `m`, `g` (powers of 1,000) and `kb`, `mb`, `gb` (powers of 1,024).
+Where a duration takes units, they are `ms`, `s`, `m`, `h`, `d` and `w`, as in `7d` or `1h30m`. CONFIG GET shows the bare number.
 
 | CONFIG SET | meaning |
 | --- | --- |
@@ -79,6 +80,9 @@ pub(super) fn description(row: &Directive) -> String {
             text += &format!(" Range: {min} to {max}.");
         }
         _ => {}
+    }
+    if row.unit.is_some() {
+        text += " It takes units, as in 30s.";
     }
     if let Some(alias) = row.alias {
         text += &format!(" Alias: {alias}.");
