@@ -8,6 +8,7 @@ pub mod backup;
 pub mod eviction;
 pub mod holders;
 pub mod lock_queue;
+pub mod memory_limits;
 pub mod monitors;
 pub mod pause;
 pub mod replica;
@@ -23,7 +24,7 @@ use std::time::Instant;
 
 use holdfast_cluster::autopilot::Presence;
 use holdfast_cluster::groups::Cluster;
-use holdfast_config::settings::{ClientMode, EvictionPolicy};
+use holdfast_config::settings::ClientMode;
 use holdfast_config::{Config, Settings};
 use holdfast_engine::CommandError;
 use holdfast_engine::effects::EventClass;
@@ -38,6 +39,7 @@ use tokio::sync::watch;
 use self::backlog::Backlog;
 use self::eviction::Eviction;
 use self::holders::Holders;
+use self::memory_limits::{MemberLimits, MemoryLimit};
 use self::monitors::Monitors;
 use self::pause::Pause;
 use self::replica::Replica;
@@ -116,6 +118,8 @@ pub struct Process {
     pub clock: Clock,
     /// Whether eviction keeps up with `maxmemory`.
     pub eviction: Eviction,
+    /// The `maxmemory` of the other members.
+    pub member_limits: MemberLimits,
     /// ACL users.
     pub acl: Users,
     /// Connected clients.
@@ -197,6 +201,7 @@ impl Node {
             backlog: Arc::new(Backlog::new(Arc::clone(&settings))),
             clock,
             eviction: Eviction::default(),
+            member_limits: MemberLimits::default(),
             acl: Users::new(catalogue, Arc::clone(&settings)),
             clients: Registry::default(),
             persist: Persist::new(Arc::clone(&settings), claims, started_unix_s),
@@ -307,8 +312,20 @@ impl Node {
     #[inline]
     #[must_use]
     pub fn is_full(&self) -> bool {
-        let max = self.settings.maxmemory();
-        max != 0 && holdfast_alloc::used_memory() > max && self.uses_more_than(max)
+        self.memory_limit().is_some_and(MemoryLimit::is_exceeded)
+    }
+
+    /// The limit that this node enforces: its own or, while it leads the only group, the lowest of any member.
+    #[inline]
+    #[must_use]
+    pub fn memory_limit(&self) -> Option<MemoryLimit> {
+        let own = MemoryLimit::of(&self.settings);
+        let applies = |other: &MemoryLimit| {
+            own.is_none_or(|own| other.bytes < own.bytes)
+                && !self.replica.engine.keyspace().is_partial()
+                && self.replica.raft().is_some_and(|raft| raft.leads())
+        };
+        self.member_limits.lowest().filter(applies).or(own)
     }
 
     /// The time up to which the backup is complete, in Unix milliseconds; 0 if there is none.
@@ -330,24 +347,13 @@ impl Node {
         holdfast_cluster::membership::status::DataCounts::of(&replicas.unwrap_or_default())
     }
 
-    /// Each eviction adds to the Raft log, so its entries in memory must not cause further ones. Nor must the
-    /// records that wait for the backup.
-    #[cold]
-    pub(crate) fn uses_more_than(&self, max: u64) -> bool {
-        let log =
-            if eviction::evicts(&self.settings) { holdfast_cluster::log::cached_len() } else { 0 };
-        holdfast_alloc::used_memory()
-            .saturating_sub(log + self.persist.journal.tap.held_len() as u64)
-            > max
-    }
-
     /// Whether memory is full and no key can be evicted. Scripts check this, because they evict
     /// nothing themselves.
     #[must_use]
     pub fn is_exhausted(&self) -> bool {
-        let evicts = self.settings.maxmemory_policy() != EvictionPolicy::NoEviction;
-        let hopeless = !evicts || self.eviction.exhausted.load(Relaxed);
-        hopeless && self.is_full()
+        let is_hopeless =
+            |limit: &MemoryLimit| !limit.evicts() || self.eviction.exhausted.load(Relaxed);
+        self.memory_limit().filter(is_hopeless).is_some_and(MemoryLimit::is_exceeded)
     }
 
     /// The error for commands that change keys; `None` if their sender may change them now.

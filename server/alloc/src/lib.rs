@@ -1,5 +1,5 @@
 //! The global allocator: mimalloc, with a count of the bytes in use. INFO shows the count as
-//! `used_memory`, and `maxmemory` limits it.
+//! `used_memory`, and `maxmemory` limits it, less the [`buffers`].
 //!
 //! Each thread has a balance of the bytes it allocated and freed. It adds the balance to the shared
 //! count only above [`FLUSH_BYTES`], so that counting costs about a nanosecond and no shared cache
@@ -11,6 +11,9 @@
 //! which aligns most blocks as needed without being asked.
 
 #![allow(unsafe_code)]
+
+pub mod buffers;
+pub mod defrag;
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
@@ -65,6 +68,7 @@ fn count(bytes: i64) {
 
 #[cold]
 fn flush(bytes: i64) {
+    buffers::note_flush(bytes);
     let used = SHARED.used.fetch_add(bytes, Relaxed) + bytes;
     // Most flushes reach no new peak, and a needless write would slow down readers of the line.
     if used > SHARED.peak.load(Relaxed) {
@@ -156,6 +160,14 @@ unsafe impl GlobalAlloc for CountingAlloc {
 pub fn used_memory() -> u64 {
     settle();
     u64::try_from(SHARED.used.load(Relaxed)).unwrap_or(0)
+}
+
+/// The bytes that `maxmemory` bounds: those in use, less the server's own [`buffers`].
+#[must_use]
+pub fn counted_memory() -> u64 {
+    // A buffer that grows or shrinks between the readings must not look like data.
+    let before = buffers::total();
+    used_memory().saturating_sub(before.max(buffers::total()))
 }
 
 /// The greatest value of [`used_memory`] so far.

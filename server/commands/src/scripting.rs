@@ -1,8 +1,9 @@
 //! EVAL, EVALSHA and their read-only forms. FCALL uses the same code to run functions.
 //!
 //! A script starts with the shards of its declared keys locked. If it accesses another key, that
-//! shard is locked too if it is free. If it is busy and the script has changed nothing yet, the
-//! script starts again with every shard locked, and so do all later runs of it.
+//! shard is locked too if it is free. If it is busy, the script starts again with every shard locked,
+//! and so do all later runs of it. One script at a time has the [`Priority`] to wait instead. It is taken
+//! at the first write, so only a script that writes beside another one keeps copies to be undone by.
 //!
 //! In one of several Raft groups a script has only the slots of its declared keys. If it needs another one,
 //! it is undone, and the cluster runs it across groups.
@@ -14,9 +15,9 @@ use holdfast_engine::command::{
 };
 use holdfast_engine::effects::{Effects, Straying};
 use holdfast_engine::error::CommandError;
-use holdfast_engine::handler::{Command, Runner, ScriptError, ScriptName};
+use holdfast_engine::handler::{Command, Handler, Runner, ScriptError, ScriptName};
 use holdfast_engine::host::{CallEnd, ScriptKind, ScriptProgress};
-use holdfast_engine::keyspace::{Copies, Plan, View};
+use holdfast_engine::keyspace::{Copies, Plan, Priority, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::script::{
     Caller, Interrupt, RespVersion, Sha, Shebang, Vm, compile, with_vm_for,
@@ -32,6 +33,13 @@ const UNKNOWN: CommandError = CommandError::known("ERR Unknown Redis command cal
 const OTHER_SLOT: CommandError = CommandError::known(
     "CROSSSLOT With several Raft groups a script can access only the slots of its declared keys: \
      declare the key, or give it the hash tag of a declared one",
+);
+/// No client sees this.
+const STARTS_AGAIN: CommandError = CommandError::known("ERR the script starts again");
+/// An entry of the Raft log holds 1 GiB, which must include the script's reply and text.
+const CHANGES_LEN_MAX: usize = 1020 << 20;
+const TOO_MANY_CHANGES: CommandError = CommandError::known(
+    "ERR the writes of one script may have up to 1020 MiB of arguments: divide the work among several scripts",
 );
 const WRONG_ARITY: CommandError =
     CommandError::known("ERR Wrong number of args calling Redis command from script");
@@ -206,6 +214,7 @@ impl Run<'_> {
             followed: host.follows_scripts(),
             limited: host.limits_scripts(),
             published: false,
+            priority: None,
             unordered: false,
             starts_again: false,
             has_strayed: false,
@@ -215,12 +224,16 @@ impl Run<'_> {
             start(vm, &mut caller)
         });
         let (starts_again, has_strayed) = (caller.starts_again, caller.has_strayed);
+        drop(caller);
+        if starts_again {
+            view.undo(effects);
+        }
         // The host must learn that the script has ended, even if it failed.
         let ended = host.script_progress(ScriptProgress::End);
         view.select(selected);
         effects.wait = None;
         if has_strayed {
-            view.undo(effects);
+            effects.straying = Straying::Happened;
             return Err(OTHER_SLOT.into());
         }
         if effects.straying == Straying::Allowed && view.wrote() {
@@ -248,9 +261,9 @@ struct ScriptCaller<'a, 'k> {
     followed: bool,
     /// Whether the user's ACL rules restrict which commands the script may call.
     limited: bool,
-    /// Whether the script has published a message. It must not start again then, because
-    /// subscribers would get the message twice.
+    /// Whether the script has published a message.
     published: bool,
+    priority: Option<Priority<'k>>,
     /// Whether a command has returned data whose order may differ on other nodes.
     unordered: bool,
     /// Whether the script must start again. Its further calls are ignored.
@@ -358,6 +371,13 @@ impl ScriptCaller<'_, '_> {
             self.check_slots(row, args)?;
         }
         self.hold_what_it_needs(row, args)?;
+        if matches!(row.handler, Handler::Write(_)) || row.flags.has(Flags::PUBSUB) {
+            let len = || args.iter().map(|arg| arg.len()).sum::<usize>();
+            if self.view.recorded_len().is_some_and(|before| before + len() > CHANGES_LEN_MAX) {
+                return Err(TOO_MANY_CHANGES);
+            }
+            self.prepare_change(row, args)?;
+        }
         Ok(Callee::Engine(row))
     }
 
@@ -420,62 +440,78 @@ impl ScriptCaller<'_, '_> {
         if self.view.covers_all() {
             return Ok(());
         }
-        let held = match self.engine.plan(row, args, self.view.db()) {
-            Plan::Nothing => !row.flags.has(Flags::UNORDERED) || self.view.widen_to_all(),
-            Plan::One(place) => self.view.widen_to(place),
-            Plan::Some(places) => places.iter().all(|place| self.view.widen_to(*place)),
-            Plan::Db(_) | Plan::All => self.reach_all(),
+        let plan = match self.engine.plan(row, args, self.view.db()) {
+            Plan::Nothing if row.flags.has(Flags::UNORDERED) => Plan::All,
+            Plan::Db(_) | Plan::All if !self.must_finish() => {
+                // That always gets all shards.
+                self.reach.note_undeclared();
+                return Err(self.start_again());
+            }
+            plan => plan,
         };
-        if held {
+        if self.view.widen(&plan) {
             return Ok(());
         }
         self.reach.note_undeclared();
-        if !self.view.wrote() && !self.published {
-            self.starts_again = true;
-            return Err(CommandError::known("ERR the script starts again"));
+        if !self.must_finish() {
+            return Err(self.start_again());
         }
-        self.wait_to_widen(row, args)
+        self.view.wait_to_widen(&plan);
+        Ok(())
     }
 
-    fn reach_all(&mut self) -> bool {
-        // Before the first write the script can start again, which is simpler and always gets all
-        // shards.
-        (self.view.wrote() || self.published) && self.view.widen_to_all()
+    /// Whether it has done something that cannot be taken back.
+    fn must_finish(&self) -> bool {
+        self.priority.is_some() && (self.view.wrote() || self.published)
     }
 
-    /// Waits for the shard of an undeclared key after a write. Its holder usually waits for no
-    /// shard, so this ends soon. Only two scripts that wait for each other reach the limit.
-    fn wait_to_widen(&mut self, row: &'static Command, args: Args<'_>) -> Result<(), CommandError> {
-        const TRIES: u32 = 2_000;
-        let plan = self.engine.plan(row, args, self.view.db());
-        let _turn = self.view.go_first(&plan);
-        let mut tries = 0;
-        // A replica must not give up, because the script may succeed on the other replicas.
-        while tries < TRIES || self.view.host().is_replica() {
-            tries += 1;
-            // The length of the wait changes neither stored data nor replies.
-            #[allow(clippy::disallowed_methods)]
-            std::thread::sleep(std::time::Duration::from_micros(500));
-            let held = match &plan {
-                Plan::One(place) => self.view.widen_to(*place),
-                Plan::Some(places) => places.iter().all(|place| self.view.widen_to(*place)),
-                Plan::Nothing | Plan::Db(_) | Plan::All => self.view.widen_to_all(),
-            };
-            if held {
+    fn start_again(&mut self) -> CommandError {
+        self.starts_again = true;
+        STARTS_AGAIN
+    }
+
+    /// Makes sure that the script can be finished or undone after this command, whose shards are locked.
+    fn prepare_change(
+        &mut self,
+        row: &'static Command,
+        args: Args<'_>,
+    ) -> Result<(), CommandError> {
+        /// Enough for an ordinary script to end, which costs less than locking every shard.
+        const ATTEMPTS: usize = 256;
+        if self.priority.is_some() || self.view.covers_all() {
+            return Ok(());
+        }
+        let mut priority = self.view.try_priority();
+        if priority.is_none() {
+            let plan = self.engine.plan(row, args, self.view.db());
+            // Tokens and leases belong to no key.
+            let mut is_cheap = row.group != Group::Lock && !matches!(plan, Plan::Db(_) | Plan::All);
+            if !row.flags.has(Flags::PUBSUB) {
+                row.each_named_key(args, |key| {
+                    is_cheap = is_cheap && self.view.is_cheap_to_undo(key)
+                });
+            }
+            if is_cheap {
+                self.view.begin_undo(Copies::All, self.effects);
                 return Ok(());
             }
+            priority = (0..ATTEMPTS).find_map(|_| {
+                std::thread::yield_now();
+                self.view.try_priority()
+            });
         }
-        Err(CommandError::known(
-            "ERR a key that the script did not declare is held by another script; declare all \
-             keys in KEYS",
-        ))
+        self.priority = Some(priority.ok_or_else(|| self.start_again())?);
+        if self.effects.straying != Straying::Allowed {
+            self.view.end_undo();
+        }
+        Ok(())
     }
 }
 
 impl Caller for ScriptCaller<'_, '_> {
     fn call(&mut self, args: &[&[u8]]) -> Reply {
         if self.starts_again {
-            return Reply::error(CommandError::known("ERR the script starts again"));
+            return Reply::error(STARTS_AGAIN);
         }
         self.execute(args)
     }
@@ -490,7 +526,7 @@ impl Caller for ScriptCaller<'_, '_> {
 
     fn interrupt(&mut self, instructions: u64) -> Interrupt {
         if self.starts_again {
-            return Interrupt::Kill(CommandError::known("ERR the script starts again"));
+            return Interrupt::Kill(STARTS_AGAIN);
         }
         if let Some(error) = self.engine.failure() {
             return Interrupt::Kill(error);

@@ -285,12 +285,37 @@ pub fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
     }
 }
 
+/// The bytes of [`put_entry`], without a copy of the batch.
+pub(crate) fn entry_parts(entry: &Entry) -> [Bytes; 2] {
+    let mut head = Vec::new();
+    let EntryPayload::Normal(batch) = &entry.payload else {
+        put_entry(&mut head, entry);
+        return [head.into(), Bytes::new()];
+    };
+    put_log_id(&mut head, entry.log_id);
+    head.push(NORMAL);
+    put_u32(&mut head, batch.0.len() as u32);
+    [head.into(), batch.0.clone()]
+}
+
 /// Reads an entry. A batch is copied, so that it does not keep the whole buffer in memory.
 pub fn entry(from: &mut Reader<'_>) -> Result<Entry, Malformed> {
+    entry_with(from, Bytes::copy_from_slice)
+}
+
+/// Reads an entry that has a buffer to itself, and keeps that.
+pub(crate) fn owned_entry(bytes: &Bytes) -> Result<Entry, Malformed> {
+    entry_with(&mut Reader::new(bytes), |batch| bytes.slice_ref(batch))
+}
+
+fn entry_with(
+    from: &mut Reader<'_>,
+    keep: impl FnOnce(&[u8]) -> Bytes,
+) -> Result<Entry, Malformed> {
     let log_id = log_id(from)?;
     let payload = match from.u8("entry")? {
         BLANK => EntryPayload::Blank,
-        NORMAL => EntryPayload::Normal(Batch(Bytes::copy_from_slice(from.bytes("batch")?))),
+        NORMAL => EntryPayload::Normal(Batch(keep(from.bytes("batch")?))),
         MEMBERSHIP => EntryPayload::Membership(membership(from)?),
         _ => return Err(Malformed("entry")),
     };

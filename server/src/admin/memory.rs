@@ -5,11 +5,11 @@
 
 use std::fmt::Write;
 
+use holdfast_alloc::buffers::{self, Buffer};
 use holdfast_engine::Reply;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::keyspace::DbSize;
-use holdfast_engine::script::interpreters_bytes;
 use holdfast_engine::time::DbIndex;
 
 use crate::node::Node;
@@ -27,6 +27,8 @@ struct Usage {
     /// Memory in use by an empty server.
     startup: u64,
     clients: u64,
+    /// All buffers that `maxmemory` does not bound.
+    buffers: u64,
     /// Changes that wait to be written to the journal.
     journal: u64,
     /// Changes that are kept for replicas.
@@ -52,11 +54,12 @@ impl Usage {
             rss: holdfast_alloc::rss(),
             startup: holdfast_alloc::memory_at_start(),
             clients: clients.iter().map(|client| bytes(client_line::memory(client))).sum(),
-            journal: node.persist.journal.load().0,
-            backlog: bytes(node.backlog.memory()),
+            buffers: buffers::total().min(used),
+            journal: Buffer::Journal.bytes(),
+            backlog: Buffer::Replicas.bytes(),
             scripts: bytes(node.replica.engine.scripts().sizes().1),
             functions: keyspace.libraries().iter().map(|library| bytes(library.code.len())).sum(),
-            interpreters: bytes(interpreters_bytes()),
+            interpreters: Buffer::Lua.bytes(),
             databases: groups::sizes(node),
         }
     }
@@ -65,8 +68,8 @@ impl Usage {
     fn overhead(&self) -> u64 {
         let tables = self.databases.iter().map(|(_, size)| size.table_bytes + size.expiry_bytes);
         let tables = tables.sum::<usize>() as u64;
-        let buffers = self.clients + self.journal + self.backlog;
-        let scripts = self.scripts + self.functions + self.interpreters;
+        let buffers = self.clients + self.buffers;
+        let scripts = self.scripts + self.functions;
         (self.startup + buffers + scripts + tables).min(self.used)
     }
 
@@ -166,13 +169,19 @@ pub(super) fn info(node: &Node, out: &mut String) {
         "rss_overhead_bytes": usage.rss as i64 - resident as i64,
         "mem_fragmentation_ratio": ratio(usage.rss, usage.used),
         "mem_fragmentation_bytes": usage.rss as i64 - usage.used as i64,
-        "mem_not_counted_for_evict": 0,
+        "mem_not_counted_for_evict": usage.buffers,
         "mem_replication_backlog": usage.backlog,
         "mem_total_replication_buffers": usage.backlog,
         "mem_clients_slaves": 0,
         "mem_clients_normal": usage.clients,
         "mem_cluster_links": 0,
         "mem_aof_buffer": usage.journal,
+        "mem_raft_log": Buffer::RaftLog.bytes(),
+        "mem_raft_in_flight": Buffer::RaftInFlight.bytes(),
+        "mem_backup_buffer": Buffer::Backup.bytes(),
+        "mem_snapshot_copies": Buffer::Snapshot.bytes(),
+        "mem_running_scripts": Buffer::RunningScripts.bytes(),
+        "maxmemory_enforced": node.memory_limit().map_or(0, |limit| limit.bytes),
         "mem_allocator": "mimalloc",
         "active_defrag_running": 0,
         "lazyfree_pending_objects": lazyfree::pending(),
@@ -234,10 +243,11 @@ fn memory_stats(call: &mut Call<'_>) -> Answer {
 fn memory_doctor(call: &mut Call<'_>) -> Answer {
     let (used, rss) = (holdfast_alloc::used_memory(), holdfast_alloc::rss());
     let max = call.node.settings.maxmemory();
-    let text = if max > 0 && used > max / 10 * 9 {
+    let counted = holdfast_alloc::counted_memory();
+    let text = if max > 0 && counted > max / 10 * 9 {
         format!(
             "Memory is nearly full: {} of maxmemory {} are used. Raise maxmemory or remove keys.\n",
-            human(used),
+            human(counted),
             human(max)
         )
     } else if used > (64 << 20) && rss > used * 2 {

@@ -82,7 +82,7 @@ function judge({ ready, reason, raft, memory, disk, locks, backup }) {
   const risks = [
     lost.length && `no answer from ${named("node", lost)}`,
     locks.quarantine_left_ms && `locks that may be held are refused for another ${Math.ceil(locks.quarantine_left_ms / 1000)} s (quarantine)`,
-    memory.max && memory.used > (1 - FREE_MIN) * memory.max && "memory is at maxmemory",
+    memory.max && memory.counted > (1 - FREE_MIN) * memory.max && "memory is at maxmemory",
     disk && disk.free < FREE_MIN * disk.total && "the disk is nearly full",
     backup?.error && "the backup is failing",
     raft?.autopilot.state === "paused" && "the autopilot is paused",

@@ -34,6 +34,7 @@ pub(super) fn of(node: &Node) -> Value {
         "ops_per_s": node.observe.stats.instantaneous().ops_per_s,
         "memory": {
             "used": holdfast_alloc::used_memory(),
+            "counted": holdfast_alloc::counted_memory(),
             "peak": holdfast_alloc::peak_memory(),
             "rss": holdfast_alloc::rss(),
             "max": node.settings.maxmemory(),

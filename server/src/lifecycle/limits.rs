@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster::log::fit_cache_to;
 use holdfast_config::settings::Settings;
 use holdfast_engine::access;
 use holdfast_engine::limits::Limits;
@@ -55,6 +56,11 @@ pub(crate) fn keep(node: &Arc<Node>) {
             );
         }
     }
+    fit_cache_to(node.settings.maxmemory());
+    node.config.on_change(&["maxmemory"], |settings| {
+        fit_cache_to(settings.maxmemory());
+        Ok(())
+    });
     hand_over(node, &node.settings);
     let weak = Arc::downgrade(node);
     node.config.on_change(ENGINE_LIMITS, move |settings| {

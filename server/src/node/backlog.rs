@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use holdfast_alloc::buffers::{Buffer, Charge};
 use holdfast_config::Settings;
 use holdfast_config::settings::ClientClass;
 use holdfast_engine::keyspace::{Feed, Told, Walk};
@@ -65,6 +66,7 @@ struct Ring {
     /// Empty while nobody is fed. Then nothing is recorded either.
     history: String,
     bytes: VecDeque<u8>,
+    charge: Charge,
     /// Number of bytes of this history.
     end: u64,
     /// The database of the last command. `None` makes the next one begin with SELECT.
@@ -84,7 +86,9 @@ impl Ring {
     }
 
     fn push(&mut self, bytes: &[u8]) {
+        let _growing = Buffer::Replicas.growing();
         self.bytes.extend(bytes);
+        self.charge.set(Buffer::Replicas, self.bytes.capacity());
         self.end += bytes.len() as u64;
     }
 
@@ -103,6 +107,7 @@ impl Ring {
         let needed = self.bytes.len().max(CAPACITY_MIN);
         if self.bytes.capacity() / 4 > needed {
             self.bytes.shrink_to(2 * needed);
+            self.charge.set(Buffer::Replicas, self.bytes.capacity());
         }
     }
 }
@@ -277,12 +282,6 @@ impl Backlog {
             *ring = Ring { syncs: ring.syncs, ..Ring::default() };
             stop();
         }
-    }
-
-    /// Bytes of memory in use.
-    #[must_use]
-    pub fn memory(&self) -> usize {
-        self.ring.lock().bytes.capacity()
     }
 
     /// The replicas, and where the changes end; `None` if nobody was fed yet.

@@ -3,9 +3,6 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use holdfast_config::Settings;
-use holdfast_config::settings::EvictionPolicy;
-
 /// Records whether eviction keeps up with `maxmemory`.
 #[derive(Debug, Default)]
 pub struct Eviction {
@@ -48,9 +45,4 @@ impl Eviction {
         self.above_since_us.store(0, Relaxed);
         self.above_us.store(0, Relaxed);
     }
-}
-
-/// Whether the settings make the server evict keys.
-pub(crate) fn evicts(settings: &Settings) -> bool {
-    settings.maxmemory() != 0 && settings.maxmemory_policy() != EvictionPolicy::NoEviction
 }

@@ -21,9 +21,9 @@ use holdfast_engine::{CommandError, Reply};
 
 use super::admit::IS_LOADING;
 use super::exec::scripts::{is_flush, manages_cache};
-use super::rights;
 use super::rights::Heard;
 use super::table::{At, CommandEntry, RunBy, table};
+use super::{libraries, rights};
 use crate::node::Node;
 use crate::session::tracking::Reads;
 use crate::session::{Queue, Session};
@@ -282,7 +282,9 @@ pub fn track(
         }
         Kind::Read if reads_tracked => {
             remember(entry, args);
-            None
+            // Only its run shows which other keys a script reads.
+            let node = node.replica.raft()?.running()?.id;
+            matches!(entry.run, RunBy::Script).then_some(Sender { node, client, reads_tracked })
         }
         _ => None,
     }
@@ -391,6 +393,7 @@ pub fn propose_once(
     if !session.unrestricted {
         rights::check(node, session, entry, command, Heard::Yes)?;
     }
+    libraries::try_out(node, entry.row, command)?;
     items.bind(bounds(session, entry));
     items.once((session.db, session.touch), session.user.name(), tag, command);
     items.note(seen(node, [(session.db, entry.row, command)]));
@@ -482,6 +485,7 @@ pub fn propose(
         expanded = with_body(node, entry, args, &mut body)?;
         args = &expanded;
     }
+    libraries::try_out(node, entry.row, args)?;
     items.bind(bounds(session, entry));
     items.command(session.db, session.touch, args);
     if matches!(entry.row.handler, Handler::Write(_) | Handler::Script(_)) {

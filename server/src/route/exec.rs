@@ -23,7 +23,7 @@ use super::measure;
 use super::run::{Scratch, subscriber_pong};
 use super::table::{Answer, At, Call, CommandEntry, RunBy, table};
 use super::track::track_reads;
-use super::{cluster, deliver, memory, rights};
+use super::{cluster, deliver, libraries, memory, rights};
 use crate::context;
 use crate::node::Node;
 use crate::session::tracking::{Reads, Tracked};
@@ -36,7 +36,7 @@ struct Queued {
     args: Vec<Vec<u8>>,
     /// The database that is selected when it runs.
     db: DbIndex,
-    /// The error if its user may no longer run it. The other commands still run.
+    /// The error if its user may no longer run it, or its library fails. The other commands still run.
     refused: Option<CommandError>,
     /// The text of the script that it names by its SHA-1, if the engine must not look that up
     /// itself. `Some(None)` if there is no such script at its place in the queue.
@@ -204,6 +204,9 @@ pub fn prepare(node: &Arc<Node>, session: &mut Session) -> Result<Transaction, R
         if !session.unrestricted {
             // The user's permissions may have changed since the command was queued.
             queued.refused = rights::recheck(node, session, queued.entry, &args);
+        }
+        if queued.refused.is_none() && node.replica.raft().is_some() {
+            queued.refused = libraries::try_out(node, queued.entry.row, &args).err();
         }
         queued.db = db;
         if queued.refused.is_none()

@@ -6,6 +6,7 @@
 //! evicted.
 //! Source: <https://redis.io/docs/latest/develop/reference/eviction/>
 
+pub mod members;
 pub mod uses;
 
 use std::cell::Cell;
@@ -23,7 +24,8 @@ use holdfast_engine::time::DbIndex;
 use super::deliver;
 use super::live::Live;
 use crate::context;
-use crate::node::{Node, eviction};
+use crate::node::Node;
+use crate::node::memory_limits::MemoryLimit;
 use crate::observe::stats::Counter;
 
 /// How often a node with several groups looks whether it is full.
@@ -54,8 +56,7 @@ pub fn has_room(node: &Arc<Node>) -> bool {
 fn make_room(node: &Arc<Node>) -> bool {
     if let Some(raft) = node.replica.raft().filter(|raft| raft.running().is_some()) {
         // The leader evicts when it runs the command.
-        holdfast_alloc::settle();
-        return !node.is_full() || eviction::evicts(&node.settings) && raft.logs_records();
+        return node.memory_limit().is_none_or(MemoryLimit::evicts) && raft.logs_records();
     }
     let mut effects = Effects::new(deliver::wanted_events(node));
     make_room_by(node, &mut |candidate| {
@@ -80,16 +81,14 @@ pub fn make_room_by(node: &Arc<Node>, evict: &mut dyn FnMut(&Candidate) -> bool)
 
 /// Evicts keys until memory suffices or the time is up. Returns `false` if no key can be evicted.
 fn evict_for_a_while(node: &Arc<Node>, evict: &mut dyn FnMut(&Candidate) -> bool) -> bool {
-    // Counts what this thread has already freed before anything is evicted.
-    holdfast_alloc::settle();
-    if !node.is_full() {
+    let Some(mut limit) = node.memory_limit().filter(|limit| limit.is_exceeded()) else {
         return true;
-    }
+    };
     if node.source.is_set() {
         // A replica has the keys of its source, which evicts by its own limit.
         return true;
     }
-    let Some(by) = order(node.settings.maxmemory_policy()) else {
+    let Some(by) = order(node, limit.policy) else {
         return false;
     };
     let began_us = node.clock.monotonic_us();
@@ -99,9 +98,10 @@ fn evict_for_a_while(node: &Arc<Node>, evict: &mut dyn FnMut(&Candidate) -> bool
     let limit_us = limit_us(node.settings.maxmemory_eviction_tenacity());
     // Several groups share the memory, see `relieve`. A leader helps only if that does not keep up.
     let is_shared = node.replica.engine.keyspace().is_partial();
-    let max = node.settings.maxmemory();
-    let max = max.saturating_add(if is_shared { max / EXCESS_PARTS } else { 0 });
-    let goes_on = |_| node.uses_more_than(max) && node.clock.monotonic_us() - began_us <= limit_us;
+    if is_shared {
+        limit.bytes = limit.bytes.saturating_add(limit.bytes / EXCESS_PARTS);
+    }
+    let goes_on = |_| limit.is_exceeded() && node.clock.monotonic_us() - began_us <= limit_us;
     let (_, found) = evict_while(node, by, goes_on, evict);
     let threshold_ms = node.settings.latency_monitor_threshold_ms();
     let elapsed_ms = (node.clock.monotonic_us() - began_us) / 1000;
@@ -119,7 +119,10 @@ fn evict_for_a_while(node: &Arc<Node>, evict: &mut dyn FnMut(&Candidate) -> bool
 pub fn evict_keys(node: &Node, count: u32, evict: &mut dyn FnMut(&Candidate) -> bool) -> u32 {
     /// Keys may be drawn again and again although a transaction keeps them.
     const LIMIT_US: u64 = 10_000;
-    let Some(by) = order(node.settings.maxmemory_policy()) else { return 0 };
+    let of_others = || order(node, node.member_limits.lowest()?.policy);
+    let Some(by) = order(node, node.settings.maxmemory_policy()).or_else(of_others) else {
+        return 0;
+    };
     let (began_us, tries) = (node.clock.monotonic_us(), Cell::new(0));
     let is_early = || {
         tries.replace(tries.get() + 1) < 2 * count
@@ -128,10 +131,12 @@ pub fn evict_keys(node: &Node, count: u32, evict: &mut dyn FnMut(&Candidate) -> 
     evict_while(node, by, |evicted| evicted < count && is_early(), evict).0
 }
 
-/// Keeps a node with several groups within `maxmemory`. Runs until the process ends.
+/// Keeps a member within `maxmemory`. Runs until the process ends.
 pub async fn relieve(home: Arc<Node>, cluster: Arc<Cluster>) {
+    crate::task::spawn(members::run(Arc::clone(&home)));
     loop {
-        let is_needed = eviction::evicts(&home.settings) && cluster.home().is_partial();
+        let is_needed =
+            home.memory_limit().is_some_and(MemoryLimit::evicts) && cluster.home().is_partial();
         if is_needed {
             let has_room =
                 !home.is_full() || cluster.home().logs_records() && cluster.relieve().await;
@@ -161,7 +166,7 @@ fn evict_while(
     }
     let (mut count, mut found) = (0, true);
     while goes_on(count) {
-        let now = node.now();
+        let now = node.proposal_time();
         let random = context::new(DbIndex(0), now, Touch::No).seed;
         let keyspace = node.replica.engine.keyspace();
         found = keyspace.draw_candidates(by, &evictable, samples, now, random, &mut drawn.pool);
@@ -191,16 +196,22 @@ fn limit_us(tenacity: u32) -> u64 {
     }
 }
 
-fn order(policy: EvictionPolicy) -> Option<(Among, First)> {
+fn order(node: &Node, policy: EvictionPolicy) -> Option<(Among, First)> {
+    // Keys keep their last use or their frequency by this node's own policy, and `policy` may be another's.
+    let least_used = if node.settings.maxmemory_policy().is_lfu() {
+        First::LeastFrequent
+    } else {
+        First::LeastRecent
+    };
     Some(match policy {
-        EvictionPolicy::VolatileLru | EvictionPolicy::VolatileLrm => {
-            (Among::Volatile, First::LeastRecent)
+        EvictionPolicy::VolatileLru | EvictionPolicy::VolatileLrm | EvictionPolicy::VolatileLfu => {
+            (Among::Volatile, least_used)
         }
-        EvictionPolicy::VolatileLfu => (Among::Volatile, First::LeastFrequent),
         EvictionPolicy::VolatileRandom => (Among::Volatile, First::Any),
         EvictionPolicy::VolatileTtl => (Among::Volatile, First::Soonest),
-        EvictionPolicy::AllKeysLru | EvictionPolicy::AllKeysLrm => (Among::All, First::LeastRecent),
-        EvictionPolicy::AllKeysLfu => (Among::All, First::LeastFrequent),
+        EvictionPolicy::AllKeysLru | EvictionPolicy::AllKeysLrm | EvictionPolicy::AllKeysLfu => {
+            (Among::All, least_used)
+        }
         EvictionPolicy::AllKeysRandom => (Among::All, First::Any),
         EvictionPolicy::NoEviction => return None,
     })

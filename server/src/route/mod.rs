@@ -16,6 +16,7 @@ pub mod forwarded;
 pub mod from_script;
 pub mod groups;
 pub mod lazyfree;
+mod libraries;
 pub mod live;
 pub mod measure;
 pub mod member;

@@ -12,6 +12,7 @@ use holdfast_cluster::types::NodeId;
 use holdfast_engine::Reply;
 use tokio::time::{Instant, sleep};
 
+use super::memory::members;
 use crate::node::Node;
 use crate::node::sentinel::Ports;
 use crate::pubsub::census::Report;
@@ -44,6 +45,9 @@ pub(super) async fn serve(node: &Node, args: &[Vec<u8>]) -> Option<Response> {
             hold_writes(node).await;
             Some(Response::Reply(Reply::Ok))
         }
+        members::LIMIT => Some(Response::Reply(
+            members::accept(node, &args[1..]).map_or(Reply::Nil, |()| Reply::Ok),
+        )),
         SUBSCRIBERS => {
             let accept = |report| node.pubsub.elsewhere().accept(report, node.clock.monotonic_us());
             let is_accepted = Report::from_args(&args[1..]).is_some_and(accept);

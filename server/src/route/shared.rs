@@ -2,8 +2,10 @@
 //! it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_cluster::entry::batch::Items;
+use holdfast_cluster::remote::Request;
 use holdfast_cluster::{Outcome, RaftNode, Refusal};
 use holdfast_config::commands;
 use holdfast_config::settings::Origin;
@@ -14,7 +16,7 @@ use crate::node::Node;
 use crate::session::Kill;
 
 /// The setting that stands for the password of the user `default`.
-const REQUIREPASS: &[u8] = b"requirepass";
+pub const REQUIREPASS: &[u8] = b"requirepass";
 
 /// Appends a change of shared settings. `pairs` holds names in lower case and values alternately.
 ///
@@ -125,4 +127,24 @@ pub async fn propose(raft: &Arc<RaftNode>, items: Items) -> Result<(), CommandEr
         }
     }
     Ok(())
+}
+
+/// Waits until the other nodes have the users that this one has, because each checks the rights of its own clients.
+pub async fn spread_users(raft: &RaftNode) {
+    others_reach(raft, raft.applied().next_index()).await;
+}
+
+/// Waits until the other members have applied the entries below `next`, unless they are lost or take too long.
+pub async fn others_reach(raft: &RaftNode, next: u64) {
+    const TIMEOUT: Duration = Duration::from_secs(5);
+    const RETRY: Duration = Duration::from_millis(20);
+    // Without messages, this request only waits for the index.
+    let request = Request::Publish(next, Vec::new());
+    let alive = || raft.status().members.iter().filter(|member| !member.is_lost).count();
+    let reached = async {
+        while raft.ask_others(&request).await.len() + 1 < alive() {
+            tokio::time::sleep(RETRY).await;
+        }
+    };
+    let _ = tokio::time::timeout(TIMEOUT, reached).await;
 }

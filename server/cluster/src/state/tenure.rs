@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use holdfast_alloc::buffers::{Buffer, Charge};
 use holdfast_engine::effects::Notice;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::types::Leader;
@@ -99,6 +100,8 @@ struct Outbox {
     held: VecDeque<(u64, Box<Held>)>,
     /// The last record and the bytes of each entry that is not committed.
     in_flight: VecDeque<(u64, usize)>,
+    /// For the records that are not committed. Once they are in the log, for the commands that wait for them.
+    charge: Charge,
 }
 
 /// One leader's run of commands ahead of its log, within one term.
@@ -246,6 +249,7 @@ impl Tenure {
     pub(crate) fn fill(&self, number: u64, record: Vec<u8>, held: Option<Box<Held>>) -> bool {
         self.waiting_len.fetch_add(record.len() as u64, Relaxed);
         let outbox = &mut *self.outbox();
+        outbox.charge.set_roughly(Buffer::RaftInFlight, self.waiting_len());
         let at = (number - outbox.cut - 1) as usize;
         (outbox.slots[at].record, outbox.slots[at].held) = (Some(record), held);
         while let Some(Slot { record: Some(record), .. }) = outbox.slots.get(outbox.ready.count) {
@@ -295,6 +299,9 @@ impl Tenure {
             self.waiting_len.fetch_sub(len as u64, Relaxed);
             outbox.in_flight.pop_front();
         }
+        let in_flight: usize = outbox.in_flight.iter().map(|(_, len)| len).sum();
+        let len = in_flight + outbox.ready.len;
+        outbox.charge.set_roughly(Buffer::RaftInFlight, len);
         let count = outbox.held.partition_point(|(of, _)| *of <= number);
         outbox.held.drain(..count).map(|(_, held)| *held).collect()
     }

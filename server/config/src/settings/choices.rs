@@ -46,6 +46,20 @@ pub enum EvictionPolicy {
 }
 
 impl EvictionPolicy {
+    /// All of them.
+    pub const ALL: [Self; 10] = [
+        Self::VolatileLru,
+        Self::VolatileLfu,
+        Self::VolatileRandom,
+        Self::VolatileTtl,
+        Self::AllKeysLru,
+        Self::AllKeysLfu,
+        Self::AllKeysRandom,
+        Self::VolatileLrm,
+        Self::AllKeysLrm,
+        Self::NoEviction,
+    ];
+
     /// Redis's name.
     #[must_use]
     pub const fn name(self) -> &'static str {

@@ -24,6 +24,9 @@ const EVICTS: u8 = 16;
 const HAS_CHOICE: u8 = 32;
 const ALL_FLAGS: u8 = HAS_SEED | LEAVES_USE | HAS_TOKEN | EXPIRES | EVICTS | HAS_CHOICE;
 
+/// From this size on, the spare capacity of a vector matters.
+const LARGE_LEN: usize = 32 << 20;
+
 /// What a call stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Act {
@@ -85,6 +88,14 @@ impl Changes {
         write_call(&call, if act == Act::Eviction { EVICTS } else { EXPIRES }, &mut self.bytes);
     }
 
+    pub(crate) fn len_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub(crate) fn memory_len(&self) -> usize {
+        self.bytes.capacity()
+    }
+
     /// Whether there are no calls.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -95,6 +106,10 @@ impl Changes {
     pub fn write(&self, now: UnixMillis, out: &mut Vec<u8>) {
         out.extend_from_slice(&now.0.to_le_bytes());
         write_number(self.count, out);
+        if self.bytes.len() > LARGE_LEN {
+            // With room for the notes of a log's record, which would otherwise double it.
+            out.reserve_exact(self.bytes.len() + LARGE_LEN / 8);
+        }
         out.extend_from_slice(&self.bytes);
     }
 }

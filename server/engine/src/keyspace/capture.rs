@@ -1,5 +1,7 @@
 //! What a shard has yet to contribute to a snapshot.
 
+use holdfast_alloc::buffers::{Buffer, Charge};
+
 use crate::collections::FixedMap;
 use crate::dump::Sink;
 use crate::dump::record::{Chunk, Detail};
@@ -15,9 +17,26 @@ pub(super) struct Capture {
     pub(super) seen: FixedMap<u64, ()>,
     /// Old records of keys that have changed since the cut.
     pub(super) saved: Chunk,
-    pub(super) large: Vec<Record>,
+    pub(super) large: Vec<Copied>,
     /// Hashes of the keys that the walk has yet to visit; `None` before it reaches this shard.
     pub(super) left: Option<Vec<u64>>,
+    /// For `saved`.
+    charge: Charge,
+}
+
+/// The copy of a large record.
+pub(super) struct Copied {
+    pub(super) record: Record,
+    _charge: Charge,
+}
+
+impl Copied {
+    pub(super) fn of(record: &Record) -> Self {
+        let _growing = Buffer::Snapshot.growing();
+        let record = record.copy_under(record.key());
+        let len = if let Value::Object(object) = record.value() { object.memory_len() } else { 0 };
+        Self { record, _charge: Buffer::Snapshot.charge(len) }
+    }
 }
 
 /// The table of a shard that was flushed before the walk had finished it.
@@ -47,6 +66,7 @@ impl Capture {
             saved: Chunk::new(origin, detail, Sink::plain()),
             large: Vec::new(),
             left: None,
+            charge: Charge::default(),
         })
     }
 
@@ -57,9 +77,10 @@ impl Capture {
         }
         each_of_hash(hash_of, table, hash, |record| {
             if is_large(record) {
-                self.large.push(record.copy_under(record.key()));
+                self.large.push(Copied::of(record));
             } else {
                 self.saved.push(record);
+                self.charge.set(Buffer::Snapshot, self.saved.memory_len());
             }
         });
     }

@@ -14,6 +14,7 @@ use super::feed::Feed;
 use super::libraries::Libraries;
 use super::locks::Locks;
 use super::place::{SHARD_BITS, SHARDS, ShardId};
+use super::priority::PriorityFlag;
 use super::side::{Earliest, Side};
 use super::turns::Turns;
 use crate::limits::Limits;
@@ -35,6 +36,7 @@ pub struct Keyspace {
     /// new database with unlocked shards appears.
     pub(super) creating: Mutex<()>,
     pub(super) turns: Turns,
+    pub(super) priority: PriorityFlag,
     /// See [`hooks`]. 0 if there is nothing to do, so that commands need only one check.
     pub(super) hooks: AtomicU8,
     /// The earliest time at which commands run; see [`Keyspace::step_time`].
@@ -161,6 +163,7 @@ impl Keyspace {
             shared: SharedSeed::from_u64(seed),
             creating: Mutex::new(()),
             turns: Turns::default(),
+            priority: PriorityFlag::default(),
             hooks: AtomicU8::new(0),
             not_before_ms: AtomicI64::new(i64::MIN),
             snapshotting: AtomicBool::new(false),

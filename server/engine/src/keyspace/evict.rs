@@ -118,8 +118,8 @@ impl Keyspace {
         mut random: u64,
         pool: &mut Pool,
     ) -> bool {
+        let rule = Rule { keys: evictable, needs_expiry: among == Among::Volatile };
         if !evictable.is_all() {
-            let rule = Rule { keys: evictable, needs_expiry: among == Among::Volatile };
             return self.draw_matching((rule, first), samples, now, random, pool);
         }
         let at = (now, Rates::of(self.limits()));
@@ -165,8 +165,13 @@ impl Keyspace {
                 }
             }
         }
+        if drawn * 2 < samples {
+            // Most keys are locks, or their shards are busy. Only the index can tell that none is left.
+            return self.draw_matching((rule, first), samples, now, random, pool) || drawn > 0;
+        }
         pool.trim();
-        drawn > 0
+        pool.locked_since = None;
+        true
     }
 
     /// [`Keyspace::draw_candidates`] if only some keys are evictable.

@@ -86,6 +86,10 @@ impl Told {
         self.commands.extend(other.commands.iter().map(|(db, end)| (*db, begin + end)));
     }
 
+    pub(super) fn len_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Number of commands.
     #[must_use]
     pub fn len(&self) -> usize {

@@ -12,7 +12,9 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 
-use super::capture::{Capture, Orphan, each_of_hash, is_large};
+use holdfast_alloc::buffers::{Buffer, Charge};
+
+use super::capture::{Capture, Copied, Orphan, each_of_hash, is_large};
 use super::databases::Keyspace;
 use super::hooks;
 use super::libraries::Libraries;
@@ -22,7 +24,7 @@ use crate::dump::Sink;
 use crate::dump::record::{Chunk, Detail};
 use crate::error::CommandError;
 use crate::host::{Alone, Host};
-use crate::record::{Record, Table, iterate};
+use crate::record::{Table, iterate};
 use crate::time::DbIndex;
 
 /// Maximum number of keys and of bytes written per lock of a shard: about 10 µs.
@@ -81,8 +83,10 @@ pub struct Snapshot<'k> {
     /// Number of captures that are not emitted yet.
     left: usize,
     next: ShardId,
-    large: Vec<(DbIndex, Record)>,
+    large: Vec<(DbIndex, Copied)>,
     chunk: Chunk,
+    /// For `chunk`.
+    charge: Charge,
 }
 
 impl Keyspace {
@@ -150,6 +154,7 @@ impl Keyspace {
             next,
             large,
             chunk,
+            charge: Charge::default(),
         })
     }
 
@@ -199,9 +204,11 @@ impl Snapshot<'_> {
     /// The next run of keys; `None` after the last.
     pub fn next_chunk(&mut self) -> Option<&Chunk> {
         loop {
-            if let Some((db, record)) = self.large.pop() {
+            if let Some((db, copied)) = self.large.pop() {
+                let _growing = Buffer::Snapshot.growing();
                 self.chunk.clear(db);
-                self.chunk.push(&record);
+                self.chunk.push(&copied.record);
+                self.charge.set(Buffer::Snapshot, self.chunk.memory_len());
                 return Some(&self.chunk);
             }
             if self.left == 0 {
@@ -250,7 +257,7 @@ impl Snapshot<'_> {
             each_of_hash(&|key| keyspace.hash(key), table, hash, |record| {
                 if is_large(record) {
                     large = true;
-                    self.large.push((capture.origin, record.copy_under(record.key())));
+                    self.large.push((capture.origin, Copied::of(record)));
                 } else {
                     self.chunk.push(record);
                 }

@@ -157,7 +157,7 @@ impl Turns {
 
 /// One command's wait for its shards. Dropping this removes the command from the queue.
 #[derive(Debug)]
-pub struct Turn<'a> {
+pub(super) struct Turn<'a> {
     turns: &'a Turns,
     wanted: Wanted,
     /// Its number in the queue, if it has joined.

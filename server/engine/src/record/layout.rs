@@ -11,6 +11,8 @@ use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use crate::time::UnixMillis;
 use crate::value::Object;
 use crate::value::mortal::Perishable;
@@ -573,6 +575,18 @@ impl Eq for Record {}
 impl std::hash::Hash for Record {
     fn hash<H: std::hash::Hasher>(&self, state: &mut H) {
         self.key().hash(state);
+    }
+}
+
+impl Defrag for Record {
+    fn defrag(&mut self, mover: &mut Mover) {
+        mover.block(self.address().addr(), self.memory_len(), || {
+            self.rebuild(None, self.expires_at());
+            self.address().addr()
+        });
+        if let Some(object) = self.object_mut() {
+            object.defrag(mover);
+        }
     }
 }
 

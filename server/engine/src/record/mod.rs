@@ -14,4 +14,4 @@ pub use garbage::{Garbage, GarbageTable};
 pub use garbage::{is_lock, is_stream};
 pub use layout::{INLINE_VALUE_LEN_MAX, Record, StringValue, Value};
 pub use prefetch::{Lines, extract, grow_if_full};
-pub use table::{Table, iterate, iterate_from};
+pub use table::{Table, iterate, iterate_from, record_at};

@@ -30,3 +30,12 @@ pub fn iterate_from(table: &Table, start: usize) -> impl Iterator<Item = &Record
         unsafe { table.is_bucket_full(index).then(|| &table.bucket(index).as_ref().0) }
     })
 }
+
+/// The record in a slot of `table`, if there is one. Its key must not be changed.
+pub fn record_at(table: &mut Table, slot: usize) -> Option<&mut Record> {
+    // SAFETY: as in `iterate_from`, with the bound checked here. The borrow of `table` is exclusive.
+    unsafe {
+        (slot < table.buckets() && table.is_bucket_full(slot))
+            .then(|| &mut table.bucket(slot).as_mut().0)
+    }
+}

@@ -39,7 +39,7 @@ pub(crate) use args::LibError;
 pub use sha::Sha;
 pub use shebang::Shebang;
 pub use thread::{compile, with_vm, with_vm_for, with_vm_of};
-pub use vm::{Limits, Vm, interpreters_bytes};
+pub use vm::{Limits, REGISTRATION_FAILED, Vm};
 
 use crate::{CommandError, Reply};
 

@@ -2,9 +2,8 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering::Relaxed;
 
+use holdfast_alloc::buffers::{Buffer, Charge};
 use mlua::Lua;
 
 use super::library::{self, Metadata};
@@ -17,6 +16,9 @@ use crate::{CommandError, CommandResult, Reply};
 
 /// A memory limit that is never reached. With no limit at all, mlua would not protect its calls.
 pub(super) const UNLIMITED: usize = usize::MAX >> 1;
+
+/// The beginning of the error of a library whose code fails.
+pub const REGISTRATION_FAILED: &str = "ERR Error registering functions";
 
 /// Limits of an interpreter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,37 +52,8 @@ impl Default for Limits {
     }
 }
 
-/// Bytes used by all interpreters of the process. Each may differ by up to [`NOTED_STEP`].
-static USED_BYTES: AtomicUsize = AtomicUsize::new(0);
-
-/// An interpreter updates the counter when its memory has changed by this many bytes. Smaller steps
-/// would be slow, because all threads write to the same counter.
-const NOTED_STEP: usize = 16 * 1024;
-
-/// Bytes used by all interpreters of the process, including compiled scripts and garbage.
-#[must_use]
-pub fn interpreters_bytes() -> usize {
-    USED_BYTES.load(Relaxed)
-}
-
-/// An interpreter's share of [`USED_BYTES`].
-#[derive(Default)]
-struct Noted(Cell<usize>);
-
-impl Noted {
-    fn note(&self, bytes: usize) {
-        if self.0.get().abs_diff(bytes) >= NOTED_STEP {
-            // The difference may be negative. The counter wraps, so the sum is still correct.
-            USED_BYTES.fetch_add(bytes.wrapping_sub(self.0.replace(bytes)), Relaxed);
-        }
-    }
-}
-
-impl Drop for Noted {
-    fn drop(&mut self) {
-        USED_BYTES.fetch_sub(self.0.get(), Relaxed);
-    }
-}
+/// The garbage that an interpreter may keep between scripts. Lua collects only while it allocates.
+const GARBAGE_BYTES_MAX: usize = 4 << 20;
 
 /// A Lua interpreter for scripts. It belongs to the thread that created it.
 ///
@@ -94,7 +67,9 @@ pub struct Vm {
     /// By [`Library::id`].
     libraries: RefCell<hashbrown::HashMap<u64, ChunkRef, foldhash::fast::FixedState>>,
     running: Cell<bool>,
-    noted: Noted,
+    /// The size of the heap after the last collection between scripts.
+    live_bytes: Cell<usize>,
+    charge: RefCell<Charge>,
 }
 
 impl Vm {
@@ -118,9 +93,9 @@ impl Vm {
         // Cannot fail, because mlua created this interpreter.
         let _ = lua.set_memory_limit(heap_max);
         let (compiled, libraries) = (RefCell::default(), RefCell::default());
-        let (running, noted) = (Cell::new(false), Noted::default());
-        noted.note(lua.used_memory());
-        Self { lua, bridge, shared, limits, compiled, libraries, running, noted }
+        let (running, live_bytes) = (Cell::new(false), Cell::new(lua.used_memory()));
+        let charge = RefCell::new(Buffer::Lua.charge(lua.used_memory()));
+        Self { lua, bridge, shared, limits, compiled, libraries, running, live_bytes, charge }
     }
 
     /// The limits that it was created with.
@@ -196,11 +171,11 @@ impl Vm {
         match result? {
             Ok(reply) => Ok(library::registered(reply)),
             Err(Failure::Killed(error, _)) => {
-                Err(CommandError::new(format!("ERR Error registering functions: {error}")))
+                Err(CommandError::new(format!("{REGISTRATION_FAILED}: {error}")))
             }
             Err(Failure::Raised { text, .. }) => {
                 let text = String::from_utf8_lossy(&text);
-                Err(CommandError::new(format!("ERR Error registering functions: {text}")))
+                Err(CommandError::new(format!("{REGISTRATION_FAILED}: {text}")))
             }
         }
     }
@@ -242,9 +217,28 @@ impl Vm {
         self.running.set(true);
         let _idle_again = ResetOnDrop(&self.running);
         let interval = self.limits.instructions_per_interrupt;
+        let _growing = Buffer::RunningScripts.growing();
         let ended = self.shared.caller.enter(caller, || self.bridge.run(chunk, &entry, interval));
-        self.noted.note(self.lua.used_memory());
+        let mut used = self.lua.used_memory();
+        if used > 2 * self.live_bytes.get() + GARBAGE_BYTES_MAX {
+            used = self.collect_all();
+            self.live_bytes.set(used);
+        }
+        self.charge.borrow_mut().set_roughly(Buffer::Lua, used);
         Ok(ended)
+    }
+
+    /// Returns the size of the heap. One collection only halves Lua's table of strings and its buffer.
+    #[cold]
+    fn collect_all(&self) -> usize {
+        loop {
+            let before = self.lua.used_memory();
+            // Only a finalizer could cause an error, and there are none.
+            let _ = self.lua.gc_collect();
+            if self.lua.used_memory() + GARBAGE_BYTES_MAX / 16 > before {
+                return self.lua.used_memory();
+            }
+        }
     }
 
     fn chunk(&self, sha: &Sha, body: &[u8]) -> Result<ChunkRef, CommandError> {

@@ -19,6 +19,8 @@ pub use field_set::FieldSet;
 use shaped::Shaped;
 pub use table::Table;
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use crate::limits::Limits;
 use crate::time::UnixMillis;
 use crate::value::listpack::{Entry, LISTPACK_ENTRIES_MAX, Listpack, Packed};
@@ -498,6 +500,25 @@ impl PartialEq for Hash {
                 && self.field_expiry(field) == other.field_expiry(field);
         });
         equal
+    }
+}
+
+impl Defrag for Hash {
+    fn defrag(&mut self, mover: &mut Mover) {
+        match &mut self.0 {
+            Form::Compact(pack) => pack.defrag(mover),
+            Form::Boxed(Boxed::Shaped(shaped)) => shaped.defrag(mover),
+            Form::Boxed(Boxed::Rich(rich)) => rich.defrag(mover),
+        }
+    }
+}
+
+impl Defrag for Rich {
+    fn defrag(&mut self, mover: &mut Mover) {
+        match &mut self.fields {
+            Fields::Compact(pack) => pack.defrag(mover),
+            Fields::Table(table) => table.defrag(mover),
+        }
     }
 }
 

@@ -5,6 +5,8 @@
 //! integer does not fit and, as in Redis, never shrinks. Count and width are stored outside the
 //! allocation so that its size can be a multiple of 8.
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 /// A sorted set of integers in one allocation.
 #[derive(Clone, Default)]
 pub struct IntSet {
@@ -195,6 +197,12 @@ impl Eq for IntSet {}
 impl std::fmt::Debug for IntSet {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_set().entries(self.iter()).finish()
+    }
+}
+
+impl Defrag for IntSet {
+    fn defrag(&mut self, mover: &mut Mover) {
+        self.buf.defrag(mover);
     }
 }
 

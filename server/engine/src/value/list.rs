@@ -15,6 +15,8 @@ pub use node::{Beside, End, ListForm, NodeLimit};
 use node::{pop_from, redis_len_at_most, remove_from};
 pub use quicklist::Quicklist;
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use crate::value::listpack::{Entry, Listpack, Packed};
 
 /// A sequence of strings.
@@ -261,6 +263,15 @@ impl List {
 impl PartialEq for List {
     fn eq(&self, other: &Self) -> bool {
         self.len() == other.len() && self.iter().eq(other.iter())
+    }
+}
+
+impl Defrag for List {
+    fn defrag(&mut self, mover: &mut Mover) {
+        match &mut self.0 {
+            Form::Small(pack) => pack.defrag(mover),
+            Form::Large(nodes) => nodes.defrag(mover),
+        }
     }
 }
 

@@ -14,6 +14,8 @@ mod iter;
 mod pairs;
 pub(crate) mod room;
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use entry::{BODY_LEN, LONG, decode, len_at, len_before};
 pub use entry::{Entry, Packed};
 pub use iter::Iter;
@@ -585,6 +587,12 @@ impl Eq for Listpack {}
 impl std::fmt::Debug for Listpack {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.iter()).finish()
+    }
+}
+
+impl Defrag for Listpack {
+    fn defrag(&mut self, mover: &mut Mover) {
+        self.buf.defrag(mover);
     }
 }
 

@@ -11,6 +11,8 @@ mod hash_order;
 use std::hash::{BuildHasher, Hasher};
 use std::sync::OnceLock;
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use super::equal;
 use super::search::SearchStep;
 pub(crate) use cells::{Cells, Handle};
@@ -133,6 +135,13 @@ impl<const H: usize> Members<H> {
     /// Approximate heap bytes.
     pub(crate) fn memory_len(&self) -> usize {
         self.cells.memory_len() + self.order.memory_len()
+    }
+}
+
+impl<const H: usize> Defrag for Members<H> {
+    fn defrag(&mut self, mover: &mut Mover) {
+        self.cells.defrag(mover);
+        self.order.defrag(mover);
     }
 }
 

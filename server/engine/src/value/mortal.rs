@@ -3,6 +3,8 @@
 //! A collection without such members has none of this. The members that have expired stay stored
 //! until [`Perishable::remove_expired`]; every command that changes the collection begins with it.
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use super::deadlines::Deadlines;
 use super::members::{content_digest, hash_of};
 use crate::time::UnixMillis;
@@ -228,5 +230,11 @@ pub trait Perishable: Sized + Default + Clone {
             _ => return,
         };
         *self = members;
+    }
+}
+
+impl<T: Defrag> Defrag for Mortal<T> {
+    fn defrag(&mut self, mover: &mut Mover) {
+        self.members.defrag(mover);
     }
 }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use super::hash::Hash;
 use super::list::List;
 use super::lock::{Full, Lock, Short};
@@ -118,6 +120,33 @@ impl Object {
             Self::Stream(stream) => stream.memory_len(),
             Self::ShortLock(_) => 0,
             Self::Lock(lock) => lock.memory_len(),
+        }
+    }
+}
+
+impl Defrag for Object {
+    fn defrag(&mut self, mover: &mut Mover) {
+        match self {
+            // A string that a reply or a snapshot shares would only be doubled.
+            Self::String(shared) => {
+                let address = Arc::as_ptr(shared).addr();
+                let Some(bytes) = Arc::get_mut(shared) else { return };
+                bytes.defrag(mover);
+                mover.block(address, size_of::<(usize, usize, Vec<u8>)>(), || {
+                    *shared = Arc::new(std::mem::take(Arc::make_mut(shared)));
+                    Arc::as_ptr(shared).addr()
+                });
+            }
+            Self::Hash(hash) => hash.defrag(mover),
+            Self::List(list) => list.defrag(mover),
+            Self::Set(set) => set.defrag(mover),
+            Self::SortedSet(set) => set.defrag(mover),
+            Self::Stream(stream) => {
+                mover.boxed(stream);
+                stream.entries.defrag(mover);
+            }
+            Self::ShortLock(_) => {}
+            Self::Lock(lock) => mover.boxed(lock),
         }
     }
 }

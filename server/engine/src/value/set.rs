@@ -9,6 +9,8 @@ mod table;
 
 use table::Table;
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use super::integer_text;
 use super::intset::IntSet;
 pub use super::listpack::Entry;
@@ -448,6 +450,17 @@ impl<'a> Iterator for Members<'a> {
 impl PartialEq for Set {
     fn eq(&self, other: &Self) -> bool {
         self.len() == other.len() && self.iter().all(|member| other.contains_entry(member))
+    }
+}
+
+impl Defrag for Set {
+    fn defrag(&mut self, mover: &mut Mover) {
+        match self {
+            Self::Ints(ints) => ints.defrag(mover),
+            Self::Pack(pack) => pack.defrag(mover),
+            Self::Table(table) => table.defrag(mover),
+            Self::Mortal(mortal) => mortal.defrag(mover),
+        }
     }
 }
 

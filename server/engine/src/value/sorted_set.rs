@@ -13,6 +13,8 @@ pub use bound::Bound;
 use bound::SCORE_LEN;
 use table::Table;
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use super::listpack::{Entry, Iter, LISTPACK_ENTRIES_MAX, Listpack};
 use super::members::{Members, content_digest, hash_of};
 use super::mortal::{Mortal, Perishable};
@@ -518,6 +520,16 @@ fn compact(table: Table) -> SortedSet {
     }
     pack.shrink_to_fit();
     SortedSet::Pack(pack)
+}
+
+impl Defrag for SortedSet {
+    fn defrag(&mut self, mover: &mut Mover) {
+        match self {
+            Self::Pack(pack) => pack.defrag(mover),
+            Self::Boxed(Boxed::Table(table)) => table.defrag(mover),
+            Self::Boxed(Boxed::Mortal(mortal)) => mortal.defrag(mover),
+        }
+    }
 }
 
 #[cfg(test)]

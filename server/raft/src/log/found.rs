@@ -9,9 +9,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use bytes::Bytes;
+use holdfast_alloc::buffers::{Buffer, Charge};
+
 use super::index::EntryPlace;
 use crate::types::Entry;
-use crate::wire::{self, Reader};
+use crate::wire;
 
 /// Purged entries keep at most this many bytes of deleted segments on the disk.
 const PURGED_LEN_MAX: usize = 1 << 30;
@@ -44,7 +47,8 @@ impl Found {
                     );
                     return Err(io::Error::new(io::ErrorKind::InvalidData, text));
                 }
-                Ok(wire::entry(&mut Reader::new(&bytes))?)
+                let charge = Buffer::RaftInFlight.charge(bytes.len());
+                Ok(wire::owned_entry(&Bytes::from_owner(FromDisk { bytes, _charge: charge }))?)
             }
         }
     }
@@ -86,5 +90,17 @@ impl Purged {
             *index < to && len - found.len() < len_max
         };
         self.entries.range(first..).take_while(fits).map(|of| of.2.clone()).collect()
+    }
+}
+
+/// The bytes of an entry that the cache no longer had.
+struct FromDisk {
+    bytes: Vec<u8>,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for FromDisk {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
     }
 }

@@ -5,6 +5,8 @@ use std::fs::File;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use holdfast_alloc::buffers::{Buffer, Charge};
+
 use super::record::LogNumber;
 use crate::types::{Entry, LogId, Vote};
 use crate::wire;
@@ -15,33 +17,37 @@ pub(super) const CACHE_LEN_MAX: usize = 64 << 20;
 /// The same for each log of a node that has several, and for an idle one.
 pub(super) const SHARED_CACHE_LEN_MAX: usize = 2 << 20;
 
-static CACHED_LEN: AtomicUsize = AtomicUsize::new(0);
+static CACHE_LIMIT: AtomicUsize = AtomicUsize::new(CACHE_LEN_MAX);
 
-/// The bytes of the entries that the logs of this process keep in memory.
-#[must_use]
-pub fn cached_len() -> u64 {
-    CACHED_LEN.load(Relaxed) as u64
+/// Keeps the entries in memory to a small part of `maxmemory`, which is 0 for no limit. Members that need
+/// older ones get them from the disk.
+pub fn fit_cache_to(maxmemory: u64) {
+    const PARTS: u64 = 64;
+    let len = usize::try_from(maxmemory / PARTS).ok().filter(|_| maxmemory > 0);
+    CACHE_LIMIT
+        .store(len.unwrap_or(usize::MAX).clamp(SHARED_CACHE_LEN_MAX, CACHE_LEN_MAX), Relaxed);
 }
 
-/// One log's part of [`cached_len`].
+/// The bytes of the entries that a log keeps in memory.
 #[derive(Debug, Default)]
-pub(super) struct CachedLen(pub(super) usize);
+pub(super) struct CachedLen(pub(super) usize, Charge);
 
 impl CachedLen {
-    fn add(&mut self, len: usize) {
-        self.0 += len;
-        CACHED_LEN.fetch_add(len, Relaxed);
+    /// What an entry takes besides its bytes: spare capacity, and the count of its owners.
+    const OVERHEAD: usize = 48;
+
+    fn add(&mut self, entry: &Entry, slots: usize) {
+        self.0 += wire::entry_len(entry) + Self::OVERHEAD;
+        self.charge(slots);
     }
 
-    fn remove(&mut self, len: usize) {
-        self.0 -= len;
-        CACHED_LEN.fetch_sub(len, Relaxed);
+    fn remove(&mut self, entry: Option<Entry>, slots: usize) {
+        self.0 -= entry.map_or(0, |entry| wire::entry_len(&entry) + Self::OVERHEAD);
+        self.charge(slots);
     }
-}
 
-impl Drop for CachedLen {
-    fn drop(&mut self) {
-        self.remove(self.0);
+    fn charge(&mut self, slots: usize) {
+        self.1.set(Buffer::RaftLog, self.0 + slots * size_of::<Slot>());
     }
 }
 
@@ -119,14 +125,14 @@ impl Index {
         if self.slots.is_empty() {
             self.cached_from = entry.log_id.index;
         }
-        self.cached_len.add(wire::entry_len(&entry));
+        let _growing = Buffer::RaftLog.growing();
+        self.slots.reserve(1);
+        self.cached_len.add(&entry, self.slots.capacity());
         self.slots.push_back(Slot { log_id: entry.log_id, place: None, entry: Some(entry) });
     }
 
     pub(super) fn forget(&mut self, slot: Option<Slot>) {
-        if let Some(entry) = slot.and_then(|slot| slot.entry) {
-            self.cached_len.remove(wire::entry_len(&entry));
-        }
+        self.cached_len.remove(slot.and_then(|slot| slot.entry), self.slots.capacity());
     }
 
     /// Records where an entry was written, and drops the oldest entries from memory if necessary.
@@ -134,7 +140,11 @@ impl Index {
         if let Some(slot) = self.slot(id.index).filter(|slot| slot.log_id == id) {
             slot.place = Some(place);
         }
-        self.shrink_cache(if self.is_shared { SHARED_CACHE_LEN_MAX } else { CACHE_LEN_MAX });
+        self.shrink_cache(if self.is_shared {
+            SHARED_CACHE_LEN_MAX
+        } else {
+            CACHE_LIMIT.load(Relaxed)
+        });
     }
 
     /// Drops the oldest written entries from memory, down to `len_max` bytes.
@@ -144,7 +154,7 @@ impl Index {
             let from = self.cached_from;
             let Some(slot) = self.slot(from).filter(|slot| slot.place.is_some()) else { return };
             let entry = slot.entry.take();
-            self.cached_len.remove(entry.as_ref().map_or(0, wire::entry_len));
+            self.cached_len.remove(entry, self.slots.capacity());
             self.cached_from += 1;
         }
     }

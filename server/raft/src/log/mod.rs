@@ -39,7 +39,7 @@ pub(crate) use activity::Activity;
 pub use error::LogError;
 use holdfast_os::durations::Durations;
 use holdfast_os::files;
-pub use index::cached_len;
+pub use index::fit_cache_to;
 use index::{Greatest, Index, Segments, locked};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, RaftTypeConfig};

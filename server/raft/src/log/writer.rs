@@ -14,6 +14,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use holdfast_alloc::buffers::Buffer;
 use holdfast_os::durations::Durations;
 use holdfast_os::files;
 
@@ -205,7 +206,9 @@ impl Writer {
         }
         let lens =
             group.iter().flat_map(|order| &order.records).map(|of| len_of(of) + HEADERS_LEN_MAX);
-        let mut buffer = Vec::with_capacity(lens.sum());
+        let len = lens.sum();
+        let _charge = Buffer::RaftInFlight.charge(len);
+        let mut buffer = Vec::with_capacity(len);
         record::begin_frame(&mut buffer);
         let mut entries: Vec<(LogNumber, LogId, Range<usize>)> = Vec::new();
         let mut of = 0;

@@ -20,7 +20,7 @@ use super::frame::Connection;
 use super::message as msg;
 use super::peer::{Peer, broken, unexpected, unreachable};
 use super::trunks::Traffic;
-use crate::runtime::threads::run_copy;
+use crate::runtime::threads::SHORT_COPY_MAX;
 use crate::types::Types;
 use crate::{extra_time, wire};
 
@@ -99,13 +99,18 @@ where
         connection: &mut Connection,
         request: &AppendEntriesRequest<C>,
     ) -> io::Result<()> {
-        let len = request.entries.iter().map(wire::entry_len).sum();
+        let len: usize = request.entries.iter().map(wire::entry_len).sum();
         // The appends before this one take their time, too.
         let under_way = len + self.pending.iter().map(|sent| sent.len).sum::<usize>();
         let deadline = Instant::now() + ACK_DEADLINE + extra_time(under_way);
         let writer = &mut connection.writer;
-        run_copy(len, || writer.push(msg::APPEND, |out| msg::put_append(out, request)))?;
-        tokio::time::timeout_at(deadline, writer.flush())
+        let sent = async {
+            if len > SHORT_COPY_MAX {
+                return Box::pin(writer.send_parts(msg::APPEND, &msg::append_parts(request))).await;
+            }
+            writer.send(msg::APPEND, |out| msg::put_append(out, request)).await
+        };
+        tokio::time::timeout_at(deadline, sent)
             .await
             .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))?;
         let is_bare = request.entries.is_empty() && self.pending.is_empty();

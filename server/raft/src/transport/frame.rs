@@ -5,7 +5,8 @@
 use std::io;
 use std::sync::Arc;
 
-use bytes::{Buf, BufMut, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use holdfast_alloc::buffers::{Buffer, Charge};
 use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
@@ -42,6 +43,8 @@ enum Writing {
 pub struct FrameReader {
     half: Reading,
     buffer: BytesMut,
+    /// For a long frame, while it arrives.
+    charge: Charge,
     breaker: Arc<Breaker>,
 }
 
@@ -50,6 +53,7 @@ pub struct FrameReader {
 pub struct FrameWriter {
     half: Writing,
     buffer: Vec<u8>,
+    charge: Charge,
     /// The connection as CLUSTER LINKS shows it.
     link: Option<Arc<Link>>,
     breaker: Arc<Breaker>,
@@ -95,8 +99,19 @@ impl Connection {
     fn of_halves(read: Reading, write: Writing, version: u8) -> Self {
         let (buffer, breaker) = (BytesMut::new(), Arc::<Breaker>::default());
         Self {
-            reader: FrameReader { half: read, buffer, breaker: Arc::clone(&breaker) },
-            writer: FrameWriter { half: write, buffer: Vec::new(), link: None, breaker },
+            reader: FrameReader {
+                half: read,
+                buffer,
+                charge: Charge::default(),
+                breaker: Arc::clone(&breaker),
+            },
+            writer: FrameWriter {
+                half: write,
+                buffer: Vec::new(),
+                charge: Charge::default(),
+                link: None,
+                breaker,
+            },
             version,
         }
     }
@@ -174,6 +189,22 @@ pub async fn open_socket(
 }
 
 impl FrameReader {
+    /// Makes room for `step` more bytes of a frame, and not for much more than the whole frame.
+    fn grow(&mut self, step: usize, frame_len: usize) {
+        /// Few copies, and the last one is from a much smaller buffer.
+        const FACTOR: usize = 8;
+        if frame_len <= SHORT_COPY_MAX {
+            return self.buffer.reserve(step);
+        }
+        let mut capacity = frame_len + SHORT_COPY_MAX;
+        while capacity / FACTOR >= self.buffer.len() + step {
+            capacity /= FACTOR;
+        }
+        self.charge.set(Buffer::RaftInFlight, capacity);
+        let old = std::mem::replace(&mut self.buffer, BytesMut::with_capacity(capacity));
+        self.buffer.extend_from_slice(&old);
+    }
+
     /// The next frame's kind and body; `None` at the end.
     ///
     /// # Cancel safety
@@ -195,6 +226,11 @@ impl FrameReader {
                 if self.buffer.len() >= 4 + len {
                     self.buffer.advance(4);
                     let mut body = self.buffer.split_to(len);
+                    if len > SHORT_COPY_MAX {
+                        // The rest would keep the whole allocation.
+                        (self.buffer, self.charge) =
+                            (BytesMut::from(&self.buffer[..]), Charge::default());
+                    }
                     let kind = body.get_u8();
                     return Ok(Some((kind, body)));
                 }
@@ -206,7 +242,7 @@ impl FrameReader {
                 let step = (4 + len - self.buffer.len()).min(1 << 20);
                 if self.buffer.capacity() - self.buffer.len() < step {
                     // This may copy what has arrived.
-                    run_copy(self.buffer.len(), || self.buffer.reserve(step));
+                    run_copy(self.buffer.len(), || self.grow(step, len));
                 }
             } else if !matches!(self.half, Reading::Channel(_)) {
                 self.buffer.reserve(16 << 10);
@@ -247,13 +283,32 @@ impl FrameWriter {
         let len = self.buffer.len() - start - 4;
         if len > FRAME_LEN_MAX {
             self.buffer.truncate(start);
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, "a frame that is too long"));
+            return Err(too_long());
         }
         self.buffer[start..start + 4].copy_from_slice(&(len as u32).to_le_bytes());
         Ok(())
     }
 
-    fn note_buffer(&self) {
+    /// Sends a long frame without a copy of all of it. Not cancel safe, as [`FrameWriter::flush`].
+    pub(super) async fn send_parts(&mut self, kind: u8, parts: &[Bytes]) -> io::Result<()> {
+        let len = 1 + parts.iter().map(Bytes::len).sum::<usize>();
+        if len > FRAME_LEN_MAX {
+            return Err(too_long());
+        }
+        self.buffer.put_u32_le(len as u32);
+        self.buffer.push(kind);
+        for chunk in parts.iter().flat_map(|part| part.chunks(SHORT_COPY_MAX / 4)) {
+            if self.buffer.len() >= SHORT_COPY_MAX / 4 {
+                self.flush().await?;
+                tokio::task::yield_now().await;
+            }
+            self.buffer.extend_from_slice(chunk);
+        }
+        self.flush().await
+    }
+
+    fn note_buffer(&mut self) {
+        self.charge.set_roughly(Buffer::RaftInFlight, self.buffer.capacity());
         if let Some(link) = &self.link {
             link.note_buffer(&self.buffer, self.buffer.capacity());
         }
@@ -309,6 +364,10 @@ impl FrameWriter {
         self.push(kind, body)?;
         self.flush().await
     }
+}
+
+fn too_long() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, "a frame that is too long")
 }
 
 async fn write_in_parts(half: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {

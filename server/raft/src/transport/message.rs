@@ -4,7 +4,7 @@
 
 use std::io;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use openraft::raft::{
     AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -98,11 +98,22 @@ fn own_commit(vote: Vote, commit: Option<LogId>) -> Option<LogId> {
     commit.filter(|commit| commit.leader_id <= vote.leader_id)
 }
 
-pub(crate) fn put_append<C: Types>(out: &mut Vec<u8>, request: &AppendEntriesRequest<C>) {
+fn put_append_head<C: Types>(out: &mut Vec<u8>, request: &AppendEntriesRequest<C>) {
     wire::put_vote(out, request.vote);
     wire::put_option(out, request.prev_log_id, wire::put_log_id);
     wire::put_option(out, request.leader_commit, wire::put_log_id);
     wire::put_u32(out, request.entries.len() as u32);
+}
+
+/// The bytes of [`put_append`], in parts that share the memory of the entries.
+pub(super) fn append_parts<C: Types>(request: &AppendEntriesRequest<C>) -> Vec<Bytes> {
+    let mut head = Vec::new();
+    put_append_head(&mut head, request);
+    std::iter::once(head.into()).chain(request.entries.iter().flat_map(wire::entry_parts)).collect()
+}
+
+pub(crate) fn put_append<C: Types>(out: &mut Vec<u8>, request: &AppendEntriesRequest<C>) {
+    put_append_head(out, request);
     for entry in &request.entries {
         wire::put_entry(out, entry);
     }

@@ -12,7 +12,8 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::handler::Command;
 use holdfast_engine::time::DbIndex;
 
-use crate::node::{Node, eviction};
+use crate::node::Node;
+use crate::node::memory_limits::MemoryLimit;
 use crate::task;
 
 /// Reads are gathered for this long.
@@ -23,7 +24,10 @@ const KEYS_MAX: usize = 16_384;
 /// Notes the keys of a read on this replica, if another node leads and keys may be evicted.
 #[inline]
 pub fn note(node: &Arc<Node>, db: DbIndex, row: &Command, args: Args<'_>) {
-    if !eviction::evicts(&node.settings) || node.replica.raft().is_none_or(|raft| raft.leads()) {
+    let limits = [MemoryLimit::of(&node.settings), node.member_limits.lowest()];
+    if !limits.into_iter().flatten().any(MemoryLimit::evicts)
+        || node.replica.raft().is_none_or(|raft| raft.leads())
+    {
         return;
     }
     let mut used = node.replica.used.lock();

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
+use holdfast_alloc::buffers::{Buffer, Charge};
+
 use super::log_file::LogFile;
 use super::tap::Tap;
 use crate::durations::Durations;
@@ -57,6 +59,7 @@ pub struct Target {
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     pub(super) bytes: Vec<u8>,
+    pub(super) charge: Charge,
     /// The position of the first queued byte.
     pub(super) begin: u64,
     /// The next log file, and the position at which the writer switches to it.
@@ -67,6 +70,12 @@ pub(super) struct Queue {
     pub(super) stop: bool,
     /// Wakes the writer without new records, because the policy has changed.
     pub(super) nudged: bool,
+}
+
+impl Queue {
+    pub(super) fn note_size(&mut self) {
+        self.charge.set(Buffer::Journal, self.bytes.capacity());
+    }
 }
 
 /// The journal of a node. Off until it is given a file.
@@ -155,8 +164,10 @@ impl Journal {
     pub fn append(&self, write: &mut dyn FnMut(&mut Vec<u8>)) {
         let mut queue = self.queue.lock();
         let begin = queue.bytes.len();
+        let _growing = Buffer::Journal.growing();
         queue.bytes.extend_from_slice(&[0; 4]);
         write(&mut queue.bytes);
+        queue.note_size();
         let Ok(len) = u32::try_from(queue.bytes.len() - begin - 4) else {
             tracing::error!(
                 "a transaction is too long for a record of the journal, and cannot be undone: the \

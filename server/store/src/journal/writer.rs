@@ -8,6 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::time::{Duration, Instant};
 
+use holdfast_alloc::buffers::{Buffer, Charge};
+
 use super::gather;
 use super::log_file::LogFile;
 use super::queue::{Journal, OnFailure, Policy};
@@ -47,6 +49,8 @@ impl Journal {
     }
 }
 
+/// A buffer that a burst has made larger than this is given back.
+const KEPT_LEN_MAX: usize = 8 << 20;
 /// Pause between writes when no client waits for them.
 const LINGER: Duration = Duration::from_millis(1);
 /// How often `everysec` syncs.
@@ -60,12 +64,14 @@ const SYNC_SLOW: Duration = Duration::from_secs(2);
 /// `on_failure(false)` when it works again.
 pub(super) fn run(journal: &Journal, mut file: LogFile, on_failure: &dyn Fn(bool)) {
     let (mut taken, mut frames) = (Vec::new(), Vec::new());
+    let (mut taken_charge, mut frames_charge) = (Charge::default(), Charge::default());
     let mut synced = Instant::now();
     let mut unsynced = false;
     loop {
         let waits = unsynced && journal.policy.load(Acquire) != Policy::No as u8;
-        let next = take(journal, &mut taken, waits.then(|| synced + SYNC_EVERY));
+        let next = take(journal, &mut taken, &mut taken_charge, waits.then(|| synced + SYNC_EVERY));
         if !taken.is_empty() {
+            let _growing = Buffer::Journal.growing();
             if unsynced && file.has_room() {
                 // The policy has just changed to `always`. Two frames over preallocated zeros must
                 // never be unsynced at once.
@@ -81,6 +87,14 @@ pub(super) fn run(journal: &Journal, mut file: LogFile, on_failure: &dyn Fn(bool
             journal.file_len.store(file.len(), Release);
             unsynced = true;
             taken.clear();
+            for (buffer, charge) in
+                [(&mut taken, &mut taken_charge), (&mut frames, &mut frames_charge)]
+            {
+                if buffer.capacity() > KEPT_LEN_MAX {
+                    *buffer = Vec::new();
+                }
+                charge.set(Buffer::Journal, buffer.capacity());
+            }
         }
         let policy = journal.policy.load(Acquire);
         let due = policy == Policy::Always as u8
@@ -129,7 +143,12 @@ enum Next {
 
 /// Takes the queued records. Waits for some if there are none, but at most until the next sync is
 /// due.
-fn take(journal: &Journal, taken: &mut Vec<u8>, sync_at: Option<Instant>) -> Next {
+fn take(
+    journal: &Journal,
+    taken: &mut Vec<u8>,
+    charge: &mut Charge,
+    sync_at: Option<Instant>,
+) -> Next {
     let mut queue = journal.queue.lock();
     while queue.bytes.is_empty() && queue.switch.is_none() && !queue.stop && !queue.nudged {
         queue.asleep = true;
@@ -154,10 +173,8 @@ fn take(journal: &Journal, taken: &mut Vec<u8>, sync_at: Option<Instant>) -> Nex
     }
     std::mem::swap(taken, &mut queue.bytes);
     queue.begin += taken.len() as u64;
-    // Give back the memory of a burst.
-    if taken.capacity() > 8 << 20 && taken.len() < taken.capacity() / 8 {
-        taken.shrink_to(taken.len());
-    }
+    charge.set(Buffer::Journal, taken.capacity());
+    queue.note_size();
     if queue.stop { Next::Stop } else { Next::GoOn }
 }
 

@@ -99,11 +99,31 @@ impl<'k> View<'k> {
         done
     }
 
-    /// Puts this view before all other commands that wait for these shards, until the turn is
-    /// dropped. For a script that must wait while it holds other shards.
+    /// Tries to lock the shards of `plan` too, without waiting.
     #[must_use]
-    pub fn go_first(&self, plan: &Plan) -> Turn<'k> {
-        Turn::ahead_of_all(&self.keyspace.turns, Wanted::of(plan))
+    pub fn widen(&mut self, plan: &Plan) -> bool {
+        match plan {
+            Plan::Nothing => true,
+            Plan::One(place) => self.widen_to(*place),
+            Plan::Some(places) => places.iter().all(|place| self.widen_to(*place)),
+            Plan::Db(_) | Plan::All => self.widen_to_all(),
+        }
+    }
+
+    /// Waits for the shards of `plan`, ahead of all other commands. Only for the script that has the
+    /// [`Priority`](crate::keyspace::Priority).
+    pub fn wait_to_widen(&mut self, plan: &Plan) {
+        let _turn = Turn::ahead_of_all(&self.keyspace.turns, Wanted::of(plan));
+        // The length of the wait changes neither stored data nor replies.
+        #[allow(clippy::disallowed_methods)]
+        let pause = || std::thread::sleep(std::time::Duration::from_micros(500));
+        let host = self.host;
+        host.run_long(&mut || {
+            while !self.widen(plan) {
+                // Their holder may be a script that calls INFO.
+                self.showing_sizes(pause);
+            }
+        });
     }
 
     /// If the view holds all other shards, creates and locks the current database if it does not

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use holdfast_alloc::buffers::{Buffer, Charge};
+
 use super::View;
 use crate::command::Args;
 use crate::context::Context;
@@ -136,13 +138,25 @@ impl<'k> View<'k> {
         }
     }
 
+    /// The bytes of the calls so far, if they are kept for a journal, a log or replicas.
+    #[must_use]
+    pub fn recorded_len(&self) -> Option<usize> {
+        // Where every member runs the calls, the replicas of one must not decide anything.
+        let is_kept = self.hooks & (hooks::JOURNAL | hooks::FEED) != 0 && !self.host.is_replica();
+        is_kept.then(|| {
+            self.changes.len_bytes().max(self.told.as_ref().map_or(0, |told| told.len_bytes()))
+        })
+    }
+
     /// Writes the recorded calls to the journal or the log. The shards are still locked.
     pub(crate) fn journal_calls(&mut self) {
         let changes = std::mem::take(&mut self.changes);
         if !changes.is_empty() {
-            let now = self.context.now;
+            let (now, mut charge) = (self.context.now, Charge::default());
+            charge.set_roughly(Buffer::RunningScripts, changes.memory_len());
             let write = &mut |out: &mut Vec<u8>| changes.write(now, out);
             let Some(log) = self.log() else { return self.host.journal(write) };
+            let _growing = Buffer::RaftInFlight.growing();
             let number = log.append(write);
             for index in 0..self.held.shards.len() {
                 self.side(index).last_record.store(number, Relaxed);

@@ -1,18 +1,46 @@
-//! Takes back what a script has changed in one Raft group, once it needs a slot that it has not declared.
-//! It then runs again across groups. Nothing of the first run has left its locked shards.
+//! Takes back what a script has changed, so that it can run again: with all shards, or across Raft groups.
+//! Nothing of the first run has left its locked shards.
 
 use dashmap::SharedValue;
 
 use super::View;
 use super::garbage::drop_later;
-use crate::effects::{Effects, Straying};
+use crate::effects::Effects;
 use crate::keyspace::copies::{Before, Copies, Undo};
 use crate::keyspace::hooks;
-use crate::record::Value;
+use crate::keyspace::priority::Priority;
+use crate::record::{Value, is_lock};
 use crate::time::UnixMillis;
 use crate::value::lock::Lock;
 
-impl View<'_> {
+impl<'k> View<'k> {
+    /// Takes the right to wait for further shards, unless another script has it.
+    #[must_use]
+    pub fn try_priority(&self) -> Option<Priority<'k>> {
+        self.keyspace.priority.try_take()
+    }
+
+    /// Whether a change of this key can be undone from a copy that costs about as much as a command.
+    #[must_use]
+    pub fn is_cheap_to_undo(&self, key: &[u8]) -> bool {
+        const STEPS_MAX: usize = 16;
+        const BYTES_MAX: usize = 16 << 10;
+        self.peek(key).is_none_or(|record| match record.value() {
+            Value::Object(object) => {
+                !is_lock(record)
+                    && object.free_effort() <= STEPS_MAX
+                    && object.memory_len() <= BYTES_MAX
+            }
+            Value::Integer(_) | Value::String(_) => true,
+        })
+    }
+
+    /// Drops the copies, and makes no more.
+    pub fn end_undo(&mut self) {
+        self.undo = None;
+        self.hooks &= !hooks::UNDO;
+    }
+
     /// Prepares for [`View::undo`], unless that was done before. Nothing may have changed yet.
     pub fn begin_undo(&mut self, copies: Copies, effects: &Effects) {
         // Where every member runs the script, none may have to load its data again.
@@ -23,11 +51,12 @@ impl View<'_> {
 
     /// Takes back all changes and effects since [`View::begin_undo`]. If a copy is missing, it spoils the log.
     pub fn undo(&mut self, effects: &mut Effects) {
-        let undo = self.undo.take().expect("Invariant: a script that may stray can be undone");
+        let Some(undo) = self.undo.take() else {
+            return assert!(!self.wrote, "Invariant: a script that starts again can be undone");
+        };
         (self.changes, self.told, self.wrote) = (Default::default(), None, false);
         effects.notices.truncate(undo.effects.0);
         (_, effects.changes, effects.expired_keys) = undo.effects;
-        effects.straying = Straying::Happened;
         if undo.before.is_none() {
             self.log().expect("Invariant: only a leader copies less than all").spoil();
         }

@@ -12,6 +12,8 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use crate::value::listpack::{Entry, Iter, Listpack, Packed, room};
 
 /// With fewer fields there is little to gain.
@@ -218,5 +220,14 @@ impl Clone for Shaped {
 impl std::fmt::Debug for Shaped {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_map().entries(self.iter()).finish()
+    }
+}
+
+impl Defrag for Shaped {
+    fn defrag(&mut self, mover: &mut Mover) {
+        mover.block((&raw const *self.0).addr(), size_of_val(&*self.0), || {
+            *self = self.clone();
+            (&raw const *self.0).addr()
+        });
     }
 }

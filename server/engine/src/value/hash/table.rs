@@ -8,6 +8,8 @@ use std::sync::LazyLock;
 
 use hashbrown::raw::RawTable;
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use super::field_set::FieldSet;
 use crate::collections::HiddenState;
 use crate::value::equal;
@@ -211,6 +213,24 @@ impl std::fmt::Debug for Table {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let text = |bytes: &[u8]| bytes.escape_ascii().to_string();
         f.debug_map().entries(self.iter().map(|(field, value)| (text(field), text(value)))).finish()
+    }
+}
+
+impl Defrag for Pair {
+    fn defrag(&mut self, mover: &mut Mover) {
+        self.0.defrag(mover);
+    }
+}
+
+impl Defrag for Table {
+    fn defrag(&mut self, mover: &mut Mover) {
+        let (address, layout) = self.places.allocation_info();
+        mover.block(address.addr().get(), layout.size(), || {
+            let copy = self.places.clone();
+            self.places = copy;
+            self.places.allocation_info().0.addr().get()
+        });
+        mover.each(&mut self.pairs);
     }
 }
 

@@ -6,6 +6,8 @@
 
 use std::collections::VecDeque;
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use super::iter::Iter;
 use super::node::{
     Beside, End, ListForm, Node, NodeLimit, pop_from, redis_len_at_most, remove_from,
@@ -379,5 +381,13 @@ impl Quicklist {
             assert!(!node.pack.is_empty());
         }
         assert!(self.encoding == Encoding::Quicklist || self.nodes.len() <= 1);
+    }
+}
+
+impl Defrag for Quicklist {
+    fn defrag(&mut self, mover: &mut Mover) {
+        mover.parts(self.nodes.len(), |range| {
+            self.nodes.range_mut(range).map(|node| &mut node.pack)
+        });
     }
 }

@@ -5,6 +5,8 @@
 //! and dropping a million members frees a thousand pages. Longer members have an allocation each. A
 //! freed cell holds the index of the next free cell of its page. An empty page is freed.
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 /// Names a cell; never zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Handle(pub(super) u32);
@@ -267,5 +269,22 @@ impl<const H: usize> Cells<H> {
             + self.classes.capacity() * size_of::<Class>()
             + self.long.capacity() * size_of::<Box<[u8]>>()
             + self.long_len
+    }
+}
+
+impl Defrag for Page {
+    fn defrag(&mut self, mover: &mut Mover) {
+        self.bytes.defrag(mover);
+    }
+}
+
+impl<const H: usize> Defrag for Cells<H> {
+    fn defrag(&mut self, mover: &mut Mover) {
+        self.classes.defrag(mover);
+        for class in &mut self.classes {
+            class.open.defrag(mover);
+            mover.each(&mut class.pages);
+        }
+        mover.each(&mut self.long);
     }
 }

@@ -4,6 +4,8 @@
 //! by hash. So a search ends at the first larger hash, the table grows by one pass over its slots
 //! without hashing or reading any member, and the cursor of a scan is a hash.
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use super::Handle;
 
 /// `hash << 32 | handle`. 0 is a free slot, because no handle is 0.
@@ -170,5 +172,11 @@ impl HashOrder {
 
     pub(super) fn memory_len(&self) -> usize {
         self.slots.capacity() * size_of::<Slot>()
+    }
+}
+
+impl Defrag for HashOrder {
+    fn defrag(&mut self, mover: &mut Mover) {
+        self.slots.defrag(mover);
     }
 }

@@ -1,5 +1,7 @@
 //! The large encoding of sets: members are found by hash and drawn at random by index.
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use super::super::members::{Handle, Members};
 use crate::value::search::SearchStep;
 
@@ -98,5 +100,12 @@ impl Table {
 
     pub(super) fn memory_len(&self) -> usize {
         self.members.memory_len() + self.order.capacity() * size_of::<Handle>()
+    }
+}
+
+impl Defrag for Table {
+    fn defrag(&mut self, mover: &mut Mover) {
+        self.members.defrag(mover);
+        self.order.defrag(mover);
     }
 }

@@ -1,5 +1,7 @@
 //! The large encoding: members with their scores, found by hash, and their order in a tree.
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use super::super::members::{Handle, Members};
 use super::bound::{Bound, SCORE_LEN};
 use super::tree::Tree;
@@ -146,5 +148,12 @@ impl Table {
     pub(super) fn check(&self) {
         assert_eq!(self.members.len(), self.tree.len());
         self.tree.check(&self.members);
+    }
+}
+
+impl Defrag for Table {
+    fn defrag(&mut self, mover: &mut Mover) {
+        self.members.defrag(mover);
+        self.tree.defrag(mover);
     }
 }

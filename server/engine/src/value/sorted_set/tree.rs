@@ -10,6 +10,8 @@ mod nodes;
 
 use nodes::{Arena, Inner, LEAF_MAX, Leaf, NONE};
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use super::super::members::{Handle, Members};
 use super::bound::{Bound, SCORE_LEN};
 
@@ -416,5 +418,12 @@ impl Tree {
             }
         }
         self.summary(node, height).0
+    }
+}
+
+impl Defrag for Tree {
+    fn defrag(&mut self, mover: &mut Mover) {
+        self.leaves.defrag(mover);
+        self.inners.defrag(mover);
     }
 }

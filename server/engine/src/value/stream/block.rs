@@ -8,6 +8,8 @@
 //! ends, and goes to dump files unchanged. A removed entry is only marked. The block is freed when
 //! its last entry is removed.
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use super::element;
 use super::id::StreamId;
 use crate::value::listpack::Entry;
@@ -363,5 +365,11 @@ impl DoubleEndedIterator for Items<'_> {
         }
         self.to = self.block.begin_of(self.to)?;
         Some(self.block.item_at(self.first, self.to)?.0)
+    }
+}
+
+impl Defrag for Block {
+    fn defrag(&mut self, mover: &mut Mover) {
+        self.bytes.defrag(mover);
     }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use super::block::{Block, Item};
 use super::group::Group;
 use super::id::StreamId;
@@ -425,5 +427,11 @@ impl Entries {
             _ => self.added_up_to(group.last_id),
         };
         read.map(|read| (self.added as i64).wrapping_sub(read))
+    }
+}
+
+impl Defrag for Entries {
+    fn defrag(&mut self, mover: &mut Mover) {
+        mover.parts(self.blocks.len(), |range| self.blocks.values_mut().skip(range.start));
     }
 }

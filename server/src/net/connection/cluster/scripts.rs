@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::remote::{ReadPoint, Request};
+use holdfast_cluster::remote::ReadPoint;
 use holdfast_cluster::{Outcome, RaftNode, Refusal};
 use holdfast_engine::command::Args;
 use holdfast_engine::{CommandError, Reply};
@@ -90,7 +90,7 @@ impl Connection {
         let Some(raft) = self.node.replica.raft().map(Arc::clone) else { return Ok(()) };
         let next = raft.applied().answered();
         if changes.contains(&Change::Flush) {
-            let _ = self.finishing(timeout(CATCH_UP_TIMEOUT, others_reach(&raft, next))).await?;
+            self.finishing(route::shared::others_reach(&raft, next)).await?;
         }
         let applied = timeout(CATCH_UP_TIMEOUT, raft.applied().reaches(next));
         if self.finishing(applied).await?.is_err() {
@@ -104,16 +104,6 @@ impl Connection {
             }
         }
         Ok(())
-    }
-}
-
-/// Waits until the other members have applied the entries below `next`, unless they are lost.
-async fn others_reach(raft: &RaftNode, next: u64) {
-    // Without messages, this request only waits for the index.
-    let request = Request::Publish(next, Vec::new());
-    let alive = || raft.status().members.iter().filter(|member| !member.is_lost).count();
-    while raft.ask_others(&request).await.len() + 1 < alive() {
-        tokio::time::sleep(RETRY).await;
     }
 }
 

@@ -1,5 +1,7 @@
 //! The nodes of the tree and their arenas.
 
+use holdfast_alloc::defrag::{Defrag, Mover};
+
 use crate::value::members::Handle;
 
 /// Capacity of a leaf, which then has 760 bytes, within an allocation size of 768.
@@ -244,5 +246,11 @@ impl Inner {
         right.len = moved as u16;
         self.len = place as u16;
         right
+    }
+}
+
+impl<N> Defrag for Arena<N> {
+    fn defrag(&mut self, mover: &mut Mover) {
+        mover.each(&mut self.nodes);
     }
 }

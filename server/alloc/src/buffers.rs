@@ -1,0 +1,150 @@
+//! The rule of `maxmemory`: it bounds the memory in use, less the server's own buffers.
+//!
+//! Evicting keys makes no such buffer smaller, and most of them larger. So each has a bound of its own, and
+//! its owner keeps a [`Charge`] of its size.
+
+use std::cell::Cell;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+/// What the server keeps in memory for its own work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Buffer {
+    /// The index of the Raft log, and its latest entries.
+    RaftLog,
+    /// Changes on their way into the Raft log, to its disk, and to other members.
+    RaftInFlight,
+    /// Changes that wait to be written to the journal.
+    Journal,
+    /// Changes that are kept for replicas that speak Redis's protocol.
+    Replicas,
+    /// Changes that wait for the backup.
+    Backup,
+    /// Old values that a running snapshot needs.
+    Snapshot,
+    /// The Lua interpreters between scripts, with compiled code and garbage.
+    Lua,
+    /// What running scripts have allocated so far.
+    RunningScripts,
+}
+
+const KINDS: usize = Buffer::RunningScripts as usize + 1;
+
+static BYTES: [AtomicUsize; KINDS] = [const { AtomicUsize::new(0) }; KINDS];
+
+thread_local! {
+    /// The buffer of [`Buffer::growing`], and the balance of this thread since it began.
+    static GROWING: Cell<Option<(Buffer, i64)>> = const { Cell::new(None) };
+}
+
+impl Buffer {
+    /// Its size in the whole process.
+    #[must_use]
+    pub fn bytes(self) -> u64 {
+        BYTES[self as usize].load(Relaxed) as u64
+    }
+
+    /// Counts `bytes` as a part of it until the result is dropped.
+    #[must_use]
+    pub fn charge(self, bytes: usize) -> Charge {
+        let mut charge = Charge::default();
+        charge.set(self, bytes);
+        charge
+    }
+
+    /// Counts all that this thread allocates as a part of it, until the result is dropped. Otherwise other
+    /// threads would evict keys between an allocation and the update of its [`Charge`].
+    #[inline]
+    #[must_use]
+    pub fn growing(self) -> Growing {
+        Growing { outer: GROWING.replace(Some((self, 0))), _this_thread: std::marker::PhantomData }
+    }
+
+    #[inline]
+    fn resize(self, from: usize, to: usize) {
+        if from != to {
+            // The difference may be negative. The counter wraps, so the sum is still correct.
+            BYTES[self as usize].fetch_add(to.wrapping_sub(from), Relaxed);
+        }
+    }
+}
+
+/// The size of all buffers together.
+#[must_use]
+pub fn total() -> u64 {
+    BYTES.iter().map(|bytes| bytes.load(Relaxed) as u64).sum()
+}
+
+/// One owner's part of a buffer. It ends when this is dropped.
+#[derive(Debug, Default)]
+pub struct Charge(Option<(Buffer, usize)>);
+
+impl Charge {
+    /// Changes its size. An owner always names the same buffer.
+    #[inline]
+    pub fn set(&mut self, buffer: Buffer, bytes: usize) {
+        let (before, from) = self.0.replace((buffer, bytes)).unwrap_or((buffer, 0));
+        debug_assert_eq!(before, buffer, "Invariant: a charge belongs to one buffer");
+        buffer.resize(from, bytes);
+    }
+
+    /// [`Charge::set`] in steps, for a size that every command changes: all threads share the counter.
+    #[inline]
+    pub fn set_roughly(&mut self, buffer: Buffer, bytes: usize) {
+        const STEP: usize = 16 << 10;
+        self.set(buffer, bytes / STEP * STEP);
+    }
+}
+
+impl Drop for Charge {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some((buffer, bytes)) = self.0 {
+            buffer.resize(bytes, 0);
+        }
+    }
+}
+
+/// See [`Buffer::growing`].
+#[derive(Debug)]
+pub struct Growing {
+    outer: Option<(Buffer, i64)>,
+    _this_thread: std::marker::PhantomData<*const ()>,
+}
+
+impl Drop for Growing {
+    #[inline]
+    fn drop(&mut self) {
+        if let Some((buffer, balance)) = GROWING.replace(self.outer) {
+            buffer.resize(growth(balance), 0);
+        }
+    }
+}
+
+fn growth(balance: i64) -> usize {
+    usize::try_from(balance).unwrap_or(0)
+}
+
+/// Called by the allocator before it adds this thread's balance to the memory in use.
+pub(crate) fn note_flush(bytes: i64) {
+    if let Some((buffer, balance)) = GROWING.get() {
+        GROWING.set(Some((buffer, balance + bytes)));
+        buffer.resize(growth(balance), growth(balance + bytes));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_buffer_counts_from_its_allocation_until_its_charge_is_dropped() {
+        let growing = Buffer::Backup.growing();
+        let bytes = std::hint::black_box(vec![0u8; 4 << 20]);
+        assert!(Buffer::Backup.bytes().abs_diff(4 << 20) < 1 << 17);
+        let charge = Buffer::Backup.charge(bytes.capacity());
+        drop(growing);
+        assert_eq!(Buffer::Backup.bytes(), 4 << 20);
+        drop(charge);
+        assert_eq!(Buffer::Backup.bytes(), 0);
+    }
+}

@@ -1,0 +1,110 @@
+//! The limits on memory that the other members of a cluster have announced.
+//!
+//! All members of a group hold the same data, and only the leader can evict or refuse for all. So it obeys
+//! the lowest limit of any member.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+
+use holdfast_cluster::types::NodeId;
+use holdfast_config::Settings;
+use holdfast_config::settings::EvictionPolicy;
+use parking_lot::Mutex;
+
+/// The limit of a member that has stopped, or was removed, ends after this time.
+const VALID_FOR_US: u64 = 10_000_000;
+
+/// `maxmemory` with its policy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MemoryLimit {
+    /// Never 0.
+    pub bytes: u64,
+    /// What to evict.
+    pub policy: EvictionPolicy,
+}
+
+impl MemoryLimit {
+    /// The limit of a node with these settings.
+    #[inline]
+    #[must_use]
+    pub fn of(settings: &Settings) -> Option<Self> {
+        let bytes = settings.maxmemory();
+        (bytes != 0).then(|| Self { bytes, policy: settings.maxmemory_policy() })
+    }
+
+    /// Whether the memory that counts is above it. Every decision to evict or refuse comes from here.
+    #[must_use]
+    pub fn is_exceeded(self) -> bool {
+        holdfast_alloc::counted_memory() > self.bytes
+    }
+
+    /// Whether keys are evicted for it.
+    #[must_use]
+    pub fn evicts(self) -> bool {
+        self.policy != EvictionPolicy::NoEviction
+    }
+}
+
+/// The limits of the other members.
+#[derive(Debug, Default)]
+pub struct MemberLimits {
+    /// Each with the monotonic µs of its last announcement.
+    heard: Mutex<BTreeMap<NodeId, (MemoryLimit, u64)>>,
+    /// The lowest of them, for the hot path: 0 for none, and an index of [`EvictionPolicy::ALL`].
+    bytes: AtomicU64,
+    policy: AtomicUsize,
+    /// Locked while this node announces its own, so that an older one cannot arrive last.
+    pub(crate) announcing: tokio::sync::Mutex<()>,
+}
+
+impl MemberLimits {
+    /// The lowest of them.
+    #[inline]
+    #[must_use]
+    pub fn lowest(&self) -> Option<MemoryLimit> {
+        let bytes = self.bytes.load(Relaxed);
+        (bytes != 0)
+            .then(|| MemoryLimit { bytes, policy: EvictionPolicy::ALL[self.policy.load(Relaxed)] })
+    }
+
+    /// Notes an announcement.
+    pub fn note(&self, member: NodeId, limit: Option<MemoryLimit>, now_us: u64) {
+        match limit {
+            Some(limit) => self.heard.lock().insert(member, (limit, now_us)),
+            None => self.heard.lock().remove(&member),
+        };
+        self.refresh(now_us);
+    }
+
+    /// Forgets the limits that were not announced again.
+    pub fn refresh(&self, now_us: u64) {
+        let mut heard = self.heard.lock();
+        heard.retain(|_, (_, at_us)| now_us.saturating_sub(*at_us) < VALID_FOR_US);
+        let lowest = heard.values().map(|(limit, _)| *limit).min_by_key(|limit| limit.bytes);
+        let is_its = |policy: &EvictionPolicy| lowest.is_some_and(|limit| limit.policy == *policy);
+        if let Some(index) = EvictionPolicy::ALL.iter().position(is_its) {
+            self.policy.store(index, Relaxed);
+        }
+        self.bytes.store(lowest.map_or(0, |limit| limit.bytes), Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lowest_limit_holds_until_it_is_withdrawn_or_its_member_is_silent() {
+        let limits = MemberLimits::default();
+        let low = Some(MemoryLimit { bytes: 1, policy: EvictionPolicy::AllKeysLfu });
+        let high = Some(MemoryLimit { bytes: 2, policy: EvictionPolicy::NoEviction });
+        limits.note(1, low, 0);
+        limits.note(2, high, 5);
+        assert_eq!(limits.lowest(), low);
+        limits.refresh(VALID_FOR_US);
+        assert_eq!(limits.lowest(), high);
+        limits.note(2, None, VALID_FOR_US);
+        assert_eq!(limits.lowest(), None);
+    }
+}

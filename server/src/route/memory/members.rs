@@ -1,0 +1,53 @@
+//! Announces this node's `maxmemory` to the other members, so that whichever leads keeps to it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use holdfast_cluster::remote::Request;
+use holdfast_config::settings::EvictionPolicy;
+
+use crate::node::Node;
+use crate::node::memory_limits::MemoryLimit;
+
+/// Brings the id of a member, its `maxmemory` and its policy. See [`peers`](crate::route::peers).
+pub(in crate::route) const LIMIT: &[u8] = b"member.maxmemory";
+/// A member that has just started learns the limits within this time.
+const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
+
+/// Repeats the announcement until the process ends.
+pub(super) async fn run(home: Arc<Node>) {
+    let mut had_limit = false;
+    loop {
+        let has_limit = home.settings.maxmemory() != 0;
+        if std::mem::replace(&mut had_limit, has_limit) || has_limit {
+            announce(&home).await;
+        }
+        tokio::time::sleep(ANNOUNCE_EVERY).await;
+        home.member_limits.refresh(home.clock.monotonic_us());
+    }
+}
+
+/// Returns once the members that answer know this node's limit.
+pub async fn announce(home: &Node) {
+    let Some(raft) = home.replica.raft() else { return };
+    let Some(id) = raft.running().map(|running| running.id) else { return };
+    let _in_order = home.member_limits.announcing.lock().await;
+    let (bytes, policy) = (home.settings.maxmemory(), home.settings.maxmemory_policy());
+    let args =
+        vec![LIMIT.into(), id.to_string().into(), bytes.to_string().into(), policy.name().into()];
+    let (request, members) = (Request::Run(args), raft.status().members);
+    let others = members.iter().filter(|member| member.id != id && !member.is_lost);
+    join_all(others.map(|member| raft.ask_node(member.id, &request, ANNOUNCE_EVERY))).await;
+}
+
+/// Takes the announcement of another member; `None` if it is malformed.
+pub(in crate::route) fn accept(node: &Node, args: &[Vec<u8>]) -> Option<()> {
+    let [id, bytes, policy] = args else { return None };
+    let number = |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<u64>().ok();
+    let policy = EvictionPolicy::ALL.into_iter().find(|known| known.name().as_bytes() == policy)?;
+    let limit =
+        Some(MemoryLimit { bytes: number(bytes)?, policy }).filter(|limit| limit.bytes != 0);
+    node.member_limits.note(number(id)?, limit, node.clock.monotonic_us());
+    Some(())
+}
