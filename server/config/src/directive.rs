@@ -47,6 +47,8 @@ pub enum Kind {
     HostPort,
     /// Glob patterns of keys.
     Patterns,
+    /// Prefixes of keys.
+    Prefixes,
     /// `host:port` of nodes.
     Peers,
 }
@@ -68,6 +70,7 @@ impl Kind {
                 | Self::Percentiles
                 | Self::HostPort
                 | Self::Patterns
+                | Self::Prefixes
                 | Self::Peers
         )
     }

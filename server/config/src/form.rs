@@ -25,6 +25,7 @@ impl Directive {
             Kind::Addresses => special::addresses(words)?,
             Kind::Percentiles => special::percentiles(words)?,
             Kind::HostPort => special::host_port(words)?,
+            Kind::Prefixes => special::prefixes(words, before, lines)?,
             Kind::Peers => special::peers(words, before, lines)?,
             Kind::Patterns => special::patterns(words, before, lines)?,
             _ => {

@@ -214,6 +214,41 @@ fn check_pattern(pattern: &[u8]) -> Result<(), Reason> {
     }
 }
 
+/// Commas may separate them too. What looks like a pattern or a comment is refused, since it would match no key.
+pub(super) fn prefixes(words: &[&[u8]], before: &Value, lines: Lines) -> Result<Value, Reason> {
+    let mut list = match (words, lines, before) {
+        ([], ..) => return Err("expected prefixes, or \"\" for all keys".into()),
+        ([b""], ..) => return Ok(Value::Patterns(Vec::new())),
+        (_, Lines::AddUp, Value::Patterns(list)) => list.clone(),
+        _ => Vec::new(),
+    };
+    let words = words.iter().flat_map(|word| word.split(|byte| b", \t".contains(byte)));
+    for prefix in words.filter(|word| !word.is_empty()) {
+        if prefix.contains(&b'*') {
+            return Err("these are prefixes, not patterns: leave out the *".into());
+        }
+        if prefix.starts_with(b"#") {
+            return Err("a comment needs a line of its own".into());
+        }
+        if prefix.iter().any(|byte| byte.is_ascii_control() || b"\"'".contains(byte)) {
+            return Err("a prefix cannot contain quotes or control characters".into());
+        }
+        list.push(prefix.to_vec());
+    }
+    // So that equal rules compare as equal.
+    list.sort_unstable();
+    list.dedup();
+    if !(1..=PATTERNS_MAX).contains(&list.len())
+        || list.iter().any(|prefix| prefix.len() > PATTERN_LEN_MAX)
+    {
+        return Err(format!(
+            "expected 1 to {PATTERNS_MAX} prefixes of at most {PATTERN_LEN_MAX} bytes"
+        )
+        .into());
+    }
+    Ok(Value::Patterns(list))
+}
+
 pub(super) fn directory(word: &[u8]) -> Result<Value, Reason> {
     use std::os::unix::ffi::{OsStrExt, OsStringExt};
     let path = Path::new(std::ffi::OsStr::from_bytes(if word.is_empty() { b"." } else { word }));

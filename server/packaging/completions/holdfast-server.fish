@@ -127,6 +127,7 @@ complete --command holdfast-server --long-option raft-expect --require-parameter
 complete --command holdfast-server --long-option raft-join --require-parameter --description 'Members that a new node without raft-peers keeps asking to let it join'
 complete --command holdfast-server --long-option raft-groups --require-parameter --description 'Number of Raft groups of a cluster that raft-peers founds'
 complete --command holdfast-server --long-option raft-replace-after --require-parameter --description 'Seconds of silence after which a spare node replaces a member, 0 for never'
+complete --command holdfast-server --long-option raft-spread-keys --require-parameter --description 'Spread only the keys with these prefixes over the Raft groups, empty for all keys'
 complete --command holdfast-server --long-option raft-split-size --require-parameter --description 'Bytes of keys and values above which the autopilot splits a Raft group'
 complete --command holdfast-server --long-option raft-autopilot-paused --exclusive --arguments 'yes no' --description 'Set by RAFT.AUTOPILOT PAUSE and RESUME'
 complete --command holdfast-server --long-option availability-zone --require-parameter --description 'Zone of this node'

@@ -32,14 +32,14 @@ _holdfast_server_options() {
         --masterauth --replica-read-only --replica-announced --replica-priority \
         --repl-ping-replica-period --repl-timeout --repl-backlog-size --repl-backlog-ttl \
         --min-replicas-to-write --raft --raft-peers --raft-expect --raft-join --raft-groups \
-        --raft-replace-after --raft-split-size --raft-autopilot-paused --availability-zone \
-        --raft-port --raft-secret --raft-secret-alternate --raft-client-mode --raft-tls \
-        --raft-announce --raft-election-timeout --raft-wait-timeout --raft-compare-interval \
-        --raft-snapshot-log-size --raft-stale-reads --raft-replicas --raft-ordered-pipelines \
-        --cross-slot --sentinel --sentinel-port --sentinel-master-name --tls-port \
-        --tls-replication --tls-cluster --tls-auth-clients --tls-auth-clients-user --tls-cert-file \
-        --tls-key-file --tls-client-cert-file --tls-client-key-file --tls-ca-cert-file \
-        --tls-ca-cert-dir --tls-protocols --tls-ciphersuites
+        --raft-replace-after --raft-spread-keys --raft-split-size --raft-autopilot-paused \
+        --availability-zone --raft-port --raft-secret --raft-secret-alternate --raft-client-mode \
+        --raft-tls --raft-announce --raft-election-timeout --raft-wait-timeout \
+        --raft-compare-interval --raft-snapshot-log-size --raft-stale-reads --raft-replicas \
+        --raft-ordered-pipelines --cross-slot --sentinel --sentinel-port --sentinel-master-name \
+        --tls-port --tls-replication --tls-cluster --tls-auth-clients --tls-auth-clients-user \
+        --tls-cert-file --tls-key-file --tls-client-cert-file --tls-client-key-file \
+        --tls-ca-cert-file --tls-ca-cert-dir --tls-protocols --tls-ciphersuites
 }
 
 _holdfast_server_values() {

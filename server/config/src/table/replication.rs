@@ -102,6 +102,10 @@ pub(super) const RAFT: &[Directive] = &[
     Directive::seconds("raft-replace-after", "300", 0, INT).plausible(30, 86_400).shared().about(
         "Seconds of silence after which a spare node replaces a member, 0 for never.",
     ),
+    Directive::special("raft-spread-keys", Kind::Prefixes, "").shared().example("cache: session:").about(
+        "Prefixes of the keys to spread over Raft groups. Empty means all keys. The others \
+         stay together in group 0, where queues and scripts are fast. The first split fixes it for good.",
+    ),
     Directive::size("raft-split-size", "0", 0, ULONG).shared().example("4gb").about(
         "Bytes of keys and values above which the autopilot splits a Raft group. 0 is never.",
     ),
