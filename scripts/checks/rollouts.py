@@ -161,6 +161,35 @@ def defaults(site: Site) -> None:
     settle(site, "shrunk to three")
 
 
+def single(site: Site) -> None:
+    """One pod, which later gets two more."""
+    install(site, "one", {"replicas": 1})
+    pod = start(site, "one", 0)[0]
+    settle(site, "founded", "")
+    ask(pod, "SET key kept")
+    install(site, "one", {})
+    start(site, "one", 1, 2)
+    settle(site, "grown to three")
+
+
+def majority(site: Site) -> None:
+    """Two volumes are lost for good, as in docs/recovery.md."""
+    install(site, "lost", {})
+    survivor, *lost = start(site, "lost", 0, 1, 2)
+    settle(site, "founded", "")
+    ask(survivor, "SET key kept")
+    ask(survivor, "GET key")
+    kill_all(site)
+    for pod in lost:
+        shutil.rmtree(pod.data)
+    survivor = survivor.recreate()
+    expect_no_cluster([survivor, *(pod.recreate() for pod in lost)])
+    ask(survivor, "SAVE")
+    survivor.execute("mv", "dump.rdb", "before-recovery.rdb")
+    ask(survivor, "RAFT.GROUP RECOVER 0")
+    settle(site, "recovered")
+
+
 def damage(site: Site) -> None:
     """A server that sets its files aside restarts itself, and must keep the secrets of the entry point."""
     install(site, "hurt", {})
@@ -250,7 +279,7 @@ def manifest(site: Site) -> None:
 
 
 def main() -> int:
-    scenarios = {it.__name__: it for it in [defaults, damage, restore, manifest]}
+    scenarios = {it.__name__: it for it in [defaults, single, majority, damage, restore, manifest]}
     failed = 0
     # The pods' user reads what is written here.
     os.umask(0o022)

@@ -78,8 +78,8 @@ metadata:
 spec:
   serviceName: holdfast-members
   replicas: 3
-  # A member is ready only with a majority, so after an outage all must start at once. Updates go
-  # one at a time all the same.
+  # A member is ready only with a majority, so after an outage all must start at once. Updates are
+  # paced by rollout-guard.yaml.
   podManagementPolicy: Parallel
   # Cluster DNS caches a pod's old address for up to 30 s. The next pod is updated only after that.
   minReadySeconds: 30

@@ -1,5 +1,10 @@
 # Number of nodes. Before you lower it, remove the members of the last pods with RAFT.NODE REMOVE.
+# With fewer than three, every restart of a pod is an outage.
 replicas: 3
+
+# Lets an update replace a ready pod only while all pods are available. It takes effect from Kubernetes
+# 1.30 on, and needs the right to create ValidatingAdmissionPolicies, which belong to no namespace.
+rolloutGuard: true
 
 image:
   repository: holdfast

@@ -15,6 +15,9 @@ backup-key-file: /etc/holdfast-backup/key
 {{- define "holdfast.config" -}}
 raft yes
 raft-peers {{- range include "holdfast.hosts" . | splitList " " }} {{ . }}:6379{{ end }}
+{{- if eq (int .Values.replicas) 1 }}
+raft-expect 1
+{{- end }}
 raft-port 16379
 raft-client-mode standalone
 admin-bind 0.0.0.0

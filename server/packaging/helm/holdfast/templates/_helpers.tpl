@@ -26,6 +26,11 @@ labels:
 {{ .Values.tls.existingSecret | default (printf "%s-tls" (include "holdfast.name" .)) }}
 {{- end }}
 
+{{/* Empty unless rollout-guard.yaml applies. */}}
+{{- define "holdfast.guardsRollouts" -}}
+{{ if and (ne (toString .Values.rolloutGuard) "false") (semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version) }}yes{{ end }}
+{{- end }}
+
 {{/* The domain in which each pod has its name. */}}
 {{- define "holdfast.domain" -}}
 {{ include "holdfast.name" . }}-members.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}

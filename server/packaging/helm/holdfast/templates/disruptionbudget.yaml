@@ -4,6 +4,9 @@ kind: PodDisruptionBudget
 metadata:
   name: {{ include "holdfast.name" . }}
   {{- include "holdfast.metadata" . | nindent 2 }}
+    {{- if include "holdfast.guardsRollouts" . }}
+    holdfast/rollout-guard: {{ include "holdfast.name" . | quote }}
+    {{- end }}
 spec:
   maxUnavailable: 1
   selector:

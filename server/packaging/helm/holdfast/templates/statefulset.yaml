@@ -5,10 +5,13 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   {{- include "holdfast.metadata" . | nindent 2 }}
+    {{- if include "holdfast.guardsRollouts" . }}
+    holdfast/rollout-guard: {{ include "holdfast.name" . | quote }}
+    {{- end }}
 spec:
   serviceName: {{ $name }}-members
   replicas: {{ .Values.replicas }}
-  # No pod is ready before the others run, so all must start at once. Updates still go one at a time.
+  # No pod is ready before the others run, so all must start at once. The rollout guard paces updates.
   podManagementPolicy: Parallel
   # Cluster DNS caches a pod's old address for up to 30 s. The next pod is updated only after that.
   minReadySeconds: 30
