@@ -37,7 +37,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: a uses 95% of maxmemory
-              description: Above maxmemory a cluster refuses commands that need memory. Nothing is evicted there.
+              description: At maxmemory, keys are evicted as maxmemory-policy and evictable-keys allow. If none can be, commands that need memory are refused.
   - interval: 1m
     input_series:
       - series: holdfast_raft_clock_offset_seconds{instance="a"}

@@ -24,7 +24,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of maxmemory"
-          description: Above maxmemory a cluster refuses commands that need memory. Nothing is evicted there.
+          description: At maxmemory, keys are evicted as maxmemory-policy and evictable-keys allow. If none can be, commands that need memory are refused.
 
       - alert: HoldfastConnectionsRefused
         expr: increase(redis_rejected_connections_total[5m]) > 0

@@ -221,8 +221,10 @@ fn clients(node: &Node, out: &mut String) {
     let watched: usize = all.iter().map(|client| client.shown.watches.load(Relaxed)).sum();
     let waiting: Vec<_> = all.iter().filter(|client| client.waits()).collect();
     let timed = waiting.iter().filter(|client| client.shown.timed.load(Relaxed)).count();
-    let blocking_keys = groups::sum(node, |replica| replica.blocked.key_counts().0);
-    let blocking_on_nokey = groups::sum(node, |replica| replica.blocked.key_counts().1);
+    let mut awaited = std::collections::HashMap::new();
+    groups::each(node, |group| group.replica.blocked.add_awaited_keys(&mut awaited));
+    let (blocking_keys, blocking_on_nokey) =
+        (awaited.len(), awaited.values().filter(|ends| **ends).count());
     lines!(out,
         "connected_clients": all.len(),
         "cluster_connections": 0,

@@ -3,6 +3,7 @@
 use hyper::{Response, StatusCode};
 
 use super::page::{Page, text};
+use crate::lifecycle::restart::{self, Files};
 use crate::node::{Node, Shutdown};
 
 /// The process answers.
@@ -19,7 +20,7 @@ pub(super) fn ready(node: &Node) -> Response<Page> {
 }
 
 /// Why the node cannot serve clients now, if it cannot.
-pub(super) fn unready(node: &Node) -> Option<String> {
+pub(crate) fn unready(node: &Node) -> Option<String> {
     match (obstacle(node), node.presence.waits_for()) {
         (Some(obstacle), Some(what)) => Some(format!("{obstacle}; it waits for {what}")),
         (obstacle, what) => {
@@ -29,6 +30,9 @@ pub(super) fn unready(node: &Node) -> Option<String> {
 }
 
 fn obstacle(node: &Node) -> Option<&'static str> {
+    if restart::files() == Files::SetAside {
+        return Some("its Raft files are damaged or outdated, so it will join anew");
+    }
     if node.persist.loading.is_active() {
         return Some("it is loading its data");
     }
@@ -47,6 +51,10 @@ fn obstacle(node: &Node) -> Option<&'static str> {
     }
     if raft.failure().is_some() {
         return Some("Raft has stopped; see the log");
+    }
+    // The only failure of a Raft that runs. It comes first, because it also costs the leader and the majority.
+    if raft.status().failed.is_some() {
+        return Some("its disk is full; it goes on by itself once there is room for the log");
     }
     if raft.leadership().leader.is_none() {
         return Some("it knows of no leader");

@@ -29,6 +29,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
+pub(crate) use self::health::unready;
 pub use self::peer::Peer;
 pub use self::serve::serve;
 use crate::lifecycle::bind_error::advice;

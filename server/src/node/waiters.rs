@@ -67,16 +67,20 @@ pub struct Blocked {
     pub(crate) through_log: ThroughLog,
     /// Clients of this node that wait for locks at the leader.
     pub(crate) away_for_locks: AtomicUsize,
+    /// The commands of this node's clients that wait at a leader, with their keys, by client.
+    away: parking_lot::Mutex<BTreeMap<u64, (&'static Command, Vec<Key>)>>,
 }
 
 /// Counts a client whose command waits at the leader, until this is dropped.
 pub struct Away<'a> {
     blocked: &'a Blocked,
+    client_id: u64,
     for_lock: bool,
 }
 
 impl Drop for Away<'_> {
     fn drop(&mut self) {
+        self.blocked.away.lock().remove(&self.client_id);
         if self.for_lock {
             self.blocked.away_for_locks.fetch_sub(1, SeqCst);
         }
@@ -92,6 +96,7 @@ impl Default for Blocked {
             locks: LockQueues::default(),
             through_log: ThroughLog::default(),
             away_for_locks: AtomicUsize::new(0),
+            away: parking_lot::Mutex::default(),
         }
     }
 }
@@ -134,12 +139,22 @@ impl Blocked {
     }
 
     /// Counts a client of this node whose command waits at the leader.
-    pub fn is_away(&self, row: &Command) -> Away<'_> {
+    pub fn is_away(
+        &self,
+        client_id: u64,
+        row: &'static Command,
+        db: DbIndex,
+        command: &[Vec<u8>],
+    ) -> Away<'_> {
+        let (args, mut keys): (Vec<_>, _) =
+            (command.iter().map(Vec::as_slice).collect(), Vec::new());
+        let _ = row.each_key(&args, |index, _| keys.push((db, command[index].clone())));
+        self.away.lock().insert(client_id, (row, keys));
         let for_lock = row.group == Group::Lock;
         if for_lock {
             self.away_for_locks.fetch_add(1, SeqCst);
         }
-        Away { blocked: self, for_lock }
+        Away { blocked: self, client_id, for_lock }
     }
 
     /// How many clients of this node wait for locks in the leader's queues.
@@ -154,20 +169,16 @@ impl Blocked {
         self.inner().waiters.values().filter(|waiter| waiter.member.is_some()).count()
     }
 
-    /// Number of keys that clients wait for on this node, and how many of these have clients that
-    /// are also served when the key is deleted.
-    #[must_use]
-    pub fn key_counts(&self) -> (usize, usize) {
-        let inner = self.inner();
-        let of_groups = |queue: &VecDeque<u64>| {
-            queue.iter().any(|arrival| {
-                inner
-                    .waiters
-                    .get(arrival)
-                    .is_some_and(|waiter| waiter.row.flags.has(Flags::ENDS_WITH_KEY))
-            })
+    /// Adds the keys that clients wait for, in this node's queues or from here at a leader. The value says whether
+    /// one of those clients is also served when the key is deleted.
+    pub fn add_awaited_keys(&self, all: &mut HashMap<Key, bool>) {
+        let mut add = |row: &Command, keys: &[Key]| {
+            for key in keys {
+                *all.entry(key.clone()).or_default() |= row.flags.has(Flags::ENDS_WITH_KEY);
+            }
         };
-        (inner.by_key.len(), inner.by_key.values().filter(|queue| of_groups(queue)).count())
+        self.inner().waiters.values().for_each(|waiter| add(waiter.row, &waiter.keys));
+        self.away.lock().values().for_each(|(row, keys)| add(row, keys));
     }
 
     /// The keys of a database that clients wait for.

@@ -4,6 +4,7 @@
 
 mod directories;
 mod serve;
+mod status;
 mod tools;
 
 use std::process::ExitCode;

@@ -68,6 +68,7 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
         tracing::error!("{error}");
         return ExitCode::FAILURE;
     }
+    task::spawn(super::status::report(Arc::clone(&node)));
     holdfast_alloc::note_start();
     let loader = Arc::clone(&node);
     let mut loading = tokio::task::spawn_blocking(move || {

@@ -5,6 +5,7 @@ mod forming;
 mod healing;
 
 use std::collections::BTreeSet;
+use std::io::Write;
 
 use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until};
@@ -23,6 +24,13 @@ fn formed(count: usize, args: &[&str]) -> (Cluster, String) {
     cluster.nodes.iter_mut().for_each(Node::start);
     wait_until_whole(&mut cluster);
     (cluster, peers)
+}
+
+/// The answer of an admin port to `/health/ready`, with its head.
+pub(crate) fn readiness(port: u16) -> String {
+    let mut http = std::net::TcpStream::connect(("127.0.0.1", port)).unwrap();
+    http.write_all(b"GET /health/ready HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
+    std::io::read_to_string(http).unwrap()
 }
 
 /// A part of RAFT.AUTOPILOT STATUS: 3 for what it waits for, 5 for what it has done.

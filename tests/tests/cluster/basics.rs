@@ -67,7 +67,10 @@ fn every_node_serves_every_kind_of_command() {
         wait_until("BLPOP is queued at the leader", || {
             cluster.client().info("clients", "total_blocking_keys") == "1"
         });
+        let awaited = || cluster.nodes[one].client().info("clients", "total_blocking_keys");
+        assert_eq!(awaited(), "1");
         b.line("RPUSH queue job");
+        wait_until("no key is awaited", || awaited() == "0");
         assert_eq!(a.read().elements()[1].text(), "job");
         // Messages reach subscribers of other nodes.
         let mut listener = cluster.nodes[one].client();

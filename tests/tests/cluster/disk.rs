@@ -202,8 +202,11 @@ fn a_cluster_whose_disks_are_full_answers_and_goes_on_once_there_is_room() {
         Err(why) => return skip_loudly(&format!("a full disk: {why}")),
     };
     let dir = disk.0.display().to_string();
-    let mut cluster = Cluster::new(1, &["--dir", &dir]);
+    let admin = holdfast_tests::server::free_port();
+    let mut cluster = Cluster::new(1, &["--dir", &dir, "--admin-port", &admin.to_string()]);
     let acknowledged = fill_disk(&cluster.nodes[0]);
+    let page = crate::autopilot::readiness(admin);
+    assert!(page.contains("not ready: its disk is full"), "{page}");
     let began = Instant::now();
     let told = cluster.nodes[0].client().line("SET k v").text();
     assert!(told.contains("MISCONF the Raft log cannot be written: No space left"), "{told}");

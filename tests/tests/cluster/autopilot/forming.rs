@@ -1,11 +1,9 @@
 //! When a cluster is founded, and what nodes say while they wait.
 
-use std::io::{Read, Write};
-
 use holdfast_tests::cluster::Node;
 use holdfast_tests::server::{Kind, Server, free_port};
 
-use super::{assert_waits_for, formed, planned, wait_until_whole};
+use super::{assert_waits_for, formed, planned, readiness, wait_until_whole};
 
 #[test]
 fn one_node_may_bring_data_and_the_others_say_for_whom_they_wait() {
@@ -19,10 +17,7 @@ fn one_node_may_bring_data_and_the_others_say_for_whom_they_wait() {
     a.start();
     b.start();
     a.wait_logged(&format!("this node waits for {}: Connection refused", c.addr()));
-    let (mut http, mut page) =
-        (std::net::TcpStream::connect(("127.0.0.1", admin)).unwrap(), String::new());
-    http.write_all(b"GET /health/ready HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
-    http.read_to_string(&mut page).unwrap();
+    let page = readiness(admin);
     assert!(page.contains("503") && page.contains(&format!("waits for {}", c.addr())), "{page}");
 
     let shorter = format!("{} {}", a.addr(), c.addr());

@@ -200,7 +200,12 @@ impl Connection {
         until: Option<Instant>,
     ) -> Result<Waited, End> {
         let away = Arc::clone(&self.node);
-        let _away = away.replica.blocked.is_away(entry.row);
+        let _away = away.replica.blocked.is_away(
+            self.session.client.id,
+            entry.row,
+            self.session.db,
+            command,
+        );
         let (db, addr) = (self.session.db, &self.session.client.addr);
         let park = |args: &OwnedCommand| Park { db, addr: addr.clone(), args: args.clone() };
         let placing: Vec<_> = queues.iter().map(|(raft, args)| raft.park(park(args))).collect();
