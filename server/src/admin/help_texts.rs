@@ -218,8 +218,9 @@ pub(super) const CLUSTER: &[&str] = &[
 /// `RAFT.CLUSTER HELP`
 pub(super) const RAFT_CLUSTER: &[&str] = &[
     "RAFT.CLUSTER <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
-    "INIT [GROUPS <count>]",
+    "INIT [GROUPS <count>] [FORCE]",
     "    Found a cluster of this node alone, with one Raft group or with <count>.",
+    "    With raft-peers, only FORCE founds one while the node waits for them.",
     "JOIN <host:port>",
     "    Join the cluster of which a member serves clients at this address.",
     "LOCATE <proof> [<proof>]",

@@ -54,9 +54,9 @@ pub(super) fn groups_of(call: &Call<'_>) -> Result<Arc<Cluster>, CommandError> {
 }
 
 /// Parses `[GROUPS count]`.
-fn group_count(options: &[&[u8]]) -> Result<usize, CommandError> {
+fn group_count(options: &[&[u8]], default: usize) -> Result<usize, CommandError> {
     let count = match options {
-        [] => return Ok(1),
+        [] => return Ok(default),
         [word, count] if is(word, "GROUPS") => integer_text(count),
         _ => return Err(CommandError::SYNTAX),
     };
@@ -103,20 +103,29 @@ fn colocate(call: &Call<'_>) -> Result<Answer, CommandError> {
     }))
 }
 
-/// `RAFT.CLUSTER INIT [GROUPS count]`
+/// `RAFT.CLUSTER INIT [GROUPS count] [FORCE]`
 fn init(call: &mut Call<'_>) -> Answer {
     let raft = match raft_of(call) {
         Ok(raft) => raft,
         Err(error) => return error.into(),
     };
-    let count = match group_count(&call.args[2..]) {
-        Ok(count) => count,
-        Err(error) => return error.into(),
+    let (options, is_forced) = match &call.args[2..] {
+        [options @ .., word] | [word, options @ ..] if is(word, "FORCE") => (options, true),
+        options => (options, false),
     };
+    let has_peers = !call.node.settings.raft_peers().is_empty();
+    let count =
+        match group_count(options, if has_peers { call.node.settings.raft_groups() } else { 1 }) {
+            Ok(count) => count,
+            Err(error) => return error.into(),
+        };
     let local = call.session.client.local_addr.clone();
     let node = Arc::clone(call.node);
     later(async move {
-        let cluster = forming::found(&node, &raft, &local, count).await?;
+        let cluster = match has_peers && !is_forced && raft.running().is_none() {
+            true => forming::wait_for_founding(&node, &raft, count).await?,
+            false => forming::found(&node, &raft, &local, count).await?,
+        };
         Ok(Reply::Simple(format!("OK {cluster:016x}").into()))
     })
 }
@@ -430,7 +439,7 @@ pub const ROWS: &[ServerCommand] = &[
                 Command::server("init", -2, Group::Cluster)
                     .of("raft.cluster")
                     .flags(OPERATOR)
-                    .doc("7.2.4", "O(1)", "[GROUPS count]", "Founds a cluster of this node alone.")
+                    .doc("7.2.4", "O(1)", "[GROUPS count] [FORCE]", "Founds a cluster of this node alone.")
                     .differs("ours; the name is RedisRaft's"),
                 At::Here,
                 init,

@@ -1,10 +1,13 @@
 //! Founds a cluster with this node's data and settings.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use holdfast_cluster::RaftNode;
 use holdfast_store::quarantine::HOW_TO_END;
 
+use super::predecessor::Lookup;
+use crate::lifecycle::profile;
 use crate::lifecycle::shared_settings::{Entering, enter};
 use crate::node::{Node, steady_us};
 
@@ -22,6 +25,10 @@ pub(crate) async fn found(
              cluster would not know of them; {HOW_TO_END}"
         ));
     }
+    if raft.running().is_none() {
+        pass_old_tokens(node).await;
+        profile::begin_founding(node).map_err(|error| format!("ERR {error}"))?;
+    }
     let id = enter(node, Entering::Founds, raft.init(local)).await?;
     if let Some(cluster) = node.groups.get().filter(|_| groups > 1) {
         cluster
@@ -30,4 +37,52 @@ pub(crate) async fn found(
             .map_err(|text| format!("UNKNOWN the cluster exists, but lacks groups: {text}"))?;
     }
     Ok(id)
+}
+
+/// Raises the tokens above those in `backup-url`, whose holders may still be at work.
+async fn pass_old_tokens(node: &Node) {
+    match Lookup::default().find(&node.settings).await {
+        Ok(None) => {}
+        Ok(Some(predecessor)) => {
+            let floor = predecessor.token_floor(node.clock.now_ms());
+            node.replica.engine.keyspace().locks().raise_token(floor);
+            tracing::warn!(
+                "backup-url has the backup of an earlier cluster, so tokens begin above {floor}. The new \
+                 cluster needs another backup-url"
+            );
+        }
+        Err(why) => tracing::warn!(
+            "backup-url cannot be read: {why}. If an earlier cluster has granted locks, CONFIG SET \
+             lock-token-floor above their tokens"
+        ),
+    }
+}
+
+/// RAFT.CLUSTER INIT under `raft-peers`. The nodes found a cluster as soon as their rules allow it, so this only
+/// waits for that. Returns the id of the cluster, or the error for a client.
+pub(crate) async fn wait_for_founding(
+    node: &Node,
+    raft: &RaftNode,
+    groups: usize,
+) -> Result<u64, String> {
+    /// Several surveys of the peers, and a founding.
+    const TIMEOUT: Duration = Duration::from_secs(2);
+    const LOOK_EVERY: Duration = Duration::from_millis(20);
+    if groups != node.settings.raft_groups() {
+        return Err(
+            "ERR with raft-peers the directive raft-groups gives the number of groups".into()
+        );
+    }
+    let began = Instant::now();
+    while !raft.has_joined() {
+        if began.elapsed() > TIMEOUT {
+            return Err(format!(
+                "ERR this node has raft-peers, and waits for {}. If you are sure that no cluster exists, \
+                 add FORCE: two clusters would grant the same locks",
+                node.presence.waits_for().unwrap_or_else(|| node.settings.raft_peers().join(", "))
+            ));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+    Ok(raft.status().cluster)
 }

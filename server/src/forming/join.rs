@@ -7,6 +7,7 @@ use holdfast_cluster::RaftNode;
 use holdfast_cluster::membership::newcomer::NEW_SEED;
 
 use super::locate::ask_for_leader;
+use crate::lifecycle::profile;
 use crate::lifecycle::restart::{Files, restart};
 use crate::lifecycle::shared_settings::{Entering, enter};
 use crate::node::Node;
@@ -20,7 +21,10 @@ const ASK_ALL_EVERY: Duration = Duration::from_secs(1);
 pub(crate) async fn join(node: &Node, raft: &Arc<RaftNode>, addr: &str) -> Result<u64, String> {
     if raft.running().is_none() && !node.replica.engine.keyspace().is_pristine(node.now()) {
         return Err("ERR this node holds keys, functions or a token of locks, which joining would replace by \
-                    those of the cluster: start it with an empty directory".into());
+                    those of the cluster: move its dump.rdb away, or start it with an empty directory".into());
+    }
+    if raft.running().is_none() {
+        profile::check_joining(node)?;
     }
     let mut tries = 0;
     loop {

@@ -4,7 +4,8 @@ mod found;
 mod join;
 pub(crate) mod locate;
 mod peers;
+mod predecessor;
 
-pub(crate) use found::found;
+pub(crate) use found::{found, wait_for_founding};
 pub(crate) use join::join;
 pub use peers::{check, set_aside_if_due, start};

@@ -16,6 +16,8 @@ use holdfast_config::settings::TlsMode;
 use super::found::found;
 use super::join::join_any;
 use super::locate::ask_for_card;
+use super::predecessor::Lookup;
+use crate::lifecycle::profile;
 use crate::lifecycle::raft::raft_dir;
 use crate::lifecycle::restart::{self, Files, restart};
 use crate::lifecycle::shared_settings::{Entering, enter};
@@ -51,11 +53,18 @@ pub fn check(settings: &Settings) -> Result<(), String> {
     Err(why.to_owned())
 }
 
-struct Peers<'a>(&'a Node);
+struct Peers<'a> {
+    node: &'a Node,
+    predecessor: Lookup,
+}
 
-impl Peers<'_> {
+impl<'a> Peers<'a> {
+    fn of(node: &'a Node) -> Self {
+        Self { node, predecessor: Lookup::default() }
+    }
+
     fn raft(&self) -> &Arc<RaftNode> {
-        self.0
+        self.node
             .replica
             .raft()
             .expect("Invariant: a node founds or joins only after its Raft has started")
@@ -63,8 +72,9 @@ impl Peers<'_> {
 
     /// Asks the nodes that an entry of the list stands for.
     async fn ask(&self, entry: &str) -> Vec<Peer> {
-        let ask = |addr: String| async { Peer { card: ask_for_card(self.0, &addr).await, addr } };
-        if self.0.settings.raft_expect() == self.0.settings.raft_peers().len() {
+        let ask =
+            |addr: String| async { Peer { card: ask_for_card(self.node, &addr).await, addr } };
+        if self.node.settings.raft_expect() == self.node.settings.raft_peers().len() {
             return vec![ask(entry.to_owned()).await];
         }
         let all: BTreeSet<_> = match tokio::net::lookup_host(entry).await {
@@ -84,25 +94,31 @@ impl Peers<'_> {
 
 impl Site for Peers<'_> {
     fn presence(&self) -> &Presence {
-        &self.0.presence
+        &self.node.presence
     }
 
     fn survey(&self) -> BoxFuture<'_, Vec<Peer>> {
         Box::pin(async {
-            join_all(self.0.settings.raft_peers().iter().map(|entry| self.ask(entry)))
+            join_all(self.node.settings.raft_peers().iter().map(|entry| self.ask(entry)))
                 .await
                 .concat()
         })
     }
 
+    fn may_begin_empty(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(self.predecessor.check_absent(&self.node.settings))
+    }
+
     fn found<'a>(&'a self, own_addr: &'a str) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async {
-            if self.0.quarantine.left_ms(steady_us()) > 0 {
+            if self.node.quarantine.left_ms(steady_us()) > 0 {
                 return Err(
                     "locks from before the restart may still be held (lock-quarantine)".into()
                 );
             }
-            found(self.0, self.raft(), own_addr, self.0.settings.raft_groups()).await.map(drop)
+            found(self.node, self.raft(), own_addr, self.node.settings.raft_groups())
+                .await
+                .map(drop)
         })
     }
 
@@ -112,7 +128,8 @@ impl Site for Peers<'_> {
         own_addr: Option<&'a str>,
     ) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            enter(self.0, Entering::Joins, self.raft().join(leader, own_addr)).await.map(drop)
+            profile::check_joining(self.node)?;
+            enter(self.node, Entering::Joins, self.raft().join(leader, own_addr)).await.map(drop)
         })
     }
 }
@@ -125,7 +142,8 @@ pub fn start(node: &Arc<Node>) {
     };
     let (node, cluster) = (Arc::clone(node), Arc::clone(cluster));
     task::spawn(async move {
-        let (why, files) = match (Former { cluster: &cluster, site: &Peers(&node) }).run().await {
+        let (why, files) = match (Former { cluster: &cluster, site: &Peers::of(&node) }).run().await
+        {
             Restart::AsItIs(why) => (why, Files::Kept),
             Restart::Replaced => ("the cluster has gone on without it".to_owned(), Files::SetAside),
         };
@@ -144,7 +162,7 @@ pub fn set_aside_if_due(node: &Node) -> Result<(), String> {
     if restart::files() == Files::Kept || node.settings.raft_peers().is_empty() {
         return Ok(());
     }
-    tokio::runtime::Handle::current().block_on(wait_until_dispensable(&Peers(node)));
+    tokio::runtime::Handle::current().block_on(wait_until_dispensable(&Peers::of(node)));
     let dir = raft_dir(&node.settings);
     let place = marks::set_aside(&dir)
         .map_err(|error| format!("the files in {} cannot be set aside: {error}", dir.display()))?;

@@ -2,14 +2,17 @@
 //!
 //! `--restore` writes them to two files in the data directory. At a start they fill in what the server's own
 //! configuration leaves open. Invariant: they never override it, so a backup cannot bring back an old password.
+//! For the same reason they reach no cluster but one that this node founds with them.
 
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_cluster::entry::batch::Items;
 use holdfast_cluster::peers::identity::Identity;
+use holdfast_cluster::state::marks;
 use holdfast_config::directive::Directive;
 use holdfast_config::settings::Origin;
 use holdfast_config::words;
@@ -28,6 +31,8 @@ pub const FIELD: &str = "holdfast-profile";
 pub const USERS: &str = "restored.acl";
 /// The same for the settings.
 pub const SETTINGS: &str = "restored.conf";
+/// Exists from before this node founds a cluster until the log has both.
+const FOUNDER: &str = "restored.founder";
 
 fn is_configured(node: &Node, user: &User) -> bool {
     !user.is_default() || user.line() != User::new_default(&node.acl.reading()).line()
@@ -87,6 +92,17 @@ pub fn forget(node: &Node, name: &str) {
 pub fn begin(node: &Arc<Node>) -> Result<(), String> {
     let (dir, mut items) = (node.settings.dir(), Items::default());
     let (users, settings) = (dir.join(USERS), dir.join(SETTINGS));
+    if !users.exists() && !settings.exists() {
+        return Ok(());
+    }
+    let raft = raft_dir(&node.settings);
+    if marks::is_returning(&raft) || Identity::is_in(&raft) && !dir.join(FOUNDER).exists() {
+        tracing::warn!(
+            "{USERS} and {SETTINGS} are not used, because this node did not found its cluster with them: delete them"
+        );
+        return Ok(());
+    }
+    node.replica.has_restored_profile.store(true, Relaxed);
     if users.exists() {
         for user in acl::file::read_named(&node.acl, &users)?
             .into_iter()
@@ -109,14 +125,37 @@ pub fn begin(node: &Arc<Node>) -> Result<(), String> {
         apply_settings(node, &settings, &mut items)
             .map_err(|why| format!("{}: {why}", settings.display()))?;
     }
-    if users.exists() || settings.exists() {
-        tracing::info!(
-            "{} users and settings come from the backup that was restored here",
-            items.count()
-        );
-        node.settings.raft().then(|| task::spawn(share(Arc::clone(node), items)));
+    tracing::info!(
+        "{} users and settings come from the backup that was restored here",
+        items.count()
+    );
+    node.settings.raft().then(|| task::spawn(share(Arc::clone(node), items)));
+    Ok(())
+}
+
+/// Notes that the files belong to the cluster that this node is about to found, also after a crash.
+///
+/// # Errors
+/// I/O errors.
+pub fn begin_founding(node: &Node) -> io::Result<()> {
+    if node.replica.has_restored_profile.load(Relaxed) {
+        files::replace(&node.settings.dir().join(FOUNDER), |_| Ok(()))?;
     }
     Ok(())
+}
+
+/// Checks that this node would bring nothing of a backup into a cluster that exists.
+///
+/// # Errors
+/// The error for a client.
+pub fn check_joining(node: &Node) -> Result<(), String> {
+    match node.replica.has_restored_profile.load(Relaxed) {
+        true => Err(format!(
+            "ERR this node has the users or settings of a restored backup, which only a founder may bring. To \
+             join, delete {USERS} and {SETTINGS} and restart it"
+        )),
+        false => Ok(()),
+    }
 }
 
 fn apply_settings(node: &Node, path: &Path, items: &mut Items) -> Result<(), String> {
@@ -157,7 +196,7 @@ async fn share(node: Arc<Node>, items: Items) {
             continue;
         };
         if items.count() == 0 || raft.propose(items.clone()).await.is_ok() {
-            return [USERS, SETTINGS].into_iter().for_each(|name| forget(&node, name));
+            return [USERS, SETTINGS, FOUNDER].into_iter().for_each(|name| forget(&node, name));
         }
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::membership::disaster::{self, TOKEN_GAP};
 use holdfast_cluster::peers::identity::Identity;
+use holdfast_cluster::state::marks;
 use holdfast_config::Config;
 use holdfast_engine::keyspace::locks::TOKEN_MAX;
 use holdfast_engine::time::UnixMillis;
@@ -69,7 +70,7 @@ pub fn vacant(config: Config) -> Result<Arc<Node>, String> {
     let dir = settings.dir();
     let claims = Claims::default();
     claims.take(&dir).map_err(|error| error.to_string())?;
-    if Identity::is_in(&raft_dir(&settings)) {
+    if Identity::is_in(&raft_dir(&settings)) || marks::is_returning(&raft_dir(&settings)) {
         return Err(format!(
             "{} holds a member of a cluster, which keeps its data in its Raft log. Restore into an \
              empty directory, found a new cluster there, and let the others join it",
@@ -84,6 +85,9 @@ pub fn vacant(config: Config) -> Result<Arc<Node>, String> {
             taken.display()
         ));
     }
+    // Otherwise a start would take the restored data for a leftover, and drop it.
+    marks::forget_cluster(&raft_dir(&settings))
+        .map_err(|error| format!("{}: {error}", dir.display()))?;
     Ok(node)
 }
 
@@ -122,7 +126,7 @@ pub fn force_new_cluster(config: &Config) -> Result<String, String> {
     Ok(format!(
         "node {} is now the only member of the new cluster {:016x}. It keeps the log of the cluster \
          {:016x} up to entry {}; what only the lost members had is gone.\n\
-         Start it as before. Delete the directory 'raft' of every other old member before that starts \
+         Start it as before. Move 'raft' and dump.rdb of every other old member away before that starts \
          again, and let it join with RAFT.CLUSTER JOIN",
         forced.node, forced.cluster, forced.lost, forced.last_index
     ))

@@ -4,6 +4,7 @@
 //! A server without Raft has one of these, too. A node has one for each of its groups, so state of
 //! a group must be here and not in [`Process`](super::Process).
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use holdfast_cluster::RaftNode;
@@ -24,6 +25,8 @@ pub struct Replica {
     /// Names and values of the shared settings that CONFIG SET has changed before its log began.
     /// Locked while the node founds or joins a cluster.
     pub early_settings: tokio::sync::Mutex<Vec<(Vec<u8>, Vec<u8>)>>,
+    /// Whether this start has applied the users or settings of a restored backup.
+    pub has_restored_profile: AtomicBool,
     /// The keys that clients have read here, until the leader is told.
     pub used: parking_lot::Mutex<Vec<(DbIndex, Vec<u8>)>>,
     /// The log's time, if it is replicated through Raft.
@@ -37,8 +40,16 @@ impl Replica {
     pub fn new(databases: u16, hash_seed: u64, log_time: Option<Arc<Applied>>) -> Self {
         let engine = Engine::new(table(), databases, hash_seed);
         engine.keyspace().limits().set("lua-counts-allocations", log_time.is_some().into());
-        let (blocked, early_settings, used) = Default::default();
-        Self { engine, blocked, early_settings, used, log_time, raft: OnceLock::new() }
+        let (blocked, early_settings, has_restored_profile, used) = Default::default();
+        Self {
+            engine,
+            blocked,
+            early_settings,
+            has_restored_profile,
+            used,
+            log_time,
+            raft: OnceLock::new(),
+        }
     }
 
     /// The log's time, if it is replicated through Raft.

@@ -28,6 +28,11 @@ pub trait Site: Send + Sync {
     /// Asks each of `raft-peers` for its card, this node too.
     fn survey(&self) -> BoxFuture<'_, Vec<Peer>>;
 
+    /// Whether nodes that are all empty may found a cluster. The error says what to wait for.
+    fn may_begin_empty(&self) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// As RAFT.CLUSTER INIT, for the node at this address.
     fn found<'a>(&'a self, own_addr: &'a str) -> BoxFuture<'a, Result<(), String>>;
 
@@ -67,6 +72,15 @@ pub async fn wait_until_dispensable(site: &dyn Site) {
         }
         sleep(WATCH_EVERY).await;
     }
+}
+
+/// The rules of founding and joining. The error says what to wait for.
+async fn judge<'a>(site: &dyn Site, own: &Card, peers: &'a [Peer]) -> Result<Verdict<'a>, String> {
+    let verdict = verdict::of(own, peers)?;
+    if !matches!(verdict, Verdict::Join(_)) && !verdict::any_has_data(peers) {
+        site.may_begin_empty().await?;
+    }
+    Ok(verdict)
 }
 
 /// A node whose data is loaded.
@@ -113,14 +127,18 @@ impl Former<'_> {
     /// One attempt to become a member. The error says what to wait for.
     async fn enter(&self, own: &Card) -> Result<Option<Restart>, String> {
         let (home, peers) = (&self.cluster.home, self.site.survey().await);
-        // Its data is then a backup of that cluster, or the file with which it has founded it.
+        // Its data is then a backup of that cluster, or the file with which it has founded it. A restore removes that mark.
         if own.standing == Standing::HasData
             && verdict::existing(own, &peers)?
                 .is_some_and(|(cluster, _)| marks::has_belonged(&home.options.dir, cluster))
         {
             return Ok(Some(Restart::Replaced));
         }
-        let (verdict, own_addr) = (verdict::of(own, &peers)?, verdict::own_addr(own, &peers));
+        let (verdict, own_addr) =
+            (judge(self.site, own, &peers).await?, verdict::own_addr(own, &peers));
+        if let Verdict::Await(founder) = verdict {
+            return Err(format!("{founder} to found the cluster"));
+        }
         let failed =
             |what: &str, text: &str| format!("{what}: {}", text.trim_start_matches("ERR "));
         if let Verdict::Join(majority) = verdict {

@@ -11,6 +11,8 @@ use super::card::{Card, Majority, Peer, Standing};
 pub(super) enum Verdict<'a> {
     /// This node is the one to found a cluster of the processes with these runs.
     Found(Vec<u64>),
+    /// The node at this address is.
+    Await(&'a str),
     Join(&'a Majority),
 }
 
@@ -76,6 +78,11 @@ pub(super) fn existing<'a>(
     majority.map(|majority| Some((cluster, majority))).ok_or_else(lost)
 }
 
+/// Whether a peer would bring data to a new cluster.
+pub(super) fn any_has_data(peers: &[Peer]) -> bool {
+    cards(peers).any(|(_, card)| card.standing == Standing::HasData)
+}
+
 /// The peers without an answer, with the reasons.
 pub(super) fn silent(peers: &[Peer]) -> Option<String> {
     let silent = peers
@@ -89,8 +96,9 @@ pub(super) fn of<'a>(own: &Card, peers: &'a [Peer]) -> Result<Verdict<'a>, Strin
     match existing(own, peers)? {
         Some((cluster, _)) if own.standing == Standing::HasData => {
             return Err(format!(
-                "an operator: it has data of its own, which joining cluster {cluster:016x} would replace. Restart it \
-                 with an empty directory"
+                "an operator: it has data of its own, which joining cluster {cluster:016x} would replace. To join, \
+                 restart it with an empty directory. To found a cluster with its data, as after a restore, stop \
+                 all other nodes and start them with empty directories"
             ));
         }
         Some((_, majority)) => return Ok(Verdict::Join(majority)),
@@ -138,6 +146,6 @@ pub(super) fn of<'a>(own: &Card, peers: &'a [Peer]) -> Result<Verdict<'a>, Strin
     }
     match nodes.iter().min_by_key(|(run, (addr, has_data))| (!has_data, *addr, **run)) {
         Some((run, _)) if *run == own.run => Ok(Verdict::Found(nodes.into_keys().collect())),
-        founder => Err(format!("{} to found the cluster", founder.map_or("", |(_, of)| of.0))),
+        founder => Ok(Verdict::Await(founder.map_or("", |(_, of)| of.0))),
     }
 }

@@ -93,6 +93,14 @@ pub(crate) fn has_belonged(dir: &Path, cluster: u64) -> bool {
         .is_ok_and(|text| u64::from_str_radix(text.trim(), 16) == Ok(cluster))
 }
 
+/// Forgets the last cluster, so that data which is put beside the directory counts as the node's own.
+///
+/// # Errors
+/// I/O errors.
+pub fn forget_cluster(dir: &Path) -> io::Result<()> {
+    remove(&cluster_file(dir))
+}
+
 pub(crate) fn note_cluster(dir: &Path, cluster: u64) {
     // Without it, a node with old files only waits for an operator.
     let _ = fs::write(cluster_file(dir), format!("{cluster:016x}\n"));
