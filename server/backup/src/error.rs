@@ -19,6 +19,21 @@ pub enum Error {
     Refused(String),
 }
 
+impl Error {
+    pub(crate) fn is_loss(&self) -> bool {
+        matches!(self, Self::Missing(_) | Self::Damaged(_))
+    }
+}
+
+pub(crate) fn refused(why: impl fmt::Display) -> Error {
+    Error::Refused(why.to_string())
+}
+
+/// `None` for an object that is missing or damaged.
+pub(crate) fn if_readable<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
+    read.map(Some).or_else(|error| if error.is_loss() { Ok(None) } else { Err(error) })
+}
+
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -4,7 +4,7 @@
 
 use crate::archive::Archive;
 use crate::error::Error;
-use crate::format::{PARTS, RECORDS, SegmentId, SnapshotId};
+use crate::format::{FLUSHES, PARTS, RECORDS, RETIRED, SNAPSHOTS, SegmentId, SnapshotId};
 use crate::time::Time;
 
 /// Keeps every moment from `oldest` on. Parts without a manifest go if they are older than the snapshot `current`.
@@ -15,13 +15,32 @@ pub(crate) fn prune(archive: &Archive, oldest: Time, current: SnapshotId) -> Res
     store.delete(old.iter().map(|id| id.name()).collect())?;
     for folder in store.folders(PARTS)?.iter().map(|name| format!("{PARTS}/{name}")) {
         if SnapshotId::of(&folder).is_some_and(|id| id < current && !kept.contains(&id)) {
-            store.delete(store.list(&folder, "")?)?;
+            store.delete(store.names(&folder)?)?;
         }
     }
     let is_needed = |id: SegmentId| {
         id >= current.after || kept.iter().any(|of| of.after.chain == id.chain && of.after <= id)
     };
-    let mut names = store.list(RECORDS, "")?;
+    let mut names = store.names(RECORDS)?;
     names.retain(|name| !SegmentId::of(name).is_none_or(is_needed));
-    store.delete(names)
+    store.delete(names)?;
+    let begins = kept.first().unwrap_or(&current).time.min(oldest);
+    store.delete(
+        archive
+            .flushes()?
+            .iter()
+            .filter(|flush| flush.time < begins)
+            .map(|flush| flush.name())
+            .collect(),
+    )?;
+    for other in archive.forks()?.iter().filter(|other| other.archive.branch != archive.branch) {
+        if other.is_retired && other.last.as_ref().is_some_and(|last| last.time < oldest) {
+            let store = &other.archive.store;
+            for folder in [SNAPSHOTS, PARTS, FLUSHES, RECORDS] {
+                store.delete(store.names(folder)?)?;
+            }
+            store.delete(vec![RETIRED.to_owned()])?;
+        }
+    }
+    Ok(())
 }

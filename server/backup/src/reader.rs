@@ -6,9 +6,10 @@ use std::io::{self, Read};
 
 use bytes::{Buf, Bytes};
 
-use crate::archive::{Archive, decode};
-use crate::error::Error;
+use crate::archive::{Archive, decode_segment};
+use crate::error::{Error, if_readable};
 use crate::format::{LATEST, Manifest, SNAPSHOTS, Segment, SegmentId, SnapshotId};
+use crate::seal::Head;
 use crate::time::Time;
 
 /// Objects are fetched ahead of their use: up to this many, and about this many bytes.
@@ -34,7 +35,7 @@ pub struct Restore<'a> {
     last: SegmentId,
     /// Of the snapshot.
     pub manifest: Manifest,
-    /// The greatest fencing token that the whole backup knows of.
+    /// The greatest fencing token that any branch knows of.
     pub last_token: u64,
     /// The time of its oldest snapshot.
     pub begins: Time,
@@ -45,7 +46,7 @@ impl Archive {
     /// What can be restored, oldest first. A missing segment ends a range.
     ///
     /// # Errors
-    /// If the store fails, or an object at the end of a range cannot be read.
+    /// If the store fails.
     pub fn ranges(&self) -> Result<Vec<Range>, Error> {
         let (mut ranges, mut end) = (Vec::<Range>::new(), None);
         for snapshot in self.snapshots()? {
@@ -54,15 +55,11 @@ impl Archive {
                     (range.snapshots + 1, range.until.max(snapshot.time));
                 continue;
             }
-            let follows = |last: SegmentId, next: SegmentId| {
-                if next.number - 1 == last.number { next } else { last }
-            };
-            let last = *end.insert(
-                self.segments_after(snapshot.after)?.into_iter().fold(snapshot.after, follows),
-            );
+            let Some(last) = if_readable(self.reach(snapshot))? else { continue };
+            end = Some(last);
             ranges.push(Range {
                 from: snapshot.time,
-                until: snapshot.time.max(self.segment(last)?.time),
+                until: self.time_at(snapshot, last)?,
                 snapshots: 1,
             });
         }
@@ -127,14 +124,20 @@ impl Archive {
         let end = self
             .segment(self.end_after(newest, latest)?)
             .or_else(|_| self.segment(newest.after))?;
+        let (mut last_token, mut begins) = (end.token, snapshots[0].time);
+        for branch in self.forks()? {
+            last_token = last_token.max(branch.last.map_or(0, |last| last.token));
+            begins =
+                branch.archive.snapshots()?.first().map_or(begins, |first| first.time.min(begins));
+        }
         Ok(Restore {
             archive: self,
             owner,
             snapshot,
             last,
             manifest,
-            last_token: end.token,
-            begins: snapshots[0].time,
+            last_token,
+            begins,
             read: Cell::new(0),
         })
     }
@@ -155,17 +158,17 @@ impl Restore<'_> {
     fn objects(
         &self,
         mut names: impl Iterator<Item = String>,
-    ) -> impl Iterator<Item = Result<(String, Bytes), Error>> {
+    ) -> impl Iterator<Item = Result<(String, Head, Bytes), Error>> {
         let (mut ahead, mut count) = (VecDeque::new(), 1usize);
         std::iter::from_fn(move || {
             let more = names.by_ref().take(count.saturating_sub(ahead.len()));
             ahead.extend(more.map(|name| (name.clone(), self.archive.fetch(name))));
             let (name, fetched) = ahead.pop_front()?;
             self.read.set(self.read.get() + 1);
-            Some(fetched().and_then(|(owner, content)| {
+            Some(fetched().and_then(|(head, content)| {
                 count = (AHEAD_LEN_AIM / content.len().max(1)).clamp(2, AHEAD_MAX);
-                match owner == self.owner {
-                    true => Ok((name, content)),
+                match head.owner == self.owner {
+                    true => Ok((name, head, content)),
                     false => {
                         Err(Error::Refused(format!("the object {name} belongs to another backup")))
                     }
@@ -186,10 +189,18 @@ impl Restore<'_> {
     pub fn segments(&self) -> impl Iterator<Item = Result<Segment, Error>> {
         let names = (self.snapshot.after.number..self.last.number)
             .map(|before| SegmentId { number: before + 1, ..self.last }.name());
-        self.objects(names).map(|object| {
-            let (segment, records) = object.and_then(|(name, content)| decode(&name, &content))?;
-            Ok(Segment { records, ..segment })
-        })
+        let mut link = None;
+        let segments = self.objects(names).map(move |object| {
+            let (name, head, content) = object?;
+            let segment = decode_segment(&name, head, &content)?;
+            match (link.replace(segment.link()), &segment.lineage) {
+                (Some(link), Some(lineage)) if link != lineage.previous => Err(Error::Refused(
+                    format!("the object {name} does not continue the one before it"),
+                )),
+                _ => Ok(segment),
+            }
+        });
+        segments.filter(|segment| !segment.as_ref().is_ok_and(Segment::closes))
     }
 }
 
@@ -198,12 +209,12 @@ struct File<I> {
     part: Bytes,
 }
 
-impl<I: Iterator<Item = Result<(String, Bytes), Error>>> Read for File<I> {
+impl<I: Iterator<Item = Result<(String, Head, Bytes), Error>>> Read for File<I> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.part.is_empty()
             && let Some(next) = self.parts.next()
         {
-            self.part = next.map_err(io::Error::other)?.1;
+            self.part = next.map_err(io::Error::other)?.2;
         }
         (&mut self.part).reader().read(buffer)
     }

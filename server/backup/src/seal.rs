@@ -14,11 +14,25 @@ use ring::hkdf::{HKDF_SHA256, Salt};
 use crate::error::Error;
 
 const MAGIC: &[u8; 4] = b"HFBK";
-const VERSION: u8 = 1;
-const HEAD_LEN: usize = 14;
+pub(crate) const HEAD_LEN: usize = 14;
 const SALT_LEN: usize = 32;
 /// A shorter key is probably a password, which could be guessed. A longer file is probably the wrong one.
 const KEY_LENS: std::ops::RangeInclusive<usize> = 32..=4096;
+
+/// An object has the oldest version that can hold it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Version {
+    First = 1,
+    /// A segment with its lineage.
+    Lineage = 2,
+}
+
+/// What an object says about its content.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Head {
+    pub(crate) version: Version,
+    pub(crate) owner: u64,
+}
 
 /// The secret in `backup-key-file`.
 #[derive(Clone)]
@@ -69,11 +83,12 @@ fn checksum(name: &str, bytes: &[u8]) -> [u8; 4] {
 /// Makes an object of these pieces.
 pub(crate) fn seal(
     name: &str,
-    owner: u64,
+    Head { version, owner }: Head,
     key: Option<&Key>,
     content: &[&[u8]],
 ) -> Result<Bytes, Error> {
-    let mut out = [&MAGIC[..], &[VERSION, key.is_some().into()], &owner.to_le_bytes()].concat();
+    let mut out =
+        [&MAGIC[..], &[version as u8, key.is_some().into()], &owner.to_le_bytes()].concat();
     out.reserve_exact(content.iter().map(|piece| piece.len()).sum::<usize>() + 2 * SALT_LEN);
     out.resize(HEAD_LEN + key.map_or(0, |_| SALT_LEN), 0);
     getrandom::fill(&mut out[HEAD_LEN..]).map_err(|error| Error::Unavailable(error.to_string()))?;
@@ -92,8 +107,8 @@ pub(crate) fn seal(
     Ok(out.into())
 }
 
-/// Checks an object. Returns its owner and its content.
-pub(crate) fn open(name: &str, key: Option<&Key>, object: Bytes) -> Result<(u64, Bytes), Error> {
+/// Checks an object. Returns its head and its content.
+pub(crate) fn open(name: &str, key: Option<&Key>, object: Bytes) -> Result<(Head, Bytes), Error> {
     let (damaged, refused) = (
         || Error::Damaged(name.to_owned()),
         |why| Error::Refused(format!("the object {name} {why}")),
@@ -104,10 +119,14 @@ pub(crate) fn open(name: &str, key: Option<&Key>, object: Bytes) -> Result<(u64,
         .ok_or_else(damaged)?;
     let head = body.strip_prefix(MAGIC).and_then(|rest| rest.first_chunk::<10>());
     let [version, is_encrypted, owner @ ..] = *head.ok_or_else(damaged)?;
-    let (owner, end) = (u64::from_le_bytes(owner), body.len());
+    let version = match version {
+        1 => Version::First,
+        2 => Version::Lineage,
+        _ => return Err(refused("was written by a later release: install that one")),
+    };
+    let (about, end) = (Head { version, owner: u64::from_le_bytes(owner) }, body.len());
     match (is_encrypted, key) {
-        _ if version != VERSION => Err(refused("was written by a later release: install that one")),
-        (0, None) => Ok((owner, object.slice(HEAD_LEN..end))),
+        (0, None) => Ok((about, object.slice(HEAD_LEN..end))),
         (0, Some(_)) => {
             Err(refused("is not encrypted: leave backup-key-file out, or use another backup-url"))
         }
@@ -121,7 +140,7 @@ pub(crate) fn open(name: &str, key: Option<&Key>, object: Bytes) -> Result<(u64,
             let len = opened
                 .map_err(|_| refused("was not written with the key in backup-key-file"))?
                 .len();
-            Ok((owner, Bytes::from(object).slice(start..start + len)))
+            Ok((about, Bytes::from(object).slice(start..start + len)))
         }
     }
 }

@@ -4,6 +4,7 @@ use std::io::Read;
 use std::time::Duration;
 
 use crate::error::Error;
+use crate::format::{Flush, Segment};
 use crate::time::Time;
 
 /// The time for which this node writes the backup.
@@ -32,6 +33,8 @@ pub struct Snapshot {
     pub time: Time,
     /// Where its changes go on.
     pub position: Vec<u8>,
+    /// What tells this history from another one with the same position.
+    pub fingerprint: Vec<u8>,
     /// What a restore must know before it reads the files.
     pub about: Vec<u8>,
     /// A read may wait until the file is written.
@@ -45,16 +48,44 @@ pub struct Changes {
     pub records: Vec<u8>,
     /// The position after them. It is the same if nothing has happened.
     pub position: Vec<u8>,
+    /// What tells this history from another one with the same position.
+    pub fingerprint: Vec<u8>,
     /// They include each write that was acknowledged before this time. `None` if more must follow.
     pub time: Option<Time>,
     /// The greatest fencing token so far.
     pub token: u64,
 }
 
+/// What a segment is to a source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Relation {
+    /// A part of its history.
+    Own,
+    /// A copy of it has written the segment, after their histories parted.
+    Foreign,
+    /// It no longer has what would tell.
+    Unknown,
+}
+
 /// A server or a cluster. It never waits for the writer, and keeps a limited amount of records for it.
 pub trait Source: Sync {
     /// `None` while this node must not write.
     fn turn(&self) -> Option<Turn>;
+
+    /// By which an operator can tell this node from a copy.
+    fn name(&self) -> String;
+
+    /// Whether every node that may write next reads segments of version 2.
+    fn is_upgraded(&self) -> bool;
+
+    /// The latest flushes.
+    fn flushes(&self) -> Vec<Flush>;
+
+    /// Compares the end of a branch with its own history.
+    ///
+    /// # Errors
+    /// If it cannot tell now.
+    fn relation(&self, segment: &Segment) -> Result<Relation, Error>;
 
     /// The current settings.
     fn schedule(&self) -> Schedule;
@@ -74,12 +105,12 @@ pub trait Source: Sync {
     /// If none can be taken now.
     fn snapshot(&self) -> Result<Snapshot, Error>;
 
-    /// The next changes. The position may be that of another node or process.
+    /// The next changes. The segment may be that of another node or process.
     ///
     /// # Errors
     /// [`Error::Gap`] if they are gone, [`Error::Unavailable`] if they cannot be had now.
-    fn changes(&self, position: &[u8]) -> Result<Changes, Error>;
+    fn changes(&self, after: &Segment) -> Result<Changes, Error>;
 
-    /// Called when every write from before this time can be restored.
-    fn note_backed_up(&self, time: Time);
+    /// Tells the latest moment that can be restored, if any. It goes back when the store loses data.
+    fn note_backed_up(&self, time: Option<Time>);
 }

@@ -1,48 +1,62 @@
 //! Named bytes in S3 or in a directory. `object_store` signs, pages and retries.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use holdfast_os::files;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::local::LocalFileSystem;
 use object_store::memory::InMemory;
 use object_store::path::Path;
-use object_store::prefix::PrefixStore;
-use object_store::{ClientConfigKey, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 use tokio::runtime::Runtime;
 
-use crate::error::Error;
+use crate::error::{Error, refused};
+use crate::http::OnRetry;
+use crate::s3::{Bucket, Location};
 
-/// After this time a failure is reported. The writer goes on trying.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Enough for a large segment on a slow link.
-const REQUEST_TIMEOUT: &str = "120s";
-
-/// Where a backup is.
-#[derive(Debug, Clone, Default)]
-pub struct Location {
-    /// `s3://bucket/prefix` or `file:///path`.
-    pub url: String,
-    /// The S3 server; empty for that of the environment, or Amazon's.
-    pub endpoint: String,
-    /// Its region; empty for that of the environment.
-    pub region: String,
-}
+/// How many single objects are deleted at a time.
+const DELETIONS_MAX: usize = 16;
 
 /// A store. Creating one sends no request.
+#[derive(Clone)]
 pub struct Store {
-    objects: Arc<dyn ObjectStore>,
-    /// Set for `file://`, where `object_store` syncs nothing.
-    dir: Option<PathBuf>,
-    runtime: Runtime,
+    backend: Arc<Backend>,
+    prefix: Path,
+    /// Names begin here, below the prefix. It is empty, or ends with a slash.
+    folder: String,
+    runtime: Arc<Runtime>,
 }
 
-fn refused(why: impl std::fmt::Display) -> Error {
-    Error::Refused(why.to_string())
+enum Backend {
+    S3(Bucket),
+    /// With its path, because `object_store` syncs nothing.
+    Directory(LocalFileSystem, PathBuf),
+    Memory(InMemory),
+}
+
+impl Backend {
+    fn at(location: &Location, on_retry: Option<OnRetry>) -> Result<(Self, Path), Error> {
+        match location.url.strip_prefix("file://").filter(|dir| dir.starts_with('/')) {
+            Some(dir) => Ok((
+                Self::Directory(LocalFileSystem::new().with_automatic_cleanup(true), dir.into()),
+                Path::from_absolute_path(dir).map_err(refused)?,
+            )),
+            None => {
+                Bucket::at(location, on_retry).map(|(bucket, prefix)| (Self::S3(bucket), prefix))
+            }
+        }
+    }
+
+    fn objects(&self) -> &dyn ObjectStore {
+        match self {
+            Self::S3(bucket) => &bucket.objects,
+            Self::Directory(files, _) => files,
+            Self::Memory(memory) => memory,
+        }
+    }
 }
 
 fn failure(name: &str, error: object_store::Error) -> Error {
@@ -67,84 +81,30 @@ fn failure(name: &str, error: object_store::Error) -> Error {
     }
 }
 
-impl Location {
+impl Store {
     /// Checks what can be checked without a request.
     ///
     /// # Errors
     /// As [`Store::at`].
-    pub fn check(&self) -> Result<(), Error> {
-        self.objects().map(drop)
+    pub fn check(location: &Location) -> Result<(), Error> {
+        Backend::at(location, None).map(drop)
     }
 
-    fn dir(&self) -> Option<PathBuf> {
-        self.url.strip_prefix("file://").map(PathBuf::from).filter(|dir| dir.is_absolute())
-    }
-
-    fn objects(&self) -> Result<Arc<dyn ObjectStore>, Error> {
-        if let Some(dir) = self.dir() {
-            let prefix = Path::from_absolute_path(dir).map_err(refused)?;
-            return Ok(Arc::new(PrefixStore::new(
-                LocalFileSystem::new().with_automatic_cleanup(true),
-                prefix,
-            )));
-        }
-        let rest = self.url.strip_prefix("s3://").unwrap_or_default();
-        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-        if bucket.is_empty()
-            || prefix.contains('?')
-            || !bucket.bytes().all(|of| of.is_ascii_alphanumeric() || b"-._".contains(&of))
-        {
-            // The text is not repeated, because it may hold a password.
-            return Err(refused(
-                "a backup's URL is s3://bucket/prefix or file:///absolute/path. The address of an S3 server goes \
-                 into backup-endpoint, and its keys into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
-            ));
-        }
-        let bucket = self.s3()?.with_bucket_name(bucket).build().map_err(refused)?;
-        Ok(Arc::new(PrefixStore::new(bucket, Path::parse(prefix).map_err(refused)?)))
-    }
-
-    fn s3(&self) -> Result<AmazonS3Builder, Error> {
-        use AmazonS3ConfigKey::{AccessKeyId, Client, Endpoint, Region};
-        let mut s3 = AmazonS3Builder::from_env()
-            .with_config(Client(ClientConfigKey::Timeout), REQUEST_TIMEOUT);
-        for (key, value) in [(Endpoint, &self.endpoint), (Region, &self.region)]
-            .into_iter()
-            .filter(|of| !of.1.is_empty())
-        {
-            s3 = s3.with_config(key, value);
-        }
-        if let Some(endpoint) = s3.get_config_value(&Endpoint) {
-            let host = endpoint
-                .strip_prefix("http://")
-                .or(endpoint.strip_prefix("https://"))
-                .unwrap_or_default();
-            if host.is_empty()
-                || !host.bytes().all(|of| of.is_ascii_alphanumeric() || b"-._:/[]".contains(&of))
-            {
-                return Err(refused("backup-endpoint is https://host:port or http://host:port"));
-            }
-            // Otherwise the library would ask Amazon's metadata service for keys.
-            let has_role = std::env::var_os("AWS_WEB_IDENTITY_TOKEN_FILE").is_some()
-                || host.contains(".amazonaws.com");
-            if s3.get_config_value(&AccessKeyId).is_none() && !has_role {
-                return Err(refused(format!(
-                    "{endpoint} needs keys: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
-                )));
-            }
-            s3 = s3.with_allow_http(endpoint.starts_with("http://"));
-        }
-        Ok(s3.with_retry(RetryConfig { retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() }))
-    }
-}
-
-impl Store {
-    /// The store at a location.
+    /// The store at a location. It reports a failure within seconds.
     ///
     /// # Errors
     /// If the location is malformed, or lacks credentials.
     pub fn at(location: &Location) -> Result<Self, Error> {
-        Self::new(location.objects()?, location.dir())
+        Backend::at(location, None).and_then(|(backend, prefix)| Self::new(backend, prefix))
+    }
+
+    /// As [`Store::at`], but once the store has answered, each request outlasts an outage of minutes.
+    ///
+    /// # Errors
+    /// As [`Store::at`].
+    pub fn retrying_at(location: &Location, on_retry: OnRetry) -> Result<Self, Error> {
+        Backend::at(location, Some(on_retry))
+            .and_then(|(backend, prefix)| Self::new(backend, prefix))
     }
 
     /// A store in memory with these objects, for fuzzing.
@@ -152,74 +112,131 @@ impl Store {
     /// # Errors
     /// If its thread cannot be started.
     pub fn holding(objects: impl IntoIterator<Item = (String, Bytes)>) -> Result<Self, Error> {
-        let store = Self::new(Arc::new(InMemory::new()), None)?;
+        let store = Self::new(Backend::Memory(InMemory::new()), Path::default())?;
         objects
             .into_iter()
             .try_for_each(|(name, bytes)| store.put(&name, bytes, PutMode::Overwrite))?;
         Ok(store)
     }
 
-    fn new(objects: Arc<dyn ObjectStore>, dir: Option<PathBuf>) -> Result<Self, Error> {
+    fn new(backend: Backend, prefix: Path) -> Result<Self, Error> {
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(1)
             .thread_name("backup-io")
             .enable_all()
             .build()?;
-        Ok(Self { objects, dir, runtime })
+        Ok(Self { backend: backend.into(), prefix, folder: String::new(), runtime: runtime.into() })
+    }
+
+    pub(crate) fn at_folder(&self, folder: String) -> Self {
+        Self { folder, ..self.clone() }
+    }
+
+    fn path(&self, name: &str) -> Path {
+        let below = Path::from(format!("{}{name}", self.folder));
+        self.prefix.parts().chain(below.parts()).collect()
     }
 
     pub(crate) fn put(&self, name: &str, bytes: Bytes, mode: PutMode) -> Result<(), Error> {
-        let path = self.dir.as_ref().map(|dir| dir.join(name));
+        let (path, below, is_conditional) =
+            (self.path(name), format!("{}{name}", self.folder), mode == PutMode::Create);
+        let file = if let Backend::Directory(_, dir) = &*self.backend {
+            Some(dir.join(&below))
+        } else {
+            None
+        };
         let named = |error| Error::Unavailable(format!("the store fails: {name}: {error}"));
         // Here, so that only this user can read the directories.
-        path.iter().try_for_each(|path| files::create_dir(&files::dir_of(path))).map_err(named)?;
-        self.runtime
-            .block_on(self.objects.put_opts(&name.into(), bytes.into(), mode.into()))
-            .map_err(|error| failure(name, error))?;
+        file.iter().try_for_each(|file| files::create_dir(&files::dir_of(file))).map_err(named)?;
+        let written = match &*self.backend {
+            Backend::S3(bucket) => self.runtime.block_on(bucket.put(&path, bytes, mode)),
+            other => {
+                self.runtime.block_on(other.objects().put_opts(&path, bytes.into(), mode.into()))
+            }
+        };
+        written.map_err(|error| match failure(name, error) {
+            Error::Unavailable(text) if is_conditional && text.contains("501 Not Implemented") => {
+                refused(format!("a backup needs conditional writes (If-None-Match), and {text}"))
+            }
+            other => other,
+        })?;
         let mut written =
-            path.iter().flat_map(|path| path.ancestors().take(name.split('/').count() + 1));
+            file.iter().flat_map(|file| file.ancestors().take(below.split('/').count() + 1));
         written.try_for_each(|path| std::fs::File::open(path)?.sync_all()).map_err(named)
     }
 
     /// Begins to fetch an object. The result waits for it.
     pub(crate) fn fetch(&self, name: String) -> impl FnOnce() -> Result<Bytes, Error> {
-        let objects = Arc::clone(&self.objects);
+        let (backend, path) = (Arc::clone(&self.backend), self.path(&name));
         let task = self.runtime.spawn(async move {
-            async { objects.get(&name.as_str().into()).await?.bytes().await }
+            async { backend.objects().get(&path).await?.bytes().await }
                 .await
                 .map_err(|error| failure(&name, error))
         });
         || self.runtime.block_on(task).map_err(refused)?
     }
 
-    /// The names in a folder, at any depth, that sort after `after`. In order.
-    pub(crate) fn list(&self, folder: &str, after: &str) -> Result<Vec<String>, Error> {
+    pub(crate) fn len_of(&self, name: &str) -> Result<u64, Error> {
+        let found = self.runtime.block_on(self.backend.objects().head(&self.path(name)));
+        Ok(found.map_err(|error| failure(name, error))?.size)
+    }
+
+    /// The names in a folder, at any depth, that sort after `after`. Each has its object's length.
+    pub(crate) fn list(
+        &self,
+        folder: &str,
+        after: Option<&str>,
+    ) -> Result<BTreeMap<String, u64>, Error> {
+        let (objects, path, depth) =
+            (self.backend.objects(), self.path(folder), self.path("").parts().count());
         let all = async {
-            // An offset outside the folder makes some stores list nothing.
             let found = match after {
-                "" => self.objects.list(Some(&folder.into())),
-                _ => self.objects.list_with_offset(Some(&folder.into()), &after.into()),
+                None => objects.list(Some(&path)),
+                Some(after) => objects.list_with_offset(Some(&path), &self.path(after)),
             };
-            found.map_ok(|of| of.location.to_string()).try_collect().await
+            let name = |path: &Path| path.parts().skip(depth).collect::<Path>().to_string();
+            found.map_ok(|object| (name(&object.location), object.size)).try_collect().await
         };
-        let mut names: Vec<String> =
-            self.runtime.block_on(all).map_err(|error| failure(folder, error))?;
-        names.sort_unstable();
-        Ok(names)
+        self.runtime.block_on(all).map_err(|error| failure(folder, error))
+    }
+
+    /// All names in a folder, at any depth, in order.
+    pub(crate) fn names(&self, folder: &str) -> Result<Vec<String>, Error> {
+        Ok(self.list(folder, None)?.into_keys().collect())
     }
 
     /// The folders in a folder, by the last part of their names.
     pub(crate) fn folders(&self, folder: &str) -> Result<Vec<String>, Error> {
-        let found = self.runtime.block_on(self.objects.list_with_delimiter(Some(&folder.into())));
+        let found = self
+            .runtime
+            .block_on(self.backend.objects().list_with_delimiter(Some(&self.path(folder))));
         let found = found.map_err(|error| failure(folder, error))?.common_prefixes;
         Ok(found.iter().filter_map(|path| path.filename().map(str::to_owned)).collect())
     }
 
+    /// Those whose names are numbers, in order.
+    pub(crate) fn numbered_folders(&self, folder: &str) -> Result<Vec<u32>, Error> {
+        let mut numbers: Vec<u32> =
+            self.folders(folder)?.iter().filter_map(|name| name.parse().ok()).collect();
+        numbers.sort_unstable();
+        Ok(numbers)
+    }
+
     pub(crate) fn delete(&self, names: Vec<String>) -> Result<(), Error> {
-        let paths = stream::iter(names).map(|name| Ok(Path::from(name))).boxed();
-        let deleted = self
-            .runtime
-            .block_on(async { self.objects.delete_stream(paths).try_collect::<Vec<_>>().await });
-        deleted.map(drop).map_err(|error| failure("that was to be deleted", error))
+        let paths: Vec<_> = names.into_iter().map(|name| self.path(&name)).collect();
+        self.runtime.block_on(async {
+            let deleted =
+                self.backend.objects().delete_stream(stream::iter(paths.clone()).map(Ok).boxed());
+            match (deleted.try_collect::<Vec<_>>().await, &*self.backend) {
+                (Ok(_), _) => Ok(()),
+                (Err(_), Backend::S3(bucket)) => {
+                    stream::iter(&paths)
+                        .map(Ok)
+                        .try_for_each_concurrent(DELETIONS_MAX, |path| bucket.delete(path))
+                        .await
+                }
+                (Err(error), _) => Err(failure("that was to be deleted", error)),
+            }
+        })
     }
 }

@@ -28,6 +28,23 @@ impl Source for Counter {
             .then_some(Turn { owner: self.owner, number: 0 })
     }
 
+    fn name(&self) -> String {
+        "a counter".into()
+    }
+
+    fn is_upgraded(&self) -> bool {
+        true
+    }
+
+    fn flushes(&self) -> Vec<Flush> {
+        Vec::new()
+    }
+
+    fn relation(&self, segment: &Segment) -> Result<Relation, Error> {
+        let is_own = number(&segment.position) <= self.count.load(SeqCst);
+        Ok(if is_own { Relation::Own } else { Relation::Foreign })
+    }
+
     fn schedule(&self) -> Schedule {
         Schedule {
             lag: Duration::ZERO,
@@ -55,12 +72,13 @@ impl Source for Counter {
         Ok(Snapshot {
             time: Time(count * 1000),
             position: count.to_le_bytes().into(),
+            fingerprint: Vec::new(),
             about: Vec::new(),
             files,
         })
     }
 
-    fn changes(&self, position: &[u8]) -> Result<Changes, Error> {
+    fn changes(&self, Segment { position, .. }: &Segment) -> Result<Changes, Error> {
         let next = self.end.min(number(position) + 1);
         self.count
             .compare_exchange(number(position), next, SeqCst, SeqCst)
@@ -68,13 +86,14 @@ impl Source for Counter {
         Ok(Changes {
             records: next.to_le_bytes().into(),
             position: next.to_le_bytes().into(),
+            fingerprint: Vec::new(),
             time: Some(self.now()),
             token: next as u64,
         })
     }
 
-    fn note_backed_up(&self, time: Time) {
-        self.backed_up.fetch_max(time.0 / 1000, SeqCst);
+    fn note_backed_up(&self, time: Option<Time>) {
+        self.backed_up.store(time.unwrap_or_default().0 / 1000, SeqCst);
     }
 }
 
@@ -170,8 +189,8 @@ fn pruning_keeps_every_moment_of_the_retention() {
     [1..2, 5..7, 20..40].into_iter().for_each(|counts| count(&archive, 1, counts, 5));
     let [(from @ 21..=35, 40)] = ranges(&archive)[..] else { panic!("{:?}", ranges(&archive)) };
     (from..=40).for_each(|time| assert_eq!(restored(&archive, Some(time)), Ok(time)));
-    assert!(archive.store.list("records", "").unwrap().len() < 20);
-    assert_eq!(archive.store.list("parts", "").unwrap().len(), archive.snapshots().unwrap().len());
+    assert!(archive.store.names("records").unwrap().len() < 20);
+    assert_eq!(archive.store.names("parts").unwrap().len(), archive.snapshots().unwrap().len());
 }
 
 #[test]
@@ -183,10 +202,10 @@ fn each_object_that_is_missing_cut_or_altered_is_named() {
         // The first segment only claims the chain's number.
         for name in archive
             .store
-            .list("", "")
+            .names("")
             .unwrap()
             .into_iter()
-            .filter(|name| !name.ends_with("/0000000000"))
+            .filter(|name| !name.ends_with("/0000000000") && name != "probe")
         {
             let path = place.0.join("b").join(&name);
             let (whole, mut flipped) =
@@ -219,4 +238,34 @@ fn only_its_key_opens_a_backup_however_the_file_is_saved() {
     {
         assert!(restored(&place.archive(key), None).unwrap_err().to_string().contains(why));
     }
+}
+
+#[test]
+fn a_retired_branch_is_restorable_until_the_retention_has_passed() {
+    let place = Place::new("branches");
+    let archive = place.archive(None);
+    [3..6, 1..3].into_iter().for_each(|counts| count(&archive, 1, counts, 0));
+    let end = |branch| restored(&archive.choose(branch)?, None);
+    assert!(end(None).unwrap_err().to_string().contains("--branch"));
+    assert_eq!(archive.choose(Some(2)).unwrap().restore(None).unwrap().last_token, 6);
+    count(&archive, 1, 20..22, 5);
+    archive.retire(1).unwrap();
+    assert!(archive.retire(2).is_err());
+    count(&archive, 1, 30..32, 100);
+    assert_eq!((end(Some(1)), end(None)), (Ok(6), Ok(32)));
+    count(&archive, 1, 40..42, 5);
+    assert!(end(Some(1)).unwrap_err().to_string().contains("no branch 1"));
+    assert_eq!(end(None), Ok(42));
+}
+
+#[test]
+fn a_segment_of_another_history_is_refused() {
+    let (own, other) = (Place::new("own"), Place::new("other"));
+    count(&own.archive(None), 1, 2..6, 0);
+    count(&other.archive(None), 1, 1..5, 0);
+    let name = "b/records/0000000001/0000000003";
+    std::fs::copy(other.0.join(name), own.0.join(name)).unwrap();
+    assert!(
+        restored(&own.archive(None), None).unwrap_err().to_string().contains("does not continue")
+    );
 }

@@ -1,9 +1,10 @@
-//! Uploads segments, and beside them a snapshot from time to time.
+//! Uploads segments, and beside them a snapshot from time to time. It also checks that they are still there.
 //!
-//! Invariant: a segment is created only if its name is free. So a leader that was deposed cannot fork a chain.
+//! Invariant: a segment is created only if its name is free, and a new chain first closes the one before it. So of two
+//! writers on one branch, one notices the other at its next segment.
 
 use std::io::Read;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{Scope, ScopedJoinHandle, sleep};
 use std::time::{Duration, Instant};
 
@@ -12,106 +13,53 @@ use parking_lot::Mutex;
 
 use crate::archive::{Archive, encode};
 use crate::error::Error;
-use crate::format::{LATEST, Manifest, RECORDS, Segment, SegmentId, SnapshotId};
+use crate::format::{Flush, LATEST, Lineage, Manifest, Segment, SegmentId, SnapshotId};
 use crate::prune::prune;
 use crate::source::{Snapshot, Source, Turn};
+use crate::status::{Failure, Status, WARN_EVERY};
+use crate::survey::{self, Before, Place};
 use crate::time::Time;
 
 /// How often the writer looks at its source.
 const TICK: Duration = Duration::from_millis(100);
 /// Each part is an object. Unlike a multipart upload, that has no limit of 10,000 and leaves nothing hidden behind.
 const PART_LEN: u64 = 4 << 20;
-/// Without writes there is a segment this often, which shows that nothing was missed.
-const IDLE_PERIOD_MS: i64 = 60_000;
+/// The chain is checked after this many times `backup-lag`, and at least every minute.
+const LAGS_PER_CHECK: u32 = 12;
+const CHECK_PERIOD_MAX: Duration = Duration::from_secs(60);
+/// Pruning lists all objects, so after a failure it is repeated only at every tenth check.
+const CHECKS_PER_PRUNING: u32 = 10;
 /// The delay after a failure begins at this, and doubles up to the limit. A snapshot costs the source more than a
 /// request does.
 const RETRY: Duration = Duration::from_millis(250);
 const REQUEST_RETRY_MAX: Duration = Duration::from_secs(4);
 const SNAPSHOT_RETRY_MAX: Duration = Duration::from_secs(600);
-const WARN_EVERY: Duration = Duration::from_secs(60);
-
-/// What goes wrong at the node that writes.
-#[derive(Debug, Default)]
-pub struct Status {
-    records: Failure,
-    snapshot: Failure,
-}
-
-impl Status {
-    /// The last error, until its work succeeds.
-    pub fn error(&self) -> Option<String> {
-        [&self.records, &self.snapshot]
-            .into_iter()
-            .find_map(|of| Some(of.0.lock().as_ref()?.0.to_string()))
-    }
-}
-
-/// An error, and when one was last logged.
-#[derive(Debug, Default)]
-struct Failure(Mutex<Option<(Error, Instant)>>);
-
-impl Failure {
-    fn note(&self, error: Error) {
-        let mut last = self.0.lock();
-        let is_alike =
-            |other: &Error| std::mem::discriminant(other) == std::mem::discriminant(&error);
-        let logged = last.take().filter(|(other, at)| is_alike(other) && at.elapsed() < WARN_EVERY);
-        if logged.is_none() {
-            tracing::warn!("the backup waits: {error}");
-        }
-        *last = Some((error, logged.map_or_else(Instant::now, |(_, at)| at)));
-    }
-
-    fn clear(&self) {
-        *self.0.lock() = None;
-    }
-}
 
 /// Writes the backup for as long as this node's turn lasts. Returns after a moment if it has none.
 pub fn back_up(archive: &Archive, source: &dyn Source, status: &Status) {
-    let Some(turn) = source.turn() else { return sleep(TICK) };
-    let snapshot_retry = Mutex::new((Instant::now(), RETRY));
-    let writer = Writer {
-        archive,
-        source,
-        status,
-        turn,
-        snapshot_retry,
-        has_snapshot: AtomicBool::new(false),
+    let Some(turn) = source.turn() else {
+        status.clear();
+        return sleep(TICK);
     };
-    let mut may_resume = true;
+    let writer =
+        Writer { source, status, turn, snapshot_retry: Mutex::new((Instant::now(), RETRY)) };
+    let mut end = None;
     while writer.has_turn() {
-        // Waits for a snapshot that is being uploaded. It can be restored although its chain has ended.
-        let error = std::thread::scope(|scope| writer.write_chain(scope, may_resume))
-            .err()
-            .filter(|_| writer.has_turn());
-        let Some(error) = error else { break };
-        may_resume = !matches!(error, Error::Gap(_));
-        let delay = if matches!(error, Error::Refused(_)) { REQUEST_RETRY_MAX } else { RETRY };
-        status.records.note(error);
-        sleep(delay);
+        end = writer.write_chain(archive, end.as_ref()).err();
+        if let Some(error) = &end {
+            writer.note_end(error);
+            sleep(if matches!(error, Error::Refused(_)) { REQUEST_RETRY_MAX } else { RETRY });
+        }
     }
-    status.records.clear();
-    status.snapshot.clear();
 }
 
+/// One turn.
 struct Writer<'a> {
-    archive: &'a Archive,
     source: &'a dyn Source,
     status: &'a Status,
     turn: Turn,
     /// The earliest time for the next snapshot, and the delay after that one.
     snapshot_retry: Mutex<(Instant, Duration)>,
-    /// Whether the current chain has a complete one.
-    has_snapshot: AtomicBool,
-}
-
-/// The end of the chain that is being written.
-struct Tip<'scope> {
-    id: SegmentId,
-    segment: Segment,
-    snapshot_time: Time,
-    upload: Option<ScopedJoinHandle<'scope, Result<Time, Error>>>,
 }
 
 impl Writer<'_> {
@@ -137,81 +85,73 @@ impl Writer<'_> {
         Err(Error::Unavailable("this node no longer writes the backup".into()))
     }
 
-    /// Makes sure that the backup is this source's. Returns the content of `latest`.
-    fn claim(&self) -> Result<SegmentId, Error> {
-        let (own, mut latest) = (self.turn.owner, SegmentId::default());
-        let owner = match (self.archive.latest(), self.archive.snapshots()?.pop()) {
-            (Ok(found), _) => {
-                latest = found.1;
-                found.0
-            }
-            (Err(Error::Missing(_) | Error::Damaged(_)), Some(snapshot)) => {
-                self.archive.read::<Manifest>(&snapshot.name())?.0
-            }
-            (Err(Error::Missing(_)), None) => self
-                .archive
-                .write(LATEST, own, &[&encode(&latest)], PutMode::Create)
-                .map(|()| own)?,
-            (Err(error @ Error::Damaged(_)), None) => {
-                return Err(Error::Refused(format!("{error}: give backup-url an empty place")));
-            }
-            (Err(error), _) => return Err(error),
-        };
-        if owner != own {
-            return Err(Error::Refused(format!(
-                "backup-url has the backup of another cluster or server ({owner:016x}; this is {own:016x}): give each \
-                 its own URL, also after a restore"
-            )));
+    /// Tells why a chain has ended.
+    fn note_end(&self, error: &Error) {
+        if error.is_loss() {
+            // Until the next survey finds what is left.
+            self.source.note_backed_up(None);
+            self.status.loss.note(Error::Gap(format!("the store has lost data: {error}")));
+        } else if self.has_turn() {
+            self.status.records.note(error.clone());
         }
-        Ok(latest)
     }
 
-    /// The end of the newest chain, if that is whole.
-    fn resume<'scope>(&self, latest: SegmentId) -> Result<Option<Tip<'scope>>, Error> {
-        let Some(snapshot) =
-            self.archive.snapshots()?.pop().filter(|of| of.after.chain >= latest.chain)
+    /// Continues or begins a chain. `end` is what has ended the last one of this turn.
+    fn write_chain(&self, root: &Archive, end: Option<&Error>) -> Result<(), Error> {
+        let (status, failure) = (self.status, &self.status.records);
+        let before = match end {
+            Some(Error::Exists(_)) => Before::Overtaken,
+            _ => status.branch().map_or(Before::Nothing, Before::Wrote),
+        };
+        let place =
+            self.insist(failure, || survey::find(root, self.source, self.turn.owner, before))?;
+        let archive = &place.archive;
+        status.branch.store(archive.branch, Relaxed);
+        status.fork.set(self.insist(failure, || survey::fork_alarm(archive))?.map_or(Ok(()), Err));
+        status.probe.set(survey::probe(root));
+        let may_resume =
+            place.is_own && !end.is_some_and(|end| end.is_loss() || matches!(end, Error::Gap(_)));
+        let resumed =
+            if may_resume { self.insist(failure, || self.whole_snapshot(&place))? } else { None };
+        self.source.note_backed_up(self.insist(failure, || archive.restorable_until())?);
+        // Waits for a snapshot that is being uploaded. It can be restored although its chain has ended.
+        std::thread::scope(|scope| {
+            let (id, segment) = place.last.clone().unwrap_or_default();
+            let mut chain = Chain {
+                writer: self,
+                archive,
+                scope,
+                id,
+                segment,
+                latest: place.latest,
+                snapshot: resumed,
+                job: None,
+                flushes: Vec::new(),
+                checks: 0,
+            };
+            if resumed.is_none() {
+                chain.begin(place.next_chain)?;
+            }
+            chain.write().inspect_err(|error| self.note_end(error))
+        })
+    }
+
+    /// The newest snapshot, if its chain is open and nothing after it is lost.
+    fn whole_snapshot(&self, place: &Place) -> Result<Option<SnapshotId>, Error> {
+        let (Some(snapshot), Some((end, last))) = (place.archive.snapshots()?.pop(), &place.last)
         else {
             return Ok(None);
         };
-        let id = self.archive.end_after(snapshot, latest)?;
-        match self.archive.segment(id) {
-            Err(Error::Missing(_) | Error::Damaged(_)) => Ok(None),
-            read => {
-                Ok(Some(Tip { id, segment: read?, snapshot_time: snapshot.time, upload: None }))
+        if snapshot.after.chain != end.chain || last.closes() {
+            return Ok(None);
+        }
+        match place.archive.check(snapshot, place.latest.max(*end)) {
+            Err(error) if error.is_loss() => {
+                self.note_end(&error);
+                Ok(None)
             }
+            checked => checked.map(|()| Some(snapshot)),
         }
-    }
-
-    fn begin<'scope>(
-        &'scope self,
-        scope: &'scope Scope<'scope, '_>,
-        latest: SegmentId,
-    ) -> Result<Tip<'scope>, Error> {
-        while !self.may_take_snapshot() && self.has_turn() {
-            sleep(TICK);
-        }
-        let chains = self.insist(&self.status.records, || self.archive.store.folders(RECORDS))?;
-        let chain = chains
-            .iter()
-            .filter_map(|name| name.parse().ok())
-            .fold(latest.chain, u32::max)
-            .saturating_add(1);
-        let (id, snapshot) = (
-            SegmentId { chain, number: 0 },
-            self.insist(&self.status.records, || self.source.snapshot())?,
-        );
-        let segment = Segment {
-            time: snapshot.time,
-            position: snapshot.position.clone(),
-            ..Segment::default()
-        };
-        self.append(id, &segment)?;
-        Ok(Tip {
-            id,
-            segment,
-            snapshot_time: snapshot.time,
-            upload: Some(scope.spawn(move || self.upload(id, snapshot))),
-        })
     }
 
     /// Counts a try, unless it is too early for one.
@@ -229,124 +169,17 @@ impl Writer<'_> {
         true
     }
 
-    fn append(&self, id: SegmentId, segment: &Segment) -> Result<(), Error> {
-        let content = [&encode(segment)[..], &segment.records];
-        self.insist(&self.status.records, || {
-            self.archive.write(&id.name(), self.turn.owner, &content, PutMode::Create)
-        })
-    }
-
-    fn write_chain<'scope>(
-        &'scope self,
-        scope: &'scope Scope<'scope, '_>,
-        may_resume: bool,
-    ) -> Result<(), Error> {
-        let failure = &self.status.records;
-        let mut latest = self.insist(failure, || self.claim())?;
-        let resumed = if may_resume { self.insist(failure, || self.resume(latest))? } else { None };
-        self.has_snapshot.store(resumed.is_some(), Relaxed);
-        resumed.iter().for_each(|tip| self.source.note_backed_up(tip.segment.time));
-        let mut tip = resumed.map_or_else(|| self.begin(scope, latest), Ok)?;
-        let (mut profile, mut profiles, mut due) = (None, Vec::new(), Instant::now());
-        while self.has_turn() {
-            let current = self.source.profile();
-            if profile.as_ref() != Some(&current) {
-                profiles.push((self.source.now(), profile.insert(current).clone()));
-            }
-            if Instant::now() >= due
-                || self.source.is_pressing()
-                || tip.upload.as_ref().is_some_and(|of| of.is_finished())
-            {
-                // The other half is for the upload.
-                due = Instant::now() + self.source.schedule().lag / 2;
-                let time = self.catch_up(&mut tip, std::mem::take(&mut profiles))?;
-                if self.has_snapshot.load(Relaxed) {
-                    if latest != tip.id {
-                        self.insist(failure, || self.move_latest(tip.id))?;
-                        latest = tip.id;
-                    }
-                    self.source.note_backed_up(time);
-                }
-                failure.clear();
-                self.tend_snapshot(scope, &mut tip)?;
-            }
-            sleep(TICK);
-        }
-        Ok(())
-    }
-
-    fn move_latest(&self, to: SegmentId) -> Result<(), Error> {
-        self.archive.write(LATEST, self.turn.owner, &[&encode(&to)], PutMode::Overwrite)
-    }
-
-    /// Uploads the changes so far. Returns the time up to which the chain is complete.
-    fn catch_up(
-        &self,
-        tip: &mut Tip<'_>,
-        mut profiles: Vec<(Time, Vec<u8>)>,
-    ) -> Result<Time, Error> {
-        loop {
-            let changes =
-                self.insist(&self.status.records, || self.source.changes(&tip.segment.position))?;
-            let (time, token) = (
-                tip.segment.time.max(changes.time.unwrap_or_default()),
-                changes.token.max(tip.segment.token),
-            );
-            if changes.position != tip.segment.position
-                || !profiles.is_empty()
-                || time.0 - tip.segment.time.0 >= IDLE_PERIOD_MS
-            {
-                let profiles = std::mem::take(&mut profiles);
-                tip.segment = Segment {
-                    time,
-                    token,
-                    position: changes.position,
-                    profiles,
-                    records: changes.records.into(),
-                };
-                tip.id.number += 1;
-                self.append(tip.id, &tip.segment)?;
-                tip.segment.records = bytes::Bytes::new();
-            }
-            if changes.time.is_some() {
-                return Ok(time);
-            }
-        }
-    }
-
-    /// Notes the end of an upload, and begins the next one when it is due.
-    fn tend_snapshot<'scope>(
-        &'scope self,
-        scope: &'scope Scope<'scope, '_>,
-        tip: &mut Tip<'scope>,
-    ) -> Result<(), Error> {
-        if let Some(upload) = tip.upload.take_if(|upload| upload.is_finished()) {
-            match upload.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
-                Ok(time) => tip.snapshot_time = time,
-                Err(error) if self.has_snapshot.load(Relaxed) => self.status.snapshot.note(error),
-                Err(error) => return Err(Error::Gap(error.to_string())),
-            }
-        }
-        let age_ms = self.source.now().0 - tip.snapshot_time.0;
-        if tip.upload.is_none()
-            && age_ms >= self.source.schedule().interval.as_millis() as i64
-            && self.may_take_snapshot()
-        {
-            let after = tip.id;
-            tip.upload = Some(scope.spawn(move || self.upload(after, self.source.snapshot()?)));
-        }
-        Ok(())
-    }
-
     fn upload(
         &self,
+        archive: &Archive,
         after: SegmentId,
-        Snapshot { time, position, about, files }: Snapshot,
-    ) -> Result<Time, Error> {
+        snapshot: Snapshot,
+    ) -> Result<SnapshotId, Error> {
+        let Snapshot { time, position, about, files, .. } = snapshot;
         let (id, failure, mut len) = (SnapshotId { after, time }, &self.status.snapshot, 0);
         let write = |name: String, bytes: &[u8]| {
             self.insist(failure, || {
-                self.archive.write(&name, self.turn.owner, &[bytes], PutMode::Overwrite)
+                archive.write(&name, self.turn.owner, &[bytes], PutMode::Overwrite)
             })
         };
         let mut manifest = Manifest {
@@ -356,7 +189,7 @@ impl Writer<'_> {
             parts: vec![0; files.len()],
         };
         // First, because a store that is full needs the room.
-        self.prune(id);
+        self.prune(archive, id);
         let (mut part, mut told) = (Vec::new(), Instant::now());
         for (nth, mut file) in files.into_iter().enumerate() {
             while file.by_ref().take(PART_LEN).read_to_end(&mut part)? > 0 {
@@ -370,20 +203,232 @@ impl Writer<'_> {
             }
         }
         write(id.name(), &encode(&manifest))?;
-        self.has_snapshot.store(true, Relaxed);
-        self.source.note_backed_up(time);
         failure.clear();
         tracing::info!("the backup has a snapshot of {time}: {len} bytes");
-        Ok(time)
+        Ok(id)
     }
 
-    fn prune(&self, current: SnapshotId) {
+    fn prune(&self, archive: &Archive, current: SnapshotId) {
         let oldest = match self.source.schedule().retention.as_millis() {
             0 => Time(i64::MIN),
             ms => Time(current.time.0 - ms as i64),
         };
-        if let Err(error) = prune(self.archive, oldest, current) {
-            tracing::warn!("old objects of the backup were not deleted: {error}");
+        let pruned = prune(archive, oldest, current);
+        self.status.pruning.set(
+            pruned.map_err(|error| Error::Refused(format!("old objects are not deleted: {error}"))),
+        );
+    }
+}
+
+/// The chain that is being written.
+struct Chain<'scope, 'env> {
+    writer: &'env Writer<'env>,
+    archive: &'env Archive,
+    scope: &'scope Scope<'scope, 'env>,
+    /// Its last segment, without the records.
+    id: SegmentId,
+    segment: Segment,
+    /// The content of `latest`.
+    latest: SegmentId,
+    /// Its newest complete one.
+    snapshot: Option<SnapshotId>,
+    /// Uploads a snapshot, or prunes. It returns the newest snapshot.
+    job: Option<ScopedJoinHandle<'scope, Result<SnapshotId, Error>>>,
+    /// Those of the source's that the store has.
+    flushes: Vec<Flush>,
+    checks: u32,
+}
+
+impl Chain<'_, '_> {
+    fn insist<T>(&self, work: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
+        self.writer.insist(&self.writer.status.records, work)
+    }
+
+    fn next_id(&self) -> SegmentId {
+        SegmentId { number: self.id.number + 1, ..self.id }
+    }
+
+    /// For the next segment; `None` while a member could not read it.
+    fn lineage(&self, fingerprint: Vec<u8>) -> Option<Lineage> {
+        let source = self.writer.source;
+        (self.segment.lineage.is_some() || source.is_upgraded()).then(|| Lineage {
+            previous: self.segment.link(),
+            fingerprint,
+            writer: source.name(),
+            closes: false,
+        })
+    }
+
+    fn append(&mut self, id: SegmentId, segment: Segment) -> Result<(), Error> {
+        self.insist(|| self.archive.create_segment(id, self.writer.turn.owner, &segment))?;
+        (self.id, self.segment) = (id, Segment { records: bytes::Bytes::new(), ..segment });
+        Ok(())
+    }
+
+    /// Closes the branch's last chain, and begins this one with a snapshot.
+    fn begin(&mut self, chain: u32) -> Result<(), Error> {
+        let (writer, archive, id) = (self.writer, self.archive, SegmentId { chain, number: 0 });
+        while !writer.may_take_snapshot() && writer.has_turn() {
+            sleep(TICK);
+        }
+        let snapshot = self.insist(|| writer.source.snapshot())?;
+        let first = Segment {
+            time: snapshot.time,
+            position: snapshot.position.clone(),
+            token: self.segment.token,
+            lineage: self.lineage(snapshot.fingerprint.clone()),
+            ..Segment::default()
+        };
+        if let Some(lineage) = first.lineage.clone().filter(|_| self.id.chain > 0) {
+            let lineage = Some(Lineage { closes: true, ..lineage });
+            self.append(
+                self.next_id(),
+                Segment { time: self.segment.time, lineage, ..first.clone() },
+            )?;
+        }
+        self.append(id, first)?;
+        self.job = Some(self.scope.spawn(move || writer.upload(archive, id, snapshot)));
+        Ok(())
+    }
+
+    fn write(&mut self) -> Result<(), Error> {
+        let (Writer { source, status, .. }, began) = (self.writer, Instant::now());
+        let (mut profile, mut profiles, mut due, mut check_due) = (None, Vec::new(), began, began);
+        while self.writer.has_turn() {
+            let current = source.profile();
+            if profile.as_ref() != Some(&current) {
+                profiles.push((source.now(), profile.insert(current).clone()));
+            }
+            let (now, lag, has_ended_job) =
+                (Instant::now(), source.schedule().lag, self.end_job()?);
+            if now >= due || has_ended_job || source.is_pressing() {
+                // The other half is for the upload.
+                due = now + lag / 2;
+                self.catch_up(std::mem::take(&mut profiles))?;
+                self.write_flushes()?;
+                if let Some(snapshot) = self.snapshot {
+                    if now >= check_due || has_ended_job {
+                        // More often at first, when a copy and its original find out about each other.
+                        check_due =
+                            now + began.elapsed().min(LAGS_PER_CHECK * lag).min(CHECK_PERIOD_MAX);
+                        self.check(snapshot)?;
+                    } else if source.is_pressing() {
+                        self.move_latest()?;
+                    }
+                    status.loss.clear();
+                    status.records.clear();
+                    source.note_backed_up(Some(self.segment.time));
+                    self.begin_snapshot_if_due(snapshot);
+                } else {
+                    status.records.clear();
+                }
+            }
+            sleep(TICK);
+        }
+        Ok(())
+    }
+
+    /// Uploads the changes so far.
+    fn catch_up(&mut self, mut profiles: Vec<(Time, Vec<u8>)>) -> Result<(), Error> {
+        let source = self.writer.source;
+        // Without writes every second round has a segment, which shows that nothing was missed.
+        let idle_ms =
+            if source.is_pressing() { 0 } else { source.schedule().lag.as_millis() as i64 * 3 / 4 };
+        loop {
+            let changes = self.insist(|| source.changes(&self.segment))?;
+            let time = self.segment.time.max(changes.time.unwrap_or_default());
+            if changes.position != self.segment.position
+                || !profiles.is_empty()
+                || time.0 - self.segment.time.0 > idle_ms
+            {
+                // A cheap request, which finds the most likely losses at once: of the end, or of everything.
+                self.insist(|| self.archive.find(&self.id.name()))?;
+                let segment = Segment {
+                    time,
+                    token: changes.token.max(self.segment.token),
+                    position: changes.position,
+                    profiles: std::mem::take(&mut profiles),
+                    lineage: self.lineage(changes.fingerprint),
+                    records: changes.records.into(),
+                };
+                self.append(self.next_id(), segment)?;
+            }
+            if changes.time.is_some() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn overwrite(&self, name: &str, content: &[u8]) -> Result<(), Error> {
+        self.insist(|| {
+            self.archive.write(name, self.writer.turn.owner, &[content], PutMode::Overwrite)
+        })
+    }
+
+    fn write_flushes(&mut self) -> Result<(), Error> {
+        let all = self.writer.source.flushes();
+        let mut new = all.iter().filter(|flush| !self.flushes.contains(flush));
+        new.try_for_each(|flush| self.overwrite(&flush.name(), &[]))?;
+        self.flushes = all;
+        Ok(())
+    }
+
+    fn move_latest(&mut self) -> Result<(), Error> {
+        if self.latest != self.id {
+            self.overwrite(LATEST, &encode(&self.id))?;
+            self.latest = self.id;
+        }
+        Ok(())
+    }
+
+    /// Fails if a restore would not arrive at the last segment. A store that does not answer is only reported.
+    fn check(&mut self, snapshot: SnapshotId) -> Result<(), Error> {
+        let (writer, archive, status) = (self.writer, self.archive, self.writer.status);
+        match archive.check(snapshot, self.id).and_then(|()| survey::fork_alarm(archive)) {
+            Ok(alarm) => {
+                status.check.clear();
+                status.fork.set(alarm.map_or(Ok(()), Err));
+            }
+            Err(error @ (Error::Unavailable(_) | Error::Refused(_))) => status.check.note(error),
+            Err(error) => return Err(error),
+        }
+        if status.probe.text().is_some() {
+            status.probe.set(survey::probe(archive));
+        }
+        self.checks += 1;
+        if self.checks.is_multiple_of(CHECKS_PER_PRUNING)
+            && status.pruning.text().is_some()
+            && self.job.is_none()
+        {
+            self.job = Some(self.scope.spawn(move || {
+                writer.prune(archive, snapshot);
+                Ok(snapshot)
+            }));
+        }
+        self.move_latest()
+    }
+
+    /// Returns whether a job has ended.
+    fn end_job(&mut self) -> Result<bool, Error> {
+        let Some(job) = self.job.take_if(|job| job.is_finished()) else { return Ok(false) };
+        match job.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
+            Ok(snapshot) => self.snapshot = Some(snapshot),
+            Err(error) if self.snapshot.is_some() => self.writer.status.snapshot.note(error),
+            Err(error) => return Err(Error::Gap(error.to_string())),
+        }
+        Ok(true)
+    }
+
+    fn begin_snapshot_if_due(&mut self, last: SnapshotId) {
+        let (writer, archive, after) = (self.writer, self.archive, self.id);
+        let age_ms = writer.source.now().0 - last.time.0;
+        if self.job.is_none()
+            && age_ms >= writer.source.schedule().interval.as_millis() as i64
+            && writer.may_take_snapshot()
+        {
+            self.job = Some(
+                self.scope.spawn(move || writer.upload(archive, after, writer.source.snapshot()?)),
+            );
         }
     }
 }

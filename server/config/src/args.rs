@@ -32,15 +32,26 @@ pub enum Request {
     CheckMigration(String),
 }
 
-/// What to do with a continuous backup. The text is that of `--until`.
+/// What to do with a continuous backup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum BackupTask {
     /// `--restore`
-    Restore(Option<String>),
+    Restore(Target),
     /// `--verify-backup`
-    Verify(Option<String>),
+    Verify(Target),
     /// `--list-backups`
     List,
+    /// `--retire-branch`
+    Retire(u32),
+}
+
+/// Which state of a continuous backup is meant.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Target {
+    /// `--until`
+    pub until: Option<String>,
+    /// `--branch`
+    pub branch: Option<u32>,
 }
 
 impl Config {
@@ -105,7 +116,7 @@ fn read(argv: &[Vec<u8>]) -> Result<Request, ConfigError> {
         }
         _ => options,
     };
-    let (mut backup, mut until, mut forces) = (None, None, false);
+    let (mut backup, mut until, mut branch, mut forces) = (None, None, None, false);
     let directives = directives(options)?;
     let restores = directives.iter().any(|words| is(words, "restore"));
     for words in directives {
@@ -113,12 +124,19 @@ fn read(argv: &[Vec<u8>]) -> Result<Request, ConfigError> {
             check = true;
             continue;
         }
-        if ["restore", "verify-backup", "list-backups"].iter().any(|name| is(&words, name)) {
+        if ["restore", "verify-backup", "list-backups", "retire-branch"]
+            .iter()
+            .any(|name| is(&words, name))
+        {
             backup = Some(words);
             continue;
         }
         if is(&words, "until") {
             until = Some(words);
+            continue;
+        }
+        if is(&words, "branch") {
+            branch = Some(words);
             continue;
         }
         if is(&words, "force-new-cluster") {
@@ -141,10 +159,13 @@ fn read(argv: &[Vec<u8>]) -> Result<Request, ConfigError> {
         let text = checked(&config, path);
         return Ok(Request::Check(config.into(), text));
     }
-    match (backup, until) {
-        (Some(words), until) => return backup_request(config.into(), &words, until.as_deref()),
-        (None, Some(words)) => return Err(wrong(&words, UNTIL)),
-        (None, None) => {}
+    match (backup, until.as_deref(), branch.as_deref()) {
+        (Some(words), until, branch) => {
+            return backup_request(config.into(), &words, until, branch);
+        }
+        (None, Some(words), _) => return Err(wrong(words, UNTIL)),
+        (None, _, Some(words)) => return Err(wrong(words, BRANCH)),
+        (None, None, None) => {}
     }
     if forces {
         return Ok(Request::ForceNewCluster(config.into()));
@@ -165,12 +186,14 @@ fn wrong(words: &[Vec<u8>], reason: &'static str) -> ConfigError {
 
 const UNTIL: &str =
     "it goes with --restore or --verify-backup of a URL. An RDB file has only one moment";
+const BRANCH: &str = "it takes a number from --list-backups, and goes with --restore, --verify-backup or --retire-branch of a URL";
 
-/// `--restore`, `--verify-backup` or `--list-backups`.
+/// `--restore`, `--verify-backup`, `--list-backups` or `--retire-branch`.
 fn backup_request(
     config: Box<Config>,
     words: &[Vec<u8>],
     until: Option<&[Vec<u8>]>,
+    branch: Option<&[Vec<u8>]>,
 ) -> Result<Request, ConfigError> {
     let [_, place] = words else {
         return Err(wrong(
@@ -178,16 +201,20 @@ fn backup_request(
             "it takes the path of one backup, an RDB file, or the URL of a continuous one",
         ));
     };
-    let (url, time) = (
-        String::from_utf8_lossy(place).into_owned(),
-        until.map(|words| String::from_utf8_lossy(&words[1..].join(&b' ')).into_owned()),
-    );
-    let task = match until {
-        _ if is(words, "verify-backup") => BackupTask::Verify(time),
-        _ if is(words, "restore") && url.contains("://") => BackupTask::Restore(time),
-        Some(words) => return Err(wrong(words, UNTIL)),
-        None if is(words, "list-backups") => BackupTask::List,
-        None => {
+    let value = |words: &[Vec<u8>]| String::from_utf8_lossy(&words[1..].join(&b' ')).into_owned();
+    let number = branch.map(|words| value(words).parse().map_err(|_| wrong(words, BRANCH)));
+    let (url, target) =
+        (value(words), Target { until: until.map(value), branch: number.transpose()? });
+    let task = match (until, branch) {
+        _ if is(words, "verify-backup") => BackupTask::Verify(target),
+        _ if is(words, "restore") && url.contains("://") => BackupTask::Restore(target),
+        (Some(words), _) => return Err(wrong(words, UNTIL)),
+        _ if is(words, "retire-branch") => BackupTask::Retire(
+            target.branch.ok_or_else(|| wrong(words, "name the branch with --branch"))?,
+        ),
+        (_, Some(words)) => return Err(wrong(words, BRANCH)),
+        _ if is(words, "list-backups") => BackupTask::List,
+        _ => {
             let path = super::settings::path(place);
             return Ok(Request::Restore(config, std::path::absolute(&path).unwrap_or(path)));
         }

@@ -59,12 +59,19 @@ pub const FLAGS: &[Flag] = &[
         "TIME",
         "Restore or verify the state of this moment. It is written as 2026-03-01T14:30:00Z.",
     ),
+    Flag::new("branch", "NUMBER", "Choose a branch of a continuous backup that has forked."),
     Flag::new(
         "verify-backup",
         "URL",
         "Restore a continuous backup in memory, and compare it with its digests.",
     ),
     Flag::new("list-backups", "URL", "Show which moments a continuous backup can restore."),
+    Flag::new(
+        "retire-branch",
+        "URL",
+        "Declare that the branch which --branch names is not the one to restore. This ends the alarm \
+         about a fork.",
+    ),
     Flag::new(
         "force-new-cluster",
         "yes",

@@ -28,7 +28,7 @@ pub mod types;
 pub mod value;
 pub mod words;
 
-pub use args::{BackupTask, Request};
+pub use args::{BackupTask, Request, Target};
 pub use config::Config;
 pub use error::{ConfigError, Origin};
 pub use load::{Renaming, standard_input};

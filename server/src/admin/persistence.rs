@@ -352,6 +352,7 @@ pub(super) fn info(node: &Node, out: &mut String) {
     if let Some(backup) = backup::state(node) {
         lines!(out,
             "backup_age_seconds": format_args!("{:.3}", backup.age_s.unwrap_or(-1.0)),
+            "backup_branch": backup.branch.unwrap_or(0),
             "backup_error": backup.error.unwrap_or_default(),
         );
     }

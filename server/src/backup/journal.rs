@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use holdfast_backup::{Changes, Error, Time};
+use holdfast_backup::{Changes, Error, Relation, Segment, Time};
 use holdfast_cluster::machine::digest;
 use holdfast_engine::keyspace::ShardId;
 use holdfast_engine::time::UnixMillis;
@@ -14,6 +14,7 @@ use holdfast_store::files;
 use parking_lot::Mutex;
 
 use super::format::{Position, Records};
+use super::history::History;
 use crate::lifecycle::saves::snapshot_for_client;
 use crate::node::{Node, random_u64};
 
@@ -40,6 +41,7 @@ pub(super) struct Journaled {
     node: Arc<Node>,
     run: u64,
     round: Mutex<Round>,
+    history: Mutex<History>,
 }
 
 /// A way through all shards.
@@ -65,7 +67,18 @@ impl Read for Awaited {
 
 impl Journaled {
     pub(super) fn new(node: &Arc<Node>) -> Self {
-        Self { node: Arc::clone(node), run: random_u64(), round: Mutex::default() }
+        Self {
+            node: Arc::clone(node),
+            run: random_u64(),
+            round: Mutex::default(),
+            history: History::read(&node.settings.dir()).into(),
+        }
+    }
+
+    pub(super) fn relation(&self, segment: &Segment) -> Relation {
+        // The release that wrote version 1 kept no history.
+        let position = segment.fingerprint().and(Position::decode(&segment.position).ok());
+        position.map_or(Relation::Unknown, |position| self.history.lock().relation(position))
     }
 
     /// Returns at the cut of a snapshot, with its time, its position and its file.
@@ -84,7 +97,9 @@ impl Journaled {
             .recv()
             .map_err(|gone| file.read(&mut []).err().unwrap_or(io::Error::other(gone)))?;
         *self.round.lock() = Round::default();
-        Ok((time, Position { run: self.run, offset, digests: 0 }.encode(), Box::new(file)))
+        let position = Position { run: self.run, offset, digests: 0 };
+        self.history.lock().note(position)?;
+        Ok((time, position.encode(), Box::new(file)))
     }
 
     pub(super) fn changes(&self, position: &[u8]) -> Result<Changes, Error> {
@@ -107,12 +122,14 @@ impl Journaled {
             offset: from.offset + bytes.len() as u64,
             digests: from.digests + digests.len() as u64,
             ..from
-        }
-        .encode();
+        };
+        // The tap gives its records only once, so no second try could have them.
+        self.history.lock().note(position).map_err(|error| Error::Gap(error.to_string()))?;
         let records = Records { offset: from.offset, digests, bytes: &bytes }.encode();
         Ok(Changes {
             records,
-            position,
+            position: position.encode(),
+            fingerprint: Vec::new(),
             time: Some(time),
             token: self.node.replica.engine.keyspace().locks().token(),
         })

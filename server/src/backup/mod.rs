@@ -1,9 +1,12 @@
 //! Continuous backups: connects `holdfast-backup` with the cluster's logs or the server's journal.
 
 mod format;
+mod history;
 mod journal;
 mod restore;
+mod state;
 mod upload;
 
 pub use restore::{run, verify};
-pub use upload::{State, check, finish, start, state};
+pub use state::{State, state};
+pub use upload::{archive, check, finish, start};

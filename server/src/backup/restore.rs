@@ -1,4 +1,4 @@
-//! `--restore URL`, `--verify-backup` and `--list-backups`.
+//! `--restore URL`, `--verify-backup`, `--list-backups` and `--retire-branch`.
 //!
 //! Invariant: nothing is written before every object has been read and applied.
 
@@ -7,13 +7,13 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_backup::{Archive, Restore, Time};
+use holdfast_backup::{Archive, Restore, Store, Time};
 use holdfast_cluster::Surroundings;
 use holdfast_cluster::archive::Replay;
 use holdfast_cluster::groups::Machine;
 use holdfast_cluster::machine::digest::Digest;
 use holdfast_cluster::membership::disaster::TOKEN_GAP;
-use holdfast_config::{BackupTask, Config, Request};
+use holdfast_config::{BackupTask, Config, Request, Target};
 use holdfast_engine::dump::Sink;
 use holdfast_engine::dump::journal::Reader;
 use holdfast_engine::dump::record::Detail;
@@ -25,9 +25,10 @@ use holdfast_store::claim::Claims;
 use holdfast_store::files;
 use holdfast_store::journal::{self, Player};
 use holdfast_store::rdb::{self, Expired, Joined, ReadOptions};
+use parking_lot::Mutex;
 
 use super::format::{About, Origin, Position, Records};
-use super::upload::archive;
+use super::upload::{key, location};
 use crate::lifecycle::{node_with_seed, profile, recovery};
 use crate::node::Node;
 use crate::route::groups::Server;
@@ -44,34 +45,76 @@ type Done<T> = Result<T, Box<dyn std::error::Error>>;
 /// # Errors
 /// Such a text, which names the cause.
 pub fn run(config: Config, url: &str, task: &BackupTask) -> Result<String, String> {
-    let archive = archive(config.settings(), url).map_err(|error| error.to_string())?;
-    let time = |text: &Option<String>| {
-        text.as_deref().map(str::parse::<Time>).transpose().map_err(|error| error.to_string())
+    let settings = config.settings();
+    let archive = Store::retrying_at(&location(settings, url), tell_retry)
+        .and_then(|store| Ok(Archive::new(store, key(settings)?)))
+        .map_err(|error| error.to_string())?;
+    let chosen = |Target { until, branch }: &Target| -> Done<_> {
+        let until = until.as_deref().map(str::parse::<Time>).transpose()?;
+        Ok((archive.choose(*branch)?, until))
     };
+    let failed = |error| format!("{url} cannot be restored: {error}");
     match task {
         BackupTask::List => {
             list(&archive).map_err(|error| format!("{url} cannot be listed: {error}"))
         }
-        BackupTask::Verify(until) => verify(&archive, time(until)?)
-            .map_err(|error| format!("{url} cannot be restored: {error}")),
-        BackupTask::Restore(until) => restore(&archive, time(until)?, &*recovery::vacant(config)?)
-            .map_err(|error| format!("{url} cannot be restored: {error}")),
+        BackupTask::Verify(target) => {
+            chosen(target).and_then(|(branch, until)| verify(&branch, until)).map_err(failed)
+        }
+        BackupTask::Restore(target) => {
+            let node = recovery::vacant(config)?;
+            chosen(target)
+                .and_then(|(branch, until)| restore(&branch, until, &node))
+                .map_err(failed)
+        }
+        BackupTask::Retire(number) => match archive.retire(*number) {
+            Ok(()) => Ok(format!(
+                "branch {number} is retired, unless its writer still runs. --branch {number} restores it until \
+                 backup-retention has passed"
+            )),
+            Err(error) => Err(format!("no branch of {url} is retired: {error}")),
+        },
+    }
+}
+
+fn tell_retry(why: &str) {
+    static TOLD: Mutex<Option<Instant>> = Mutex::new(None);
+    let mut told = TOLD.lock();
+    if told.is_none_or(|at| at.elapsed() > TELL_EVERY) {
+        *told = Some(Instant::now());
+        let _ = writeln!(io::stderr(), "the store fails, and is asked again: {why}");
     }
 }
 
 fn list(archive: &Archive) -> Done<String> {
-    let lines: Vec<_> = archive
-        .ranges()?
-        .iter()
-        .map(|of| format!("{} to {}, snapshots: {}", of.from, of.until, of.snapshots))
-        .collect();
-    // Says why, if there are none or the end is missing.
-    let warning = archive.restore(None).err();
-    match warning {
-        Some(error) if lines.is_empty() => Err(error.into()),
-        _ => Ok(lines.join("\n")
-            + &warning.map_or(String::new(), |error| format!("\nwarning: {error}"))),
+    let (forks, mut lines) = (archive.forks()?, Vec::new());
+    if forks.is_empty() {
+        lines = lines_of(archive)?;
     }
+    for branch in forks {
+        lines.push(branch.to_string());
+        let own =
+            lines_of(&branch.archive).unwrap_or_else(|error| vec![format!("warning: {error}")]);
+        lines.extend(own.iter().map(|line| format!("  {line}")));
+    }
+    Ok(lines.join("\n"))
+}
+
+/// The ranges of one branch, and then its flushes.
+fn lines_of(archive: &Archive) -> Done<Vec<String>> {
+    // Says why, if there are none or the end is missing.
+    let (ranges, warning) = (archive.ranges()?, archive.restore(None).err());
+    if ranges.is_empty() {
+        return Err(warning.map_or("no snapshot is whole: see --verify-backup".into(), Into::into));
+    }
+    let flushes = archive.flushes()?.into_iter().filter_map(|flush| {
+        let until = ranges.iter().rfind(|range| range.from < flush.time)?.until.min(flush.before());
+        Some(format!("{flush}: the last moment before it is --until {until}"))
+    });
+    let lines = ranges
+        .iter()
+        .map(|range| format!("{} to {}, snapshots: {}", range.from, range.until, range.snapshots));
+    Ok(lines.chain(flushes).chain(warning.map(|error| format!("warning: {error}"))).collect())
 }
 
 /// Restores in memory, and compares the digests. Returns a text for the operator.

@@ -1,38 +1,42 @@
-//! Runs the writer of the backup on a thread of its own, and tells how far it is.
+//! Runs the writer of the backup on a thread of its own.
 
 use std::io::{self, Read};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use holdfast_backup::{
-    Archive, Changes, Error, Key, Location, Schedule, Snapshot, Source, Store, Time, Turn, back_up,
+    Archive, Changes, Error, Flush, Key, Location, Relation, Schedule, Segment, Snapshot, Source,
+    Store, Time, Turn, back_up,
 };
 use holdfast_cluster::Cluster;
-use holdfast_cluster::archive::{Collected, Halt, Snapshots};
+use holdfast_cluster::archive::{Collected, Halt, Snapshots, is_own};
 use holdfast_config::Settings;
 use holdfast_config::settings::path;
 use tokio::runtime::Handle;
 
 use super::format::{About, Origin};
 use super::journal::{self, Journaled};
+use super::state::{NO_JOURNAL, State, state};
 use crate::lifecycle::profile;
 use crate::node::Node;
+use crate::observe::panics;
 
 /// A journal's records are fetched early once they take this much memory.
 const PRESSING_LEN: usize = 8 << 20;
 /// How long the end of a server waits for its last records.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 const START_RETRY: Duration = Duration::from_secs(10);
-const NO_JOURNAL: &str =
-    "'backup-url' needs 'appendonly yes' or 'raft yes', whose records it uploads";
+/// The version of the protocol whose members read segments of version 2.
+const LINEAGE_SINCE: u8 = 3;
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-fn location(settings: &Settings, url: &str) -> Location {
+pub(super) fn location(settings: &Settings, url: &str) -> Location {
     Location {
         url: url.to_owned(),
         endpoint: text(&settings.backup_endpoint()),
@@ -40,7 +44,7 @@ fn location(settings: &Settings, url: &str) -> Location {
     }
 }
 
-fn key(settings: &Settings) -> Result<Option<Key>, Error> {
+pub(super) fn key(settings: &Settings) -> Result<Option<Key>, Error> {
     Some(settings.backup_key_file())
         .filter(|name| !name.is_empty())
         .map(|name| Key::read(&path(&name)))
@@ -48,7 +52,10 @@ fn key(settings: &Settings) -> Result<Option<Key>, Error> {
 }
 
 /// The backup at a URL, with the other directives of these settings.
-pub(super) fn archive(settings: &Settings, url: &str) -> Result<Archive, Error> {
+///
+/// # Errors
+/// If a directive is wrong, or the key cannot be read.
+pub fn archive(settings: &Settings, url: &str) -> Result<Archive, Error> {
     Ok(Archive::new(Store::at(&location(settings, url))?, key(settings)?))
 }
 
@@ -61,34 +68,9 @@ pub fn check(settings: &Settings) -> Result<(), String> {
         "" => Ok(()),
         _ if !settings.raft() && !settings.appendonly() => Err(NO_JOURNAL.to_owned()),
         url => key(settings)
-            .and_then(|_| location(settings, url).check())
+            .and_then(|_| Store::check(&location(settings, url)))
             .map_err(|error| error.to_string()),
     }
-}
-
-/// What INFO, the metrics and the console show.
-#[derive(Debug)]
-pub struct State {
-    /// `backup-url`
-    pub url: String,
-    /// The time since the moment up to which the backup is complete; `None` if this node knows of none.
-    pub age_s: Option<f64>,
-    /// Only the node that writes the backup knows it.
-    pub error: Option<String>,
-}
-
-/// `None` without `backup-url`.
-pub fn state(node: &Node) -> Option<State> {
-    let url = Some(text(&node.settings.backup_url())).filter(|url| !url.is_empty())?;
-    let age_s = Some(node.backed_up_ms().load(Relaxed))
-        .filter(|ms| *ms > 0)
-        .map(|ms| (node.running_time().0 - ms).max(0) as f64 / 1000.0);
-    let lacks_journal = !node.settings.raft() && !node.settings.appendonly();
-    Some(State {
-        url,
-        age_s,
-        error: lacks_journal.then(|| NO_JOURNAL.to_owned()).or_else(|| node.backup.status.error()),
-    })
 }
 
 /// Begins to back up, if there is a `backup-url`.
@@ -97,8 +79,13 @@ pub fn start(node: &Arc<Node>) {
     let (node, runtime) = (Arc::clone(node), Handle::current());
     std::thread::spawn(move || {
         loop {
-            let Err(error) = write(&node, &url, &runtime);
-            tracing::error!("the backup cannot begin: {error}");
+            let why = match catch_unwind(AssertUnwindSafe(|| write(&node, &url, &runtime))) {
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => panics::last().unwrap_or_default(),
+            };
+            node.backup.status.note_stopped(Error::Refused(format!(
+                "the writer has stopped, and will begin again: {why}"
+            )));
             std::thread::sleep(START_RETRY);
         }
     });
@@ -120,8 +107,12 @@ pub async fn finish(node: &Node) {
     let (now, began) = (node.running_time(), Instant::now());
     node.backup.is_ending.store(true, Relaxed);
     let writes = || {
-        state(node).is_some_and(|of| of.error.is_none())
-            && node.replica.raft().is_none_or(|raft| raft.leads() && raft.has_quorum())
+        !node.settings.backup_url().is_empty()
+            && !node.backup.status.is_stalled()
+            && node
+                .replica
+                .raft()
+                .map_or(node.settings.appendonly(), |raft| raft.leads() && raft.has_quorum())
     };
     while writes() && node.backed_up_ms().load(Relaxed) <= now.0 && began.elapsed() < FINISH_TIMEOUT
     {
@@ -174,6 +165,34 @@ impl Source for Server<'_> {
         }
     }
 
+    fn name(&self) -> String {
+        let (settings, host) = (&self.node.settings, holdfast_os::host_name());
+        let port = if settings.port() == 0 { settings.tls_port() } else { settings.port() };
+        format!("{host}:{port} in {}", settings.dir().display())
+    }
+
+    fn is_upgraded(&self) -> bool {
+        self.node.replica.raft().is_none_or(|raft| raft.applied().protocol() >= LINEAGE_SINCE)
+    }
+
+    fn flushes(&self) -> Vec<Flush> {
+        self.node.backup.flushes()
+    }
+
+    fn relation(&self, segment: &Segment) -> Result<Relation, Error> {
+        let fingerprint = segment.fingerprint().unwrap_or_default();
+        Ok(match &self.feed {
+            Feed::Cluster(cluster, runtime) => {
+                match runtime.block_on(is_own(cluster, &segment.position, fingerprint))? {
+                    Some(true) => Relation::Own,
+                    Some(false) => Relation::Foreign,
+                    None => Relation::Unknown,
+                }
+            }
+            Feed::Journal(journal, _) => journal.relation(segment),
+        })
+    }
+
     fn schedule(&self) -> Schedule {
         let settings = &self.node.settings;
         let [lag, interval, retention] =
@@ -196,7 +215,7 @@ impl Source for Server<'_> {
     }
 
     fn snapshot(&self) -> Result<Snapshot, Error> {
-        let (origin, time, position, files) = match &self.feed {
+        let (origin, time, position, fingerprint, files) = match &self.feed {
             Feed::Cluster(cluster, runtime) => {
                 let all = Arc::new(runtime.block_on(cluster.snapshots())?);
                 let file = |nth| {
@@ -211,35 +230,43 @@ impl Source for Server<'_> {
                     Origin::Cluster,
                     all.time,
                     all.position.clone(),
+                    all.fingerprint.clone(),
                     (0..all.count()).map(file).collect(),
                 )
             }
-            Feed::Journal(journal, _) => journal
-                .snapshot()
-                .map(|(time, position, file)| (Origin::Journal, time, position, vec![file]))?,
+            Feed::Journal(journal, _) => journal.snapshot().map(|(time, position, file)| {
+                (Origin::Journal, time, position, Vec::new(), vec![file])
+            })?,
         };
         let about = About {
             origin,
             databases: self.node.replica.engine.keyspace().databases(),
             hash_seed: self.node.hash_seed,
         };
-        Ok(Snapshot { time: Time(time.0), position, about: about.encode(), files })
+        Ok(Snapshot { time: Time(time.0), position, fingerprint, about: about.encode(), files })
     }
 
-    fn changes(&self, position: &[u8]) -> Result<Changes, Error> {
+    fn changes(&self, after: &Segment) -> Result<Changes, Error> {
+        let (position, fingerprint) = (&after.position, after.fingerprint().unwrap_or_default());
         match &self.feed {
-            Feed::Cluster(cluster, runtime) => match runtime.block_on(cluster.collect(position)) {
-                Ok(Collected { records, position, time, token }) => {
-                    Ok(Changes { records, position, time: time.map(|time| Time(time.0)), token })
+            Feed::Cluster(cluster, runtime) => {
+                match runtime.block_on(cluster.collect(position, fingerprint)) {
+                    Ok(Collected { records, position, fingerprint, time, token }) => Ok(Changes {
+                        records,
+                        position,
+                        fingerprint,
+                        time: time.map(|time| Time(time.0)),
+                        token,
+                    }),
+                    Err(Halt::Unavailable(error)) => Err(error.into()),
+                    Err(Halt::Gap(why)) => Err(Error::Gap(why)),
                 }
-                Err(Halt::Unavailable(error)) => Err(error.into()),
-                Err(Halt::Gap(why)) => Err(Error::Gap(why)),
-            },
+            }
             Feed::Journal(journal, _) => journal.changes(position),
         }
     }
 
-    fn note_backed_up(&self, time: Time) {
-        self.node.backed_up_ms().fetch_max(time.0, Relaxed);
+    fn note_backed_up(&self, time: Option<Time>) {
+        self.node.backed_up_ms().store(time.map_or(-1, |time| time.0), Relaxed);
     }
 }

@@ -2,7 +2,22 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64};
 
-use holdfast_backup::Status;
+use holdfast_backup::{Flush, Status};
+use parking_lot::Mutex;
+
+/// This many flushes are remembered, for the time until the store has them.
+const FLUSHES_MAX: usize = 64;
+/// Of the flushes of one database within this time, only the first is noted. Test suites send thousands.
+const FLUSH_GAP_MS: i64 = 1000;
+
+/// What the node that writes the backup tells the others.
+#[derive(Debug, Clone, Default)]
+pub struct Report {
+    /// The branch that it writes.
+    pub branch: Option<u32>,
+    /// What goes wrong.
+    pub error: Option<String>,
+}
 
 /// One for each process.
 #[derive(Debug, Default)]
@@ -13,4 +28,35 @@ pub struct Backup {
     pub is_ending: AtomicBool,
     /// Of a server without Raft.
     pub(super) backed_up_ms: AtomicI64,
+    /// The last answer of the leader of group 0.
+    pub of_leader: Mutex<Report>,
+    /// Every member keeps them, because it may be the next to write the backup.
+    flushes: Mutex<Vec<Flush>>,
+}
+
+impl Backup {
+    /// This node's own report.
+    pub fn report(&self) -> Report {
+        Report { branch: self.status.branch(), error: self.status.error() }
+    }
+
+    /// Remembers a flush. `false` if it follows another one too closely, or is applied a second time.
+    pub fn note_flush(&self, flush: Flush) -> bool {
+        let mut all = self.flushes.lock();
+        if all.iter().any(|known| {
+            known.db == flush.db && (0..FLUSH_GAP_MS).contains(&(flush.time.0 - known.time.0))
+        }) {
+            return false;
+        }
+        if all.len() == FLUSHES_MAX {
+            all.remove(0);
+        }
+        all.push(flush);
+        true
+    }
+
+    /// The latest flushes.
+    pub fn flushes(&self) -> Vec<Flush> {
+        self.flushes.lock().clone()
+    }
 }

@@ -68,6 +68,7 @@ pub fn start(config: &Config) -> io::Result<()> {
     config.on_change(&["loglevel"], move |settings| {
         handle.reload(filter_of(settings)).map_err(|error| error.to_string())
     });
+    super::panics::watch();
     announce(config);
     Ok(())
 }

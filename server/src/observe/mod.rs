@@ -7,7 +7,7 @@
 //! - [`usage`], `hot_keys`, [`heaviest`]: time and bytes by slot and by key; `system`: in all.
 //! - [`errors`]: error replies by code. [`lock_events`], [`elections`]: what the console shows.
 //! - [`logging`]: the log, and `syslog`; [`supervise`]: notifying the service manager that the server
-//!   is ready; [`daemon`]: going to the background.
+//!   is ready; [`daemon`]: going to the background; [`panics`]: tasks that have died.
 //!
 //! Invariant: nothing here influences commands. A reset, a full ring or a lost sample changes only
 //! reports such as INFO, SLOWLOG and LATENCY.
@@ -22,6 +22,7 @@ pub(crate) mod hot_keys;
 pub mod latency;
 pub mod lock_events;
 pub mod logging;
+pub mod panics;
 pub mod redact;
 pub mod slowlog;
 pub mod stats;

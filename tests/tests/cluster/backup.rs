@@ -3,7 +3,10 @@
 #![allow(clippy::unwrap_used)]
 
 mod continuous;
+mod forks;
+mod mock_s3;
 mod s3;
+mod stores;
 
 use std::path::Path;
 use std::process::{Command, Output};

@@ -14,7 +14,7 @@ use holdfast_raft::types::{Entry, GroupId};
 use holdfast_raft::wire::entry_len;
 use tokio::time::timeout;
 
-use super::format::{Entries, Progress, Round};
+use super::format::{Entries, Fingerprint, Progress, Round};
 use crate::entry::codec::{Wire, wire_struct};
 use crate::groups::message::Message;
 use crate::groups::table::Cluster;
@@ -36,6 +36,8 @@ pub struct Collected {
     pub records: Vec<u8>,
     /// For the next call, on any node.
     pub position: Vec<u8>,
+    /// Also for that call, and for [`is_own`](super::is_own).
+    pub fingerprint: Vec<u8>,
     /// They include each write that was acknowledged before this time. `None` if more must follow.
     pub time: Option<UnixMillis>,
     /// The greatest fencing token so far.
@@ -59,10 +61,10 @@ impl From<io::Error> for Halt {
 
 /// How far a group is.
 #[derive(Debug, Clone, Copy)]
-struct Head {
-    next: u64,
+pub(super) struct Head {
+    pub(super) next: u64,
     slots: SlotRange,
-    era: u64,
+    pub(super) era: u64,
     token: u64,
 }
 
@@ -76,10 +78,13 @@ impl Cluster {
     pub fn collect<'a>(
         self: &'a Arc<Self>,
         position: &'a [u8],
+        fingerprint: &'a [u8],
     ) -> BoxFuture<'a, Result<Collected, Halt>> {
         Box::pin(async move {
             let mut progress =
                 Progress::decoded(position).map_err(|error| Halt::Gap(error.to_string()))?;
+            let mut fingerprint =
+                Fingerprint::of(fingerprint).map_err(|error| Halt::Gap(error.to_string()))?;
             // Also in the middle of a round, because it finds the gaps.
             let new = self.begin_round(&mut progress).await?;
             let (round, mut entries, mut len) =
@@ -116,7 +121,14 @@ impl Cluster {
             }
             let mut records = Vec::with_capacity(len + len / 8);
             entries.put(&mut records);
-            Ok(Collected { records, position: progress.encoded().into(), time, token })
+            entries.groups.iter().for_each(|(group, more)| fingerprint.extend(*group, more));
+            Ok(Collected {
+                records,
+                position: progress.encoded().into(),
+                fingerprint: fingerprint.encoded().into(),
+                time,
+                token,
+            })
         })
     }
 
@@ -157,7 +169,10 @@ impl Cluster {
         })
     }
 
-    async fn heads(self: &Arc<Self>, progress: &Progress) -> io::Result<BTreeMap<GroupId, Head>> {
+    pub(super) async fn heads(
+        self: &Arc<Self>,
+        progress: &Progress,
+    ) -> io::Result<BTreeMap<GroupId, Head>> {
         let map = self.look();
         let views: Vec<_> = map
             .all()
@@ -184,7 +199,7 @@ impl Cluster {
     }
 
     /// At least the first of these entries, from any member that has it.
-    async fn entries(
+    pub(super) async fn entries(
         self: &Arc<Self>,
         group: GroupId,
         range: Range<u64>,

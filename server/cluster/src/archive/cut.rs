@@ -56,11 +56,13 @@ pub(super) struct Window {
     pub(super) next: u64,
     /// The number of records up to there.
     pub(super) records: u64,
+    /// The index and the term of the last entry that was read, even if the snapshot has it.
+    pub(super) last_read: Option<(u64, u64)>,
 }
 
 impl Default for Window {
     fn default() -> Self {
-        Self { entries: VecDeque::new(), next: FIRST_ENTRY.index + 1, records: 0 }
+        Self { entries: VecDeque::new(), next: FIRST_ENTRY.index + 1, records: 0, last_read: None }
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::types::{Entry, GroupId};
 use holdfast_raft::wire::{self, Malformed, Reader};
+use openraft::EntryPayload;
 
 use crate::entry::codec::{Wire, wire_struct};
 
@@ -45,6 +46,50 @@ pub(super) struct Entries {
     pub(super) settled: Option<Indexes>,
 }
 
+/// The checksum of one entry.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Anchor {
+    pub(super) index: u64,
+    sum: u32,
+}
+
+impl Anchor {
+    pub(super) fn of(entry: &Entry) -> Self {
+        let mut sum = crc32fast::Hasher::new();
+        sum.update(&entry.log_id.leader_id.term.to_le_bytes());
+        match &entry.payload {
+            EntryPayload::Normal(batch) => sum.update(&batch.0),
+            _ => sum.update(&entry.encoded()),
+        }
+        Self { index: entry.log_id.index, sum: sum.finalize() }
+    }
+}
+
+/// For each group its last batch, which has a time, and its last entry if that is another one.
+#[derive(Debug, Default)]
+pub(super) struct Fingerprint {
+    pub(super) groups: BTreeMap<GroupId, Vec<Anchor>>,
+}
+
+impl Fingerprint {
+    /// A segment of version 1 has no bytes for it.
+    pub(super) fn of(bytes: &[u8]) -> Result<Self, Malformed> {
+        if bytes.is_empty() { Ok(Self::default()) } else { Self::decoded(bytes) }
+    }
+
+    pub(super) fn extend(&mut self, group: GroupId, entries: &[Entry]) {
+        let is_batch = |entry: &&Entry| matches!(entry.payload, EntryPayload::Normal(_));
+        let anchors = self.groups.entry(group).or_default();
+        let batch = entries.iter().rfind(is_batch).map(Anchor::of).or(anchors.first().copied());
+        *anchors = batch
+            .into_iter()
+            .chain(entries.last().filter(|last| !is_batch(last)).map(Anchor::of))
+            .collect();
+    }
+}
+
+wire_struct!(Anchor: index, sum);
+wire_struct!(Fingerprint: groups);
 wire_struct!(Progress: fetched, ended, eras, settled, round);
 wire_struct!(Round: time, settled, until, emptied, token);
 wire_struct!(Entries: groups, settled);

@@ -6,9 +6,11 @@
 mod collect;
 mod cut;
 mod format;
+mod history;
 mod replay;
 mod snapshots;
 
 pub use collect::{Collected, Halt};
+pub use history::is_own;
 pub use replay::Replay;
 pub use snapshots::Snapshots;

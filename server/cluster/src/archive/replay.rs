@@ -107,6 +107,18 @@ impl<'a> Replay<'a> {
                         window.next
                     )));
                 }
+                let (index, term) = (entry.log_id.index, entry.log_id.leader_id.term);
+                // Writers of version 1 went on after the segments of a copy, whose records would void theirs.
+                if window
+                    .last_read
+                    .replace((index, term))
+                    .is_some_and(|(last_index, last_term)| index <= last_index || term < last_term)
+                {
+                    return Err(io::Error::other(format!(
+                        "entry {index} of group {group} does not continue the one before it: a copy of the cluster \
+                         has written here, too. Choose an earlier moment with --until"
+                    )));
+                }
                 // The snapshot has the earlier ones.
                 if entry.log_id.index == window.next {
                     window.push(group, entry)?;

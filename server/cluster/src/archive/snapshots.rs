@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::format::Progress;
+use super::history::fingerprint_at;
 use crate::entry::codec::Wire;
 use crate::groups::message::Message;
 use crate::groups::table::{Cluster, locked};
@@ -33,6 +34,8 @@ pub struct Snapshots {
     pub time: UnixMillis,
     /// For [`Cluster::collect`], and for a restore.
     pub position: Vec<u8>,
+    /// It goes with the position.
+    pub fingerprint: Vec<u8>,
     cluster: Arc<Cluster>,
     id: u64,
     begun: Vec<Begun>,
@@ -75,6 +78,8 @@ impl Cluster {
             begun.sort_by_key(|of| of.group);
             ended.extend(map.all().filter(|of| of.view.slots.is_empty()).map(|of| of.view.id));
             let fetched = begun.iter().map(|of| (of.group, of.numbers.0)).collect();
+            let alive = self.keep_alive(id, &begun);
+            let fingerprint = fingerprint_at(self, &fetched).await?;
             let eras = map.all().map(|of| (of.view.id, of.view.term / ERA_TERMS)).collect();
             let position =
                 Progress { fetched, ended, eras, ..Progress::default() }.encoded().into();
@@ -82,9 +87,10 @@ impl Cluster {
             Ok(Snapshots {
                 time,
                 position,
+                fingerprint,
                 cluster: Arc::clone(self),
                 id,
-                _alive: self.keep_alive(id, &begun),
+                _alive: alive,
                 begun,
             })
         })

@@ -7,8 +7,8 @@ use holdfast_engine::Reply;
 use super::family::{Families, Sample};
 use crate::backup;
 use crate::node::{Node, steady_us};
-use crate::observe::CommandId;
 use crate::observe::histogram::Histogram;
+use crate::observe::{CommandId, panics};
 use crate::route::groups;
 use crate::route::table;
 
@@ -35,12 +35,22 @@ pub(super) fn collect(node: &Node, out: &mut Families) {
         "How far the server's clock is behind wall time",
         node.clock.wall_offset_ms() as f64 / 1000.0,
     );
+    out.counter(
+        "holdfast_panics_total",
+        "Panics of threads and tasks since the start",
+        panics::count(),
+    );
     if let Some(backup) = backup::state(node) {
         let age_s = backup.age_s.unwrap_or(node.clock.monotonic_us() as f64 / 1e6);
         out.gauge(
             "holdfast_backup_age_seconds",
-            "Time since the backup was last complete, or since the start if it never was",
+            "Time since the latest moment that can be restored, or since the start if none can",
             age_s,
+        );
+        out.gauge(
+            "holdfast_backup_failing",
+            "1 while the backup has an error, such as a fork",
+            f64::from(backup.error.is_some()),
         );
         out.gauge(
             "holdfast_backup_lag_target_seconds",

@@ -36,7 +36,7 @@ pub(super) fn assert_refused(told: &Output, why: &str) {
 }
 
 /// A time of the server's clock that is after all of this client's writes so far, and before its next ones.
-fn moment(client: &mut Client) -> String {
+pub(super) fn moment(client: &mut Client) -> String {
     const MARGIN: Duration = Duration::from_millis(300);
     std::thread::sleep(MARGIN);
     let time = client.line("TIME").texts();
@@ -52,7 +52,7 @@ fn moment(client: &mut Client) -> String {
 }
 
 /// A server on what `--restore` with these arguments writes.
-fn restored(args: &[&str]) -> Server {
+pub(super) fn restored(args: &[&str]) -> Server {
     let mut server = Server::start(Kind::Ours, &[]);
     server.kill();
     succeeded(&run(&[&["--dir", server.dir().to_str().unwrap(), "--restore"], args].concat()));
@@ -115,7 +115,7 @@ fn one_server_undoes_a_flushall_and_keeps_its_url_to_itself() {
     let mut client = copy.client();
     assert!(client.line("AUTH old").is_any_error() && client.line("AUTH new").is_ok());
     assert_eq!(client.line("GET last").text(), "words");
-    assert_eq!(succeeded(&run(&["--list-backups", &url])).lines().count(), 2);
+    assert_eq!(succeeded(&run(&["--list-backups", &url])).matches("snapshots:").count(), 2);
 }
 
 #[test]

@@ -19,13 +19,14 @@ use super::clients::{Clients, ELEMENTS, numbers};
 use super::cluster::{Counts, Nodes};
 use super::server::{BACKUP_HOLD, Process};
 use super::{count_seeds, faults};
-use crate::archive::{Collected, Halt, Replay};
+use crate::archive::{Collected, Halt, Replay, is_own};
 use crate::groups::table::{Cluster, Machine};
 use crate::state::surroundings::Surroundings;
 
 struct Chain {
     time: UnixMillis,
     position: Vec<u8>,
+    fingerprint: Vec<u8>,
     files: Vec<Vec<u8>>,
     segments: Vec<Collected>,
 }
@@ -40,27 +41,42 @@ async fn begin_chain(node: Arc<Cluster>) -> Option<Chain> {
             file.extend(piece);
         }
     }
-    Some(Chain { time: snapshots.time, position: snapshots.position, files, segments: Vec::new() })
+    Some(Chain {
+        time: snapshots.time,
+        position: snapshots.position,
+        fingerprint: snapshots.fingerprint,
+        files,
+        segments: Vec::new(),
+    })
 }
 
 /// Each step runs on another node. After `end`, it goes on until it has everything.
 async fn back_up(cluster: Arc<Nodes>, mut end: oneshot::Receiver<()>) -> Vec<Chain> {
     let (mut chains, mut position, limit) =
-        (Vec::<Chain>::new(), None::<Vec<u8>>, Duration::from_secs(3));
+        (Vec::<Chain>::new(), None::<(Vec<u8>, Vec<u8>)>, Duration::from_secs(3));
     loop {
         sleep_below(200).await;
         let is_last = end.try_recv() == Err(oneshot::error::TryRecvError::Closed);
         let Some((id, node)) = cluster.any() else { continue };
-        let (Some(from), Some(chain)) = (position.clone(), chains.last_mut()) else {
+        let (Some((from, fingerprint)), Some(chain)) = (position.clone(), chains.last_mut()) else {
             let begun =
                 timeout(limit, on(id, begin_chain(node))).await.ok().and_then(Result::ok).flatten();
-            position = begun.as_ref().map(|chain| chain.position.clone());
+            position =
+                begun.as_ref().map(|chain| (chain.position.clone(), chain.fingerprint.clone()));
             chains.extend(begun);
             continue;
         };
-        match timeout(limit, on(id, async move { node.collect(&from).await })).await {
+        let step = async move {
+            assert_ne!(
+                is_own(&node, &from, &fingerprint).await?,
+                Some(false),
+                "a fork without a copy"
+            );
+            node.collect(&from, &fingerprint).await
+        };
+        match timeout(limit, on(id, step)).await {
             Ok(Ok(Ok(collected))) => {
-                position = Some(collected.position.clone());
+                position = Some((collected.position.clone(), collected.fingerprint.clone()));
                 chain.segments.push(collected);
                 if is_last {
                     return chains;

@@ -1,0 +1,42 @@
+//! The state of the backup, which every node shows.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use crate::node::Node;
+use crate::node::backup::Report;
+
+pub(super) const NO_JOURNAL: &str =
+    "'backup-url' needs 'appendonly yes' or 'raft yes', whose records it uploads";
+/// A backup that is this much older than `backup-lag` fails, even if nobody names a cause.
+const OVERDUE_S: u64 = 30;
+
+/// What INFO, the metrics and the console show.
+#[derive(Debug)]
+pub struct State {
+    /// `backup-url`
+    pub url: String,
+    /// The time since the latest moment that can be restored; `None` if this node knows of none.
+    pub age_s: Option<f64>,
+    /// The branch that is being written.
+    pub branch: Option<u32>,
+    /// What needs the operator.
+    pub error: Option<String>,
+}
+
+/// `None` without `backup-url`.
+pub fn state(node: &Node) -> Option<State> {
+    let url = Some(node.settings.backup_url()).filter(|url| !url.is_empty())?;
+    let age_s = Some(node.backed_up_ms().load(Relaxed))
+        .filter(|ms| *ms > 0)
+        .map(|ms| (node.running_time().0 - ms).max(0) as f64 / 1000.0);
+    let Report { branch, error } = match node.replica.raft() {
+        Some(raft) if !raft.leads() => node.backup.of_leader.lock().clone(),
+        _ => node.backup.report(),
+    };
+    let lacks_journal = !node.settings.raft() && !node.settings.appendonly();
+    let overdue = age_s
+        .filter(|age_s| *age_s > (node.settings.backup_lag_s() + OVERDUE_S) as f64)
+        .map(|age_s| format!("the last {age_s:.0} s cannot be restored yet"));
+    let error = lacks_journal.then(|| NO_JOURNAL.to_owned()).or(error).or(overdue);
+    Some(State { url: String::from_utf8_lossy(&url).into_owned(), age_s, branch, error })
+}

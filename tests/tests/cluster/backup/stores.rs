@@ -1,0 +1,129 @@
+//! What S3 servers and their settings get wrong.
+
+use std::process::{Command, Output};
+
+use holdfast_tests::preload::Environment;
+use holdfast_tests::server::{Kind, Server};
+use holdfast_tests::wait::wait_until;
+
+use super::continuous::{assert_refused, moment, succeeded, wait_until_backed_up};
+use super::forks::{wait_for_error, wait_for_no_error};
+use super::mock_s3::{MockS3, Refusal, URL};
+
+/// It always has keys and an endpoint, so nothing falls back to Amazon's services.
+fn environment(store: &MockS3, more: &[(&str, &str)]) -> Environment {
+    let own = [
+        ("AWS_ACCESS_KEY_ID", "id"),
+        ("AWS_SECRET_ACCESS_KEY", "secret"),
+        ("AWS_ENDPOINT_URL_S3", &store.endpoint),
+    ];
+    own.iter().chain(more).map(|(name, value)| ((*name).into(), (*value).into())).collect()
+}
+
+fn args(store: &MockS3) -> [&str; 8] {
+    [
+        "--appendonly",
+        "yes",
+        "--backup-url",
+        URL,
+        "--backup-lag",
+        "1",
+        "--backup-endpoint",
+        &store.endpoint,
+    ]
+}
+
+fn start(store: &MockS3, variables: &[(&str, &str)]) -> Server {
+    Server::start_in(Kind::Ours, &args(store), &environment(store, variables))
+}
+
+fn run(store: &MockS3, variables: &[(&str, &str)], words: &[&str]) -> Output {
+    let mut command = Command::new(Kind::Ours.binary().unwrap());
+    command.envs(environment(store, variables)).args(args(store)).args(words).output().unwrap()
+}
+
+#[test]
+fn settings_are_trimmed_or_refused_by_name_and_the_directive_wins() {
+    let (store, other) = (MockS3::start(), MockS3::start());
+    for name in ["AWS_ACCESS_KEY_ID", "AWS_REGION", "AWS_SESSION_TOKEN"] {
+        assert_refused(&run(&store, &[(name, "a\nb")], &["--check"]), name);
+    }
+    for endpoint in ["http://127.0.0.1:99999", "http://127.0.0.1:9000x", "127.0.0.1:9000"] {
+        assert_refused(
+            &run(&store, &[], &["--backup-endpoint", endpoint, "--check"]),
+            "backup-endpoint is",
+        );
+    }
+    let server = start(
+        &store,
+        &[
+            ("AWS_ACCESS_KEY_ID", "id\n"),
+            ("AWS_REGION", "north\r\n"),
+            ("AWS_ENDPOINT_URL_S3", &other.endpoint),
+        ],
+    );
+    wait_until_backed_up(&mut server.client());
+    let first = store.state().requests[0].clone();
+    assert!(first.contains("credential=id/") && first.contains("/north/s3/"), "{first}");
+    assert!(other.state().requests.is_empty());
+}
+
+#[test]
+fn a_store_without_conditional_writes_is_named() {
+    let store = MockS3::start();
+    store.set_fault(|head| {
+        *head = head.replace("if-none-match", "ignored");
+        None
+    });
+    let server = start(&store, &[]);
+    wait_for_error(&mut server.client(), "ignores If-None-Match");
+    wait_until_backed_up(&mut server.client());
+    store.set_fault(|head| head.contains("if-none-match").then_some(Refusal::Status(501, "")));
+    wait_for_error(&mut server.client(), "needs conditional writes");
+}
+
+#[test]
+fn object_lock_gets_its_checksums_and_pruning_needs_no_bulk_deletion() {
+    const LOCKED: &str = "Content-MD5 OR x-amz-checksum- HTTP header is required for Put Object requests with Object Lock parameters";
+    let store = MockS3::start();
+    store.set_fault(|head| match head.split(' ').next() {
+        Some("put") if !head.contains("x-amz-checksum-sha256") => {
+            Some(Refusal::Status(400, LOCKED))
+        }
+        Some("delete") => Some(Refusal::Status(403, "AccessDenied")),
+        _ => None,
+    });
+    let server = start(&store, &[]);
+    assert!(server.client().line("CONFIG SET backup-interval 1 backup-retention 1").is_ok());
+    wait_for_error(&mut server.client(), "old objects are not deleted");
+    let has_first = || store.state().objects.contains_key("prefix/records/0000000001/0000000000");
+    assert!(has_first());
+    store.set_fault(|_| None);
+    wait_until("the first segment is deleted", || !has_first());
+    wait_for_no_error(&mut server.client());
+}
+
+#[test]
+fn a_silent_connection_stalls_no_upload_and_a_restore_outlasts_refusals() {
+    let store = MockS3::start();
+    let mut silence = Some(Refusal::Silence);
+    store
+        .set_fault(move |head| silence.take_if(|_| head.starts_with("put /bucket/prefix/records")));
+    let mut server = start(&store, &[]);
+    let mut client = server.client();
+    assert!(client.line("SET k v").is_ok());
+    wait_until_backed_up(&mut client);
+    // Nothing has been written since.
+    let quiet = moment(&mut client);
+    wait_until_backed_up(&mut client);
+    server.kill();
+    let mut first = None;
+    store.set_fault(move |head| {
+        let is_down = head.contains("/parts/")
+            && first.get_or_insert_with(std::time::Instant::now).elapsed().as_secs() < 6;
+        is_down.then_some(Refusal::Status(503, "SlowDown"))
+    });
+    let told = run(&store, &[], &["--verify-backup", URL, "--until", &quiet]);
+    assert!(succeeded(&told).contains("restores 1 keys"));
+    assert!(String::from_utf8_lossy(&told.stderr).contains("asked again: 503"));
+}
