@@ -1,0 +1,94 @@
+//! Asks `backup-url` whether a cluster has run here before. Empty directories do not tell: a volume may be unmounted.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
+use holdfast_backup::{Archive, Error, Key, Location, Store, Time};
+use holdfast_cluster::membership::disaster::TOKEN_GAP;
+use holdfast_config::Settings;
+use holdfast_config::settings::path;
+use holdfast_engine::keyspace::locks::TOKEN_MAX;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+/// How long a caller waits for the store, and for how long an answer is used.
+const LOOKUP_PERIOD: Duration = Duration::from_secs(5);
+
+/// The cluster or server whose backup is at `backup-url`.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Predecessor {
+    last_token: u64,
+    begins: Time,
+}
+
+impl Predecessor {
+    fn read(settings: &Settings) -> Result<Option<Self>, Error> {
+        let [url, endpoint, region] =
+            [settings.backup_url(), settings.backup_endpoint(), settings.backup_region()]
+                .map(|text| String::from_utf8_lossy(&text).into_owned());
+        let key_file = Some(settings.backup_key_file()).filter(|name| !name.is_empty());
+        let key = key_file.map(|name| Key::read(&path(&name))).transpose()?;
+        let archive = Archive::new(Store::at(&Location { url, endpoint, region })?, key);
+        let Some(range) = archive.ranges()?.pop() else { return Ok(None) };
+        let restore = archive.restore(Some(range.from))?;
+        Ok(Some(Self { last_token: restore.last_token, begins: restore.begins }))
+    }
+
+    /// A token above all of its own, and above those of earlier restores and foundings, as in a restore.
+    pub(super) fn token_floor(self, now_ms: u64) -> u64 {
+        let passed_us = now_ms.saturating_sub(self.begins.0.unsigned_abs()) * 1000;
+        self.last_token.saturating_add(TOKEN_GAP + passed_us).min(TOKEN_MAX)
+    }
+}
+
+/// The error says why the store does not tell.
+type Found = Result<Option<Predecessor>, String>;
+type Request = Shared<BoxFuture<'static, (Found, Instant)>>;
+
+/// Reads the store with one thread at a time, however often it is asked.
+#[derive(Default)]
+pub(super) struct Lookup(Mutex<Option<Request>>);
+
+impl Lookup {
+    pub(super) async fn find(&self, settings: &Arc<Settings>) -> Found {
+        if settings.backup_url().is_empty() {
+            return Ok(None);
+        }
+        let request = {
+            let mut last = self.0.lock();
+            last.take_if(|last| last.peek().is_some_and(|(_, at)| at.elapsed() > LOOKUP_PERIOD));
+            last.get_or_insert_with(|| request(Arc::clone(settings))).clone()
+        };
+        tokio::time::timeout(LOOKUP_PERIOD, request).await.map_err(|_| "it does not answer")?.0
+    }
+
+    /// Fails, with what to wait for, unless empty nodes are known to replace nothing.
+    pub(super) async fn check_absent(&self, settings: &Arc<Settings>) -> Result<(), String> {
+        match self.find(settings).await {
+            Ok(None) => Ok(()),
+            Ok(Some(_)) => Err(
+                "an operator: all nodes are empty, but backup-url has the backup of an earlier cluster. Mount \
+                 their volumes and restart them; or --restore the backup on one node; or found an empty \
+                 cluster above the old tokens with RAFT.CLUSTER INIT FORCE"
+                    .into(),
+            ),
+            Err(why) => Err(format!(
+                "the store of backup-url, which tells whether a cluster has run here before: {why}. If none \
+                 has, RAFT.CLUSTER INIT FORCE founds one now"
+            )),
+        }
+    }
+}
+
+fn request(settings: Arc<Settings>) -> Request {
+    let (send, found) = oneshot::channel();
+    // Not on the runtime, whose end would wait for a silent store.
+    std::thread::spawn(move || {
+        let read = Predecessor::read(&settings);
+        let _ = send.send(read.map_err(|error| error.to_string()));
+    });
+    let failed = |_| Err("reading it has failed; see the log".to_owned());
+    async move { (found.await.unwrap_or_else(failed), Instant::now()) }.boxed().shared()
+}
