@@ -27,9 +27,10 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_engine::effects::Effects;
 use holdfast_engine::keyspace::locks::TOKEN_MAX;
+use holdfast_engine::time::UnixMillis;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::log::LogStore;
-use holdfast_raft::peers::versions::OURS;
+use holdfast_raft::peers::versions::{EXPIRY_RECORDS_SINCE, OURS};
 use holdfast_raft::runtime::threads::{LongWork, run_copy};
 use holdfast_raft::snapshot::SnapshotFile;
 use holdfast_raft::types::{Entry, LogId, NodeId, SnapshotMeta, StoredMembership};
@@ -49,8 +50,7 @@ use limits::{Change, LimitChanges, limits_of, set_limits};
 use prefetch::{PREFETCHED, prefetch};
 use run::{GroupState, Run, reply};
 
-/// Maximum number of keys removed after an entry that advanced the time. This keeps expired keys
-/// from piling up.
+/// Maximum number of keys that a member removes by itself after an entry.
 const EXPIRE_PER_ENTRY: usize = 64;
 
 /// The replicated state: the node's engine and the position in the log.
@@ -70,6 +70,8 @@ pub struct StateMachine {
     pub(crate) shared: Shared,
     tickets: Arc<Tickets>,
     effects: Effects,
+    /// Leaders of earlier protocols have removed the keys that expired by this time without a record.
+    unrecorded_until: Option<UnixMillis>,
     /// The entries that are being applied in a row.
     work: LongWork,
     /// Asked before each entry. `None` in simulations, where nothing ends the process.
@@ -127,6 +129,7 @@ impl StateMachine {
             applied,
             snapshots,
             prepared: None,
+            unrecorded_until: None,
             log: None,
             limit_changes: LimitChanges::new(),
             replay: None,
@@ -363,18 +366,22 @@ impl StateMachine {
             place.protocol = place.protocol.max(header.protocol);
             place.last = Some(id);
         });
-        let has_time_passed = self.applied.raise_floor(floor);
+        self.applied.raise_floor(floor);
+        if header.protocol < EXPIRY_RECORDS_SINCE {
+            self.unrecorded_until = Some(floor);
+        }
+        if let Some(until) = self.unrecorded_until.filter(|_| tenure.is_none())
+            && keyspace.has_due(until)
+            && !self.applied.has_source(node)
+        {
+            // A prepared transaction runs at the time of its prepare, and needs the keys of then.
+            let until = self.applied.ledger().earliest(until);
+            keyspace.expire_due(until, EXPIRE_PER_ENTRY, &mut self.effects);
+        }
         if is_replay {
             self.effects.notices.clear();
             self.effects.garbage.clear();
             return Ok(outcomes);
-        }
-        if has_time_passed && !self.applied.has_source(&*self.node) {
-            // A prepared transaction runs at the time of its prepare, and needs the keys of then.
-            let floor = self.applied.ledger().earliest(floor);
-            if keyspace.has_due(floor) {
-                keyspace.expire_due(floor, EXPIRE_PER_ENTRY, &mut self.effects);
-            }
         }
         self.node.deliver(&mut self.effects);
         if let Some(tenure) = tenure {

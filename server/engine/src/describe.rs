@@ -4,7 +4,8 @@ use crate::command::Group;
 use crate::context::{Context, Touch};
 use crate::engine::Engine;
 use crate::host::Alone;
-use crate::keyspace::{LockMode, Plan, View, value_digest};
+use crate::keyspace::{LockMode, Plan, View};
+use crate::record::digest::value_digest;
 use crate::record::{Record, Value};
 use crate::time::{DbIndex, UnixMillis};
 

@@ -5,6 +5,7 @@
 //! the replay of a journal and a replicated log.
 
 mod apply;
+mod expire;
 mod plan;
 
 pub use apply::Unappliable;

@@ -38,6 +38,8 @@ const IDLE_ROUND: Duration = Duration::from_millis(250);
 const EMPTY_ROUND: Duration = Duration::from_millis(500);
 /// Keys to expire before other tasks get a turn.
 const EXPIRE_STEP: usize = 256;
+/// While rounds leave expired keys behind, their steps and their time grow up to this many times.
+const PRESSURE_MAX: usize = 8;
 /// Hashes whose expired fields are removed before other tasks get a turn.
 const SWEEP_STEP: usize = 32;
 /// The input buffer of a client that is idle for longer than this is released, as in Redis.
@@ -56,7 +58,7 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
     let (mut next_tidy, mut next_shrink) = (next_round + TIDY_EVERY, next_round + SHRINK_EVERY);
     let mut clock = ClockCorrection::default();
     let mut excess = Excess::default();
-    let mut next_ping = next_round;
+    let (mut next_ping, mut pressure) = (next_round, 1);
     while *shutdown.borrow_and_update() == Shutdown::No {
         tokio::select! {
             () = tokio::time::sleep_until(next_round) => {}
@@ -70,7 +72,8 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
         // The source of a replica sends a DEL for each key that expires.
         let decides = node.replica.log_time().is_none() && !node.source.is_set();
         if node.active_expire.load(Relaxed) && decides {
-            expire(&node).await;
+            let has_backlog = expire(&node, pressure).await;
+            pressure = if has_backlog { pressure + 1 } else { pressure - 1 }.clamp(1, PRESSURE_MAX);
         }
         crate::lifecycle::raft::end_if_stopped(&node);
         crate::lifecycle::saves::tick(&node);
@@ -210,25 +213,32 @@ impl ClockCorrection {
     }
 }
 
-/// Removes expired keys and fields, in each round for at most 12.5 ms times `active-expire-effort`.
-async fn expire(node: &Arc<Node>) {
-    let budget_us = 25_000 * u64::from(node.settings.active_expire_effort().clamp(1, 10)) / 2;
+/// Removes expired keys and fields, for at most 12.5 ms times `active-expire-effort` or `pressure`.
+/// Returns whether that was too short.
+async fn expire(node: &Arc<Node>, pressure: usize) -> bool {
+    let budget_us =
+        12_500 * u64::from(node.settings.active_expire_effort().clamp(1, 10)).max(pressure as u64);
     let began_us = node.clock.monotonic_us();
     let mut effects = Effects::new(deliver::wanted_events(node));
     let mut worked_us = 0;
     loop {
         if node.pause.stops_expiry(node.clock.monotonic_us()) {
-            return;
+            return false;
         }
         let step_us = node.clock.monotonic_us();
-        let more = node.replica.engine.keyspace().expire_due(node.now(), EXPIRE_STEP, &mut effects);
+        let more = node.replica.engine.keyspace().expire_due(
+            node.now(),
+            EXPIRE_STEP * pressure,
+            &mut effects,
+        );
         node.observe.stats.add(Counter::ExpiredKeys, std::mem::take(&mut effects.expired_keys));
         node.changes.fetch_add(std::mem::take(&mut effects.changes), Relaxed);
         if !effects.is_quiet() {
             deliver::deliver(node, &mut effects, None);
         }
         worked_us += node.clock.monotonic_us() - step_us;
-        if !more {
+        // A shard that a script holds is no backlog.
+        if !more || node.replica.engine.keyspace().due_shards(node.now()).is_empty() {
             break;
         }
         if node.clock.monotonic_us() - began_us > budget_us {
@@ -244,6 +254,7 @@ async fn expire(node: &Arc<Node>) {
     let threshold_ms = node.settings.latency_monitor_threshold_ms();
     let unix_s = node.clock.now_ms() / 1000;
     node.observe.latency.record(threshold_ms, "expire-cycle", unix_s, worked_us / 1000);
+    node.clock.monotonic_us() - began_us > budget_us
 }
 
 /// Removes expired fields from hashes that no command writes to, until `end_us` at most. Returns

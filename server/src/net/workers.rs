@@ -11,6 +11,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Waker;
 use std::time::Duration;
 
+use holdfast_cluster::threads;
+use holdfast_engine::keyspace::stalls;
 use holdfast_store::journal::Relay;
 use tokio::runtime::{Builder, Handle, Runtime};
 
@@ -69,9 +71,12 @@ impl Runtimes {
     /// # Errors
     /// If a thread cannot be started.
     pub fn start(count: usize, together: bool) -> io::Result<Self> {
+        stalls::set_runner(|work| threads::run_long(work));
         let used = Arc::new(AtomicUsize::new(1));
         if together {
-            return Ok(Self { all: vec![runtime(count).build()?], used });
+            let workers = runtime(count).build()?;
+            threads::start_liveness(workers.handle().clone())?;
+            return Ok(Self { all: vec![workers], used });
         }
         let all = (0..count.max(1)).map(|_| runtime(1).build()).collect::<io::Result<_>>()?;
         Ok(Self { all, used })

@@ -15,6 +15,7 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::effects::{Effects, Straying, Wait};
 use holdfast_engine::handler::{Command, Handler, Spread};
 use holdfast_engine::keyspace::DbSize;
+use holdfast_engine::keyspace::Lookups;
 use holdfast_engine::keyspace::locks::LockCounts;
 use holdfast_engine::script::Sha;
 use holdfast_engine::slots::SlotRange;
@@ -169,17 +170,17 @@ impl Machine for Server {
         (self.start_tasks)(raft);
     }
 
-    fn read(&self, raft: &RaftNode, decoder: &Decoder<'_>, now: UnixMillis) -> (Outcome, bool) {
+    fn read(&self, raft: &RaftNode, decoder: &Decoder<'_>, now: UnixMillis) -> (Outcome, Lookups) {
         let (member, args) = (member_of(raft), &decoder.args[..]);
         let (node, Ok(entry)) = (&member.node, table().resolve(args)) else {
-            return (CommandError::from(Refusal::NoQuorum).into(), false);
+            return (CommandError::from(Refusal::NoQuorum).into(), Lookups::default());
         };
         if cluster::lacks_script(node, entry, args) {
             // Each group has a cache of its own.
             match Sha::parse(args[1]).and_then(|sha| self.home.replica.engine.scripts().find(&sha))
             {
                 Some(script) => node.replica.engine.remember_script(&script.body),
-                None => return (Outcome::Bounced(Bounce::Moved), false),
+                None => return (Outcome::Bounced(Bounce::Moved), Lookups::default()),
             }
         }
         let caller = decoder
@@ -195,10 +196,10 @@ impl Machine for Server {
         let read = node.replica.engine.run(entry.row, args, context, &live, &mut effects);
         let took_us = node.clock.monotonic_us().saturating_sub(began_us);
         if effects.straying == Straying::Happened {
-            return (Outcome::Bounced(Bounce::Strayed), false);
+            return (Outcome::Bounced(Bounce::Strayed), Lookups::default());
         }
         if let Some(wait) = effects.wait.take() {
-            return (Outcome::Wait(wait), read.lookups.overdue);
+            return (Outcome::Wait(wait), read.lookups);
         }
         if decoder.touch == Touch::Counts && read.lookups.hits > 0 {
             super::memory::uses::note(node, decoder.db, entry.row, args);
@@ -210,7 +211,7 @@ impl Machine for Server {
             deliver::deliver(node, &mut effects, None);
         }
         let (hits, misses) = (read.lookups.hits, read.lookups.misses);
-        (Outcome::Reply { reply: read.reply, hits, misses, took_us }, read.lookups.overdue)
+        (Outcome::Reply { reply: read.reply, hits, misses, took_us }, read.lookups)
     }
 
     fn wait_of_reader(&self, args: Args<'_>, now: UnixMillis) -> Option<Wait> {

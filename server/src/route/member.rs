@@ -229,6 +229,10 @@ impl Surroundings for Member {
         &HSWEEP
     }
 
+    fn is_paused(&self) -> bool {
+        self.node.pause.stops_expiry(self.node.clock.monotonic_us())
+    }
+
     fn has_source(&self) -> bool {
         // The setting is that of group 0, which may be replaying entries from before a split.
         !self.engine().keyspace().is_partial() && !self.node.settings.replicaof_state().is_empty()

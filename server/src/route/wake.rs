@@ -319,7 +319,9 @@ impl Blocked {
             }
             return true;
         }
-        let context = context::new(waiter.db, node.now(), waiter.touch);
+        let now =
+            node.replica.log_time().map_or_else(|| node.now(), |applied| applied.settled_time());
+        let context = context::new(waiter.db, now, waiter.touch);
         let began_us = node.clock.monotonic_us();
         let is_lock = waiter.row.group == Group::Lock;
         let live = Live::new(node).next_in_queue();

@@ -84,7 +84,7 @@ async fn answer(node: &Arc<RaftNode>, request: Request) -> Response {
             node.reports().map_or(Response::Refused(Refusal::NotLeader), Response::Members)
         }
         Request::Runs(ticket) => {
-            let runs = node.applied().gate.tenure().is_some_and(|tenure| tenure.runs(ticket));
+            let runs = node.applied().gate.runs(ticket);
             Response::Counts(vec![runs.into()])
         }
         Request::Snapshot { next_min, offset } => {

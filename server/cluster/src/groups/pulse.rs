@@ -72,7 +72,7 @@ impl Cluster {
     fn pulses_to(&self, node: NodeId) -> watch::Sender<Pulse> {
         let (home, (sender, mut pulses)) =
             (Arc::clone(&self.home), watch::channel(Pulse::default()));
-        tasks::spawn(async move {
+        tasks::spawn_urgent(async move {
             while pulses.changed().await.is_ok() {
                 if let Err(error) = send_pulses(&home, node, &mut pulses).await {
                     tracing::debug!("no pulse reaches node {node}: {error}");

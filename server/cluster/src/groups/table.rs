@@ -9,6 +9,7 @@ use futures_util::future::BoxFuture;
 use holdfast_engine::command::Args;
 use holdfast_engine::effects::Wait;
 use holdfast_engine::handler::Command;
+use holdfast_engine::keyspace::Lookups;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::{CommandError, Reply};
@@ -52,8 +53,8 @@ pub trait Machine: Send + Sync {
     fn started(&self, raft: &Arc<RaftNode>);
 
     /// Runs the command that `decoder` has just read, on a replica's data at the time `now`. Also
-    /// returns whether it has met an expired key.
-    fn read(&self, raft: &RaftNode, decoder: &Decoder<'_>, now: UnixMillis) -> (Outcome, bool);
+    /// returns what its look-ups have met.
+    fn read(&self, raft: &RaftNode, decoder: &Decoder<'_>, now: UnixMillis) -> (Outcome, Lookups);
 
     /// Whether a command waits if it finds nothing.
     fn blocks(&self, row: &Command, args: Args<'_>) -> bool;
@@ -188,7 +189,7 @@ impl Cluster {
             groups.open_replicas().await?;
             tasks::spawn(Arc::clone(&groups).follow());
             tasks::spawn(Arc::clone(&groups).track());
-            tasks::spawn(Arc::clone(&groups).pulse());
+            tasks::spawn_urgent(Arc::clone(&groups).pulse());
             tasks::spawn(Arc::clone(&groups).repair());
             Ok(groups)
         })

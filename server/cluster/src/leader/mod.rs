@@ -12,4 +12,6 @@
 
 pub(crate) mod braking;
 pub(crate) mod digests;
+pub(crate) mod expiry;
+mod parking;
 mod submit;

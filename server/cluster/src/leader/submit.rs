@@ -13,6 +13,7 @@ use holdfast_raft::runtime::threads::run_copy;
 use holdfast_raft::{ENTRY_LEN_MAX, extra_time};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::parking;
 use crate::entry::action::Action;
 use crate::entry::batch::{Decoder, Items, Proposal};
 use crate::entry::codec::Wire;
@@ -109,6 +110,9 @@ impl RaftNode {
     pub async fn begin(&self, items: &Items) -> Result<Begun, Refusal> {
         if items.len_bytes() > ENTRY_LEN_MAX - 1024 {
             return Err(Refusal::TooLarge);
+        }
+        if self.surroundings.engine().keyspace().stalls().are_many() {
+            Box::pin(parking::park_batch(self.surroundings.engine(), &self.applied, items)).await;
         }
         match self.admit(items, Instant::now()).await {
             Ok(begun) => Ok(begun),
@@ -319,6 +323,14 @@ impl RaftNode {
         {
             let _ = self.run_ahead(running, &tenure, None, work);
         }
+    }
+
+    /// Lets `work` run on the data of a leader that has a tenure.
+    pub(crate) async fn run_own<T>(&self, work: impl FnOnce(&mut Ahead<'_>) -> T) -> Option<T> {
+        let (_entrance, mut done) = (self.applied.gate.entrance.read().await, None);
+        let (running, tenure) = (self.may_propose().ok()?, self.applied.gate.tenure()?);
+        self.run_ahead(running, &tenure, None, |ahead| done = Some(work(ahead))).ok()?;
+        done
     }
 
     /// As the leader, evicts up to `keys` keys. Returns how many, once that is committed.

@@ -146,7 +146,7 @@ impl RaftNode {
     /// `since`.
     fn election_due(&self, since: Instant, luck: u64) -> Instant {
         // A replica that is loading its data would serve nobody for that time.
-        let is_loading = self.applied.disturbances.mark().is_none();
+        let is_loading = self.applied.is_loading();
         let timeout = self.election_timeout() * if is_loading { 12 } else { 3 } / 2;
         let after_pulse = self.pulses.last().map_or(since + at_least(timeout, luck), |pulse| {
             pulse.1.max(since) + at_least(timeout, luck) + 2 * self.round_trip_to(pulse.0.node_id)

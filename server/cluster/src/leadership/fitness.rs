@@ -1,10 +1,12 @@
 //! What a held node does as a member: it hands leadership to a member that applies the log. If
 //! there is none, it can have the cluster agree to skip the entry.
 
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_raft::log::pace::is_much_faster;
+use holdfast_raft::peers::versions::EXPIRY_RECORDS_SINCE;
 use holdfast_raft::types::NodeId;
 use tokio::time::Instant;
 
@@ -32,23 +34,43 @@ pub(crate) struct Standing {
     pub(crate) applied: u64,
     /// The average duration of its syncs, in µs; 0 if unknown.
     sync_us: u64,
+    /// See [`Comparisons`](crate::state::applied::Comparisons).
+    pub(crate) fingerprint: u64,
+    pub(crate) is_repairing: bool,
 }
 
 impl RaftNode {
     /// Answers [`Request::Standing`]: this node's id, the index at which it is held (or 0), the last
-    /// index that it has applied, and the average duration of its syncs in µs (or 0).
+    /// index that it has applied, and the average duration of its syncs in µs (or 0). Since protocol 3 also
+    /// the fingerprint of its last difference, and whether it is being repaired.
     pub(crate) fn standing(&self) -> Vec<u64> {
         let Some(running) = self.running() else { return Vec::new() };
         let held_at = running.hold.get().map_or(0, |held| held.index);
         let sync_us = self.pace.average().map_or(0, |average| average.as_micros() as u64);
-        vec![running.id, held_at, self.applied().next_index().saturating_sub(1), sync_us]
+        let mut counts =
+            vec![running.id, held_at, self.applied().next_index().saturating_sub(1), sync_us];
+        if self.applied.protocol() >= EXPIRY_RECORDS_SINCE {
+            let comparisons = &self.applied.comparisons;
+            counts.extend([
+                comparisons.fingerprint.load(SeqCst),
+                comparisons.is_repairing.load(SeqCst).into(),
+            ]);
+        }
+        counts
     }
 
     pub(crate) async fn standings(&self) -> Vec<Standing> {
         let answers = self.ask_others(&Request::Standing).await.into_iter();
         let standings = answers.filter_map(|answer| match answer {
             Response::Counts(counts) => match counts[..] {
-                [id, held_at, applied, sync_us] => Some(Standing { id, held_at, applied, sync_us }),
+                [id, held_at, applied, sync_us, ref rest @ ..] => Some(Standing {
+                    id,
+                    held_at,
+                    applied,
+                    sync_us,
+                    fingerprint: rest.first().copied().unwrap_or(0),
+                    is_repairing: rest.get(1) == Some(&1),
+                }),
                 _ => None,
             },
             _ => None,

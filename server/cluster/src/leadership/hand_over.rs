@@ -31,7 +31,8 @@ impl RaftNode {
         self.running().is_some_and(|of| of.log.activity().stalled_for() > STALLED_AFTER)
     }
 
-    /// The other voters, from the best successor to the worst: those that answer, by their logs.
+    /// The other voters, from the best successor to the worst: those that answer and have their data,
+    /// by their logs.
     fn successors(&self, running: &Running) -> Vec<NodeId> {
         let mut voters = running.voter_ids();
         voters.retain(|id| *id != running.id);
@@ -39,7 +40,8 @@ impl RaftNode {
         voters.sort_by_cached_key(|id| {
             let is_sure = self.reach.vitals(*id, |vitals| vitals.is_in_doubt) != Some(true);
             let is_fit = is_sure && self.answers_probes(*id);
-            std::cmp::Reverse((is_fit, matched.get(id).copied(), *id))
+            let has_data = self.reach.vitals(*id, |vitals| vitals.next_index) != Some(0);
+            std::cmp::Reverse((is_fit, has_data, matched.get(id).copied(), *id))
         });
         voters
     }

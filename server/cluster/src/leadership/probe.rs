@@ -93,7 +93,7 @@ impl RaftNode {
             clock: self.reading(),
             sync_us: running.log.activity().sync_time().as_micros() as u64,
             unreached: self.reach.unreached(others.collect(), self.probe_timeout(id)),
-            next_index: self.applied.next_index(),
+            next_index: if self.applied.is_loading() { 0 } else { self.applied.next_index() },
             receives: running.receiving.progress(),
             lock_waiters: self.surroundings.queued_for_locks() as u64,
             zone: self.surroundings.zone(),
@@ -377,7 +377,7 @@ pub(crate) async fn run(home: Arc<RaftNode>) {
                     Prober { home: home.clone(), id, answered: Notify::new() },
                     oneshot::channel(),
                 );
-                tasks::spawn(async move {
+                tasks::spawn_urgent(async move {
                     tokio::select! {
                         biased;
                         _ = ended => {}

@@ -79,7 +79,7 @@ async fn serve(groups: &Arc<Cluster>, stream: TcpStream) -> io::Result<()> {
     let shaken = shake(groups, stream).await;
     HANDSHAKES.fetch_sub(1, Relaxed);
     let ip = peer?.ip();
-    let (socket, (hello, version)) = shaken.inspect_err(|error| match error.kind() {
+    let (mut socket, (hello, version)) = shaken.inspect_err(|error| match error.kind() {
         io::ErrorKind::PermissionDenied if error.to_string() != handshake::NO_GROUP => {
             notices::warn(format!("refused a connection to the Raft port: {error} (from {ip})"));
         }
@@ -97,6 +97,15 @@ async fn serve(groups: &Arc<Cluster>, stream: TcpStream) -> io::Result<()> {
         _ => {}
     })?;
     node.look_at_address(hello.from, ip);
+    // With one group, a trunk carries only pulses and votes.
+    if hello.purpose == Purpose::Control || hello.purpose == Purpose::Trunk && !node.is_partial() {
+        socket.make_urgent()?;
+        let groups = Arc::clone(groups);
+        return tasks::urgently(
+            async move { serve_member(&groups, (socket, (hello, version))).await },
+        )
+        .await;
+    }
     serve_member(groups, (socket, (hello, version))).await
 }
 
@@ -122,7 +131,11 @@ pub(crate) async fn serve_member(
             return trunk.end();
         }
         let hello = Hello { purpose, group, ..hello };
-        tasks::spawn(serve_channel(Arc::clone(groups), (hello, version), channel));
+        let served = serve_channel(Arc::clone(groups), (hello, version), channel);
+        match purpose {
+            Purpose::Control | Purpose::Pulse => tasks::spawn_urgent(served),
+            _ => tasks::spawn(served),
+        }
     };
     trunks::carry(&trunk, connection, opened).await
 }

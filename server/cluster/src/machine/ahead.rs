@@ -16,7 +16,7 @@ use holdfast_engine::script::Sha;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::ENTRY_LEN_MAX;
 use holdfast_raft::runtime::tasks;
-use holdfast_raft::runtime::threads::{LongWork, run_copy, run_long};
+use holdfast_raft::runtime::threads::{LongWork, run_copy};
 use smallvec::SmallVec;
 use tokio::sync::oneshot;
 
@@ -267,6 +267,28 @@ impl<'a> Ahead<'a> {
         node.make_room(&mut |candidate| self.evict(candidate))
     }
 
+    /// Removes about `limit` expired keys at most, by records. Returns their number.
+    pub(crate) fn expire(&mut self, limit: usize) -> usize {
+        let (engine, applied) = (self.node.engine(), self.log.applied);
+        if self.node.is_paused() || applied.has_source(self.node) {
+            return 0;
+        }
+        // A prepared transaction runs at the time of its prepare, and needs the keys of then.
+        let until = applied.ledger().earliest(self.now());
+        let mut count = 0;
+        for place in engine.keyspace().due_shards(until) {
+            while count < limit
+                && let removed @ 1.. =
+                    engine.expire_shard(place, until, &self.log, &mut self.effects)
+            {
+                count += removed;
+                let held = self.held();
+                self.log.fill(&Notes::default(), held);
+            }
+        }
+        count
+    }
+
     pub(crate) fn evict(&mut self, candidate: &Candidate) -> bool {
         let (engine, tenure) = (self.node.engine(), self.log.tenure);
         let mut needs = Needs::default();
@@ -323,7 +345,9 @@ impl<'a> Ahead<'a> {
             }
             Proposal::Once((client, number)) => {
                 // Held until the record has its place, so that all members see tags in one order.
-                let mut once = applied.try_once().unwrap_or_else(|| run_long(|| applied.once()));
+                let mut once = applied
+                    .try_once()
+                    .unwrap_or_else(|| engine.keyspace().stalls().run(|| applied.once()));
                 let outcome = run.once(&mut once, (client, number), args, context);
                 if let Outcome::Reply { reply, .. } = &outcome {
                     let (client, reply) = (Bytes::copy_from_slice(client), reply.clone());
@@ -367,8 +391,8 @@ impl<'a> Ahead<'a> {
         notes.script = script.filter(|of| engine.scripts().find(&of.0).is_some()).map(|of| of.1);
         let has_reads = notes.tracked.as_ref().is_some_and(|of| !of.commands.is_empty());
         // What a reply has treated as expired must be expired for the next leader, too.
-        let has_met_expiry = run.is_overdue || engine.keyspace().has_due_fields(context.now);
-        if !log.has_record() && (has_reads || has_met_expiry || notes.script.is_some()) {
+
+        if !log.has_record() && (has_reads || run.is_overdue || notes.script.is_some()) {
             log.reserve(Kind::Calls, |_| {});
         }
         outcome.unwrap_or_else(|| CommandError::from(Refusal::Unknown).into())

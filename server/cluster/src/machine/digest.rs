@@ -24,13 +24,13 @@ pub struct Digest {
     now: UnixMillis,
     pub(crate) db: DbIndex,
     pub(crate) shard: u16,
-    sum: u64,
+    pub(crate) sum: u64,
 }
 
 wire_struct!(Digest: method, placement, now, db, shard, sum);
 
 impl Digest {
-    /// Whether this node's data gives the digest in a record; `None` if it hashes in another way.
+    /// The digest of this node's data, and whether it is the one in a record; `None` if it hashes in another way.
     ///
     /// # Errors
     /// If the bytes are no digest.
@@ -45,7 +45,7 @@ impl Digest {
         let context = Context::in_db(told.db, told.now);
         let view = View::lock(keyspace, &Plan::Nothing, LockMode::Read, context, &Alone);
         let sum = view.and_then(|view| view.shard_digest(told.shard));
-        Ok(sum.ok().map(|sum| (told, sum == told.sum)))
+        Ok(sum.ok().map(|sum| (Self { sum, ..told }, sum == told.sum)))
     }
 }
 

@@ -177,6 +177,9 @@ impl StateMachine {
             );
             self.applied.disturbances.begin_replacement();
             comparisons.differences.fetch_add(1, SeqCst);
+            comparisons
+                .fingerprint
+                .store(digest.sum ^ (id.index << 16 | u64::from(digest.shard)), SeqCst);
             comparisons.differs_before.store(id.index + 1, SeqCst);
             comparisons.found.notify_one();
         }

@@ -68,7 +68,7 @@ pub(super) struct Run<'a> {
     collector: Option<Arc<Collector>>,
     /// Whether its effects have been delivered before.
     pub(super) is_silent: bool,
-    /// Whether a command has met an expired key.
+    /// Whether a command has met something that is due.
     pub(super) is_overdue: bool,
     /// Later proposals must have greater sequence numbers than this.
     pub(super) last_sequence: u64,
@@ -346,8 +346,15 @@ impl<'a> Run<'a> {
             })
         });
         let Some(done) = done else { return self.undone(&rows) };
-        let last = done.as_ref().ok().and_then(|outcomes| outcomes.as_ref()?.last());
-        self.is_overdue |= last.is_some_and(|outcome| outcome.lookups.overdue);
+        self.is_overdue |= match &done {
+            Ok(Some(outcomes)) => outcomes.iter().any(|outcome| outcome.lookups.overdue),
+            // A watched key, or the lock of a condition, may have expired.
+            Ok(None) => {
+                engine.keyspace().has_due(context.now)
+                    || engine.keyspace().has_due_fields(context.now)
+            }
+            Err(_) => false,
+        };
         self.effects.wait = None;
         let took_us = self.took_since(began_us);
         match done {

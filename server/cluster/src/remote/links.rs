@@ -52,7 +52,7 @@ pub(crate) struct Target<'a> {
     pub from: NodeId,
     pub cluster: u64,
     pub group: GroupId,
-    pub trunks: &'a Trunks,
+    pub trunks: &'a Arc<Trunks>,
     pub versions: Versions,
 }
 

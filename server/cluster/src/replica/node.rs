@@ -358,7 +358,7 @@ impl RaftNode {
     /// the next member be restarted: its loss would leave no majority that has everything.
     #[must_use]
     pub fn has_caught_up(&self) -> bool {
-        self.caught_up.load(Acquire) && self.has_recovered()
+        self.caught_up.load(Acquire) && self.has_recovered() && !self.applied.is_loading()
     }
 
     /// Whether this node may answer clients that accept stale data with what it has. After a

@@ -1,15 +1,13 @@
 //! Linearizable reads: one round of ReadIndex releases every read that waits for it.
 //!
 //! The leader asks a majority whether it still leads. Then it applies everything that was committed
-//! when it asked, and answers from its own data. A read uses the leader's clock to decide whether a
-//! key has expired. After an election that clock may be earlier, so no read may see a key as
-//! expired before the log does. Therefore, if a key is due, an entry that only advances the log's
-//! time is applied first.
+//! when it asked, and answers from its own data, at the time of its clock.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_engine::time::UnixMillis;
+use holdfast_raft::peers::versions::EXPIRY_RECORDS_SINCE;
 use holdfast_raft::runtime::tasks;
 use openraft::ReadPolicy;
 use openraft::errors::{LinearizableReadError, RaftError};
@@ -91,11 +89,16 @@ impl Rounds {
         }
         let applied = self.applied.now();
         let now = clock.now(self.node.monotonic_us()).unwrap_or(applied);
-        if let Some(tenure) = self.applied.gate.tenure() {
+        let tenure = self.applied.gate.tenure();
+        if let Some(tenure) = &tenure {
             // No later command finds a key alive that this read has found expired.
             tenure.advance(now);
         }
-        if now > applied && self.node.engine().keyspace().has_due(now) {
+        // Without a tenure, a command with an earlier time may still be on its way through the log. And members
+        // of earlier protocols do not notice all that is due.
+        let needs_entry = tenure.is_none() || self.applied.protocol() < EXPIRY_RECORDS_SINCE;
+        let keyspace = self.node.engine().keyspace();
+        if needs_entry && now > applied && (keyspace.has_due(now) || keyspace.has_due_fields(now)) {
             submit(&self.proposals, Items::default()).await?;
             return Ok(self.applied.now());
         }

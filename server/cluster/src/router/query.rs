@@ -11,13 +11,15 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};
 use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::context::{Context, Touch};
+use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Spread;
 use holdfast_engine::host::Alone;
+use holdfast_engine::keyspace::{LockMode, Lookups, Plan};
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::{Replies, Watch};
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::runtime::threads::{LongWork, run_copy};
+use holdfast_raft::runtime::threads::{LongWork, park_while, run_copy};
 
 use super::job::{Call, Form, Job};
 use super::merge;
@@ -31,12 +33,50 @@ use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::groups::map::Route;
 use crate::groups::message::Message;
 use crate::groups::table::Cluster;
+use crate::leader::expiry;
 use crate::remote::{ReadPoint, Response};
 use crate::replica::node::RaftNode;
 use crate::state::ledger::Ledger;
 
 /// A read that may be stale waits at most this long for the writes of its own client.
 const OWN_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A follower's read goes to the leader after this time if a large value holds up the log here.
+const STALL_TIMEOUT: Duration = Duration::from_millis(20);
+
+/// The first reads of a batch, which this replica has answered.
+struct Answered {
+    outcomes: Vec<Outcome>,
+    /// Whether only the leader can answer the next one.
+    needs_leader: bool,
+}
+
+/// Ends once a thread of this replica is stalled, which may be the one that applies the log.
+async fn stalled(raft: &RaftNode) {
+    loop {
+        tokio::time::sleep(STALL_TIMEOUT).await;
+        if raft.surroundings.engine().keyspace().stalls().any() {
+            return;
+        }
+    }
+}
+
+fn would_wait(engine: &Engine, job: &Job<'_>) -> bool {
+    job.calls.iter().any(|call| engine.would_wait(call.row, &call.args, call.db))
+        || job.watches.iter().any(|watch| {
+            engine
+                .keyspace()
+                .is_busy(&Plan::One(engine.place(watch.db, &watch.key)), LockMode::Read)
+        })
+}
+
+fn names_due_key(engine: &Engine, job: &Job<'_>, now: UnixMillis) -> bool {
+    let mut is_due = job.watches.iter().any(|watch| engine.is_due(watch.db, &watch.key, now));
+    for Call { db, row, args } in &job.calls {
+        row.each_named_key(args, |key| is_due |= engine.is_due(*db, key, now));
+    }
+    is_due
+}
 
 impl Cluster {
     /// Runs reads in one group.
@@ -53,18 +93,33 @@ impl Cluster {
             Access::LeaderRead if !raft.leads() => ReadPoint::AtLeader,
             _ if is_stale => {
                 let own = tokio::time::timeout(OWN_WRITES_TIMEOUT, raft.applied().reaches(written));
-                Box::pin(own)
-                    .await
-                    .map_or(ReadPoint::AtLeader, |()| ReadPoint::Here(raft.applied().floor()))
+                Box::pin(own).await.map_or(ReadPoint::AtLeader, |()| {
+                    ReadPoint::Here(raft.applied().settled_time())
+                })
             }
-            _ => raft.read().await?,
+            _ if raft.leads() => raft.read().await?,
+            _ => tokio::select! {
+                biased;
+                point = raft.read() => point?,
+                () = stalled(raft) => ReadPoint::AtLeader,
+            },
         };
+        let mut outcomes = Vec::new();
         if let ReadPoint::Here(now) = point {
-            return self.query_here((raft, slots), demand, items.bytes(), now).await;
+            let access = if is_stale { access } else { Access::Read };
+            let here = self
+                .query_here((raft, slots), Demand { access, ..demand }, items.bytes(), now)
+                .await?;
+            if !here.needs_leader {
+                return Ok(here.outcomes);
+            }
+            outcomes = here.outcomes;
         }
+        let rest = items.after(outcomes.len());
         let request =
-            Message::Query { slots, items: Bytes::copy_from_slice(items.bytes()) }.request();
-        Box::pin(raft.read_at_leader(&request, items.count())).await
+            Message::Query { slots, items: Bytes::copy_from_slice(rest.bytes()) }.request();
+        outcomes.extend(Box::pin(raft.read_at_leader(&request, rest.count())).await?);
+        Ok(outcomes)
     }
 
     /// Runs the reads that another node has sent to the leader of the group with these slots.
@@ -84,7 +139,11 @@ impl Cluster {
                 )
                 .await
             };
-            read.await.map_or_else(Response::Refused, |all| Response::Done(0, all))
+            match read.await {
+                Ok(Answered { needs_leader: true, .. }) => Response::Refused(Refusal::NotLeader),
+                Ok(Answered { outcomes, .. }) => Response::Done(0, outcomes),
+                Err(refusal) => Response::Refused(refusal),
+            }
         })
     }
 
@@ -102,17 +161,22 @@ impl Cluster {
         Demand { access, replies_len_max, .. }: Demand,
         items: &[u8],
         now: UnixMillis,
-    ) -> Result<Vec<Outcome>, Refusal> {
+    ) -> Result<Answered, Refusal> {
+        let (is_stale, mut needs_leader, mut due_at) = (access == Access::StaleRead, false, None);
         let (whole, mut marked) = (raft.applied().disturbances.mark(), 0);
         let (mut decoder, mut outcomes) = (Decoder::over(items), Vec::new());
         let mut work = LongWork::new(raft.surroundings.monotonic_us());
         let (mut replies_len, keyspace) = (0, raft.surroundings.engine().keyspace());
-        let colocation = keyspace.colocation();
+        let (colocation, term) = (keyspace.colocation(), raft.term());
+        // A node that was elected after its barrier may lack the last records of its predecessor.
+        let has_all = raft.applied().last_leader().is_some_and(|leader| leader.term == term);
         while replies_len < replies_len_max
             && let Ok(Some(job)) =
                 Job::next(&mut decoder, raft.surroundings.engine().table(), &colocation)
         {
             work.go_on(raft.surroundings.monotonic_us());
+            let engine = raft.surroundings.engine();
+            park_while(|| keyspace.stalls().are_many() && would_wait(engine, &job)).await;
             let disturbances = &raft.applied().disturbances;
             // Taken before the locks are looked at, so that no lock falls between the two.
             let mark = disturbances.mark_of(&job.needs);
@@ -120,26 +184,40 @@ impl Cluster {
             let is_held_up = mark.is_none()
                 || matches!(outcomes.last(), Some(Outcome::Bounced(_)))
                 || is_locked_out(&job, &raft.applied().ledger());
-            let now = now.max(raft.applied().now());
+            let now = now.max(if is_stale {
+                raft.applied().settled_time()
+            } else {
+                raft.applied().now()
+            });
+            // Taken before the read, so that it sees all records up to the floor.
+            let (is_final, mut lookups) = (now <= raft.applied().floor(), Lookups::default());
             let outcome = match job.form {
                 _ if is_held_up => Outcome::Bounced(Bounce::Locked),
                 Form::Question(action) => {
-                    question(raft, action, &job, now).map_or_else(Outcome::from, Outcome::from)
+                    let was_due = names_due_key(engine, &job, now);
+                    let answer = question(raft, action, &job, now);
+                    lookups.overdue = was_due || names_due_key(engine, &job, now);
+                    answer.map_or_else(Outcome::from, Outcome::from)
                 }
                 _ if job.is_read() => {
-                    let (outcome, has_met_expiry) = self.machine.read(raft, &decoder, now);
+                    let outcome;
+                    (outcome, lookups) = self.machine.read(raft, &decoder, now);
                     if let Outcome::Reply { reply, .. } = &outcome {
                         replies_len += reply.weight();
                     }
-                    // A command that is running at the leader may renew the key.
-                    let is_early = has_met_expiry
-                        && access != Access::StaleRead
-                        && !raft.leads()
-                        && now > raft.applied().floor();
-                    if is_early { Outcome::Bounced(Bounce::Locked) } else { outcome }
+                    outcome
                 }
                 _ => NO_READ.into(),
             };
+            // Invariant: only the leader acts on time. It may have renewed what is due here.
+            let is_early = lookups.overdue && !is_final;
+            if !is_stale && (is_early || lookups.unreplicated) {
+                if !(has_all && raft.leads_in(term)) {
+                    needs_leader = true;
+                    break;
+                }
+                due_at = due_at.max(is_early.then_some(now));
+            }
             marked = marked.max(match &job.calls[..] {
                 [call] if job.is_read() => {
                     raft.surroundings.engine().last_seen(call.row, &call.args, call.db)
@@ -157,9 +235,21 @@ impl Cluster {
                 outcome => outcome,
             });
         }
-        match raft.settle_reads(whole, marked).await {
-            Err(Refusal::NotLeader) => Ok(vec![Outcome::Bounced(Bounce::Locked); outcomes.len()]),
-            settled => settled.map(|()| outcomes),
+        let timed = match due_at {
+            Some(now) => Box::pin(expiry::commit_time(raft, now)).await,
+            None => Ok(()),
+        };
+        match raft.settle_reads(whole, marked).await.and(timed) {
+            Err(Refusal::NotLeader) => {
+                // The reads that need the leader must not overtake those that run again.
+                let rest = || 1 + std::iter::from_fn(|| decoder.next().ok()?).count();
+                let count = outcomes.len() + needs_leader.then(rest).unwrap_or(0);
+                Ok(Answered {
+                    outcomes: vec![Outcome::Bounced(Bounce::Locked); count],
+                    needs_leader: false,
+                })
+            }
+            settled => settled.map(|()| Answered { outcomes, needs_leader }),
         }
     }
 

@@ -55,6 +55,10 @@ pub(crate) struct Comparisons {
     /// The index after the entry at which it has differed; 0 once it is repaired.
     pub(crate) differs_before: AtomicU64,
     pub(crate) found: tokio::sync::Notify,
+    /// Identifies the last difference: its place in the log, and the digest of this replica there.
+    pub(crate) fingerprint: AtomicU64,
+    /// Set while this replica replaces its data, or asks whether it may.
+    pub(crate) is_repairing: AtomicBool,
     /// Set by a backup, which needs digests after its snapshot even if no key changes.
     pub(crate) is_due: AtomicBool,
     /// Set by a restore that is in a hurry.
@@ -188,9 +192,20 @@ impl Applied {
         UnixMillis(self.floor_ms.load(Acquire))
     }
 
-    /// Returns whether that is later than before.
-    pub(crate) fn raise_floor(&self, floor: UnixMillis) -> bool {
-        self.floor_ms.fetch_max(floor.0, SeqCst) < floor.0
+    pub(crate) fn raise_floor(&self, floor: UnixMillis) {
+        self.floor_ms.fetch_max(floor.0, SeqCst);
+    }
+
+    /// The time for a read that cannot ask the leader: the floor, once an entry has told one.
+    #[must_use]
+    pub fn settled_time(&self) -> UnixMillis {
+        Some(self.floor()).filter(|floor| floor.0 > 0).unwrap_or_else(|| self.now())
+    }
+
+    /// Whether this replica has dropped its data, or cannot trust it, and is not repaired yet.
+    #[must_use]
+    pub fn is_loading(&self) -> bool {
+        self.disturbances.mark().is_none()
     }
 
     pub(crate) fn records(&self) -> u64 {

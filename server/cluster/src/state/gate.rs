@@ -22,6 +22,8 @@ struct State {
     applies: Option<Leader>,
     /// The tickets that other members have given up, as term and number.
     revoked: BTreeSet<(u64, u64)>,
+    /// The tickets of batches that wait for their shards.
+    parked: BTreeSet<u64>,
 }
 
 /// A replica's tenure, if it has one, and the admission to it.
@@ -111,6 +113,24 @@ impl Gate {
     /// Forgets a tenure that has ended.
     pub(crate) fn forget(&self) {
         self.state().tenure = None;
+    }
+
+    /// Counts the batch with this ticket as running until the result is dropped.
+    pub(crate) fn park(&self, ticket: u64) -> impl Sized {
+        struct Parked<'a>(&'a Gate, u64);
+        impl Drop for Parked<'_> {
+            fn drop(&mut self) {
+                self.0.state().parked.remove(&self.1);
+            }
+        }
+        self.state().parked.insert(ticket);
+        Parked(self, ticket)
+    }
+
+    /// Whether the batch with this ticket runs, or waits for its shards.
+    pub(crate) fn runs(&self, ticket: u64) -> bool {
+        let is_parked = self.state().parked.contains(&ticket);
+        is_parked || self.tenure().is_some_and(|tenure| tenure.runs(ticket))
     }
 
     /// Makes sure that no batch with this ticket begins any more.

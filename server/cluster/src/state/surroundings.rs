@@ -63,6 +63,11 @@ pub trait Surroundings: Any + Send + Sync {
     /// that server's commands remove what has expired.
     fn has_source(&self) -> bool;
 
+    /// Whether CLIENT PAUSE forbids any change of the data.
+    fn is_paused(&self) -> bool {
+        false
+    }
+
     /// The classes of keyspace events that clients of this node may receive.
     fn wanted_events(&self) -> EventClass;
 

@@ -4,14 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use holdfast_engine::context::Touch;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::pulses::RESTING_HEARTBEAT;
 use holdfast_raft::runtime::tasks;
 use tokio::time::Instant;
 
-use crate::entry::batch::Items;
 use crate::leader::digests::Rounds;
+use crate::leader::expiry;
 use crate::replica::node::{RaftNode, Running};
 
 /// How often the leader checks for expired keys.
@@ -24,9 +23,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const SNAPSHOTS_PER_LEN: u64 = 2;
 /// Additional log segments for members that lag a little. If there are more, the log is purged.
 const SPARE_SEGMENTS: u64 = 4;
-
-/// Maximum number of hashes from which one entry removes expired fields.
-const HASHES_PER_TICK: usize = 256;
 
 /// Runs until the process ends.
 pub(crate) async fn run(node: Arc<RaftNode>) {
@@ -157,19 +153,12 @@ async fn free_segments(node: &RaftNode, running: &Running) {
     }
 }
 
-/// Advances the log's time if a key has expired, removes expired hash fields, and evicts keys.
+/// As the leader, removes what has expired, and evicts keys.
 async fn expire(node: &RaftNode, running: &Running) {
-    let keyspace = node.surroundings.engine().keyspace();
     if !node.leads() || running.is_held() || node.applied.has_source(&*node.surroundings) {
         return;
     }
-    let (now, mut items, sweep) = (node.clock(), Items::default(), node.surroundings.field_sweep());
-    for (db, key) in keyspace.hashes_to_sweep(now, HASHES_PER_TICK) {
-        items.command(db, Touch::No, &[sweep.name.as_bytes(), &key]);
-    }
-    if items.count() > 0 || now > node.applied.now() && keyspace.has_due(now) {
-        let _ = node.submit(&items).await;
-    }
+    expiry::run_round(node).await;
     if node.surroundings.is_full() {
         node.prepare_tenure().await;
         node.try_run_ahead(|ahead| _ = ahead.make_room());

@@ -1,17 +1,27 @@
 //! A member whose data differs from the leader's stops serving from it, fetches a snapshot of the leader,
 //! and loads that with its own log. Meanwhile it votes, stores the log and forwards its clients.
+//!
+//! Members take turns. If a majority has the same difference, the leader may be the one that is wrong, so
+//! each of them first saves its data.
 
 use std::fs::File;
-use std::io;
+use std::io::{self, BufWriter};
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use holdfast_engine::Reply;
+use holdfast_engine::dump::Sink;
+use holdfast_engine::dump::record::Detail;
+use holdfast_engine::engine::Engine;
+use holdfast_engine::host::Alone;
 use holdfast_raft::runtime::tasks;
-use tokio::time::sleep;
+use holdfast_raft::types::NodeId;
+use holdfast_store::files::{self, InSteps};
+use holdfast_store::rdb;
+use tokio::time::{Instant, sleep};
 
 use crate::entry::outcome::Refusal;
 use crate::remote::{Request, Response};
@@ -19,6 +29,8 @@ use crate::replica::node::{RaftNode, Running};
 
 /// The bytes of a snapshot in one answer.
 const PART_LEN: u64 = 1 << 20;
+/// In the directory of the replica. A later one replaces it.
+const KEPT_FILE: &str = "diverged.rdb";
 const RETRY: Duration = Duration::from_millis(200);
 
 impl RaftNode {
@@ -74,16 +86,66 @@ impl RaftNode {
     }
 
     /// One attempt to replace this replica's data.
-    async fn try_repair(&self, running: &Running) -> io::Result<()> {
+    async fn try_repair(&self, running: &Running, keep_as: Option<PathBuf>) -> io::Result<()> {
         let gate = &self.applied.gate;
         let next_min = (running.snapshot_index() + 1).max(gate.split_next.load(SeqCst));
         let next_min = next_min.max(self.applied.comparisons.differs_before.load(SeqCst));
         let Some((path, next)) = self.fetch(running, next_min).await? else { return Ok(()) };
         self.applied.reaches(next).await;
+        if let Some(kept) = keep_as {
+            let host = Arc::clone(&self.surroundings);
+            tasks::blocking(move || keep_aside(host.engine(), &kept)).await?;
+        }
         let done =
             running.raft.with_state_machine(move |machine| Box::pin(machine.repair(path, next)));
         done.await.map_err(io::Error::other)?
     }
+}
+
+/// One attempt at a repair, unless another member makes one.
+async fn repair_in_turn(node: &RaftNode, running: &Running) -> io::Result<()> {
+    let comparisons = &node.applied.comparisons;
+    // Set before the others are asked, so that of two members at least one sees the other.
+    comparisons.is_repairing.store(true, SeqCst);
+    let (since, mut others) = (Instant::now(), node.standings().await);
+    let compared = comparisons.differs_before.load(SeqCst).saturating_sub(1);
+    while others.iter().any(|other| other.applied < compared)
+        && since.elapsed() < node.wait_timeout()
+    {
+        sleep(RETRY).await;
+        others = node.standings().await;
+    }
+    let mut repaired = Ok(());
+    if others.iter().all(|other| !other.is_repairing) {
+        let (own, voters) = (comparisons.fingerprint.load(SeqCst), running.voter_ids());
+        let agrees = |id: &&NodeId| {
+            **id == running.id
+                || others.iter().any(|other| other.id == **id && other.fingerprint == own)
+        };
+        let is_majority = voters.iter().filter(agrees).count() > voters.len() / 2;
+        repaired =
+            node.try_repair(running, is_majority.then(|| node.options().dir.join(KEPT_FILE))).await;
+    }
+    comparisons.is_repairing.store(false, SeqCst);
+    repaired
+}
+
+/// Saves the data as an RDB file.
+fn keep_aside(engine: &Engine, path: &Path) -> io::Result<()> {
+    let keyspace = engine.keyspace();
+    let begun = keyspace.begin_snapshot(Detail::Plain, Sink::plain(), &Alone, || {});
+    let mut snapshot = begun.map_err(|_| io::Error::other("another snapshot is being taken"))?;
+    files::replace(path, |file| {
+        rdb::write(keyspace, &mut snapshot, &[], true, BufWriter::new(InSteps::new(&*file)), |_| {
+            Ok(())
+        })
+    })?;
+    tracing::error!(
+        "a majority of the members has the same data, which differs from the leader's: this node has saved its \
+         data in {} before it takes the leader's. Load that file into another server to compare, and delete it",
+        path.display()
+    );
+    Ok(())
 }
 
 /// Runs until the process ends.
@@ -98,13 +160,14 @@ pub(crate) async fn run(node: Arc<RaftNode>) {
                 );
                 comparisons.differs_before.store(0, SeqCst);
                 node.applied.disturbances.end_replacement();
-            } else if let Err(error) = node.try_repair(running).await {
+            } else if let Err(error) = repair_in_turn(&node, running).await {
                 tracing::warn!(
                     "the leader's snapshot could not be taken over, so this is tried again: {error}"
                 );
                 sleep(10 * RETRY).await;
             }
-            sleep(RETRY).await;
+            // Two members that have asked at the same moment must not do so again.
+            sleep(RETRY + RETRY * (tasks::random() % 16) as u32 / 16).await;
         }
     }
 }

@@ -283,7 +283,10 @@ impl RaftNode {
                 tracing::info!("this node has caught up with what it had before it started");
             }
         });
-        self.spawn(election::run(Arc::clone(self)));
+        let node = Arc::clone(self);
+        tasks::spawn_urgent(async move {
+            _ = node.until_retired(election::run(Arc::clone(&node))).await
+        });
         self.spawn(clock::run(Arc::clone(self)));
         self.spawn(watch::run(Arc::clone(self)));
         self.spawn(periodic::run(Arc::clone(self)));

@@ -256,8 +256,8 @@ fn hpersist(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comma
 const SWEPT_AT_ONCE: usize = 1_000;
 
 /// `HSWEEP key`: the number of removed fields. Removes at most 1,000 fields that have expired. From
-/// a set it removes expired members; to a stream it adds delayed messages that are due, and it
-/// forgets what producers sent too long ago. O(N).
+/// a set or a lock it removes expired members or holders; to a stream it adds delayed messages that are
+/// due, and it forgets what producers sent too long ago. O(N).
 ///
 /// Expired fields are absent for every command. This frees their memory and reports `hexpired`. The
 /// server runs it for hashes that nobody writes to.
@@ -266,6 +266,7 @@ fn hsweep(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         Some(Value::Object(Object::Stream(_))) => {
             return crate::stream::sweep(view, args[1], effects);
         }
+        Some(Value::Object(Object::Lock(_))) => return crate::lock::sweep(view, args[1], effects),
         Some(Value::Object(Object::Set(_))) => return sweep::<Set>(view, args[1], effects),
         Some(Value::Object(Object::SortedSet(_))) => {
             return sweep::<SortedSet>(view, args[1], effects);

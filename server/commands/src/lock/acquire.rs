@@ -1,5 +1,7 @@
 //! LOCK.ACQUIRE.
 
+use std::borrow::Cow;
+
 use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::effects::{Effects, EventClass, Wait};
 use holdfast_engine::error::CommandError;
@@ -122,8 +124,7 @@ impl<'a> Wish<'a> {
                 Term { expires_at: UnixMillis(now.0.saturating_add(ttl_ms)), ttl_ms, lease: 0 }
             }
             Lifetime::Lease(id) => {
-                let (ttl_ms, expires_at) =
-                    view.locks().lease_times(id, now).ok_or(super::lease::NO_LEASE)?;
+                let (ttl_ms, expires_at) = view.lease_times(id).ok_or(super::lease::NO_LEASE)?;
                 Term { expires_at, ttl_ms, lease: id }
             }
         })
@@ -219,7 +220,9 @@ enum Standing {
 fn acquire(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let wish = Wish::parse(args, view.now())?;
     let term = wish.term(view)?;
-    if lock::count() > 0 {
+    // Invariant: a refusal changes nothing. It must have no record, because a replay knows no queue and
+    // would grant the lock. Where every member runs the command, it does what earlier releases do.
+    if lock::count() > 0 && view.host().is_replica() {
         purge(view, wish.key, effects);
     }
     match standing(view, &wish)? {
@@ -248,6 +251,10 @@ fn standing(view: &View<'_>, wish: &Wish<'_>) -> Result<Standing, CommandError> 
         return Ok(Standing::Held(holder.token));
     }
     let Lock::Full(full) = lock else { return Ok(Standing::Closed(Some(expires_at))) };
+    let mut full = Cow::Borrowed(full);
+    if record.has_due_part(now) {
+        full.to_mut().purge(now);
+    }
     if let Some(until) = full.delayed_until(now) {
         return Ok(Standing::Closed(Some(until)));
     }
@@ -301,6 +308,7 @@ fn grant(
             let object = lock::with_hold(wish.mode, hold);
             view.set_object(wish.key, object, Some(ends_at), effects);
         } else {
+            purge(view, wish.key, effects);
             change(view, wish.key, effects, |full| full.add(wish.mode, hold));
         }
     }
@@ -320,6 +328,7 @@ fn again(
 ) -> CommandResult {
     wish.ask(view, term, view.locks().token())?;
     tie(view, wish, term)?;
+    purge(view, wish.key, effects);
     let db = view.db();
     let before = find(view, wish.key)?
         .and_then(|(lock, expires_at)| lock.find(wish.owner, expires_at, view.now()))

@@ -70,6 +70,7 @@ fn describe(view: &View<'_>, key: &[u8], lock: Lock<'_>, ends_at: UnixMillis) ->
     {
         fields.push(field("delayed", Reply::Integer(until.ms_since(now))));
     }
+    view.note_unreplicated();
     let waiters = view.host().lock_waiters(view.db(), key);
     let waiter = |one: &holdfast_engine::host::LockWaiter| {
         Reply::Map(vec![

@@ -46,7 +46,7 @@ pub(crate) fn tie_string(
     id: &[u8],
 ) -> Result<UnixMillis, CommandError> {
     let id = id_of(id)?;
-    let (_, expires_at) = view.locks().lease_times(id, view.now()).ok_or(NO_LEASE)?;
+    let (_, expires_at) = view.lease_times(id).ok_or(NO_LEASE)?;
     if !view.locks().tie(id, view.db(), key) {
         return Err(TOO_MANY_KEYS);
     }
@@ -100,7 +100,7 @@ fn tied(
 /// `LEASE.RENEW id`: the new remaining ms; nil if the lease has expired. O(N) in its keys.
 fn renew(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let (id, now) = (id_of(args[1])?, view.now());
-    let Some(lease) = view.locks().lease(id, now) else { return Ok(Reply::Nil) };
+    let Some(lease) = view.lease(id) else { return Ok(Reply::Nil) };
     let token = view.locks().token();
     let target = GrantTarget::Lease(id);
     let grant = Grant { kind: GrantKind::Native, target, lifetime_ms: lease.ttl_ms, token };
@@ -128,7 +128,7 @@ fn renew(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandR
 /// lock-delay. O(N) in its keys.
 fn revoke(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     let (id, now) = (id_of(args[1])?, view.now());
-    let Some(lease) = view.locks().lease(id, now) else { return Ok(Reply::Integer(0)) };
+    let Some(lease) = view.lease(id) else { return Ok(Reply::Integer(0)) };
     let selected = view.db();
     for (db, key) in tied(view, id, lease.keys, lease.expires_at) {
         view.select(db);
@@ -158,7 +158,7 @@ fn revoke(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
 /// its keys. Keys that the user may not read are left out.
 fn info(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let (id, now) = (id_of(args[1])?, view.now());
-    let Some(lease) = view.locks().lease(id, now) else { return Ok(Reply::NilArray) };
+    let Some(lease) = view.lease(id) else { return Ok(Reply::NilArray) };
     let key = |(db, key): &(DbIndex, Box<[u8]>)| {
         Reply::Array(vec![number(db.0.into()), Reply::bulk(key)])
     };

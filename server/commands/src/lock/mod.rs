@@ -22,6 +22,7 @@ use holdfast_engine::handler::options::integer;
 use holdfast_engine::keyspace::{Edit, View, locks};
 use holdfast_engine::record::is_lock;
 use holdfast_engine::record::{Record, Value};
+use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::lock::{self, Full, Lock};
 
@@ -118,6 +119,7 @@ fn change<T>(
         }
     })??;
     if over {
+        view.note_due(key);
         view.remove(key, effects);
     } else {
         view.set_expiry(key, Some(ends_at), effects);
@@ -132,19 +134,42 @@ fn confirm(view: &mut View<'_>, key: &[u8], owner: &[u8], effects: &mut Effects)
     });
 }
 
-/// Removes the expired holders of a lock and reports them.
-fn purge(view: &mut View<'_>, key: &[u8], effects: &mut Effects) {
+/// HSWEEP of a lock: removes its expired holders, and replies with their number.
+pub(crate) fn sweep(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> CommandResult {
+    /// How soon to try again while the members of a cluster cannot all do that.
+    const RETRY_MS: i64 = 10_000;
+    let now = view.now();
+    if view.context().protocol < 3 {
+        if view.peek(key).is_some_and(|record| record.has_due_part(now)) {
+            view.defer_due(key, UnixMillis(now.0.saturating_add(RETRY_MS)));
+        }
+        return Err(CommandError::WRONG_TYPE);
+    }
+    let purged = purge(view, key, effects);
+    effects.changed(purged as u64);
+    Ok(Reply::count(purged))
+}
+
+/// Removes the expired holders of a lock and reports them. Returns their number.
+fn purge(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> usize {
     let (now, db) = (view.now(), view.db());
     let purged = view.edit(key, effects, |record| match record.object_mut() {
         // This is no change for WATCH, because expired holders were already invisible.
-        Some(holdfast_engine::value::Object::Lock(full)) => Edit::Declined(full.purge(now)),
+        Some(holdfast_engine::value::Object::Lock(full)) => match full.purge(now) {
+            0 => Edit::Declined(0),
+            purged => Edit::Bookkeeping(purged),
+        },
         _ => Edit::Declined(0),
     });
     let purged = purged.unwrap_or(0);
+    if purged > 0 {
+        view.note_due(key);
+    }
     locks::count(&view.locks().counts.expired, purged);
     for _ in 0..purged {
         effects.event(EventClass::LOCK, "lock.expired", db, key);
     }
+    purged
 }
 
 /// Wakes the clients that wait for the lock.

@@ -33,6 +33,7 @@ fn find<'v>(view: &'v View<'_>, key: &[u8]) -> Result<&'v Stream, CommandError> 
 /// `XINFO CONSUMERS key group`: the consumers of a group. O(1) per consumer.
 fn consumers(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let (key, name) = (args[2], args[3]);
+    view.note_unreplicated();
     let group = find(view, key)?.groups.get(name).ok_or_else(|| no_group(key, name))?;
     let now = view.now();
     let told = group.named_consumers().map(|(name, consumer)| {
@@ -84,6 +85,9 @@ fn stream(view: &View<'_>, args: Args<'_>) -> CommandResult {
         }
         _ => return Err(bad_subcommand(args)),
     };
+    if full.is_some() {
+        view.note_unreplicated();
+    }
     let entries = &stream.entries;
     let blocks = entries.blocks().len();
     let mut told = vec![

@@ -1,4 +1,5 @@
-//! The records of every command that writes give equal data on a copy with other settings and seeds.
+//! The records of every command that writes give equal data on a copy with other settings and seeds, and
+//! a copy that lags never answers by its own reading of the time.
 //!
 //! Commands are drawn from the syntax lines of the table, so a new row is covered without a change here.
 
@@ -6,13 +7,13 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use holdfast_engine::Reply;
-use holdfast_engine::command::{Argument, ArgumentKind, Group, parse_syntax};
+use holdfast_engine::command::{Argument, ArgumentKind, Flags, Group, parse_syntax};
 use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::host::{Alone, Log, SimpleHost};
-use holdfast_engine::time::DbIndex;
+use holdfast_engine::time::{DbIndex, UnixMillis};
 
 use crate::table;
 use crate::testing::{Bench, show};
@@ -43,6 +44,9 @@ const FIXTURE: &[&str] = &[
     "LOCK.ACQUIRE lock1 a 3",
     "LEASE.GRANT 3",
     "PEXPIRE string2 2",
+    "LOCK.ACQUIRE lock2 a 2 SHARED DELAY 2",
+    "LOCK.ACQUIRE lock2 b 9 SHARED",
+    "XADD stream2 DELAY 2 * a b",
 ];
 
 /// What chance would hardly ever put together. `PAYLOAD` is a DUMP, `LEASE` the id of a lease.
@@ -64,7 +68,11 @@ const EXAMPLES: &[&str] = &[
     "XNACK stream1 a FAIL IDS 1 1",
     "LEASE.RENEW LEASE",
     "LEASE.REVOKE LEASE",
-    "LOCK.ACQUIRE lock2 b 2 LEASE LEASE",
+    "LOCK.ACQUIRE lock3 b LEASE LEASE",
+    "SET string1 a NX LEASE LEASE",
+    "XREADGROUP GROUP a a STREAMS stream1 >",
+    "HSWEEP lock2",
+    "HSWEEP stream2",
     "EVAL redis.call('sadd',KEYS[1],math.random(99));return(redis.call('spop',KEYS[1])) 1 set1",
     "EVAL return(redis.call('del',unpack(redis.call('keys','s*1')))) 0",
     "GEORADIUS geo1 1 1 500 km STORE geo2",
@@ -207,29 +215,100 @@ impl Members {
 
     fn run(&mut self, words: &[Vec<u8>]) -> Reply {
         let (records, line) = (Records::default(), words.join(&b' ').escape_ascii().to_string());
+        let before = stored(&self.leader);
         let reply = self.leader.run_with(&records, words);
-        let (records, now) = (records.0.into_inner().unwrap(), self.leader.now);
+        let records = records.0.into_inner().unwrap();
         let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
         self.recorded.extend(records.first().and(table().row_of(&args)).map(Command::full_name));
         assert!(
             !records.is_empty() || self.leader.events().is_empty(),
             "{line} has events and no record"
         );
+        assert!(
+            !records.is_empty() || stored(&self.leader) == before,
+            "{line} changes data without a record"
+        );
+        self.replicate(&records, &line);
+        reply
+    }
+
+    /// Lets the leader remove expired keys.
+    fn expire(&mut self) {
+        let (records, Bench { engine, now, effects, .. }) = (Records::default(), &mut self.leader);
+        for place in engine.keyspace().due_shards(*now) {
+            engine.expire_shard(place, *now, &records, effects);
+        }
+        assert!(!engine.keyspace().has_due(*now));
+        self.replicate(&records.0.into_inner().unwrap(), "expiry");
+    }
+
+    /// Checks a read of a follower that lacks the records of the last `lag_ms`. Those may have renewed anything,
+    /// so it must answer what the leader did before them, or ask the leader. Returns whether it asks.
+    fn read_lagging(&self, words: &[Vec<u8>], lag_ms: i64) -> bool {
+        /// These tell durations, of which only the sign is compared.
+        const DURATIONS: &[&str] = &[
+            "ttl",
+            "pttl",
+            "httl",
+            "hpttl",
+            "sttl",
+            "spttl",
+            "zttl",
+            "zpttl",
+            "xpending",
+            "lease.info",
+        ];
+        let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+        let Some(row) = table().row_of(&args).filter(|row| row.accepts(args.len())) else {
+            return false;
+        };
+        let read = |member: &Bench, later_ms: i64| {
+            let context = Context::at(UnixMillis(self.leader.now.0 + later_ms), 1);
+            let outcome =
+                member.engine.run(row, &args, context, &Alone, &mut Effects::new(EventClass::NONE));
+            let mut reply = show(&outcome.reply);
+            if lag_ms > 0 && DURATIONS.contains(&row.name) {
+                reply.retain(|letter| !letter.is_ascii_digit());
+            }
+            (reply, outcome.lookups)
+        };
+        let ((expected, _), (reply, lookups)) = (read(&self.leader, 0), read(&self.twin, lag_ms));
+        let asks = lookups.overdue || lookups.unreplicated;
+        let line = words.join(&b' ').escape_ascii().to_string();
+        assert!(
+            asks || reply == expected,
+            "{line}, {lag_ms} ms behind: {reply} instead of {expected}"
+        );
+        asks
+    }
+
+    fn draw_command(&mut self, rows: &[&Command]) -> Words {
+        let row = rows[self.below(rows.len())];
+        let mut words: Words = row.full_name().split('|').map(|name| name.into()).collect();
+        parse_syntax(row.syntax).iter().for_each(|argument| self.draw(row, argument, &mut words));
+        words
+    }
+
+    fn replicate(&mut self, records: &[Vec<u8>], line: &str) {
+        let now = self.leader.now;
         for follower in [&mut self.twin, &mut self.other] {
             follower.now = now;
-            for record in &records {
+            for record in records {
                 let context = Context { seed: !self.random, ..follower.next_context() };
                 let mut effects = Effects::new(EventClass::NONE);
                 follower.engine.apply(record, context, &Alone, &mut effects).unwrap();
             }
         }
-        let digest = |of: &Bench| of.engine.keyspace().content_digest(now);
-        assert_eq!(digest(&self.leader), digest(&self.twin), "after {line}");
+        assert_eq!(stored(&self.leader), stored(&self.twin), "after {line}");
         if !records.is_empty() {
             assert_eq!(contents(&mut self.leader), contents(&mut self.other), "after {line}");
         }
-        reply
     }
+}
+
+/// A digest of all data, including what has expired.
+fn stored(bench: &Bench) -> u64 {
+    bench.engine.keyspace().content_digest(UnixMillis(0))
 }
 
 /// What clients can read, in an order that no setting decides.
@@ -271,29 +350,37 @@ fn records_give_equal_data_whatever_the_settings_and_the_seed() {
         [] => std::slice::from_ref(*row),
         subcommands => subcommands,
     });
+    let reads_data = |row: &&Command| {
+        matches!(row.handler, Handler::Read(_) | Handler::Wait(_)) && !row.flags.has(Flags::NO_DATA)
+    };
+    let (reads, mut asked): (Vec<_>, _) = (rows.clone().filter(reads_data).collect(), 0);
     let rows: Vec<_> = rows.filter(|row| matches!(row.handler, Handler::Write(_))).collect();
     let (mut members, mut recorded) = (Members::new(0), BTreeSet::new());
     for round in 1..=400 {
         recorded.append(&mut members.recorded);
         members = Members::new(round);
+        println!("seed {round}");
         for line in FIXTURE {
             let words = members.words_of(line);
             assert!(!members.run(&words).is_error(), "{line}");
         }
         for step in 0..40 {
-            let row = rows[members.below(rows.len())];
-            let mut words: Words = row.full_name().split('|').map(|name| name.into()).collect();
-            if step % 8 == 0 {
-                let line = EXAMPLES[members.below(EXAMPLES.len())];
-                words = members.words_of(line);
-            } else {
-                parse_syntax(row.syntax).iter().for_each(|of| members.draw(row, of, &mut words));
-            }
+            let line = EXAMPLES[members.below(EXAMPLES.len())];
+            let words =
+                if step % 8 == 0 { members.words_of(line) } else { members.draw_command(&rows) };
             members.run(&words);
+            for lag_ms in 0..4 {
+                let words = members.draw_command(&reads);
+                asked += usize::from(members.read_lagging(&words, lag_ms));
+            }
+            if members.below(20) == 0 {
+                members.expire();
+            }
             let passes = members.below(12) == 0;
             members.leader.pass_ms(passes.into());
         }
     }
+    assert!((4_000..32_000).contains(&asked), "{asked} of 64,000 reads have asked the leader");
     let names = rows.iter().map(|row| row.full_name());
     let untried: Vec<_> = names.filter(|name| !recorded.contains(name)).collect();
     assert!(untried.is_empty(), "these never changed anything, so they need EXAMPLES: {untried:?}");

@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use super::Engine;
-use crate::command::{Access, Args, Reach, Scope, ScriptFlags};
+use crate::command::{Access, Args, Flags, Reach, Scope, ScriptFlags};
 use crate::handler::options::is;
 use crate::handler::{Command, Handler, ScriptName};
 use crate::keyspace::{Keyspace, Plan, ShardId};
@@ -22,6 +22,17 @@ impl Engine {
             return Plan::One(self.place(db, key));
         }
         self.plan_by_scope(row, args, db)
+    }
+
+    /// Whether a command would have to wait for its shards at this moment.
+    #[must_use]
+    pub fn would_wait(&self, row: &Command, args: Args<'_>, db: DbIndex) -> bool {
+        let plan = match self.plan(row, args, db) {
+            // It locks one shard after the other.
+            Plan::Nothing if row.flags.has(Flags::UNORDERED) => Plan::Db(db),
+            plan => plan,
+        };
+        self.keyspace.is_busy(&plan, super::lock_mode(row))
     }
 
     #[inline(never)]
@@ -124,8 +135,10 @@ impl Engine {
         Some(look(script.flags, &script.reach))
     }
 
+    /// The shard of a key.
     #[inline]
-    pub(crate) fn place(&self, db: DbIndex, key: &[u8]) -> ShardId {
+    #[must_use]
+    pub fn place(&self, db: DbIndex, key: &[u8]) -> ShardId {
         ShardId { db, shard: Keyspace::shard_of(self.keyspace.hash(key)) }
     }
 }

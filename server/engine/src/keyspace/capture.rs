@@ -71,18 +71,26 @@ impl Capture {
     }
 
     /// Saves the records with this hash, one of which is about to change for the first time.
-    pub(super) fn save(&mut self, hash_of: &dyn Fn(&[u8]) -> u64, table: &Table, hash: u64) {
+    /// Returns whether some are large. The caller must add those to [`Capture::large`].
+    pub(super) fn save(
+        &mut self,
+        hash_of: &dyn Fn(&[u8]) -> u64,
+        table: &Table,
+        hash: u64,
+    ) -> bool {
         if self.seen.insert(hash, ()).is_some() {
-            return;
+            return false;
         }
+        let mut has_large = false;
         each_of_hash(hash_of, table, hash, |record| {
             if is_large(record) {
-                self.large.push(Copied::of(record));
+                has_large = true;
             } else {
                 self.saved.push(record);
                 self.charge.set(Buffer::Snapshot, self.saved.memory_len());
             }
         });
+        has_large
     }
 }
 

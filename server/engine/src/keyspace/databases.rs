@@ -16,6 +16,7 @@ use super::locks::Locks;
 use super::place::{SHARD_BITS, SHARDS, ShardId};
 use super::priority::PriorityFlag;
 use super::side::{Earliest, Side};
+use super::stalls::{self, Stalls};
 use super::turns::Turns;
 use crate::limits::Limits;
 use crate::record::{Lines, Record, Table};
@@ -36,6 +37,7 @@ pub struct Keyspace {
     /// new database with unlocked shards appears.
     pub(super) creating: Mutex<()>,
     pub(super) turns: Turns,
+    stalls: Stalls,
     pub(super) priority: PriorityFlag,
     /// See [`hooks`]. 0 if there is nothing to do, so that commands need only one check.
     pub(super) hooks: AtomicU8,
@@ -79,7 +81,10 @@ impl Db {
     pub(super) fn read(&self, shard: usize) -> RwLockReadGuard<'_, Table> {
         let (lock, side) = (&self.map.shards()[shard], &self.sides[shard]);
         loop {
-            let table = lock.read();
+            // An ordinary command leaves the shard within these attempts.
+            let table =
+                (0..200).find_map(|_| lock.try_read().ok_or_else(std::hint::spin_loop).ok());
+            let table = table.unwrap_or_else(|| stalls::run_long(|| lock.read()));
             if !side.is_uncut(&table) {
                 return table;
             }
@@ -163,6 +168,7 @@ impl Keyspace {
             shared: SharedSeed::from_u64(seed),
             creating: Mutex::new(()),
             turns: Turns::default(),
+            stalls: Stalls::default(),
             priority: PriorityFlag::default(),
             hooks: AtomicU8::new(0),
             not_before_ms: AtomicI64::new(i64::MIN),
@@ -185,6 +191,13 @@ impl Keyspace {
     #[must_use]
     pub fn locks(&self) -> &Locks {
         &self.locks
+    }
+
+    /// The threads that wait long for its shards.
+    #[inline]
+    #[must_use]
+    pub fn stalls(&self) -> &Stalls {
+        &self.stalls
     }
 
     /// Number of databases.

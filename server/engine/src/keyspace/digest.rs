@@ -6,9 +6,9 @@ use foldhash::fast::FixedState;
 
 use super::{Keyspace, ShardId, View};
 use crate::error::CommandError;
-use crate::record::{Record, Value, iterate};
+use crate::record::digest::{feed_value, size_of_value, value_digest};
+use crate::record::{Record, iterate};
 use crate::time::UnixMillis;
-use crate::value::Object;
 
 /// Of a value with more elements, or as many hundred bytes, members compare only the length, because
 /// its shard is locked meanwhile.
@@ -84,40 +84,10 @@ impl View<'_> {
     }
 }
 
-/// The length of a value, and the number of elements that take as long to read.
-fn size_of_value(record: &Record, now: UnixMillis) -> (usize, usize) {
-    let count = match record.value() {
-        Value::String(bytes) => return (bytes.len(), bytes.len() / 100),
-        Value::Object(Object::Hash(hash)) => hash.len(now),
-        Value::Object(Object::List(list)) => list.len(),
-        Value::Object(Object::Set(set)) => set.len(),
-        Value::Object(Object::SortedSet(set)) => set.len(),
-        Value::Object(Object::Stream(stream)) => stream.entries.len() as usize,
-        Value::Integer(_) | Value::Object(_) => 1,
-    };
-    (count, count)
-}
-
 fn content_digest(db: u64, record: &Record) -> u64 {
     let mut hasher = FixedState::with_seed(db).build_hasher();
     hasher.write(record.key());
     hasher.write_i64(record.expires_at().map_or(-1, |at| at.0));
     hasher.write_u64(value_digest(record));
     hasher.finish()
-}
-
-/// A digest of a record's value alone, whatever its encoding.
-pub(crate) fn value_digest(record: &Record) -> u64 {
-    let mut hasher = FixedState::with_seed(0).build_hasher();
-    feed_value(record, &mut hasher);
-    hasher.finish()
-}
-
-fn feed_value(record: &Record, hasher: &mut impl Hasher) {
-    match record.value() {
-        // As text, because the same number may be stored as an integer or as text.
-        Value::Integer(number) => hasher.write(itoa::Buffer::new().format(number).as_bytes()),
-        Value::String(bytes) => hasher.write(bytes),
-        Value::Object(object) => object.digest(hasher),
-    }
 }

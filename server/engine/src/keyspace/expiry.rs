@@ -5,6 +5,8 @@
 //! that a million keys that expire at once stall no client.
 
 use super::databases::Keyspace;
+use super::lock::all_places;
+use super::place::ShardId;
 use super::scan_index::SCAN_INDEX_IDLE_MS;
 use super::view::drop_expired;
 use crate::effects::Effects;
@@ -12,7 +14,7 @@ use crate::record::is_stream;
 use crate::time::{DbIndex, UnixMillis};
 
 /// Maximum number of keys removed from one shard per lock, which takes a few microseconds.
-const PER_LOCK: usize = 64;
+pub(crate) const PER_LOCK: usize = 64;
 
 impl Keyspace {
     /// Removes about `limit` keys, at most, that have expired at `now`. Returns whether there are
@@ -54,6 +56,7 @@ impl Keyspace {
                     });
                     if let Some((record, _)) = expired {
                         inner.fields.set(hash, None);
+                        self.tell_expired(db_index, &record);
                         drop_expired(self, record, db_index, effects);
                     }
                 }
@@ -62,6 +65,20 @@ impl Keyspace {
             }
         }
         more
+    }
+
+    /// The shards that have keys which have expired at `now`, except busy ones.
+    #[must_use]
+    pub fn due_shards(&self, now: UnixMillis) -> Vec<ShardId> {
+        let mut due = Vec::new();
+        for (index, db) in self.dbs.iter().enumerate() {
+            let Some(db) = db.get().filter(|db| db.has_any_due(now)) else { continue };
+            due.extend(all_places(DbIndex(index as u16)).filter(|place| {
+                let shard = usize::from(place.shard);
+                db.sides[shard].is_due(now) && db.map.shards()[shard].try_write().is_some()
+            }));
+        }
+        due
     }
 
     /// Drops the indexes of abandoned scans.
@@ -104,6 +121,7 @@ impl Keyspace {
             table.remove_entry(hash, |(record, _)| record.key() == key && record.is_expired(now));
         if let Some((record, _)) = expired {
             found.sides[shard].note_removed(hash, &record);
+            self.tell_expired(db, &record);
             drop_expired(self, record, db, effects);
         }
     }

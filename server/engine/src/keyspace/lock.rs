@@ -28,6 +28,9 @@ const CLAIM_AFTER: Duration = Duration::from_micros(500);
 /// For this long a command that has claimed its shards retries without sleeping.
 const INSIST_FOR: Duration = Duration::from_micros(500);
 
+/// A wait that has lasted this long is not for an ordinary command.
+const STALLED_AFTER: Duration = Duration::from_millis(1);
+
 pub(super) enum Guard<'k> {
     Read(RwLockReadGuard<'k, Table>),
     Write(RwLockWriteGuard<'k, Table>),
@@ -283,14 +286,14 @@ impl Keyspace {
         let since = Instant::now();
         let mut pause = Duration::from_micros(20);
         let mut has_claimed = false;
-        loop {
+        let mut step = || {
             // The same is true of this sleep.
             #[allow(clippy::disallowed_methods)]
             std::thread::sleep(pause);
             if turn.may_try()
                 && let Some(done) = attempt()
             {
-                return Ok(done);
+                return Some(Ok(done));
             }
             let waited = since.elapsed();
             let was_queued = turn.is_queued();
@@ -299,7 +302,7 @@ impl Keyspace {
                 // This command now blocks later ones, so it retries at once. During a sleep, more
                 // commands would join the queue than leave it.
                 if let Some(done) = insist(&turn, &mut attempt) {
-                    return Ok(done);
+                    return Some(Ok(done));
                 }
             } else if !has_claimed
                 && waited >= CLAIM_AFTER
@@ -307,11 +310,40 @@ impl Keyspace {
             {
                 has_claimed = true;
                 if let Some(done) = insist(&claim, &mut attempt) {
-                    return Ok(done);
+                    return Some(Ok(done));
                 }
             }
             pause = (pause * 2).min(SLEEP_MAX);
-            host.waiting_for_lock(waited.as_micros() as u64)?;
+            host.waiting_for_lock(waited.as_micros() as u64).err().map(Err)
+        };
+        while since.elapsed() < STALLED_AFTER {
+            if let Some(end) = step() {
+                return end;
+            }
+        }
+        self.stalls().run(|| {
+            loop {
+                if let Some(end) = step() {
+                    return end;
+                }
+            }
+        })
+    }
+
+    /// Whether a command would have to wait for the shards of `plan`. Only a hint, because nothing stays locked.
+    #[must_use]
+    pub fn is_busy(&self, plan: &Plan, mode: LockMode) -> bool {
+        let is_held = |place: ShardId| match self.existing(place.db) {
+            Some(db) => !self.turns.admits(place) || try_shard(db, place, mode).is_none(),
+            None => self.try_guard_creation().is_none(),
+        };
+        let mut used = (0..self.databases()).map(DbIndex).filter(|db| self.existing(*db).is_some());
+        match plan {
+            Plan::Nothing => false,
+            Plan::One(place) => is_held(*place),
+            Plan::Some(places) => places.iter().copied().any(is_held),
+            Plan::Db(db) => all_places(*db).any(is_held),
+            Plan::All => used.any(|db| all_places(db).any(is_held)),
         }
     }
 }

@@ -34,10 +34,31 @@ const BYTES_PER_LOCK: usize = 16 * 1024;
 /// Saves the old records with this hash. The shard must be locked for writing.
 #[cold]
 pub(super) fn save_before_change(keyspace: &Keyspace, held: &HeldShard<'_>, hash: u64) {
-    let mut inner = held.db.sides[usize::from(held.place.shard)].inner();
-    if let Some(capture) = &mut inner.capture {
-        capture.save(&|key| keyspace.hash(key), held.guard.table(), hash);
+    let (side, table) = (&held.db.sides[usize::from(held.place.shard)], held.guard.table());
+    let save = |capture: &mut Box<Capture>| capture.save(&|key| keyspace.hash(key), table, hash);
+    if side.inner().capture.as_mut().is_some_and(save) {
+        let copies = copy_large(keyspace, table, hash);
+        if let Some(capture) = &mut side.inner().capture {
+            capture.large.extend(copies);
+        }
     }
+}
+
+/// Copies the large records with this hash. The shard's `Side` must not be locked meanwhile, because
+/// nobody expects to wait for that.
+fn copy_large(keyspace: &Keyspace, table: &Table, hash: u64) -> Vec<Copied> {
+    /// A value of fewer allocations is copied within a millisecond or so.
+    const LONG_EFFORT: usize = 1024;
+    let mut copies = Vec::new();
+    each_of_hash(&|key| keyspace.hash(key), table, hash, |record| {
+        let copy = || Copied::of(record);
+        if record.free_effort() >= LONG_EFFORT {
+            copies.push(keyspace.stalls().run(copy));
+        } else if is_large(record) {
+            copies.push(copy());
+        }
+    });
+    copies
 }
 
 /// The number of keys in a database at the cut, and how many of them expire.
@@ -257,13 +278,18 @@ impl Snapshot<'_> {
             each_of_hash(&|key| keyspace.hash(key), table, hash, |record| {
                 if is_large(record) {
                     large = true;
-                    self.large.push((capture.origin, Copied::of(record)));
                 } else {
                     self.chunk.push(record);
                 }
             });
-            let enough = self.chunk.len() >= KEYS_PER_LOCK;
-            if large || enough || self.chunk.len_bytes() >= BYTES_PER_LOCK {
+            if large {
+                let origin = capture.origin;
+                drop(inner);
+                return self.large.extend(
+                    copy_large(keyspace, table, hash).into_iter().map(|copy| (origin, copy)),
+                );
+            }
+            if self.chunk.len() >= KEYS_PER_LOCK || self.chunk.len_bytes() >= BYTES_PER_LOCK {
                 return;
             }
         }

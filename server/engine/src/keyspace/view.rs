@@ -5,6 +5,7 @@
 //! Handlers never lock anything. Access to a key outside the locked shards is a bug and panics.
 
 mod change;
+mod due;
 mod garbage;
 mod hold;
 mod look;
@@ -90,9 +91,11 @@ pub struct Lookups {
     pub hits: u32,
     /// Number of look-ups that found no key.
     pub misses: u32,
-    /// Whether a look-up found an expired key that is still stored. [`Keyspace::expire_key`] should
-    /// remove it.
+    /// Whether it met something whose time has come, and which is still stored: a key, a field, a member,
+    /// a delayed message, the holder of a lock, or a lease. Its reply then depends on the clock.
     pub overdue: bool,
+    /// Whether its reply has something that no record tells, and so only a leader knows.
+    pub unreplicated: bool,
 }
 
 /// The locked part of the keyspace with the context of the command that runs on it.
@@ -108,6 +111,7 @@ pub struct View<'k> {
     hits: Cell<u32>,
     misses: Cell<u32>,
     overdue: Cell<bool>,
+    unreplicated: Cell<bool>,
     /// Hits and misses before the current call.
     looks_before: Cell<(u32, u32)>,
     pace: Cell<Pace>,
@@ -175,6 +179,7 @@ impl<'k> View<'k> {
             hits: Cell::new(0),
             misses: Cell::new(0),
             overdue: Cell::new(false),
+            unreplicated: Cell::new(false),
             looks_before: Cell::new((0, 0)),
             pace: Cell::default(),
             wrote: false,
@@ -373,7 +378,12 @@ impl<'k> View<'k> {
     #[inline]
     #[must_use]
     pub fn lookups(&self) -> Lookups {
-        Lookups { hits: self.hits.get(), misses: self.misses.get(), overdue: self.overdue.get() }
+        Lookups {
+            hits: self.hits.get(),
+            misses: self.misses.get(),
+            overdue: self.overdue.get(),
+            unreplicated: self.unreplicated.get(),
+        }
     }
 
     /// The next random number of the sequence that begins with the proposal's seed (splitmix64).

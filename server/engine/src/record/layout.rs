@@ -326,7 +326,7 @@ impl Record {
     }
 
     /// When the server must look into the value: when the first field of a hash or member of a set
-    /// expires, or a stream has a delayed message to add or a producer to forget.
+    /// expires, a stream has a delayed message to add or a producer to forget, or a lock outlives a holder.
     #[inline]
     #[must_use]
     pub fn first_field_expiry(&self) -> Option<UnixMillis> {
@@ -335,8 +335,16 @@ impl Record {
             Value::Object(Object::Stream(stream)) => stream.first_sweep(),
             Value::Object(Object::Set(set)) => set.first_expiry(),
             Value::Object(Object::SortedSet(set)) => set.first_expiry(),
+            Value::Object(Object::Lock(lock)) => lock.first_purge(),
             _ => None,
         }
+    }
+
+    /// Whether [`Record::first_field_expiry`] has come.
+    #[inline]
+    #[must_use]
+    pub fn has_due_part(&self, now: UnixMillis) -> bool {
+        self.first_field_expiry().is_some_and(|at| at <= now)
     }
 
     /// When the last of its fields that have expired at `now` did, if any are still stored.

@@ -5,6 +5,7 @@
 //! described in `docs/internals`: one allocation and one pointer per key, and cache misses that
 //! overlap when commands are pipelined.
 
+pub(crate) mod digest;
 mod garbage;
 mod layout;
 mod prefetch;

@@ -30,6 +30,9 @@ pub const PROBES_SINCE: u8 = 2;
 /// From this version on, the leader runs commands, and entries hold records.
 pub const RECORDS_SINCE: u8 = 2;
 
+/// From this version on, expired keys are removed only by records, and repairs take turns.
+pub const EXPIRY_RECORDS_SINCE: u8 = 3;
+
 impl fmt::Display for Versions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.oldest == self.newest {

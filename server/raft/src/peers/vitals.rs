@@ -30,7 +30,7 @@ pub struct Vitals {
     pub sync_us: u64,
     /// The nodes that it does not reach directly.
     pub unreached: BTreeSet<NodeId>,
-    /// The index after the last entry that it has applied in group 0.
+    /// The index after the last entry that it has applied in group 0; 0 while it has dropped its data.
     pub next_index: u64,
     /// Of a snapshot of group 0 that it is receiving: the bytes it has, and all.
     pub receives: (u64, u64),

@@ -1,5 +1,6 @@
 //! Tasks, threads and warnings.
 
+pub mod liveness;
 pub mod notices;
 pub mod tasks;
 pub mod threads;

@@ -33,7 +33,35 @@ fn spawn_boxed(task: BoxFuture<'static, ()>) {
     if is_simulated() {
         return executor::spawn(task);
     }
-    tokio::spawn(task);
+    super::liveness::spawn_on_workers(task);
+}
+
+/// Starts a task on the [`liveness`](super::liveness) thread, or as any other if there is none.
+pub fn spawn_urgent(task: impl Future<Output = ()> + Send + 'static) {
+    let task: BoxFuture<'static, ()> = Box::pin(task);
+    match super::liveness::runtime() {
+        Some(runtime) => drop(runtime.spawn(task)),
+        None => spawn_boxed(task),
+    }
+}
+
+/// Runs work on the [`liveness`](super::liveness) thread, until it ends or this future is dropped.
+pub async fn urgently<T: Send + 'static>(
+    work: impl Future<Output = io::Result<T>> + Send + 'static,
+) -> io::Result<T> {
+    let work: BoxFuture<'static, io::Result<T>> = Box::pin(work);
+    if super::liveness::runtime().is_none() {
+        return work.await;
+    }
+    let (mut send, result) = oneshot::channel();
+    spawn_urgent(async move {
+        tokio::select! {
+            biased;
+            done = work => drop(send.send(done)),
+            () = send.closed() => {}
+        }
+    });
+    result.await.map_err(io::Error::other)?
 }
 
 /// Starts a task that goes on even if nobody waits for its result any more.

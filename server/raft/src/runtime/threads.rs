@@ -5,6 +5,8 @@ use std::borrow::Borrow;
 use std::fs::File;
 use std::time::Duration;
 
+pub use super::liveness::start as start_liveness;
+
 /// Copying this many bytes takes less time than handing tasks over to another thread. A task that
 /// moves more through a socket lets other tasks run after each part of this length, because the
 /// heartbeats of a member may share its thread.
@@ -77,5 +79,15 @@ impl LongWork {
             hold_thread(Duration::from_micros((took_us / 16).clamp(least_us, most_us)));
             self.offer_at_us = now_us + took_us;
         }
+    }
+}
+
+/// Parks this task while `is_busy` says so. The pauses grow, so that thousands of such tasks cost little.
+pub async fn park_while(is_busy: impl Fn() -> bool) {
+    const PAUSE_MIN: Duration = Duration::from_millis(1);
+    const PAUSE_MAX: Duration = Duration::from_millis(100);
+    let since = tokio::time::Instant::now();
+    while is_busy() {
+        tokio::time::sleep((since.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
 }

@@ -5,6 +5,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -17,6 +18,7 @@ use tokio::net::TcpStream;
 
 use super::handshake::HANDSHAKE_TIMEOUT;
 use super::names;
+use crate::runtime::liveness;
 use crate::runtime::notices;
 
 /// Maximum time for connecting.
@@ -149,6 +151,23 @@ impl Socket {
     pub fn is_on_one_machine(&self) -> bool {
         let ips = self.tcp().and_then(|tcp| Ok((tcp.local_addr()?.ip(), tcp.peer_addr()?.ip())));
         ips.is_ok_and(|(local, peer)| local == peer || peer.is_loopback())
+    }
+
+    /// Lets the [`liveness`] thread watch this socket instead of the workers.
+    ///
+    /// # Errors
+    /// If there is no file descriptor left.
+    pub fn make_urgent(&mut self) -> io::Result<()> {
+        let Some(runtime) = liveness::runtime() else { return Ok(()) };
+        let tcp = match self {
+            Self::Plain(stream) => stream,
+            Self::Tls(stream) => stream.get_mut().0,
+            #[cfg(any(test, feature = "simulation"))]
+            Self::Simulated(_) => return Ok(()),
+        };
+        let _entered = runtime.enter();
+        *tcp = TcpStream::from_std(tcp.as_fd().try_clone_to_owned()?.into())?;
+        Ok(())
     }
 
     /// The connection below TLS.

@@ -81,7 +81,7 @@ impl Trunks {
     /// Opens a channel, or a connection if there is only one group. A snapshot always gets a
     /// connection, because its sender must wait for the receiver's disk.
     pub async fn open(
-        &self,
+        self: &Arc<Self>,
         addr: &str,
         hello: &Hello,
         traffic: Traffic,
@@ -144,7 +144,12 @@ impl Trunks {
         Arc::clone(places.entry((node, traffic)).or_default())
     }
 
-    async fn trunk(&self, addr: &str, hello: &Hello, traffic: Traffic) -> io::Result<Arc<Trunk>> {
+    async fn trunk(
+        self: &Arc<Self>,
+        addr: &str,
+        hello: &Hello,
+        traffic: Traffic,
+    ) -> io::Result<Arc<Trunk>> {
         let place = self.place(hello.to, traffic);
         let mut place = place.lock().await;
         match &*place {
@@ -153,14 +158,24 @@ impl Trunks {
             None => {}
         }
         let hello = Hello { purpose: Purpose::Trunk, group: 0, ..*hello };
-        let connection = self.connect(addr, &hello).await?;
+        let connection = match traffic {
+            Traffic::Urgent => {
+                let (trunks, addr) = (Arc::clone(self), addr.to_owned());
+                tasks::urgently(async move { trunks.connect(&addr, &hello).await }).await?
+            }
+            _ => self.connect(addr, &hello).await?,
+        };
         let trunk = Trunk::new(connection.version);
         let carried = Arc::clone(&trunk);
-        tasks::spawn(async move {
+        let task = async move {
             if let Err(error) = carry(&carried, connection, |_, _, _| {}).await {
                 tracing::debug!("a connection to node {} ended: {error}", hello.to);
             }
-        });
+        };
+        match traffic {
+            Traffic::Urgent => tasks::spawn_urgent(task),
+            _ => tasks::spawn(task),
+        }
         Ok(Arc::clone(place.insert(trunk)))
     }
 }

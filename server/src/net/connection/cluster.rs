@@ -17,6 +17,7 @@ use holdfast_cluster::entry::batch::Items;
 use holdfast_cluster::remote::Publication;
 use holdfast_cluster::{Access, Cluster};
 use holdfast_engine::command::Flags;
+use holdfast_engine::command::Group;
 use holdfast_engine::{CommandError, Reply};
 
 use super::lane::{Lane, Parts, Submitted};
@@ -408,6 +409,8 @@ fn must_catch_up(cluster: &Cluster, session: &Session, entry: &CommandEntry) -> 
         && (!entry.is_of_engine() || session.tracking.is_some())
         && !entry.row.flags.has(Flags::NOT_QUEUED)
         && cluster.is_behind()
+// A reload takes long, so then only those wait to whom the order of messages matters.
+&& (session.tracking.is_some() || entry.row.group == Group::PubSub || !cluster.replicas().iter().any(|raft| raft.applied().is_loading()))
 }
 
 /// Whether CLIENT PAUSE holds a command back.

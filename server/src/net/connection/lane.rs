@@ -7,11 +7,14 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster::threads::park_while;
+use holdfast_engine::time::DbIndex;
 use holdfast_resp::Output;
 
 use super::state::{Connection, End, OwnedCommand};
 use crate::net::gather;
 use crate::node::Node;
+use crate::route::table::At;
 use crate::route::{self, Flow, Scratch, Waiting};
 use crate::session::Session;
 
@@ -80,7 +83,8 @@ pub(super) struct AtOnce {
 }
 
 impl Lane for AtOnce {
-    type Wait = Box<Waiting>;
+    /// `None` if its shards are busy.
+    type Wait = Option<Box<Waiting>>;
 
     #[inline]
     fn begin(&mut self, connection: &mut Connection) {
@@ -92,6 +96,10 @@ impl Lane for AtOnce {
     #[inline(always)]
     fn submit(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Self::Wait> {
         let Parts { node, session, scratch, output } = parts;
+        if must_park(node, session, args) {
+            self.has_answered = false;
+            return Submitted::Wait(None);
+        }
         match route::dispatch(node, session, args, scratch, output) {
             Flow::Done => {
                 self.has_answered = true;
@@ -99,7 +107,7 @@ impl Lane for AtOnce {
             }
             Flow::Wait(waiting) => {
                 self.has_answered = false;
-                Submitted::Wait(waiting)
+                Submitted::Wait(Some(waiting))
             }
         }
     }
@@ -125,6 +133,46 @@ impl Lane for AtOnce {
         waiting: Self::Wait,
         command: OwnedCommand,
     ) -> Result<(), End> {
-        connection.wait(*waiting, command).await
+        if let Some(waiting) = waiting {
+            return connection.wait(*waiting, command).await;
+        }
+        let (node, db) = (Arc::clone(&connection.node), connection.session.db);
+        let queue = connection.session.queue.as_ref();
+        let commands = queue.map_or_else(|| vec![command.clone()], |queue| queue.commands.clone());
+        connection.aside.push_front(command);
+        let stalls = node.replica.engine.keyspace().stalls();
+        connection
+            .finishing(park_while(|| stalls.are_many() && any_would_wait(&node, &commands, db)))
+            .await
     }
+}
+
+/// Whether a command must wait for its shards as a task, because enough threads do so already.
+#[inline(always)]
+fn must_park(node: &Node, session: &Session, args: &[&[u8]]) -> bool {
+    node.replica.engine.keyspace().stalls().are_many()
+        && session.authenticated
+        && match &session.queue {
+            Some(queue) => {
+                route::table().resolve(args).is_ok_and(|entry| entry.at == At::Exec)
+                    && any_would_wait(node, &queue.commands, session.db)
+            }
+            None => would_wait(node, args, session.db),
+        }
+}
+
+#[cold]
+fn would_wait(node: &Node, args: &[&[u8]], db: DbIndex) -> bool {
+    let entry = route::table()
+        .resolve(args)
+        .ok()
+        .filter(|entry| entry.is_of_engine() || entry.at == At::Watch);
+    entry.is_some_and(|entry| node.replica.engine.would_wait(entry.row, args, db))
+}
+
+#[cold]
+fn any_would_wait(node: &Node, commands: &[OwnedCommand], db: DbIndex) -> bool {
+    commands
+        .iter()
+        .any(|command| would_wait(node, &command.iter().map(Vec::as_slice).collect::<Vec<_>>(), db))
 }

@@ -17,8 +17,9 @@ use tokio::time::sleep;
 use super::clients::{insist, numbers, send_to};
 use super::cluster::Nodes;
 use super::progress::{key_in, with_one_and_several};
-use super::server::MESSAGES;
+use super::server::{ALTERED, MESSAGES};
 use crate::membership::status::DataCounts;
+use crate::replica::node::RaftNode;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -124,16 +125,13 @@ fn a_member_whose_data_differs_takes_that_of_the_leader() {
         insist(&cluster, &format!("set {key} 1")).await;
         sleep(SECOND / 10).await;
         let replica = cluster.node(follower).replica(view.id).expect("a replica");
-        let (engine, args) = (replica.surroundings().engine(), [b"set", key.as_bytes(), b"2"]);
-        let (row, context) =
-            (engine.table().row_of(&args), Context::in_db(DbIndex(0), replica.applied().now()));
-        engine.run(row.expect("SET"), &args, context, &Alone, &mut Effects::new(EventClass::NONE));
-        super::server::ALTERED.set(Some(follower));
+        alter(&replica, &key);
         for _ in 0..8 {
             insist(&cluster, &format!("incr {}", key_in(view, "b"))).await;
             sleep(SECOND).await;
         }
-        super::server::ALTERED.set(None);
+        ALTERED.take();
+        assert!(!replica.options().dir.join("diverged.rdb").exists(), "no majority has its data");
         assert!(
             !replica.applied().comparisons.differs()
                 && replica.applied().disturbances.mark().is_some()
@@ -142,6 +140,51 @@ fn a_member_whose_data_differs_takes_that_of_the_leader() {
         assert_eq!((differences.sum::<u64>(), counts(&cluster, follower).differences), (1, 1));
         assert_eq!(begin(&cluster, follower, format!("get {key}")).await, Ok(Ok(vec![1])));
         assert_eq!(numbers(&insist(&cluster, &format!("incr {}", key_in(view, "b"))).await), [9]);
+        cluster.settle().await;
+    });
+}
+
+/// Sets a key to 2 behind the log.
+fn alter(replica: &RaftNode, key: &str) {
+    let (engine, args) = (replica.surroundings().engine(), [b"set", key.as_bytes(), b"2"]);
+    let (row, context) =
+        (engine.table().row_of(&args), Context::in_db(DbIndex(0), replica.applied().now()));
+    engine.run(row.expect("SET"), &args, context, &Alone, &mut Effects::new(EventClass::NONE));
+    ALTERED.with_borrow_mut(|ids| ids.push(replica.running().expect("a member").id));
+}
+
+#[test]
+fn members_that_agree_against_the_leader_take_turns_and_keep_their_data() {
+    with_one_and_several(3, |cluster, views| async move {
+        let view = views.last().expect("a group");
+        let (key, other) = (key_in(view, "a"), key_in(view, "b"));
+        insist(&cluster, &format!("set {other} 1")).await;
+        sleep(SECOND / 10).await;
+        let followers = [0, 1].map(|nth| {
+            cluster.node((view.leader + nth) % 3 + 1).replica(view.id).expect("a replica")
+        });
+        followers.iter().for_each(|replica| alter(replica, &key));
+        let kept =
+            |replica: &RaftNode| std::fs::read(replica.options().dir.join("diverged.rdb")).ok();
+        for ms in 0..12_000 {
+            if ms % 1000 == 0 {
+                drop(begin(&cluster, view.leader, format!("incr {other}")));
+            }
+            sleep(SECOND / 1000).await;
+            let is_replacing =
+                |replica: &Arc<RaftNode>| replica.applied().is_loading() && kept(replica).is_some();
+            assert!(!followers.iter().all(is_replacing), "both replace their data at once");
+        }
+        ALTERED.take();
+        for replica in &followers {
+            assert!(!replica.applied().is_loading());
+            assert!(
+                kept(replica)
+                    .expect("a file")
+                    .windows(key.len())
+                    .any(|bytes| bytes == key.as_bytes())
+            );
+        }
         cluster.settle().await;
     });
 }

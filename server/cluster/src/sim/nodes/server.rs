@@ -1,7 +1,7 @@
 //! What stands in for the server around a simulated node's groups.
 
 use std::any::Any;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,6 +16,7 @@ use holdfast_engine::effects::{Audience, Effects, EventClass, Notice, Wait};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::{Alone, CallEnd};
+use holdfast_engine::keyspace::Lookups;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, CommandResult};
@@ -41,8 +42,8 @@ thread_local! {
     /// The settings of all nodes, for the tests of the autopilot and of backups.
     pub(super) static AUTOPILOT: Cell<Option<Autopilot>> = const { Cell::new(None) };
     pub(super) static BACKUP_HOLD: Cell<Duration> = const { Cell::new(Duration::ZERO) };
-    /// A node whose data a test has changed behind the log.
-    pub(super) static ALTERED: Cell<Option<NodeId>> = const { Cell::new(None) };
+    /// The nodes whose data a test has changed behind the log.
+    pub(super) static ALTERED: RefCell<Vec<NodeId>> = const { RefCell::new(Vec::new()) };
 }
 
 /// One life of a node.
@@ -68,11 +69,11 @@ impl Machine for Arc<Process> {
 
     fn started(&self, _: &Arc<RaftNode>) {}
 
-    fn read(&self, raft: &RaftNode, decoder: &Decoder<'_>, now: UnixMillis) -> (Outcome, bool) {
+    fn read(&self, raft: &RaftNode, decoder: &Decoder<'_>, now: UnixMillis) -> (Outcome, Lookups) {
         let (row, effects) = (table().row_of(&decoder.args), &mut Effects::new(EventClass::NONE));
         let (engine, context) = (raft.surroundings().engine(), Context::in_db(decoder.db, now));
         let read = engine.run(row.expect("a command"), &decoder.args, context, &Alone, effects);
-        (read.reply.into(), read.lookups.overdue)
+        (read.reply.into(), read.lookups)
     }
 
     fn wait_of_reader(&self, args: Args<'_>, now: UnixMillis) -> Option<Wait> {
@@ -132,7 +133,9 @@ impl Surroundings for Around {
         let Some(raft) = raft.filter(|raft| raft.slots() != SlotRange::NONE) else { return };
         let is_ahead =
             raft.applied().gate.tenure().is_some_and(|of| of.appended() > raft.applied().records());
-        if is_ahead || ALTERED.get() == Some(holdfast_raft::sim::executor::current()) {
+        if is_ahead
+            || ALTERED.with_borrow(|ids| ids.contains(&holdfast_raft::sim::executor::current()))
+        {
             return;
         }
         let digest = self.engine.keyspace().digest(raft.applied().now());

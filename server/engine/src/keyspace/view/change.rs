@@ -9,16 +9,18 @@ use super::{Edit, View};
 use crate::context::Touch;
 use crate::dump::journal::Act;
 use crate::effects::{Effects, EventClass};
+use crate::keyspace::hooks;
+use crate::record::digest::small_value_digest;
 use crate::record::{Record, StringValue, Value, grow_if_full, is_lock, is_stream};
 use crate::time::UnixMillis;
 use crate::value::hash::Expiries;
 use crate::value::{Object, equal};
 
 impl View<'_> {
-    /// The record of a live key, for changing it. An expired key is removed first. After a change
-    /// the caller must call [`View::changed`].
+    /// The record of a live key, for a change that [`View::set_expiry`] completes. An expired key is
+    /// removed first.
     #[inline]
-    pub fn get_mut(&mut self, key: &[u8], effects: &mut Effects) -> Option<&mut Record> {
+    pub(crate) fn get_mut(&mut self, key: &[u8], effects: &mut Effects) -> Option<&mut Record> {
         let hash = self.hash(key);
         if self.remove_if_expired(key, hash, effects) {
             return None;
@@ -46,6 +48,7 @@ impl View<'_> {
     ) -> Option<T> {
         let hash = self.hash(key);
         let (context, uses) = (self.context, self.uses());
+        let is_logged = self.hooks & hooks::LOG != 0;
         let table = self.shard_mut(hash).guard.table_mut();
         let (record, _) = table.get_mut(hash, |(record, _)| equal(record.key(), key))?;
         if record.is_expired(context.now) {
@@ -55,6 +58,10 @@ impl View<'_> {
         if context.touch == Touch::Counts {
             record.touch(uses.after(record.access()));
         }
+        let digest = |record: &Record| {
+            (cfg!(debug_assertions) && is_logged).then(|| small_value_digest(record, context.now))
+        };
+        let before = digest(record);
         Some(match work(record) {
             Edit::Made(result) => {
                 record.set_version(context.sequence);
@@ -65,24 +72,14 @@ impl View<'_> {
                 self.wrote = true;
                 result
             }
-            Edit::Declined(result) => result,
+            Edit::Declined(result) => {
+                assert!(digest(record) == before, "Invariant: a value changes only with a record");
+                if is_logged && record.has_due_part(context.now) {
+                    self.overdue.set(true);
+                }
+                result
+            }
         })
-    }
-
-    /// Sets the version of a live key to this proposal's.
-    #[inline]
-    pub fn changed(&mut self, key: &[u8]) {
-        let hash = self.hash(key);
-        let sequence = self.context.sequence;
-        self.wrote = true;
-        if let Some((record, _)) = self
-            .shard_mut(hash)
-            .guard
-            .table_mut()
-            .get_mut(hash, |(record, _)| equal(record.key(), key))
-        {
-            record.set_version(sequence);
-        }
     }
 
     /// Updates when the server must look into the value at `key`, after it was changed in place.
@@ -128,6 +125,7 @@ impl View<'_> {
             shard.guard.table_mut().remove_entry(hash, |(record, _)| equal(record.key(), key));
         if let Some((record, _)) = removed {
             shard.db.sides[usize::from(shard.place.shard)].note_removed(hash, &record);
+            self.tell_expired(&record);
             drop_expired(keyspace, record, db, effects);
             self.note_removal(Act::Expiry, key);
         }
@@ -316,6 +314,10 @@ impl View<'_> {
             Some(Object::Hash(fields)) => {
                 side.set_fields(hash, fields.expiries().and_then(Expiries::first));
                 fields.settle_expiry(expires_at)
+            }
+            Some(Object::Lock(lock)) => {
+                side.set_fields(hash, lock.first_purge());
+                expires_at
             }
             _ => expires_at,
         };

@@ -17,7 +17,6 @@ pub(in crate::keyspace) fn drop_expired(
     db: DbIndex,
     effects: &mut Effects,
 ) {
-    keyspace.tell_expired(db, &record);
     if record.own_expiry() == record.expires_at() {
         effects.expired_keys += 1;
         effects.event(EventClass::EXPIRED, "expired", db, record.key());

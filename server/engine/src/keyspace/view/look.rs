@@ -58,11 +58,7 @@ impl<'k> View<'k> {
         let hash = self.hash(key);
         let shard = self.only_shard(hash).or_else(|| self.shard(hash))?;
         let (record, _) = shard.guard.table().get(hash, |(record, _)| equal(record.key(), key))?;
-        if record.is_expired(self.context.now) {
-            self.overdue.set(true);
-            return None;
-        }
-        Some(record)
+        self.is_live(record).then_some(record)
     }
 
     /// The version that WATCH compares: that of the last change of a live key, or that of the last
@@ -115,7 +111,9 @@ impl<'k> View<'k> {
     }
 
     pub(super) fn db_shards(&self) -> impl Iterator<Item = &HeldShard<'k>> {
-        self.held.shards.iter().filter(|shard| shard.place.db == self.context.db)
+        let shards = self.held.shards.iter().filter(|shard| shard.place.db == self.context.db);
+        shards
+            .inspect(|shard| self.note_whole_shard(&shard.db.sides[usize::from(shard.place.shard)]))
     }
 
     /// The live records of the current database. All its shards must be locked.
@@ -203,6 +201,7 @@ impl<'k> View<'k> {
         let place = ShardId { db: self.context.db, shard };
         if let Some(index) = self.position(place) {
             let table = self.held.shards[index].guard.table();
+            self.note_whole_shard(self.side(index));
             return Ok(work(self.keyspace, table, self.side(index)));
         }
         if self.keyspace.existing(place.db).is_none() {
@@ -211,6 +210,8 @@ impl<'k> View<'k> {
         assert!(self.held.shards.is_empty(), "Invariant: whoever waits for a shard holds none");
         let held = self.keyspace.lock(&Plan::One(place), LockMode::Read, self.host)?;
         let held = &held.shards[0];
-        Ok(work(self.keyspace, held.guard.table(), &held.db.sides[usize::from(shard)]))
+        let side = &held.db.sides[usize::from(shard)];
+        self.note_whole_shard(side);
+        Ok(work(self.keyspace, held.guard.table(), side))
     }
 }

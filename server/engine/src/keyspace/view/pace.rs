@@ -59,8 +59,8 @@ impl View<'_> {
         self.hits.set(hits);
         self.misses.set(misses);
         self.pace.set(Pace::Long);
-        let host = self.host;
-        host.run_long(&mut || work(self));
+        let (host, stalls) = (self.host, self.keyspace.stalls());
+        stalls.run(|| host.run_long(&mut || work(self)));
         self.pace.set(Pace::Short);
     }
 }

@@ -208,6 +208,12 @@ impl Full {
         first.into_iter().chain(self.delayed_until(now)).min()
     }
 
+    /// When the first hold expires, unless the lock ends with it.
+    #[must_use]
+    pub fn first_purge(&self) -> Option<UnixMillis> {
+        self.holds.iter().map(|hold| hold.expires_at).min().filter(|first| *first < self.ends_at())
+    }
+
     /// When the lock ends if no hold is renewed. This is the record's expiry.
     #[must_use]
     pub fn ends_at(&self) -> UnixMillis {
