@@ -185,3 +185,20 @@ fn what_producers_have_sent_is_freed_after_its_time() {
         wait_until("the memory is free", || client.line("MEMORY USAGE s").int() < 20_000);
     }
 }
+
+/// Each stream had the ids 1, 5 and 9, lost the last two to `XTRIM MAXLEN 0 ACKED`, and got 2 after `XSETID 1`.
+/// In `blocks` that entry began a new block.
+#[test]
+fn a_file_of_9840ad2b_with_removed_entries_out_of_order_loads() {
+    let file = include_bytes!("../../releases/9840ad2b/stream-set-back.rdb");
+    let mut server = Server::start_with_files(Kind::Ours, &[], &[("dump.rdb", file)]);
+    for key in ["s", "blocks"] {
+        let mut client = server.client();
+        assert_eq!(client.line("MGET before after").texts(), ["1", "2"]);
+        assert_eq!(client.line(&format!("XADD {key} 3 f v")).text(), "3-0");
+        assert_eq!(ids(&client.line(&format!("XREAD STREAMS {key} 0"))), ["1-0", "2-0", "3-0"]);
+        assert_eq!(client.line(&format!("XACK {key} g 1")).int(), 1);
+        assert!(client.line("SAVE").is_ok());
+        server.start_again(&[]).unwrap();
+    }
+}

@@ -121,6 +121,7 @@ pub fn unframe_any(payload: &[u8]) -> Option<&[u8]> {
 pub fn restore((body, writer): (&[u8], Writer), limits: &Limits) -> Result<Decoded, DumpError> {
     let mut source = Source::new(body);
     source.set_writer(writer);
+    source.is_payload = true;
     let kind = source.byte()?;
     let mut value = decode(kind, &mut source, Fit::By(limits))?;
     if source.inner().first() == Some(&opcode::AUX) {

@@ -74,6 +74,8 @@ pub struct Source<R> {
     inner: R,
     writer: Writer,
     corrected: Vec<String>,
+    /// Set for the argument of a command, which all members of a cluster must judge alike, whatever their release.
+    pub(super) is_payload: bool,
 }
 
 /// Who wrote the data, which decides what its numbers of types and opcodes mean. After Redis 7.2,
@@ -90,7 +92,7 @@ pub enum Writer {
 impl<R: Read> Source<R> {
     /// Reads from `inner`, which should be buffered.
     pub fn new(inner: R) -> Self {
-        Self { inner, writer: Writer::default(), corrected: Vec::new() }
+        Self { inner, writer: Writer::default(), corrected: Vec::new(), is_payload: false }
     }
 
     /// Who wrote the data. The default is Redis.

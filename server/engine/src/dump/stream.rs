@@ -13,7 +13,7 @@ use super::kind;
 use super::sink::Sink;
 use super::source::{DumpError, Source};
 use crate::time::UnixMillis;
-use crate::value::stream::block::Block;
+use crate::value::stream::block::{Ascending, Block};
 use crate::value::stream::delayed::unpack;
 use crate::value::stream::group::{DeadLetters, Group};
 use crate::value::stream::{Delayed, Entries, Producers, Stream, StreamId};
@@ -78,13 +78,14 @@ pub(super) fn encode(stream: &Stream, sink: &mut Sink) {
 /// # Errors
 /// If it is truncated or damaged.
 pub(super) fn decode<R: Read>(kind: u8, source: &mut Source<R>) -> Result<Stream, DumpError> {
-    let mut blocks = Vec::new();
+    let mut blocks = Vec::<(StreamId, Block)>::new();
+    let order = if source.is_payload { Ascending::All } else { Ascending::Live };
     for _ in 0..source.length()? {
         let first: [u8; 16] = source.string()?.try_into().map_err(|_| BAD_BLOCK)?;
         let first = StreamId::from_bytes(first);
         let listpack = source.string()?;
         let elements = compact::listpack(&listpack)?;
-        let block = Block::from_untrusted(first, &elements).ok_or(BAD_BLOCK)?;
+        let block = Block::from_untrusted(first, &elements, order).ok_or(BAD_BLOCK)?;
         let told = elements.first().and_then(|told| told.integer());
         if told != i64::try_from(block.live()).ok() {
             source.correct(format!(
@@ -92,6 +93,11 @@ pub(super) fn decode<R: Read>(kind: u8, source: &mut Source<R>) -> Result<Stream
                 told.unwrap_or(0),
                 block.live()
             ));
+        }
+        if order == Ascending::Live
+            && blocks.last_mut().is_some_and(|(own, before)| !before.make_way(*own, first))
+        {
+            return Err(BAD_BLOCK);
         }
         blocks.push((first, block));
     }

@@ -35,6 +35,15 @@ pub struct Block {
     deleted: u32,
 }
 
+/// Which ids of a stream from outside must ascend.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ascending {
+    /// Those of all entries.
+    All,
+    /// Those of live entries. Under protocol 1, XSETID could go back behind removed entries and leave them in place.
+    Live,
+}
+
 /// An entry, possibly a removed one.
 #[derive(Debug, Clone)]
 pub struct Item<'a> {
@@ -206,6 +215,20 @@ impl Block {
         self.deleted -= count;
     }
 
+    /// Forgets the removed entries at the end whose ids are not below `next`. Returns whether `next` may follow then.
+    pub fn make_way(&mut self, first: StreamId, next: StreamId) -> bool {
+        while let Some(Item { deleted, at, .. }) =
+            self.items(first).next_back().filter(|last| last.id >= next)
+        {
+            if !deleted {
+                return false;
+            }
+            self.bytes.truncate(at);
+            self.deleted -= 1;
+        }
+        next >= first
+    }
+
     /// The entries in order, from either end, including removed ones.
     #[must_use]
     pub fn items(&self, first: StreamId) -> Items<'_> {
@@ -272,7 +295,11 @@ impl Block {
     /// The block of a listpack's elements; `None` if they are invalid. The ids must ascend from
     /// `first`. Entries are counted here; the listpack's own counts are ignored.
     #[must_use]
-    pub fn from_untrusted(first: StreamId, entries: &[Entry<'_>]) -> Option<Self> {
+    pub fn from_untrusted(
+        first: StreamId,
+        entries: &[Entry<'_>],
+        order: Ascending,
+    ) -> Option<Self> {
         let [live, deleted, count, rest @ ..] = entries else { return None };
         let count = usize::try_from(count.integer()?).ok()?;
         let (names, rest) = rest.split_at_checked(count)?;
@@ -290,7 +317,9 @@ impl Block {
             }
             let distance = (ms.integer()?, seq.integer()?);
             let id = StreamId::at_distance(first, distance);
-            if least.is_none_or(|least| id < least) {
+            if least.is_none_or(|least| id < least)
+                && (order == Ascending::All || !block.make_way(first, id))
+            {
                 return None;
             }
             least = id.next();

@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::block::Block;
+use super::block::{Ascending, Block};
 use super::*;
 use crate::dump::compact;
 use crate::limits::Limits;
@@ -70,7 +70,9 @@ fn check(entries: &Entries, model: &[(StreamId, Fields)]) {
     let blocks = entries.blocks().map(|(first, block)| {
         let bytes = block.to_listpack();
         assert_eq!(bytes.len(), block.redis_len());
-        let read = Block::from_untrusted(first, &compact::listpack(&bytes).unwrap()).unwrap();
+        let read =
+            Block::from_untrusted(first, &compact::listpack(&bytes).unwrap(), Ascending::All)
+                .unwrap();
         assert_eq!(&read, block);
         (first, read)
     });
@@ -147,7 +149,7 @@ proptest! {
         ms in any::<u64>())
     {
         let first = StreamId::new(ms, 0);
-        if let Some(block) = Block::from_untrusted(first, &numbers) {
+        if let Some(block) = Block::from_untrusted(first, &numbers, Ascending::Live) {
             let ids: Vec<StreamId> = block.items(first).map(|item| item.id).collect();
             let back: Vec<StreamId> = block.items(first).rev().map(|item| item.id).collect();
             prop_assert_eq!(ids.len(), back.len());
