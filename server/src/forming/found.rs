@@ -7,8 +7,8 @@ use holdfast_cluster::RaftNode;
 use holdfast_store::quarantine::HOW_TO_END;
 
 use super::predecessor::Lookup;
-use crate::lifecycle::profile;
 use crate::lifecycle::shared_settings::{Entering, enter};
+use crate::lifecycle::{placement, profile};
 use crate::node::{Node, steady_us};
 
 /// `local` is an address at which this node was reached. Returns the id of the cluster, or the error for a client.
@@ -30,6 +30,9 @@ pub(crate) async fn found(
         profile::begin_founding(node).map_err(|error| format!("ERR {error}"))?;
     }
     let id = enter(node, Entering::Founds, raft.init(local)).await?;
+    placement::share(node).await.map_err(|text| {
+        format!("UNKNOWN the cluster exists, but lacks its colocated prefixes: {text}")
+    })?;
     if let Some(cluster) = node.groups.get().filter(|_| groups > 1) {
         cluster
             .divide(groups)

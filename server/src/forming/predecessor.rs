@@ -31,9 +31,14 @@ impl Predecessor {
         let key_file = Some(settings.backup_key_file()).filter(|name| !name.is_empty());
         let key = key_file.map(|name| Key::read(&path(&name))).transpose()?;
         let archive = Archive::new(Store::at(&Location { url, endpoint, region })?, key);
-        let Some(range) = archive.ranges()?.pop() else { return Ok(None) };
-        let restore = archive.restore(Some(range.from))?;
-        Ok(Some(Self { last_token: restore.last_token, begins: restore.begins }))
+        // Any branch tells the tokens of all. The first one may have been pruned.
+        for archive in archive.forks()?.into_iter().map(|branch| branch.archive).chain([archive]) {
+            if let Some(range) = archive.ranges()?.pop() {
+                let restore = archive.restore(Some(range.from))?;
+                return Ok(Some(Self { last_token: restore.last_token, begins: restore.begins }));
+            }
+        }
+        Ok(None)
     }
 
     /// A token above all of its own, and above those of earlier restores and foundings, as in a restore.

@@ -6,6 +6,7 @@ pub mod drain;
 pub mod groups;
 pub mod limits;
 pub mod locks;
+pub mod placement;
 pub mod profile;
 pub mod raft;
 pub mod recovery;

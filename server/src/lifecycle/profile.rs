@@ -1,6 +1,6 @@
-//! The users and shared settings in a backup, as lines of text.
+//! The users, shared settings and placement rules in a backup, as lines of text.
 //!
-//! `--restore` writes them to two files in the data directory. At a start they fill in what the server's own
+//! `--restore` writes them to files in the data directory. At a start they fill in what the server's own
 //! configuration leaves open. Invariant: they never override it, so a backup cannot bring back an old password.
 //! For the same reason they reach no cluster but one that this node founds with them.
 
@@ -19,7 +19,7 @@ use holdfast_config::words;
 use holdfast_store::files;
 
 use super::raft::raft_dir;
-use super::shared_settings;
+use super::{placement, shared_settings};
 use crate::acl::{self, User};
 use crate::node::Node;
 use crate::route::shared;
@@ -31,8 +31,11 @@ pub const FIELD: &str = "holdfast-profile";
 pub const USERS: &str = "restored.acl";
 /// The same for the settings.
 pub const SETTINGS: &str = "restored.conf";
-/// Exists from before this node founds a cluster until the log has both.
+/// Exists from before this node founds a cluster until the log has them.
 const FOUNDER: &str = "restored.founder";
+/// Names a colocated prefix. For a release that knows none, the line is a comment.
+const COLOCATED: &str = "#colocated";
+const SPREAD: &str = "raft-spread-keys";
 
 fn is_configured(node: &Node, user: &User) -> bool {
     !user.is_default() || user.line() != User::new_default(&node.acl.reading()).line()
@@ -49,7 +52,20 @@ pub fn of(node: &Node) -> String {
     let line = |(name, value): (&str, Vec<u8>)| {
         format!("{name} {}\n", String::from_utf8_lossy(&words::quoted(&value)))
     };
-    users.chain(node.config.changed(Directive::is_backed_up)).map(line).collect()
+    let keyspace = node
+        .groups
+        .get()
+        .map_or(&node.replica.engine, |all| all.home().surroundings().engine())
+        .keyspace();
+    let (mut settings, rules) =
+        (node.config.changed(Directive::is_backed_up), keyspace.colocation());
+    // What the first split has fixed counts, whatever this node's configuration says.
+    if keyspace.was_divided() {
+        settings.retain(|(name, _)| *name != SPREAD);
+        settings.extend((!rules.spread().is_empty()).then(|| (SPREAD, rules.spread().join(&b' '))));
+    }
+    let colocated = rules.prefixes().iter().map(|prefix| (COLOCATED, prefix.to_vec()));
+    users.chain(settings).chain(colocated).map(line).collect()
 }
 
 /// Writes the files for the next start. Returns a line for the operator, or nothing.
@@ -63,7 +79,21 @@ pub fn write(dir: &Path, profile: &[u8]) -> io::Result<String> {
         .into_iter()
         .filter_map(|line| Some([&words::split(line.trim_ascii())?.pop()?[..], b"\n"].concat()))
         .collect();
+    let (colocated, settings): (Vec<_>, Vec<_>) =
+        settings.into_iter().partition(|line| line.starts_with(COLOCATED.as_bytes()));
     let mut text = String::new();
+    if !colocated.is_empty() {
+        files::replace(&dir.join(placement::FILE), |file| {
+            colocated
+                .iter()
+                .try_for_each(|line| file.write_all(line[COLOCATED.len()..].trim_ascii_start()))
+        })?;
+        text += &format!(
+            "\ncolocated prefixes: {} in {}, for a cluster that is founded here",
+            colocated.len(),
+            placement::FILE
+        );
+    }
     for (name, what, count, bytes) in [
         (USERS, "users", users.len(), users.concat()),
         (SETTINGS, "settings", settings.len(), settings.concat()),
@@ -92,13 +122,13 @@ pub fn forget(node: &Node, name: &str) {
 pub fn begin(node: &Arc<Node>) -> Result<(), String> {
     let (dir, mut items) = (node.settings.dir(), Items::default());
     let (users, settings) = (dir.join(USERS), dir.join(SETTINGS));
-    if !users.exists() && !settings.exists() {
+    if !users.exists() && !settings.exists() && placement::read(node)?.is_empty() {
         return Ok(());
     }
     let raft = raft_dir(&node.settings);
     if marks::is_returning(&raft) || Identity::is_in(&raft) && !dir.join(FOUNDER).exists() {
         tracing::warn!(
-            "{USERS} and {SETTINGS} are not used, because this node did not found its cluster with them: delete them"
+            "{USERS} and the other files restored.* are not used, because this node did not found its cluster with them: delete them"
         );
         return Ok(());
     }
@@ -152,7 +182,7 @@ pub fn check_joining(node: &Node) -> Result<(), String> {
     match node.replica.has_restored_profile.load(Relaxed) {
         true => Err(format!(
             "ERR this node has the users or settings of a restored backup, which only a founder may bring. To \
-             join, delete {USERS} and {SETTINGS} and restart it"
+             join, delete {USERS} and the other files restored.*, and restart it"
         )),
         false => Ok(()),
     }
@@ -195,8 +225,13 @@ async fn share(node: Arc<Node>, items: Items) {
         else {
             continue;
         };
-        if items.count() == 0 || raft.propose(items.clone()).await.is_ok() {
-            return [USERS, SETTINGS, FOUNDER].into_iter().for_each(|name| forget(&node, name));
+        if node.groups.get().is_some()
+            && placement::share(&node).await.is_ok()
+            && (items.count() == 0 || raft.propose(items.clone()).await.is_ok())
+        {
+            return [USERS, SETTINGS, placement::FILE, FOUNDER]
+                .into_iter()
+                .for_each(|name| forget(&node, name));
         }
     }
 }

@@ -93,6 +93,9 @@ pub(crate) enum Action {
     /// Spread only the keys with these prefixes, or all if there are none. It does nothing after the first split.
     /// Since version 3 of the protocol.
     Spread { prefixes: Vec<Bytes> },
+    /// Take the colocated prefixes of a backup. It does nothing after the first split, or if there are some.
+    /// Since version 3 of the protocol.
+    Colocated { prefixes: Vec<Bytes> },
 }
 
 /// What the coordinator learns from the prepared groups and from the client.
@@ -182,6 +185,7 @@ wire_enum!(Action:
     23 => LeaveSource {},
     24 => Copy { len_max, reservation },
     25 => Spread { prefixes },
+    26 => Colocated { prefixes },
 );
 wire_enum!(Answer:
     1 => Prepared { loans, token },
@@ -208,6 +212,7 @@ impl Action {
                 | Self::StepClock
                 | Self::LeaveSource
                 | Self::Spread { .. }
+                | Self::Colocated { .. }
                 | Self::Adjust { .. }
                 | Self::Retire { .. }
                 | Self::Program { step: Move::Step { work: Work::Place { .. }, .. } }
@@ -260,6 +265,8 @@ mod tests {
         assert_eq!(split.encoded()[..], [8, 0, 0, 0, 0x40, 2, 1, 7, 0, 0, 0]);
         let spread = Action::Spread { prefixes: vec!["c:".into()] };
         assert_eq!(spread.encoded()[..], [25, 1, 0, 0, 0, 2, 0, 0, 0, b'c', b':']);
+        let colocated = Action::Colocated { prefixes: vec!["q".into()] };
+        assert_eq!(colocated.encoded()[..], [26, 1, 0, 0, 0, 1, 0, 0, 0, b'q']);
         let abort = Action::Finish { id: 5, commit: None };
         assert_eq!(abort.encoded()[..], [3, 5, 0, 0, 0, 0, 0, 0, 0, 0]);
     }

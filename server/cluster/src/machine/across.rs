@@ -241,7 +241,15 @@ impl Run<'_> {
                 Ok(Answer::Done)
             }
             Ok(Action::Spread { prefixes }) => {
-                self.spread(applied, prefixes);
+                self.set_rules(applied, |layout| layout.spread = prefixes);
+                Ok(Answer::Done)
+            }
+            Ok(Action::Colocated { prefixes }) => {
+                self.set_rules(applied, |layout| {
+                    if layout.prefixes.is_empty() {
+                        layout.prefixes = prefixes;
+                    }
+                });
                 Ok(Answer::Done)
             }
             Ok(Action::Recover) => {

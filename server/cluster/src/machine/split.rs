@@ -11,7 +11,6 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use bytes::Bytes;
 use holdfast_engine::CommandError;
 use holdfast_engine::context::Context;
 use holdfast_engine::effects::Notice;
@@ -27,16 +26,16 @@ use crate::entry::layout::HAS_SOURCE;
 use crate::entry::outcome::{Bounce, Outcome};
 use crate::state::applied::{Applied, Position};
 use crate::state::directory::{FIRST_ENTRY, Half};
-use crate::state::ledger::{Needs, Saved};
+use crate::state::ledger::{Layout, Needs, Saved};
 use crate::state::shared::Shared;
 use crate::state::snapshot::Loaded;
 
 impl Run<'_> {
-    /// Sets which keys the splits will spread. After the first one, keys would have to move.
-    pub(super) fn spread(&self, applied: &Applied, prefixes: Vec<Bytes>) {
+    /// Changes where the splits will put keys. After the first one, keys would have to move.
+    pub(super) fn set_rules(&self, applied: &Applied, change: impl FnOnce(&mut Layout)) {
         let (keyspace, mut ledger) = (self.node.engine().keyspace(), applied.ledger());
         if !keyspace.was_divided() {
-            ledger.layout.spread = prefixes;
+            change(&mut ledger.layout);
             keyspace.set_colocation(ledger.layout.colocation());
         }
     }

@@ -14,3 +14,4 @@ mod relocate;
 mod settings;
 
 pub use operate::GROUPS_MAX;
+pub use relocate::colocate_at_founding;

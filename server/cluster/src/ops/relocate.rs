@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::operate::{Done, text_of};
 use crate::entry::action::Action;
-use crate::entry::layout::{Goal, NO_NEIGHBOURS, TOO_MUCH};
+use crate::entry::layout::{Goal, NO_NEIGHBOURS, SPREAD_SINCE, TOO_MUCH};
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::groups::map::{GroupView, Map};
 use crate::groups::table::Cluster;
@@ -25,6 +25,22 @@ const SHIFTS_AIM: u16 = 16;
 /// The next shift takes twice the slots if one has moved fewer bytes than this.
 const SMALL_LEN: i64 = 1 << 20;
 const PREFIX_LEN_MAX: usize = 256;
+
+/// Gives a new cluster the colocated prefixes of a backup. RAFT.CLUSTER COLOCATE could not: a founder runs no
+/// program until it has a second voter, and by then it has split.
+///
+/// # Errors
+/// A text for the operator.
+pub fn colocate_at_founding(cluster: &Cluster, prefixes: Vec<Bytes>) -> Done<'_, ()> {
+    Box::pin(async move {
+        cluster.home.read().await.map_err(text_of)?;
+        if cluster.home.applied().protocol() < SPREAD_SINCE {
+            return Err(refused("not all nodes can take colocated prefixes: upgrade them first"));
+        }
+        let answer = cluster.act(0, &Action::Colocated { prefixes }).await;
+        answer.map(drop).ok_or_else(|| text_of(Refusal::NoQuorum))
+    })
+}
 
 impl Cluster {
     /// RAFT.GROUP MERGE: gives all slots of the upper of two neighbours to the lower one.

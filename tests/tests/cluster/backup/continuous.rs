@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::Client;
-use holdfast_tests::cluster::{Cluster, Place};
+use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::load::Load;
 use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server};
@@ -176,6 +176,42 @@ fn a_cluster_keeps_one_chain_through_elections_splits_and_merges() {
         );
     }
     assert_undoes_flushall(&mut client, &url);
+}
+
+#[test]
+fn both_kinds_of_backup_have_the_placement_rules() {
+    let store = Process::new("store");
+    let url = format!("file://{}/backup", store.dir().display());
+    let args = ["--backup-url", &url, "--backup-lag", "1"];
+    let mut cluster = Cluster::with_groups(
+        &[Place::default()],
+        2,
+        &[&args[..], &["--raft-spread-keys", "cache:"]].concat(),
+    );
+    // From now on only the log has the rule.
+    cluster.nodes[0].set_args(&args);
+    cluster.nodes[0].start();
+    let mut client = cluster.client();
+    assert!(cluster.nodes[0].operate("RAFT.CLUSTER COLOCATE bull:").is_ok());
+    assert!(client.line("MSET bull:a 1 bull:b 2 cache:c 3 other 4").is_ok());
+    wait_until_backed_up(&mut client);
+    assert!(client.line("SAVE").is_ok());
+    for backup in [&url, cluster.nodes[0].dir().join("dump.rdb").to_str().unwrap()] {
+        let mut node = Node::unstarted(&Place::default(), &Vec::new());
+        succeeded(&run(&["--restore", backup, "--dir", node.dir().to_str().unwrap()]));
+        node.set_args(&["--raft-peers", &node.addr().to_string(), "--raft-groups", "3"]);
+        node.start();
+        wait_until("it is founded", || node.client().line("SET new 1").is_ok());
+        assert_eq!(
+            node.client().line("RAFT.CLUSTER COLOCATE LIST").elements()[0].texts()[1],
+            "bull:"
+        );
+        assert_eq!(node.info("raft_spread_keys").unwrap(), "cache:");
+        assert_eq!(
+            node.client().line("MGET bull:a bull:b cache:c other").texts(),
+            ["1", "2", "3", "4"]
+        );
+    }
 }
 
 /// Each has a snapshot, and then records. Those of the cluster include a split.

@@ -1,0 +1,32 @@
+//! The colocated prefixes of a restored backup, from `--restore` until a founder's log has them.
+
+use bytes::Bytes;
+use holdfast_cluster::ops::colocate_at_founding;
+use holdfast_config::words;
+
+use crate::node::Node;
+
+/// One quoted prefix in each line.
+pub(super) const FILE: &str = "restored.colocated";
+
+/// Gives them to the cluster that this node has founded. Before the first split no key has to move.
+///
+/// # Errors
+/// A text for the operator.
+pub async fn share(node: &Node) -> Result<(), String> {
+    let prefixes = read(node)?;
+    match node.groups.get() {
+        Some(cluster) if !prefixes.is_empty() => colocate_at_founding(cluster, prefixes).await,
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn read(node: &Node) -> Result<Vec<Bytes>, String> {
+    let content = match std::fs::read(node.settings.dir().join(FILE)) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+        read => read.map_err(|error| format!("{FILE}: {error}"))?,
+    };
+    let prefixes = words::split(&words::text_of(&content)?)
+        .ok_or_else(|| format!("{FILE} has unbalanced quotes"))?;
+    Ok(prefixes.into_iter().map(Bytes::from).collect())
+}
