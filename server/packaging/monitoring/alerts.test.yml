@@ -52,6 +52,21 @@ tests:
             exp_annotations:
               summary: The cluster's clock is 39 s from the wall clock of a
               description: If only this node says so, set its clock. If all do, EXPIREAT and stream ids are off by as much, until the cluster's clock has slewed, at 1.8 s per hour.
+  # The backup of a has forked, and that of b fails for a moment.
+  - interval: 1m
+    input_series:
+      - series: holdfast_backup_failing{instance="a"}
+        values: 1x8
+      - series: holdfast_backup_failing{instance="b"}
+        values: 0x6 1 1
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: HoldfastBackupFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: The backup of a has an error
+              description: It may have forked, or its store fails. See backup_error in INFO persistence.
   # The store of a is down, b has a long backup-lag, and c catches up after a short outage.
   - interval: 1m
     input_series:

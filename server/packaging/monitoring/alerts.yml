@@ -61,6 +61,21 @@ groups:
           summary: "The backup of {{ $labels.instance }} is {{ $value | humanizeDuration }} old"
           description: A restore would lack the writes since then. The console and the log name the cause.
 
+      - alert: HoldfastBackupFailing
+        expr: holdfast_backup_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup of {{ $labels.instance }} has an error"
+          description: It may have forked, or its store fails. See backup_error in INFO persistence.
+
+      - alert: HoldfastTaskPanicked
+        expr: holdfast_panics_total > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A task of {{ $labels.instance }} has panicked"
+          description: Its work may have stopped. Restart the node, and report the line of its log.
+
   - name: holdfast-raft
     rules:
       - alert: HoldfastNoLeader

@@ -24,7 +24,8 @@
  * @property {?{free: number, total: number}} disk
  * @property {{quarantine_left_ms: number, waiting: number}} locks
  * @property {?{timings: Timings}} journal
- * @property {?{error: ?string}} backup
+ * @property {?{error: ?string, age_s: ?number}} backup
+ * @property {?string} last_panic
  * @property {?Raft} raft
  * @typedef {{level: "good" | "warn" | "bad", text: string}} Verdict
  */
@@ -68,7 +69,7 @@ export const severalGroups = (raft) => (raft?.groups && raft.groups.length > 1 ?
  * @param {Status} status
  * @returns {Verdict}
  */
-function judge({ ready, reason, raft, memory, disk, locks, backup }) {
+function judge({ ready, reason, raft, memory, disk, locks, backup, last_panic }) {
   const groups = severalGroups(raft);
   const down = groups.filter((group) => !group.quorum);
   const stopped = groups.filter((group) => group.replica?.error || group.replica?.held_entry);
@@ -84,7 +85,8 @@ function judge({ ready, reason, raft, memory, disk, locks, backup }) {
     locks.quarantine_left_ms && `locks that may be held are refused for another ${Math.ceil(locks.quarantine_left_ms / 1000)} s (quarantine)`,
     memory.max && memory.counted > (1 - FREE_MIN) * memory.max && "memory is at maxmemory",
     disk && disk.free < FREE_MIN * disk.total && "the disk is nearly full",
-    backup?.error && "the backup is failing",
+    backup?.error ? "the backup is failing" : backup?.age_s === null && "the backup has nothing to restore yet",
+    last_panic && "a task of this node has panicked (see its log, and restart it)",
     raft?.autopilot.state === "paused" && "the autopilot is paused",
   ].filter(Boolean);
   if (outages.length) return { level: "bad", text: `Failing: ${[...outages, ...risks].join("; ")}.` };

@@ -285,7 +285,7 @@ function showBackup(backup) {
   const age = backup.age_s === null ? "none yet" : `${duration(backup.age_s * 1000)} old`;
   setText($("backup-state"), backup.error ? `failing, ${age}` : age);
   $("backup-state").className = backup.error ? "bad" : "";
-  showFacts($("backup"), [["URL", backup.url], ["Error", backup.error ?? "none", !backup.error]]);
+  showFacts($("backup"), [["URL", backup.url], ["Branch", backup.branch ?? "unknown"], ["Error", backup.error ?? "none", !backup.error]]);
 }
 
 /** `groups` is empty in a cluster of one group. */

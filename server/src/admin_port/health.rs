@@ -1,14 +1,27 @@
-//! `/health/live` and `/health/ready`, for load balancers and Kubernetes.
+//! `/health/live` and `/health/ready`, for load balancers and Kubernetes, and `/health/backup` for monitors.
 
 use hyper::{Response, StatusCode};
 
 use super::page::{Page, text};
+use crate::backup;
 use crate::lifecycle::restart::{self, Files};
 use crate::node::{Node, Shutdown};
 
 /// The process answers.
 pub(super) fn live() -> Response<Page> {
     text(StatusCode::OK, "live\n")
+}
+
+/// 200 while the backup works. It is no part of readiness: a store that fails must not take all nodes out of service.
+pub(super) fn backup(node: &Node) -> Response<Page> {
+    // Anybody may ask, so the error itself, which names the store, is left out.
+    let problem = match backup::state(node) {
+        None => "there is no backup-url\n",
+        Some(state) if state.error.is_some() => "failing: see backup_error in INFO persistence\n",
+        Some(state) if state.age_s.is_none() => "nothing can be restored yet\n",
+        Some(_) => return text(StatusCode::OK, "backed up\n"),
+    };
+    text(StatusCode::SERVICE_UNAVAILABLE, problem)
 }
 
 /// 200 if the node can serve clients, else 503 with the reason.

@@ -80,6 +80,7 @@ async fn respond(
             json(StatusCode::OK, &serde_json::json!({ "signed_in": known }))
         }
         "/health/live" => health::live(),
+        "/health/backup" => health::backup(node),
         "/health/ready" => health::ready(node),
         // The users that may see the other pages are not known yet.
         _ if crate::lifecycle::is_starting(node) => health::ready(node),

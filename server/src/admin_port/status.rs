@@ -12,6 +12,7 @@ use super::health;
 use crate::admin::autopilot;
 use crate::backup;
 use crate::node::{Node, steady_us};
+use crate::observe::panics;
 use crate::route::groups;
 
 /// Seconds of a day: the console shows the elections of the last one.
@@ -44,10 +45,11 @@ pub(super) fn of(node: &Node) -> Value {
             "total": disk.f_blocks * disk.f_frsize,
         })),
         "errors": errors(node),
+        "last_panic": panics::last(),
         "refused": refused(node),
         "locks": locks(node),
         "journal": node.persist.journal.is_on().then(|| syncs(&node.persist.journal.syncs)),
-        "backup": backup::state(node).map(|of| json!({ "url": of.url, "age_s": of.age_s, "error": of.error })),
+        "backup": backup::state(node).map(|of| json!({ "url": of.url, "age_s": of.age_s, "branch": of.branch, "error": of.error })),
         "raft": node.replica.raft().map(|raft| self::raft(node, raft)),
     })
 }

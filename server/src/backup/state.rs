@@ -1,14 +1,18 @@
 //! The state of the backup, which every node shows.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use crate::node::Node;
 use crate::node::backup::Report;
+use crate::route::peers::ask_about_backup;
 
 pub(super) const NO_JOURNAL: &str =
     "'backup-url' needs 'appendonly yes' or 'raft yes', whose records it uploads";
 /// A backup that is this much older than `backup-lag` fails, even if nobody names a cause.
 const OVERDUE_S: u64 = 30;
+const ASK_EVERY: Duration = Duration::from_secs(1);
 
 /// What INFO, the metrics and the console show.
 #[derive(Debug)]
@@ -39,4 +43,19 @@ pub fn state(node: &Node) -> Option<State> {
         .map(|age_s| format!("the last {age_s:.0} s cannot be restored yet"));
     let error = lacks_journal.then(|| NO_JOURNAL.to_owned()).or(error).or(overdue);
     Some(State { url: String::from_utf8_lossy(&url).into_owned(), age_s, branch, error })
+}
+
+/// Keeps a member's copy of the leader's report.
+pub(super) async fn follow_leader(node: Arc<Node>) {
+    while let Some(raft) = node.replica.raft() {
+        let report = if raft.leads() {
+            Some(node.backup.report())
+        } else {
+            ask_about_backup(&node, raft).await
+        };
+        if let Some(report) = report {
+            *node.backup.of_leader.lock() = report;
+        }
+        tokio::time::sleep(ASK_EVERY).await;
+    }
 }

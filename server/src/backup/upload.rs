@@ -19,10 +19,11 @@ use tokio::runtime::Handle;
 
 use super::format::{About, Origin};
 use super::journal::{self, Journaled};
-use super::state::{NO_JOURNAL, State, state};
+use super::state::{NO_JOURNAL, State, follow_leader, state};
 use crate::lifecycle::profile;
 use crate::node::Node;
 use crate::observe::panics;
+use crate::task;
 
 /// A journal's records are fetched early once they take this much memory.
 const PRESSING_LEN: usize = 8 << 20;
@@ -76,6 +77,7 @@ pub fn check(settings: &Settings) -> Result<(), String> {
 /// Begins to back up, if there is a `backup-url`.
 pub fn start(node: &Arc<Node>) {
     let Some(State { url, .. }) = state(node) else { return };
+    task::spawn(follow_leader(Arc::clone(node)));
     let (node, runtime) = (Arc::clone(node), Handle::current());
     std::thread::spawn(move || {
         loop {

@@ -1,4 +1,4 @@
-//! What one member asks of another about that member's own clients and ports.
+//! What one member asks of another about that member's own clients, ports and uploads.
 //!
 //! These requests travel as commands ([`Request::Run`]). A member of a release that lacks one
 //! refuses it and keeps the connection, so they need no version of the protocol.
@@ -13,12 +13,14 @@ use holdfast_engine::Reply;
 use tokio::time::{Instant, sleep};
 
 use super::memory::members;
-use crate::node::Node;
 use crate::node::sentinel::Ports;
+use crate::node::{Node, backup};
 use crate::pubsub::census::Report;
 
 /// Asks for [`Ports`]. No client can send it, because it is in no table.
 const PORTS: &[u8] = b"member.ports";
+/// Asks for a [`backup::Report`].
+const BACKUP: &[u8] = b"member.backup";
 /// Asks for [`hold_writes`].
 const HOLD_WRITES: &[u8] = b"member.hold-writes";
 /// Brings a [`Report`]. The answer is OK if it was accepted.
@@ -40,6 +42,11 @@ pub(super) async fn serve(node: &Node, args: &[Vec<u8>]) -> Option<Response> {
         PORTS => {
             let Ports { tls, sentinel } = Ports::of(&node.settings);
             Some(Response::Counts(vec![tls.into(), sentinel.into()]))
+        }
+        BACKUP => {
+            let backup::Report { branch, error } = node.backup.report();
+            let text = format!("{} {}", branch.unwrap_or(0), error.unwrap_or_default());
+            Some(Response::Reply(Reply::bulk(text.as_bytes())))
         }
         HOLD_WRITES => {
             hold_writes(node).await;
@@ -65,6 +72,21 @@ pub async fn ask_for_ports(node: &Node, raft: &RaftNode, id: NodeId) -> Option<P
     };
     let port = |place: usize| u16::try_from(*ports.get(place)?).ok();
     Some(Ports { tls: port(0)?, sentinel: port(1)? })
+}
+
+/// Asks the leader how its uploads go; `None` if it does not answer. A release that lacks the request reports nothing.
+pub async fn ask_about_backup(node: &Node, raft: &RaftNode) -> Option<backup::Report> {
+    let ((leader, _), request) = (raft.leadership().leader?, Request::Run(vec![BACKUP.to_vec()]));
+    let Response::Reply(Reply::Bulk(text)) =
+        raft.ask_node(leader, &request, patience(node)).await?
+    else {
+        return Some(backup::Report::default());
+    };
+    let (branch, error) = str::from_utf8(&text).ok()?.split_once(' ')?;
+    Some(backup::Report {
+        branch: branch.parse().ok().filter(|number| *number > 0),
+        error: (!error.is_empty()).then(|| error.to_owned()),
+    })
 }
 
 /// Lets any member run [`hold_writes`]. Returns when it has, or does not answer.

@@ -432,3 +432,15 @@ fn strangers_cannot_use_up_the_server() {
     assert!(server.client().line("PING").text() == "PONG");
     drop(idle);
 }
+
+#[test]
+fn a_task_that_panics_is_reported() {
+    let (server, admin) = Admin::start(&["--enable-debug-command", "yes"]);
+    let panics = || metric(&admin.get("/metrics", &[]).1, "holdfast_panics_total");
+    assert_eq!(panics(), Some(0.0));
+    let mut client = server.client();
+    client.send(&["EVAL", "redis.call('DEBUG', 'PANIC')", "0"]).unwrap();
+    server.wait_logged("Its task may have ended");
+    wait_until("it is counted", || panics() == Some(1.0));
+    assert!(admin.get("/status", &[]).1.contains("a script calls DEBUG PANIC"));
+}

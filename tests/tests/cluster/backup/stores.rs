@@ -1,9 +1,11 @@
 //! What S3 servers and their settings get wrong.
 
+use std::io::Write;
 use std::process::{Command, Output};
 
+use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::preload::Environment;
-use holdfast_tests::server::{Kind, Server};
+use holdfast_tests::server::{Kind, Server, free_port};
 use holdfast_tests::wait::wait_until;
 
 use super::continuous::{assert_refused, moment, succeeded, wait_until_backed_up};
@@ -126,4 +128,32 @@ fn a_silent_connection_stalls_no_upload_and_a_restore_outlasts_refusals() {
     let told = run(&store, &[], &["--verify-backup", URL, "--until", &quiet]);
     assert!(succeeded(&told).contains("restores 1 keys"));
     assert!(String::from_utf8_lossy(&told.stderr).contains("asked again: 503"));
+}
+
+#[test]
+fn a_follower_shows_that_the_backup_is_gone() {
+    let (store, ports) = (MockS3::start(), [free_port(), free_port()]);
+    let cluster = Cluster::form(ports.iter().map(|port| {
+        Node::within(
+            &environment(&store, &[]),
+            &[&args(&store)[2..], &["--admin-port", &port.to_string()]].concat(),
+        )
+    }));
+    let is_healthy = |check: &str| {
+        let mut http = std::net::TcpStream::connect(("127.0.0.1", ports[1])).unwrap();
+        write!(http, "GET /health/{check} HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
+        std::io::read_to_string(http).unwrap().contains("200 OK")
+    };
+    let mut follower = cluster.nodes[1].client();
+    wait_until_backed_up(&mut follower);
+    store.set_fault(|head| {
+        head.contains("/parts/0")
+            .then_some(Refusal::Status(403, "AccessDenied"))
+            .filter(|_| head.starts_with("put"))
+    });
+    store.state().objects.clear();
+    wait_for_error(&mut follower, "has lost data");
+    assert!(!is_healthy("backup") && is_healthy("ready"));
+    store.set_fault(|_| None);
+    wait_until("the backup works again", || is_healthy("backup"));
 }
