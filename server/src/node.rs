@@ -75,6 +75,15 @@ pub enum Shutdown {
     Requested,
 }
 
+/// A round of `activedefrag`, for INFO.
+#[derive(Debug, Clone, Copy)]
+pub struct DefragRound {
+    /// When it began.
+    pub began: Instant,
+    /// Its share of one processor.
+    pub effort_percent: u64,
+}
+
 /// Everything that connections share, with the data of one Raft group.
 ///
 /// A process has one of these for each of its groups, so that the code which runs a command need not
@@ -120,6 +129,8 @@ pub struct Process {
     pub eviction: Eviction,
     /// The `maxmemory` of the other members.
     pub member_limits: MemberLimits,
+    /// The defragmentation that is running.
+    pub defrag: parking_lot::Mutex<Option<DefragRound>>,
     /// ACL users.
     pub acl: Users,
     /// Connected clients.
@@ -201,6 +212,7 @@ impl Node {
             backlog: Arc::new(Backlog::new(Arc::clone(&settings))),
             clock,
             eviction: Eviction::default(),
+            defrag: parking_lot::Mutex::new(None),
             member_limits: MemberLimits::default(),
             acl: Users::new(catalogue, Arc::clone(&settings)),
             clients: Registry::default(),

@@ -268,6 +268,20 @@ settings! {
         maxmemory_samples: usize = "maxmemory-samples",
         /// 0 to 100: how long an eviction may hold up a command.
         maxmemory_eviction_tenacity: u32 = "maxmemory-eviction-tenacity",
+        /// Whether values are moved out of sparse pages.
+        activedefrag: bool = "activedefrag",
+        /// Less waste than this is left alone.
+        defrag_ignore_bytes: u64 = "active-defrag-ignore-bytes",
+        /// Waste at which defragmentation begins.
+        defrag_lower_percent: u64 = "active-defrag-threshold-lower",
+        /// Waste at which it makes its greatest effort.
+        defrag_upper_percent: u64 = "active-defrag-threshold-upper",
+        /// Its least share of one processor.
+        defrag_cycle_min_percent: u64 = "active-defrag-cycle-min",
+        /// Its greatest share.
+        defrag_cycle_max_percent: u64 = "active-defrag-cycle-max",
+        /// Allocations that it looks at in one step.
+        defrag_max_scan_fields: usize = "active-defrag-max-scan-fields",
         /// How slowly the access frequency of a key grows.
         lfu_log_factor: u32 = "lfu-log-factor",
         /// Minutes without a use after which the access frequency decreases by one; 0 for never.

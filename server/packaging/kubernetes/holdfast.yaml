@@ -24,6 +24,7 @@ data:
     raft-client-mode standalone
     # Below the container's limit: what is above it for snapshots and buffers.
     maxmemory 1536mb
+    activedefrag yes
 ---
 # For clients. Any member serves any client.
 apiVersion: v1

@@ -72,7 +72,7 @@ fn sharing(call: &Call<'_>) -> Option<Arc<RaftNode>> {
     call.node.replica.raft().filter(|raft| raft.running().is_some()).map(Arc::clone)
 }
 
-/// Proposes changes of users. The reply is sent once they are applied on this node.
+/// Proposes changes of users. The reply is sent once all nodes that can be reached have applied them.
 fn share(call: &Call<'_>, raft: Arc<RaftNode>, items: Items, reply: Reply) -> Answer {
     if call.in_transaction {
         return shared_in_transaction("a change of users");
@@ -82,7 +82,9 @@ fn share(call: &Call<'_>, raft: Arc<RaftNode>, items: Items, reply: Reply) -> An
         client.set_changes_users(true);
         let done = shared::propose(&raft, items).await;
         client.set_changes_users(false);
-        done.map(|()| reply)
+        done?;
+        shared::spread_users(&raft).await;
+        Ok(reply)
     })
 }
 

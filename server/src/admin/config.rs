@@ -14,6 +14,8 @@ use holdfast_engine::{CommandError, Reply};
 
 use crate::lifecycle::profile;
 use crate::lifecycle::shared_settings;
+use crate::node::memory_limits::MemoryLimit;
+use crate::route::memory::members;
 use crate::route::waiting::Later;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, lazyfree, shared};
 use holdfast_cluster::threads::run_long;
@@ -60,8 +62,17 @@ fn set(call: &mut Call<'_>) -> Answer {
         Ok(split) => split,
         Err(error) => return error.into(),
     };
+    let limit = MemoryLimit::of(&call.node.settings);
     if split.shared.is_empty() || is_for_a_lost_majority(&split) && !raft.sees_quorum() {
-        return commands::set(&call.node.config, args, origin(call)).into();
+        let reply = commands::set(&call.node.config, args, origin(call));
+        if call.in_transaction || MemoryLimit::of(&call.node.settings) == limit {
+            return reply.into();
+        }
+        let node = Arc::clone(call.node);
+        return proposed(async move {
+            members::announce(&node).await;
+            reply
+        });
     }
     // A member that misses it would evict locks once it is upgraded and leads.
     if !raft.logs_records() && split.shared.iter().step_by(2).any(|name| name == b"evictable-keys")
@@ -88,12 +99,18 @@ fn set(call: &mut Call<'_>) -> Answer {
         let pairs: Vec<&[u8]> = split.shared.iter().map(Vec::as_slice).collect();
         shared::add_settings(&node, &mut items, &pairs);
         shared::propose(&raft, items).await?;
+        if pairs.iter().step_by(2).any(|name| *name == shared::REQUIREPASS) {
+            shared::spread_users(&raft).await;
+        }
         if let Some(cluster) = node.groups.get() {
             cluster.spread_settings().await;
         }
         if !split.own.is_empty() {
             let pairs: Vec<&[u8]> = split.own.iter().map(Vec::as_slice).collect();
             commands::set(&node.config, &pairs, origin)?;
+        }
+        if MemoryLimit::of(&node.settings) != limit {
+            members::announce(&node).await;
         }
         Ok(Reply::Ok)
     })

@@ -183,7 +183,7 @@ pub(super) fn info(node: &Node, out: &mut String) {
         "mem_running_scripts": Buffer::RunningScripts.bytes(),
         "maxmemory_enforced": node.memory_limit().map_or(0, |limit| limit.bytes),
         "mem_allocator": "mimalloc",
-        "active_defrag_running": 0,
+        "active_defrag_running": node.defrag.lock().map_or(0, |round| round.effort_percent),
         "lazyfree_pending_objects": lazyfree::pending(),
         "lazyfreed_objects": lazyfree::freed(),
     );
@@ -252,7 +252,7 @@ fn memory_doctor(call: &mut Call<'_>) -> Answer {
         )
     } else if used > (64 << 20) && rss > used * 2 {
         format!(
-            "{} are used but {} are resident: much was freed. MEMORY PURGE gives it back.\n",
+            "{} are used but {} are resident: much was freed. MEMORY PURGE gives free pages back, and 'activedefrag yes' empties sparse ones.\n",
             human(used),
             human(rss)
         )

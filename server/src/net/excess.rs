@@ -47,9 +47,7 @@ impl Excess {
     /// Purges if that may return enough. To be called every few seconds.
     pub(super) async fn give_back(&mut self, workers: &Workers, is_idle: bool) {
         if self.is_due(Memory::now(), is_idle) {
-            holdfast_alloc::ask_all_to_purge();
-            purge_workers(workers).await;
-            purge_spare_threads(workers).await;
+            purge_all(workers).await;
             self.left_bytes = Memory::now().excess();
         }
     }
@@ -69,6 +67,13 @@ impl Excess {
         (self.looks, self.pause) = (0, pause);
         true
     }
+}
+
+/// Makes the threads that run commands return their free memory.
+pub(super) async fn purge_all(workers: &Workers) {
+    holdfast_alloc::ask_all_to_purge();
+    purge_workers(workers).await;
+    purge_spare_threads(workers).await;
 }
 
 /// Makes each worker thread return its free memory. A task cannot choose its thread. So each task

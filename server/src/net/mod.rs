@@ -4,6 +4,7 @@ mod balance;
 pub mod bind;
 pub mod connection;
 pub mod cron;
+pub mod defrag;
 mod excess;
 mod gather;
 pub mod listener;

@@ -46,6 +46,16 @@ counters! {
     ExpireTimeCapReached,
     /// `evicted_keys`
     EvictedKeys,
+    /// `active_defrag_hits`
+    DefragHits,
+    /// `active_defrag_misses`
+    DefragMisses,
+    /// `active_defrag_key_hits`
+    DefragKeyHits,
+    /// `active_defrag_key_misses`
+    DefragKeyMisses,
+    /// `total_active_defrag_time`, in microseconds.
+    DefragUs,
     /// `evicted_clients`
     EvictedClients,
     /// `total_reads_processed`: reads from sockets.

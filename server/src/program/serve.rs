@@ -130,6 +130,7 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
         listeners.accept(&node, &workers);
     }
     task::spawn(crate::net::cron::run(Arc::clone(&node), Arc::clone(&workers)));
+    task::spawn(crate::net::defrag::run(Arc::clone(&node), Arc::clone(&workers)));
     task::spawn(crate::route::wake::timer::run(Arc::clone(&node)));
     forming::start(&node);
     backup::start(&node);

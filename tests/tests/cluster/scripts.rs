@@ -92,3 +92,15 @@ fn nodes_with_and_without_a_replica_change_their_cache_in_the_order_of_the_comma
     cluster.rebalance();
     check_cluster(&cluster);
 }
+
+#[test]
+fn a_library_whose_code_fails_reaches_no_group() {
+    const ENDLESS: &str =
+        "#!lua name=endless\nredis.log(redis.LOG_WARNING, 'the library runs') while true do end";
+    let cluster = Cluster::with_groups(&vec![Place::default(); 2], 2, &[]);
+    let (mut client, load) = (cluster.nodes[1].client(), ["FUNCTION", "LOAD", ENDLESS]);
+    assert!(client.cmd(&load).text().ends_with("FUNCTION LOAD timeout"));
+    assert_eq!(exec(&mut client, &[&load, &["INCR", "a"]]), "-ERR 1");
+    // The trial writes nothing to the server's log, and every other run does.
+    assert!(cluster.nodes.iter().all(|node| !node.log().contains("the library runs")));
+}

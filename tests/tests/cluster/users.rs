@@ -121,3 +121,21 @@ fn lists_of_locks_have_only_the_users_own_keys() {
         assert!(shown.contains("app:mine") && !shown.contains("secret"), "{shown}");
     }
 }
+
+#[test]
+fn a_revoked_right_works_on_no_node_after_the_reply() {
+    let mut cluster = Cluster::new(3, &[]);
+    let mut admin = cluster.client();
+    assert!(admin.line(ALICE).is_ok());
+    let mut clients = as_alice(&mut cluster);
+    for _ in 0..25 {
+        for (rule, is_refused) in [("-echo", true), ("+echo", false)] {
+            assert!(admin.cmd(&["ACL", "SETUSER", "alice", rule]).is_ok());
+            clients.iter_mut().for_each(|client| client.send(&["ECHO", "x"]).unwrap());
+            assert!(
+                clients.iter_mut().all(|client| client.read().is_error("NOPERM") == is_refused),
+                "{rule}"
+            );
+        }
+    }
+}

@@ -8,7 +8,6 @@ use crate::value::Value;
 const DAY_S: i128 = 86_400;
 const NO_RDB: &str = "loading and saving are never slowed down";
 const NO_AOF: &str = "the journal is not Redis's append-only file";
-const NO_DEFRAG: &str = "the allocator is mimalloc, which has no active defragmentation";
 const NO_LAZY_FREE: &str = "values are freed by the thread that removes them, off the shard lock";
 
 const POLICIES: Words = &[
@@ -31,12 +30,12 @@ const SANITIZE: Words = &[("no", 0), ("yes", 1), ("clients", 2)];
 pub(super) const MEMORY: &[Directive] = &[
     Directive::size("maxmemory", "0", 0, ULONG).common().example("100mb").about(
         "Evict keys or refuse writes above this many bytes, 0 for no limit. It is compared \
-             with used_memory in INFO.",
+             with used_memory less mem_not_counted_for_evict in INFO. A cluster keeps to the lowest limit of its members.",
     ),
     Directive::one_of("maxmemory-policy", POLICIES, "noeviction").common().about(
         "What to evict at maxmemory. The lrm policies evict what was modified least \
              recently, whatever is read. For locks and queues keep 'noeviction', or set \
-             evictable-keys. In a cluster the leader evicts, by its own limit and policy.",
+             evictable-keys. In a cluster the leader evicts, by the policy of the member with the lowest limit.",
     ),
     Directive::special("evictable-keys", Kind::Patterns, "")
         .shared()
@@ -220,14 +219,21 @@ pub(super) const JOURNAL: &[Directive] = &[
 ];
 
 pub(super) const DEFRAG: &[Directive] = &[
-    Directive::yes_no("activedefrag", "no").inert(NO_DEFRAG),
-    Directive::yes_no("jemalloc-bg-thread", "yes").inert(NO_DEFRAG),
-    Directive::size("active-defrag-ignore-bytes", "104857600", 1, LONG).inert(NO_DEFRAG),
-    Directive::int("active-defrag-threshold-lower", "10", 0, 1000).inert(NO_DEFRAG),
-    Directive::int("active-defrag-threshold-upper", "100", 0, 1000).inert(NO_DEFRAG),
-    Directive::int("active-defrag-cycle-min", "1", 1, 99).inert(NO_DEFRAG),
-    Directive::int("active-defrag-cycle-max", "25", 1, 99).inert(NO_DEFRAG),
-    Directive::int("active-defrag-max-scan-fields", "1000", 1, LONG).inert(NO_DEFRAG),
+    Directive::yes_no("activedefrag", "no").example("yes").about(
+        "Move values out of sparsely used pages in the background, so that these go back to the system.",
+    ),
+    Directive::yes_no("jemalloc-bg-thread", "yes").inert("the allocator is mimalloc"),
+    Directive::size("active-defrag-ignore-bytes", "104857600", 1, LONG).about(
+        "Leave less unused resident memory than this alone. With maxmemory, at most a tenth of that.",
+    ),
+    Directive::int("active-defrag-threshold-lower", "10", 0, 1000)
+        .about("Unused resident memory at which defragmentation begins, in percent of the memory in use."),
+    Directive::int("active-defrag-threshold-upper", "100", 0, 1000)
+        .about("The percentage at which it makes its greatest effort. It also does from a fifth above maxmemory."),
+    Directive::int("active-defrag-cycle-min", "1", 1, 99).about("Its least effort, in percent of one processor."),
+    Directive::int("active-defrag-cycle-max", "25", 1, 99).about("Its greatest effort, in percent of one processor."),
+    Directive::int("active-defrag-max-scan-fields", "1000", 1, LONG)
+        .about("Allocations that it looks at while it has a shard locked."),
 ];
 
 /// Directives that Redis's own test suite sets.

@@ -106,7 +106,7 @@ pub(super) const NEWER: &[Directive] = &[
     int("lookahead", "16", INT, NO_THREADS),
     int("max-new-connections-per-cycle", "10", 1000, NO_THREADS),
     int("max-new-tls-connections-per-cycle", "1", 1000, NO_THREADS),
-    int("active-defrag-cycle-us", "500", 100_000, "the allocator has no active defragmentation"),
+    int("active-defrag-cycle-us", "500", 100_000, "active-defrag-max-scan-fields bounds a step"),
     int("rdma-port", "0", PORT, NO_RDMA),
     int("rdma-rx-size", "1048576", INT, NO_RDMA),
     int("rdma-completion-vector", "-1", 1024, NO_RDMA),

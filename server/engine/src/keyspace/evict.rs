@@ -15,7 +15,7 @@ use crate::random::next;
 use crate::record::{Record, Table, is_lock, iterate_from};
 use crate::time::{DbIndex, UnixMillis};
 
-/// Shards tried at random before a draw tries all shards in order.
+/// Shards tried at random before a draw uses the index of evictable keys.
 const SHARDS_TRIED: usize = 16;
 /// Maximum number of candidates that stay in the pool after a draw, as in Redis.
 const KEPT_MAX: usize = 16;
@@ -128,12 +128,8 @@ impl Keyspace {
             let Some(db) = db.get() else { continue };
             let mut left = samples;
             let mut tried = 0;
-            while left > 0 && tried < SHARDS_TRIED + SHARDS {
-                // First random shards; then, if there are few keys, all shards in order.
-                let shard = match tried {
-                    0..SHARDS_TRIED => next(&mut random) as usize,
-                    _ => tried,
-                } % SHARDS;
+            while left > 0 && tried < SHARDS_TRIED {
+                let shard = next(&mut random) as usize % SHARDS;
                 tried += 1;
                 let side = &db.sides[shard];
                 let Some(table) = db.map.shards()[shard].try_read() else { continue };
@@ -166,7 +162,7 @@ impl Keyspace {
             }
         }
         if drawn * 2 < samples {
-            // Most keys are locks, or their shards are busy. Only the index can tell that none is left.
+            // There are few keys, or most are locks. Only the index can tell that none is left.
             return self.draw_matching((rule, first), samples, now, random, pool) || drawn > 0;
         }
         pool.trim();

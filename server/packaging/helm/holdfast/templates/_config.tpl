@@ -22,6 +22,7 @@ raft-port 16379
 raft-client-mode standalone
 admin-bind 0.0.0.0
 admin-port 9121
+activedefrag yes
 {{- if .Values.tls.enabled }}
 port 0
 tls-port 6379
