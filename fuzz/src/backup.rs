@@ -4,7 +4,7 @@ use std::path::Path;
 
 use holdfast_backup::{Archive, Store};
 
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/releases/backup-1");
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/releases");
 
 fn objects_in(root: &Path, dir: &Path) -> Vec<(String, Vec<u8>)> {
     let paths =
@@ -24,7 +24,9 @@ fn objects_in(root: &Path, dir: &Path) -> Vec<(String, Vec<u8>)> {
 pub fn run(data: &[u8]) {
     let Some((choice, edits)) = data.split_first() else { return };
     holdfast::commands::install();
-    let root = Path::new(FIXTURES).join(["server", "groups"][usize::from(choice & 1)]);
+    let root = Path::new(FIXTURES)
+        .join(["backup-1", "backup-2"][usize::from(choice >> 1 & 1)])
+        .join(["server", "groups"][usize::from(choice & 1)]);
     let mut objects = objects_in(&root, &root);
     objects.sort();
     let (count, edits) = (objects.len(), edits.as_chunks::<4>().0);

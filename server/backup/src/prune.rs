@@ -2,9 +2,9 @@
 //!
 //! Invariant: manifests go first. So a snapshot that is listed has its parts and its segments, wherever this stops.
 
-use crate::archive::Archive;
+use crate::archive::{Archive, FIRST};
 use crate::error::Error;
-use crate::format::{FLUSHES, PARTS, RECORDS, RETIRED, SNAPSHOTS, SegmentId, SnapshotId};
+use crate::format::{FLUSHES, LATEST, PARTS, RECORDS, RETIRED, SNAPSHOTS, SegmentId, SnapshotId};
 use crate::time::Time;
 
 /// Keeps every moment from `oldest` on. Parts without a manifest go if they are older than the snapshot `current`.
@@ -39,7 +39,9 @@ pub(crate) fn prune(archive: &Archive, oldest: Time, current: SnapshotId) -> Res
             for folder in [SNAPSHOTS, PARTS, FLUSHES, RECORDS] {
                 store.delete(store.names(folder)?)?;
             }
-            store.delete(vec![RETIRED.to_owned()])?;
+            // The first branch's `latest` says whose the URL is.
+            let latest = (other.archive.branch != FIRST).then_some(LATEST);
+            store.delete(latest.into_iter().chain([RETIRED]).map(str::to_owned).collect())?;
         }
     }
     Ok(())

@@ -41,8 +41,13 @@ pub fn back_up(archive: &Archive, source: &dyn Source, status: &Status) {
         status.clear();
         return sleep(TICK);
     };
-    let writer =
-        Writer { source, status, turn, snapshot_retry: Mutex::new((Instant::now(), RETRY)) };
+    let writer = Writer {
+        source,
+        status,
+        turn,
+        snapshot_retry: Mutex::new((Instant::now(), RETRY)),
+        caught_up: Mutex::default(),
+    };
     let mut end = None;
     while writer.has_turn() {
         end = writer.write_chain(archive, end.as_ref()).err();
@@ -60,6 +65,8 @@ struct Writer<'a> {
     turn: Turn,
     /// The earliest time for the next snapshot, and the delay after that one.
     snapshot_retry: Mutex<(Instant, Duration)>,
+    /// A snapshot from before this time fits the chain. `None` once the chain is lost, or another writer has it.
+    caught_up: Mutex<Option<Instant>>,
 }
 
 impl Writer<'_> {
@@ -114,7 +121,7 @@ impl Writer<'_> {
         let resumed =
             if may_resume { self.insist(failure, || self.whole_snapshot(&place))? } else { None };
         self.source.note_backed_up(self.insist(failure, || archive.restorable_until())?);
-        // Waits for a snapshot that is being uploaded. It can be restored although its chain has ended.
+        *self.caught_up.lock() = Some(Instant::now());
         std::thread::scope(|scope| {
             let (id, segment) = place.last.clone().unwrap_or_default();
             let mut chain = Chain {
@@ -132,7 +139,12 @@ impl Writer<'_> {
             if resumed.is_none() {
                 chain.begin(place.next_chain)?;
             }
-            chain.write().inspect_err(|error| self.note_end(error))
+            chain.write().inspect_err(|error| {
+                self.note_end(error);
+                // After a gap, a snapshot that is being uploaded can still be restored, and is waited for.
+                *self.caught_up.lock() =
+                    matches!(error, Error::Gap(_)).then(|| Instant::now() + SNAPSHOT_RETRY_MAX);
+            })
         })
     }
 
@@ -177,7 +189,9 @@ impl Writer<'_> {
     ) -> Result<SnapshotId, Error> {
         let Snapshot { time, position, about, files, .. } = snapshot;
         let (id, failure, mut len) = (SnapshotId { after, time }, &self.status.snapshot, 0);
+        let taken = Instant::now();
         let write = |name: String, bytes: &[u8]| {
+            self.caught_up.lock().ok_or_else(|| Error::Gap("its chain has ended".into()))?;
             self.insist(failure, || {
                 archive.write(&name, self.turn.owner, &[bytes], PutMode::Overwrite)
             })
@@ -201,6 +215,13 @@ impl Writer<'_> {
                     tracing::info!("the backup has {len} bytes of its next snapshot");
                 }
             }
+        }
+        // It is ahead of the segment `after`, so the next segments must not be those of a copy.
+        while after.number > 0
+            && self.has_turn()
+            && self.caught_up.lock().is_some_and(|at| at < taken)
+        {
+            sleep(TICK);
         }
         write(id.name(), &encode(&manifest))?;
         failure.clear();
@@ -305,6 +326,7 @@ impl Chain<'_, '_> {
                 // The other half is for the upload.
                 due = now + lag / 2;
                 self.catch_up(std::mem::take(&mut profiles))?;
+                *self.writer.caught_up.lock() = Some(now);
                 self.write_flushes()?;
                 if let Some(snapshot) = self.snapshot {
                     if now >= check_due || has_ended_job {

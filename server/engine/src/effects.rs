@@ -124,8 +124,17 @@ pub enum Notice {
     /// SWAPDB has replaced the content of a database, so blocked clients may wait for any of its
     /// keys.
     ReadyDb(DbIndex),
-    /// FLUSHDB or FLUSHALL removed keys without an event for each key.
-    Flushed,
+    /// Keys were removed without an event for each: by this command, or else by loading other data.
+    Flushed(Option<Flush>),
+}
+
+/// A FLUSHDB or FLUSHALL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Flush {
+    /// The time of its record.
+    pub at: UnixMillis,
+    /// `None` for all databases.
+    pub db: Option<DbIndex>,
 }
 
 /// A blocking command found nothing and would wait for one of its keys.

@@ -5,13 +5,14 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
-use holdfast_backup::{Archive, Error, Key, Location, Store, Time};
+use holdfast_backup::{Error, Time};
 use holdfast_cluster::membership::disaster::TOKEN_GAP;
 use holdfast_config::Settings;
-use holdfast_config::settings::path;
 use holdfast_engine::keyspace::locks::TOKEN_MAX;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+
+use crate::backup;
 
 /// How long a caller waits for the store, and for how long an answer is used.
 const LOOKUP_PERIOD: Duration = Duration::from_secs(5);
@@ -25,12 +26,7 @@ pub(super) struct Predecessor {
 
 impl Predecessor {
     fn read(settings: &Settings) -> Result<Option<Self>, Error> {
-        let [url, endpoint, region] =
-            [settings.backup_url(), settings.backup_endpoint(), settings.backup_region()]
-                .map(|text| String::from_utf8_lossy(&text).into_owned());
-        let key_file = Some(settings.backup_key_file()).filter(|name| !name.is_empty());
-        let key = key_file.map(|name| Key::read(&path(&name))).transpose()?;
-        let archive = Archive::new(Store::at(&Location { url, endpoint, region })?, key);
+        let archive = backup::archive(settings, &String::from_utf8_lossy(&settings.backup_url()))?;
         // Any branch tells the tokens of all. The first one may have been pruned.
         for archive in archive.forks()?.into_iter().map(|branch| branch.archive).chain([archive]) {
             if let Some(range) = archive.ranges()?.pop() {

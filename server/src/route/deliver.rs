@@ -10,7 +10,7 @@ use holdfast_cluster::state::surroundings::Changes;
 use holdfast_commands::lock::acquire::ACQUIRE;
 use holdfast_engine::Reply;
 use holdfast_engine::command::Args;
-use holdfast_engine::effects::{Audience, Change, Effects, EventClass, KeyEvent, Notice};
+use holdfast_engine::effects::{Audience, Change, Effects, EventClass, Flush, KeyEvent, Notice};
 use holdfast_engine::handler::Command;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::lock::Mode;
@@ -55,7 +55,10 @@ pub fn deliver(node: &Arc<Node>, effects: &mut Effects, by: Option<&Tracked>) {
                 );
             }
             // Some clients wait for a key to disappear: for a lock, or in XREADGROUP.
-            Notice::Flushed => {
+            Notice::Flushed(flush) => {
+                if let Some(flush) = flush {
+                    note_flush(node, flush);
+                }
                 ready.extend(node.replica.blocked.locks().keys());
                 ready.extend(node.replica.blocked.keys_of_groups());
             }
@@ -67,6 +70,19 @@ pub fn deliver(node: &Arc<Node>, effects: &mut Effects, by: Option<&Tracked>) {
     }
     if !ready.is_empty() {
         node.replica.blocked.serve(node, ready);
+    }
+}
+
+/// Tells the log and the backup when a flush has happened, since undoing it needs that time.
+#[cold]
+fn note_flush(node: &Node, Flush { at, db }: Flush) {
+    let flush = holdfast_backup::Flush { time: holdfast_backup::Time(at.0), db: db.map(|db| db.0) };
+    // Every group runs it, and every node has the first one.
+    if node.replica.engine.keyspace().slots().contains(0) && node.backup.note_flush(flush) {
+        match node.settings.backup_url().is_empty() {
+            true => tracing::info!("{flush}"),
+            false => tracing::warn!("{flush}: to undo it, restore with --until {}", flush.before()),
+        }
     }
 }
 
@@ -139,7 +155,7 @@ pub(super) fn with_changed_keys(notices: &[Notice], mut changes: Changes) -> Opt
 }
 
 fn has_flush(notices: &[Notice]) -> bool {
-    notices.iter().any(|notice| matches!(notice, Notice::Flushed))
+    notices.iter().any(|notice| matches!(notice, Notice::Flushed(_)))
 }
 
 fn changed_key(notice: &Notice) -> Option<(Bytes, Cause)> {

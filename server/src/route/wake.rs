@@ -280,7 +280,7 @@ impl Blocked {
                     Notice::ReadyDb(_)
                     | Notice::Event(_)
                     | Notice::Message(_)
-                    | Notice::Flushed => true,
+                    | Notice::Flushed(_) => true,
                 });
                 if node.tracking.any() {
                     let wanted = deliver::wanted_events(node);

@@ -46,7 +46,7 @@ pub(super) struct Entries {
     pub(super) settled: Option<Indexes>,
 }
 
-/// The checksum of one entry.
+/// The checksum of an entry's term and batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Anchor {
     pub(super) index: u64,
@@ -57,9 +57,8 @@ impl Anchor {
     pub(super) fn of(entry: &Entry) -> Self {
         let mut sum = crc32fast::Hasher::new();
         sum.update(&entry.log_id.leader_id.term.to_le_bytes());
-        match &entry.payload {
-            EntryPayload::Normal(batch) => sum.update(&batch.0),
-            _ => sum.update(&entry.encoded()),
+        if let EntryPayload::Normal(batch) = &entry.payload {
+            sum.update(&batch.0);
         }
         Self { index: entry.log_id.index, sum: sum.finalize() }
     }
@@ -101,5 +100,34 @@ impl Wire for Entry {
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
         wire::entry(from)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use holdfast_raft::types::Batch;
+
+    use super::*;
+    use crate::state::directory::FIRST_ENTRY;
+
+    /// With other sums, an upgraded cluster would take its own backup for that of a copy.
+    #[test]
+    fn a_fingerprint_is_frozen_and_keeps_the_last_batch() {
+        let mut fingerprint = Fingerprint::default();
+        let payloads =
+            [EntryPayload::Normal(Batch("batch".into())), EntryPayload::Blank, EntryPayload::Blank];
+        for (index, payload) in (5..).zip(payloads) {
+            let mut log_id = FIRST_ENTRY;
+            (log_id.index, log_id.leader_id.term) = (index, 2);
+            fingerprint.extend(3, &[Entry { log_id, payload }]);
+        }
+        let expected = [
+            &[1, 0, 0, 0, 3, 0, 0, 0, 2, 0, 0, 0][..],
+            &5u64.to_le_bytes(),
+            &crc32fast::hash(b"\x02\0\0\0\0\0\0\0batch").to_le_bytes(),
+            &7u64.to_le_bytes(),
+            &crc32fast::hash(&2u64.to_le_bytes()).to_le_bytes(),
+        ];
+        assert_eq!(fingerprint.encoded()[..], expected.concat());
     }
 }

@@ -112,7 +112,19 @@ impl RaftNode {
         if let Some(addr) = vitals.addr.as_ref().filter(|_| self.assurance().is_none()) {
             self.addresses.introduce(id, addr);
         }
-        self.operations.backed_up_ms.fetch_max(vitals.backed_up_ms, Relaxed);
+        // Not the greatest time, because the leader takes it back when the store loses data.
+        if vitals.backed_up_ms != 0
+            && self.leadership().leader.is_some_and(|(leader, _)| leader == id)
+        {
+            self.operations.backed_up_ms.store(vitals.backed_up_ms, Relaxed);
+        } else {
+            _ = self.operations.backed_up_ms.compare_exchange(
+                0,
+                vitals.backed_up_ms,
+                Relaxed,
+                Relaxed,
+            );
+        }
         self.reach.note_vitals(id, vitals);
         Ok(())
     }

@@ -50,7 +50,7 @@ pub struct Operations {
     pub(crate) balancing: Arc<Semaphore>,
     /// Set at a founder until its groups have other voters. A write would have one copy, so none is taken.
     pub(crate) is_forming: AtomicBool,
-    /// The time up to which the backup is complete; 0 for none. Nodes tell it one another.
+    /// The time up to which the backup is complete; 0 if unknown, -1 for none. Nodes tell it one another.
     pub backed_up_ms: AtomicI64,
     report: Mutex<Report>,
 }

@@ -1,7 +1,7 @@
 //! Commands on whole databases: FLUSHDB, FLUSHALL, SWAPDB.
 
 use holdfast_engine::command::{Args, Flags, Group, Scope};
-use holdfast_engine::effects::{Effects, Notice};
+use holdfast_engine::effects::{Effects, Flush, Notice};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{database, is};
 use holdfast_engine::handler::{Command, Merge, NamedDatabases, Retold, Spread};
@@ -24,7 +24,7 @@ fn flushdb(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
     check_mode(args)?;
     let removed = view.clear_db(effects);
     effects.changed(removed as u64);
-    effects.notices.push(Notice::Flushed);
+    effects.notices.push(Notice::Flushed(Some(Flush { at: view.now(), db: Some(view.db()) })));
     Ok(Reply::Ok)
 }
 
@@ -38,7 +38,7 @@ fn flushall(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comma
         effects.changed(removed as u64);
     }
     view.select(selected);
-    effects.notices.push(Notice::Flushed);
+    effects.notices.push(Notice::Flushed(Some(Flush { at: view.now(), db: None })));
     Ok(Reply::Ok)
 }
 

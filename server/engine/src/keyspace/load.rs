@@ -165,7 +165,7 @@ impl Keyspace {
             view.fill_db(staged);
             effects.notices.push(Notice::ReadyDb(db));
         }
-        effects.notices.push(Notice::Flushed);
+        effects.notices.push(Notice::Flushed(None));
         view.set_libraries(Libraries::clone(&staged.libraries()));
         // Cannot fail: these bytes were made by the same code.
         let _ = self.locks.restore(&staged.locks.save());

@@ -60,18 +60,29 @@ pub(super) fn restored(args: &[&str]) -> Server {
     server
 }
 
-fn assert_undoes_flushall(client: &mut Client, url: &str) {
+fn assert_undoes_flushall(client: &mut Client, url: &str, process: &Process) {
     wait_until_backed_up(client);
     let lease = furnish(client);
-    let before = moment(client);
+    // The clocks of groups differ by a little.
+    std::thread::sleep(Duration::from_millis(300));
     assert!(client.line("FLUSHALL").is_ok() && client.line("ACL DELUSER alice").int() == 1);
     let mut last = token(client, "after");
+    wait_until_backed_up(client);
+    let list = succeeded(&run(&["--list-backups", url]));
+    let before = list
+        .lines()
+        .find(|line| line.starts_with("FLUSHALL at"))
+        .unwrap()
+        .rsplit(' ')
+        .next()
+        .unwrap();
+    process.wait_logged(&format!("--until {before}"));
     // The backup goes on between the restores, and its end is older at the first one.
     for age_ms in [500, 0] {
         assert!(client.line("SET gone 1").is_ok() && client.line("DEL gone").int() == 1);
         wait_until_backed_up(client);
         std::thread::sleep(Duration::from_millis(age_ms));
-        let server = restored(&[url, "--until", &before]);
+        let server = restored(&[url, "--until", before]);
         let next = token(&mut server.client(), "after");
         assert!(std::mem::replace(&mut last, next) < next);
         assert_furnished(&mut server.client(), lease);
@@ -99,7 +110,7 @@ fn one_server_undoes_a_flushall_and_keeps_its_url_to_itself() {
     let args = ["--appendonly", "yes", "--backup-url", &url, "--backup-lag", "1"];
     let mut server = Server::start(Kind::Ours, &args);
     assert!(server.client().line("SET first 1").is_ok());
-    assert_undoes_flushall(&mut server.client(), &url);
+    assert_undoes_flushall(&mut server.client(), &url, &server);
     Server::start(Kind::Ours, &args).wait_logged("the backup of another cluster or server");
 
     server
@@ -175,7 +186,7 @@ fn a_cluster_keeps_one_chain_through_elections_splits_and_merges() {
             "at {moment}"
         );
     }
-    assert_undoes_flushall(&mut client, &url);
+    assert_undoes_flushall(&mut client, &url, &cluster.nodes[2]);
 }
 
 #[test]
@@ -232,5 +243,22 @@ fn backups_of_format_1_are_restored() {
         );
         assert_eq!(client.line("CONFIG GET hash-max-listpack-entries").texts()[1], "7");
         assert!(client.line("AUTH alice wonder").is_ok());
+    }
+}
+
+/// Each has a flush, and a retired branch of a drill. The server has restarted, which closed its first chain.
+#[test]
+fn backups_of_format_2_are_restored() {
+    for name in ["server", "groups"] {
+        let url = format!("file://{}/releases/backup-2/{name}", env!("CARGO_MANIFEST_DIR"));
+        let list = succeeded(&run(&["--list-backups", &url]));
+        let flush = list.lines().find(|line| line.contains("FLUSHDB of database 0")).unwrap();
+        let before = ["--until", flush.rsplit(' ').next().unwrap()];
+        for (args, value) in
+            [(&[][..], "production"), (&["--branch", "2"], "drill"), (&before, "first")]
+        {
+            let server = restored(&[&[&*url], args].concat());
+            assert_eq!(server.client().line("MGET a b").texts(), [value; 2], "{name}");
+        }
     }
 }

@@ -153,6 +153,9 @@ fn a_follower_shows_that_the_backup_is_gone() {
     });
     store.state().objects.clear();
     wait_for_error(&mut follower, "has lost data");
+    wait_until("no age is shown", || {
+        follower.info("persistence", "backup_age_seconds") == "-1.000"
+    });
     assert!(!is_healthy("backup") && is_healthy("ready"));
     store.set_fault(|_| None);
     wait_until("the backup works again", || is_healthy("backup"));
