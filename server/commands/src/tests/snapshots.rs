@@ -218,3 +218,22 @@ fn expiry_waits_for_the_snapshot() {
         bench.line("SET key:8 new");
     });
 }
+
+#[test]
+fn a_writer_that_copies_a_large_value_for_a_snapshot_leaves_its_other_clients() {
+    thread_local!(static HAND_OVERS: std::cell::Cell<u32> = const { std::cell::Cell::new(0) });
+    holdfast_engine::keyspace::stalls::set_runner(|work| {
+        HAND_OVERS.set(HAND_OVERS.get() + 1);
+        work();
+    });
+    let mut bench = Bench::new();
+    (0..20_000).for_each(|nth| _ = bench.line(&format!("ZADD large {nth} {nth}")));
+    bench.line("ZADD small 1 a");
+    let engine = std::sync::Arc::clone(&bench.engine);
+    let _snapshot =
+        engine.keyspace().begin_snapshot(Detail::Plain, Sink::plain(), &Alone, || {}).unwrap();
+    for (line, hand_overs) in [("ZADD small 1 b", 0), ("ZADD large 1 b", 1), ("ZADD large 1 c", 0)]
+    {
+        assert_eq!((bench.show(line).as_str(), HAND_OVERS.take()), ("1", hand_overs), "{line}");
+    }
+}

@@ -123,7 +123,9 @@ impl Full {
     /// The end of the lock-delay if it is not over at `now`.
     #[must_use]
     pub fn delayed_until(&self, now: UnixMillis) -> Option<UnixMillis> {
-        Some(self.delay_until).filter(|until| *until > now)
+        let expired = self.holds.iter().filter(|hold| hold.expires_at <= now);
+        Some(expired.map(Hold::closes_until).fold(self.delay_until, Ord::max))
+            .filter(|until| *until > now)
     }
 
     pub(super) fn delay_end(&self) -> UnixMillis {
