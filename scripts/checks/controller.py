@@ -23,7 +23,8 @@ from pods import Resource, run
 
 CHART = "server/packaging/helm/holdfast"
 MANIFESTS = "server/packaging/kubernetes"
-TIMEOUT_S = 120
+# Above the controller's longest pause between two tries.
+TIMEOUT_S = 1100
 # Long enough for the controller to delete a pod, if it were going to, and for a new policy to take effect.
 SETTLE_S = 4
 
@@ -127,6 +128,9 @@ def roll(update: Callable[[], object]) -> None:
     patch(0, {"metadata": {"finalizers": None}})
     expect_replaced(before, {0, 2}, "a pod that was deleted comes back updated")
     report(0, "True")
+    # After so many refusals the controller would rest for minutes. docs/install.md has this shortcut.
+    time.sleep(SETTLE_S)
+    run("kubectl", "annotate", "--overwrite", "statefulset/holdfast", f"retry={time.time():.0f}")
     expect_replaced(before, {0, 1, 2}, "pod 1 goes last")
     report(1, "True")
     run("kubectl", "rollout", "status", "statefulset/holdfast")
@@ -166,13 +170,24 @@ def chart() -> None:
     uninstall()
 
 
+def unattended() -> None:
+    """Pods become available in real time, and nothing prompts the controller."""
+    upgrade()
+    before = start_with_pod_0_down()
+    upgrade()
+    for ready, replaced in [(0, {2}), (2, {1, 2}), (1, {0, 1, 2})]:
+        report(ready, "True", since_s=0)
+        expect_replaced(before, replaced, f"pod {min(replaced)} goes")
+    uninstall()
+
+
 def manifest() -> None:
     run("kubectl", "apply", "--filename", MANIFESTS)
     roll(lambda: run("kubectl", "rollout", "restart", "statefulset/holdfast"))
 
 
 def main() -> None:
-    scenarios = {it.__name__: it for it in [chart, unguarded, manifest]}
+    scenarios = {it.__name__: it for it in [chart, unattended, unguarded, manifest]}
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
         try:
             start_control_plane(stack, Path(directory))

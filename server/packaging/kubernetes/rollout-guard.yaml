@@ -22,6 +22,9 @@ spec:
         ['system:serviceaccount:kube-system:statefulset-controller', 'system:kube-controller-manager']
     - name: of-this-set
       expression: oldObject.metadata.?generateName.orValue('') == 'holdfast-'
+    # A deletion is checked again when it completes.
+    - name: pod-is-not-stopping
+      expression: "!has(oldObject.metadata.deletionTimestamp)"
     - name: pod-is-ready
       expression: oldObject.status.?conditions.orValue([]).exists(it, it.type == 'Ready' && it.status == 'True')
   validations:
@@ -52,6 +55,9 @@ spec:
         ['system:serviceaccount:kube-system:statefulset-controller', 'system:kube-controller-manager']
     - name: of-this-set
       expression: oldObject.metadata.?generateName.orValue('') == 'holdfast-'
+    # A deletion is checked again when it completes.
+    - name: pod-is-not-stopping
+      expression: "!has(oldObject.metadata.deletionTimestamp)"
     - name: pod-is-ready
       expression: oldObject.status.?conditions.orValue([]).exists(it, it.type == 'Ready' && it.status == 'True')
   validations:

@@ -35,6 +35,9 @@ spec:
       expression: >-
         request.userInfo.username in
         ['system:serviceaccount:kube-system:statefulset-controller', 'system:kube-controller-manager']
+    # A deletion is checked again when it completes.
+    - name: pod-is-not-stopping
+      expression: "!has(oldObject.metadata.deletionTimestamp)"
     - name: pod-is-ready
       expression: oldObject.status.?conditions.orValue([]).exists(it, it.type == 'Ready' && it.status == 'True')
   validations:
