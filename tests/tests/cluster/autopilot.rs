@@ -3,6 +3,7 @@
 
 mod forming;
 mod healing;
+mod mistakes;
 
 use std::collections::BTreeSet;
 use std::io::Write;

@@ -189,6 +189,19 @@ impl ThroughLog {
     }
 }
 
+/// A node that looks for its cluster must not advise founding another one.
+#[cold]
+fn no_cluster(node: &Node) -> CommandError {
+    let peers = [node.settings.raft_peers(), node.settings.raft_join()].concat();
+    if peers.is_empty() {
+        return NO_CLUSTER;
+    }
+    let what = node.presence.waits_for().unwrap_or_else(|| peers.join(", "));
+    CommandError::new(format!(
+        "CLUSTERDOWN This node belongs to no cluster yet: it waits for {what}"
+    ))
+}
+
 /// Runs a command on this node at once.
 fn run_here(parts: Parts<'_>, entry: &'static CommandEntry, args: &[&[u8]]) -> Submitted<Wait> {
     let Parts { node, session, scratch, output } = parts;
@@ -274,7 +287,7 @@ impl Lane for ThroughLog {
             return run_here(parts, entry, args);
         }
         if raft.running().is_none() {
-            refuse_and_keep_transaction_state(parts, kind, NO_CLUSTER);
+            refuse_and_keep_transaction_state(parts, kind, no_cluster(node));
             return Submitted::Done;
         }
         if !node.settings.cross_slot() && cluster::crosses_slots(parts.session, (kind, entry), args)
