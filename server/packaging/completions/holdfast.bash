@@ -39,7 +39,10 @@ _holdfast_server_options() {
         --raft-ordered-pipelines --cross-slot --sentinel --sentinel-port --sentinel-master-name \
         --tls-port --tls-replication --tls-cluster --tls-auth-clients --tls-auth-clients-user \
         --tls-cert-file --tls-key-file --tls-client-cert-file --tls-client-key-file \
-        --tls-ca-cert-file --tls-ca-cert-dir --tls-protocols --tls-ciphersuites
+        --tls-ca-cert-file --tls-ca-cert-dir --tls-protocols --tls-ciphersuites --activedefrag \
+        --active-defrag-ignore-bytes --active-defrag-threshold-lower \
+        --active-defrag-threshold-upper --active-defrag-cycle-min --active-defrag-cycle-max \
+        --active-defrag-max-scan-fields
 }
 
 _holdfast_server_values() {
@@ -83,6 +86,7 @@ _holdfast_server_values() {
         --tls-cluster) echo yes no ;;
         --tls-auth-clients) echo no yes optional ;;
         --tls-auth-clients-user) echo off CN ;;
+        --activedefrag) echo yes no ;;
     esac
 }
 
