@@ -12,7 +12,7 @@ use holdfast_engine::handler::{CATEGORIES, Command};
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 
-use super::config::{proposed, shared_in_transaction};
+use super::config::proposed;
 use crate::acl::{Entry, Selector, file};
 use crate::lifecycle::profile;
 use crate::node::{Node, random_hex};
@@ -74,9 +74,6 @@ fn sharing(call: &Call<'_>) -> Option<Arc<RaftNode>> {
 
 /// Proposes changes of users. The reply is sent once all nodes that can be reached have applied them.
 fn share(call: &Call<'_>, raft: Arc<RaftNode>, items: Items, reply: Reply) -> Answer {
-    if call.in_transaction {
-        return shared_in_transaction("a change of users");
-    }
     let client = Arc::clone(&call.session.client);
     proposed(async move {
         client.set_changes_users(true);
@@ -339,7 +336,7 @@ const ACL: &[ServerCommand] = &[
             "username [username ...]",
             "Deletes ACL users, and terminates their connections.",
         ),
-        At::Here,
+        At::Users,
         deluser,
     ),
     ServerCommand::new(
@@ -398,7 +395,7 @@ const ACL: &[ServerCommand] = &[
             "",
             "Reloads the rules from the configured ACL file.",
         ),
-        At::Here,
+        At::Users,
         load,
     ),
     ServerCommand::new(
@@ -428,7 +425,7 @@ const ACL: &[ServerCommand] = &[
             "username [rule [rule ...]]",
             "Creates and modifies an ACL user and its rules.",
         ),
-        At::Here,
+        At::Users,
         setuser,
     ),
     ServerCommand::new(

@@ -63,7 +63,7 @@ fn set(call: &mut Call<'_>) -> Answer {
         Err(error) => return error.into(),
     };
     let limit = MemoryLimit::of(&call.node.settings);
-    if split.shared.is_empty() || is_for_a_lost_majority(&split) && !raft.sees_quorum() {
+    if shared::stays_here(&raft, &split) {
         let reply = commands::set(&call.node.config, args, origin(call));
         if call.in_transaction || MemoryLimit::of(&call.node.settings) == limit {
             return reply.into();
@@ -90,9 +90,6 @@ fn set(call: &mut Call<'_>) -> Answer {
             return SPREAD_IS_UNKNOWN.into();
         }
     }
-    if call.in_transaction {
-        return shared_in_transaction("CONFIG SET of what the members of a cluster share");
-    }
     let (node, origin) = (Arc::clone(call.node), origin(call));
     proposed(async move {
         let mut items = Items::default();
@@ -116,26 +113,12 @@ fn set(call: &mut Call<'_>) -> Answer {
     })
 }
 
-/// Whether the only shared setting is the one that lets clients read from what is left of a cluster.
-/// Without a majority the members cannot agree on it, so each survivor takes it for itself.
-fn is_for_a_lost_majority(split: &commands::Split) -> bool {
-    matches!(&split.shared[..], [name, _] if name.eq_ignore_ascii_case(b"raft-stale-reads"))
-}
-
 /// The answer of a command whose reply comes once `work` is done.
 pub(super) fn proposed(
     work: impl Future<Output = Result<Reply, CommandError>> + Send + 'static,
 ) -> Answer {
     let work = async { work.await.unwrap_or_else(Reply::error) };
     Answer::Wait(Waiting::Later(Later(Box::pin(work))))
-}
-
-/// The error for a change of what all members share, inside MULTI.
-pub(super) fn shared_in_transaction(what: &str) -> Answer {
-    CommandError::new(format!(
-        "ERR {what} is not allowed inside MULTI, because it is a log entry of its own"
-    ))
-    .into()
 }
 
 /// `CONFIG RESETSTAT`
@@ -217,7 +200,7 @@ const CONFIG: &[ServerCommand] = &[
             "parameter value [parameter value ...]",
             "Sets configuration parameters in-flight.",
         ),
-        At::Here,
+        At::Settings,
         set,
     ),
 ];

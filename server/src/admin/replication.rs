@@ -138,7 +138,7 @@ fn choose(call: &Call<'_>, address: Option<Address>) -> Answer {
             task::spawn(replicaof::cluster::change_source(node, address));
             Reply::simple("OK The change of the master is being proposed").into()
         }
-        _ => super::config::shared_in_transaction("REPLICAOF in a cluster"),
+        _ => CommandError::known("ERR REPLICAOF in a cluster is not allowed inside MULTI, because it is a log entry of its own").into(),
     }
 }
 

@@ -107,19 +107,24 @@ pub fn only_queues(session: &Session, entry: &CommandEntry) -> bool {
     }
 }
 
-/// Whether a queue has commands for the engine or the script cache, and EXEC will try to run them.
-fn has_steps(queue: &Queue) -> bool {
+/// Whether a queue has commands for the engine or for what the members share, and EXEC will try to run them.
+fn has_steps(node: &Node, queue: &Queue) -> bool {
     let of_engine = |command: &Vec<Vec<u8>>| {
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-        table().resolve(&args).is_ok_and(|entry| entry.is_of_engine() || manages_cache(entry))
+        table().resolve(&args).is_ok_and(|entry| {
+            entry.is_of_engine()
+                || manages_cache(entry)
+                || super::shared::proposes(node, entry, &args)
+        })
     };
     !queue.failed && queue.commands.iter().any(of_engine)
 }
 
 /// Whether EXEC needs the data.
-fn needs_log(session: &Session) -> bool {
+fn needs_log(node: &Node, session: &Session) -> bool {
     let queue = session.queue.as_ref();
-    queue.is_some_and(|queue| has_steps(queue) || !queue.failed && !session.watches.is_empty())
+    queue
+        .is_some_and(|queue| has_steps(node, queue) || !queue.failed && !session.watches.is_empty())
 }
 
 /// Returns how an admitted command runs.
@@ -149,7 +154,7 @@ pub fn classify(node: &Node, session: &Session, entry: &CommandEntry, args: Args
             _ => Kind::Write,
         },
         RunBy::Server(_) => match entry.at {
-            At::Exec if !session.watch_lost && needs_log(session) => Kind::Exec,
+            At::Exec if !session.watch_lost && needs_log(node, session) => Kind::Exec,
             At::Watch if session.queue.is_none() => Kind::Watch,
             At::Barrier => Kind::AfterBarrier,
             At::Once if tagged(args).is_ok() => Kind::Once,
@@ -158,6 +163,8 @@ pub fn classify(node: &Node, session: &Session, entry: &CommandEntry, args: Args
             At::Leader | At::AsksLeaders => Kind::OnLeader,
             // Calls with wrong arguments get their error from this node.
             At::Here
+            | At::Users
+            | At::Settings
             | At::NamedClient
             | At::Tracking
             | At::Select

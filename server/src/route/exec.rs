@@ -3,12 +3,14 @@
 //! [`prepare`] takes the queue from the session and checks it. The engine's commands run as one
 //! transaction, either at once ([`run`]) or through the log ([`propose`]). Then [`finish`] runs the
 //! server's commands (SELECT, CLIENT, SUBSCRIBE, …) on the session, and puts all replies in the
-//! order of the queue.
+//! order of the queue. In a cluster each change of users or shared settings is committed there in its turn.
 
 pub mod scripts;
 
 use std::sync::Arc;
 
+use futures_util::FutureExt;
+use holdfast_cluster::Refusal;
 use holdfast_cluster::entry::batch::Items;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::ScriptName;
@@ -23,6 +25,7 @@ use super::measure;
 use super::run::{Scratch, subscriber_pong};
 use super::table::{Answer, At, Call, CommandEntry, RunBy, table};
 use super::track::track_reads;
+use super::waiting::Waiting;
 use super::{cluster, deliver, libraries, memory, rights};
 use crate::context;
 use crate::node::Node;
@@ -276,7 +279,10 @@ pub fn run(
     };
     scratch.effects.wait = None;
     let took_ns = scratch.tally.elapsed_ns(node, began_ns);
-    let reply = finish(node, session, transaction, (done, took_ns), tracked, scratch);
+    // It waits only if this node has become a member since the transaction was routed.
+    let reply = finish(node, session, transaction, (done, took_ns), tracked, scratch)
+        .now_or_never()
+        .unwrap_or_else(|| Reply::error(Refusal::Unknown.into()));
     scratch.tally.changes(&mut scratch.effects);
     deliver::deliver(node, &mut scratch.effects, tracked);
     scratch.tally.flush(node);
@@ -299,7 +305,7 @@ pub fn propose(node: &Node, session: &Session, transaction: &Transaction, items:
 
 /// Completes a transaction whose engine commands ran in `took_ns`: runs the commands of the server,
 /// counts and times all of them, and returns the reply.
-pub fn finish(
+pub async fn finish(
     node: &Arc<Node>,
     session: &mut Session,
     transaction: &Transaction,
@@ -341,6 +347,11 @@ pub fn finish(
                 match answer {
                     Answer::Reply(reply) | Answer::Attributed(_, reply) => replies.push(reply),
                     Answer::Many(several) => replies.extend(several),
+                    Answer::Wait(Waiting::Later(commit))
+                        if matches!(entry.at, At::Users | At::Settings) =>
+                    {
+                        replies.push(commit.0.await);
+                    }
                     // Commands never block inside EXEC.
                     Answer::Wait(_) => replies.push(Reply::Nil),
                 }

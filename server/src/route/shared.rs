@@ -11,12 +11,31 @@ use holdfast_config::commands;
 use holdfast_config::settings::Origin;
 use holdfast_engine::{CommandError, Reply};
 
+use super::table::{At, CommandEntry};
 use crate::acl::User;
 use crate::node::Node;
 use crate::session::Kill;
 
 /// The setting that stands for the password of the user `default`.
 pub const REQUIREPASS: &[u8] = b"requirepass";
+
+/// Whether a command would propose a change of users or settings.
+pub fn proposes(node: &Node, entry: &CommandEntry, args: &[&[u8]]) -> bool {
+    node.replica.raft().filter(|raft| raft.running().is_some()).is_some_and(|raft| match entry.at {
+        At::Settings => commands::split(&node.config, &args[2..], Origin::Local)
+            .is_ok_and(|split| !stays_here(raft, &split)),
+        at => at == At::Users,
+    })
+}
+
+/// Whether a member takes these settings without the log. That includes the one which lets clients read from what
+/// is left of a cluster, because without a majority the members cannot agree on it.
+pub fn stays_here(raft: &RaftNode, split: &commands::Split) -> bool {
+    match &split.shared[..] {
+        [name, _] => name == b"raft-stale-reads" && !raft.sees_quorum(),
+        pairs => pairs.is_empty(),
+    }
+}
 
 /// Appends a change of shared settings. `pairs` holds names in lower case and values alternately.
 ///

@@ -74,6 +74,10 @@ pub enum At {
     /// As `Here`. In a transaction it also selects the database of the commands after it. Only
     /// SELECT.
     Select,
+    /// As `Here`, and it proposes a change of users. In a transaction it does so after the commands on keys.
+    Users,
+    /// As `Users`, if the members share one of its settings. Only CONFIG SET.
+    Settings,
     /// As `Here`, after a read barrier.
     Barrier,
     /// As `Barrier`. If the barrier fails, the next EXEC fails. Only WATCH.

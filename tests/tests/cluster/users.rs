@@ -139,3 +139,41 @@ fn a_revoked_right_works_on_no_node_after_the_reply() {
         }
     }
 }
+
+#[test]
+fn a_transaction_changes_users_and_settings_on_all_members() {
+    let mut cluster = Cluster::new(3, &[]);
+    // With and without a command on keys, at the leader and at followers.
+    for (nth, first) in ["CLIENT SETNAME me", "SET k v", "CLIENT SETNAME me"].iter().enumerate() {
+        let client = &mut cluster.nodes[nth].client();
+        let mut exec = |lines: &str| {
+            for line in format!("MULTI;{lines}").split(';') {
+                assert!(!client.line(line).is_any_error(), "{line}");
+            }
+            client.line("EXEC").elements().to_vec()
+        };
+        let replies = exec(&format!(
+            "{first};ACL SETUSER u{nth} on >secret;ACL SETUSER u{nth} +get ~k;ACL DRYRUN u{nth} GET k;\
+             ACL SETUSER gone;ACL DELUSER gone;ACL SETUSER bad nonsense"
+        ));
+        assert!(replies[..5].iter().all(Reply::is_ok), "{replies:?}");
+        assert!(replies[5].int() == 1 && replies[6].is_any_error(), "{replies:?}");
+        let replies = exec(&format!(
+            "CONFIG SET set-max-intset-entries {nth};CONFIG GET set-max-intset-entries"
+        ));
+        assert_eq!(replies[1].texts()[1], nth.to_string());
+    }
+    let client = &mut cluster.client();
+    for line in ["WATCH k", "SET k w", "MULTI", "ACL SETUSER aborted"] {
+        client.line(line);
+    }
+    assert_eq!(client.line("EXEC"), Reply::NilArray);
+    cluster.settle();
+    for node in &cluster.nodes {
+        let client = &mut node.client();
+        assert_eq!(client.line("ACL USERS").texts(), ["default", "u0", "u1", "u2"]);
+        assert_eq!(client.line("CONFIG GET set-max-intset-entries").texts()[1], "2");
+        assert!(client.line("AUTH u1 secret").is_ok());
+        assert_eq!(client.line("GET k").text(), "w");
+    }
+}

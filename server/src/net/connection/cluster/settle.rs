@@ -150,7 +150,8 @@ impl Connection {
                             let done = (done, took_us * 1000);
                             let scratch = &mut self.scratch;
                             let reply =
-                                exec::finish(node, session, &transaction, done, None, scratch);
+                                exec::finish(node, session, &transaction, done, None, scratch)
+                                    .await;
                             (reply, took_us * 1000)
                         }
                         Some(Outcome::Transaction(None)) => (Reply::NilArray, 0),
