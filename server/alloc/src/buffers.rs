@@ -111,6 +111,14 @@ pub struct Growing {
     _this_thread: std::marker::PhantomData<*const ()>,
 }
 
+impl Growing {
+    /// What this thread has allocated so far, give or take [`FLUSH_BYTES`](crate::FLUSH_BYTES).
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        GROWING.get().map_or(0, |(_, balance)| growth(balance))
+    }
+}
+
 impl Drop for Growing {
     #[inline]
     fn drop(&mut self) {

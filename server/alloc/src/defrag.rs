@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 use std::ops::Range;
 
-use libmimalloc_sys::mi_good_size;
+use crate::block_len;
 
 /// mimalloc's kinds of pages: the largest block, and the size of the page. A larger block has its own.
 const PAGE_KINDS: [(usize, usize); 3] =
@@ -33,8 +33,7 @@ impl Page {
     /// The page of a block, and the bytes that the block takes there.
     fn of(address: usize, len: usize) -> Option<(Self, usize)> {
         let (_, page_len) = PAGE_KINDS.into_iter().find(|(most, _)| (1..=*most).contains(&len))?;
-        // SAFETY: computes a number from a number.
-        Some((Self { number: address / page_len, len: page_len }, unsafe { mi_good_size(len) }))
+        Some((Self { number: address / page_len, len: page_len }, block_len(len)))
     }
 
     fn percent(self, bytes: usize) -> usize {

@@ -4,8 +4,8 @@
 //! Each thread has a balance of the bytes it allocated and freed. It adds the balance to the shared
 //! count only above [`FLUSH_BYTES`], so that counting costs about a nanosecond and no shared cache
 //! line. [`used_memory`] is therefore off by at most `FLUSH_BYTES` per live thread, and per thread
-//! that ended without [`settle`]. Requested bytes are counted; [`rss`] includes the allocator's
-//! overhead.
+//! that ended without [`settle`]. Whole blocks are counted, as in Redis: they are up to a quarter
+//! larger than what was requested. [`rss`] also includes the free parts of pages.
 //!
 //! A global allocator needs `unsafe`. The safety argument is short: every call is passed to mimalloc,
 //! which aligns most blocks as needed without being asked.
@@ -17,6 +17,7 @@ pub mod defrag;
 
 use std::alloc::{GlobalAlloc, Layout};
 use std::cell::Cell;
+use std::ffi::c_long;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use libmimalloc_sys::{
@@ -52,6 +53,22 @@ static AT_START: AtomicU64 = AtomicU64::new(0);
 
 /// How often all threads were asked to purge.
 static PURGES_ASKED: AtomicU64 = AtomicU64::new(0);
+
+/// A larger block has pages of its own, whose unused end is not resident.
+const ROUNDED_LEN_MAX: usize = 512 << 10;
+
+/// The size of the block that a request for `size` bytes gets: there are four from one power of two to the next.
+#[inline]
+#[must_use]
+pub const fn block_len(size: usize) -> usize {
+    let last = size.saturating_sub(1);
+    let mask = match last {
+        0..8 => 7,
+        8..ROUNDED_LEN_MAX => usize::MAX >> ((last | 64).leading_zeros() + 3),
+        _ => 0,
+    };
+    (last | mask) + 1
+}
 
 #[inline]
 fn count(bytes: i64) {
@@ -108,7 +125,7 @@ unsafe impl GlobalAlloc for CountingAlloc {
             }
         };
         if !pointer.is_null() {
-            count(size as i64);
+            count(block_len(size) as i64);
         }
         pointer.cast()
     }
@@ -125,7 +142,7 @@ unsafe impl GlobalAlloc for CountingAlloc {
             }
         };
         if !pointer.is_null() {
-            count(size as i64);
+            count(block_len(size) as i64);
         }
         pointer.cast()
     }
@@ -134,7 +151,7 @@ unsafe impl GlobalAlloc for CountingAlloc {
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         // SAFETY: as above.
         unsafe { mi_free(pointer.cast()) };
-        count(-(layout.size() as i64));
+        count(-(block_len(layout.size()) as i64));
     }
 
     #[inline]
@@ -149,7 +166,7 @@ unsafe impl GlobalAlloc for CountingAlloc {
             }
         };
         if !new.is_null() {
-            count(new_size as i64 - layout.size() as i64);
+            count(block_len(new_size) as i64 - block_len(layout.size()) as i64);
         }
         new.cast()
     }
@@ -200,15 +217,22 @@ pub fn rss() -> u64 {
     holdfast_os::resident_memory().unwrap_or(0)
 }
 
-/// mimalloc's `mi_option_purge_delay`, for which its crate has no name.
-const PURGE_DELAY: mi_option_t = 15;
+/// Options of mimalloc, for which its crate has no names: the number, the default, and our value.
+const OPTIONS: [(mi_option_t, c_long, c_long); 2] = [
+    // `purge_delay` in ms. The tables of all shards grow at about the same time, and the old ones are a
+    // seventh of a data set of short strings.
+    (15, 1000, 100),
+    // `arena_max_object_size` in KiB. Arenas are never unmapped, so one buffer that
+    // doubles up to a gigabyte would take several of the address space for good.
+    (45, 2 << 20, 64 << 10),
+];
 
-/// Lets free memory go back to the operating system after 100 ms instead of a second. The tables of
-/// all shards grow at about the same time, and the old ones are a seventh of a data set of short
-/// strings. To be called before other threads start.
+/// Lets memory go back to the operating system sooner. To be called before other threads start.
 pub fn purge_sooner() {
-    // SAFETY: stores a number in mimalloc's table of options, and checks the index.
-    unsafe { mi_option_set(PURGE_DELAY, 100) };
+    for (option, _, value) in OPTIONS {
+        // SAFETY: stores a number in mimalloc's table of options, and checks the index.
+        unsafe { mi_option_set(option, value) };
+    }
 }
 
 /// Asks every thread to purge at its next call of [`purge_if_asked`].
@@ -249,10 +273,20 @@ mod tests {
     const BLOCK: i64 = 512 << 20;
 
     #[test]
-    fn the_number_of_the_purge_delay_is_right() {
-        // SAFETY: reads an option.
-        let default_ms = unsafe { libmimalloc_sys::mi_option_get(PURGE_DELAY) };
-        assert_eq!(default_ms, 1000, "look the option up in this version of mimalloc.h");
+    fn the_numbers_of_the_options_are_right() {
+        for (option, default, _) in OPTIONS {
+            // SAFETY: reads an option.
+            let found = unsafe { libmimalloc_sys::mi_option_get(option) };
+            assert_eq!(found, default, "look option {option} up in this version of mimalloc.h");
+        }
+    }
+
+    #[test]
+    fn sizes_are_rounded_as_mimalloc_does() {
+        for size in 1..=ROUNDED_LEN_MAX {
+            // SAFETY: computes a number from a number.
+            assert_eq!(block_len(size), unsafe { libmimalloc_sys::mi_good_size(size) }, "{size}");
+        }
     }
 
     #[test]
@@ -277,7 +311,7 @@ mod tests {
         let before = BALANCE.get();
         let boxes: Vec<_> = (0..100u64).map(Box::new).collect();
         let counted = BALANCE.get() - before;
-        assert_eq!(counted, 100 * 8 + 100 * 8, "boxes and the vector");
+        assert_eq!(counted, 100 * 8 + 896, "boxes and the vector");
         drop(boxes);
         assert_eq!(BALANCE.get(), before);
     }

@@ -23,11 +23,15 @@ tests:
   - interval: 1m
     input_series:
       - series: redis_memory_used_bytes{instance="a"}
-        values: 95x10
+        values: 125x10
+      - series: redis_mem_not_counted_for_eviction_bytes{instance="a"}
+        values: 30x10
       - series: redis_memory_max_bytes{instance="a"}
         values: 100x10
       - series: redis_memory_used_bytes{instance="b"}
-        values: 95x10
+        values: 125x10
+      - series: redis_mem_not_counted_for_eviction_bytes{instance="b"}
+        values: 30x10
       - series: redis_memory_max_bytes{instance="b"}
         values: 0x10
     alert_rule_test:

@@ -19,7 +19,7 @@ groups:
           summary: "{{ $labels.instance }} has been loading its data for 15 minutes"
 
       - alert: HoldfastMemoryFull
-        expr: redis_memory_used_bytes / (redis_memory_max_bytes > 0) > 0.9
+        expr: (redis_memory_used_bytes - redis_mem_not_counted_for_eviction_bytes) / (redis_memory_max_bytes > 0) > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:

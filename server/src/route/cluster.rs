@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_cluster::RaftNode;
 use holdfast_cluster::entry::batch::{Items, Seen, Sender, Tag};
+use holdfast_cluster::peers::versions::TRACKED_READS_SINCE;
 use holdfast_cluster::remote::Publication;
 use holdfast_commands::lock::acquire::patience;
 use holdfast_commands::would_wait;
@@ -290,7 +291,11 @@ pub fn track(
         Kind::Read if reads_tracked => {
             remember(entry, args);
             // Only its run shows which other keys a script reads.
-            let node = node.replica.raft()?.running()?.id;
+            let raft = node
+                .replica
+                .raft()
+                .filter(|raft| raft.applied().protocol() >= TRACKED_READS_SINCE)?;
+            let node = raft.running()?.id;
             matches!(entry.run, RunBy::Script).then_some(Sender { node, client, reads_tracked })
         }
         _ => None,
@@ -507,7 +512,8 @@ pub fn seen<'a>(
     node: &Node,
     commands: impl IntoIterator<Item = (DbIndex, &'a Command, Args<'a>)>,
 ) -> Seen {
-    let (queues, is_full) = (node.replica.blocked.locks(), node.is_exhausted());
+    let (queues, is_full) =
+        (node.replica.blocked.locks(), node.is_exhausted() && !super::memory::awaits_expiry(node));
     let mut must_queue = false;
     if !queues.is_empty() {
         for (db, row, args) in commands {

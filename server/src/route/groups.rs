@@ -28,6 +28,7 @@ use super::{cluster, deliver, forwarded};
 use crate::context;
 use crate::node::Node;
 use crate::node::replica::Replica;
+use crate::session::tracking::{Reads, Tracked};
 
 /// The node with the data of a Raft's group.
 #[must_use]
@@ -183,6 +184,15 @@ impl Machine for Server {
                 None => return (Outcome::Bounced(Bounce::Moved), Lookups::default()),
             }
         }
+        let is_here = |id| raft.running().is_some_and(|running| running.id == id);
+        let tracked = match decoder.sender.filter(|sender| sender.reads_tracked) {
+            Some(sender) if is_here(sender.node) => {
+                Some(Tracked::in_log(sender.client, Reads::Tracked))
+            }
+            // The router then runs the script as a write, whose record tells the client's node what it has read.
+            Some(_) => return (Outcome::Bounced(Bounce::Moved), Lookups::default()),
+            None => None,
+        };
         let caller = decoder
             .rules
             .map(|rules| (member.user_of(rules), forwarded::stand_in(node, String::new())));
@@ -192,7 +202,7 @@ impl Machine for Server {
             effects.straying = Straying::Allowed;
         }
         let began_us = node.clock.monotonic_us();
-        let live = Live::new(node).by(caller);
+        let live = Live::new(node).by(caller).tracked(tracked.as_ref());
         let read = node.replica.engine.run(entry.row, args, context, &live, &mut effects);
         let took_us = node.clock.monotonic_us().saturating_sub(began_us);
         if effects.straying == Straying::Happened {

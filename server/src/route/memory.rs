@@ -1,11 +1,11 @@
 //! Enforces `maxmemory` by evicting keys.
 //!
-//! Before a command that may need memory runs, the server evicts keys for a limited time
-//! (`maxmemory-eviction-tenacity`). Then the command runs even if memory is still full, and the
-//! next command or the periodic work evicts more. A command is refused only if no key may be
-//! evicted.
+//! Before a command that may need memory runs, the server removes what has expired, and then evicts keys
+//! for a limited time (`maxmemory-eviction-tenacity`). The command runs even if memory is still full, and
+//! the next command or the periodic work evicts more. A command is refused only if no key may be evicted.
 //! Source: <https://redis.io/docs/latest/develop/reference/eviction/>
 
+mod expired;
 pub mod members;
 pub mod uses;
 
@@ -56,9 +56,11 @@ pub fn has_room(node: &Arc<Node>) -> bool {
 fn make_room(node: &Arc<Node>) -> bool {
     if let Some(raft) = node.replica.raft().filter(|raft| raft.running().is_some()) {
         // The leader evicts when it runs the command.
-        return node.memory_limit().is_none_or(MemoryLimit::evicts) && raft.logs_records();
+        let evicts = node.memory_limit().is_none_or(MemoryLimit::evicts);
+        return (evicts || awaits_expiry(node)) && raft.logs_records();
     }
     let mut effects = Effects::new(deliver::wanted_events(node));
+    expired::remove(node, &mut effects);
     make_room_by(node, &mut |candidate| {
         let context = context::new(candidate.db, node.now(), Touch::No);
         let evicted = node.replica.engine.evict(candidate, context, &Live::new(node), &mut effects);
@@ -70,6 +72,12 @@ fn make_room(node: &Arc<Node>) -> bool {
         }
         evicted
     })
+}
+
+/// Whether a member has something expired, which its leader removes before it judges a command.
+pub(super) fn awaits_expiry(node: &Node) -> bool {
+    let (keyspace, now) = (node.replica.engine.keyspace(), node.running_time());
+    !keyspace.is_partial() && (keyspace.has_due(now) || keyspace.has_due_fields(now))
 }
 
 /// As [`has_room`], with `evict` to remove a key.

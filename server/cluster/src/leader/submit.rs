@@ -340,7 +340,10 @@ impl RaftNode {
         let running = self.may_propose()?;
         let Some(tenure) = self.applied.gate.tenure() else { return Ok(0) };
         let ran = self.run_ahead(running, &tenure, None, |ahead| {
-            count = self.surroundings.evict_keys(keys, &mut |candidate| ahead.evict(candidate));
+            count = match ahead.expire(keys as usize) {
+                0 => self.surroundings.evict_keys(keys, &mut |candidate| ahead.evict(candidate)),
+                expired => expired as u32,
+            };
         })?;
         drop(entrance);
         let settled = timeout(self.wait_timeout(), tenure.settled(ran.seen)).await;

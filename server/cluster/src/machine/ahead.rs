@@ -5,15 +5,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use holdfast_engine::CommandError;
 use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::{Effects, Notice};
 use holdfast_engine::handler::{Handler, ScriptName};
-use holdfast_engine::host::Log;
+use holdfast_engine::host::{Host, Log};
 use holdfast_engine::keyspace::Candidate;
 use holdfast_engine::script::Sha;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::ENTRY_LEN_MAX;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::runtime::threads::{LongWork, run_copy};
@@ -261,9 +261,15 @@ impl<'a> Ahead<'a> {
             .then_some(Outcome::Bounced(Bounce::Moved))
     }
 
-    /// Evicts keys while memory is full. Returns whether a command that needs memory may run.
+    /// While memory is full, removes what has expired, and then evicts keys.
+    /// Returns whether a command that needs memory may run.
     pub(crate) fn make_room(&mut self) -> bool {
+        /// Keys or values that are swept between two looks at the memory.
+        const STEP: usize = 16;
         let node = self.node;
+        while node.is_full() && self.expire(STEP) + self.sweep(STEP) > 0 {
+            self.effects.garbage.clear();
+        }
         node.make_room(&mut |candidate| self.evict(candidate))
     }
 
@@ -289,22 +295,52 @@ impl<'a> Ahead<'a> {
         count
     }
 
+    /// Removes the expired fields and members of up to `limit` values. Returns how many had any.
+    fn sweep(&mut self, limit: usize) -> usize {
+        let (engine, row) = (self.node.engine(), self.node.field_sweep());
+        if self.node.is_paused() || self.log.applied.has_source(self.node) {
+            return 0;
+        }
+        let due = engine.keyspace().hashes_to_sweep(self.now(), limit);
+        let has_swept = |(db, key): &&(DbIndex, Vec<u8>)| {
+            self.free_memory(*db, key, |context, host, effects| {
+                let swept = engine.run(row, &[row.name.as_bytes(), key], context, host, effects);
+                matches!(swept.reply, Reply::Integer(1..))
+            })
+        };
+        due.iter().filter(has_swept).count()
+    }
+
     pub(crate) fn evict(&mut self, candidate: &Candidate) -> bool {
+        let engine = self.node.engine();
+        self.free_memory(candidate.db, &candidate.key, |context, host, effects| {
+            engine.evict(candidate, context, host, effects)
+        })
+    }
+
+    /// Lets `remove` change a key by a record, unless a transaction has locked it. Returns whether it has.
+    fn free_memory(
+        &mut self,
+        db: DbIndex,
+        key: &[u8],
+        remove: impl FnOnce(Context, &dyn Host, &mut Effects) -> bool,
+    ) -> bool {
         let (engine, tenure) = (self.node.engine(), self.log.tenure);
         let mut needs = Needs::default();
-        needs.add_key(&candidate.key, &engine.keyspace().colocation());
+        needs.add_key(key, &engine.keyspace().colocation());
         if self.log.applied.ledger().holds_up(&needs) {
             return false;
         }
-        let context = Context { touch: Touch::No, ..Context::in_db(candidate.db, tenure.now()) };
+        let protocol = self.log.applied.protocol();
+        let context = Context { touch: Touch::No, protocol, ..Context::in_db(db, tenure.now()) };
         let (header, log) = (Header::at(context.now), (tenure, &self.log as _));
-        let evicted = Run::ahead(self.node, header, log, &mut self.effects)
-            .with_host(false, |host, effects| engine.evict(candidate, context, host, effects));
+        let is_removed = Run::ahead(self.node, header, log, &mut self.effects)
+            .with_host(false, |host, effects| remove(context, host, effects));
         // At once, or more keys would be evicted meanwhile.
         self.effects.garbage.clear();
         let held = self.held();
         self.log.fill(&Notes::default(), held);
-        evicted
+        is_removed
     }
 
     fn run_one(

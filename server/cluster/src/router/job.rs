@@ -141,8 +141,11 @@ impl<'a> Job<'a> {
     /// Whether it can run without the log.
     pub(crate) fn is_read(&self) -> bool {
         match self.form {
-            // The keys of a sender are tracked when its entry is applied.
-            Form::Command => self.sender.is_none() && !self.calls[0].row.is_write(),
+            // The keys of a sender are tracked when its entry is applied. Those of a script that only
+            // reads are tracked while it runs on the sender's node, and any other node bounces it.
+            Form::Command => {
+                (self.sender.is_none() || self.is_script()) && !self.calls[0].row.is_write()
+            }
             Form::Question(_) => true,
             Form::Once(_) | Form::Transaction | Form::Other => false,
         }

@@ -9,11 +9,11 @@ use crate::keyspace::{LockMode, PER_LOCK, Plan, ShardId, View};
 use crate::time::{DbIndex, UnixMillis};
 
 /// Waits for no shard.
-struct Sweeper<'a>(&'a dyn Log);
+struct Sweeper<'a>(Option<&'a dyn Log>);
 
 impl SimpleHost for Sweeper<'_> {
     fn log(&self) -> Option<&dyn Log> {
-        Some(self.0)
+        self.0
     }
 
     fn waiting_for_lock(&self, _: u64) -> Result<(), CommandError> {
@@ -29,6 +29,26 @@ impl Engine {
         place: ShardId,
         until: UnixMillis,
         log: &dyn Log,
+        effects: &mut Effects,
+    ) -> usize {
+        self.sweep_shard(place, until, Some(log), effects)
+    }
+
+    /// [`Engine::expire_shard`] for one server. It works during a snapshot, too.
+    pub fn expire_shard_unlogged(
+        &self,
+        place: ShardId,
+        until: UnixMillis,
+        effects: &mut Effects,
+    ) -> usize {
+        self.sweep_shard(place, until, None, effects)
+    }
+
+    fn sweep_shard(
+        &self,
+        place: ShardId,
+        until: UnixMillis,
+        log: Option<&dyn Log>,
         effects: &mut Effects,
     ) -> usize {
         let (context, host) = (Context::in_db(place.db, until), Sweeper(log));

@@ -32,10 +32,10 @@ pub(super) struct Copied {
 
 impl Copied {
     pub(super) fn of(record: &Record) -> Self {
-        let _growing = Buffer::Snapshot.growing();
+        let growing = Buffer::Snapshot.growing();
         let record = record.copy_under(record.key());
         let len = if let Value::Object(object) = record.value() { object.memory_len() } else { 0 };
-        Self { record, _charge: Buffer::Snapshot.charge(len) }
+        Self { record, _charge: Buffer::Snapshot.charge(len.max(growing.bytes())) }
     }
 }
 

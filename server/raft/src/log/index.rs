@@ -5,6 +5,7 @@ use std::fs::File;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use holdfast_alloc::block_len;
 use holdfast_alloc::buffers::{Buffer, Charge};
 
 use super::record::LogNumber;
@@ -37,12 +38,12 @@ impl CachedLen {
     const OVERHEAD: usize = 48;
 
     fn add(&mut self, entry: &Entry, slots: usize) {
-        self.0 += wire::entry_len(entry) + Self::OVERHEAD;
+        self.0 += block_len(wire::entry_len(entry)) + Self::OVERHEAD;
         self.charge(slots);
     }
 
     fn remove(&mut self, entry: Option<Entry>, slots: usize) {
-        self.0 -= entry.map_or(0, |entry| wire::entry_len(&entry) + Self::OVERHEAD);
+        self.0 -= entry.map_or(0, |entry| block_len(wire::entry_len(&entry)) + Self::OVERHEAD);
         self.charge(slots);
     }
 

@@ -33,6 +33,9 @@ pub const RECORDS_SINCE: u8 = 2;
 /// From this version on, expired keys are removed only by records, and repairs take turns.
 pub const EXPIRY_RECORDS_SINCE: u8 = 3;
 
+/// From this version on, a script that only reads may name its tracking client.
+pub const TRACKED_READS_SINCE: u8 = 3;
+
 impl fmt::Display for Versions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.oldest == self.newest {

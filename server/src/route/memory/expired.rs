@@ -1,0 +1,47 @@
+//! Removes what has expired, before one server evicts a key or refuses a write. The leader of a cluster
+//! does the same by records.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use holdfast_commands::hash::expire::HSWEEP;
+use holdfast_engine::Reply;
+use holdfast_engine::context::Touch;
+use holdfast_engine::effects::Effects;
+
+use crate::context;
+use crate::node::Node;
+use crate::observe::Counter;
+use crate::route::deliver;
+use crate::route::live::Live;
+
+/// Shards and values that are swept between two looks at the memory.
+const STEP: usize = 16;
+
+/// Returns once memory suffices, or nothing is left that has expired.
+pub(super) fn remove(node: &Arc<Node>, effects: &mut Effects) {
+    if node.source.is_set() || node.pause.stops_expiry(node.clock.monotonic_us()) {
+        return;
+    }
+    let (engine, now) = (&node.replica.engine, node.now());
+    while node.is_full() {
+        let due = engine.keyspace().due_shards(now).into_iter().take(STEP);
+        let mut count: usize =
+            due.map(|place| engine.expire_shard_unlogged(place, now, effects)).sum();
+        for (db, key) in engine.keyspace().hashes_to_sweep(now, STEP) {
+            let (args, context) =
+                ([HSWEEP.name.as_bytes(), &key], context::new(db, now, Touch::No));
+            let swept = engine.run(&HSWEEP, &args, context, &Live::new(node), effects);
+            count += usize::from(matches!(swept.reply, Reply::Integer(1..)));
+        }
+        effects.garbage.clear();
+        node.observe.stats.add(Counter::ExpiredKeys, std::mem::take(&mut effects.expired_keys));
+        node.changes.fetch_add(std::mem::take(&mut effects.changes), Relaxed);
+        if !effects.is_quiet() {
+            deliver::deliver(node, effects, None);
+        }
+        if count == 0 {
+            return;
+        }
+    }
+}

@@ -1,0 +1,214 @@
+//! `maxmemory` bounds the data and none of the server's own buffers, on one server and in a cluster.
+#![allow(clippy::unwrap_used)]
+
+use std::time::Duration;
+
+use holdfast_tests::client::{Client, encode};
+use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::followers::followers;
+use holdfast_tests::server::{Kind, Server};
+use holdfast_tests::wait::{wait_until, wait_until_within};
+
+const MIB: usize = 1 << 20;
+
+fn number(client: &mut Client, field: &str) -> usize {
+    client.info("default", field).parse().unwrap()
+}
+
+fn counted(client: &mut Client) -> usize {
+    let info = client.line("INFO memory").text();
+    let field = |name| -> usize {
+        info.lines().find_map(|line| line.strip_prefix(name)?.parse().ok()).unwrap()
+    };
+    field("used_memory:") - field("mem_not_counted_for_evict:")
+}
+
+/// Leaves `room` for more data. Returns the limit.
+fn limit(client: &mut Client, room: usize, policy: &str) -> usize {
+    let max = counted(client) + room;
+    assert!(client.line(&format!("CONFIG SET maxmemory {max} maxmemory-policy {policy}")).is_ok());
+    max
+}
+
+/// Sends `count` commands, in which `#` stands for their number and `$` for a value. Returns how many got OOM.
+fn refused(client: &mut Client, count: usize, line: &str, value_len: usize) -> usize {
+    let (value, numbers) = ("v".repeat(value_len), (0..count).collect::<Vec<_>>());
+    let command = |nth: &usize| {
+        let line = line.replace('#', &nth.to_string());
+        encode(
+            &line
+                .split(' ')
+                .map(|word| if word == "$" { &value } else { word })
+                .collect::<Vec<_>>(),
+        )
+    };
+    let mut refused = 0;
+    for batch in numbers.chunks((100_000 / value_len).clamp(1, 200)) {
+        client.send_raw(&batch.iter().flat_map(command).collect::<Vec<_>>()).unwrap();
+        for reply in batch.iter().map(|_| client.read()) {
+            assert_eq!(reply.is_any_error(), reply.is_error("OOM"), "{line}: {reply:?}");
+            refused += usize::from(reply.is_any_error());
+        }
+    }
+    refused
+}
+
+/// Gives `check` a way to connect to one server, and then to the leader of a cluster.
+fn in_both_modes(check: impl Fn(&dyn Fn() -> Client)) {
+    let server = Server::start(Kind::Ours, &["--appendonly", "yes"]);
+    check(&|| server.client());
+    let mut cluster = Cluster::new(2, &[]);
+    let leader = cluster.leader();
+    check(&|| cluster.nodes[leader].client());
+    cluster.assert_alike();
+}
+
+#[test]
+fn the_log_does_not_fill_an_empty_cluster() {
+    let cluster = Cluster::new(3, &[]);
+    let mut clients: Vec<Client> = cluster.nodes.iter().map(Node::client).collect();
+    assert!(clients[0].line("SET first 1").is_ok());
+    clients.iter_mut().for_each(|client| _ = limit(client, 2 * MIB, "noeviction"));
+    for client in &mut clients {
+        for _ in 0..60 {
+            assert_eq!(refused(client, 1, "RPUSH queue $", 50_000), 0);
+            assert_eq!(client.line("LPOP queue").text().len(), 50_000);
+        }
+        assert!((MIB..3 * MIB).contains(&number(client, "mem_raft_log")));
+        assert!(number(client, "mem_not_counted_for_evict") > MIB);
+    }
+}
+
+#[test]
+fn a_replica_that_does_not_read_costs_no_key() {
+    in_both_modes(|connect| {
+        let (client, mut replica) = (&mut connect(), connect());
+        replica.send(&["PSYNC", "?", "-1"]).unwrap();
+        assert_eq!(replica.receive_raw(1, Duration::from_secs(10)).len(), 1);
+        refused(client, 100, "SET kept:# $", 1000);
+        limit(client, 4 * MIB, "allkeys-lru");
+        assert_eq!(refused(client, 150, "SET one $", 200_000), 0);
+        assert!(number(client, "mem_total_replication_buffers") > 8 * MIB);
+        assert_eq!(client.line("DBSIZE").int(), 101);
+    });
+}
+
+#[test]
+fn the_memory_of_a_script_costs_no_key_while_it_runs_or_afterwards() {
+    const BUILDS: &str = "local t = {} for i = 1, 300 do t[i] = i .. ARGV[1] end \
+        repeat until string.find(redis.call('info', 'stats'), 'keyspace_misses:[1-9]') return #t";
+    in_both_modes(|connect| {
+        let (client, mut scripter) = (&mut connect(), connect());
+        refused(client, 100, "SET kept:# $", 1000);
+        limit(client, 4 * MIB, "allkeys-lru");
+        scripter.send(&["EVAL", BUILDS, "0", &"x".repeat(100_000)]).unwrap();
+        wait_until("the table is built", || number(client, "used_memory") > 28 * MIB);
+        assert_eq!(refused(client, 10, "SET during:# $", 10), 0);
+        assert!(client.line("GET missing").is_nil());
+        assert_eq!(scripter.read().int(), 300);
+        assert_eq!(refused(client, 10, "SET after:# $", 10), 0);
+        assert_eq!(client.line("DBSIZE").int(), 120);
+        assert!(number(client, "used_memory_lua") < 5 * MIB);
+    });
+}
+
+#[test]
+fn a_cache_is_found_among_many_locks() {
+    in_both_modes(|connect| {
+        let client = &mut connect();
+        refused(client, 3000, "LOCK.ACQUIRE lock:# $ 600000", 16);
+        limit(client, 3 * MIB, "allkeys-lru");
+        assert_eq!(refused(client, 400, "SET cache:# $", 20_000), 0);
+        assert!(number(client, "evicted_keys") > 100);
+        assert_eq!(client.line("KEYS lock:*").elements().len(), 3000);
+    });
+}
+
+#[test]
+fn a_limit_at_a_follower_bounds_what_is_written_through_the_leader() {
+    for groups in [1, 2] {
+        let mut cluster = Cluster::with_groups(&vec![Place::default(); 2], groups, &[]);
+        let follower = followers(&mut cluster)[0];
+        let (leader, follower) = (&mut cluster.client(), &mut cluster.nodes[follower].client());
+        let max = limit(follower, 3 * MIB, "allkeys-lru");
+        assert_eq!(refused(leader, 500, "SET cache:# $", 20_000), 0);
+        wait_until("the follower is within its limit", || counted(follower) < max + MIB / 2);
+        assert!((20..200).contains(&leader.line("DBSIZE").int()));
+        if groups == 1 {
+            assert!(follower.line("CONFIG SET maxmemory-policy noeviction").is_ok());
+            assert!(refused(leader, 100, "SET more:# $", 20_000) > 50);
+            assert_eq!(number(leader, "maxmemory_enforced"), max);
+            assert!(follower.line("CONFIG SET maxmemory 0").is_ok());
+            assert_eq!(refused(leader, 100, "SET more:# $", 20_000), 0);
+        }
+    }
+}
+
+/// A batch runs without the periodic work in between, so only its own commands can make room.
+#[test]
+fn what_has_expired_goes_before_anything_is_evicted_or_refused() {
+    const EXPIRES: &str = "redis.call('setrange', KEYS[1], 6e6, 'x') redis.call('pexpire', KEYS[1], 1) for i = 1, 3e6 do end";
+    in_both_modes(|connect| {
+        let (client, mut listener) = (&mut connect(), connect());
+        assert!(client.line("CONFIG SET notify-keyspace-events Exe").is_ok());
+        listener.line("PSUBSCRIBE __keyevent*");
+        refused(client, 100, "SET kept:# $", 1000);
+        for policy in ["noeviction", "allkeys-lru", "volatile-random"] {
+            limit(client, 3 * MIB, policy);
+            let both = [encode(&["EVAL", EXPIRES, "1", "brief"]), encode(&["SET", "next", "1"])];
+            client.send_raw(&both.concat()).unwrap();
+            assert!(client.read().is_nil() && client.read().is_ok(), "{policy}");
+            assert_eq!(
+                listener.read().texts()[2..],
+                ["__keyevent@0__:expired", "brief"],
+                "{policy}"
+            );
+            assert_eq!(client.line("DBSIZE").int(), 101, "{policy}");
+        }
+    });
+}
+
+#[test]
+fn defragmentation_returns_the_pages_between_values_of_every_type() {
+    /// Each value that stays is allocated among nine of its size that go.
+    const FILLS: &str = "local v = string.rep('v', ARGV[1]) for i = 1, ARGV[2] do \
+        redis.call('select', i % 10 == 0 and 0 or 1) redis.call('set', 's' .. #v .. i, v, 'ex', 900) \
+        redis.call('hset', 'hash' .. #v, i, v) redis.call('rpush', 'list' .. #v, v) \
+        redis.call('sadd', 'set' .. #v, i .. v) redis.call('zadd', 'sorted' .. #v, i, i .. v) \
+        redis.call('xadd', 'stream' .. #v, '*', 'f', v) end";
+    let server =
+        Server::start(Kind::Ours, &["--maxmemory", "100mb", "--enable-debug-command", "yes"]);
+    let client = &mut server.client();
+    for (len, count) in [("1000", "6000"), ("5000", "1500")] {
+        assert!(client.cmd(&["EVAL", FILLS, "0", len, count]).is_nil());
+    }
+    assert!(
+        ["SELECT 1", "FLUSHDB SYNC", "MEMORY PURGE"].iter().all(|line| client.line(line).is_ok())
+    );
+    let (digest, before) = (client.line("DEBUG DIGEST").text(), server.rss_bytes() as usize);
+    assert!(client.line("CONFIG SET activedefrag yes active-defrag-max-scan-fields 50").is_ok());
+    wait_until_within(Duration::from_secs(30), "the pages are returned", || {
+        (server.rss_bytes() as usize) < before - 50 * MIB
+            && number(client, "active_defrag_hits") > 1000
+    });
+    assert_eq!(client.line("DEBUG DIGEST").text(), digest);
+}
+
+#[test]
+#[ignore = "needs 7 GB of memory, and writes 3 GB"]
+fn the_write_that_would_make_a_script_too_large_fails() {
+    const WRITES: &str =
+        "for i = 1, 1100 do redis.call('set', KEYS[1], ARGV[1]) redis.call('incr', KEYS[2]) end";
+    let prefix = ["prlimit", "--as=4294967296"].map(String::from).to_vec();
+    let mut cluster = Cluster::at(&vec![Place { prefix, ..Place::default() }; 3], &[]);
+    let mut client = cluster.client();
+    client.send(&["EVAL", WRITES, "2", "value", "count", &"v".repeat(MIB)]).unwrap();
+    let reply = format!("{:?}", client.receive(Duration::from_secs(120)));
+    assert!(reply.contains("may have up to 1020 MiB"), "{reply}");
+    for node in &cluster.nodes {
+        wait_until_within(Duration::from_secs(60), "the earlier writes stay", || {
+            node.client().line("GET count").text() == "1019"
+        });
+    }
+    assert_eq!(cluster.alive().len(), 3);
+}
