@@ -235,7 +235,7 @@ fn an_empty_line_before_a_damaged_command_does_not_move_its_offset() {
 
 #[test]
 fn changed_backups_are_restored_or_refused() {
-    (0..2).for_each(|choice| backup::run(&[choice]));
+    (0..4).for_each(|choice| backup::run(&[choice]));
     for seed in 0..300u32 {
         backup::run(
             &[&[seed as u8][..], &crc32fast::hash(&seed.to_le_bytes()).to_le_bytes()].concat(),

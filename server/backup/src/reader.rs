@@ -76,7 +76,14 @@ impl Archive {
         self.ranges().map_or_else(
             |error| error,
             |all| {
-                Error::Refused(format!("{time} is outside the backup, which covers {}", text(all)))
+                let hint = match self.forks().is_ok_and(|forks| forks.len() > 1) {
+                    true => ". Another branch may have it: see --list-backups",
+                    false => "",
+                };
+                Error::Refused(format!(
+                    "{time} is outside the backup, which covers {}{hint}",
+                    text(all)
+                ))
             },
         )
     }

@@ -190,7 +190,7 @@ fn what_producers_have_sent_is_freed_after_its_time() {
 /// In `blocks` that entry began a new block.
 #[test]
 fn a_file_of_9840ad2b_with_removed_entries_out_of_order_loads() {
-    let file = include_bytes!("../../releases/9840ad2b/stream-set-back.rdb");
+    let file = include_bytes!("../../releases/9840ad2b/stream-set-back.rdb.bin");
     let mut server = Server::start_with_files(Kind::Ours, &[], &[("dump.rdb", file)]);
     for key in ["s", "blocks"] {
         let mut client = server.client();
