@@ -28,13 +28,21 @@ impl Predecessor {
     fn read(settings: &Settings) -> Result<Option<Self>, Error> {
         let archive = backup::archive(settings, &String::from_utf8_lossy(&settings.backup_url()))?;
         // Any branch tells the tokens of all. The first one may have been pruned.
-        for archive in archive.forks()?.into_iter().map(|branch| branch.archive).chain([archive]) {
+        for archive in
+            archive.forks()?.into_iter().map(|branch| branch.archive).chain([archive.clone()])
+        {
             if let Some(range) = archive.ranges()?.pop() {
                 let restore = archive.restore(Some(range.from))?;
                 return Ok(Some(Self { last_token: restore.last_token, begins: restore.begins }));
             }
         }
-        Ok(None)
+        // A damaged backup has no range either.
+        match archive.restore(None) {
+            Err(Error::Refused(_)) => Ok(None),
+            restore => {
+                restore.map(|of| Some(Self { last_token: of.last_token, begins: of.begins }))
+            }
+        }
     }
 
     /// A token above all of its own, and above those of earlier restores and foundings, as in a restore.

@@ -115,6 +115,14 @@ fn a_store_that_cannot_be_read_does_not_pass_for_an_empty_one() {
     let node = &mut planned(1, &["--backup-url", url]).0.nodes[0];
     node.start();
     assert_waits_for(node, "the store of backup-url");
+
+    // Nor does one that has lost its snapshots.
+    let latest = concat!(env!("CARGO_MANIFEST_DIR"), "/releases/backup-1/server/latest");
+    fs::copy(latest, node.dir().join("latest")).unwrap();
+    let url = format!("file://{}", node.dir().display());
+    let other = &mut planned(1, &["--backup-url", &url]).0.nodes[0];
+    other.start();
+    assert_waits_for(other, "is missing");
 }
 
 #[test]
