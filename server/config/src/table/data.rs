@@ -220,14 +220,14 @@ pub(super) const JOURNAL: &[Directive] = &[
 
 pub(super) const DEFRAG: &[Directive] = &[
     Directive::yes_no("activedefrag", "no").example("yes").about(
-        "Move values out of sparsely used pages in the background, so that these go back to the system.",
+        "Move values out of sparsely used pages in the background. These then go back to the system.",
     ),
     Directive::yes_no("jemalloc-bg-thread", "yes").inert("the allocator is mimalloc"),
     Directive::size("active-defrag-ignore-bytes", "104857600", 1, LONG).about(
         "Leave less unused resident memory than this alone. With maxmemory, at most a tenth of that.",
     ),
     Directive::int("active-defrag-threshold-lower", "10", 0, 1000)
-        .about("Unused resident memory at which defragmentation begins, in percent of the memory in use."),
+        .about("Unused resident memory at which defragmentation begins. In percent of the memory in use."),
     Directive::int("active-defrag-threshold-upper", "100", 0, 1000)
         .about("The percentage at which it makes its greatest effort. It also does from a fifth above maxmemory."),
     Directive::int("active-defrag-cycle-min", "1", 1, 99).about("Its least effort, in percent of one processor."),
