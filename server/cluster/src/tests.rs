@@ -61,9 +61,6 @@ macro_rules! no_clients {
         fn has_lock_waiters(&self) -> bool {
             false
         }
-        fn run_long(&self, work: &mut dyn FnMut()) {
-            work();
-        }
         fn script_log(&self, _: i64, _: &[u8]) {}
         fn follows_scripts(&self) -> bool {
             false

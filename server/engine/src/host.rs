@@ -84,9 +84,6 @@ pub trait Host: Sync {
     /// `BUSY …` if a script has been running for too long.
     fn waiting_for_lock(&self, waited_us: u64) -> Result<(), CommandError>;
 
-    /// Runs `work`, which takes long, without delaying the other clients of this thread.
-    fn run_long(&self, work: &mut dyn FnMut());
-
     /// Called when a script begins, every few thousand instructions, and when it ends. An error
     /// stops the script.
     ///
@@ -228,11 +225,6 @@ pub trait SimpleHost: Sync {
         Ok(())
     }
 
-    /// See [`Host::run_long`].
-    fn run_long(&self, work: &mut dyn FnMut()) {
-        work();
-    }
-
     /// See [`Host::script_progress`].
     fn script_progress(&self, progress: ScriptProgress<'_>) -> Result<(), CommandError> {
         let _ = progress;
@@ -356,10 +348,6 @@ impl<T: SimpleHost> Host for T {
 
     fn waiting_for_lock(&self, waited_us: u64) -> Result<(), CommandError> {
         SimpleHost::waiting_for_lock(self, waited_us)
-    }
-
-    fn run_long(&self, work: &mut dyn FnMut()) {
-        SimpleHost::run_long(self, work)
     }
 
     fn script_progress(&self, progress: ScriptProgress<'_>) -> Result<(), CommandError> {

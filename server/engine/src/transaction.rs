@@ -110,11 +110,7 @@ impl Engine {
         if steps.len() < LONG_STEPS {
             return self.run_steps(steps, watches, context, host, effects);
         }
-        let mut outcomes = Ok(None);
-        host.run_long(&mut || {
-            outcomes = self.run_steps(steps, watches, context, host, effects);
-        });
-        outcomes
+        self.keyspace().stalls().run(|| self.run_steps(steps, watches, context, host, effects))
     }
 
     fn run_steps(

@@ -7,20 +7,14 @@
 use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use holdfast_cluster::threads::{LongWork, hold_thread};
+use holdfast_cluster::threads::LongWork;
 use holdfast_config::Settings;
 use holdfast_config::settings::BusyScope;
 use holdfast_engine::CommandError;
 use holdfast_engine::command::Args;
 use holdfast_engine::host::{RunningFunction, ScriptKind, ScriptProgress};
-
-/// After this time, a command that waits for a shard offers its worker's other tasks to another
-/// thread. Ordinary commands hold a shard for much less time.
-const WAIT_HAND_OVER_AFTER_US: u64 = 1_000;
-/// Shortest time for another thread to take the tasks over. Suffices if it wakes at once.
-const HAND_OVER_MIN: Duration = Duration::from_micros(500);
 
 /// A script that has been running for some time.
 #[derive(Debug)]
@@ -190,13 +184,9 @@ impl Scripts {
     }
 
     /// Called while a command waits for a shard.
-    pub(crate) fn waiting_for_lock(&self, waited_us: u64) -> Result<(), CommandError> {
+    pub(crate) fn waiting_for_lock(&self) -> Result<(), CommandError> {
         if self.any_busy() {
             return Err(self.busy_error());
-        }
-        // The wait sleeps in steps of 1 ms, so this is called about once per step.
-        if waited_us > WAIT_HAND_OVER_AFTER_US {
-            hold_thread(HAND_OVER_MIN);
         }
         Ok(())
     }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::threads::run_long;
 use holdfast_engine::effects::Audience;
 use holdfast_engine::host::{
     CallEnd, Grant, GrantKind, Host, LockHolder, LockWaiter, RunningFunction, ScriptKind,
@@ -132,12 +131,8 @@ impl Host for Live<'_> {
         false
     }
 
-    fn waiting_for_lock(&self, waited_us: u64) -> Result<(), CommandError> {
-        self.node.scripts.waiting_for_lock(waited_us)
-    }
-
-    fn run_long(&self, work: &mut dyn FnMut()) {
-        run_long(work);
+    fn waiting_for_lock(&self, _: u64) -> Result<(), CommandError> {
+        self.node.scripts.waiting_for_lock()
     }
 
     fn script_progress(&self, progress: ScriptProgress<'_>) -> Result<(), CommandError> {

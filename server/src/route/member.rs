@@ -193,10 +193,6 @@ impl Surroundings for Member {
         self.node.monitors.show_script(self.node.now(), db, args);
     }
 
-    fn run_long(&self, work: &mut dyn FnMut()) {
-        self.live().run_long(work);
-    }
-
     fn monotonic_ns(&self) -> u64 {
         self.node.clock.monotonic_ns()
     }

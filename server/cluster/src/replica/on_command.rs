@@ -115,17 +115,13 @@ impl StateMachine {
         let position = self.applied.position();
         let context = Context::at(UnixMillis(position.now_ms), position.sequence);
         let node = &*self.node;
-        let mut replaced = Ok(());
-        node.run_long(&mut || {
-            replaced = (|| {
-                let mut bytes = Vec::new();
-                data::save(node.engine(), || {}, &mut bytes)?;
-                let staged = data::load(node.engine(), context.now, &mut &bytes[..])?;
-                let effects = node.engine().take_over(staged, context);
-                // The data is the same, so nobody needs to know of the exchange.
-                effects.map(drop).map_err(|error| io::Error::other(error.to_string()))
-            })();
-        });
-        replaced
+        node.engine().keyspace().stalls().run(|| {
+            let mut bytes = Vec::new();
+            data::save(node.engine(), || {}, &mut bytes)?;
+            let staged = data::load(node.engine(), context.now, &mut &bytes[..])?;
+            let effects = node.engine().take_over(staged, context);
+            // The data is the same, so nobody needs to know of the exchange.
+            effects.map(drop).map_err(|error| io::Error::other(error.to_string()))
+        })
     }
 }

@@ -163,9 +163,6 @@ pub trait Surroundings: Any + Send + Sync {
         0
     }
 
-    /// Runs `work`, which takes long, without holding up other tasks of this thread.
-    fn run_long(&self, work: &mut dyn FnMut());
-
     /// A script's `redis.log`; `level` is 0 (debug) to 3 (warning).
     fn script_log(&self, level: i64, text: &[u8]);
 
@@ -368,10 +365,6 @@ impl Host for Replica<'_> {
 
     fn is_replica(&self) -> bool {
         self.leading.is_none()
-    }
-
-    fn run_long(&self, work: &mut dyn FnMut()) {
-        self.node.run_long(work);
     }
 
     fn script_progress(&self, progress: ScriptProgress) -> Result<(), CommandError> {

@@ -117,8 +117,7 @@ impl<'k> View<'k> {
         // The length of the wait changes neither stored data nor replies.
         #[allow(clippy::disallowed_methods)]
         let pause = || std::thread::sleep(std::time::Duration::from_micros(500));
-        let host = self.host;
-        host.run_long(&mut || {
+        self.keyspace.stalls().run(|| {
             while !self.widen(plan) {
                 // Their holder may be a script that calls INFO.
                 self.showing_sizes(pause);

@@ -59,8 +59,7 @@ impl View<'_> {
         self.hits.set(hits);
         self.misses.set(misses);
         self.pace.set(Pace::Long);
-        let (host, stalls) = (self.host, self.keyspace.stalls());
-        stalls.run(|| host.run_long(&mut || work(self)));
+        self.keyspace.stalls().run(|| work(self));
         self.pace.set(Pace::Short);
     }
 }
