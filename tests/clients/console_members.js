@@ -31,8 +31,6 @@ async function startNode(more = () => ({})) {
   const log = fs.openSync(path.join(dir, "log"), "a");
   const options = {
     port, "raft-port": raftPort, "admin-port": adminPort, "admin-token": TOKEN, dir, raft: "yes", "raft-secret": "console",
-    // The start of the browser must not cause an election.
-    "raft-election-timeout": 2000,
     ...more(port, dir),
   };
   const args = Object.entries(options).flatMap(([name, value]) => [`--${name}`, String(value)]);

@@ -24,8 +24,6 @@ from workers import HERE, Node, wait_until
 
 NODES, GROUPS = 6, 8
 PATIENCE_S = 60
-# A busy machine must not cause an election.
-OPTIONS = ("--raft-election-timeout", "2000")
 
 
 class Program:
@@ -102,7 +100,7 @@ def operate(node, *words):
 def form(binary, cleanup):
     nodes = []
     for _ in range(NODES):
-        nodes.append(node := Node(binary, OPTIONS))
+        nodes.append(node := Node(binary, ()))
         cleanup.callback(shutil.rmtree, node.dir, ignore_errors=True)
         cleanup.callback(node.process.wait)
         cleanup.callback(node.process.kill)

@@ -21,8 +21,6 @@ from redis.sentinel import Sentinel
 from workers import HERE, Cluster, wait_until
 
 PATIENCE_S = 90
-# Some clients stay with a former leader while it lives. So a busy machine must not cause an election.
-ELECTION_TIMEOUT_MS = 2000
 
 
 class Program:
@@ -104,7 +102,7 @@ def all_write(clients, cluster, value):
 def main(binary, peers):
     os.environ["NODE_PATH"] = os.path.abspath(f"{peers}/node/node_modules")
     with ExitStack() as cleanup:
-        cluster = Cluster(binary, "--sentinel", "yes", "--raft-election-timeout", str(ELECTION_TIMEOUT_MS))
+        cluster = Cluster(binary, "--sentinel", "yes")
         cleanup.callback(cluster.stop)
         clients, programs = {"redis-py": RedisPy(cluster.nodes)}, []
         for names, command in installed(peers):

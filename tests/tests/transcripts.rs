@@ -144,10 +144,7 @@ impl Way {
         match self {
             Self::Alone => &[],
             Self::Journal => &["--appendonly", "yes", "--appendfsync", "always"],
-            // A long timeout, so that no leader loses its leadership on a busy machine.
-            Self::Leader | Self::Follower | Self::Groups | Self::Outsider => {
-                &["--raft", "yes", "--raft-election-timeout", "2000"]
-            }
+            Self::Leader | Self::Follower | Self::Groups | Self::Outsider => &["--raft", "yes"],
         }
     }
 }

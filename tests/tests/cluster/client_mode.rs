@@ -53,7 +53,7 @@ fn in_standalone_mode_every_node_is_a_plain_master() {
 
 #[test]
 fn the_mode_is_a_setting_of_each_node() {
-    let mut cluster = Cluster::new(2, &["--raft-election-timeout", "2000"]);
+    let mut cluster = Cluster::new(2, &[]);
     let leader = cluster.leader();
     let mut client = cluster.nodes[1 - leader].client();
     assert_eq!(greeting(&mut client), ["cluster", "replica"]);
@@ -66,7 +66,7 @@ fn the_mode_is_a_setting_of_each_node() {
 
 #[test]
 fn a_client_is_unblocked_and_killed_through_any_node() {
-    let start = |mode| Node::new(&["--raft-client-mode", mode, "--raft-election-timeout", "2000"]);
+    let start = |mode| Node::new(&["--raft-client-mode", mode]);
     let nodes = ["cluster", "standalone", "cluster"].map(start);
     let mut early = nodes[1].client();
     let early_id = early.line("CLIENT ID").int();

@@ -4,7 +4,6 @@
 use holdfast_tests::client::{Client, encode};
 use holdfast_tests::cluster::{Cluster, Place};
 
-const CALM: &[&str] = &["--raft-election-timeout", "1500"];
 /// The memory for the cache.
 const ROOM: usize = 6 << 20;
 const VALUE_LEN: usize = 10_000;
@@ -56,7 +55,7 @@ fn assert_no_job_and_no_lock_is_lost(mut cluster: Cluster, policy: &str, rooms: 
 
 #[test]
 fn a_cache_of_ten_times_the_memory_costs_no_job_and_no_lock() {
-    assert_no_job_and_no_lock_is_lost(Cluster::new(3, CALM), "allkeys-lru", 10);
+    assert_no_job_and_no_lock_is_lost(Cluster::new(3, &[]), "allkeys-lru", 10);
 }
 
 #[test]
@@ -64,20 +63,20 @@ fn every_policy_evicts() {
     let policies = "allkeys-lfu allkeys-random allkeys-lrm volatile-lru volatile-lfu volatile-random \
                     volatile-lrm volatile-ttl";
     for policy in policies.split(' ') {
-        assert_no_job_and_no_lock_is_lost(Cluster::new(2, CALM), policy, 2);
+        assert_no_job_and_no_lock_is_lost(Cluster::new(2, &[]), policy, 2);
     }
 }
 
 #[test]
 fn several_groups_evict() {
-    let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], 4, CALM);
+    let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], 4, &[]);
     cluster.rebalance();
     assert_no_job_and_no_lock_is_lost(cluster, "allkeys-lru", 4);
 }
 
 #[test]
 fn reads_at_a_follower_count_as_use() {
-    let mut cluster = Cluster::new(2, CALM);
+    let mut cluster = Cluster::new(2, &[]);
     let leader = cluster.leader();
     limit_memory(&cluster, "allkeys-lfu");
     let (mut at_leader, mut client) =

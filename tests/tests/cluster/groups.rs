@@ -20,9 +20,6 @@ use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::wire::Reply;
 
-/// A long timeout, so that no leader loses its leadership on a busy machine.
-const CALM: &[&str] = &["--raft-election-timeout", "1500"];
-
 /// Runs one check at a time, because each has many Rafts.
 fn alone(check: impl FnOnce()) {
     static ALONE: Mutex<()> = Mutex::new(());
@@ -38,7 +35,7 @@ fn form(nodes: usize, groups: usize, args: &[&str]) -> Cluster {
 
 /// Three nodes and four groups, of which only the last node holds the last.
 fn form_with_lone_group() -> Cluster {
-    let mut cluster = form(3, 4, &[CALM, &["--raft-replicas", "1"]].concat());
+    let mut cluster = form(3, 4, &["--raft-replicas", "1"]);
     operate(&cluster.nodes[0], &format!("RAFT.GROUP MOVE 3 FROM 1 TO {}", cluster.nodes[2].id()));
     cluster.groups();
     cluster

@@ -9,11 +9,9 @@ use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::slow_disk;
 use holdfast_tests::wait::wait_until;
 
-const CALM: &[&str] = &["--raft-election-timeout", "1500"];
-
 /// Plays a check with a cluster of three, its leader and a follower.
 fn with_cluster(args: &[&str], check: impl FnOnce(&Node, &Node)) {
-    let mut cluster = Cluster::new(3, &[CALM, args].concat());
+    let mut cluster = Cluster::new(3, args);
     let leader = cluster.leader();
     check(&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]);
     cluster.assert_alike();
@@ -109,7 +107,7 @@ fn nothing_of_a_write_is_seen_before_a_majority_has_it() {
     if !place.is_possible() {
         return;
     }
-    let mut cluster = Cluster::at(&vec![place; 3], CALM);
+    let mut cluster = Cluster::at(&vec![place; 3], &[]);
     let at = cluster.leader();
     let (leader, followers) =
         (&cluster.nodes[at], [1, 2].map(|nth| &cluster.nodes[(at + nth) % 3]));
@@ -138,7 +136,7 @@ fn waiting_clients_do_not_wait_for_the_commits_of_one_another() {
     if !place.is_possible() {
         return;
     }
-    let mut cluster = Cluster::at(&vec![place; 3], CALM);
+    let mut cluster = Cluster::at(&vec![place; 3], &[]);
     let leader = cluster.leader();
     let mut waiters: Vec<_> = (0..30).map(|nth| cluster.nodes[nth % 3].client()).collect();
     for (nth, waiter) in waiters.iter_mut().enumerate() {
@@ -162,7 +160,7 @@ fn waiting_clients_do_not_wait_for_the_commits_of_one_another() {
 #[test]
 fn reads_with_long_replies_are_all_answered_in_order() {
     for groups in [1, 4] {
-        let args = [CALM, &["--raft-ordered-pipelines", "no"]].concat();
+        let args = ["--raft-ordered-pipelines", "no"];
         let cluster = Cluster::with_groups(&vec![Place::default(); 2], groups, &args);
         let (mut client, value) =
             (cluster.nodes[1].client(), |nth: usize| nth.to_string().repeat(300_000));
@@ -216,8 +214,7 @@ fn a_command_that_crashes_the_process_ends_one_leader() {
 fn a_long_command_whose_leader_is_killed_goes_to_no_other() {
     // Alone, and behind a write of its pipeline that is committed.
     for writes in [0, 1] {
-        let mut cluster =
-            Cluster::new(3, &["--busy-reply-threshold", "2000", "--raft-election-timeout", "1000"]);
+        let mut cluster = Cluster::new(3, &["--busy-reply-threshold", "2000"]);
         let leader = cluster.leader();
         let [mut runner, mut other] = [1, 2].map(|nth| cluster.nodes[(leader + nth) % 3].client());
         let pipeline = [

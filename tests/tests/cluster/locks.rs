@@ -45,8 +45,7 @@ fn says_nothing(client: &mut Client) {
 #[test]
 fn every_node_counts_the_waiters_of_the_whole_cluster() {
     for groups in [1, 4] {
-        let args = ["--raft-election-timeout", "1000"];
-        let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], groups, &args);
+        let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], groups, &[]);
         cluster.rebalance();
         let all_count = |count: usize| {
             for node in &cluster.nodes {

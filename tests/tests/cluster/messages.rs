@@ -7,7 +7,6 @@ use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::wait::{TIME_LIMIT, wait_until};
 
-const CALM: &[&str] = &["--raft-election-timeout", "1500"];
 const BY_SCRIPT: &str = "return redis.call('publish', 'news', ARGV[1])";
 
 fn subscribe(node: &Node) -> Client {
@@ -43,7 +42,7 @@ fn publish_for(time: Duration, count: &mut usize, mut publish: impl FnMut(&str) 
 
 #[test]
 fn messages_keep_their_order_while_the_subscribers_node_is_slow() {
-    let cluster = Cluster::new(3, CALM);
+    let cluster = Cluster::new(3, &[]);
     let (mut publisher, mut subscriber) = (cluster.nodes[0].client(), subscribe(&cluster.nodes[2]));
     let mut publish = |text: &str| !publisher.cmd(&["PUBLISH", "news", text]).is_any_error();
     let mut count = 0;
@@ -61,7 +60,7 @@ fn messages_keep_their_order_while_the_subscribers_node_is_slow() {
 
 #[test]
 fn a_subscriber_is_disconnected_if_the_publishers_node_dies_while_its_own_is_paused() {
-    let mut cluster = Cluster::new(3, CALM);
+    let mut cluster = Cluster::new(3, &[]);
     let (mut publisher, mut subscriber) = (cluster.nodes[1].client(), subscribe(&cluster.nodes[0]));
     cluster.nodes[0].signal("STOP");
     for number in 0..3 {
@@ -75,7 +74,7 @@ fn a_subscriber_is_disconnected_if_the_publishers_node_dies_while_its_own_is_pau
 
 #[test]
 fn a_subscriber_is_disconnected_if_a_snapshot_replaces_the_entry_of_a_message() {
-    let mut cluster = Cluster::new(3, &[CALM, &["--raft-snapshot-log-size", "1mb"]].concat());
+    let mut cluster = Cluster::new(3, &["--raft-snapshot-log-size", "1mb"]);
     let leader = cluster.leader();
     let (mut client, mut subscriber) =
         (cluster.nodes[leader].client(), subscribe(&cluster.nodes[(leader + 1) % 3]));
@@ -95,7 +94,7 @@ fn a_subscriber_is_disconnected_if_a_snapshot_replaces_the_entry_of_a_message() 
 
 #[test]
 fn a_node_without_a_replica_gets_a_groups_messages_or_disconnects_its_subscribers() {
-    let args = [CALM, &["--raft-replicas", "1"]].concat();
+    let args = ["--raft-replicas", "1"];
     let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], 2, &args);
     // The key `a` is in the second group.
     let holder = cluster.groups()[1].leader;

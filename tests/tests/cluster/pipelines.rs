@@ -6,8 +6,6 @@ use holdfast_tests::cluster::{Cluster, Place};
 use holdfast_tests::wait::wait_until_blocked;
 use holdfast_tests::wire::Reply;
 
-const CALM: &[&str] = &["--raft-election-timeout", "1500"];
-
 /// Sends commands that are separated by `;` in one write. Returns their number.
 fn send(client: &mut Client, lines: &str) -> usize {
     let encoded = |line: &str| encode(&line.split_whitespace().collect::<Vec<_>>());
@@ -41,7 +39,7 @@ fn repeated(count: usize, text: &str) -> String {
 
 #[test]
 fn commands_that_cannot_block_share_their_commits() {
-    let mut cluster = Cluster::new(3, CALM);
+    let mut cluster = Cluster::new(3, &[]);
     let leader = cluster.leader();
     let last_index = || cluster.nodes[leader].number("raft_last_index");
     let mut entries = Vec::new();
@@ -90,7 +88,7 @@ fn assert_transactions_keep_their_meaning(client: &mut Client) {
 #[test]
 fn transactions_in_a_batch_keep_their_meaning_with_one_group_and_with_several() {
     for groups in [1, 4] {
-        let cluster = Cluster::with_groups(&vec![Place::default(); 2], groups, CALM);
+        let cluster = Cluster::with_groups(&vec![Place::default(); 2], groups, &[]);
         for node in &cluster.nodes {
             assert_transactions_keep_their_meaning(&mut node.client());
         }
@@ -99,7 +97,7 @@ fn transactions_in_a_batch_keep_their_meaning_with_one_group_and_with_several() 
 
 #[test]
 fn nothing_overtakes_a_command_that_blocks() {
-    let cluster = Cluster::new(2, CALM);
+    let cluster = Cluster::new(2, &[]);
     for node in &cluster.nodes {
         let (mut waiter, mut other) = (node.client(), node.client());
         for (blocks, wakes) in [

@@ -7,9 +7,6 @@ use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::wait::wait_until;
 
-/// A confirmation waits for twice this time at most, which a busy machine must not use up.
-const CALM: &[&str] = &["--raft-election-timeout", "1500"];
-
 fn subscriber(node: &Node, line: &str) -> Client {
     let mut client = node.client();
     assert!(client.line(line).texts()[0].ends_with("subscribe"));
@@ -40,7 +37,7 @@ fn assert_counted(cluster: &Cluster, command: &str, count: i64) {
 
 #[test]
 fn a_subscription_counts_from_its_confirmation_to_that_of_its_end() {
-    let cluster = Cluster::new(3, CALM);
+    let cluster = Cluster::new(3, &[]);
     assert_counted(&cluster, "PUBLISH", 0);
     let mut subscribers = Vec::new();
     for (before, node) in (0..).zip(&cluster.nodes) {
@@ -65,7 +62,7 @@ fn a_subscription_counts_from_its_confirmation_to_that_of_its_end() {
 
 #[test]
 fn a_dead_node_counts_nothing_and_a_restarted_one_learns_all_counts() {
-    let mut cluster = Cluster::new(3, CALM);
+    let mut cluster = Cluster::new(3, &[]);
     let leader = cluster.leader();
     let (gone, stays) = ((leader + 1) % 3, (leader + 2) % 3);
     let _subscribers = [gone, stays].map(|at| subscriber(&cluster.nodes[at], "SUBSCRIBE news"));
@@ -88,7 +85,7 @@ fn a_dead_node_counts_nothing_and_a_restarted_one_learns_all_counts() {
 
 #[test]
 fn a_confirmation_that_waits_comes_before_the_first_message() {
-    let cluster = Cluster::new(3, CALM);
+    let cluster = Cluster::new(3, &[]);
     let (node, is_over) = (&cluster.nodes[0], AtomicBool::new(false));
     let mut publisher = node.client();
     std::thread::scope(|scope| {

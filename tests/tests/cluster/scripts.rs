@@ -6,7 +6,6 @@ use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::server::{self};
 use holdfast_tests::wire::Reply;
 
-const CALM: &[&str] = &["--raft-election-timeout", "1500"];
 const ONE: &str = "return 1";
 const ONE_SHA: &str = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 /// Keys of four different groups, if there are four.
@@ -82,12 +81,12 @@ fn one_server_changes_its_cache_in_the_order_of_the_commands() {
 
 #[test]
 fn leader_and_followers_change_their_cache_in_the_order_of_the_commands() {
-    check_cluster(&Cluster::new(3, CALM));
+    check_cluster(&Cluster::new(3, &[]));
 }
 
 #[test]
 fn nodes_with_and_without_a_replica_change_their_cache_in_the_order_of_the_commands() {
-    let args = [CALM, &["--raft-replicas", "1"]].concat();
+    let args = ["--raft-replicas", "1"];
     let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], 4, &args);
     cluster.rebalance();
     check_cluster(&cluster);

@@ -12,7 +12,7 @@ use holdfast_tests::wait::wait_until;
 
 #[test]
 fn every_node_names_the_leader_and_announces_the_next_one() {
-    let mut cluster = Cluster::new(3, &["--sentinel", "yes", "--raft-election-timeout", "600"]);
+    let mut cluster = Cluster::new(3, &["--sentinel", "yes"]);
     let leader = cluster.leader();
     let follower = (leader + 1) % 3;
     let old = cluster.nodes[leader].addr().port().to_string();
@@ -99,7 +99,7 @@ fn in_a_planned_hand_over_no_unanswered_write_runs() {
 fn on_its_own_port_a_node_says_that_it_is_a_sentinel() {
     let ports = [free_port(), free_port()];
     let nodes = ports.map(|port| {
-        let mode = ["--raft-client-mode", "standalone", "--raft-election-timeout", "2000"];
+        let mode = ["--raft-client-mode", "standalone"];
         Node::new(&[&["--sentinel-port", &port.to_string()][..], &mode].concat())
     });
     let mut cluster = Cluster::form(nodes.into_iter());

@@ -4,8 +4,6 @@
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::wait::wait_until;
 
-const CALM: &[&str] = &["--raft-election-timeout", "1500"];
-
 #[track_caller]
 fn ok(node: &Node, line: &str) {
     let reply = node.operate(line);
@@ -13,7 +11,7 @@ fn ok(node: &Node, line: &str) {
 }
 
 fn node_with(line: &str) -> Node {
-    let node = Node::new(CALM);
+    let node = Node::new(&[]);
     ok(&node, line);
     node
 }
@@ -45,8 +43,8 @@ fn what_a_founder_was_given_holds_for_all_members() {
         let founder = node_with("CONFIG SET stream-node-max-entries 2 notify-keyspace-events Kg");
         ok(&founder, init);
         let mut cluster = Cluster { nodes: vec![founder] };
-        cluster.add(CALM);
-        cluster.add(CALM);
+        cluster.add(&[]);
+        cluster.add(&[]);
         for key in ["a", "b"] {
             assert_eq!(trimmed_len(&cluster, key), ["4"; 3], "{init}");
         }
@@ -60,15 +58,15 @@ fn what_a_founder_was_given_holds_for_all_members() {
 #[test]
 fn a_node_that_joins_takes_the_settings_of_the_cluster() {
     let joining = node_with("CONFIG SET stream-node-max-entries 2");
-    let in_file = Node::new(&[CALM, &["--stream-node-max-entries", "3"]].concat());
-    let cluster = Cluster::form([Node::new(CALM), joining, in_file].into_iter());
+    let in_file = Node::new(&["--stream-node-max-entries", "3"]);
+    let cluster = Cluster::form([Node::new(&[]), joining, in_file].into_iter());
     assert_eq!(trimmed_len(&cluster, "s"), ["10"; 3]);
     cluster.nodes[1].wait_logged("CONFIG SET of 'stream-node-max-entries' is undone");
 }
 
 #[test]
 fn a_snapshot_has_the_last_value_of_a_setting_with_two_names() {
-    let mut cluster = Cluster::new(3, CALM);
+    let mut cluster = Cluster::new(3, &[]);
     ok(&cluster.nodes[0], "CONFIG SET hash-max-ziplist-entries 1");
     ok(&cluster.nodes[0], "CONFIG SET hash-max-listpack-entries 10");
     cluster.settle();
@@ -81,8 +79,8 @@ fn a_snapshot_has_the_last_value_of_a_setting_with_two_names() {
 
 #[test]
 fn the_floor_of_tokens_holds_on_members_that_were_restarted() {
-    let mut cluster = Cluster::new(3, CALM);
-    cluster.nodes[1].set_args(&[CALM, &["--lock-token-floor", "5000"]].concat());
+    let mut cluster = Cluster::new(3, &[]);
+    cluster.nodes[1].set_args(&["--lock-token-floor", "5000"]);
     restart(&mut cluster, 1);
     ok(&cluster.nodes[0], "CONFIG SET lock-token-floor 5000");
     let token = cluster.client().line("LOCK.ACQUIRE lock owner 1000000").elements()[0].int();
@@ -96,21 +94,21 @@ fn the_floor_of_tokens_holds_on_members_that_were_restarted() {
 
 #[test]
 fn a_founder_keeps_no_limit_of_the_journal_that_it_has_replayed() {
-    let journal = [CALM, &["--appendonly", "yes"]].concat();
+    let journal = ["--appendonly", "yes"];
     let mut founder =
         Node::new(&[&journal[..], &["--raft", "no", "--proto-max-bulk-len", "1mb"]].concat());
     ok(&founder, "SET before 1");
     assert_eq!(founder.stop(), Some(0));
     founder.set_args(&journal);
     founder.start();
-    let cluster = Cluster::form([founder, Node::new(CALM)].into_iter());
+    let cluster = Cluster::form([founder, Node::new(&[])].into_iter());
     assert_eq!(cluster.nodes[0].client().line("SETRANGE long 2000000 x").text(), "2000001");
     assert_eq!(everywhere(&cluster, "STRLEN long"), ["2000001"; 2]);
 }
 
 #[test]
 fn what_a_script_writes_by_the_leaders_own_policy_is_equal_everywhere() {
-    let mut cluster = Cluster::new(2, CALM);
+    let mut cluster = Cluster::new(2, &[]);
     wait_until("entries have the new version", || cluster.nodes[0].number("raft_protocol") > 1);
     ok(&cluster.nodes[1], "CONFIG SET maxmemory-policy allkeys-lfu");
     ok(&cluster.nodes[0], "SET k v");

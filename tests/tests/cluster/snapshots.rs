@@ -74,7 +74,7 @@ fn peak_bytes(node: &Node) -> u64 {
 
 #[test]
 fn a_member_does_not_hold_its_old_data_beside_a_snapshot() {
-    let mut cluster = Cluster::new(3, &["--raft-election-timeout", "1500"]);
+    let mut cluster = Cluster::new(3, &[]);
     let leader = cluster.leader();
     let mut client = cluster.nodes[leader].client();
     // Short entries that write much, so that the log takes no memory.

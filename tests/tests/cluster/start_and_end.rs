@@ -14,8 +14,6 @@ use holdfast_tests::server::{Kind, Server, free_port};
 use holdfast_tests::wait::{TIME_LIMIT, wait_until, wait_until_blocked};
 use holdfast_tests::wire::Reply;
 
-const CALM: &[&str] = &["--raft-election-timeout", "1500"];
-
 /// The status code of a page of the admin port.
 fn status(port: u16, path: &str) -> String {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
@@ -30,14 +28,14 @@ fn status(port: u16, path: &str) -> String {
 #[test]
 fn a_member_that_loads_says_so_to_clients_and_health_checks() {
     for (groups, file) in [(1, "raft/skipped"), (2, "raft/groups/1/0/skipped")] {
-        let mut cluster = Cluster::with_groups(&[Place::default()], groups, CALM);
+        let mut cluster = Cluster::with_groups(&[Place::default()], groups, &[]);
         let node = &mut cluster.nodes[0];
         assert!(node.client().line("MSET a 1 b 2").is_ok());
         assert!(node.client().line("ACL SETUSER default resetpass >secret").is_ok());
         assert_eq!(node.stop(), Some(0));
         let (pipe, admin_port) = (node.dir().join(file), free_port());
         assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
-        node.set_args(&[CALM, &["--admin-port", &admin_port.to_string()]].concat());
+        node.set_args(&["--admin-port", &admin_port.to_string()]);
         node.spawn();
         wait_until("it listens", || Client::connect(node.addr()).is_ok());
         let mut client = node.client();
@@ -135,7 +133,7 @@ fn one_server_answers_all_that_has_run_before_it_ends() {
 #[test]
 fn leader_and_follower_answer_all_that_has_run_before_they_end() {
     for groups in [1, 2] {
-        let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], groups, CALM);
+        let mut cluster = Cluster::with_groups(&vec![Place::default(); 3], groups, &[]);
         let leader = cluster.leader();
         for place in [(leader + 1) % 3, leader] {
             let node: &mut Node = &mut cluster.nodes[place];

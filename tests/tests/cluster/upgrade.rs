@@ -15,8 +15,6 @@ use holdfast_tests::skip_loudly;
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
-/// A long timeout, so that no leader loses its leadership on a busy machine.
-const ARGS: &[&str] = &["--raft-election-timeout", "1000"];
 /// What a member logs about one of the first release.
 const FIRST_RELEASE: &str = "it runs release 8a8cce52";
 
@@ -90,7 +88,7 @@ fn members_are_upgraded_one_by_one_under_writes() {
 }
 
 fn upgrade_under_writes(previous: PathBuf) {
-    let mut cluster = Cluster::at(&places(previous), ARGS);
+    let mut cluster = Cluster::at(&places(previous), &[]);
     let token = cluster.client().line("LOCK.ACQUIRE lock owner 1000000").elements()[0].int();
     let load = Load::begin(cluster.nodes.iter().map(Node::addr).collect(), None);
     let mut value = 0;
@@ -123,7 +121,7 @@ fn members_of_eight_groups_are_upgraded_under_transactions() {
 }
 
 fn upgrade_under_transactions(previous: PathBuf) {
-    let mut cluster = Cluster::with_groups(&places(previous), 8, ARGS);
+    let mut cluster = Cluster::with_groups(&places(previous), 8, &[]);
     cluster.groups();
     let addrs: Vec<_> = cluster.nodes.iter().map(Node::addr).collect();
     let appends = Appends::begin(&addrs, 3);
@@ -150,7 +148,7 @@ fn a_transaction_that_an_earlier_release_has_prepared_ends_whole() {
 }
 
 fn upgrade_a_prepared_transaction(previous: PathBuf) {
-    let args = ["--raft-replicas", "1", "--raft-election-timeout", "1500"];
+    let args = ["--raft-replicas", "1"];
     let mut cluster = Cluster::with_groups(&places(previous), 4, &args);
     assert!(
         cluster.nodes[0]
@@ -183,7 +181,7 @@ fn upgrade_a_prepared_transaction(previous: PathBuf) {
 #[test]
 fn members_that_differed_under_protocol_1_become_equal() {
     let Some(previous) = release_of_protocol_1() else { return };
-    let nodes: Vec<_> = places(previous).iter().map(|place| Node::at(place, ARGS)).collect();
+    let nodes: Vec<_> = places(previous).iter().map(|place| Node::at(place, &[])).collect();
     // That release keeps this to the founder.
     assert!(nodes[0].operate("CONFIG SET stream-node-max-entries 2").is_ok());
     let mut cluster = Cluster::form(nodes.into_iter());
@@ -222,7 +220,7 @@ fn a_member_of_the_first_release_is_named_in_the_log() {
 #[ignore = "needs HOLDFAST_FIRST_SERVER_BIN=$(scripts/previous-release 8a8cce52)"]
 fn a_cluster_of_the_first_release_is_upgraded_all_at_once() {
     let first = std::env::var_os("HOLDFAST_FIRST_SERVER_BIN").expect("HOLDFAST_FIRST_SERVER_BIN");
-    let mut nodes = places(first.into()).into_iter().map(|place| Node::at(&place, ARGS));
+    let mut nodes = places(first.into()).into_iter().map(|place| Node::at(&place, &[]));
     let mut cluster = Cluster { nodes: vec![nodes.next().unwrap()] };
     assert!(!cluster.nodes[0].operate("RAFT.CLUSTER INIT").is_any_error());
     for node in nodes {

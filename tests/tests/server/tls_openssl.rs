@@ -131,7 +131,7 @@ fn members_accept_such_certificates_and_sentinel_names_their_tls_ports() {
     let ports = [free_port(), free_port()];
     let nodes = [("ca", ports[0]), ("member", ports[1])].map(|(own, port)| {
         let (directives, port) = (files.directives(own, "ca"), port.to_string());
-        let more = ["--raft-tls", "yes", "--sentinel", "yes", "--raft-election-timeout", "2000"];
+        let more = ["--raft-tls", "yes", "--sentinel", "yes"];
         Node::new(&[&words(&directives)[..], &["--tls-port", &port], &more].concat())
     });
     let mut cluster = Cluster::form(nodes.into_iter());

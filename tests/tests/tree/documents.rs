@@ -137,8 +137,7 @@ fn every_error_code_in_the_transcripts_is_documented() {
 fn procedures_for_several_groups_work() {
     let Some(_turn) = turn() else { return };
     let server = Server::start(Kind::Ours, &[]);
-    let mut hosts =
-        Hosts::new(&server.dir().join("reader"), (server.addr().port(), 0), groups::ARGS);
+    let mut hosts = Hosts::new(&server.dir().join("reader"), (server.addr().port(), 0), &[]);
     groups::run(&page(GROUPS_PAGE), &mut hosts);
 }
 

@@ -62,8 +62,7 @@ pub async fn ours(count: usize) -> Vec<Server> {
 /// Starts a Raft cluster.
 pub async fn cluster(nodes: usize, groups: usize) -> Vec<Server> {
     let binary = our_binary();
-    // A busy machine should not cause elections.
-    let options = ["--raft", "yes", "--raft-election-timeout", "1000"];
+    let options = ["--raft", "yes"];
     let mut servers = Vec::new();
     for _ in 0..nodes {
         servers.push(Server::start(&binary, &options).await);

@@ -5,12 +5,12 @@ use std::time::Duration;
 use holdfast_tests::client::{Received, encode};
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until};
 
-use super::{CALM, alone, begin, expect, flat, form, operate};
+use super::{alone, begin, expect, flat, form, operate};
 
 #[test]
 fn impossible_splits_and_moves_are_refused() {
     alone(|| {
-        let mut cluster = form(3, 2, &[CALM, &["--raft-replicas", "1"]].concat());
+        let mut cluster = form(3, 2, &["--raft-replicas", "1"]);
         let before = cluster.groups();
         let (client, target) = (&mut cluster.nodes[0].client(), cluster.nodes[2].id());
         expect(client, "SET a 1", "OK");
@@ -53,7 +53,7 @@ fn impossible_splits_and_moves_are_refused() {
 #[test]
 fn an_open_transaction_holds_nobody_up() {
     alone(|| {
-        let cluster = form(1, 1, CALM);
+        let cluster = form(1, 1, &[]);
         let node = &cluster.nodes[0];
         let [untouched, overtaken, other] = &mut [(); 3].map(|()| node.client());
         expect(other, "MSET a 1 b 1 c 1 d 1", "OK");
@@ -71,7 +71,7 @@ fn an_open_transaction_holds_nobody_up() {
 #[test]
 fn a_transaction_covers_64_groups_and_100000_keys() {
     alone(|| {
-        let cluster = form(1, 64, CALM);
+        let cluster = form(1, 64, &[]);
         let keys: Vec<String> = (0..100_000).map(|number| format!("key{number}")).collect();
         assert!(cluster.nodes[0].operate(&format!("MSET {} 1", keys.join(" 1 "))).is_ok());
         let client = &mut cluster.nodes[0].client();

@@ -5,12 +5,12 @@ use holdfast_tests::cluster::Node;
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
 
 use super::tracking::invalidations;
-use super::{CALM, alone, begin, expect, flat, form, operate};
+use super::{alone, begin, expect, flat, form, operate};
 
 #[test]
 fn any_node_serves_any_client() {
     alone(|| {
-        let mut cluster = form(4, 4, CALM);
+        let mut cluster = form(4, 4, &[]);
         operate(&cluster.nodes[3], &format!("RAFT.GROUP TRANSFER 2 {}", cluster.nodes[1].id()));
         operate(&cluster.nodes[0], &format!("RAFT.GROUP TRANSFER 3 {}", cluster.nodes[2].id()));
         cluster.groups();

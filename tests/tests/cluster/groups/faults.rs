@@ -10,12 +10,12 @@ use holdfast_tests::torture::{Plan, run};
 use holdfast_tests::wait::{is_true_within, wait_until};
 use holdfast_tests::wire::Reply;
 
-use super::{CALM, addrs, alone, begin, expect, flat, form, form_with_lone_group, operate};
+use super::{addrs, alone, begin, expect, flat, form, form_with_lone_group, operate};
 
 #[test]
 fn groups_go_on_while_another_has_no_majority() {
     alone(|| {
-        let mut cluster = form(3, 4, &[CALM, &["--raft-replicas", "1"]].concat());
+        let mut cluster = form(3, 4, &["--raft-replicas", "1"]);
         let last = cluster.nodes[2].id();
         operate(&cluster.nodes[1], &format!("RAFT.GROUP MOVE 3 FROM 1 TO {last}"));
         cluster.groups();
@@ -43,7 +43,7 @@ fn groups_go_on_while_another_has_no_majority() {
 #[test]
 fn a_prepared_transaction_outlives_its_driver_and_a_snapshot() {
     alone(|| {
-        let mut cluster = form(3, 4, &[CALM, &["--raft-replicas", "1"]].concat());
+        let mut cluster = form(3, 4, &["--raft-replicas", "1"]);
         operate(
             &cluster.nodes[0],
             &format!("RAFT.GROUP MOVE 3 FROM 1 TO {}", cluster.nodes[2].id()),
@@ -88,7 +88,7 @@ fn a_prepared_transaction_outlives_its_driver_and_a_snapshot() {
 #[test]
 fn a_member_that_has_missed_a_split_gets_the_new_group() {
     alone(|| {
-        let mut cluster = form(3, 2, CALM);
+        let mut cluster = form(3, 2, &[]);
         cluster.nodes[2].kill();
         let client = &mut cluster.nodes[0].client();
         expect(client, "MSET b 1 c 1", "OK");
@@ -111,7 +111,7 @@ fn a_member_that_has_missed_a_split_gets_the_new_group() {
 fn the_power_fails_on_all_nodes_after_a_split() {
     alone(|| {
         let Some(place) = crate::power::place() else { return };
-        let mut cluster = Cluster::with_groups(&vec![place; 3], 2, CALM);
+        let mut cluster = Cluster::with_groups(&vec![place; 3], 2, &[]);
         let appends = Appends::begin(&addrs(&cluster), 4).with_scripts();
         operate(&cluster.nodes[0], "RAFT.GROUP SPLIT 1");
         appends.goes_on();
@@ -160,7 +160,7 @@ fn every_group_follows_shared_settings_also_one_that_was_down() {
 #[test]
 fn a_transfer_to_a_dead_node_costs_no_term() {
     alone(|| {
-        let mut cluster = form(3, 1, CALM);
+        let mut cluster = form(3, 1, &[]);
         let (dead, term) = (cluster.nodes[2].id(), cluster.nodes[0].number("raft_term"));
         cluster.nodes[2].kill();
         // Longer than a probe may take.

@@ -8,12 +8,12 @@ use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
 
-use super::{CALM, addrs, alone, begin, expect, flat, operate};
+use super::{addrs, alone, begin, expect, flat, operate};
 
 #[test]
 fn one_group_is_split_under_its_clients() {
     alone(|| {
-        let mut cluster = Cluster::new(3, CALM);
+        let mut cluster = Cluster::new(3, &[]);
         let (client, watcher) = (&mut cluster.nodes[1].client(), &mut cluster.nodes[2].client());
         expect(client, "CONFIG SET set-max-intset-entries 1;SET {a}ttl 1 EX 1000", "OK");
         expect(client, "RAFT.ONCE me 1 INCR {a}n", "1");
@@ -83,7 +83,7 @@ fn a_server_with_data_founds_several_groups_whose_log_stays_short() {
 #[test]
 fn groups_that_are_split_off_in_a_row_keep_the_time() {
     alone(|| {
-        let log = super::form(1, 16, CALM).nodes[0].log();
+        let log = super::form(1, 16, &[]).nodes[0].log();
         assert!(!log.contains("no member has kept the time"), "{log}");
     });
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use holdfast_tests::client::{Client, encode};
 use holdfast_tests::wait::{is_true_within, wait_until};
 
-use super::{CALM, alone, expect, flat, form, operate};
+use super::{alone, expect, flat, form, operate};
 
 fn send_at_once(client: &mut Client, lines: &[&str]) {
     let bytes = lines.iter().flat_map(|line| encode(&line.split(' ').collect::<Vec<_>>()));
@@ -16,7 +16,7 @@ fn send_at_once(client: &mut Client, lines: &[&str]) {
 #[test]
 fn a_pipeline_takes_effect_in_its_order_unless_the_directive_says_otherwise() {
     alone(|| {
-        let cluster = form(1, 2, CALM);
+        let cluster = form(1, 2, &[]);
         let node = &cluster.nodes[0];
         let (mut client, mut other) = (node.client(), node.client());
         // The script keeps its group busy. It then tells the subscriber, as does the quick one.
@@ -41,7 +41,7 @@ fn a_pipeline_takes_effect_in_its_order_unless_the_directive_says_otherwise() {
 fn no_increment_is_lost_under_a_lock_that_is_released_in_the_same_pipeline() {
     const TURNS: usize = 60;
     alone(|| {
-        let mut cluster = form(3, 2, CALM);
+        let mut cluster = form(3, 2, &[]);
         cluster.rebalance();
         expect(&mut cluster.nodes[0].client(), "SET a 0", "OK");
         std::thread::scope(|scope| {
@@ -69,7 +69,7 @@ fn no_increment_is_lost_under_a_lock_that_is_released_in_the_same_pipeline() {
 #[test]
 fn a_slow_read_sees_a_state_that_has_existed() {
     alone(|| {
-        let cluster = form(3, 2, CALM);
+        let cluster = form(3, 2, &[]);
         let (node, driver) = (&cluster.nodes[0], &cluster.nodes[2]);
         let (mut reader, mut other, mut writer) = (node.client(), node.client(), driver.client());
         expect(&mut other, "MSET b old a old {f}later old", "OK");
@@ -95,7 +95,7 @@ fn a_slow_read_sees_a_state_that_has_existed() {
 fn a_pipeline_whose_client_has_closed_its_side_is_answered_to_its_end() {
     alone(|| {
         for groups in [1, 4] {
-            let cluster = form(2, groups, CALM);
+            let cluster = form(2, groups, &[]);
             for node in &cluster.nodes {
                 let mut client = node.client();
                 let lines = [

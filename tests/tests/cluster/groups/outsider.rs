@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
 
-use super::{CALM, alone, begin, expect, flat, form, operate};
+use super::{alone, begin, expect, flat, form, operate};
 
 #[test]
 fn writes_and_messages_come_once_while_leaders_die_and_the_group_moves() {
@@ -63,7 +63,7 @@ fn writes_and_messages_come_once_while_leaders_die_and_the_group_moves() {
 #[test]
 fn a_waiting_read_costs_nothing_and_keeps_its_place_through_a_split() {
     alone(|| {
-        let mut cluster = form(2, 1, &[CALM, &["--raft-replicas", "1"]].concat());
+        let mut cluster = form(2, 1, &["--raft-replicas", "1"]);
         let client = &mut cluster.nodes[0].client();
         expect(client, "XADD a 1-1 old entry", "1-1");
         let mut readers = ["a $", "b a $ $"]

@@ -8,7 +8,7 @@ use holdfast_tests::slow_disk;
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
 use holdfast_tests::wire::Reply;
 
-use super::{CALM, alone, begin, expect, flat, form, form_with_lone_group};
+use super::{alone, begin, expect, flat, form, form_with_lone_group};
 
 const TAKE: &str = "return redis.call('rpush', ARGV[1], redis.call('lpop', KEYS[1]))";
 
@@ -38,7 +38,7 @@ fn reloads(cluster: &Cluster) -> u64 {
 #[test]
 fn a_script_that_meets_another_slot_is_undone_and_runs_once() {
     alone(|| {
-        let mut cluster = form(3, 4, CALM);
+        let mut cluster = form(3, 4, &[]);
         let (client, listener) = (&mut cluster.nodes[1].client(), &mut cluster.nodes[2].client());
         fill(client, "a");
         assert_eq!(client.cmd(&["EVAL", TAKE, "1", "a", "c"]).int(), 1);
@@ -73,7 +73,7 @@ fn a_script_that_meets_another_slot_is_undone_and_runs_once() {
 #[test]
 fn a_script_outlives_its_driver_and_a_snapshot() {
     alone(|| {
-        let mut cluster = form(3, 4, CALM);
+        let mut cluster = form(3, 4, &[]);
         let script = "for i = 1, 1500 do local luck = math.random(1e9)
             redis.call('rpush', 'c', luck) redis.call('rpush', 'a', luck) end";
         let mut sender = cluster.nodes[1].client();
@@ -208,7 +208,7 @@ fn scripts_across_other_groups_run_while_group_0_is_down() {
 #[test]
 fn a_read_that_crashes_a_leader_goes_to_no_other() {
     alone(|| {
-        let mut cluster = form(4, 4, CALM);
+        let mut cluster = form(4, 4, &[]);
         let voters = cluster.groups().remove(3).voters;
         let client =
             &mut cluster.nodes.iter().find(|node| !voters.contains(&node.id())).unwrap().client();
@@ -223,7 +223,7 @@ fn a_read_that_crashes_a_leader_goes_to_no_other() {
 #[test]
 fn scripts_in_a_row_starve_nothing() {
     alone(|| {
-        let (mut cluster, is_over) = (form(3, 4, CALM), AtomicBool::new(false));
+        let (mut cluster, is_over) = (form(3, 4, &[]), AtomicBool::new(false));
         let client = &mut cluster.nodes[1].client();
         expect(client, "RPUSH a 1 2 3 4;RPUSH c 5 6 7 8", "4");
         std::thread::scope(|scope| {
@@ -257,7 +257,7 @@ fn scripts_in_a_row_starve_nothing() {
 #[test]
 fn an_endless_script_ends_at_its_limit_and_frees_its_slots() {
     alone(|| {
-        let cluster = form(1, 64, &[CALM, &["--lua-instruction-limit", "1000000"]].concat());
+        let cluster = form(1, 64, &["--lua-instruction-limit", "1000000"]);
         let client = &mut cluster.nodes[0].client();
         let reply = client.cmd(&["EVAL", "redis.call('dbsize') while true do end", "0"]);
         assert!(reply.is_error("ERR script exceeded lua-instruction-limit"), "{reply:?}");
@@ -272,7 +272,7 @@ fn an_endless_script_ends_at_its_limit_and_frees_its_slots() {
 #[test]
 fn a_lock_whose_release_is_undone_stays_in_its_lease() {
     alone(|| {
-        let cluster = form(1, 4, &[CALM, &["--cross-slot", "no"]].concat());
+        let cluster = form(1, 4, &["--cross-slot", "no"]);
         let client = &mut cluster.nodes[0].client();
         let lease = client.line("LEASE.GRANT 600000").int();
         client.line(&format!("LOCK.ACQUIRE a me LEASE {lease}"));
@@ -289,7 +289,7 @@ fn a_lock_whose_release_is_undone_stays_in_its_lease() {
 #[test]
 fn a_pop_waits_for_no_script_on_other_keys() {
     alone(|| {
-        let cluster = form(1, 4, CALM);
+        let cluster = form(1, 4, &[]);
         let (node, client) = (&cluster.nodes[0], &mut cluster.nodes[0].client());
         let mut runner = node.client();
         runner
@@ -306,7 +306,7 @@ fn a_pop_waits_for_no_script_on_other_keys() {
 #[test]
 fn a_dead_letter_costs_itself_and_not_its_stream() {
     alone(|| {
-        let mut cluster = form(3, 4, CALM);
+        let mut cluster = form(3, 4, &[]);
         let node = &cluster.nodes[1];
         let (client, listener) = (&mut node.client(), &mut node.client());
         // In another group, and in another slot of the same one.
@@ -350,7 +350,7 @@ fn a_dead_letter_costs_itself_and_not_its_stream() {
 #[test]
 fn streams_that_share_a_budget_lose_no_dead_letter() {
     alone(|| {
-        let cluster = form(1, 4, CALM);
+        let cluster = form(1, 4, &[]);
         let client = &mut cluster.nodes[0].client();
         for (key, dead) in [("b", "{b}dead"), ("c", "d"), ("a", "{c}dead")] {
             expect(
@@ -370,7 +370,7 @@ fn streams_that_share_a_budget_lose_no_dead_letter() {
 #[test]
 fn a_key_of_another_type_ends_no_wait_at_an_election() {
     alone(|| {
-        let cluster = form(3, 4, CALM);
+        let cluster = form(3, 4, &[]);
         let (node, client) = (&cluster.nodes[1], &mut cluster.nodes[1].client());
         let mut waiter = begin(node, "BLPOP a c 0");
         wait_until_blocked(client, 1);
@@ -390,7 +390,7 @@ fn a_key_of_another_type_ends_no_wait_at_an_election() {
 fn one_element_wakes_a_wait_across_groups_although_its_commit_is_slow() {
     alone(|| {
         let place = Place { slow_disk: true, ..Place::default() };
-        let mut cluster = Cluster::with_groups(&vec![place; 3], 4, CALM);
+        let mut cluster = Cluster::with_groups(&vec![place; 3], 4, &[]);
         cluster.groups();
         cluster.nodes.iter().for_each(|node| slow_disk::set_delay(node.dir(), 20));
         let client = &mut cluster.nodes[0].client();

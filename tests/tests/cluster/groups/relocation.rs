@@ -3,12 +3,12 @@
 use holdfast_tests::appends::Appends;
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
 
-use super::{CALM, addrs, alone, begin, expect, flat, form, form_with_lone_group, operate};
+use super::{addrs, alone, begin, expect, flat, form, form_with_lone_group, operate};
 
 #[test]
 fn groups_are_merged_down_to_one_under_their_clients() {
     alone(|| {
-        let mut cluster = form(4, 4, CALM);
+        let mut cluster = form(4, 4, &[]);
         operate(
             &cluster.nodes[0],
             &format!("RAFT.GROUP MOVE 3 FROM 1 TO {}", cluster.nodes[3].id()),
@@ -106,7 +106,7 @@ fn a_colocated_prefix_keeps_its_keys_and_needs_one_group() {
 #[test]
 fn impossible_merges_and_prefixes_change_nothing() {
     alone(|| {
-        let mut cluster = form(1, 4, CALM);
+        let mut cluster = form(1, 4, &[]);
         let (before, client) = (cluster.groups(), &mut cluster.nodes[0].client());
         expect(client, "MSET a 1 b 1 c 1 d 1;RAFT.CLUSTER COLOCATE user:", "OK");
         expect(client, "RAFT.GROUP MERGE 0 2", "-ERR the groups are no neighbours");

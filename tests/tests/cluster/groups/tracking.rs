@@ -7,7 +7,7 @@ use holdfast_tests::cluster::Node;
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
-use super::{CALM, alone, expect, flat, form, operate};
+use super::{alone, expect, flat, form, operate};
 
 const KEYS: [&str; 3] = ["a", "c", "d"];
 
@@ -96,7 +96,7 @@ impl Cache {
 #[test]
 fn a_cache_stays_fresh_while_groups_change() {
     alone(|| {
-        let mut cluster = form(4, 4, CALM);
+        let mut cluster = form(4, 4, &[]);
         let [first, second, third, outsider] = &mut cluster.nodes[..] else { unreachable!() };
         let writer = &mut second.client();
         let mut cache = Cache { client: tracker(outsider, "ON"), values: BTreeMap::new() };
@@ -121,7 +121,7 @@ fn a_cache_stays_fresh_while_groups_change() {
 #[test]
 fn a_cache_outlasts_the_leader_of_its_keys() {
     alone(|| {
-        let mut cluster = form(4, 4, CALM);
+        let mut cluster = form(4, 4, &[]);
         let [_, second, third, outsider] = &mut cluster.nodes[..] else { unreachable!() };
         let (client, writer) = (&mut tracker(outsider, "ON"), &mut second.client());
         for leader in [third.id(), second.id()] {
@@ -137,7 +137,7 @@ fn a_cache_outlasts_the_leader_of_its_keys() {
 #[test]
 fn an_answered_write_invalidates_no_later_read() {
     alone(|| {
-        let cluster = form(4, 4, CALM);
+        let cluster = form(4, 4, &[]);
         let (client, writer) =
             (&mut tracker(&cluster.nodes[3], "ON"), &mut cluster.nodes[3].client());
         for round in 0..300 {

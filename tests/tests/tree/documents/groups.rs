@@ -12,9 +12,6 @@ use holdfast_tests::wait::wait_until;
 use super::blocks;
 use super::hosts::Hosts;
 
-/// A long timeout, so that no leader loses its leadership on a busy machine.
-pub(super) const ARGS: &[&str] = &["--raft-election-timeout", "1000"];
-
 /// Enough keys that each group has some.
 const KEYS: usize = 200;
 

@@ -80,7 +80,7 @@ impl Monitored {
         let admin_ports = [free_port(), free_port()];
         let cluster = Cluster::form(admin_ports.iter().map(|port| {
             let admin = ["--admin-port", &port.to_string(), "--admin-token", "token"];
-            Node::at(&place, &[&admin[..], &["--raft-election-timeout", "2000"]].concat())
+            Node::at(&place, &admin)
         }));
         for line in ["SET key value", "BGREWRITEAOF", "RAFT.GROUP SPLIT 0"] {
             let reply = cluster.nodes[0].operate(line);
