@@ -20,7 +20,7 @@
  * @property {boolean} ready
  * @property {?string} reason
  * @property {number} ops_per_s
- * @property {{used: number, max: number}} memory
+ * @property {{used: number, counted: number, max: number}} memory
  * @property {?{free: number, total: number}} disk
  * @property {{quarantine_left_ms: number, waiting: number}} locks
  * @property {?{timings: Timings}} journal
