@@ -353,8 +353,8 @@ fn settings_and_users_are_shared() {
         let mut client = cluster.nodes[one].client();
         assert!(client.line("MULTI").is_ok());
         assert_eq!(client.line("CONFIG SET hll-sparse-max-bytes 9").text(), "QUEUED");
-        assert!(client.line("EXEC").elements()[0].is_error("ERR"));
-        assert_eq!(client.line("CONFIG GET hll-sparse-max-bytes").elements()[1].text(), "500");
+        assert!(client.line("EXEC").elements()[0].is_ok());
+        assert_eq!(client.line("CONFIG GET hll-sparse-max-bytes").elements()[1].text(), "9");
     });
 }
 
