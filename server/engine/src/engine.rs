@@ -376,10 +376,15 @@ impl Engine {
         view: &mut View<'_>,
         effects: &mut Effects,
     ) -> CommandResult {
-        run(self, view, args, effects).map_err(|error| match error {
+        let result = run(self, view, args, effects).map_err(|error| match error {
             ScriptError::Command(error) => error,
             ScriptError::NeedsEverything => view.want_everything(),
-        })
+        });
+        if view.hooks() == 0 {
+            // A script that only reads has no hooks, but a log may want to know when it has read.
+            view.journal_calls();
+        }
+        result
     }
 
     /// Runs one command on a view that already holds its shards: a step of a transaction, or a call

@@ -62,6 +62,8 @@ pub(crate) struct Ran {
 #[derive(Default)]
 struct Pending {
     sequence: u64,
+    /// Whether the command needs a record for what it has read, which no later write may overtake.
+    is_tracked: bool,
     record: Option<(u64, Vec<u8>)>,
     work: Vec<Box<dyn FnOnce() + Send>>,
 }
@@ -121,6 +123,13 @@ impl Log for Recorder<'_> {
 
     fn append(&self, write: &mut dyn FnMut(&mut Vec<u8>)) -> u64 {
         self.reserve(Kind::Calls, write)
+    }
+
+    fn note_unchanged(&self) {
+        let is_tracked = self.pending().is_tracked;
+        if is_tracked && !self.has_record() {
+            self.reserve(Kind::Calls, |_| {});
+        }
     }
 
     fn spoil(&self) {
@@ -374,6 +383,10 @@ impl<'a> Ahead<'a> {
         self.is_of_program |= item.is_of_program();
         let token = engine.keyspace().locks().token();
         let is_phase = matches!(item, Proposal::Across { .. });
+        let is_tracked = decoder.sender.is_some_and(|sender| sender.reads_tracked);
+        if is_tracked {
+            log.pending().is_tracked = true;
+        }
         let outcome = match item {
             Proposal::Command => run.command(args, context),
             Proposal::Transaction { steps, watches } => {
@@ -411,12 +424,16 @@ impl<'a> Ahead<'a> {
             _ => Some(Outcome::Bounced(Bounce::Moved)),
         };
         *now_us = run.ended_us;
+        if is_tracked {
+            log.pending().is_tracked = false;
+        }
         if let Some(Outcome::Bounced(why @ (Bounce::Strayed | Bounce::Lacks))) = outcome
             && !is_phase
         {
             // The tokens that it has drawn are not taken back, so the other members must pass them too.
             if let Some(token) = Some(engine.keyspace().locks().token()).filter(|now| *now > token)
             {
+                log.fill(&Notes::default(), Held::default());
                 let items = Action::Adjust { limits: Vec::new(), token }.items();
                 let phase = batch::encode(header, std::iter::once(&items));
                 log.reserve(Kind::Phase, |out| out.extend(&phase));

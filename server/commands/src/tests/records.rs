@@ -385,3 +385,36 @@ fn records_give_equal_data_whatever_the_settings_and_the_seed() {
     let untried: Vec<_> = names.filter(|name| !recorded.contains(name)).collect();
     assert!(untried.is_empty(), "these never changed anything, so they need EXAMPLES: {untried:?}");
 }
+
+#[test]
+fn a_log_learns_of_a_read_before_a_write_can_follow_it() {
+    struct Observer(std::sync::Arc<Engine>, Mutex<Vec<bool>>);
+    impl Log for Observer {
+        fn order(&self, _: &mut Context) {}
+        fn append(&self, _: &mut dyn FnMut(&mut Vec<u8>)) -> u64 {
+            panic!("nothing has changed")
+        }
+        fn note_unchanged(&self) {
+            let (args, db) = ([&b"del"[..], b"k"], DbIndex(0));
+            self.1.lock().unwrap().push(self.0.would_wait(
+                table().row_of(&args).unwrap(),
+                &args,
+                db,
+            ));
+        }
+        fn spoil(&self) {}
+        fn at_commit(&self, _: Box<dyn FnOnce() + Send>) {}
+    }
+    impl SimpleHost for Observer {
+        fn log(&self) -> Option<&dyn Log> {
+            Some(self)
+        }
+    }
+    for name in ["EVAL", "EVAL_RO"] {
+        let mut bench = Bench::new();
+        bench.engine.keyspace().use_log();
+        let observer = Observer(bench.engine.clone(), Mutex::default());
+        bench.run_with(&observer, &[name, "return redis.call('get', 'k')", "0"]);
+        assert_eq!(observer.1.into_inner().unwrap(), [true], "{name}");
+    }
+}

@@ -86,8 +86,9 @@ impl LongWork {
 pub async fn park_while(is_busy: impl Fn() -> bool) {
     const PAUSE_MIN: Duration = Duration::from_millis(1);
     const PAUSE_MAX: Duration = Duration::from_millis(100);
-    let since = tokio::time::Instant::now();
+    let mut since = None;
     while is_busy() {
+        let since = since.get_or_insert_with(tokio::time::Instant::now);
         tokio::time::sleep((since.elapsed() / 8).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
 }

@@ -161,6 +161,8 @@ impl<'k> View<'k> {
             for index in 0..self.held.shards.len() {
                 self.side(index).last_record.store(number, Relaxed);
             }
+        } else if let Some(log) = self.host.log().filter(|_| !self.wants_everything) {
+            log.note_unchanged();
         }
     }
 
