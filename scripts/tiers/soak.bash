@@ -2,7 +2,7 @@
 # The third tier of scripts/test. HOLDFAST_SOAK_MINUTES is the length of each torture and fuzz run, and
 # scales the number of seeds.
 
-soak_parts=(mutants torture locks seeds compat fuzz packages kubernetes)
+soak_parts=(mutants torture locks seeds compat fuzz packages kubernetes large)
 minutes=${HOLDFAST_SOAK_MINUTES:-10}
 seed=${HOLDFAST_SOAK_SEED:-$((RANDOM * 32768 + RANDOM))}
 
@@ -43,6 +43,10 @@ soak_fuzz() {
 soak_packages() { cargo build "${workspace[@]}" --bins --tests && scripts/packages; }
 
 soak_kubernetes() { scripts/checks/chart --controller; }
+
+soak_large() {
+    build && HOLDFAST_TEST_TIMEOUT=1800 cargo test "${workspace[@]}" --test cluster -- --ignored --test-threads 1 memory:: progress::
+}
 
 soak() {
     local name
