@@ -98,7 +98,7 @@ def expiry(cluster: Cluster) -> float:
     due = time.monotonic() + TTL_S
     with probed(cluster, f"{EXPIRING_KEYS:,} keys expire", "GET key:1"):
         wait_until(lambda: all(int(node.info("stats")["expired_keys"]) >= EXPIRING_KEYS for node in cluster.nodes))
-        return time.monotonic() - due
+        return max(0.0, time.monotonic() - due)
 
 
 def run(args: Namespace) -> None:

@@ -8,7 +8,7 @@ services:
       context: ../../..
       dockerfile: server/packaging/docker/Dockerfile
     image: holdfast
-    command: [--appendonly, "yes", --appendfsync, always, --activedefrag, "yes"]
+    command: [--appendonly, "yes", --appendfsync, always, --activedefrag, "yes", --active-defrag-cycle-max, "90"]
     environment:
       HOLDFAST_PASSWORD: ${HOLDFAST_PASSWORD:?set a password for the clients}
       # For redis-cli in the container.

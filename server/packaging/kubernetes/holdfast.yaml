@@ -25,6 +25,7 @@ data:
     # Below the container's limit: what is above it for snapshots and buffers.
     maxmemory 1536mb
     activedefrag yes
+    active-defrag-cycle-max 90
 ---
 # For clients. Any member serves any client.
 apiVersion: v1

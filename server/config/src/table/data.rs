@@ -231,7 +231,8 @@ pub(super) const DEFRAG: &[Directive] = &[
     Directive::int("active-defrag-threshold-upper", "100", 0, 1000)
         .about("The percentage at which it makes its greatest effort. It also does from a fifth above maxmemory."),
     Directive::int("active-defrag-cycle-min", "1", 1, 99).about("Its least effort, in percent of one processor."),
-    Directive::int("active-defrag-cycle-max", "25", 1, 99).about("Its greatest effort, in percent of one processor."),
+    Directive::int("active-defrag-cycle-max", "25", 1, 99).example("90")
+        .about("Its greatest effort, in percent of one processor."),
     Directive::int("active-defrag-max-scan-fields", "1000", 1, LONG)
         .about("Allocations that it looks at while it has a shard locked."),
 ];

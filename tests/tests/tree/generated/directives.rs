@@ -12,7 +12,14 @@ use super::NOTICE;
 const INTERNAL: [&str; 2] = ["replicaof-state", "replicaof-link"];
 
 /// The lines of the sample that are in force. All others are commented out.
-const ENABLED: &[&str] = &["activedefrag", "bind", "port", "protected-mode", "raft-client-mode"];
+const ENABLED: &[&str] = &[
+    "activedefrag",
+    "active-defrag-cycle-max",
+    "bind",
+    "port",
+    "protected-mode",
+    "raft-client-mode",
+];
 
 /// Lines of a configuration file that hold no single value, and so have no row: an example and a
 /// description of each.

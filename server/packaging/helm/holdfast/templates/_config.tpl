@@ -23,6 +23,7 @@ raft-client-mode standalone
 admin-bind 0.0.0.0
 admin-port 9121
 activedefrag yes
+active-defrag-cycle-max 90
 {{- if .Values.tls.enabled }}
 port 0
 tls-port 6379
