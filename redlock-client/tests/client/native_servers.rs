@@ -85,7 +85,7 @@ async fn ten_thousand_held_locks_take_little_memory() {
         held.extend(acquire(100 * batch).await);
     }
     let each = (used().await - before) / LOCKS;
-    assert!(each <= 124, "{each} bytes for each of {LOCKS} locks");
+    assert!(each <= 120, "{each} bytes for each of {LOCKS} locks");
 }
 
 #[tokio::test]

@@ -15,6 +15,7 @@ mod digest;
 mod evict;
 mod evictable;
 mod expiry;
+mod expiry_index;
 mod feed;
 mod fields;
 pub(crate) mod hooks;

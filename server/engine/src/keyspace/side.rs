@@ -1,10 +1,10 @@
 //! The data of a shard that belongs to no single key.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::evictable::Index;
+use super::expiry_index::ExpiryIndex;
 use super::fields::FieldExpiries;
 use crate::record::{Record, Table};
 use crate::time::UnixMillis;
@@ -84,7 +84,7 @@ impl Default for NextExpiry {
 #[derive(Debug, Default)]
 pub(super) struct Inner {
     /// Every key with an expiry, as (expiry, hash), earliest first.
-    expiries: BTreeSet<(UnixMillis, u64)>,
+    expiries: ExpiryIndex,
     /// Sum of the expiries, from which INFO gets their mean.
     sum_ms: i128,
     /// When fields of hashes expire.
@@ -131,19 +131,19 @@ impl Inner {
     pub(super) fn first_expiries(&self) -> [Option<UnixMillis>; 2] {
         match &self.uncut {
             Some(uncut) => uncut.first_expiries(),
-            None => [self.expiries.first().map(|(at, _)| *at), self.fields.first()],
+            None => [self.expiries.first().map(|(at, _)| at), self.fields.first()],
         }
     }
 
     pub(super) fn remove_expiry(&mut self, at: UnixMillis, hash: u64) {
-        if self.expiries.remove(&(at, hash)) {
+        if self.expiries.remove((at, hash)) {
             self.sum_ms -= i128::from(at.0);
         }
     }
 
     /// The earliest expiry and the hash of its key.
     pub(super) fn first_expiry(&self) -> Option<(UnixMillis, u64)> {
-        self.expiries.first().copied()
+        self.expiries.first()
     }
 
     /// The expiry next to a random time between the first and the last expiry.
@@ -151,13 +151,13 @@ impl Inner {
         let (first, last) = (self.expiries.first()?.0, self.expiries.last()?.0);
         let span = last.0.abs_diff(first.0).saturating_add(1);
         let at = UnixMillis(first.0.saturating_add_unsigned(random % span));
-        self.expiries.range((at, random)..).next().or(self.expiries.first()).copied()
+        self.expiries.at_or_after((at, random)).or(self.expiries.first())
     }
 
     /// Removes all expiries, and the index of evictable keys.
     pub(super) fn clear_expiries(&mut self) {
         self.evictable = None;
-        self.expiries.clear();
+        self.expiries = ExpiryIndex::default();
         self.sum_ms = 0;
         self.fields = FieldExpiries::default();
     }
@@ -204,7 +204,7 @@ impl Side {
         if !self.is_due(now) {
             return 0;
         }
-        self.inner().expiries.range(..=(now, u64::MAX)).count()
+        self.inner().expiries.due_count(now)
     }
 
     /// Number of expiries and their sum in ms.
