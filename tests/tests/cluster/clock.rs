@@ -2,6 +2,7 @@
 //! time of the majority.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
+use std::sync::LazyLock;
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -24,13 +25,30 @@ fn with_one_and_several_groups(place: &Place, check: impl Fn(Rig) + Sync) {
     std::thread::scope(|scope| {
         for groups in [1, 4] {
             let check = &check;
-            scope.spawn(move || Rig::on_loopback(3, groups, place).map(check));
+            scope.spawn(move || start(3, groups, place).map(check));
         }
     });
 }
 
 fn wall_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64
+}
+
+/// How far this machine's wall clock was set since the first call, as happens after a virtual machine was suspended.
+fn wall_step_ms() -> i64 {
+    static FIRST: LazyLock<(i64, Instant)> = LazyLock::new(|| (wall_ms(), Instant::now()));
+    wall_ms() - FIRST.0 - FIRST.1.elapsed().as_millis() as i64
+}
+
+/// The part of an offset from wall time that no such step explains. A running cluster must not follow one.
+fn unexplained_ms(offset_ms: i64) -> i64 {
+    let step_ms = wall_step_ms();
+    offset_ms - offset_ms.clamp((-step_ms).min(0), (-step_ms).max(0))
+}
+
+fn start(nodes: usize, groups: usize, place: &Place) -> Option<Rig> {
+    wall_step_ms();
+    Rig::on_loopback(nodes, groups, place)
 }
 
 fn time_ms(node: &Node) -> i64 {
@@ -41,7 +59,7 @@ fn time_ms(node: &Node) -> i64 {
 /// How far a reading of the cluster's clock is outside the wall time that passed while it was taken.
 fn offset_ms(read: impl FnOnce() -> i64) -> i64 {
     let (before, time, after) = (wall_ms(), read(), wall_ms());
-    time - time.clamp(before, after)
+    unexplained_ms(time - time.clamp(before, after))
 }
 
 fn reported_offset_ms(node: &Node) -> i64 {
@@ -244,13 +262,13 @@ fn the_wall_clock_of_a_minority_changes_nothing_and_info_shows_it() {
 
 #[test]
 fn a_new_cluster_of_eight_groups_has_wall_time() {
-    let Some(rig) = Rig::on_loopback(3, 8, &Place::default()) else { return };
+    let Some(rig) = start(3, 8, &Place::default()) else { return };
     assert_keeps_wall_time(&rig, "a new cluster");
 }
 
 #[test]
 fn keys_keep_their_expiry_between_groups_after_one_was_down() {
-    let Some(mut rig) = Rig::on_loopback(5, 4, &Place::default()) else { return };
+    let Some(mut rig) = start(5, 4, &Place::default()) else { return };
     // Two voters of one group, without which another group still has a majority.
     let groups = rig.groups.clone();
     let pairs = groups.iter().flat_map(|down| groups.iter().map(move |up| (down, up)));
