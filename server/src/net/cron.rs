@@ -80,7 +80,7 @@ pub async fn run(node: Arc<Node>, workers: Arc<Workers>) {
         note_pauses(&node);
         node.observe.hot_keys.stop_if_due(node.clock.now_ms());
         // Evicts what commands had no time for, and what a lower `maxmemory` requires.
-        let _ = memory::has_room(&node);
+        memory::evict_between_commands(&node);
         node.eviction.note(node.is_full(), node.clock.monotonic_us());
         if node.tracking.any() {
             node.tracking.limit(&node.clients, node.settings.tracking_table_max_keys());

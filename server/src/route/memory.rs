@@ -52,6 +52,13 @@ pub fn has_room(node: &Arc<Node>) -> bool {
     !node.is_full() || make_room(node)
 }
 
+/// Evicts keys if memory is full, unless a write is running. What a script has allocated so far may be gone at its end.
+pub fn evict_between_commands(node: &Arc<Node>) {
+    if node.is_full() && !node.replica.engine.keyspace().is_being_written() {
+        make_room(node);
+    }
+}
+
 #[cold]
 fn make_room(node: &Arc<Node>) -> bool {
     if let Some(raft) = node.replica.raft().filter(|raft| raft.running().is_some()) {

@@ -159,7 +159,8 @@ async fn expire(node: &RaftNode, running: &Running) {
         return;
     }
     expiry::run_round(node).await;
-    if node.surroundings.is_full() {
+    // What a script has allocated so far may be gone at its end.
+    if node.surroundings.is_full() && !node.surroundings.engine().keyspace().is_being_written() {
         node.prepare_tenure().await;
         node.try_run_ahead(|ahead| _ = ahead.make_room());
     }

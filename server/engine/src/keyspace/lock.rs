@@ -330,6 +330,12 @@ impl Keyspace {
         })
     }
 
+    /// Whether a write is running. Only a hint, as [`Self::is_busy`].
+    #[must_use]
+    pub fn is_being_written(&self) -> bool {
+        self.is_busy(&Plan::All, LockMode::Read)
+    }
+
     /// Whether a command would have to wait for the shards of `plan`. Only a hint, because nothing stays locked.
     #[must_use]
     pub fn is_busy(&self, plan: &Plan, mode: LockMode) -> bool {
