@@ -1,7 +1,6 @@
 //! A cluster: the leader of a group runs commands, and a Raft log keeps what they changed.
 //!
-//! The server calls only this package, and never `holdfast-raft` or openraft. A connection gives its
-//! commands to [`Cluster`].
+//! The server never calls openraft. A connection gives its commands to [`Cluster`].
 
 pub mod archive;
 pub mod autopilot;
@@ -27,8 +26,7 @@ mod upkeep;
 
 pub use entry::outcome::{Bounce, Outcome, Refusal};
 pub use groups::Cluster;
-pub use holdfast_raft::runtime::threads;
-pub use holdfast_raft::{log, peers, transport, types, wire};
+
 pub use replica::node::RaftNode;
 pub use router::session::{Access, Position};
 pub use state::surroundings::{Surroundings, TrackedClient};
@@ -36,4 +34,5 @@ pub use state::surroundings::{Surroundings, TrackedClient};
 /// The release of this node, which members tell one another.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-const _: () = assert!(peers::versions::OURS.newest == holdfast_engine::context::PROTOCOL);
+const _: () =
+    assert!(holdfast_raft::peers::versions::OURS.newest == holdfast_engine::context::PROTOCOL);

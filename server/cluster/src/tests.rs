@@ -14,7 +14,7 @@ use holdfast_engine::{CommandError, CommandResult, Reply};
 use holdfast_raft::log::LogStore;
 use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::sim::TempDir;
-use holdfast_raft::types::{Batch, Entry, Leader, LogId};
+use holdfast_raft::types::{Batch, Entry, LeaderId, LogId};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{EntryPayload, StorageError};
 
@@ -165,7 +165,7 @@ fn command(index: u64, protocol: u8, fill: impl FnOnce(&mut Items)) -> Entry {
     fill(&mut items);
     let header =
         Header { protocol, stamp: UnixMillis(1), lag_ms: None, seed: 1, instruction_limit: 0 };
-    let log_id = LogId { leader_id: Leader { term: 1, node_id: 1 }, index };
+    let log_id = LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index };
     let batch = Batch(batch::encode(header, [&items].into_iter()));
     Entry { log_id, payload: EntryPayload::Normal(batch) }
 }
@@ -220,7 +220,7 @@ fn increments(index: u64, term: u64, number: u64, ticket_term: u64) -> Entry {
     let items = items.with_ticket(Ticket { number, term: ticket_term });
     let header =
         Header { protocol: 1, stamp: UnixMillis(1), lag_ms: None, seed: 1, instruction_limit: 0 };
-    let log_id = LogId { leader_id: Leader { term, node_id: 1 }, index };
+    let log_id = LogId { leader_id: LeaderId { term, node_id: 1 }, index };
     let batch = Batch(batch::encode(header, [&items].into_iter()));
     Entry { log_id, payload: EntryPayload::Normal(batch) }
 }

@@ -6,7 +6,6 @@
 use std::fmt;
 
 use bytes::Bytes;
-use openraft::impls::leader_id_adv::LeaderId;
 use openraft::{EntryPayload, RaftTypeConfig};
 
 /// A member's id, assigned by the cluster and never reused.
@@ -15,21 +14,21 @@ pub type NodeId = u64;
 /// The id of a Raft group, never reused. Every node is a member of group 0.
 pub type GroupId = u32;
 /// A term and the node that leads it, or stands for it.
-pub type Leader = LeaderId<u64, NodeId>;
+pub type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>;
 /// The index of an entry, and the leader that has made it.
-pub type LogId = openraft::LogId<Leader>;
+pub type LogId = openraft::LogId<LeaderId>;
 /// Whom a member has voted for.
-pub type Vote = openraft::impls::Vote<Leader>;
+pub type Vote = openraft::impls::Vote<LeaderId>;
 /// What an entry holds.
 pub type Payload = EntryPayload<Batch, Membership>;
 /// An entry of the log.
-pub type Entry = openraft::impls::Entry<Leader, Payload>;
+pub type Entry = openraft::impls::Entry<LeaderId, Payload>;
 /// The voters and learners of a group.
 pub type Membership = openraft::Membership<NodeId, Member>;
 /// A membership, and the entry that names it.
-pub type StoredMembership = openraft::StoredMembership<Leader, Membership>;
+pub type StoredMembership = openraft::StoredMembership<LeaderId, Membership>;
 /// The last entry in a snapshot, and the membership then.
-pub type SnapshotMeta = openraft::SnapshotMeta<Leader, Membership>;
+pub type SnapshotMeta = openraft::SnapshotMeta<LeaderId, Membership>;
 
 /// The addresses of a member.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -69,7 +68,7 @@ pub trait Types:
         NodeId = NodeId,
         Node = Member,
         Term = u64,
-        LeaderId = Leader,
+        LeaderId = LeaderId,
         Vote = Vote,
         Membership = Membership,
         Payload = Payload,
@@ -84,7 +83,7 @@ impl<C> Types for C where
             NodeId = NodeId,
             Node = Member,
             Term = u64,
-            LeaderId = Leader,
+            LeaderId = LeaderId,
             Vote = Vote,
             Membership = Membership,
             Payload = Payload,

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use openraft::EntryPayload;
 
 use crate::types::{
-    Batch, Entry, Leader, LogId, Member, Membership, NodeId, StoredMembership, Vote,
+    Batch, Entry, LeaderId, LogId, Member, Membership, NodeId, StoredMembership, Vote,
 };
 
 /// Bytes that cannot be decoded. The text names the expected value.
@@ -160,13 +160,13 @@ pub fn put_u32(out: &mut Vec<u8>, n: u32) {
     out.extend_from_slice(&n.to_le_bytes());
 }
 
-fn put_leader(out: &mut Vec<u8>, leader: Leader) {
+fn put_leader(out: &mut Vec<u8>, leader: LeaderId) {
     put_u64(out, leader.term);
     put_u64(out, leader.node_id);
 }
 
-fn leader(from: &mut Reader<'_>) -> Result<Leader, Malformed> {
-    Ok(Leader { term: from.u64("term")?, node_id: from.u64("leader")? })
+fn leader(from: &mut Reader<'_>) -> Result<LeaderId, Malformed> {
+    Ok(LeaderId { term: from.u64("term")?, node_id: from.u64("leader")? })
 }
 
 /// Appends the id of an entry.
@@ -337,7 +337,7 @@ mod tests {
     use super::*;
 
     fn id(index: u64) -> LogId {
-        LogId { leader_id: Leader { term: 3, node_id: 2 }, index }
+        LogId { leader_id: LeaderId { term: 3, node_id: 2 }, index }
     }
 
     fn round_trip(entry: &Entry) {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use holdfast_cluster::RaftNode;
 use holdfast_cluster::entry::batch::Items;
-use holdfast_cluster::threads::run_long;
 use holdfast_config::settings::path;
 use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::handler::{CATEGORIES, Command};
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::runtime::threads::run_long;
 
 use super::config::proposed;
 use crate::acl::{Entry, Selector, file};

@@ -12,7 +12,7 @@ use holdfast_engine::slots::SLOTS;
 use holdfast_engine::{CommandError, Reply};
 
 use holdfast_cluster::membership::status::{MemberStatus, Status};
-use holdfast_cluster::transport::links::{Direction, open_links};
+use holdfast_raft::transport::links::{Direction, open_links};
 
 use super::cluster_groups::Shard;
 use super::cluster_keys::raft_of;

@@ -18,7 +18,7 @@ use crate::node::memory_limits::MemoryLimit;
 use crate::route::memory::members;
 use crate::route::waiting::Later;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, lazyfree, shared};
-use holdfast_cluster::threads::run_long;
+use holdfast_raft::runtime::threads::run_long;
 
 /// Where the client of a call connects from.
 pub(super) fn origin(call: &Call<'_>) -> Origin {

@@ -134,7 +134,7 @@ fn sleep(seconds: &[u8], in_transaction: bool) -> Answer {
     let duration = Duration::from_secs_f64(seconds);
     if in_transaction {
         // EXEC cannot wait, so it blocks its thread. Another thread takes over the other clients.
-        holdfast_cluster::threads::hold_thread(duration);
+        holdfast_raft::runtime::threads::hold_thread(duration);
         return Reply::Ok.into();
     }
     Answer::Wait(Waiting::Sleep(duration, Reply::Ok))

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use holdfast_cluster::groups::{Cluster, Route};
-use holdfast_cluster::types::GroupId;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::types::GroupId;
 
 use super::cluster_keys::slot_argument;
 use super::raft::{OPERATOR, groups_of, later, node_id, yes_no};

@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use holdfast_cluster::threads::run_long;
 use holdfast_engine::command::{Access, Args, Begin, Find, Flags, Group, KeySpec};
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::Effects;
@@ -17,6 +16,7 @@ use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::{Step, Watch};
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::runtime::threads::run_long;
 use holdfast_tls::Outgoing;
 
 use crate::context;

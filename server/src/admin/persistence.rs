@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_cluster::RaftNode;
-use holdfast_cluster::threads::run_long;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::context::Context;
 use holdfast_engine::handler::Command;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::runtime::threads::run_long;
 use holdfast_store::Job;
 use holdfast_store::journal::{Stage, Target};
 use holdfast_store::rdb::{Expired, ReadOptions};

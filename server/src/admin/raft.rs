@@ -12,7 +12,6 @@ use bytes::Bytes;
 use holdfast_cluster::groups::Cluster;
 use holdfast_cluster::membership::status::Status;
 use holdfast_cluster::ops::GROUPS_MAX;
-use holdfast_cluster::types::Member;
 use holdfast_cluster::{RaftNode, Refusal};
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
@@ -20,6 +19,7 @@ use holdfast_engine::handler::options::is;
 use holdfast_engine::slots::slot_of;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::types::Member;
 
 use crate::forming;
 use crate::node::Node;

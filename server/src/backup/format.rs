@@ -1,6 +1,6 @@
 //! What the server itself puts into a backup. Frozen.
 
-use holdfast_cluster::wire::{self, Malformed, Reader};
+use holdfast_raft::wire::{self, Malformed, Reader};
 
 /// What the records of a backup are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,9 +12,9 @@ use bytes::BytesMut;
 use holdfast_cluster::RaftNode;
 use holdfast_cluster::autopilot::Card;
 use holdfast_cluster::membership::addresses::is_loopback;
-use holdfast_cluster::transport::handshake::Secret;
-use holdfast_cluster::transport::socket::{Encryption, Mode};
 use holdfast_config::special::reason_of;
+use holdfast_raft::transport::handshake::Secret;
+use holdfast_raft::transport::socket::{Encryption, Mode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::node::Node;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::log::fit_cache_to;
 use holdfast_config::settings::Settings;
 use holdfast_engine::access;
 use holdfast_engine::limits::Limits;
+use holdfast_raft::log::fit_cache_to;
 
 use crate::node::Node;
 use crate::route::live::Live;

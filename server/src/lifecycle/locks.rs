@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_cluster::threads::run_long;
 use holdfast_config::settings::FsyncPolicy;
 use holdfast_engine::host::GrantKind;
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::lock;
+use holdfast_raft::runtime::threads::run_long;
 use holdfast_store::clock::{Clock, kept};
 use holdfast_store::journal::Policy as Sync;
 use holdfast_store::quarantine::{HOW_TO_END, HeldLocks, Policy, Recovery};

@@ -11,11 +11,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_cluster::entry::batch::Items;
-use holdfast_cluster::peers::identity::Identity;
 use holdfast_cluster::state::marks;
 use holdfast_config::directive::Directive;
 use holdfast_config::settings::Origin;
 use holdfast_config::words;
+use holdfast_raft::peers::identity::Identity;
 use holdfast_store::files;
 
 use super::raft::raft_dir;

@@ -10,12 +10,12 @@ use futures_util::future::join_all;
 use holdfast_cluster::RaftNode;
 use holdfast_cluster::groups::Cluster;
 use holdfast_cluster::listener::server;
-use holdfast_cluster::peers::identity::Identity;
 use holdfast_cluster::replica::node::{Options, StartError};
-use holdfast_cluster::transport::handshake::Secret;
-use holdfast_cluster::transport::socket::{Encryption, Mode};
 use holdfast_config::settings::TlsMode;
 use holdfast_config::{Config, Settings};
+use holdfast_raft::peers::identity::Identity;
+use holdfast_raft::transport::handshake::Secret;
+use holdfast_raft::transport::socket::{Encryption, Mode};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 

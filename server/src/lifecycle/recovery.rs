@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use holdfast_cluster::membership::disaster::{self, TOKEN_GAP};
-use holdfast_cluster::peers::identity::Identity;
 use holdfast_cluster::state::marks;
 use holdfast_config::Config;
 use holdfast_engine::keyspace::locks::TOKEN_MAX;
 use holdfast_engine::time::UnixMillis;
+use holdfast_raft::peers::identity::Identity;
 use holdfast_store::claim::{Claims, lock_inner};
 use holdfast_store::rdb::{self, Expired, Loaded, ReadOptions};
 use holdfast_store::save::{Checksum, SnapshotPath};

@@ -9,10 +9,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_cluster::replica::on_command::Paused;
-use holdfast_cluster::threads::run_long;
 use holdfast_engine::CommandError;
 use holdfast_engine::context::Context;
 use holdfast_engine::keyspace::Keyspace;
+use holdfast_raft::runtime::threads::run_long;
 use holdfast_store::files;
 use holdfast_store::journal::OnFailure;
 use holdfast_store::rdb::Written;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use holdfast_cluster::transport::links::traffic;
 use holdfast_commands::hash::expire::HSWEEP;
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::Effects;
 use holdfast_engine::time::UnixMillis;
+use holdfast_raft::transport::links::traffic;
 use holdfast_store::durations::Durations;
 use tokio::runtime::Handle;
 use tokio::time::Instant;

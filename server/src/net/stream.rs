@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Buf, BufMut, BytesMut};
-use holdfast_cluster::threads::SHORT_COPY_MAX;
+use holdfast_raft::runtime::threads::SHORT_COPY_MAX;
 use holdfast_tls::common_name;
 use holdfast_tls::tokio_rustls::server::TlsStream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};

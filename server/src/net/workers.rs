@@ -11,8 +11,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Waker;
 use std::time::Duration;
 
-use holdfast_cluster::threads;
 use holdfast_engine::keyspace::stalls;
+use holdfast_raft::runtime::{liveness, threads};
 use holdfast_store::journal::Relay;
 use tokio::runtime::{Builder, Handle, Runtime};
 
@@ -75,7 +75,7 @@ impl Runtimes {
         let used = Arc::new(AtomicUsize::new(1));
         if together {
             let workers = runtime(count).build()?;
-            threads::start_liveness(workers.handle().clone())?;
+            liveness::start(workers.handle().clone())?;
             return Ok(Self { all: vec![workers], used });
         }
         let all = (0..count.max(1)).map(|_| runtime(1).build()).collect::<io::Result<_>>()?;

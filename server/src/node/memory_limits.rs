@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
-use holdfast_cluster::types::NodeId;
 use holdfast_config::Settings;
 use holdfast_config::settings::EvictionPolicy;
+use holdfast_raft::types::NodeId;
 use parking_lot::Mutex;
 
 /// The limit of a member that has stopped, or was removed, ends after this time.

@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use holdfast_cluster::threads::LongWork;
 use holdfast_config::Settings;
 use holdfast_config::settings::BusyScope;
 use holdfast_engine::CommandError;
 use holdfast_engine::command::Args;
 use holdfast_engine::host::{RunningFunction, ScriptKind, ScriptProgress};
+use holdfast_raft::runtime::threads::LongWork;
 
 /// A script that has been running for some time.
 #[derive(Debug)]

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use holdfast_cluster::types::NodeId;
 use holdfast_config::Settings;
+use holdfast_raft::types::NodeId;
 use parking_lot::Mutex;
 
 /// The ports of a member that the log does not contain. 0 stands for none, or unknown.

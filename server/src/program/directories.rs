@@ -1,7 +1,7 @@
 //! Enters, checks and locks the directories of a server before anything is read from them.
 
-use holdfast_cluster::peers::identity::Identity;
 use holdfast_config::Settings;
+use holdfast_raft::peers::identity::Identity;
 use holdfast_store::claim::Claims;
 use holdfast_store::quarantine::Quarantine;
 

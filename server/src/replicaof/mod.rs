@@ -22,7 +22,7 @@ mod wire;
 
 use std::sync::Arc;
 
-use holdfast_cluster::threads::run_long;
+use holdfast_raft::runtime::threads::run_long;
 
 use crate::node::Node;
 use crate::node::source::Address;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use holdfast_cluster::groups::Cluster;
 use holdfast_cluster::remote::{Request, Response};
-use holdfast_cluster::types::NodeId;
 use holdfast_engine::Reply;
+use holdfast_raft::types::NodeId;
 use tokio::time::{sleep, timeout};
 
 use super::peers::{SUBSCRIBERS, patience};

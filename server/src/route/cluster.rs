@@ -8,7 +8,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use holdfast_cluster::RaftNode;
 use holdfast_cluster::entry::batch::{Items, Seen, Sender, Tag};
-use holdfast_cluster::peers::versions::TRACKED_READS_SINCE;
 use holdfast_cluster::remote::Publication;
 use holdfast_commands::lock::acquire::patience;
 use holdfast_commands::would_wait;
@@ -19,6 +18,7 @@ use holdfast_engine::script::Sha;
 use holdfast_engine::slots::slot_of;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::peers::versions::TRACKED_READS_SINCE;
 
 use super::admit::IS_LOADING;
 use super::exec::scripts::{is_flush, manages_cache};

@@ -12,7 +12,6 @@ use holdfast_cluster::entry::batch::{Decoder, Items, Proposal, Seen};
 use holdfast_cluster::entry::tickets::Ticket;
 use holdfast_cluster::remote::turns::Turns;
 use holdfast_cluster::remote::{Listeners, Park, Publication, Request, Response};
-use holdfast_cluster::threads::run_copy;
 use holdfast_cluster::{Outcome, RaftNode, Refusal};
 use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::effects::Audience;
@@ -21,6 +20,7 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::glob::Glob;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::runtime::threads::run_copy;
 use smallvec::SmallVec;
 use tokio::sync::{mpsc, oneshot};
 
@@ -80,7 +80,7 @@ pub async fn serve(node: &Arc<Node>, request: Request) -> Response {
     }
 }
 
-fn malformed(error: &holdfast_cluster::wire::Malformed) -> Response {
+fn malformed(error: &holdfast_raft::wire::Malformed) -> Response {
     tracing::warn!("cannot parse a request forwarded by another member: {error}");
     Response::Refused(Refusal::Failed(format!("the leader cannot read the request: {error}")))
 }

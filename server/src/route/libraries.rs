@@ -3,7 +3,6 @@
 //! Libraries change with all keys locked, and with several groups every replica of every group runs their
 //! code. Code that fails, above all endless code, should cost none of that.
 
-use holdfast_cluster::threads::run_long;
 use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::{Effects, EventClass};
@@ -12,6 +11,7 @@ use holdfast_engine::host::Alone;
 use holdfast_engine::script::REGISTRATION_FAILED;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::runtime::threads::run_long;
 
 use crate::context;
 use crate::node::Node;

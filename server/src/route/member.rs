@@ -15,7 +15,6 @@ use holdfast_cluster::remote::turns::Turns;
 use holdfast_cluster::remote::{Park, Publication, Request, Response};
 use holdfast_cluster::state::operations::Autopilot;
 use holdfast_cluster::state::surroundings::Changes;
-use holdfast_cluster::threads::hold_thread;
 use holdfast_cluster::{RaftNode, Surroundings, TrackedClient};
 use holdfast_commands::hash::expire::HSWEEP;
 use holdfast_engine::effects::{Audience, Effects, EventClass, Notice};
@@ -25,6 +24,7 @@ use holdfast_engine::host::{CallEnd, Host};
 use holdfast_engine::keyspace::Candidate;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::{CommandError, CommandResult};
+use holdfast_raft::runtime::threads::hold_thread;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 

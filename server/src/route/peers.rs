@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use holdfast_cluster::RaftNode;
 use holdfast_cluster::remote::{Request, Response};
-use holdfast_cluster::types::NodeId;
 use holdfast_engine::Reply;
+use holdfast_raft::types::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::memory::members;

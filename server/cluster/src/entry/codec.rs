@@ -12,7 +12,7 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Replies;
 use holdfast_raft::peers::vitals::{Mark, Reading, Vitals};
-use holdfast_raft::types::{Leader, LogId};
+use holdfast_raft::types::{LeaderId, LogId};
 use holdfast_raft::wire::{self, Malformed, Reader};
 use smallvec::SmallVec;
 
@@ -96,7 +96,7 @@ wire_numbers!(u8 by u8, u16 by u16, u32 by u32, u64 by u64, i64 by u64);
 wire_struct!(DbIndex: 0);
 wire_struct!(UnixMillis: 0);
 wire_struct!(SlotRange: first, end);
-wire_struct!(Leader: term, node_id);
+wire_struct!(LeaderId: term, node_id);
 wire_struct!(LogId: leader_id, index);
 wire_struct!(Loan: db, key, record);
 wire_struct!(Replies: replies, hits, misses);
@@ -226,7 +226,7 @@ mod tests {
             remembered: Some(Mark { run: 3, frame: 4 }),
             is_in_doubt: true,
             wall_ms: 5,
-            clock: Some(Reading { leader: Leader { term: 6, node_id: 7 }, unix_us: 8 }),
+            clock: Some(Reading { leader: LeaderId { term: 6, node_id: 7 }, unix_us: 8 }),
             sync_us: 9,
             unreached: [10].into(),
             next_index: 11,

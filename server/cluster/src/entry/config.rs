@@ -1,6 +1,6 @@
 //! The types with which a cluster runs openraft.
 
-use holdfast_raft::types::{Batch, Entry, Leader, Member, Membership, NodeId, Payload, Vote};
+use holdfast_raft::types::{Batch, Entry, LeaderId, Member, Membership, NodeId, Payload, Vote};
 use openraft::impls::{BoxedErrorSource, InlineBatch, OneshotResponder};
 use openraft::{ChangeMembers, OptionalSend, RaftTypeConfig};
 
@@ -16,7 +16,7 @@ impl RaftTypeConfig for TypeConfig {
     type NodeId = NodeId;
     type Node = Member;
     type Term = u64;
-    type LeaderId = Leader;
+    type LeaderId = LeaderId;
     type Vote = Vote;
     type Membership = Membership;
     type MembershipEdit = ChangeMembers<NodeId, Member>;

@@ -20,7 +20,7 @@ use holdfast_raft::transport::frame::Connection;
 use holdfast_raft::transport::handshake::{Hello, Purpose};
 use holdfast_raft::transport::message as msg;
 use holdfast_raft::transport::trunks::Traffic;
-use holdfast_raft::types::{GroupId, Leader, NodeId};
+use holdfast_raft::types::{GroupId, LeaderId, NodeId};
 use holdfast_raft::wire::Reader;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
@@ -95,7 +95,7 @@ impl Cluster {
             let (now, replicas) = (Instant::now(), locked(&self.replicas));
             for (nth, (group, term)) in terms.into_iter().enumerate() {
                 let Some(raft) = replicas.get(&group) else { continue };
-                let leader = Leader { term, node_id: from };
+                let leader = LeaderId { term, node_id: from };
                 raft.pulses.note_pulse(leader, now);
                 raft.contacts().note_leader();
                 if let Some(&unix_us) = clocks.get(nth).filter(|unix_us| **unix_us != 0) {
@@ -117,7 +117,7 @@ fn add_to_pulses(
     now: Instant,
 ) -> bool {
     let seen = running.metrics.borrow_watched();
-    let leader = Leader { term: seen.current_term, node_id: running.id };
+    let leader = LeaderId { term: seen.current_term, node_id: running.id };
     let is_given_up = raft.pulses.handed_over(leader.term).is_some();
     if seen.current_leader != Some(running.id) || !raft.has_quorum() || is_given_up {
         return false;

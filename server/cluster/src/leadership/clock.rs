@@ -7,7 +7,7 @@ use std::time::Duration;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::versions::PROBES_SINCE;
 use holdfast_raft::peers::vitals::Reading;
-use holdfast_raft::types::{Batch, Leader, NodeId};
+use holdfast_raft::types::{Batch, LeaderId, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -163,7 +163,7 @@ impl RaftNode {
         if let Ok(Response::ReadAt(_, now)) = asked.await
             && is_old()
         {
-            let leader = Leader { term: known.term, node_id };
+            let leader = LeaderId { term: known.term, node_id };
             self.note_hearsay(Some(Reading { leader, unix_us: now.0.saturating_mul(1000) }));
         }
     }
@@ -172,7 +172,7 @@ impl RaftNode {
     ///
     /// Invariant: this comes after the entries of all earlier leaders are applied. One of those may
     /// have had a clock that was behind this replica's, and may have granted a lock by it.
-    async fn take_over_clock(&self, running: &Running, leader: Leader) {
+    async fn take_over_clock(&self, running: &Running, leader: LeaderId) {
         let (applied, clock) = (&self.applied, &self.applied.clock);
         while applied.last_leader() < Some(leader) {
             clock.set_role(if running.is_held() { Role::Held } else { Role::Prepares });
@@ -255,7 +255,7 @@ pub(crate) async fn run(node: Arc<RaftNode>) {
     let mut changes = node.follow_leader();
     loop {
         changes.mark_unchanged();
-        let leader = Leader { term: node.term(), node_id: running.id };
+        let leader = LeaderId { term: node.term(), node_id: running.id };
         let is_current = running.metrics.borrow_watched().current_term == leader.term;
         let work = async {
             if !node.leads() || !is_current {

@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use holdfast_raft::runtime::tasks::random;
 use holdfast_raft::transport::message as msg;
-use holdfast_raft::types::{Leader, LogId, Membership, NodeId, Vote};
+use holdfast_raft::types::{LeaderId, LogId, Membership, NodeId, Vote};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{VoteRequest, VoteResponse};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
@@ -46,20 +46,20 @@ fn has_majority(members: &Membership, ids: &BTreeSet<NodeId>) -> bool {
 
 impl Running {
     /// The leader or candidate that this replica has last voted for.
-    pub(crate) fn voted_for(&self) -> Leader {
-        self.log.end().0.map_or(Leader { term: 0, node_id: NOBODY }, |vote| vote.leader_id)
+    pub(crate) fn voted_for(&self) -> LeaderId {
+        self.log.end().0.map_or(LeaderId { term: 0, node_id: NOBODY }, |vote| vote.leader_id)
     }
 
     /// Makes this replica refuse all leaders before `leader`, as if it had voted for that one. A leader
     /// steps down by this.
-    pub(crate) async fn raise_vote(&self, leader: Leader) {
+    pub(crate) async fn raise_vote(&self, leader: LeaderId) {
         if leader <= self.voted_for() {
             return;
         }
         // openraft would take a vote for this node as its candidacy.
         let own = leader.node_id == self.id;
         let leader_id =
-            if own { Leader { term: leader.term + 1, node_id: NOBODY } } else { leader };
+            if own { LeaderId { term: leader.term + 1, node_id: NOBODY } } else { leader };
         let last = LogId { leader_id, index: u64::MAX };
         let request = VoteRequest::new(Vote { leader_id, committed: false }, Some(last));
         // Fails only if Raft has stopped.
@@ -85,7 +85,7 @@ impl Running {
 
     /// Ends this node's leadership of `term`. openraft has no call for it.
     pub(crate) async fn step_down(&self, term: u64) {
-        self.raise_vote(Leader { term: term + 1, node_id: NOBODY }).await;
+        self.raise_vote(LeaderId { term: term + 1, node_id: NOBODY }).await;
     }
 }
 

@@ -15,7 +15,7 @@ use holdfast_engine::effects::Notice;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_raft::log::LogStore;
 use holdfast_raft::runtime::tasks;
-use holdfast_raft::types::Leader;
+use holdfast_raft::types::LeaderId;
 use openraft::EntryPayload;
 use tokio::time::{Instant, sleep};
 
@@ -42,7 +42,7 @@ impl StateMachine {
 
     /// Ends a tenure, if there is one, before an entry of `next` is applied, or a snapshot for `None`.
     /// Returns whether the data has changes that the log lacks.
-    pub(super) async fn end_tenure(&mut self, next: Option<Leader>) -> bool {
+    pub(super) async fn end_tenure(&mut self, next: Option<LeaderId>) -> bool {
         let Some(tenure) = self.applied.gate.come_to(next) else { return false };
         tenure.close();
         // A script ends at its next look at the tenure.

@@ -9,7 +9,7 @@ use holdfast_engine::context::Context;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::runtime::threads::LongWork;
 use holdfast_raft::snapshot::SnapshotFile;
-use holdfast_raft::types::{Leader, LogId, Membership, SnapshotMeta, StoredMembership, Types};
+use holdfast_raft::types::{LeaderId, LogId, Membership, SnapshotMeta, StoredMembership, Types};
 use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend};
 
@@ -159,7 +159,7 @@ impl<C: Types<R = Vec<Outcome>>> RaftStateMachine<C> for StateMachine {
 
     async fn get_current_snapshot(
         &mut self,
-    ) -> io::Result<Option<Snapshot<Leader, Membership, SnapshotFile>>> {
+    ) -> io::Result<Option<Snapshot<LeaderId, Membership, SnapshotFile>>> {
         let first = self.first_snapshot.clone();
         let first = first.map(|(meta, snapshot)| Snapshot { meta, snapshot });
         Ok(self.snapshots.current()?.or(first))

@@ -8,7 +8,7 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_raft::sim::TempDir;
-use holdfast_raft::types::{Batch, Entry, Leader, LogId};
+use holdfast_raft::types::{Batch, Entry, LeaderId, LogId};
 use openraft::EntryPayload;
 
 use super::StateMachine;
@@ -55,7 +55,7 @@ impl Group {
             instruction_limit: self.instruction_limit,
         };
         let log_id = LogId {
-            leader_id: Leader { term: 1, node_id: 1 },
+            leader_id: LeaderId { term: 1, node_id: 1 },
             index: self.machine.applied.next_index(),
         };
         let payload = EntryPayload::Normal(Batch(batch::encode(header, [items].into_iter())));
@@ -173,7 +173,7 @@ fn a_damaged_record_or_one_of_an_unknown_kind_is_named_and_not_skipped() {
         let mark = Mark { term: 1, first: 0, floor: UnixMillis(1), count: 1 };
         let bytes =
             batch::encode_with(Header::at(UnixMillis(1)), Some((mark, &[record])), [].iter());
-        let log_id = LogId { leader_id: Leader { term: 1, node_id: 1 }, index: 0 };
+        let log_id = LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index: 0 };
         let entry = Entry { log_id, payload: EntryPayload::Normal(Batch(bytes)) };
         let error = group.machine.apply_entry(entry, false).expect_err("an error").to_string();
         assert!(error.contains("record 1 in entry 0") && error.contains(why), "{error}");

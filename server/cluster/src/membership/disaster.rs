@@ -15,7 +15,7 @@ use holdfast_engine::time::UnixMillis;
 use holdfast_raft::log::LogStore;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::peers::versions::OURS;
-use holdfast_raft::types::{Batch, Entry, Leader, LogId, Member, Membership, NodeId, Vote};
+use holdfast_raft::types::{Batch, Entry, LeaderId, LogId, Member, Membership, NodeId, Vote};
 use openraft::EntryPayload;
 
 use crate::entry::batch::{self, Header, Items};
@@ -82,7 +82,7 @@ pub fn force_new_cluster(dir: &Path) -> Result<Forced, StartError> {
     // nobody else knows and still looks for its old majority, so it serves nothing.
     identity.save(dir)?;
     let term = vote.map_or(0, |vote| vote.leader_id.term).max(last.leader_id.term) + 1;
-    let leader_id = Leader { term, node_id: identity.id };
+    let leader_id = LeaderId { term, node_id: identity.id };
     let members = BTreeMap::from([(identity.id, identity.member_then())]);
     let entries =
         entries(leader_id, last.index, ([identity.id].into(), members), Items::default())?;
@@ -92,7 +92,7 @@ pub fn force_new_cluster(dir: &Path) -> Result<Forced, StartError> {
 
 /// The entries that follow the one at `last`: these proposals with a gap in the tokens, then these voters.
 pub(crate) fn entries(
-    leader_id: Leader,
+    leader_id: LeaderId,
     last: u64,
     (voters, members): (BTreeSet<NodeId>, BTreeMap<NodeId, Member>),
     mut items: Items,
@@ -133,7 +133,7 @@ mod tests {
     fn a_survivor_becomes_the_only_member_of_a_new_cluster() {
         let dir = holdfast_raft::sim::TempDir::new();
         let before = survivor(dir.path());
-        let leader_id = Leader { term: 4, node_id: 1 };
+        let leader_id = LeaderId { term: 4, node_id: 1 };
         let at = |index| LogId { leader_id, index };
         let blank = |index| Entry { log_id: at(index), payload: EntryPayload::Blank };
         let log = LogStore::open(&dir.path().join("log")).expect("a log");
@@ -147,7 +147,7 @@ mod tests {
         assert_ne!(after.cluster, 7);
         let log = LogStore::open(&dir.path().join("log")).expect("the log");
         let (vote, last) = log.end();
-        let leader_id = Leader { term: 5, node_id: 2 };
+        let leader_id = LeaderId { term: 5, node_id: 2 };
         assert_eq!(vote, Some(Vote { leader_id, committed: true }));
         assert_eq!(last, Some(LogId { leader_id, index: 6 }));
         let entries = log.read(6, 7).expect("the last entry");

@@ -8,7 +8,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use holdfast_raft::types::{GroupId, Leader, LogId, NodeId, Vote};
+use holdfast_raft::types::{GroupId, LeaderId, LogId, NodeId, Vote};
 use openraft::raft::AppendEntriesRequest;
 
 use super::operate::{Done, text_of};
@@ -98,7 +98,7 @@ impl Cluster {
         }
         let term = running.voted_for().term;
         running.step_down(term).await;
-        let leader_id = Leader { term: (term / ERA_TERMS + 1) * ERA_TERMS, node_id: 0 };
+        let leader_id = LeaderId { term: (term / ERA_TERMS + 1) * ERA_TERMS, node_id: 0 };
         let last = running.log.end().1.ok_or_else(|| failed(&"its log is empty"))?;
         let mut members = self.nodes();
         members

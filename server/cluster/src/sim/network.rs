@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_raft::snapshot::SnapshotFile;
-use holdfast_raft::types::{Leader, Member, Membership, NodeId, Vote};
+use holdfast_raft::types::{LeaderId, Member, Membership, NodeId, Vote};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
@@ -20,7 +20,7 @@ use super::world::{SimRaft, World};
 use crate::entry::config::TypeConfig;
 
 type RpcError = RPCError<TypeConfig>;
-type Snapshot = openraft::storage::Snapshot<Leader, Membership, SnapshotFile>;
+type Snapshot = openraft::storage::Snapshot<LeaderId, Membership, SnapshotFile>;
 
 /// Creates the links of one node.
 pub(super) struct SimNetwork {

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::versions::{OURS, RECORDS_SINCE};
-use holdfast_raft::types::{Leader, LogId, StoredMembership};
+use holdfast_raft::types::{LeaderId, LogId, StoredMembership};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
@@ -219,7 +219,7 @@ impl Applied {
     }
 
     /// The leader that has made the last applied entry.
-    pub(crate) fn last_leader(&self) -> Option<Leader> {
+    pub(crate) fn last_leader(&self) -> Option<LeaderId> {
         locked(&self.position).last.map(|last| last.leader_id)
     }
 
@@ -329,7 +329,7 @@ mod tests {
     use super::*;
 
     fn apply(applied: &Applied, index: u64) {
-        let leader_id = holdfast_raft::types::Leader { term: 1, node_id: 1 };
+        let leader_id = holdfast_raft::types::LeaderId { term: 1, node_id: 1 };
         applied.move_on(0, |position| position.last = Some(LogId { leader_id, index }));
     }
 

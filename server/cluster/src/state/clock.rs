@@ -12,7 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::vitals::Reading;
-use holdfast_raft::types::Leader;
+use holdfast_raft::types::LeaderId;
 use tokio::sync::watch;
 
 /// A leader's clock slews by at most 1/2000, that is 500 ppm, as NTP does.
@@ -46,7 +46,7 @@ struct State {
     unix_us: i64,
     read_us: u64,
     /// Whose clock this is, or follows.
-    leader: Option<Leader>,
+    leader: Option<LeaderId>,
     /// The last reading of that leader. Without one, the time is only known from entries, which may
     /// be old.
     heard_us: Option<i64>,
@@ -78,7 +78,7 @@ impl State {
         }
     }
 
-    fn follow(&mut self, leader: Leader, unix_us: i64) {
+    fn follow(&mut self, leader: LeaderId, unix_us: i64) {
         let is_doubted = self.is_doubted || self.unix_us.saturating_sub(unix_us) > DOUBTED_FROM_US;
         let has_run = self.has_run || self.heard_us.is_some();
         let (read_us, wall_us) = (self.read_us, self.wall_us);
@@ -129,7 +129,7 @@ impl Clock {
     }
 
     /// Notes the log's time after an entry of `leader`.
-    pub(crate) fn note_entry(&self, leader: Leader, now: UnixMillis, monotonic_us: u64) {
+    pub(crate) fn note_entry(&self, leader: LeaderId, now: UnixMillis, monotonic_us: u64) {
         let (mut state, unix_us) = (self.at(monotonic_us), now.0.saturating_mul(1000));
         if Some(leader) > state.leader || Some(leader) == state.leader && state.heard_us.is_none() {
             state.follow(leader, unix_us);
@@ -166,7 +166,7 @@ impl Clock {
     }
 
     /// Makes this the clock of a new leader, and sets it forward to `least`.
-    pub(crate) fn take_over(&self, leader: Leader, least: UnixMillis, monotonic_us: u64) {
+    pub(crate) fn take_over(&self, leader: LeaderId, least: UnixMillis, monotonic_us: u64) {
         let mut state = self.at(monotonic_us);
         if Some(leader) < state.leader {
             return;
@@ -226,8 +226,8 @@ mod tests {
 
     const SECOND_US: u64 = 1_000_000;
 
-    fn leader(term: u64) -> Leader {
-        Leader { term, node_id: 1 }
+    fn leader(term: u64) -> LeaderId {
+        LeaderId { term, node_id: 1 }
     }
 
     fn reading(term: u64, unix_s: i64) -> Reading {

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_raft::log::LogNumber;
-use holdfast_raft::types::{GroupId, Leader, LogId};
+use holdfast_raft::types::{GroupId, LeaderId, LogId};
 use holdfast_store::files;
 use tokio::sync::watch;
 
@@ -25,7 +25,8 @@ const NAME: &str = "groups";
 
 /// The entry that the first snapshot of a new group stands for. No log contains it, so a member
 /// that has missed the split gets a snapshot.
-pub(crate) const FIRST_ENTRY: LogId = LogId { leader_id: Leader { term: 1, node_id: 0 }, index: 1 };
+pub(crate) const FIRST_ENTRY: LogId =
+    LogId { leader_id: LeaderId { term: 1, node_id: 0 }, index: 1 };
 
 /// Whether the node whose Raft files are in `dir` has known several groups.
 pub(crate) fn has_groups(dir: &Path) -> bool {

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use holdfast_raft::types::Leader;
+use holdfast_raft::types::LeaderId;
 use tokio::sync::{Notify, OwnedRwLockWriteGuard, RwLock};
 
 use super::brake::Brake;
@@ -19,7 +19,7 @@ use crate::entry::tickets::Ticket;
 struct State {
     tenure: Option<Arc<Tenure>>,
     /// The leader of the entry that the state machine is at; `None` while it replaces the data.
-    applies: Option<Leader>,
+    applies: Option<LeaderId>,
     /// The tickets that other members have given up, as term and number.
     revoked: BTreeSet<(u64, u64)>,
     /// The tickets of batches that wait for their shards.
@@ -104,7 +104,7 @@ impl Gate {
     }
 
     /// Notes whose entry the state machine comes to. Returns the tenure if that ends it.
-    pub(crate) fn come_to(&self, leader: Option<Leader>) -> Option<Arc<Tenure>> {
+    pub(crate) fn come_to(&self, leader: Option<LeaderId>) -> Option<Arc<Tenure>> {
         let mut state = self.state();
         state.applies = leader;
         state.tenure.clone().filter(|tenure| Some(tenure.leader) != leader)

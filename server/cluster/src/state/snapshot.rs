@@ -20,7 +20,7 @@ use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::runtime::threads::close_deleted;
 use holdfast_raft::snapshot::{SnapshotFile, bad, verify};
-use holdfast_raft::types::{Leader, LogId, Membership, SnapshotMeta, Types};
+use holdfast_raft::types::{LeaderId, LogId, Membership, SnapshotMeta, Types};
 use holdfast_raft::wire::{self, Malformed, Reader};
 use holdfast_store::durations::Durations;
 use holdfast_store::files::{self, InSteps};
@@ -485,7 +485,9 @@ impl Store {
     }
 
     /// The current snapshot.
-    pub(crate) fn current(&self) -> io::Result<Option<Snapshot<Leader, Membership, SnapshotFile>>> {
+    pub(crate) fn current(
+        &self,
+    ) -> io::Result<Option<Snapshot<LeaderId, Membership, SnapshotFile>>> {
         let Some((file, path)) = self.open_newest()? else { return Ok(None) };
         let (_, position) = read_head(&mut BufReader::new(&file), &path)?;
         let snapshot = SnapshotFile { path, len: file.metadata()?.len() };
@@ -496,7 +498,7 @@ impl Store {
 impl<C: Types> RaftSnapshotBuilder<C> for Builder {
     type SnapshotData = SnapshotFile;
 
-    async fn build_snapshot(&mut self) -> io::Result<Snapshot<Leader, Membership, SnapshotFile>> {
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot<LeaderId, Membership, SnapshotFile>> {
         let part = self.store.part(BUILT);
         if let Some(written) = self.written.take() {
             match self.build(written).await {

@@ -12,7 +12,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use holdfast_alloc::buffers::{Buffer, Charge};
 use holdfast_engine::effects::Notice;
 use holdfast_engine::time::UnixMillis;
-use holdfast_raft::types::Leader;
+use holdfast_raft::types::LeaderId;
 use tokio::sync::watch;
 
 use crate::entry::record::{Mark, Tracked};
@@ -106,7 +106,7 @@ struct Outbox {
 
 /// One leader's run of commands ahead of its log, within one term.
 pub(crate) struct Tenure {
-    pub(crate) leader: Leader,
+    pub(crate) leader: LeaderId,
     now_ms: AtomicI64,
     sequence: AtomicU64,
     /// The number of the last record.
@@ -124,7 +124,7 @@ pub(crate) struct Tenure {
 
 impl Tenure {
     /// Begins on data that has this many records, this sequence number and this time.
-    pub(crate) fn new(leader: Leader, (records, sequence): (u64, u64), now: UnixMillis) -> Self {
+    pub(crate) fn new(leader: LeaderId, (records, sequence): (u64, u64), now: UnixMillis) -> Self {
         Self {
             leader,
             now_ms: AtomicI64::new(now.0),
@@ -344,7 +344,7 @@ mod tests {
     const ALL: Size = Size { count: usize::MAX, len: usize::MAX };
 
     fn tenure() -> Tenure {
-        Tenure::new(Leader { term: 2, node_id: 1 }, (10, 0), UnixMillis(100))
+        Tenure::new(LeaderId { term: 2, node_id: 1 }, (10, 0), UnixMillis(100))
     }
 
     #[test]

@@ -9,10 +9,10 @@ use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 use super::{LogError, LogStore};
 use crate::sim::TempDir;
 use crate::types::TypeConfig;
-use crate::types::{Batch, Entry, Leader, LogId, Vote};
+use crate::types::{Batch, Entry, LeaderId, LogId, Vote};
 
 fn id(term: u64, index: u64) -> LogId {
-    LogId { leader_id: Leader { term, node_id: 1 }, index }
+    LogId { leader_id: LeaderId { term, node_id: 1 }, index }
 }
 
 fn entry(index: u64, len: usize) -> Entry {
@@ -39,7 +39,7 @@ fn settle(log: LogStore) {
 async fn what_was_written_is_there_after_a_restart() {
     let dir = TempDir::new();
     let mut log = LogStore::open(dir.path()).expect("opens");
-    let vote = Vote { leader_id: Leader { term: 5, node_id: 3 }, committed: true };
+    let vote = Vote { leader_id: LeaderId { term: 5, node_id: 3 }, committed: true };
     RaftLogStorage::<TypeConfig>::save_vote(&mut log, &vote).await.expect("saved");
     append(&mut log, (0..10).map(|at| entry(at, 10)).collect()).await;
     RaftLogStorage::<TypeConfig>::truncate_after(&mut log, Some(id(1, 7)))

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::types::Leader;
+use crate::types::LeaderId;
 
 /// A group rests once nothing was asked of it for this long.
 const BUSY_FOR: Duration = Duration::from_secs(3);
@@ -19,7 +19,7 @@ pub const RESTING_HEARTBEAT: Duration = Duration::from_millis(500);
 struct State {
     used: Option<Instant>,
     /// The latest leader, and when its last pulse has named the group.
-    pulse: Option<(Leader, Instant)>,
+    pulse: Option<(LeaderId, Instant)>,
     /// When this replica last voted, and in how many elections since the last pulse.
     ballots: Option<(Instant, u32)>,
     /// The term in which this node has begun to hand over its leadership, and when.
@@ -62,7 +62,7 @@ impl Pulses {
     }
 
     /// Notes that a leader says that a majority follows it.
-    pub fn note_pulse(&self, leader: Leader, now: Instant) {
+    pub fn note_pulse(&self, leader: LeaderId, now: Instant) {
         let mut state = self.state();
         let known = state.pulse.map(|(known, _)| known);
         if known <= Some(leader) {
@@ -75,7 +75,7 @@ impl Pulses {
     }
 
     /// The latest leader that has sent a pulse, and when it last did.
-    pub fn last(&self) -> Option<(Leader, Instant)> {
+    pub fn last(&self) -> Option<(LeaderId, Instant)> {
         self.state().pulse
     }
 

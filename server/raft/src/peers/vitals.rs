@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::types::{Leader, NodeId};
+use crate::types::{LeaderId, NodeId};
 
 /// How much a process had synced of its Raft log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -50,7 +50,7 @@ pub struct Vitals {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Reading {
     /// Whose clock it is.
-    pub leader: Leader,
+    pub leader: LeaderId,
     /// The time.
     pub unix_us: i64,
 }

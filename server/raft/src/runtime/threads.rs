@@ -5,8 +5,6 @@ use std::borrow::Borrow;
 use std::fs::File;
 use std::time::Duration;
 
-pub use super::liveness::start as start_liveness;
-
 /// Copying this many bytes takes less time than handing tasks over to another thread. A task that
 /// moves more through a socket lets other tasks run after each part of this length, because the
 /// heartbeats of a member may share its thread.

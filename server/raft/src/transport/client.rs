@@ -24,7 +24,7 @@ use super::peer::{Network, Peer, broken, unexpected, unreachable};
 use super::trunks::Traffic;
 use crate::snapshot::SnapshotFile;
 use crate::types::Types;
-use crate::types::{Leader, Member, Membership, NodeId, Vote};
+use crate::types::{LeaderId, Member, Membership, NodeId, Vote};
 use crate::wire;
 
 /// A snapshot is sent in parts of this many bytes.
@@ -36,7 +36,7 @@ const TURN_PATIENCE: Duration = Duration::from_millis(500);
 /// Timeout for the other member to install a snapshot.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
-type Snapshot = openraft::storage::Snapshot<Leader, Membership, SnapshotFile>;
+type Snapshot = openraft::storage::Snapshot<LeaderId, Membership, SnapshotFile>;
 
 impl<C: Types> RaftNetworkFactory<C> for Network {
     type Network = Peer;

@@ -13,7 +13,7 @@ use openraft::raft::{
 use super::frame::FrameWriter;
 use crate::peers::vitals::Reading;
 use crate::types::Types;
-use crate::types::{Leader, LogId, SnapshotMeta, Vote};
+use crate::types::{LeaderId, LogId, SnapshotMeta, Vote};
 use crate::wire::{self, Malformed, Reader};
 
 /// Kinds of frames.
@@ -207,7 +207,7 @@ pub fn pre_voted<C: Types>(bytes: &[u8]) -> Result<(VoteResponse<C>, Option<Read
     let granted = from.u8("voted")? == 1;
     let response = VoteResponse::new(vote, wire::option(&mut from, wire::log_id)?, granted);
     let reading = |from: &mut Reader<'_>| {
-        let leader = Leader { term: from.u64("clock")?, node_id: from.u64("clock")? };
+        let leader = LeaderId { term: from.u64("clock")?, node_id: from.u64("clock")? };
         Ok(Reading { leader, unix_us: from.u64("clock")? as i64 })
     };
     Ok((response, if from.is_empty() { None } else { wire::option(&mut from, reading)? }))
@@ -299,16 +299,16 @@ pub fn announcement(bytes: &[u8]) -> Result<Announcement, Malformed> {
 mod tests {
     use super::*;
     use crate::types::TypeConfig;
-    use crate::types::{Entry, Leader};
+    use crate::types::{Entry, LeaderId};
     use openraft::EntryPayload;
 
     fn id(index: u64) -> LogId {
-        LogId { leader_id: Leader { term: 4, node_id: 1 }, index }
+        LogId { leader_id: LeaderId { term: 4, node_id: 1 }, index }
     }
 
     #[test]
     fn the_commit_of_a_later_leader_is_not_believed() {
-        let later = LogId { leader_id: Leader { term: 5, node_id: 1 }, index: 9 };
+        let later = LogId { leader_id: LeaderId { term: 5, node_id: 1 }, index: 9 };
         let (vote, prev_log_id) = (Vote::new_committed(4, 1), Some(id(3)));
         let mut bytes = Vec::new();
         wire::put_vote(&mut bytes, vote);
@@ -320,7 +320,7 @@ mod tests {
 
     #[test]
     fn messages_are_read_as_written_and_bad_ones_refused() {
-        let vote = Vote { leader_id: Leader { term: 4, node_id: 1 }, committed: true };
+        let vote = Vote { leader_id: LeaderId { term: 4, node_id: 1 }, committed: true };
         let entry = |index| Entry { log_id: id(index), payload: EntryPayload::Blank };
         let request = AppendEntriesRequest::<TypeConfig> {
             vote,

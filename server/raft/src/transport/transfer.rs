@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::sync::{Mutex, watch};
 
-use crate::types::Leader;
+use crate::types::LeaderId;
 
 /// The transfer of a snapshot to one replica.
 #[derive(Debug, Default)]
@@ -14,7 +14,7 @@ pub struct Transfer {
     pub turn: Mutex<()>,
     /// The latest leader that has announced a snapshot, and the number of its latest announcement.
     /// Earlier transfers give way to that one: their senders may hang, or be cut off silently.
-    pub latest: watch::Sender<Option<(Leader, u64)>>,
+    pub latest: watch::Sender<Option<(LeaderId, u64)>>,
     have: AtomicU64,
     len: AtomicU64,
 }
@@ -26,7 +26,7 @@ impl Transfer {
     }
 
     /// Notes a new transfer. Returns its rank among all.
-    pub fn announce(&self, leader: Leader) -> Option<(Leader, u64)> {
+    pub fn announce(&self, leader: LeaderId) -> Option<(LeaderId, u64)> {
         let mut rank = None;
         self.latest.send_modify(|latest| {
             rank = Some((leader, latest.map_or(0, |(_, number)| number + 1)));

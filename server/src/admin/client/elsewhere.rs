@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use holdfast_cluster::remote::{Request, Response};
-use holdfast_cluster::types::NodeId;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::types::NodeId;
 
 use crate::route::waiting::Later;
 use crate::route::{Answer, Call, Waiting, peers};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_cluster::RaftNode;
-use holdfast_cluster::types::{Member, NodeId};
+use holdfast_raft::types::{Member, NodeId};
 
 use super::entrance::Entrance;
 use crate::node::Node;

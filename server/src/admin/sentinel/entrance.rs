@@ -1,8 +1,8 @@
 //! Chooses the ports that a client of Sentinel is told. It uses them the way it has connected here:
 //! with TLS or without.
 
-use holdfast_cluster::types::{Member, NodeId};
 use holdfast_config::Settings;
+use holdfast_raft::types::{Member, NodeId};
 
 use crate::node::Node;
 use crate::node::sentinel::Ports;

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use holdfast_cluster::RaftNode;
 use holdfast_cluster::groups::{Cluster, Route};
 use holdfast_cluster::membership::status::{MemberStatus, Status};
-use holdfast_cluster::peers::contacts::Lag;
+use holdfast_raft::peers::contacts::Lag;
 
 use super::family::{Families, Labels, Sample};
 use crate::node::Node;

@@ -7,8 +7,8 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::threads::park_while;
 use holdfast_engine::time::DbIndex;
+use holdfast_raft::runtime::threads::park_while;
 use holdfast_resp::Output;
 
 use super::state::{Connection, End, OwnedCommand};

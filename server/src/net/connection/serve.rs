@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::{Buf, BytesMut};
-use holdfast_cluster::threads::{SHORT_COPY_MAX, run_copy};
 use holdfast_engine::value::offered::offering;
+use holdfast_raft::runtime::threads::{SHORT_COPY_MAX, run_copy};
 use holdfast_resp::{Parsed, Status, encode_protocol_error};
 
 use super::cluster::ThroughLog;

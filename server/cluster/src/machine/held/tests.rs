@@ -3,7 +3,7 @@
 
 use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::sim::TempDir;
-use holdfast_raft::types::{Batch, Leader, LogId};
+use holdfast_raft::types::{Batch, LeaderId, LogId};
 use openraft::EntryPayload;
 use openraft::storage::RaftLogStorageExt;
 
@@ -27,7 +27,7 @@ fn entry_of(protocol: u8, index: u64, fill: impl FnOnce(&mut Items)) -> Entry {
     fill(&mut items);
     let stamp = UnixMillis(1_000);
     let header = Header { protocol, stamp, lag_ms: None, seed: index, instruction_limit: 0 };
-    let log_id = LogId { leader_id: Leader { term: 1, node_id: 1 }, index };
+    let log_id = LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index };
     let batch = Batch(encode(header, [&items].into_iter()));
     Entry { log_id, payload: EntryPayload::Normal(batch) }
 }

@@ -7,7 +7,7 @@ use holdfast_engine::Reply;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::sim::executor::{self, on};
 use holdfast_raft::sim::network;
-use holdfast_raft::types::Leader;
+use holdfast_raft::types::LeaderId;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::clients::{insist, numbers, send_to};
@@ -26,7 +26,7 @@ async fn with_one_ahead(nth: usize) -> (Arc<Nodes>, Vec<GroupView>) {
     let GroupView { id, leader: node_id, term, .. } = views[nth];
     let raft = cluster.node(node_id).replica(id).expect("a replica");
     let (ahead, now_us) = (UnixMillis(raft.clock().0 + SKEW_MS), raft.surroundings.monotonic_us());
-    raft.applied().clock.take_over(Leader { term, node_id }, ahead, now_us);
+    raft.applied().clock.take_over(LeaderId { term, node_id }, ahead, now_us);
     (cluster, views)
 }
 

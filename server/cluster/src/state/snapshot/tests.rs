@@ -1,11 +1,12 @@
 //! The directory of snapshots, used by several threads.
 
 use holdfast_raft::sim::TempDir;
+use holdfast_raft::types::LeaderId;
 
 use super::*;
 
 fn add(store: &Store, index: u64) {
-    let last = Some(LogId { leader_id: Leader { term: 1, node_id: 1 }, index });
+    let last = Some(LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index });
     let (position, mut bytes) = (Position { last, ..Position::default() }, Vec::new());
     put_position(&mut bytes, &position);
     let head = [&MAGIC[..], &[VERSION], &(bytes.len() as u32).to_le_bytes(), &bytes];
