@@ -29,6 +29,7 @@ pub use groups::Cluster;
 
 pub use replica::node::RaftNode;
 pub use router::session::{Access, Position};
+pub use state::role::Role;
 pub use state::surroundings::{Surroundings, TrackedClient};
 
 /// The release of this node, which members tell one another.

@@ -1,5 +1,6 @@
 //! `/health/live` and `/health/ready`, for load balancers and Kubernetes, and `/health/backup` for monitors.
 
+use holdfast_cluster::Role;
 use hyper::{Response, StatusCode};
 
 use super::page::{Page, text};
@@ -58,8 +59,10 @@ fn obstacle(node: &Node) -> Option<&'static str> {
     // A server without a cluster needs nothing else.
     node.replica.log_time()?;
     let Some(raft) = node.replica.raft() else { return Some("Raft has not started") };
-    let Some(running) = raft.running() else { return Some("it belongs to no cluster") };
-    if running.is_held() {
+    if raft.running().is_none() {
+        return Some("it belongs to no cluster");
+    }
+    if raft.role() == Role::Held {
         return Some("it is held at an entry of the log; see docs/recovery.md");
     }
     if raft.failure().is_some() {

@@ -29,7 +29,7 @@ use tokio::time::{Instant, timeout};
 use super::table::{Cluster, locked};
 use crate::entry::codec::Wire;
 use crate::replica::node::{RaftNode, Running};
-use crate::state::clock::Role;
+use crate::state::role::Role;
 
 /// The groups that a node leads, each with its term, and then their clocks: 0 for one that the leader
 /// has not taken over yet. Version 1 of the protocol has no clocks.
@@ -124,7 +124,7 @@ fn add_to_pulses(
     }
     raft.pulses.note_pulse(leader, now);
     let is_own = |reading: &Reading| reading.leader == leader;
-    let reading = raft.reading().filter(|_| raft.applied.clock.role() == Role::Stamps);
+    let reading = raft.reading().filter(|_| raft.applied.role.get() == Role::Leading);
     let unix_us = reading.filter(is_own).map_or(0, |reading| reading.unix_us);
     for (id, _) in seen.membership_config.membership().nodes().filter(|(id, _)| **id != running.id)
     {

@@ -154,7 +154,7 @@ impl RaftNode {
             if way != Way::AtCommit && self.operations.is_forming.load(Relaxed) {
                 return Err(Refusal::NoQuorum.into());
             }
-            stamp(&self.applied, &*self.surroundings, since).await?;
+            stamp(&self.applied, &*self.surroundings, &running.hold, since).await?;
             if way == Way::AtCommit && gate.tenure().is_some() {
                 let quiet = Box::pin(self.quiet_since(since)).await?.proposing(gate.tenure());
                 gate.has_proposed.store(true, Relaxed);
@@ -288,7 +288,12 @@ impl RaftNode {
         let leader = leader.filter(|of| self.pulses.handed_over(of.term).is_none());
         let (leader, now) = (leader.ok_or(Refusal::NotLeader)?, UnixMillis(position.now_ms));
         self.surroundings.engine().keyspace().use_log();
-        let tenure = Tenure::new(leader, (position.records, position.sequence), now);
+        let tenure = Tenure::new(
+            leader,
+            Arc::clone(&self.applied.role),
+            (position.records, position.sequence),
+            now,
+        );
         if gate.open(tenure) { Ok(()) } else { Err(Refusal::NotLeader) }
     }
 

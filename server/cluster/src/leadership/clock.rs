@@ -16,7 +16,8 @@ use crate::entry::batch::{self, Header};
 use crate::entry::outcome::Refusal;
 use crate::remote::{Request, Response};
 use crate::replica::node::{RaftNode, Running};
-use crate::state::clock::{Role, SLEW_PARTS};
+use crate::state::clock::SLEW_PARTS;
+use crate::state::role::Role;
 
 /// Wall clocks agree if they differ by no more than this.
 const AGREEMENT_US: i64 = 1_000_000;
@@ -175,7 +176,6 @@ impl RaftNode {
     async fn take_over_clock(&self, running: &Running, leader: LeaderId) {
         let (applied, clock) = (&self.applied, &self.applied.clock);
         while applied.last_leader() < Some(leader) {
-            clock.set_role(if running.is_held() { Role::Held } else { Role::Prepares });
             let _ = timeout(LOOK_EVERY, applied.reaches(applied.next_index() + 1)).await;
         }
         self.look_at_versions();
@@ -258,9 +258,9 @@ pub(crate) async fn run(node: Arc<RaftNode>) {
         let leader = LeaderId { term: node.term(), node_id: running.id };
         let is_current = running.metrics.borrow_watched().current_term == leader.term;
         let work = async {
-            if !node.leads() || !is_current {
-                node.applied.clock.set_role(Role::Follows);
-            } else if node.applied.clock.role() != Role::Stamps {
+            if !is_current {
+                node.applied.role.advance(leader.term, Role::Draining);
+            } else if node.applied.role.of(leader) == Some(Role::Preparing) {
                 node.take_over_clock(running, leader).await;
             }
             std::future::pending().await

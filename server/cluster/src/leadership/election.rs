@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use crate::entry::config::TypeConfig;
 use crate::replica::node::{RaftNode, Running};
 use crate::state::applied::ERA_TERMS;
+use crate::state::role::Role;
 
 /// The time for an election grows by a half with each that fails, this many times.
 const GROWTHS_MAX: u32 = 5;
@@ -243,9 +244,9 @@ impl RaftNode {
     /// taken over in time. openraft would wait for it for ever.
     async fn end_failed_term(&self, running: &Running) {
         let (term, limit) = (self.term(), 2 * self.election_timeout() + self.term_start_time());
-        let tenure = self.applied.gate.tenure().filter(|tenure| tenure.leader.term == term);
+
         if self.pulses.handed_over(term).is_some_and(|at| at.elapsed() > limit)
-            || tenure.is_some_and(|tenure| tenure.is_closed())
+            || self.applied.role.in_term(term) == Some(Role::Resigning)
         {
             running.step_down(term).await;
         }

@@ -9,9 +9,8 @@ use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
 
-use crate::replica::node::refused;
-use crate::replica::node::{RaftNode, Running};
-use crate::state::clock::Role;
+use crate::replica::node::{RaftNode, Running, refused};
+use crate::state::role::Role;
 
 /// Maximum time until a new leader has taken over, besides what the network and the disks need.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -59,7 +58,7 @@ impl RaftNode {
         }
 
         let _gives_up = GivesUp(self, self.term());
-        self.applied.clock.set_role(Role::Follows);
+        self.applied.role.advance(self.term(), Role::Draining);
         // In turn with the entries that Raft has been given, and has not appended yet.
         let last = running.raft.with_raft_state(|_| ());
         let applied = async {
@@ -125,7 +124,7 @@ impl RaftNode {
         let found = found.or_else(|| {
             Some((self.successor_with_links(running)?, "it reaches no majority directly"))
         });
-        let Some((id, why)) = found.filter(|_| self.applied.clock.role() == Role::Stamps) else {
+        let Some((id, why)) = found.filter(|_| self.applied.role.get() == Role::Leading) else {
             return;
         };
         tracing::warn!(

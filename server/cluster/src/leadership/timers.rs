@@ -3,7 +3,7 @@
 //! Each time is the operator's `raft-election-timeout`, plus the round trips and syncs that the awaited
 //! answer needs, as the probes measure them.
 
-use std::sync::atomic::Ordering::{Relaxed, Release};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_raft::extra_time;
@@ -195,19 +195,11 @@ impl RaftNode {
                 && silent > patience
                 && (is_cut_off() || silent > patience + self.term_start_time() + extra())
         };
-        if self.quorum.swap(!lost, Release) == lost {
-            let group = self.group;
-            match lost {
-                true => {
-                    tracing::warn!(
-                        "this node leads group {group}, but hears from no majority any more"
-                    )
-                }
-                false if self.leads() => {
-                    tracing::info!("a majority answers again in group {group}")
-                }
-                false => {}
-            }
+        let (role, group) = (&self.applied.role, self.group);
+        if lost && role.note_cut_off() {
+            tracing::warn!("this node leads group {group}, but hears from no majority any more");
+        } else if !lost && role.note_connected() && self.leads() {
+            tracing::info!("a majority answers again in group {group}");
         }
     }
 }

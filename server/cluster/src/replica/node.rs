@@ -23,7 +23,7 @@ use holdfast_raft::transport::peer::Network;
 use holdfast_raft::transport::socket::Encryption;
 use holdfast_raft::transport::transfer::Transfer;
 use holdfast_raft::transport::trunks::Trunks;
-use holdfast_raft::types::{GroupId, LogId, Member, NodeId};
+use holdfast_raft::types::{GroupId, LeaderId, LogId, Member, NodeId};
 use holdfast_store::durations::Durations;
 use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -41,9 +41,9 @@ use crate::machine::held::Hold;
 use crate::remote::read_point::Reading as MemberReading;
 use crate::remote::{Forwarded, Links};
 use crate::state::applied::{Applied, ERA_TERMS};
-use crate::state::clock::Role;
 use crate::state::directory::Directory;
 use crate::state::operations::Operations;
+use crate::state::role::Role;
 use crate::state::snapshot::Store;
 use crate::state::surroundings::Surroundings;
 
@@ -219,13 +219,12 @@ pub struct RaftNode {
     /// The commands that this node has passed on to a leader.
     pub(crate) forwarded: Forwarded,
     pub(crate) commits: Arc<Durations>,
-    pub(crate) leads: AtomicBool,
+
     /// Whether this node has caught up with what it had before it was restarted.
     pub(crate) recovered: AtomicBool,
     /// Whether this node has been as far as its leader since it was started.
     pub(crate) caught_up: AtomicBool,
-    /// Whether a majority has recently answered this node, if it leads.
-    pub(crate) quorum: AtomicBool,
+
     pub(crate) leadership: RwLock<Leadership>,
     /// The last known leader. Clients still see it while another one is being elected.
     pub(crate) last_leader: RwLock<Option<(NodeId, Member)>>,
@@ -247,8 +246,7 @@ pub struct RaftNode {
     pub(crate) term: AtomicU64,
     /// When the process started.
     pub(crate) started: Instant,
-    /// When this node became the leader, if it leads.
-    pub(crate) led_since: RwLock<Option<Instant>>,
+
     /// The latest time that TIME has returned.
     pub(crate) told_ms: AtomicI64,
     /// When the requests to the leader have had the time that their size needs, counted from `started`.
@@ -275,11 +273,12 @@ impl RaftNode {
         self.term.store(now.term, Release);
         if place.here != now.here || now.here && place.term != now.term {
             self.pulses.note_use();
-            self.applied.clock.set_role(if now.here { Role::Prepares } else { Role::Follows });
-            *self.led_since.write().unwrap_or_else(PoisonError::into_inner) =
-                now.here.then(Instant::now);
-            self.quorum.store(true, Release);
-            self.leads.store(now.here, Release);
+            match self.running().filter(|_| now.here) {
+                Some(running) => {
+                    self.applied.role.elect(LeaderId { term: now.term, node_id: running.id })
+                }
+                None => self.applied.role.depose(),
+            }
             let word = if now.here { "leads" } else { "follows" };
             match self.group {
                 0 => tracing::info!("this node {word} now"),
@@ -328,13 +327,13 @@ impl RaftNode {
     #[inline]
     #[must_use]
     pub fn leads(&self) -> bool {
-        self.leads.load(Acquire)
+        self.applied.role.get() != Role::Follower
     }
 
     /// Whether this node believes that it leads in this term.
     #[must_use]
     pub fn leads_in(&self, term: u64) -> bool {
-        self.leads() && self.term() == term
+        self.applied.role.in_term(term).is_some()
     }
 
     /// The term of the leader that this node knows, or knew last.
@@ -345,20 +344,20 @@ impl RaftNode {
     /// Whether a majority has recently answered this node, if it leads.
     #[must_use]
     pub fn has_quorum(&self) -> bool {
-        self.quorum.load(Acquire)
+        !self.applied.role.is_cut_off()
     }
 
     /// Whether this node has caught up and applies the log, so that its own data may be read.
     #[must_use]
     pub fn has_recovered(&self) -> bool {
-        self.recovered.load(Acquire) && self.held().is_none()
+        self.recovered.load(Acquire) && self.role() != Role::Held
     }
 
     /// Whether this node has been about as far as its leader since it was started. Only then may
     /// the next member be restarted: its loss would leave no majority that has everything.
     #[must_use]
     pub fn has_caught_up(&self) -> bool {
-        self.caught_up.load(Acquire) && self.has_recovered() && !self.applied.is_loading()
+        self.caught_up.load(Acquire) && self.has_recovered() && self.role() != Role::Reloading
     }
 
     /// Whether this node may answer clients that accept stale data with what it has. After a
@@ -423,8 +422,7 @@ impl RaftNode {
 
     /// For how long this node has led.
     pub(crate) fn led_for(&self) -> Duration {
-        let since = *self.led_since.read().unwrap_or_else(PoisonError::into_inner);
-        since.map_or(Duration::ZERO, |since| since.elapsed())
+        self.applied.role.led_for()
     }
 
     /// How long answers of members take: those of all members if this node leads, else the
@@ -519,6 +517,18 @@ impl RaftNode {
         let (tell, told) = oneshot::channel();
         running.readings.send(tell).map_err(|_| Refusal::NoQuorum)?;
         told.await.unwrap_or(Err(Refusal::NoQuorum))
+    }
+
+    /// What this replica does now. One that is held or reloading may still be elected, see [`Self::leads`].
+    #[must_use]
+    pub fn role(&self) -> Role {
+        if self.running().is_some_and(Running::is_held) {
+            Role::Held
+        } else if self.applied.is_loading() {
+            Role::Reloading
+        } else {
+            self.applied.role.get()
+        }
     }
 }
 

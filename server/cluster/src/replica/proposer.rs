@@ -4,7 +4,9 @@
 //! a busy cluster syncs once for hundreds of writes, and an idle one syncs each write at once.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
@@ -25,9 +27,10 @@ use crate::entry::config::TypeConfig;
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::{Fate, Open, Tickets};
 use crate::machine::StateMachine;
+use crate::machine::held::Hold;
 use crate::state::applied::Applied;
-use crate::state::clock::Role;
 use crate::state::gate::Quiet;
+use crate::state::role::Role;
 use crate::state::surroundings::Surroundings;
 use crate::state::tenure::Size;
 
@@ -121,6 +124,7 @@ pub(crate) struct Proposer {
     pub(crate) applied: Arc<Applied>,
     pub(crate) tickets: Arc<Tickets>,
     pub(crate) log: LogStore,
+    pub(crate) hold: Arc<Hold>,
     /// Tells the network that another entry will follow the next commit.
     pub(crate) has_backlog: Arc<AtomicBool>,
     /// From the proposal of each entry to its outcome.
@@ -202,7 +206,7 @@ impl Proposer {
         under_way: Size,
     ) -> Option<(Size, impl Future<Output = ()>)> {
         let stamped = match askers.first() {
-            Some(oldest) => stamp(&self.applied, &*self.node, oldest.since).await,
+            Some(oldest) => stamp(&self.applied, &*self.node, &self.hold, oldest.since).await,
             // Records leave even if this node has begun to hand over.
             None => Ok(self.applied.clock.stamp(self.node.monotonic_us()).unwrap_or(UnixMillis(0))),
         };
@@ -294,18 +298,23 @@ impl Proposer {
 pub(crate) async fn stamp(
     applied: &Applied,
     node: &dyn Surroundings,
+    hold: &Hold,
     since: Instant,
 ) -> Result<UnixMillis, Refusal> {
-    let clock = &applied.clock;
+    /// How often to look whether one of the earlier entries has held this replica.
+    const POLL_INTERVAL: Duration = Duration::from_millis(20);
     loop {
-        match clock.role() {
-            Role::Stamps => return clock.now(node.monotonic_us()).ok_or(Refusal::NotLeader),
-            Role::Held => return Ok(UnixMillis(0)),
-            Role::Follows => return Err(Refusal::NotLeader),
-            Role::Prepares => {
-                let left = node.wait_timeout().saturating_sub(since.elapsed());
-                timeout(left, clock.prepared()).await.map_err(|_| Refusal::NoQuorum)?;
+        match applied.role.get() {
+            Role::Leading => {
+                return applied.clock.now(node.monotonic_us()).ok_or(Refusal::NotLeader);
             }
+            // It will never be prepared, so its entries leave the time as it is.
+            Role::Preparing if hold.get().is_some() => return Ok(UnixMillis(0)),
+            Role::Preparing if since.elapsed() >= node.wait_timeout() => {
+                return Err(Refusal::NoQuorum);
+            }
+            Role::Preparing => _ = Box::pin(timeout(POLL_INTERVAL, applied.role.prepared())).await,
+            _ => return Err(Refusal::NotLeader),
         }
     }
 }

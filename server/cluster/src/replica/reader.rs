@@ -20,7 +20,7 @@ use crate::entry::config::TypeConfig;
 use crate::entry::outcome::Refusal;
 use crate::machine::StateMachine;
 use crate::state::applied::Applied;
-use crate::state::clock::Role;
+use crate::state::role::Role;
 use crate::state::surroundings::Surroundings;
 
 /// A round that takes longer ends, and its reads begin another one if they have time left.
@@ -83,9 +83,13 @@ impl Rounds {
         let confirmed = tokio::time::timeout(limit, self.confirm()).await;
         confirmed.unwrap_or(Err(Refusal::NoQuorum))?;
         let clock = &self.applied.clock;
-        if clock.role() == Role::Prepares && clock.reading(self.node.monotonic_us()).is_none() {
+        if self.applied.role.get() == Role::Preparing
+            && clock.reading(self.node.monotonic_us()).is_none()
+        {
             // After an outage, the keys that have expired in it are alive until the clock is set forward.
-            tokio::time::timeout(limit, clock.prepared()).await.map_err(|_| Refusal::NoQuorum)?;
+            tokio::time::timeout(limit, self.applied.role.prepared())
+                .await
+                .map_err(|_| Refusal::NoQuorum)?;
         }
         let applied = self.applied.now();
         let now = clock.now(self.node.monotonic_us()).unwrap_or(applied);

@@ -323,6 +323,7 @@ impl World {
             applied.last_leader().filter(|last| (last.term, last.node_id) == (term, id))?;
         let is_new = applied.clock.now(now_us()).is_none();
         let least = UnixMillis(if is_new { EPOCH_MS } else { 0 });
+        applied.role.elect(leader);
         applied.clock.take_over(leader, least, now_us());
         applied.clock.aim_at(Some(around.wall_ms() * 1000), now_us());
         applied.clock.now(now_us())

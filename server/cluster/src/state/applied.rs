@@ -19,7 +19,8 @@ use super::disturbances::Disturbances;
 use super::gate::Gate;
 use super::ledger::Ledger;
 use super::once::Once;
-use crate::state::surroundings::Surroundings;
+use super::role::CurrentRole;
+use super::surroundings::Surroundings;
 
 /// The recovery of a group begins an *era* of this many terms. Invariant: a log that lacks the beginning of an
 /// era gets no vote in it. The lost members could otherwise come back, learn the term, and elect one of them.
@@ -78,6 +79,7 @@ pub struct Applied {
     index: AtomicU64,
     /// This replica's copy of the cluster's clock.
     pub clock: Clock,
+    pub(crate) role: Arc<CurrentRole>,
     position: Mutex<Position>,
     /// Readers that wait for an index to be applied.
     awaited: Mutex<BTreeMap<u64, Vec<oneshot::Sender<()>>>>,
@@ -111,10 +113,12 @@ pub struct Applied {
 
 impl Default for Applied {
     fn default() -> Self {
+        let role = Arc::<CurrentRole>::default();
         Self {
             now_ms: AtomicI64::default(),
             index: AtomicU64::default(),
-            clock: Clock::default(),
+            clock: Clock::new(Arc::clone(&role)),
+            role,
             position: Mutex::default(),
             awaited: Mutex::default(),
             delivered: watch::Sender::new(0),

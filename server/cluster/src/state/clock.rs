@@ -8,12 +8,13 @@
 //! Invariant: a replica's clock is never ahead of that of the latest leader that it knows of. So an
 //! election can lengthen a TTL by the time that a message takes, and never shortens one.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::vitals::Reading;
 use holdfast_raft::types::LeaderId;
-use tokio::sync::watch;
+
+use super::role::{CurrentRole, Role};
 
 /// A leader's clock slews by at most 1/2000, that is 500 ppm, as NTP does.
 pub(crate) const SLEW_PARTS: i64 = 2_000;
@@ -27,18 +28,6 @@ const SET_BACK_PARTS: i64 = 3;
 
 /// A clock that is set back by more than this needs a second opinion before TIME tells it.
 const DOUBTED_FROM_US: i64 = 1_000_000;
-
-/// What a replica may do with its clock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Role {
-    #[default]
-    Follows,
-    /// It leads, but has not applied the entries of earlier leaders, which may set its clock back.
-    Prepares,
-    /// As `Prepares`, and it cannot apply them. Its entries leave the time as it is.
-    Held,
-    Stamps,
-}
 
 #[derive(Debug, Default)]
 struct State {
@@ -54,8 +43,7 @@ struct State {
     has_run: bool,
     /// Whether a message has set the time far back. It may have waited while this process was paused.
     is_doubted: bool,
-    /// Set while this replica is that leader.
-    is_own: bool,
+
     /// The time to slew toward, less the monotonic clock.
     aim_us: Option<i64>,
     /// Wall time, less the monotonic clock.
@@ -63,14 +51,19 @@ struct State {
 }
 
 impl State {
-    fn advance(&mut self, monotonic_us: u64) {
+    /// Whether this replica is the leader whose clock this is.
+    fn is_own(&self, role: &CurrentRole) -> bool {
+        self.leader.and_then(|leader| role.of(leader)) == Some(Role::Leading)
+    }
+
+    fn advance(&mut self, monotonic_us: u64, role: &CurrentRole) {
         let elapsed_us = monotonic_us.saturating_sub(self.read_us) as i64;
         if self.unix_us != 0 {
             self.unix_us += elapsed_us;
         }
         let before_us = self.read_us;
         self.read_us = self.read_us.max(monotonic_us);
-        if let Some(aim_us) = self.aim_us.filter(|_| self.is_own) {
+        if let Some(aim_us) = self.aim_us.filter(|_| self.is_own(role)) {
             // Not from `elapsed_us`, which is often too short to yield a whole microsecond.
             let most_us = self.read_us as i64 / SLEW_PARTS - before_us as i64 / SLEW_PARTS;
             let behind_us = aim_us.saturating_add(self.read_us as i64) - self.unix_us;
@@ -91,13 +84,17 @@ impl State {
 #[derive(Debug, Default)]
 pub struct Clock {
     state: Mutex<State>,
-    role: watch::Sender<Role>,
+    role: Arc<CurrentRole>,
 }
 
 impl Clock {
+    pub(crate) fn new(role: Arc<CurrentRole>) -> Self {
+        Self { state: Mutex::default(), role }
+    }
+
     fn at(&self, monotonic_us: u64) -> MutexGuard<'_, State> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.advance(monotonic_us);
+        state.advance(monotonic_us, &self.role);
         state
     }
 
@@ -158,7 +155,7 @@ impl Clock {
         if Some(reading.leader) > state.leader {
             state.follow(reading.leader, reading.unix_us);
         }
-        if Some(reading.leader) == state.leader && !state.is_own {
+        if Some(reading.leader) == state.leader && !state.is_own(&self.role) {
             state.unix_us = state.unix_us.max(reading.unix_us);
             state.heard_us.get_or_insert(reading.unix_us);
             state.is_doubted = false;
@@ -173,9 +170,8 @@ impl Clock {
         }
         let unix_us = state.unix_us.max(least.0.saturating_mul(1000));
         state.follow(leader, unix_us);
-        (state.heard_us, state.is_own, state.is_doubted) = (Some(unix_us), true, false);
-        drop(state);
-        self.role.send_replace(Role::Stamps);
+        (state.heard_us, state.is_doubted) = (Some(unix_us), false);
+        self.role.advance(leader.term, Role::Leading);
     }
 
     /// Lets a leader's clock slew toward one that shows `unix_us` now.
@@ -191,7 +187,10 @@ impl Clock {
     /// How far a leader's clock is behind wall time, and must stay behind it after an outage.
     pub(crate) fn lag_ms(&self, monotonic_us: u64) -> Option<u16> {
         let state = self.at(monotonic_us);
-        let wall_us = state.wall_us.filter(|_| state.is_own)?.saturating_add(state.read_us as i64);
+        let wall_us = state
+            .wall_us
+            .filter(|_| state.is_own(&self.role))?
+            .saturating_add(state.read_us as i64);
         // Rounded up, also because wall clocks are read in whole milliseconds.
         let lag_ms = wall_us.saturating_sub(state.unix_us).div_euclid(1000) + 2;
         Some(u16::try_from(lag_ms).ok().filter(|lag_ms| *lag_ms <= LAG_MAX_MS).unwrap_or(0))
@@ -200,23 +199,7 @@ impl Clock {
     /// The time, if this replica leads and may use it for commands.
     pub(crate) fn stamp(&self, monotonic_us: u64) -> Option<UnixMillis> {
         let state = self.at(monotonic_us);
-        state.is_own.then(|| UnixMillis(state.unix_us / 1000))
-    }
-
-    pub(crate) fn role(&self) -> Role {
-        *self.role.borrow()
-    }
-
-    /// Sets any role but [`Role::Stamps`], which [`Clock::take_over`] sets.
-    pub(crate) fn set_role(&self, role: Role) {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).is_own = false;
-        self.role.send_replace(role);
-    }
-
-    /// Waits while the role is [`Role::Prepares`].
-    pub(crate) async fn prepared(&self) {
-        // Fails only if `self` is gone.
-        let _ = self.role.subscribe().wait_for(|role| *role != Role::Prepares).await;
+        state.is_own(&self.role).then(|| UnixMillis(state.unix_us / 1000))
     }
 }
 
@@ -287,6 +270,7 @@ mod tests {
     fn a_leader_slews_by_500_ppm_however_often_it_reads() {
         for (aim_s, wanted) in [(3600, 110.005), (0, 109.995), (100, 110.0)] {
             let clock = Clock::default();
+            clock.role.elect(leader(1));
             clock.take_over(leader(1), UnixMillis(100_000), 0);
             clock.aim_at(Some(aim_s * 1_000_000), 0);
             (0..10 * SECOND_US).step_by(500).for_each(|at_us| _ = clock.now(at_us));

@@ -12,6 +12,7 @@ pub mod marks;
 pub(crate) mod once;
 pub mod operations;
 pub(crate) mod programs;
+pub mod role;
 pub(crate) mod shared;
 pub mod snapshot;
 pub mod surroundings;

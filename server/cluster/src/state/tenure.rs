@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_alloc::buffers::{Buffer, Charge};
 use holdfast_engine::effects::Notice;
@@ -15,6 +15,7 @@ use holdfast_engine::time::UnixMillis;
 use holdfast_raft::types::LeaderId;
 use tokio::sync::watch;
 
+use super::role::{CurrentRole, Role};
 use crate::entry::record::{Mark, Tracked};
 
 /// What a command sends to other clients once its record is committed.
@@ -115,7 +116,7 @@ pub(crate) struct Tenure {
     unmarked: AtomicU64,
     /// The bytes of the records that are not committed.
     waiting_len: AtomicU64,
-    is_closed: AtomicBool,
+    role: Arc<CurrentRole>,
     /// Whether the data may have a change that no record has.
     is_spoiled: AtomicBool,
     outbox: Mutex<Outbox>,
@@ -124,7 +125,12 @@ pub(crate) struct Tenure {
 
 impl Tenure {
     /// Begins on data that has this many records, this sequence number and this time.
-    pub(crate) fn new(leader: LeaderId, (records, sequence): (u64, u64), now: UnixMillis) -> Self {
+    pub(crate) fn new(
+        leader: LeaderId,
+        role: Arc<CurrentRole>,
+        (records, sequence): (u64, u64),
+        now: UnixMillis,
+    ) -> Self {
         Self {
             leader,
             now_ms: AtomicI64::new(now.0),
@@ -132,7 +138,7 @@ impl Tenure {
             appended: AtomicU64::new(records),
             unmarked: AtomicU64::new(0),
             waiting_len: AtomicU64::new(0),
-            is_closed: AtomicBool::new(false),
+            role,
             is_spoiled: AtomicBool::new(false),
             outbox: Mutex::new(Outbox { cut: records, ..Outbox::default() }),
             progress: watch::Sender::new(Progress { committed: records, rest: None }),
@@ -193,11 +199,11 @@ impl Tenure {
 
     /// Lets no further command run. The leader must then give up its term.
     pub(crate) fn close(&self) {
-        self.is_closed.store(true, Release);
+        self.role.advance(self.leader.term, Role::Resigning);
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        self.is_closed.load(Acquire)
+        !matches!(self.role.in_term(self.leader.term), Some(Role::Leading | Role::Draining))
     }
 
     /// As [`Tenure::close`], and the data must be loaded again.
@@ -344,7 +350,10 @@ mod tests {
     const ALL: Size = Size { count: usize::MAX, len: usize::MAX };
 
     fn tenure() -> Tenure {
-        Tenure::new(LeaderId { term: 2, node_id: 1 }, (10, 0), UnixMillis(100))
+        let (leader, role) = (LeaderId { term: 2, node_id: 1 }, Arc::<CurrentRole>::default());
+        role.elect(leader);
+        role.advance(leader.term, Role::Leading);
+        Tenure::new(leader, role, (10, 0), UnixMillis(100))
     }
 
     #[test]

@@ -130,10 +130,10 @@ impl RaftNode {
             round_trips: RoundTrips::default(),
             forwarded: Forwarded::default(),
             commits: Arc::default(),
-            leads: AtomicBool::new(false),
+
             recovered: AtomicBool::new(false),
             caught_up: AtomicBool::new(false),
-            quorum: AtomicBool::new(true),
+
             leadership: RwLock::default(),
             last_leader: RwLock::default(),
             changed: tokio_watch::channel(None).0,
@@ -148,7 +148,7 @@ impl RaftNode {
             contacts: Contacts::default(),
             pace: Pace::default(),
             started: tokio::time::Instant::now(),
-            led_since: RwLock::new(None),
+
             told_ms: AtomicI64::new(0),
             sent_by_us: AtomicU64::new(0),
         })
@@ -249,6 +249,7 @@ impl RaftNode {
             applied: Arc::clone(&self.applied),
             tickets: Arc::clone(&self.tickets),
             log: log.clone(),
+            hold: Arc::clone(&hold),
             has_backlog: Arc::clone(&network.has_backlog),
             commits: Arc::clone(&self.commits),
         };
