@@ -5,25 +5,20 @@
 //! replicas must not decide anything then: time, seed and the limit on scripts come with the entry, and
 //! the host reveals nothing about its node.
 
-mod across;
 pub(crate) mod ahead;
 pub mod digest;
 pub mod held;
-mod lease;
 mod limits;
+mod multi;
 mod prefetch;
 mod records;
 mod reload;
-mod relocate;
 mod run;
-mod split;
-mod steps;
 mod storage;
 
-use std::io;
-use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::{io, mem};
 
 use holdfast_engine::effects::Effects;
 use holdfast_engine::keyspace::locks::TOKEN_MAX;
@@ -36,19 +31,20 @@ use holdfast_raft::snapshot::SnapshotFile;
 use holdfast_raft::types::{Entry, LogId, NodeId, SnapshotMeta, StoredMembership};
 use openraft::EntryPayload;
 
+use self::held::Guard;
+use self::limits::{Change, LimitChanges, limits_of, set_limits};
+use self::prefetch::{PREFETCHED, prefetch};
+use self::records::RecordApplier;
+use self::run::{GroupState, Run, reply};
 use crate::entry::batch::{self, Decoder, Proposal};
 use crate::entry::outcome::{Bounce, Outcome};
 use crate::entry::record::Records;
 use crate::entry::tickets::{Ticket, Tickets};
-use crate::machine::held::Guard;
 use crate::state::applied::Applied;
 use crate::state::directory::Directory;
 use crate::state::shared::{self, Shared};
 use crate::state::snapshot::{Builder, Store};
 use crate::state::surroundings::Surroundings;
-use limits::{Change, LimitChanges, limits_of, set_limits};
-use prefetch::{PREFETCHED, prefetch};
-use run::{GroupState, Run, reply};
 
 /// Maximum number of keys that a member removes by itself after an entry.
 const EXPIRE_PER_ENTRY: usize = 64;
@@ -199,7 +195,16 @@ impl StateMachine {
         let (mut records, mut floor) = (self.applied.records(), now);
         if let Some(bytes) = decoder.records()? {
             floor = self.applied.floor();
-            if let Some(reached) = self.apply_records((id, header), bytes, tenure.as_deref())? {
+            let mut applier = RecordApplier {
+                node: &*self.node,
+                applied: &self.applied,
+                snapshots: &self.snapshots,
+                tickets: &self.tickets,
+                effects: &mut self.effects,
+                work: &mut self.work,
+                is_replay,
+            };
+            if let Some(reached) = applier.apply_records((id, header), bytes, tenure.as_deref())? {
                 (records, sequence) = (reached.records, sequence.max(reached.sequence));
                 floor = floor.max(reached.floor);
             }

@@ -2,19 +2,25 @@
 //! for their commit.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
 use bytes::Bytes;
 use holdfast_engine::context::Context;
+use holdfast_engine::effects::Effects;
 use holdfast_engine::time::UnixMillis;
+use holdfast_raft::runtime::threads::LongWork;
 use holdfast_raft::types::LogId;
 
-use super::StateMachine;
 use super::digest::Digest;
 use super::run::{GroupState, Run};
 use crate::entry::batch::{Decoder, Header, Proposal, Sender};
 use crate::entry::record::{Kind, Record, Records, Tracked};
+use crate::entry::tickets::Tickets;
+use crate::state::applied::Applied;
 use crate::state::once::{First, Seen};
+use crate::state::snapshot::Store;
+use crate::state::surroundings::Surroundings;
 use crate::state::tenure::Tenure;
 
 /// What the records of an entry change in the position.
@@ -32,7 +38,19 @@ fn unusable(id: LogId, number: u64, why: impl std::fmt::Display) -> io::Error {
     ))
 }
 
-impl StateMachine {
+/// Applies the records of one entry.
+pub(super) struct RecordApplier<'a> {
+    pub(super) node: &'a dyn Surroundings,
+    pub(super) applied: &'a Applied,
+    pub(super) snapshots: &'a Arc<Store>,
+    pub(super) tickets: &'a Tickets,
+    pub(super) effects: &'a mut Effects,
+    pub(super) work: &'a mut LongWork,
+    /// Whether the entry was applied before, and its effects were delivered then.
+    pub(super) is_replay: bool,
+}
+
+impl RecordApplier<'_> {
     /// `None` if the records are void: their leader has lost earlier ones.
     pub(super) fn apply_records(
         &mut self,
@@ -75,24 +93,24 @@ impl StateMachine {
 
     /// Delivers the effects of `change` as those of a tracking client, if it is one.
     fn deliver_for<T>(&mut self, by: Option<&Tracked>, change: impl FnOnce(&mut Self) -> T) -> T {
-        let node = std::sync::Arc::clone(&self.node);
+        let node = self.node;
         let sender = |of: &Tracked| Sender {
             node: of.node,
             client: of.client,
             reads_tracked: of.reads_tracked,
         };
-        let by = by.filter(|_| self.replay.is_none());
+        let by = by.filter(|_| !self.is_replay);
         let Some((client, by)) = by.and_then(|by| Some((node.tracked_client(sender(by))?, by)))
         else {
             return change(self);
         };
         // These are not the client's changes.
-        node.deliver(&mut self.effects);
+        node.deliver(self.effects);
         for command in &by.commands {
             client.runs(&command.iter().map(Bytes::as_ref).collect::<Vec<_>>());
         }
         let changed = change(self);
-        client.deliver(&mut self.effects);
+        client.deliver(self.effects);
         changed
     }
 
@@ -112,13 +130,13 @@ impl StateMachine {
         if let Some(tagged) = notes.once {
             let mut once = self.applied.once();
             if matches!(
-                once.look(First::of(&*self.node), &tagged.client, tagged.number, tagged.used),
+                once.look(First::of(self.node), &tagged.client, tagged.number, tagged.used),
                 Seen::New
             ) {
                 once.note(&tagged.client, tagged.number, &tagged.reply, tagged.used);
             }
         }
-        if let Some(body) = notes.script.filter(|_| self.replay.is_none()) {
+        if let Some(body) = notes.script.filter(|_| !self.is_replay) {
             self.node.engine().remember_script(&body);
         }
         if let Some(answers) = notes.answers {
@@ -133,7 +151,7 @@ impl StateMachine {
         }
         let context =
             Context { protocol: header.protocol, ..Context::at(header.stamp, record.sequence) };
-        let run = Run::new(&*self.node, header, &mut self.effects);
+        let run = Run::new(self.node, header, self.effects);
         let applied = self.node.engine().apply(record.body, context, &run.host(false), run.effects);
         applied.map_err(|why| io::Error::other(why.to_string()))
     }
@@ -143,12 +161,12 @@ impl StateMachine {
         let Some(Proposal::Across { action, steps, watches }) = decoder.next()? else {
             return Err(io::Error::other("it is damaged"));
         };
-        let (node, applied, once) = (&*self.node, &*self.applied, &mut *self.applied.once());
-        let mut run = Run::new(node, header, &mut self.effects);
-        (run.seen, run.rules, run.is_silent) = (decoder.seen, decoder.rules, self.replay.is_some());
+        let (node, applied, once) = (self.node, self.applied, &mut *self.applied.once());
+        let mut run = Run::new(node, header, self.effects);
+        (run.seen, run.rules, run.is_silent) = (decoder.seen, decoder.rules, self.is_replay);
         run.note_sender(decoder.sender);
         let context = run.context(decoder.db, decoder.touch, record.sequence);
-        let (snapshots, sender) = (&self.snapshots, decoder.sender);
+        let (snapshots, sender) = (self.snapshots, decoder.sender);
         let state = GroupState { applied, once, directory: None, snapshots, sender };
         run.across(state, action, (&steps, &watches), context)?;
         if let Some(client) = run.client.take() {
@@ -159,7 +177,7 @@ impl StateMachine {
 
     fn compare(&mut self, id: LogId, body: &[u8]) -> io::Result<()> {
         let comparisons = &self.applied.comparisons;
-        if self.replay.is_some() || comparisons.differs() || comparisons.is_off.load(SeqCst) {
+        if self.is_replay || comparisons.differs() || comparisons.is_off.load(SeqCst) {
             return Ok(());
         }
         let Some((digest, is_equal)) = Digest::check(body, self.node.engine())? else {

@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use super::StateMachine;
 use super::limits::{limits_of, set_limits};
+use crate::state::data;
 use crate::state::snapshot::Loaded;
 use crate::state::tenure::Rest;
 
@@ -162,5 +163,20 @@ impl StateMachine {
             Ok(Some(copy))
         })
         .await
+    }
+
+    /// DEBUG RELOAD. Must be called between two entries.
+    pub(crate) fn reload(&mut self) -> io::Result<()> {
+        let position = self.applied.position();
+        let context = Context::at(UnixMillis(position.now_ms), position.sequence);
+        let node = &*self.node;
+        node.engine().keyspace().stalls().run(|| {
+            let mut bytes = Vec::new();
+            data::save(node.engine(), || {}, &mut bytes)?;
+            let staged = data::load(node.engine(), context.now, &mut &bytes[..])?;
+            let effects = node.engine().take_over(staged, context);
+            // The data is the same, so nobody needs to know of the exchange.
+            effects.map(drop).map_err(|error| io::Error::other(error.to_string()))
+        })
     }
 }

@@ -9,6 +9,7 @@ use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::{Effects, Straying};
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::host::{Host, Log};
+use holdfast_engine::slots::SlotRange;
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Step;
@@ -16,6 +17,7 @@ use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::peers::versions::RECORDS_SINCE;
 use holdfast_raft::types::NodeId;
 
+use super::multi::across::UNKNOWN;
 use crate::entry::batch::{Header, Seen, Sender, Tag};
 use crate::entry::first_release;
 use crate::entry::outcome::{Bounce, Outcome};
@@ -183,6 +185,21 @@ impl<'a> Run<'a> {
     pub(super) fn row_of(&self, args: Args<'_>) -> Option<&'static Command> {
         let row = self.node.engine().table().row_of(args)?;
         (row.accepts(args.len()) && row.protocol <= self.header.protocol).then_some(row)
+    }
+
+    /// Bounces an action that was planned before a split or a merge.
+    pub(super) fn check_slots(&self, slots: SlotRange) -> Result<(), Outcome> {
+        let is_current = !slots.is_empty() && slots == self.node.engine().keyspace().slots();
+        if is_current { Ok(()) } else { Err(Outcome::Bounced(Bounce::Moved)) }
+    }
+
+    /// Only an altered backup names a database that does not exist.
+    pub(super) fn check_databases(
+        &self,
+        mut named: impl Iterator<Item = DbIndex>,
+    ) -> Result<(), CommandError> {
+        let count = self.node.engine().keyspace().databases();
+        if named.all(|db| db.0 < count) { Ok(()) } else { Err(UNKNOWN) }
     }
 
     /// Fails for a command that the release which wrote the entry has refused.

@@ -10,14 +10,10 @@ use std::io;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use holdfast_engine::context::Context;
-use holdfast_engine::time::UnixMillis;
 use holdfast_raft::types::NodeId;
 use tokio::sync::oneshot;
 
 use super::node::RaftNode;
-use crate::machine::StateMachine;
-use crate::state::data;
 use crate::state::gate::Quiet;
 
 /// How often to try again while another snapshot is being taken.
@@ -105,23 +101,6 @@ impl RaftNode {
                 prepared.await.map_err(|fatal| format!("ERR {fatal}"))?;
             }
             running.raft.trigger().snapshot().await.map_err(|fatal| format!("ERR {fatal}"))
-        })
-    }
-}
-
-impl StateMachine {
-    /// Must be called between two entries.
-    fn reload(&mut self) -> io::Result<()> {
-        let position = self.applied.position();
-        let context = Context::at(UnixMillis(position.now_ms), position.sequence);
-        let node = &*self.node;
-        node.engine().keyspace().stalls().run(|| {
-            let mut bytes = Vec::new();
-            data::save(node.engine(), || {}, &mut bytes)?;
-            let staged = data::load(node.engine(), context.now, &mut &bytes[..])?;
-            let effects = node.engine().take_over(staged, context);
-            // The data is the same, so nobody needs to know of the exchange.
-            effects.map(drop).map_err(|error| io::Error::other(error.to_string()))
         })
     }
 }

@@ -20,11 +20,14 @@ use holdfast_engine::value::stream::group::has_dead_letters;
 use holdfast_raft::peers::versions::RECORDS_SINCE;
 use holdfast_raft::types::GroupId;
 
-use super::run::{GroupState, Run};
+use super::lease::{check_leased_keys, step_lease};
+use super::split::{may_split, set_rules, split};
+use super::steps::make_move;
 use crate::entry::action::{Action, Answer, Attempt, Commit, Votes};
 use crate::entry::batch::{Decoder, Items, Proposal};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome};
+use crate::machine::run::{GroupState, Run};
 use crate::state::applied::Applied;
 use crate::state::ledger::{Decided, Needs, Prepared};
 use crate::state::once::{First, Seen};
@@ -41,14 +44,14 @@ const RECOVERY_GAP: u64 = 1 << 40;
 /// The same for the ids of groups.
 const RECOVERY_GROUP_GAP: GroupId = 100;
 
-const UNKNOWN: CommandError = CommandError::known(
+pub(crate) const UNKNOWN: CommandError = CommandError::known(
     "ERR not every member of the cluster knows all parts of the transaction: upgrade all to one \
      release",
 );
 
 impl Run<'_> {
     /// Why a group must not run a client's proposal; `None` if it may.
-    pub(super) fn bounce(
+    pub(in crate::machine) fn bounce(
         &self,
         applied: &Applied,
         item: &Proposal<'_>,
@@ -141,7 +144,7 @@ impl Run<'_> {
 
     /// Whether one of these settings cannot change, because other groups would not follow.
     /// `pairs` alternates names and values.
-    pub(super) fn fixes_any(&self, pairs: Args<'_>) -> bool {
+    pub(in crate::machine) fn fixes_any(&self, pairs: Args<'_>) -> bool {
         self.header.protocol < RECORDS_SINCE
             && self.node.engine().keyspace().is_partial()
             && pairs.iter().step_by(2).any(|name| self.node.decides_entries(name))
@@ -151,7 +154,7 @@ impl Run<'_> {
     ///
     /// # Errors
     /// When a split or a step of the clock cannot lock the shards.
-    pub(super) fn across(
+    pub(in crate::machine) fn across(
         &mut self,
         mut state: GroupState<'_>,
         action: &[u8],
@@ -195,12 +198,10 @@ impl Run<'_> {
                 Ok(Answer::Numbers { numbers: vec![ledger.last_group.into()] })
             }
             Ok(Action::Split { slots, at, group }) => {
-                match self.may_split(applied, slots, (at, group)) {
+                match may_split(self, applied, slots, (at, group)) {
                     // A replay begins after the last split. It repeats the check, which may reserve the slots.
                     Ok(()) if self.is_silent => Ok(Answer::Done),
-                    Ok(()) => {
-                        Ok(self.split(&state, (at, group), context).map(|()| Answer::Done)?)
-                    }
+                    Ok(()) => Ok(split(self, &state, (at, group), context).map(|()| Answer::Done)?),
                     Err(outcome) => Err(outcome),
                 }
             }
@@ -214,7 +215,7 @@ impl Run<'_> {
                 Ok(Answer::Done)
             }
             Ok(Action::Program { step }) => match self.steps_of(work) {
-                Ok(steps) => self.make_move(&mut state, step, (&steps, work.1), context),
+                Ok(steps) => make_move(self, &mut state, step, (&steps, work.1), context),
                 Err(error) => Err(error.into()),
             },
             Ok(Action::Adjust { limits, token }) => {
@@ -230,9 +231,9 @@ impl Run<'_> {
             }
             Ok(Action::Lease { slots, step }) => {
                 self.check_staying(applied, slots).and_then(|()| {
-                    self.check_leased_keys(applied, &step)?;
+                    check_leased_keys(self, applied, &step)?;
                     Ok(Answer::Stepped {
-                        kept: self.lease(&step, &self.steps_of(work)?, context).into(),
+                        kept: step_lease(self, &step, &self.steps_of(work)?, context).into(),
                     })
                 })
             }
@@ -241,11 +242,11 @@ impl Run<'_> {
                 Ok(Answer::Done)
             }
             Ok(Action::Spread { prefixes }) => {
-                self.set_rules(applied, |layout| layout.spread = prefixes);
+                set_rules(self, applied, |layout| layout.spread = prefixes);
                 Ok(Answer::Done)
             }
             Ok(Action::Colocated { prefixes }) => {
-                self.set_rules(applied, |layout| {
+                set_rules(self, applied, |layout| {
                     if layout.prefixes.is_empty() {
                         layout.prefixes = prefixes;
                     }
@@ -277,12 +278,6 @@ impl Run<'_> {
         })
     }
 
-    /// Bounces an action that was planned before a split or a merge.
-    pub(super) fn check_slots(&self, slots: SlotRange) -> Result<(), Outcome> {
-        let is_current = !slots.is_empty() && slots == self.node.engine().keyspace().slots();
-        if is_current { Ok(()) } else { Err(Outcome::Bounced(Bounce::Moved)) }
-    }
-
     /// As [`Self::check_slots`], for an action that may run in the middle of a merge.
     fn check_staying(&self, applied: &Applied, slots: SlotRange) -> Result<(), Outcome> {
         if applied.ledger().has_grown_from(slots) { Ok(()) } else { self.check_slots(slots) }
@@ -305,15 +300,6 @@ impl Run<'_> {
         let steps =
             steps.iter().map(|(db, args)| Some(Step { row: self.row_of(args)?, args, db: *db }));
         steps.collect::<Option<_>>().ok_or(UNKNOWN)
-    }
-
-    /// Only an altered backup names a database that does not exist.
-    pub(super) fn check_databases(
-        &self,
-        mut named: impl Iterator<Item = DbIndex>,
-    ) -> Result<(), CommandError> {
-        let count = self.node.engine().keyspace().databases();
-        if named.all(|db| db.0 < count) { Ok(()) } else { Err(UNKNOWN) }
     }
 
     fn prepare(
