@@ -1,7 +1,7 @@
 //! Messages between members: malformed ones are refused, and what was read is written back alike.
 
 use bytes::Bytes;
-use holdfast_cluster::remote::{Request, Response};
+use holdfast_cluster::protocol::message::{Request, Response};
 
 /// The first byte chooses between a request and a response.
 pub fn run(data: &[u8]) {

@@ -7,28 +7,28 @@ pub mod backlog;
 pub mod backup;
 pub mod eviction;
 pub mod holders;
-pub mod lock_queue;
 pub mod memory_limits;
 pub mod monitors;
-pub mod pause;
 pub mod replica;
 pub mod scripts;
 pub mod sentinel;
 pub mod source;
-pub mod waiters;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Instant;
 
+use holdfast_blocking::Pause;
+use holdfast_cluster::Cluster;
 use holdfast_cluster::autopilot::Presence;
-use holdfast_cluster::groups::Cluster;
 use holdfast_config::settings::ClientMode;
 use holdfast_config::{Config, Settings};
 use holdfast_engine::CommandError;
 use holdfast_engine::effects::EventClass;
 use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_raft::types::GroupId;
 use holdfast_store::Persist;
 use holdfast_store::claim::Claims;
 use holdfast_store::clock::{Clock, kept};
@@ -41,7 +41,6 @@ use self::eviction::Eviction;
 use self::holders::Holders;
 use self::memory_limits::{MemberLimits, MemoryLimit};
 use self::monitors::Monitors;
-use self::pause::Pause;
 use self::replica::Replica;
 use self::scripts::Scripts;
 use self::sentinel::Sentinel;
@@ -113,6 +112,8 @@ pub struct Process {
     pub settings: Arc<Settings>,
     /// The Raft groups, once Raft has started.
     pub groups: OnceLock<Arc<Cluster>>,
+    /// The node with the latest replica of each group that this process has held.
+    pub replica_nodes: parking_lot::Mutex<BTreeMap<GroupId, Arc<Node>>>,
     /// What this node tells those that have it in `raft-peers`.
     pub presence: Presence,
     /// The state of the continuous backup.
@@ -159,7 +160,7 @@ pub struct Process {
     /// The offset from wall time, in ms, when it was last checked.
     pub(crate) last_clock_offset_ms: AtomicI64,
     /// CLIENT PAUSE.
-    pub pause: Pause,
+    pub pause: Arc<Pause>,
     /// What this node tells clients of Redis Sentinel.
     pub sentinel: Sentinel,
     /// Scripts that run for long.
@@ -227,7 +228,8 @@ impl Node {
             events: AtomicU32::new(0),
             refreshing: parking_lot::Mutex::new(()),
             last_clock_offset_ms: AtomicI64::new(0),
-            pause: Pause::default(),
+            pause: Arc::default(),
+            replica_nodes: Default::default(),
             sentinel: Sentinel::default(),
             scripts: Scripts::new(Arc::clone(&settings)),
             active_expire: std::sync::atomic::AtomicBool::new(true),
@@ -253,7 +255,7 @@ impl Node {
     /// The cluster, once this node knows who owns its slots.
     #[must_use]
     pub fn cluster(&self) -> Option<&Arc<Cluster>> {
-        self.groups.get().filter(|cluster| !cluster.map().routes().is_empty())
+        self.groups.get().filter(|cluster| !cluster.groups.map().routes().is_empty())
     }
 
     /// Whether this node tells its clients that it is a node of a Redis Cluster.
@@ -355,8 +357,7 @@ impl Node {
     /// What has happened to the data of this node's replicas.
     #[must_use]
     pub fn data_counts(&self) -> holdfast_cluster::membership::status::DataCounts {
-        let replicas = self.groups.get().map(|groups| groups.replicas());
-        holdfast_cluster::membership::status::DataCounts::of(&replicas.unwrap_or_default())
+        self.groups.get().map(|cluster| cluster.groups.data_counts()).unwrap_or_default()
     }
 
     /// Whether memory is full and no key can be evicted. Scripts check this, because they evict

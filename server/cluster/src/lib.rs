@@ -4,33 +4,42 @@
 
 pub mod archive;
 pub mod autopilot;
+pub mod client;
+pub mod clock;
+mod cluster;
+pub mod election;
 pub mod entry;
-mod events;
-mod forward;
+pub mod error;
+pub mod events;
 pub mod groups;
-mod leader;
-mod leadership;
+pub mod host;
+pub mod leader;
 pub mod listener;
 pub mod machine;
 pub mod membership;
-pub mod ops;
-pub mod remote;
+pub mod multi;
+pub mod peers;
+pub mod protocol;
 pub mod replica;
-mod router;
+pub mod router;
+pub mod settings;
 #[cfg(test)]
 mod sim;
 pub mod state;
+mod sync;
 #[cfg(test)]
 mod tests;
-mod upkeep;
+pub mod upkeep;
 
+pub use client::session::{Access, Position};
+pub use cluster::Cluster;
 pub use entry::outcome::{Bounce, Outcome, Refusal};
-pub use groups::Cluster;
-
-pub use replica::node::RaftNode;
-pub use router::session::{Access, Position};
+pub use error::OperationError;
+pub use groups::local::LocalGroup;
 pub use state::role::Role;
-pub use state::surroundings::{Surroundings, TrackedClient};
+
+/// The `tracing` target of the spans and events by which a request can be followed.
+pub const REQUEST_TARGET: &str = "holdfast::request";
 
 /// The release of this node, which members tell one another.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");

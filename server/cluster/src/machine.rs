@@ -6,6 +6,7 @@
 //! the host reveals nothing about its node.
 
 pub(crate) mod ahead;
+pub(crate) mod command_host;
 pub mod digest;
 pub mod held;
 mod limits;
@@ -40,18 +41,19 @@ use crate::entry::batch::{self, Decoder, Proposal};
 use crate::entry::outcome::{Bounce, Outcome};
 use crate::entry::record::Records;
 use crate::entry::tickets::{Ticket, Tickets};
+use crate::host::Environment;
+use crate::settings::is_same_setting;
 use crate::state::applied::Applied;
 use crate::state::directory::Directory;
 use crate::state::shared::{self, Shared};
 use crate::state::snapshot::{Builder, Store};
-use crate::state::surroundings::Surroundings;
 
 /// Maximum number of keys that a member removes by itself after an entry.
 const EXPIRE_PER_ENTRY: usize = 64;
 
 /// The replicated state: the node's engine and the position in the log.
 pub struct StateMachine {
-    pub(crate) node: Arc<dyn Surroundings>,
+    pub(crate) node: Arc<Environment>,
     pub(crate) applied: Arc<Applied>,
     snapshots: Arc<Store>,
     /// Stands for the snapshot of a new group until it has one, because openraft needs one to start.
@@ -113,7 +115,7 @@ impl Group {
 impl StateMachine {
     /// Creates a state machine over the node's engine, whose position in the log is `applied`.
     #[must_use]
-    pub fn new(node: Arc<dyn Surroundings>, applied: Arc<Applied>, snapshots: Arc<Store>) -> Self {
+    pub fn new(node: Arc<Environment>, applied: Arc<Applied>, snapshots: Arc<Store>) -> Self {
         let effects = Effects::new(node.wanted_events());
         let shared = Shared::default();
         let (guard, applied_but_skipped) = (None, None);
@@ -190,13 +192,13 @@ impl StateMachine {
         let is_replay = self.replay.is_some();
         self.effects.want(self.node.wanted_events());
         self.applied.is_proposer.store(answers, Relaxed);
-        let tenure = self.applied.gate.tenure();
+        let tenure = self.applied.access.tenure();
         let (mut sequence, mut next_member) = self.applied.numbers();
         let (mut records, mut floor) = (self.applied.records(), now);
         if let Some(bytes) = decoder.records()? {
             floor = self.applied.floor();
             let mut applier = RecordApplier {
-                node: &*self.node,
+                node: &self.node,
                 applied: &self.applied,
                 snapshots: &self.snapshots,
                 tickets: &self.tickets,
@@ -305,9 +307,7 @@ impl StateMachine {
                             .insert((id.index, number), Change { before, after, token });
                     }
                     match &changed {
-                        Ok(()) => self.shared.note_settings(&decoder.args, |one, other| {
-                            node.is_same_setting(one, other)
-                        }),
+                        Ok(()) => self.shared.note_settings(&decoder.args, is_same_setting),
                         Err(error) => shared::warn_of_setting(decoder.args[0], error),
                     }
                     Some(reply(changed.map_or_else(Reply::error, |()| Reply::Ok)))

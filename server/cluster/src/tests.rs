@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
 use holdfast_commands::{FAMILIES, table};
+use holdfast_config::Config;
+use holdfast_engine::Reply;
 use holdfast_engine::context::Touch;
-use holdfast_engine::effects::{Audience, Effects, EventClass};
+use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::{Command, CommandTable, Renamed};
-use holdfast_engine::host::CallEnd;
 use holdfast_engine::time::{DbIndex, UnixMillis};
-use holdfast_engine::{CommandError, CommandResult, Reply};
 use holdfast_raft::log::LogStore;
 use holdfast_raft::peers::versions::OURS;
 use holdfast_raft::sim::TempDir;
@@ -20,92 +19,19 @@ use openraft::{EntryPayload, StorageError};
 
 use crate::entry::batch::{self, Header, Items, StepArgs};
 use crate::entry::config::TypeConfig;
-use crate::entry::outcome::{Outcome, Refusal};
-use crate::entry::tickets::{Fate, Ticket, Tickets};
+use crate::entry::outcome::Outcome;
+use crate::entry::tickets::{Ticket, Tickets, WriteOutcome};
+use crate::host::{Environment, Host};
 use crate::machine::StateMachine;
-use crate::remote::turns::Turns;
-use crate::remote::{Park, Request, Response};
 use crate::state::applied::Applied;
 use crate::state::snapshot::Store;
-use crate::state::surroundings::Surroundings;
-
-/// The methods of [`Surroundings`] that concern clients, for a node without clients.
-macro_rules! no_clients {
-    () => {
-        fn has_source(&self) -> bool {
-            false
-        }
-        fn field_sweep(&self) -> &'static Command {
-            &holdfast_commands::hash::expire::HSWEEP
-        }
-        fn wanted_events(&self) -> EventClass {
-            EventClass::NONE
-        }
-        fn hand_over(&self) {}
-        fn lost_leadership(&self) {}
-        fn change_settings(&self, _pairs: &[&[u8]]) -> Result<(), CommandError> {
-            Ok(())
-        }
-        fn change_user(&self, _name_and_rules: &[&[u8]]) -> Result<(), CommandError> {
-            Ok(())
-        }
-        fn park(self: Arc<Self>, _park: Park, _turns: Turns) -> BoxFuture<'static, ()> {
-            Box::pin(async {})
-        }
-        fn receivers(&self, _: Audience, _: &[u8]) -> i64 {
-            0
-        }
-        fn has_blocked_clients(&self) -> bool {
-            false
-        }
-        fn has_lock_waiters(&self) -> bool {
-            false
-        }
-        fn script_log(&self, _: i64, _: &[u8]) {}
-        fn follows_scripts(&self) -> bool {
-            false
-        }
-        fn script_calls(&self, _: DbIndex, _: &[&[u8]]) {}
-        fn tracked_client(
-            &self,
-            _: crate::entry::batch::Sender,
-        ) -> Option<std::sync::Arc<dyn crate::TrackedClient + '_>> {
-            None
-        }
-        fn monotonic_ns(&self) -> u64 {
-            0
-        }
-        fn script_called(&self, _: &[&[u8]], _: CallEnd<'_>, _: u64) {}
-        fn server_command(&self, _: &[&[u8]]) -> CommandResult {
-            Err(CommandError::known("ERR Unknown Redis command called from script"))
-        }
-        fn rules_admit(&self, _: &[u8], _: &[&[u8]]) -> Result<(), CommandError> {
-            Ok(())
-        }
-        fn rules_check(&self, _: Option<&[u8]>, _: &[&[u8]]) -> Option<bool> {
-            Some(true)
-        }
-    };
-}
-pub(crate) use no_clients;
 
 /// A node without clients.
-pub(crate) struct Bare {
-    pub(crate) engine: Engine,
-}
+struct Bare;
 
-impl Surroundings for Bare {
-    no_clients!();
-
-    fn engine(&self) -> &Engine {
-        &self.engine
-    }
-
+impl Host for Bare {
     fn deliver(&self, effects: &mut Effects) {
-        effects.notices.clear();
-        effects.garbage.clear();
-        effects.changes = 0;
-        effects.expired_keys = 0;
+        *effects = Effects::new(EventClass::NONE);
     }
 
     fn monotonic_us(&self) -> u64 {
@@ -115,18 +41,22 @@ impl Surroundings for Bare {
     fn wall_ms(&self) -> i64 {
         1
     }
+}
 
-    fn instruction_limit(&self) -> u64 {
-        0
-    }
-
-    fn serve(self: Arc<Self>, _request: Request) -> BoxFuture<'static, Response> {
-        Box::pin(async { Response::Refused(Refusal::NotLeader) })
+/// An environment with the default settings.
+pub(crate) fn environment(engine: impl Into<Arc<Engine>>, host: Arc<dyn Host>) -> Environment {
+    let (waiters, pause) = Default::default();
+    Environment {
+        engine: engine.into(),
+        waiters,
+        pause,
+        settings: (&Config::default()).into(),
+        host,
     }
 }
 
-pub(crate) fn bare() -> Arc<Bare> {
-    Arc::new(Bare { engine: Engine::new(table(), 16, 1) })
+pub(crate) fn bare() -> Arc<Environment> {
+    Arc::new(environment(Engine::new(table(), 16, 1), Arc::new(Bare)))
 }
 
 struct Build;
@@ -147,14 +77,14 @@ async fn openrafts_own_suite_passes() {
 }
 
 /// A node of the next release. It has one command more, which does what INCR does.
-fn bare_of_next_release() -> Arc<Bare> {
+fn bare_of_next_release() -> Arc<Environment> {
     let incr = table().find(b"incr").expect("a command");
     let next = Command { name: "next", protocol: NEXT, ..*incr };
     let rows: &'static [Command] = Vec::leak(vec![next]);
     let families = FAMILIES.iter().chain([&rows]);
     let table: &'static CommandTable =
         Box::leak(Box::new(CommandTable::new(families, &Renamed::new())));
-    Arc::new(Bare { engine: Engine::new(table, 16, 1) })
+    Arc::new(environment(Engine::new(table, 16, 1), Arc::new(Bare)))
 }
 
 /// The version of the protocol that the next release speaks, and this one does not.
@@ -175,7 +105,7 @@ fn command(index: u64, protocol: u8, fill: impl FnOnce(&mut Items)) -> Entry {
 #[test]
 fn members_of_two_releases_stay_alike() {
     let dirs = [TempDir::new(), TempDir::new()];
-    let machine = |place: usize, node: Arc<Bare>| {
+    let machine = |place: usize, node: Arc<Environment>| {
         let snapshots = Store::open(dirs[place].path()).expect("snapshots");
         StateMachine::new(node, Arc::new(Applied::default()), snapshots)
     };
@@ -246,10 +176,10 @@ fn a_group_runs_only_in_the_term_of_its_ticket() {
     let (ours, late) = (tickets.open(), tickets.open());
     // Nobody asks for the outcomes of the entry, so they are kept for the client of this node.
     assert_eq!(apply(increments(1, 3, ours.number, 3), false), []);
-    let Fate::Ran(2, outcomes) = ours.fate() else { panic!("it ran") };
+    let WriteOutcome::Ran(2, outcomes) = ours.outcome() else { panic!("it ran") };
     assert_eq!(integers(outcomes), [1, 2]);
     assert_eq!(apply(increments(2, 5, late.number, 3), true), []);
-    assert!(matches!(late.fate(), Fate::Open), "it can be proposed again");
+    assert!(matches!(late.outcome(), WriteOutcome::Open), "it can be proposed again");
     assert_eq!(integers(apply(increments(3, 5, late.number, 5), true)), [3, 4]);
-    assert!(matches!(late.fate(), Fate::Lost), "the leader's answer has them");
+    assert!(matches!(late.outcome(), WriteOutcome::Lost), "the leader's answer has them");
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use holdfast_cluster::RaftNode;
+use holdfast_cluster::LocalGroup;
 use holdfast_cluster::entry::batch::Items;
 use holdfast_config::settings::path;
 use holdfast_engine::command::{Args, Flags, Group};
@@ -68,12 +68,12 @@ fn getuser(call: &mut Call<'_>) -> Answer {
 }
 
 /// The node's Raft, if it is a member of a cluster, which shares users through the Raft log.
-fn sharing(call: &Call<'_>) -> Option<Arc<RaftNode>> {
+fn sharing(call: &Call<'_>) -> Option<Arc<LocalGroup>> {
     call.node.replica.raft().filter(|raft| raft.running().is_some()).map(Arc::clone)
 }
 
 /// Proposes changes of users. The reply is sent once all nodes that can be reached have applied them.
-fn share(call: &Call<'_>, raft: Arc<RaftNode>, items: Items, reply: Reply) -> Answer {
+fn share(call: &Call<'_>, raft: Arc<LocalGroup>, items: Items, reply: Reply) -> Answer {
     let client = Arc::clone(&call.session.client);
     proposed(async move {
         client.set_changes_users(true);

@@ -4,7 +4,9 @@ mod elsewhere;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
+use holdfast_blocking::PauseScope;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::context::Touch;
 use holdfast_engine::handler::Command;
@@ -198,18 +200,16 @@ fn pause(call: &mut Call<'_>) -> Answer {
     let Ok(timeout_ms) = u64::try_from(timeout_ms) else {
         return CommandError::known("ERR timeout is negative").into();
     };
-    let writes_only = match call.args[3..] {
-        [] => false,
-        [mode] if mode.eq_ignore_ascii_case(b"all") => false,
-        [mode] if mode.eq_ignore_ascii_case(b"write") => true,
+    let scope = match call.args[3..] {
+        [] => PauseScope::All,
+        [mode] if mode.eq_ignore_ascii_case(b"all") => PauseScope::All,
+        [mode] if mode.eq_ignore_ascii_case(b"write") => PauseScope::Writes,
         [_] => {
             return CommandError::known("ERR CLIENT PAUSE mode must be WRITE or ALL").into();
         }
         _ => return CommandError::SYNTAX.into(),
     };
-    let now_us = call.node.clock.monotonic_us();
-    let until_us = now_us.saturating_add(timeout_ms.saturating_mul(1000));
-    call.node.pause.begin(now_us, until_us, writes_only);
+    call.node.pause.begin(Duration::from_millis(timeout_ms), scope);
     Reply::Ok.into()
 }
 

@@ -31,7 +31,7 @@ fn long_id(status: &Status, id: u64) -> String {
 /// `CLUSTER SLOTS`
 fn slots(call: &mut Call<'_>) -> Answer {
     let status = match raft_of(call) {
-        Ok(raft) => raft.status(),
+        Ok(raft) => raft.monitor.status(),
         Err(error) => return error.into(),
     };
     call.session.moves = true;
@@ -62,7 +62,7 @@ fn slots_of(status: &Status, shard: &Shard<'_>) -> Reply {
 /// `CLUSTER SHARDS`
 fn shards(call: &mut Call<'_>) -> Answer {
     let status = match raft_of(call) {
-        Ok(raft) => raft.status(),
+        Ok(raft) => raft.monitor.status(),
         Err(error) => return error.into(),
     };
     call.session.moves = true;
@@ -100,7 +100,7 @@ fn describe(status: &Status, shard: &Shard<'_>) -> Reply {
 /// `CLUSTER NODES`
 fn nodes(call: &mut Call<'_>) -> Answer {
     let status = match raft_of(call) {
-        Ok(raft) => raft.status(),
+        Ok(raft) => raft.monitor.status(),
         Err(error) => return error.into(),
     };
     call.session.moves = true;
@@ -145,7 +145,7 @@ fn member<'a>(status: &'a Status, id: &[u8]) -> Result<&'a MemberStatus, Command
 /// `CLUSTER REPLICAS node-id`, `CLUSTER SLAVES node-id`: the followers, if the node leads.
 fn replicas(call: &mut Call<'_>) -> Answer {
     let status = match raft_of(call) {
-        Ok(raft) => raft.status(),
+        Ok(raft) => raft.monitor.status(),
         Err(error) => return error.into(),
     };
     let shards = Shard::all(call.node, &status);
@@ -170,7 +170,7 @@ fn replicas(call: &mut Call<'_>) -> Answer {
 /// members do not report failures.
 fn count_failure_reports(call: &mut Call<'_>) -> Answer {
     let status = match raft_of(call) {
-        Ok(raft) => raft.status(),
+        Ok(raft) => raft.monitor.status(),
         Err(error) => return error.into(),
     };
     match member(&status, call.args[2]) {
@@ -182,7 +182,7 @@ fn count_failure_reports(call: &mut Call<'_>) -> Answer {
 /// `CLUSTER LINKS`: the open connections between this node and other members.
 fn links(call: &mut Call<'_>) -> Answer {
     let status = match raft_of(call) {
-        Ok(raft) => raft.status(),
+        Ok(raft) => raft.monitor.status(),
         Err(error) => return error.into(),
     };
     let pair = |name: &str, value| (Reply::bulk(name.as_bytes()), value);
@@ -208,7 +208,7 @@ fn links(call: &mut Call<'_>) -> Answer {
 /// `CLUSTER MYSHARDID`: that of group 0, which every node holds.
 fn my_shard_id(call: &mut Call<'_>) -> Answer {
     match raft_of(call) {
-        Ok(raft) => Reply::bulk(long_id(&raft.status(), 0).as_bytes()).into(),
+        Ok(raft) => Reply::bulk(long_id(&raft.monitor.status(), 0).as_bytes()).into(),
         Err(error) => error.into(),
     }
 }
@@ -224,7 +224,7 @@ fn help(call: &mut Call<'_>) -> Answer {
 /// `CLUSTER INFO`
 fn info(call: &mut Call<'_>) -> Answer {
     let status = match raft_of(call) {
-        Ok(raft) => raft.status(),
+        Ok(raft) => raft.monitor.status(),
         Err(error) => return error.into(),
     };
     let shards = Shard::all(call.node, &status);
@@ -249,7 +249,7 @@ fn info(call: &mut Call<'_>) -> Answer {
 fn my_id(call: &mut Call<'_>) -> Answer {
     match raft_of(call) {
         Ok(raft) => {
-            let status = raft.status();
+            let status = raft.monitor.status();
             Reply::bulk(long_id(&status, status.id).as_bytes()).into()
         }
         Err(error) => error.into(),

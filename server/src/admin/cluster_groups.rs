@@ -4,7 +4,7 @@
 //! belongs to one shard. So CLUSTER NODES shows a node that leads any group as a master, and any
 //! other node as a replica of the leader of group 0.
 
-use holdfast_cluster::groups::Route;
+use holdfast_cluster::groups::map::Route;
 use holdfast_cluster::membership::status::{MemberStatus, Status};
 use holdfast_engine::slots::SlotRange;
 
@@ -23,7 +23,7 @@ pub(super) struct Shard<'a> {
 impl<'a> Shard<'a> {
     /// All shards in the order of their slots. `status` is that of group 0.
     pub(super) fn all(node: &Node, status: &'a Status) -> Vec<Self> {
-        let Some(groups) = node.groups.get() else { return Vec::new() };
+        let Some(cluster) = node.groups.get() else { return Vec::new() };
         let of_route = |route @ Route { view, .. }: &Route| {
             let follows =
                 |one: &&MemberStatus| one.id != view.leader && view.voters.contains(&one.id);
@@ -31,10 +31,10 @@ impl<'a> Shard<'a> {
                 slots: view.slots,
                 leader: status.members.iter().find(|one| one.id == view.leader)?,
                 followers: status.members.iter().filter(follows).collect(),
-                is_up: groups.is_up(route) && (view.id != 0 || status.held.is_none()),
+                is_up: cluster.gossip.is_up(route) && (view.id != 0 || status.held.is_none()),
             })
         };
-        groups.look().routes().iter().filter_map(of_route).collect()
+        cluster.groups.look().routes().iter().filter_map(of_route).collect()
     }
 
     /// The leader, then the followers.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_cluster::Access;
 use holdfast_cluster::entry::batch::Items;
-use holdfast_cluster::{Outcome, RaftNode, Refusal};
+use holdfast_cluster::{LocalGroup, Outcome, Refusal};
 use holdfast_commands::keys::browse::SCAN;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
@@ -31,7 +31,7 @@ const DISABLED: CommandError =
     CommandError::known("ERR This instance has cluster support disabled");
 
 /// The Raft of a node that shows itself as a node of a Redis Cluster.
-pub(super) fn raft_of<'a>(call: &'a Call<'_>) -> Result<&'a RaftNode, CommandError> {
+pub(super) fn raft_of<'a>(call: &'a Call<'_>) -> Result<&'a LocalGroup, CommandError> {
     let raft = call.node.replica.raft().filter(|_| call.node.shows_cluster());
     raft.map(|raft| &**raft).ok_or(DISABLED)
 }
@@ -239,11 +239,11 @@ fn scan_slots(call: &Call<'_>) -> Result<Answer, CommandError> {
         return Err(CommandError::known("ERR Cursor slot mismatch with SLOT argument"));
     }
     let tag = tag.map_or_else(|| tag_of(slot.unwrap_or(0)), <[u8]>::to_vec);
-    if let Some(groups) = call.node.cluster().filter(|_| !call.in_transaction).map(Arc::clone) {
+    if let Some(cluster) = call.node.cluster().filter(|_| !call.in_transaction).map(Arc::clone) {
         let mut items = Items::default();
         items.command(call.session.db, Touch::No, &args);
         return Ok(Answer::Wait(Waiting::Later(Later(Box::pin(async move {
-            match groups.run_one(Access::Read, items).await {
+            match cluster.router.run_one(Access::Read, items).await {
                 Ok(Outcome::Reply { reply, .. }) => page(reply, slot, &tag),
                 Err(refusal) => Reply::error(CommandError::from(refusal)),
                 _ => Reply::error(CommandError::from(Refusal::NoQuorum)),

@@ -100,7 +100,7 @@ fn set(call: &mut Call<'_>) -> Answer {
             shared::spread_users(&raft).await;
         }
         if let Some(cluster) = node.groups.get() {
-            cluster.spread_settings().await;
+            cluster.multi.settings.spread_settings().await;
         }
         if !split.own.is_empty() {
             let pairs: Vec<&[u8]> = split.own.iter().map(Vec::as_slice).collect();

@@ -210,10 +210,10 @@ fn object(call: &Call<'_>, key: &[u8]) -> Answer {
 /// `DEBUG DIGEST-GROUP id`: a digest of this node's replica of a Raft group, with the versions of keys.
 fn digest_group(call: &Call<'_>, id: &[u8]) -> Answer {
     let id = integer_text(id).and_then(|id| u32::try_from(id).ok());
-    let Some(raft) = id.and_then(|id| call.node.groups.get()?.replica(id)) else {
+    let Some(raft) = id.and_then(|id| call.node.groups.get()?.groups.replica(id)) else {
         return CommandError::known("ERR this node holds no such group").into();
     };
-    let node = groups::node_of(&raft);
+    let node = groups::node_of(call.node, &raft);
     Reply::Simple(digest_text(node.replica.engine.keyspace().digest(node.now())).into()).into()
 }
 

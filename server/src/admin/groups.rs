@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use holdfast_cluster::groups::{Cluster, Route};
+use holdfast_cluster::Cluster;
+use holdfast_cluster::groups::map::Route;
+use holdfast_cluster::membership::status::Status;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;
@@ -28,12 +30,12 @@ pub(super) fn number(number: u64) -> Reply {
 
 /// `RAFT.GROUP LIST`: the groups in the order of their slots, as this node knows them.
 fn list(call: &Call<'_>) -> Answered {
-    let groups = groups_of(call)?;
-    let (map, nodes) = (groups.look(), groups.nodes());
+    let cluster = groups_of(call)?;
+    let (map, nodes) = (cluster.groups.look(), cluster.groups.nodes());
     let text = |text: &str| Reply::bulk(text.as_bytes());
     let ids = |ids: &BTreeSet<u64>| Reply::Array(ids.iter().copied().map(number).collect());
-    let listed = map.routes().iter().map(|route @ Route { view, raft }| {
-        let own = groups.replica(view.id).map(|replica| replica.status());
+    let listed = map.routes().iter().map(|route @ Route { view, group }| {
+        let own = cluster.groups.replica(view.id).map(|replica| replica.monitor.status());
         let fields = [
             ("id", number(view.id.into())),
             ("first_slot", number(view.slots.first.into())),
@@ -41,14 +43,14 @@ fn list(call: &Call<'_>) -> Answered {
             ("leader_id", number(view.leader)),
             ("leader", text(nodes.get(&view.leader).map_or("", |node| &node.client_addr))),
             ("term", number(view.term)),
-            ("quorum", text(yes_no(groups.is_up(route)))),
+            ("quorum", text(yes_no(cluster.gossip.is_up(route)))),
             ("voters", ids(&view.voters)),
             ("learners", ids(&view.learners)),
             ("role", text(own.as_ref().map_or("none", |own| own.role))),
             ("applied_index", own.as_ref().map_or(Reply::Nil, |own| number(own.applied_index))),
             ("held_entry", own.and_then(|own| own.held).map_or(Reply::Nil, |at| number(at.index))),
-            ("prepared", Reply::count(raft.open_transactions().0)),
-            ("leaving_slots", number(raft.leaving_slots().into())),
+            ("prepared", Reply::count(group.local().map_or(0, |own| own.open_transactions().0))),
+            ("leaving_slots", number(group.local().map_or(0, |own| own.leaving_slots().into()))),
         ];
         Reply::Map(fields.into_iter().map(|(name, value)| (text(name), value)).collect())
     });
@@ -57,65 +59,70 @@ fn list(call: &Call<'_>) -> Answered {
 
 /// `RAFT.GROUP SPLIT id [AT slot]`: OK once the new group serves.
 fn split(call: &Call<'_>) -> Answered {
-    let (groups, id) = (groups_of(call)?, group_id(call.args[2])?);
+    let (cluster, id) = (groups_of(call)?, group_id(call.args[2])?);
     let at = match call.args[3..] {
         [] => None,
         [word, slot] if is(word, "AT") => Some(slot_argument(slot)?),
         _ => return Err(CommandError::SYNTAX),
     };
-    Ok(later(async move { groups.split(id, at).await.map(|()| Reply::Ok) }))
+    Ok(later(async move { cluster.multi.operator.split(id, at).await.map(|()| Reply::Ok) }))
 }
 
 /// `RAFT.GROUP MERGE id id`: OK once the lower group has all slots of both.
 fn merge(call: &Call<'_>) -> Answered {
-    let (groups, one, other) = (groups_of(call)?, group_id(call.args[2])?, group_id(call.args[3])?);
-    Ok(later(async move { groups.merge(one, other).await.map(|()| Reply::Ok) }))
+    let (cluster, one, other) =
+        (groups_of(call)?, group_id(call.args[2])?, group_id(call.args[3])?);
+    Ok(later(async move { cluster.multi.operator.merge(one, other).await.map(|()| Reply::Ok) }))
 }
 
 /// `RAFT.GROUP RECOVER id`: OK once the group serves with its survivors.
 fn recover(call: &Call<'_>) -> Answered {
-    let (groups, id) = (groups_of(call)?, group_id(call.args[2])?);
-    Ok(later(async move { groups.recover(id).await.map(|()| Reply::Ok) }))
+    let (cluster, id) = (groups_of(call)?, group_id(call.args[2])?);
+    Ok(later(async move { cluster.multi.operator.recover(id).await.map(|()| Reply::Ok) }))
 }
 
 /// `RAFT.GROUP MOVE id FROM node TO node`: OK once the first node is no member any more.
 fn move_(call: &Call<'_>) -> Answered {
-    let (groups, id) = (groups_of(call)?, group_id(call.args[2])?);
+    let (cluster, id) = (groups_of(call)?, group_id(call.args[2])?);
     if !is(call.args[3], "FROM") || !is(call.args[5], "TO") {
         return Err(CommandError::SYNTAX);
     }
     let nodes = (node_id(call.args[4])?, node_id(call.args[6])?);
-    Ok(later(async move { groups.move_replica(id, nodes).await.map(|()| Reply::Ok) }))
+    Ok(later(
+        async move { cluster.multi.operator.move_replica(id, nodes).await.map(|()| Reply::Ok) },
+    ))
 }
 
 /// `RAFT.GROUP TRANSFER id node`: OK once the node leads the group.
 fn transfer(call: &Call<'_>) -> Answered {
-    let (groups, id, node) = (groups_of(call)?, group_id(call.args[2])?, node_id(call.args[3])?);
-    Ok(later(async move { groups.transfer(id, node).await.map(|()| Reply::Ok) }))
+    let (cluster, id, node) = (groups_of(call)?, group_id(call.args[2])?, node_id(call.args[3])?);
+    Ok(later(async move { cluster.multi.operator.transfer(id, node).await.map(|()| Reply::Ok) }))
 }
 
 /// The lines of INFO's section `raft` about groups.
-pub(super) fn info(groups: &Cluster, out: &mut String) {
-    let (map, replicas) = (groups.map(), groups.replicas());
+pub(super) fn info(cluster: &Cluster, out: &mut String) {
+    let (map, replicas) = (cluster.groups.map(), cluster.groups.replicas());
     let open = replicas.iter().map(|replica| replica.open_transactions());
     let (prepared, decided) = open.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
     lines!(out,
         "raft_groups": map.routes().len(),
         "raft_groups_held": replicas.len(),
         "raft_groups_led": replicas.iter().filter(|replica| replica.leads()).count(),
-        "raft_rebalancing": yes_no(groups.is_balancing()),
+        "raft_rebalancing": yes_no(cluster.multi.operator.is_balancing()),
         "raft_transactions_prepared": prepared,
         "raft_transactions_decided": decided,
     );
-    let spread = groups.home().surroundings().engine().keyspace().colocation().spread().join(&b' ');
+    let spread = cluster.home().engine().keyspace().colocation().spread().join(&b' ');
     if !spread.is_empty() {
         lines!(out, "raft_spread_keys": String::from_utf8_lossy(&spread));
     }
-    for (nth, (prefix, count)) in groups.crossings.most().iter().enumerate() {
+    for (nth, (prefix, count)) in cluster.multi.coordinator.crossings().most().iter().enumerate() {
         let _ = write!(out, "raft_crossing{nth}:prefix={prefix},commands={count}\r\n");
     }
-    for route @ Route { view, raft } in map.routes() {
-        let own = raft.status();
+    for route @ Route { view, group } in map.routes() {
+        let own = group
+            .local()
+            .map_or(Status { role: "none", ..Status::default() }, |own| own.monitor.status());
         let _ = write!(
             out,
             "raft_group{}:slots={},leader_id={},term={},quorum={},voters={},role={},\
@@ -124,7 +131,7 @@ pub(super) fn info(groups: &Cluster, out: &mut String) {
             view.slots,
             view.leader,
             view.term,
-            yes_no(groups.is_up(route)),
+            yes_no(cluster.gossip.is_up(route)),
             view.voters.len(),
             own.role,
             own.applied_index,

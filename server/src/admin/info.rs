@@ -326,7 +326,7 @@ fn replication(node: &Node, out: &mut String) {
         return super::replication::info(node, &link, out);
     }
     if let Some(raft) = raft {
-        return super::raft::replication(node, &raft.status(), out);
+        return super::raft::replication(node, &raft.monitor.status(), out);
     }
     super::replication::info_of_master(node, out);
 }
@@ -378,7 +378,7 @@ fn raft(node: &Node, out: &mut String) {
         if let Some(groups) = node.cluster() {
             super::groups::info(groups, out);
         }
-        let of_members = groups::sum(node, |replica| replica.blocked.of_members());
+        let of_members = groups::sum(node, |replica| replica.blocked.remote_waiters());
         lines!(out, "raft_waiting_clients_of_members": of_members);
     }
 }
@@ -404,7 +404,7 @@ fn locks(node: &Node, out: &mut String) {
 
 fn keyspace(node: &Node, out: &mut String) {
     let own = || node.replica.engine.keyspace().sizes(node.now());
-    for (db, size) in node.cluster().map_or_else(own, |groups| groups.sizes()) {
+    for (db, size) in node.cluster().map_or_else(own, |cluster| cluster.gossip.sizes()) {
         let _ = write!(
             out,
             "db{}:keys={},expires={},avg_ttl={}\r\n",

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_cluster::RaftNode;
+use holdfast_cluster::LocalGroup;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::context::Context;
 use holdfast_engine::handler::Command;
@@ -75,7 +75,7 @@ fn bgrewriteaof(call: &mut Call<'_>) -> Answer {
     if let Some(rafts) = member(call.node) {
         return later(async move {
             for raft in rafts {
-                raft.begin_snapshot().await?;
+                raft.snapshots.begin_snapshot().await?;
             }
             Ok(Reply::simple(started))
         });
@@ -177,16 +177,16 @@ fn shutdown(call: &mut Call<'_>) -> Answer {
 }
 
 /// The replicas of this node, if it is a member of a cluster.
-fn member(node: &Node) -> Option<Vec<Arc<RaftNode>>> {
-    kept_by_raft(node).and_then(|_| node.groups.get().map(|groups| groups.replicas()))
+fn member(node: &Node) -> Option<Vec<Arc<LocalGroup>>> {
+    kept_by_raft(node).and_then(|_| node.groups.get().map(|cluster| cluster.groups.replicas()))
 }
 
 /// `DEBUG RELOAD` and `DEBUG LOADAOF` on a member of a cluster: writes its data as a snapshot and
 /// loads it again.
-fn reload_member(rafts: Vec<Arc<RaftNode>>) -> Answer {
+fn reload_member(rafts: Vec<Arc<LocalGroup>>) -> Answer {
     later(async move {
         for raft in rafts {
-            raft.reload().await?;
+            raft.snapshots.reload().await?;
         }
         Ok(Reply::Ok)
     })

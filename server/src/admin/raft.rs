@@ -9,10 +9,10 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_cluster::groups::Cluster;
 use holdfast_cluster::membership::status::Status;
-use holdfast_cluster::ops::GROUPS_MAX;
-use holdfast_cluster::{RaftNode, Refusal};
+use holdfast_cluster::multi::operator::GROUPS_MAX;
+use holdfast_cluster::upkeep::held;
+use holdfast_cluster::{Cluster, LocalGroup, OperationError, Refusal};
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::is;
@@ -21,28 +21,30 @@ use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::types::Member;
 
-use crate::forming;
 use crate::node::Node;
 use crate::route::cluster::host_and_port;
 use crate::route::waiting::Later;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting};
-use crate::task;
+use crate::{forming, task};
 
 const OFF: CommandError =
     CommandError::known("ERR Raft is off on this node: start it with --raft yes");
 const NOT_AN_ADDRESS: CommandError = CommandError::known("ERR not an address: give host:port");
 
-pub(super) fn raft_of(call: &Call<'_>) -> Result<Arc<RaftNode>, CommandError> {
+pub(super) fn raft_of(call: &Call<'_>) -> Result<Arc<LocalGroup>, CommandError> {
     call.node.replica.raft().map(Arc::clone).ok_or(OFF)
 }
 
 /// Runs `work` beside the connection, whose client waits for its reply.
-pub(super) fn later(work: impl Future<Output = Result<Reply, String>> + Send + 'static) -> Answer {
+pub(super) fn later(
+    work: impl Future<Output = Result<Reply, OperationError>> + Send + 'static,
+) -> Answer {
     // A separate task, so that the work goes on if the operator's connection breaks.
     let work = task::spawn(work);
     Answer::Wait(Waiting::Later(Later(Box::pin(async {
-        let done = work.await.unwrap_or_else(|error| Err(format!("ERR {error}")));
-        done.unwrap_or_else(|text| Reply::error(CommandError::new(text)))
+        let done =
+            work.await.unwrap_or_else(|error| Err(OperationError::Rejected(error.to_string())));
+        done.unwrap_or_else(|error| Reply::error(error.into()))
     }))))
 }
 
@@ -68,26 +70,32 @@ fn group_count(options: &[&[u8]], default: usize) -> Result<usize, CommandError>
 
 /// `RAFT.CLUSTER REBALANCE [DRYRUN]`: the steps, which go on after the reply.
 fn rebalance(call: &mut Call<'_>) -> Answer {
-    let (groups, is_dry) = match (groups_of(call), &call.args[2..]) {
+    let (cluster, is_dry) = match (groups_of(call), &call.args[2..]) {
         (Err(error), _) => return error.into(),
-        (Ok(groups), []) => (groups, false),
-        (Ok(groups), [word]) if is(word, "DRYRUN") => (groups, true),
+        (Ok(cluster), []) => (cluster, false),
+        (Ok(cluster), [word]) if is(word, "DRYRUN") => (cluster, true),
         _ => return CommandError::SYNTAX.into(),
     };
     later(async move {
-        let steps = if is_dry { groups.plan_rebalance() } else { groups.rebalance() };
+        let steps = if is_dry {
+            cluster.multi.operator.plan_rebalance()
+        } else {
+            cluster.multi.operator.rebalance()
+        };
         Ok(Reply::Bulks(steps.await?.iter().map(String::as_bytes).collect()))
     })
 }
 
 /// `RAFT.CLUSTER COLOCATE prefix`: OK once its keys are in one group. With LIST: the rules.
 fn colocate(call: &Call<'_>) -> Result<Answer, CommandError> {
-    let (groups, prefix) = (groups_of(call)?, Bytes::copy_from_slice(call.args[2]));
+    let (cluster, prefix) = (groups_of(call)?, Bytes::copy_from_slice(call.args[2]));
     if !is(&prefix, "LIST") {
-        return Ok(later(async move { groups.colocate(prefix).await.map(|()| Reply::Ok) }));
+        return Ok(later(async move {
+            cluster.multi.operator.colocate(prefix).await.map(|()| Reply::Ok)
+        }));
     }
     Ok(later(async move {
-        let (prefixes, map) = (groups.colocated().await?, groups.map());
+        let (prefixes, map) = (cluster.multi.operator.colocated().await?, cluster.groups.map());
         let rule = |prefix: &Bytes| {
             Reply::Map(vec![
                 (Reply::bulk(b"prefix"), Reply::bulk(prefix)),
@@ -177,12 +185,12 @@ fn entry_index(text: &[u8]) -> Result<u64, CommandError> {
 /// Does `work` if this node leads group 0, and otherwise sends the command to the node that does.
 fn at_leader(
     call: &Call<'_>,
-    raft: Arc<RaftNode>,
-    work: impl Future<Output = Result<(), String>> + Send + 'static,
+    raft: Arc<LocalGroup>,
+    work: impl Future<Output = Result<(), OperationError>> + Send + 'static,
 ) -> Answer {
     let args = call.args.iter().map(|arg| arg.to_vec()).collect();
     later(async move {
-        match raft.run_at_leader(args).await {
+        match raft.client.run_at_leader(args).await {
             Err(Refusal::NotLeader) => work.await.map(|()| Reply::Ok),
             end => Ok(end.unwrap_or_else(|refusal| Reply::error(refusal.into()))),
         }
@@ -195,9 +203,16 @@ fn remove(call: &mut Call<'_>) -> Answer {
         (Ok(raft), Ok(id)) => (raft, id),
         (Err(error), _) | (_, Err(error)) => return error.into(),
     };
-    match call.node.cluster().filter(|cluster| cluster.must_drain(id)).map(Arc::clone) {
-        Some(cluster) => later(async move { cluster.drain(id).await.map(|()| Reply::Ok) }),
-        None => at_leader(call, Arc::clone(&raft), async move { raft.remove(id).await }),
+    match call
+        .node
+        .cluster()
+        .filter(|cluster| cluster.multi.operator.must_drain(id))
+        .map(Arc::clone)
+    {
+        Some(cluster) => {
+            later(async move { cluster.multi.operator.drain(id).await.map(|()| Reply::Ok) })
+        }
+        None => at_leader(call, Arc::clone(&raft), async move { raft.changes.remove(id).await }),
     }
 }
 
@@ -216,7 +231,7 @@ fn update(call: &mut Call<'_>) -> Answer {
         Some(None) => return NOT_AN_ADDRESS.into(),
         Some(Some(given)) => given,
         None => {
-            let status = raft.status();
+            let status = raft.monitor.status();
             let known = status.members.iter().find(|other| other.id == id);
             let port = known.and_then(|other| other.member.raft_addr.rsplit_once(':'));
             let host = client_addr.rsplit_once(':').map_or("", |(host, _)| host);
@@ -225,13 +240,13 @@ fn update(call: &mut Call<'_>) -> Answer {
         }
     };
     let member = Member { raft_addr, client_addr };
-    later(async move { raft.update(id, member).await.map(|()| Reply::Ok) })
+    later(async move { raft.changes.update(id, member).await.map(|()| Reply::Ok) })
 }
 
 /// The replica of this node that is held at an entry.
-fn held_at(node: &Node, index: u64) -> Option<Arc<RaftNode>> {
-    let mut replicas = node.groups.get()?.replicas().into_iter();
-    replicas.find(|raft| raft.status().held.is_some_and(|held| held.index == index))
+fn held_at(node: &Node, index: u64) -> Option<Arc<LocalGroup>> {
+    let mut replicas = node.groups.get()?.groups.replicas().into_iter();
+    replicas.find(|raft| raft.monitor.status().held.is_some_and(|held| held.index == index))
 }
 
 /// `RAFT.ENTRY SKIP index`
@@ -242,10 +257,12 @@ fn skip_entry(call: &mut Call<'_>) -> Answer {
     };
     let group = held_at(call.node, index).map_or(0, |held| held.group());
     match call.node.cluster().filter(|_| group != 0).map(Arc::clone) {
-        Some(cluster) => {
-            later(async move { cluster.skip_entry(group, index).await.map(|()| Reply::Ok) })
+        Some(cluster) => later(async move {
+            cluster.multi.operator.skip_entry(group, index).await.map(|()| Reply::Ok)
+        }),
+        None => {
+            at_leader(call, Arc::clone(&raft), async move { held::skip_entry(&raft, index).await })
         }
-        None => at_leader(call, Arc::clone(&raft), async move { raft.skip_entry(index).await }),
     }
 }
 
@@ -256,7 +273,7 @@ fn retry_entry(call: &mut Call<'_>) -> Answer {
         (Err(error), _) | (_, Err(error)) => return error.into(),
     };
     let raft = held_at(call.node, index).unwrap_or(raft);
-    later(async move { raft.retry_entry(index).await.map(|()| Reply::Ok) })
+    later(async move { held::retry_entry(&raft, index).await.map(|()| Reply::Ok) })
 }
 
 /// `RAFT.TRANSFER_LEADER [id]`
@@ -270,7 +287,7 @@ fn transfer_leader(call: &mut Call<'_>) -> Answer {
         Err(error) => return error.into(),
     };
     later(async move {
-        let id = raft.hand_over(to).await?;
+        let id = raft.succession.hand_over(to).await?;
         Ok(Reply::Simple(format!("OK {id}").into()))
     })
 }
@@ -295,8 +312,8 @@ pub(super) fn leader_addr(status: &Status) -> &str {
 }
 
 /// INFO's section `raft`.
-pub(super) fn info(node: &Node, raft: &RaftNode, out: &mut String) {
-    let status = raft.status();
+pub(super) fn info(node: &Node, raft: &LocalGroup, out: &mut String) {
+    let status = raft.monitor.status();
     let leader_raft = status.leader.as_ref().map_or("", |leader| leader.1.raft_addr.as_str());
     let leader_id = status.leader.as_ref().map_or(0, |leader| leader.0);
     let (entries, bytes) = status.log;
@@ -315,7 +332,7 @@ pub(super) fn info(node: &Node, raft: &RaftNode, out: &mut String) {
         leader_addr(&status),
         status.term,
         yes_no(status.quorum),
-        yes_no(node.groups.get().is_some_and(|groups| groups.has_caught_up())),
+        yes_no(node.groups.get().is_some_and(|cluster| cluster.groups.has_caught_up())),
         status.last_index,
         status.commit_index,
         status.applied_index,
@@ -356,7 +373,7 @@ pub(super) fn replication(node: &Node, status: &Status, out: &mut String) {
         lines!(out, "role": "master", "connected_slaves": 0);
     } else if status.role == "leader" {
         // Clients pass this number to WAIT, which counts the followers that every group has.
-        let waitable = node.cluster().map_or(usize::MAX, |groups| groups.followers_min());
+        let waitable = node.cluster().map_or(usize::MAX, |cluster| cluster.gossip.followers_min());
         let others = status.members.iter().filter(|other| other.id != status.id);
         let others: Vec<_> = others.filter(|other| !other.is_lost).take(waitable).collect();
         let _ = write!(out, "role:master\r\nconnected_slaves:{}\r\n", others.len());

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use holdfast_cluster::RaftNode;
-use holdfast_cluster::groups::Route;
+use holdfast_cluster::LocalGroup;
+use holdfast_cluster::groups::map::Route;
 use holdfast_cluster::membership::status::{MemberStatus, Status};
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
@@ -15,15 +15,19 @@ use super::raft::{groups_of, leader_addr, raft_of, yes_no};
 use crate::route::{At, Call, ServerCommand};
 
 /// This node's replica of the group that the arguments name, by default of group 0.
-fn chosen(call: &Call<'_>) -> Result<Arc<RaftNode>, CommandError> {
+fn chosen(call: &Call<'_>) -> Result<Arc<LocalGroup>, CommandError> {
     let id = match call.args[1..] {
         [] => return raft_of(call),
         [word, id] if is(word, "GROUP") => group_id(id)?,
         _ => return Err(CommandError::SYNTAX),
     };
-    let groups = groups_of(call)?;
-    groups.replica(id).ok_or_else(|| {
-        let leader = groups.map().group(id).map(|route| groups.nodes().remove(&route.view.leader));
+    let cluster = groups_of(call)?;
+    cluster.groups.replica(id).ok_or_else(|| {
+        let leader = cluster
+            .groups
+            .map()
+            .group(id)
+            .map(|route| cluster.groups.nodes().remove(&route.view.leader));
         CommandError::new(match leader {
             None => format!("ERR there is no group {id}"),
             Some(None) => format!("ERR this node does not hold group {id}: see RAFT.GROUP LIST"),
@@ -36,12 +40,12 @@ fn chosen(call: &Call<'_>) -> Result<Arc<RaftNode>, CommandError> {
 
 /// The status of a replica. Addresses and releases come from `home`, because only group 0 keeps them
 /// up to date.
-fn status_of(raft: &RaftNode, home: &RaftNode) -> Status {
-    let mut status = raft.status();
+fn status_of(raft: &LocalGroup, home: &LocalGroup) -> Status {
+    let mut status = raft.monitor.status();
     if raft.group() == 0 {
         return status;
     }
-    for node in home.status().members {
+    for node in home.monitor.status().members {
         if let Some(leader) = status.leader.as_mut().filter(|leader| leader.0 == node.id) {
             leader.1 = node.member.clone();
         }
@@ -58,13 +62,13 @@ fn status_of(raft: &RaftNode, home: &RaftNode) -> Status {
 fn status(call: &Call<'_>) -> Result<Reply, CommandError> {
     let (home, raft) = (raft_of(call)?, chosen(call)?);
     let status = status_of(&raft, &home);
-    let groups = call.node.groups.get();
-    let map = groups.map(|groups| groups.look()).unwrap_or_default();
+    let cluster = call.node.groups.get();
+    let map = cluster.map(|cluster| cluster.groups.look()).unwrap_or_default();
     let ids = |is_wanted: &dyn Fn(&Route) -> bool| {
         let routes = map.routes().iter().filter(|route| is_wanted(route));
         Reply::Array(routes.map(|route| number(route.view.id.into())).collect())
     };
-    let is_up = |route: &Route| groups.is_some_and(|groups| groups.is_up(route));
+    let is_up = |route: &Route| cluster.is_some_and(|cluster| cluster.gossip.is_up(route));
     let text = |text: &str| Reply::bulk(text.as_bytes());
     let pair = |name: &str, value| (Reply::bulk(name.as_bytes()), value);
     // Text, because RESP2 has no fractions.
@@ -91,13 +95,13 @@ fn status(call: &Call<'_>) -> Result<Reply, CommandError> {
             pair("relay", other.relay.map_or(Reply::Nil, number)),
             pair("groups_held", ids(&|route| route.view.has(other.id))),
             pair("groups_led", ids(&|route| route.view.leader == other.id && is_up(route))),
-            pair("zone", text(&home.zone_of(other.id))),
+            pair("zone", text(&home.peers().zone_of(other.id))),
         ])
     });
     let members = Reply::Array(members.collect());
     // Only those of group 0 are counted.
     let elections = (raft.group() == 0).then(|| call.node.observe.elections.count());
-    let own = raft.own();
+    let own = raft.monitor.own();
     let (log_len, snapshot_len) = raft.disk_use().unwrap_or_default();
     Ok(Reply::Map(vec![
         pair("role", text(status.role)),

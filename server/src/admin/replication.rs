@@ -56,7 +56,7 @@ fn role(call: &mut Call<'_>) -> Answer {
         let replicas = Reply::Array(fed.iter().map(replica).collect());
         return Reply::Array(vec![Reply::bulk(b"master"), number(end), replicas]).into();
     };
-    let status = raft.status();
+    let status = raft.monitor.status();
     if !call.node.shows_cluster() {
         let offset = number(status.applied_index);
         return Reply::Array(vec![Reply::bulk(b"master"), offset, Reply::Array(Vec::new())]).into();
@@ -74,7 +74,8 @@ fn role(call: &mut Call<'_>) -> Answer {
         let offset = number(status.last_index);
         return Reply::Array(vec![Reply::bulk(b"master"), offset, replicas]).into();
     }
-    let leader = raft.last_leader().map(|(_, member)| member.client_addr).unwrap_or_default();
+    let leader =
+        raft.known().last_leader().map(|(_, member)| member.client_addr).unwrap_or_default();
     let (host, port) = host_and_port(&leader);
     let state: &[u8] = if status.leader.is_some() { b"connected" } else { b"connect" };
     Reply::Array(vec![

@@ -1,6 +1,6 @@
 //! SCRIPT LOAD, EXISTS, SHOW, FLUSH, KILL, DEBUG, HELP.
 
-use holdfast_cluster::remote::{Request, Response};
+use holdfast_cluster::protocol::requests::RunCommand;
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::ScriptKind;
@@ -49,13 +49,13 @@ fn kill_elsewhere(call: &Call<'_>) -> Answer {
     let Some(raft) = call.node.replica.raft().filter(|_| may_ask).cloned() else {
         return CommandError::NOT_BUSY.into();
     };
-    let request = Request::Run(call.args.iter().map(|arg| arg.to_vec()).collect());
+    let request = RunCommand(call.args.iter().map(|arg| arg.to_vec()).collect());
     Answer::Wait(Waiting::Later(Later(Box::pin(async move {
         let mut reply = Reply::error(CommandError::NOT_BUSY);
-        for answer in raft.ask_others(&request).await {
+        for answer in raft.call_others(&request).await {
             match answer {
-                Response::Reply(Reply::Ok) => return Reply::Ok,
-                Response::Reply(Reply::Error(error)) if error.code() == "UNKILLABLE" => {
+                Reply::Ok => return Reply::Ok,
+                Reply::Error(error) if error.code() == "UNKILLABLE" => {
                     reply = Reply::Error(error);
                 }
                 _ => {}

@@ -147,7 +147,7 @@ fn only_service(call: &Call<'_>) -> Result<Service, CommandError> {
     let node = call.node;
     let entrance = Entrance::of(node, &call.session.client);
     let Some(raft) = node.replica.raft() else { return Ok(service_of_one(call, entrance)) };
-    let status = raft.status();
+    let status = raft.monitor.status();
     let find = |id| status.members.iter().find(|member| Some(member.id) == id);
     let master = find(node.sentinel.master()).or_else(|| find(status.last_leader));
     let master = master.ok_or(UNKNOWN_MASTER)?;

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use holdfast_cluster::remote::{Listeners, Request, Response as Found};
+use holdfast_cluster::protocol::message::Listeners;
+use holdfast_cluster::protocol::requests::{GetSubscriptions, Subscriptions as Found};
 use holdfast_engine::command::{Access, Flags, Group, KeySpec};
 use holdfast_engine::effects::Audience;
 use holdfast_engine::handler::{Channels, Command};
@@ -162,7 +163,7 @@ fn everywhere(
     let raft = call.node.replica.raft().filter(|_| !call.in_transaction).map(Arc::clone);
     let Some(raft) = raft else { return told(vec![own]).into() };
     Answer::Wait(Waiting::Later(Later(Box::pin(async move {
-        let mut found = raft.ask_others(&Request::Listeners(asked)).await;
+        let mut found = raft.call_others(&GetSubscriptions(asked)).await;
         found.insert(0, own);
         told(found)
     }))))

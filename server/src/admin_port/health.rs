@@ -69,15 +69,15 @@ fn obstacle(node: &Node) -> Option<&'static str> {
         return Some("Raft has stopped; see the log");
     }
     // The only failure of a Raft that runs. It comes first, because it also costs the leader and the majority.
-    if raft.status().failed.is_some() {
+    if raft.monitor.status().failed.is_some() {
         return Some("its disk is full; it goes on by itself once there is room for the log");
     }
-    if raft.leadership().leader.is_none() {
+    if raft.known().leadership().leader.is_none() {
         return Some("it knows of no leader");
     }
-    if !raft.sees_quorum() {
+    if !raft.monitor.sees_quorum() {
         return Some("no majority of the members answers");
     }
-    let is_behind = node.groups.get().is_none_or(|groups| !groups.has_caught_up());
+    let is_behind = node.groups.get().is_none_or(|cluster| !cluster.groups.has_caught_up());
     is_behind.then_some("it has not caught up with the leader yet")
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_cluster::RaftNode;
-use holdfast_cluster::groups::{Cluster, Route};
+use holdfast_cluster::groups::map::Route;
+use holdfast_cluster::{Cluster, LocalGroup};
 use holdfast_store::durations::{Counts, Durations};
 use serde_json::{Value, json};
 
@@ -107,12 +107,13 @@ fn timings(all: impl IntoIterator<Item = Counts>) -> Value {
     json!({ "count": count, "sum_ms": sum_s * 1000.0 })
 }
 
-fn raft(node: &Node, raft: &RaftNode) -> Value {
+fn raft(node: &Node, raft: &LocalGroup) -> Value {
     let mut commits = Vec::new();
     groups::each(node, |group| {
-        commits.extend(group.replica.raft().map(|raft| raft.commits().counts()));
+        commits
+            .extend(group.replica.raft().and_then(|raft| Some(raft.running()?.commits.counts())));
     });
-    let status = raft.status();
+    let status = raft.monitor.status();
     let members = status.members.iter().map(|other| {
         let leads = status.leader.as_ref().is_some_and(|(id, _)| *id == other.id);
         json!({
@@ -126,7 +127,7 @@ fn raft(node: &Node, raft: &RaftNode) -> Value {
             "version": other.own.version,
             "last_contact_ms": other.silent_ms,
             "lost": other.is_lost,
-            "zone": raft.zone_of(other.id),
+            "zone": raft.peers().zone_of(other.id),
         })
     });
     let members: Vec<Value> = members.collect();
@@ -167,9 +168,9 @@ fn raft(node: &Node, raft: &RaftNode) -> Value {
         "elections": shown,
         "log": raft.log_syncs().map(syncs),
         "commits": timings(commits),
-        "forwards": timings([raft.forwarded().took.counts()]),
+        "forwards": timings([raft.peers().forwarded().took.counts()]),
         "groups": node.groups.get().map(|all| raft_groups(all)),
-        "crossings": node.groups.get().map(|all| all.crossings.most()),
+        "crossings": node.groups.get().map(|all| all.multi.coordinator.crossings().most()),
     })
 }
 
@@ -184,7 +185,7 @@ fn autopilot_of(node: &Node) -> Value {
 }
 
 /// The groups in the order of their slots. `replica` is null if this node holds none.
-fn raft_groups(groups: &Cluster) -> Value {
+fn raft_groups(cluster: &Cluster) -> Value {
     let group = |route @ Route { view, .. }: &Route| {
         json!({
             "id": view.id,
@@ -192,17 +193,17 @@ fn raft_groups(groups: &Cluster) -> Value {
             "last_slot": view.slots.last(),
             "leader": (view.leader != 0).then_some(view.leader),
             "term": view.term,
-            "quorum": groups.is_up(route),
+            "quorum": cluster.gossip.is_up(route),
             "voters": view.voters,
             "learners": view.learners,
-            "replica": groups.replica(view.id).map(|raft| replica(&raft)),
+            "replica": cluster.groups.replica(view.id).map(|raft| replica(&raft)),
         })
     };
-    groups.look().routes().iter().map(group).collect()
+    cluster.groups.look().routes().iter().map(group).collect()
 }
 
-fn replica(raft: &RaftNode) -> Value {
-    let status = raft.status();
+fn replica(raft: &LocalGroup) -> Value {
+    let status = raft.monitor.status();
     json!({
         "role": status.role,
         "commit_index": status.commit_index,

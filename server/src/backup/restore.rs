@@ -8,9 +8,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_backup::{Archive, Restore, Store, Time};
-use holdfast_cluster::Surroundings;
 use holdfast_cluster::archive::Replay;
-use holdfast_cluster::groups::Machine;
+use holdfast_cluster::host::Environment;
 use holdfast_cluster::machine::digest::Digest;
 use holdfast_cluster::membership::disaster::TOKEN_GAP;
 use holdfast_config::{BackupTask, Config, Request, Target};
@@ -31,7 +30,7 @@ use super::format::{About, Origin, Position, Records};
 use super::upload::{key, location};
 use crate::lifecycle::{node_with_seed, profile, recovery};
 use crate::node::Node;
-use crate::route::groups::Server;
+use crate::route::groups::NodeFactory;
 use crate::route::member::Member;
 
 const TELL_EVERY: Duration = Duration::from_secs(2);
@@ -176,7 +175,7 @@ fn restore(archive: &Archive, until: Option<Time>, node: &Node) -> Done<String> 
     Ok(text)
 }
 
-fn key_count(groups: &[Arc<dyn Surroundings>], time: Time) -> usize {
+fn key_count(groups: &[Arc<Environment>], time: Time) -> usize {
     groups
         .iter()
         .flat_map(|group| group.engine().keyspace().sizes(UnixMillis(time.0)))
@@ -223,7 +222,7 @@ impl<'a> Loader<'a> {
     }
 
     /// Returns the groups in the order of their slots.
-    fn load(&mut self) -> Done<Vec<Arc<dyn Surroundings>>> {
+    fn load(&mut self) -> Done<Vec<Arc<Environment>>> {
         let About { origin, databases, hash_seed } = About::decode(&self.restore.manifest.about)?;
         let args = [
             "",
@@ -238,9 +237,7 @@ impl<'a> Loader<'a> {
         let node = node_with_seed(*config, Claims::default(), hash_seed);
         match origin {
             Origin::Cluster => self.load_cluster(node),
-            Origin::Journal => {
-                self.load_journal(&node).map(|()| vec![Arc::new(Member::new(node)) as _])
-            }
+            Origin::Journal => self.load_journal(&node).map(|()| vec![Member::environment(&node)]),
         }
     }
 
@@ -263,11 +260,11 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    fn load_cluster(&mut self, home: Arc<Node>) -> Done<Vec<Arc<dyn Surroundings>>> {
-        let (server, until) = (Server { home, start_tasks: |_| {} }, UnixMillis(self.until.0));
+    fn load_cluster(&mut self, home: Arc<Node>) -> Done<Vec<Arc<Environment>>> {
+        let (factory, until) = (NodeFactory(home), UnixMillis(self.until.0));
         let new_group = |group, applied| match group {
-            0 => Arc::new(Member::new(Arc::clone(&server.home))),
-            _ => server.surroundings(applied),
+            0 => Member::environment(&factory.0),
+            _ => Member::environment(&factory.empty(applied)),
         };
         let mut replay = Replay::begin(
             &self.restore.manifest.position,

@@ -156,7 +156,8 @@ impl Source for Server<'_> {
     fn turn(&self) -> Option<Turn> {
         match self.feed {
             Feed::Cluster(cluster, _) => {
-                let (running, known) = (cluster.home().running()?, cluster.home().leadership());
+                let (running, known) =
+                    (cluster.home().running()?, cluster.home().known().leadership());
                 // A founding may still be undone, and its id would keep the URL.
                 (known.here && cluster.home().operations.is_formed())
                     .then_some(Turn { owner: running.cluster, number: known.term })
@@ -185,7 +186,11 @@ impl Source for Server<'_> {
         let fingerprint = segment.fingerprint().unwrap_or_default();
         Ok(match &self.feed {
             Feed::Cluster(cluster, runtime) => {
-                match runtime.block_on(is_own(cluster, &segment.position, fingerprint))? {
+                match runtime.block_on(is_own(
+                    &cluster.collector,
+                    &segment.position,
+                    fingerprint,
+                ))? {
                     Some(true) => Relation::Own,
                     Some(false) => Relation::Foreign,
                     None => Relation::Unknown,
@@ -219,7 +224,9 @@ impl Source for Server<'_> {
     fn snapshot(&self) -> Result<Snapshot, Error> {
         let (origin, time, position, fingerprint, files) = match &self.feed {
             Feed::Cluster(cluster, runtime) => {
-                let all = Arc::new(runtime.block_on(cluster.snapshots())?);
+                let all = Arc::new(
+                    runtime.block_on(Snapshots::begin(&cluster.backups, &cluster.collector))?,
+                );
                 let file = |nth| {
                     Box::new(GroupFile {
                         all: Arc::clone(&all),
@@ -252,7 +259,7 @@ impl Source for Server<'_> {
         let (position, fingerprint) = (&after.position, after.fingerprint().unwrap_or_default());
         match &self.feed {
             Feed::Cluster(cluster, runtime) => {
-                match runtime.block_on(cluster.collect(position, fingerprint)) {
+                match runtime.block_on(cluster.collector.collect(position, fingerprint)) {
                     Ok(Collected { records, position, fingerprint, time, token }) => Ok(Changes {
                         records,
                         position,

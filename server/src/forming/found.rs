@@ -3,38 +3,41 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use holdfast_cluster::RaftNode;
+use holdfast_cluster::{LocalGroup, OperationError};
 use holdfast_store::quarantine::HOW_TO_END;
 
 use super::predecessor::Lookup;
-use crate::lifecycle::shared_settings::{Entering, enter};
+use crate::lifecycle::shared_settings::{Entering, enrollment, enter};
 use crate::lifecycle::{placement, profile};
 use crate::node::{Node, steady_us};
 
 /// `local` is an address at which this node was reached. Returns the id of the cluster, or the error for a client.
 pub(crate) async fn found(
     node: &Node,
-    raft: &Arc<RaftNode>,
+    raft: &Arc<LocalGroup>,
     local: &str,
     groups: usize,
-) -> Result<u64, String> {
+) -> Result<u64, OperationError> {
     let left_ms = node.quarantine.left_ms(steady_us());
     if left_ms > 0 && raft.running().is_none() {
         return Err(format!(
             "QUARANTINE {left_ms} locks granted before the restart may still be held, and a \
              cluster would not know of them; {HOW_TO_END}"
-        ));
+        )
+        .into());
     }
     if raft.running().is_none() {
         pass_old_tokens(node).await;
         profile::begin_founding(node).map_err(|error| format!("ERR {error}"))?;
     }
-    let id = enter(node, Entering::Founds, raft.init(local)).await?;
+    let id = enter(node, Entering::Founds, enrollment(node)?.init(local)).await?;
     placement::share(node).await.map_err(|text| {
         format!("UNKNOWN the cluster exists, but lacks its colocated prefixes: {text}")
     })?;
     if let Some(cluster) = node.groups.get().filter(|_| groups > 1) {
         cluster
+            .multi
+            .operator
             .divide(groups)
             .await
             .map_err(|text| format!("UNKNOWN the cluster exists, but lacks groups: {text}"))?;
@@ -65,7 +68,7 @@ async fn pass_old_tokens(node: &Node) {
 /// waits for that. Returns the id of the cluster, or the error for a client.
 pub(crate) async fn wait_for_founding(
     node: &Node,
-    raft: &RaftNode,
+    raft: &LocalGroup,
     groups: usize,
 ) -> Result<u64, String> {
     /// Several surveys of the peers, and a founding.
@@ -87,5 +90,5 @@ pub(crate) async fn wait_for_founding(
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
-    Ok(raft.status().cluster)
+    Ok(raft.monitor.status().cluster)
 }

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::RaftNode;
-use holdfast_cluster::membership::newcomer::NEW_SEED;
+use holdfast_cluster::{LocalGroup, OperationError};
 
 use super::locate::ask_for_leader;
 use crate::lifecycle::profile;
 use crate::lifecycle::restart::{Files, restart};
-use crate::lifecycle::shared_settings::{Entering, enter};
+use crate::lifecycle::shared_settings::{Entering, enrollment, enter};
 use crate::node::Node;
 
 /// Attempts to join a cluster that is electing a leader.
@@ -18,10 +17,14 @@ const RETRY: Duration = Duration::from_millis(150);
 const ASK_ALL_EVERY: Duration = Duration::from_secs(1);
 
 /// Returns the id of this node, or the error for a client.
-pub(crate) async fn join(node: &Node, raft: &Arc<RaftNode>, addr: &str) -> Result<u64, String> {
+pub(crate) async fn join(
+    node: &Node,
+    raft: &Arc<LocalGroup>,
+    addr: &str,
+) -> Result<u64, OperationError> {
     if raft.running().is_none() && !node.replica.engine.keyspace().is_pristine(node.now()) {
-        return Err("ERR this node holds keys, functions or a token of locks, which joining would replace by \
-                    those of the cluster: move its dump.rdb away, or start it with an empty directory".into());
+        return Err(OperationError::Rejected("this node holds keys, functions or a token of locks, which joining would replace by \
+                    those of the cluster: move its dump.rdb away, or start it with an empty directory".into()));
     }
     if raft.running().is_none() {
         profile::check_joining(node)?;
@@ -30,12 +33,14 @@ pub(crate) async fn join(node: &Node, raft: &Arc<RaftNode>, addr: &str) -> Resul
     loop {
         tries += 1;
         let joined = match ask_for_leader(node, raft, addr).await {
-            Ok(leader) => enter(node, Entering::Joins, raft.join(&leader, None)).await,
-            Err(text) => Err(text),
+            Ok(leader) => enter(node, Entering::Joins, enrollment(node)?.join(&leader, None)).await,
+            Err(text) => Err(text.into()),
         };
         match joined {
-            Ok(id) => return fill(node, id).await,
-            Err(text) if tries < TRIES_MAX && is_electing(&text) => tokio::time::sleep(RETRY).await,
+            Ok(id) => return Ok(fill(node, id).await?),
+            Err(text) if tries < TRIES_MAX && is_electing(&text.reason()) => {
+                tokio::time::sleep(RETRY).await
+            }
             Err(text) => return Err(text),
         }
     }
@@ -43,8 +48,8 @@ pub(crate) async fn join(node: &Node, raft: &Arc<RaftNode>, addr: &str) -> Resul
 
 /// Gives a node that has joined its replicas.
 async fn fill(node: &Node, id: u64) -> Result<u64, String> {
-    if let Some(groups) = node.groups.get()
-        && let Err(text) = groups.fill().await
+    if let Some(cluster) = node.groups.get()
+        && let Err(text) = cluster.multi.operator.fill().await
     {
         return Err(format!(
             "UNKNOWN this node has joined as node {id}, but may lack replicas until RAFT.CLUSTER \
@@ -67,8 +72,8 @@ pub(super) async fn join_any(node: Arc<Node>) {
         let mut reasons = Vec::new();
         for addr in addrs.iter().take_while(|_| !raft.has_joined()) {
             match join(&node, raft, addr).await {
-                Err(text) if text.ends_with(NEW_SEED) => restart(Files::Kept),
-                joined => reasons.extend(joined.err()),
+                Err(OperationError::NewSeed) => restart(Files::Kept),
+                joined => reasons.extend(joined.err().map(|error| error.to_string())),
             }
         }
         node.presence.note(

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::BytesMut;
-use holdfast_cluster::RaftNode;
+use holdfast_cluster::LocalGroup;
 use holdfast_cluster::autopilot::Card;
 use holdfast_cluster::membership::addresses::is_loopback;
 use holdfast_config::special::reason_of;
@@ -33,12 +33,12 @@ pub(crate) fn proof_of(secret: &Secret) -> u64 {
 /// Asks the node whose clients connect to `addr` where the leader listens for members.
 pub(crate) async fn ask_for_leader(
     node: &Node,
-    raft: &RaftNode,
+    raft: &LocalGroup,
     addr: &str,
 ) -> Result<String, String> {
     let failed = |what: &str| format!("ERR {addr} cannot be asked where the leader is: {what}");
     let Told { text: answer, error, is_remote } =
-        match tokio::time::timeout(ASK_TIMEOUT, ask(node, raft.secret(), addr)).await {
+        match tokio::time::timeout(ASK_TIMEOUT, ask(node, raft.peers().secret(), addr)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(error)) => return Err(failed(&error.to_string())),
             Err(_) => return Err(failed("it does not answer")),

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use holdfast_cluster::RaftNode;
 use holdfast_cluster::autopilot::{Former, Peer, Presence, Restart, Site, wait_until_dispensable};
 use holdfast_cluster::membership::addresses::is_loopback;
 use holdfast_cluster::state::marks;
+use holdfast_cluster::{LocalGroup, OperationError};
 use holdfast_config::Settings;
 use holdfast_config::settings::TlsMode;
 
@@ -20,7 +20,7 @@ use super::predecessor::Lookup;
 use crate::lifecycle::profile;
 use crate::lifecycle::raft::raft_dir;
 use crate::lifecycle::restart::{self, Files, restart};
-use crate::lifecycle::shared_settings::{Entering, enter};
+use crate::lifecycle::shared_settings::{Entering, enrollment, enter};
 use crate::node::{Node, steady_us};
 use crate::task;
 
@@ -63,7 +63,7 @@ impl<'a> Peers<'a> {
         Self { node, predecessor: Lookup::default() }
     }
 
-    fn raft(&self) -> &Arc<RaftNode> {
+    fn raft(&self) -> &Arc<LocalGroup> {
         self.node
             .replica
             .raft()
@@ -109,12 +109,12 @@ impl Site for Peers<'_> {
         Box::pin(self.predecessor.check_absent(&self.node.settings))
     }
 
-    fn found<'a>(&'a self, own_addr: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn found<'a>(&'a self, own_addr: &'a str) -> BoxFuture<'a, Result<(), OperationError>> {
         Box::pin(async {
             if self.node.quarantine.left_ms(steady_us()) > 0 {
-                return Err(
-                    "locks from before the restart may still be held (lock-quarantine)".into()
-                );
+                return Err(OperationError::Rejected(
+                    "locks from before the restart may still be held (lock-quarantine)".into(),
+                ));
             }
             found(self.node, self.raft(), own_addr, self.node.settings.raft_groups())
                 .await
@@ -126,10 +126,12 @@ impl Site for Peers<'_> {
         &'a self,
         leader: &'a str,
         own_addr: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<(), String>> {
+    ) -> BoxFuture<'a, Result<(), OperationError>> {
         Box::pin(async move {
             profile::check_joining(self.node)?;
-            enter(self.node, Entering::Joins, self.raft().join(leader, own_addr)).await.map(drop)
+            enter(self.node, Entering::Joins, enrollment(self.node)?.join(leader, own_addr))
+                .await
+                .map(drop)
         })
     }
 }
@@ -142,7 +144,9 @@ pub fn start(node: &Arc<Node>) {
     };
     let (node, cluster) = (Arc::clone(node), Arc::clone(cluster));
     task::spawn(async move {
-        let (why, files) = match (Former { cluster: &cluster, site: &Peers::of(&node) }).run().await
+        let (why, files) = match (Former { gossip: &cluster.gossip, site: &Peers::of(&node) })
+            .run()
+            .await
         {
             Restart::AsItIs(why) => (why, Files::Kept),
             Restart::Replaced => ("the cluster has gone on without it".to_owned(), Files::SetAside),

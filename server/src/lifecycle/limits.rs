@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use holdfast_cluster::multi::settings::take_own_limits;
 use holdfast_config::settings::Settings;
 use holdfast_engine::access;
 use holdfast_engine::limits::Limits;
@@ -119,7 +120,7 @@ pub(crate) fn hand_over(node: &Node, settings: &Settings) {
         let known = limits.set(name, value);
         debug_assert!(known, "the engine has no limit {name}");
     }
-    for raft in node.groups.get().iter().flat_map(|cluster| cluster.replicas()) {
-        raft.take_own_limits();
+    if let Some(cluster) = node.groups.get() {
+        cluster.groups.replicas().iter().for_each(|raft| take_own_limits(cluster.home(), raft));
     }
 }

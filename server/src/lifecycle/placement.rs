@@ -1,7 +1,7 @@
 //! The colocated prefixes of a restored backup, from `--restore` until a founder's log has them.
 
 use bytes::Bytes;
-use holdfast_cluster::ops::colocate_at_founding;
+use holdfast_cluster::OperationError;
 use holdfast_config::words;
 
 use crate::node::Node;
@@ -13,10 +13,12 @@ pub(super) const FILE: &str = "restored.colocated";
 ///
 /// # Errors
 /// A text for the operator.
-pub async fn share(node: &Node) -> Result<(), String> {
+pub async fn share(node: &Node) -> Result<(), OperationError> {
     let prefixes = read(node)?;
     match node.groups.get() {
-        Some(cluster) if !prefixes.is_empty() => colocate_at_founding(cluster, prefixes).await,
+        Some(cluster) if !prefixes.is_empty() => {
+            cluster.multi.operator.colocate_at_founding(prefixes).await
+        }
         _ => Ok(()),
     }
 }

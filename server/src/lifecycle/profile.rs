@@ -52,11 +52,8 @@ pub fn of(node: &Node) -> String {
     let line = |(name, value): (&str, Vec<u8>)| {
         format!("{name} {}\n", String::from_utf8_lossy(&words::quoted(&value)))
     };
-    let keyspace = node
-        .groups
-        .get()
-        .map_or(&node.replica.engine, |all| all.home().surroundings().engine())
-        .keyspace();
+    let keyspace =
+        node.groups.get().map_or(&*node.replica.engine, |all| all.home().engine()).keyspace();
     let (mut settings, rules) =
         (node.config.changed(Directive::is_backed_up), keyspace.colocation());
     // What the first split has fixed counts, whatever this node's configuration says.
@@ -221,13 +218,14 @@ async fn share(node: Arc<Node>, items: Items) {
         // Until then a crash undoes the founding.
         let is_member =
             || Identity::load(&raft_dir(&node.settings)).ok().flatten().is_some_and(|of| of.member);
-        let Some(raft) = node.replica.raft().filter(|raft| raft.sees_quorum() && is_member())
+        let Some(raft) =
+            node.replica.raft().filter(|raft| raft.monitor.sees_quorum() && is_member())
         else {
             continue;
         };
         if node.groups.get().is_some()
             && placement::share(&node).await.is_ok()
-            && (items.count() == 0 || raft.propose(items.clone()).await.is_ok())
+            && (items.count() == 0 || raft.client.write(&items).await.is_ok())
         {
             return [USERS, SETTINGS, placement::FILE, FOUNDER]
                 .into_iter()

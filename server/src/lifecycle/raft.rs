@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use holdfast_cluster::RaftNode;
-use holdfast_cluster::groups::Cluster;
+use holdfast_cluster::error::StartError;
+use holdfast_cluster::groups::enrollment::Enrollment;
 use holdfast_cluster::listener::server;
-use holdfast_cluster::replica::node::{Options, StartError};
+use holdfast_cluster::settings::Options;
+use holdfast_cluster::{Cluster, LocalGroup};
 use holdfast_config::settings::TlsMode;
 use holdfast_config::{Config, Settings};
 use holdfast_raft::peers::identity::Identity;
@@ -24,10 +25,9 @@ use super::restart::{Files, restart};
 use super::users::Configured;
 use crate::node::{Node, sentinel};
 use crate::observe::elections::Election;
-use crate::route::groups::{Server, node_of};
+use crate::route::groups::{NodeFactory, attach};
 use crate::route::member::Member;
 use crate::route::peers;
-use crate::route::wake::timer;
 use crate::task;
 
 /// The directory of a node's Raft files.
@@ -123,13 +123,13 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
     let listeners = bind(node, raft_port, &secret)?;
     // Before the log is applied, which changes the users.
     task::spawn(Configured::of(node).compare_when_caught_up(Arc::clone(node)));
-    let here = Arc::new(Member::new(Arc::clone(node)));
-    let raft = RaftNode::start(options, Arc::clone(applied), here).await?;
-    node.replica.set_raft(Arc::clone(&raft));
-    let server = Server { home: Arc::clone(node), start_tasks };
-    let groups = Cluster::start(Arc::clone(&raft), Box::new(server)).await?;
+    let enrollment =
+        Enrollment::open(options, Arc::clone(applied), Member::environment(node)).await?;
+    let raft = Arc::clone(enrollment.home());
+    attach(node, &raft);
+    let groups = Cluster::start(enrollment, Box::new(NodeFactory(Arc::clone(node)))).await?;
     let _ = node.groups.set(Arc::clone(&groups));
-    task::spawn(follow_elections(Arc::clone(node), raft.follow_leader()));
+    task::spawn(follow_elections(Arc::clone(node), raft.known().follow_leader()));
     for listener in listeners {
         task::spawn(server::run(Arc::clone(&groups), listener));
     }
@@ -137,11 +137,6 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
         tracing::info!("this node belongs to no cluster yet: RAFT.CLUSTER INIT or JOIN");
     }
     Ok(())
-}
-
-/// Starts the tasks of a replica of any group but 0.
-fn start_tasks(raft: &Arc<RaftNode>) {
-    raft.spawn(timer::run(Arc::clone(node_of(raft))));
 }
 
 /// Ends the process if Raft has stopped, because its log could not be written, say. Only a new start
@@ -242,16 +237,16 @@ fn bind_one(host: &str, port: u16) -> Result<TcpListener, StartError> {
 
 /// Hands leadership over, so that the process can end without an election.
 pub async fn hand_over_before_end(node: &Node) {
-    let Some(groups) = node.groups.get() else { return };
-    let was_master = groups.home().leads();
-    join_all(groups.replicas().iter().map(|raft| hand_over(node, raft))).await;
+    let Some(cluster) = node.groups.get() else { return };
+    let was_master = cluster.home().leads();
+    join_all(cluster.groups.replicas().iter().map(|raft| hand_over(node, raft))).await;
     if was_master && sentinel::is_on(&node.settings) {
         // Clients of Sentinel repeat the writes that the end of this node leaves unanswered.
         peers::hold_writes(node).await;
     }
 }
 
-async fn hand_over(node: &Node, raft: &RaftNode) {
+async fn hand_over(node: &Node, raft: &LocalGroup) {
     if let Some(running) = raft.running() {
         running.end();
     }
@@ -259,7 +254,7 @@ async fn hand_over(node: &Node, raft: &RaftNode) {
         return;
     }
     let patience = Duration::from_secs(node.settings.shutdown_timeout_s().into());
-    match tokio::time::timeout(patience, raft.hand_over(None)).await {
+    match tokio::time::timeout(patience, raft.succession.hand_over(None)).await {
         Ok(Ok(id)) => tracing::warn!("handed leadership over to node {id}"),
         Ok(Err(text)) => tracing::warn!("leadership was not handed over: {text}"),
         Err(_) => tracing::warn!("leadership was not handed over in time"),

@@ -8,19 +8,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use holdfast_cluster::replica::on_command::Paused;
+use holdfast_blocking::PauseScope;
+use holdfast_cluster::upkeep::snapshots::Paused;
 use holdfast_engine::CommandError;
 use holdfast_engine::context::Context;
 use holdfast_engine::keyspace::Keyspace;
 use holdfast_raft::runtime::threads::run_long;
-use holdfast_store::files;
 use holdfast_store::journal::OnFailure;
 use holdfast_store::rdb::Written;
 use holdfast_store::save::{Checksum, SnapshotPath};
-use holdfast_store::{Job, JobEnd};
+use holdfast_store::{Job, JobEnd, files};
 
-use super::profile;
-use super::{limits, redis_aof};
+use super::{limits, profile, redis_aof};
 use crate::context::next_sequence;
 use crate::node::Node;
 use crate::route::deliver;
@@ -77,7 +76,7 @@ fn between_entries(node: &Node) -> io::Result<Option<(About, Paused)>> {
             node.persist.check_cancelled()?;
             std::thread::sleep(STEP);
         }
-        let paused = runtime.block_on(raft.pause()).map_err(io::Error::other)?;
+        let paused = runtime.block_on(raft.snapshots.pause()).map_err(io::Error::other)?;
         // While the log pauses, none begins. One may have begun before that.
         if !node.replica.engine.keyspace().is_being_saved() {
             break paused;
@@ -107,12 +106,12 @@ fn write(
     let mut about = About::from_iter((!profile.is_empty()).then_some((profile::FIELD, profile)));
     node.persist.claim_dir()?;
     // A replica with all keys saves them by itself, which needs no majority.
-    if let Some(groups) = node.groups.get().filter(|_| node.replica.engine.keyspace().is_partial())
+    if let Some(cluster) = node.groups.get().filter(|_| node.replica.engine.keyspace().is_partial())
     {
         let runtime = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
         at_cut();
         return files::replace(path, |file| {
-            runtime.block_on(groups.back_up(&about, &mut files::InSteps::new(&*file)))
+            runtime.block_on(cluster.backups.back_up(&about, &mut files::InSteps::new(&*file)))
         });
     }
     let (place, mut paused) = between_entries(node)?.unzip();
@@ -385,8 +384,7 @@ pub fn prepare_end(node: &Arc<Node>, save: bool, force: bool) -> bool {
         return true;
     }
     tracing::warn!("Saving the final RDB snapshot before exiting.");
-    let now_us = node.clock.monotonic_us();
-    node.pause.begin(now_us, now_us.saturating_add(LAST_SAVE_US_MAX), true);
+    node.pause.begin(Duration::from_micros(LAST_SAVE_US_MAX), PauseScope::Writes);
     wait_for_place(node, Job::Save);
     node.persist.cancel(false);
     if save_now(node, Job::Save, After::Sealed).is_ok() {

@@ -4,7 +4,11 @@
 //! value from the log. Otherwise members that apply the same log would hold different data. So a
 //! node drops its own values before its Raft starts, and a founder then proposes them.
 
+use std::sync::Arc;
+
+use holdfast_cluster::OperationError;
 use holdfast_cluster::entry::batch::Items;
+use holdfast_cluster::groups::enrollment::Enrollment;
 use holdfast_config::commands;
 use holdfast_config::settings::Origin;
 use holdfast_engine::command::Args;
@@ -62,8 +66,8 @@ pub fn set(node: &Node, args: Args<'_>, origin: Origin) -> CommandResult {
 pub async fn enter<T>(
     node: &Node,
     how: Entering,
-    start_raft: impl Future<Output = Result<T, String>>,
-) -> Result<T, String> {
+    start_raft: impl Future<Output = Result<T, OperationError>>,
+) -> Result<T, OperationError> {
     let mut early = node.replica.early_settings.lock().await;
     let Some(raft) = node.replica.raft().filter(|_| !is_member(node)) else {
         return start_raft.await;
@@ -98,4 +102,12 @@ pub async fn enter<T>(
         })?;
     }
     started
+}
+
+/// What makes this node a member.
+///
+/// # Errors
+/// While its Raft is being started.
+pub fn enrollment(node: &Node) -> Result<&Arc<Enrollment>, OperationError> {
+    Ok(&node.groups.get().ok_or(OperationError::NoCluster)?.enrollment)
 }

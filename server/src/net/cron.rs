@@ -144,7 +144,7 @@ fn feed_replicas(node: &Node, next_ping: &mut Instant) {
 fn forget_holders(node: &Arc<Node>) {
     let held = usize::try_from(holdfast_engine::value::lock::count()).unwrap_or(0);
     node.holders.tidy(held, |db, key| {
-        let slot = node.groups.get().map_or(0, |cluster| cluster.slot_of(key));
+        let slot = node.groups.get().map_or(0, |cluster| cluster.groups.slot_of(key));
         groups::holding(node, slot)
             .is_ok_and(|of| of.replica.engine.group_of(db, key, of.now()).is_some())
     });
@@ -222,7 +222,7 @@ async fn expire(node: &Arc<Node>, pressure: usize) -> bool {
     let mut effects = Effects::new(deliver::wanted_events(node));
     let mut worked_us = 0;
     loop {
-        if node.pause.stops_expiry(node.clock.monotonic_us()) {
+        if node.pause.is_active() {
             return false;
         }
         let step_us = node.clock.monotonic_us();
@@ -274,7 +274,7 @@ async fn sweep_hashes(node: &Arc<Node>, end_us: u64, effects: &mut Effects) -> u
         }
         let now_us = node.clock.monotonic_us();
         worked_us += now_us - step_us;
-        if hashes.is_empty() || now_us > end_us || node.pause.stops_expiry(now_us) {
+        if hashes.is_empty() || now_us > end_us || node.pause.is_active() {
             return worked_us;
         }
         tokio::task::yield_now().await;

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use bytes::Bytes;
 use dashmap::{DashMap, Entry};
 use foldhash::fast::RandomState;
-use holdfast_cluster::remote::HeldLock;
+use holdfast_cluster::protocol::held_lock::HeldLock;
 use holdfast_engine::host::LockHolder;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::value::lock::Mode;

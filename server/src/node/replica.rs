@@ -7,21 +7,20 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
-use holdfast_cluster::RaftNode;
+use holdfast_blocking::Queues;
+use holdfast_cluster::LocalGroup;
 use holdfast_cluster::state::applied::Applied;
 use holdfast_commands::table;
 use holdfast_engine::engine::Engine;
 use holdfast_engine::time::DbIndex;
 
-use super::waiters::Blocked;
-
 /// One copy of a data set.
 #[derive(Debug)]
 pub struct Replica {
     /// The data.
-    pub engine: Engine,
+    pub engine: Arc<Engine>,
     /// Clients that wait for its keys.
-    pub blocked: Blocked,
+    pub blocked: Arc<Queues>,
     /// Names and values of the shared settings that CONFIG SET has changed before its log began.
     /// Locked while the node founds or joins a cluster.
     pub early_settings: tokio::sync::Mutex<Vec<(Vec<u8>, Vec<u8>)>>,
@@ -31,14 +30,14 @@ pub struct Replica {
     pub used: parking_lot::Mutex<Vec<(DbIndex, Vec<u8>)>>,
     /// The log's time, if it is replicated through Raft.
     log_time: Option<Arc<Applied>>,
-    raft: OnceLock<Arc<RaftNode>>,
+    raft: OnceLock<Arc<LocalGroup>>,
 }
 
 impl Replica {
     /// Creates an empty data set. `hash_seed` determines the order in which keys are kept.
     #[must_use]
     pub fn new(databases: u16, hash_seed: u64, log_time: Option<Arc<Applied>>) -> Self {
-        let engine = Engine::new(table(), databases, hash_seed);
+        let engine = Arc::new(Engine::new(table(), databases, hash_seed));
         engine.keyspace().limits().set("lua-counts-allocations", log_time.is_some().into());
         let (blocked, early_settings, has_restored_profile, used) = Default::default();
         Self {
@@ -62,12 +61,12 @@ impl Replica {
     /// The Raft node that replicates it, if any.
     #[inline]
     #[must_use]
-    pub fn raft(&self) -> Option<&Arc<RaftNode>> {
+    pub fn raft(&self) -> Option<&Arc<LocalGroup>> {
         self.raft.get()
     }
 
     /// Sets the Raft node that replicates it. Has an effect once.
-    pub(crate) fn set_raft(&self, raft: Arc<RaftNode>) {
+    pub(crate) fn set_raft(&self, raft: Arc<LocalGroup>) {
         let _ = self.raft.set(raft);
     }
 }

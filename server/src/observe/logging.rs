@@ -9,13 +9,16 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
+use std::sync::atomic::AtomicU8;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use holdfast_cluster::REQUEST_TARGET;
 use holdfast_config::Config;
 use holdfast_config::settings::{LogFormat, LogLevel, Settings, path};
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
+use tracing::span::{Attributes, Id};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
@@ -99,6 +102,7 @@ fn announce(config: &Config) {
 
 fn filter_of(settings: &Settings) -> Targets {
     // The Raft library logs every retry. We log ourselves what an operator must know.
+    // The steps of each request are only for `debug`, too.
     let (level, library) = match settings.loglevel() {
         LogLevel::Debug => (LevelFilter::TRACE, LevelFilter::DEBUG),
         LogLevel::Verbose => (LevelFilter::DEBUG, LevelFilter::WARN),
@@ -106,7 +110,9 @@ fn filter_of(settings: &Settings) -> Targets {
         LogLevel::Warning => (LevelFilter::WARN, LevelFilter::ERROR),
         LogLevel::Nothing => (LevelFilter::OFF, LevelFilter::OFF),
     };
-    Targets::new().with_default(level).with_target("openraft", library)
+    Targets::new()
+        .with_default(level)
+        .with_targets([("openraft", library), (REQUEST_TARGET, library)])
 }
 
 enum Target {
@@ -134,9 +140,27 @@ struct Lines {
 }
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Lines {
-    fn on_event(&self, event: &Event<'_>, _context: Context<'_, S>) {
+    fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
+        // Those of the Raft library have whole messages as their fields.
+        if let Some(span) =
+            context.span(id).filter(|span| span.metadata().target() == REQUEST_TARGET)
+        {
+            let mut fields = Fields::default();
+            attributes.record(&mut fields);
+            span.extensions_mut().insert(fields);
+        }
+    }
+
+    fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
         let mut fields = Fields::default();
         event.record(&mut fields);
+        // The innermost span tells which request the line is about.
+        if let Some(span) = context.event_span(event)
+            && let Some(of_span) = span.extensions().get::<Fields>()
+        {
+            fields.rest.push(("span", span.name().to_owned()));
+            fields.rest.extend_from_slice(&of_span.rest);
+        }
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let role = char::from(ROLE.load(Relaxed));
         let (pid, level) = (std::process::id(), *event.metadata().level());

@@ -131,7 +131,7 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
     }
     task::spawn(crate::net::cron::run(Arc::clone(&node), Arc::clone(&workers)));
     task::spawn(crate::net::defrag::run(Arc::clone(&node), Arc::clone(&workers)));
-    task::spawn(crate::route::wake::timer::run(Arc::clone(&node)));
+    task::spawn(crate::route::wake::run_timer(Arc::clone(&node)));
     forming::start(&node);
     backup::start(&node);
     warnings::log_all(&node);

@@ -57,7 +57,7 @@ pub async fn choose(node: Arc<Node>, address: Option<Address>) -> Result<Reply, 
     chosen.await.map_err(|_| CommandError::known("ERR REPLICAOF crashed; see the log"))??;
     // Each node decides by its own settings whether it takes a write.
     if let Some(cluster) = cluster {
-        cluster.wait_for_settings().await;
+        cluster.groups.wait_for_settings().await;
     }
     Ok(Reply::Ok)
 }
@@ -69,7 +69,10 @@ pub async fn change_source(node: Arc<Node>, address: Address) {
         choose(node, Some(address.clone())).await
     } else {
         let words = ["REPLICAOF".to_owned(), address.host.clone(), address.port.to_string()];
-        raft.run_at_leader(words.map(String::into_bytes).into()).await.map_err(CommandError::from)
+        raft.client
+            .run_at_leader(words.map(String::into_bytes).into())
+            .await
+            .map_err(CommandError::from)
     };
     if let Reply::Error(error) = outcome.unwrap_or_else(Reply::error) {
         tracing::warn!("REPLICAOF {address} inside MULTI has failed: {error}");
@@ -124,7 +127,7 @@ async fn share_link(node: &Node) {
         let mut items = Items::default();
         items.settings(&[LINK, state.as_bytes()]);
         // If it fails, the next look tries again.
-        let _ = raft.submit(&items).await;
+        let _ = raft.leader.submit(&items).await;
     }
 }
 

@@ -203,10 +203,9 @@ pub(super) fn is_paused(
     entry: &CommandEntry,
     args: Args<'_>,
 ) -> bool {
-    let now_us = node.clock.monotonic_us();
-    node.pause.holds(&node.replica.engine, entry.row, args, now_us)
+    node.pause.holds(&node.replica.engine, entry.row, args)
         // During MULTI, EXEC is the only command that a pause can hold back.
-        || session.queue.as_ref().is_some_and(|queue| is_queue_paused(node, queue, now_us))
+        || session.queue.as_ref().is_some_and(|queue| is_queue_paused(node, queue))
 }
 
 /// The error of an EXEC that ran nothing, with the reason.
@@ -219,11 +218,11 @@ pub fn discarded(reason: &CommandError) -> CommandError {
 
 /// Whether CLIENT PAUSE holds back any of the commands that EXEC is to run.
 #[must_use]
-pub fn is_queue_paused(node: &Node, queue: &Queue, now_us: u64) -> bool {
+pub fn is_queue_paused(node: &Node, queue: &Queue) -> bool {
     queue.commands.iter().any(|command| {
         let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
         table()
             .resolve(&args)
-            .is_ok_and(|entry| node.pause.holds(&node.replica.engine, entry.row, &args, now_us))
+            .is_ok_and(|entry| node.pause.holds(&node.replica.engine, entry.row, &args))
     })
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use holdfast_cluster::groups::Cluster;
-use holdfast_cluster::remote::{Request, Response};
+use holdfast_cluster::Cluster;
+use holdfast_cluster::protocol::requests::RunCommand;
 use holdfast_engine::Reply;
 use holdfast_raft::types::NodeId;
 use tokio::time::{sleep, timeout};
@@ -57,39 +57,37 @@ pub fn counted(node: &Arc<Node>) -> Option<Later<()>> {
 /// Whether a node is worth a report. A new one gets the benefit of the doubt. One that speaks only
 /// protocol 1 refuses the first report, and answers no probes.
 fn answers(groups: &Cluster, id: NodeId, unsent: &Unsent) -> bool {
-    !unsent.has_failed() || groups.home().answers_probes(id)
+    !unsent.has_failed() || groups.home().peers().answers_probes(id)
 }
 
 /// The other nodes, and what each has yet to hear. Starts the reports to new ones.
-fn others(node: &Arc<Node>, groups: &Arc<Cluster>) -> Vec<(NodeId, Arc<Unsent>)> {
-    let Some(own) = groups.home().running().map(|running| running.id) else { return Vec::new() };
+fn others(node: &Arc<Node>, cluster: &Arc<Cluster>) -> Vec<(NodeId, Arc<Unsent>)> {
+    let Some(own) = cluster.home().running().map(|running| running.id) else { return Vec::new() };
     let unsent_to = |id| {
         let start = |unsent| {
-            task::spawn(report_to(Arc::clone(node), Arc::clone(groups), (own, id), unsent));
+            task::spawn(report_to(Arc::clone(node), Arc::clone(cluster), (own, id), unsent));
         };
         (id, node.pubsub.changes().for_node(id, start))
     };
-    groups.nodes().into_keys().filter(|id| *id != own).map(unsent_to).collect()
+    cluster.groups.nodes().into_keys().filter(|id| *id != own).map(unsent_to).collect()
 }
 
 /// Reports to a node for as long as it is a member.
 async fn report_to(
     node: Arc<Node>,
-    groups: Arc<Cluster>,
+    cluster: Arc<Cluster>,
     (own, id): (NodeId, NodeId),
     unsent: Arc<Unsent>,
 ) {
     let send = |report: Report| {
         let args = std::iter::once(SUBSCRIBERS.to_vec()).chain(report.to_args());
         let (request, raft, patience) =
-            (Request::Run(args.collect()), groups.home(), patience(&node));
-        async move {
-            matches!(raft.ask_node(id, &request, patience).await, Some(Response::Reply(Reply::Ok)))
-        }
+            (RunCommand(args.collect()), cluster.home(), patience(&node));
+        async move { matches!(raft.call(id, &request, patience).await, Ok(Reply::Ok)) }
     };
     let mut reporter = Reporter::new(&node.pubsub, &unsent, (own, random_u64()), send);
-    while groups.nodes().contains_key(&id) {
-        if answers(&groups, id, &unsent) {
+    while cluster.groups.nodes().contains_key(&id) {
+        if answers(&cluster, id, &unsent) {
             reporter.report().await;
         }
         let _ = timeout(REPORT_EVERY, unsent.changed()).await;

@@ -3,28 +3,26 @@
 //! Used only on nodes that run Raft. Commands of the engine go through the log or a read barrier,
 //! whichever node leads. Commands that touch only the session or this node run on this node.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
-use holdfast_cluster::RaftNode;
+use holdfast_cluster::LocalGroup;
 use holdfast_cluster::entry::batch::{Items, Seen, Sender, Tag};
-use holdfast_cluster::remote::Publication;
-use holdfast_commands::lock::acquire::patience;
+use holdfast_cluster::host::Memory;
+use holdfast_cluster::leader::admission::may_write;
+use holdfast_cluster::protocol::message::Publication;
 use holdfast_commands::would_wait;
 use holdfast_engine::command::{Access, Args, Flags, Group};
 use holdfast_engine::effects::Audience;
-use holdfast_engine::handler::{Command, Handler, ScriptName};
+use holdfast_engine::handler::{Handler, ScriptName};
 use holdfast_engine::script::Sha;
 use holdfast_engine::slots::slot_of;
-use holdfast_engine::time::DbIndex;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::peers::versions::TRACKED_READS_SINCE;
 
 use super::admit::IS_LOADING;
 use super::exec::scripts::{is_flush, manages_cache};
-use super::rights::Heard;
+use super::rights::{self, Heard};
 use super::table::{At, CommandEntry, RunBy, table};
-use super::{libraries, rights};
+use super::{libraries, memory};
 use crate::node::Node;
 use crate::session::tracking::Reads;
 use crate::session::{Queue, Session};
@@ -85,17 +83,6 @@ pub fn is_read(entry: &CommandEntry) -> bool {
         Handler::Script(_) => entry.row.flags.has(Flags::READONLY),
         _ => false,
     }
-}
-
-/// Whether a command of the engine may block with these arguments.
-#[must_use]
-pub fn may_block(row: &Command, args: Args<'_>) -> bool {
-    row.flags.has(Flags::BLOCKING)
-        && match row.group {
-            Group::Stream => would_wait(args),
-            Group::Lock => patience(args).is_some(),
-            _ => true,
-        }
 }
 
 /// Whether a command only begins, fills or drops the queue of a transaction.
@@ -184,7 +171,7 @@ pub fn classify(node: &Node, session: &Session, entry: &CommandEntry, args: Args
 pub fn moved(
     node: &Node,
     session: &Session,
-    raft: &RaftNode,
+    raft: &LocalGroup,
     (kind, entry): (Kind, &CommandEntry),
     args: Args<'_>,
 ) -> Option<Reply> {
@@ -200,12 +187,22 @@ pub fn moved(
     let mut first = None;
     entry.row.each_named_key(args, |key| _ = first.get_or_insert(key));
     let slot = slot_of(first?);
-    let groups = node.groups.get()?;
-    let (id, known) =
-        groups.owner_of(&[slot]).filter(|owner| !owner.leads())?.leadership().leader?;
+    let cluster = node.groups.get()?;
+    let (id, known) = cluster
+        .groups
+        .owner_of(&[slot])
+        .filter(|owner| !owner.leads())?
+        .client()
+        .known()
+        .leadership()
+        .leader?;
     raft.running().filter(|own| own.id != id)?;
-    let leader =
-        groups.nodes().remove(&id).or(Some(known)).filter(|of| !of.client_addr.is_empty())?;
+    let leader = cluster
+        .groups
+        .nodes()
+        .remove(&id)
+        .or(Some(known))
+        .filter(|of| !of.client_addr.is_empty())?;
     let (host, port) = host_and_port(&leader.client_addr);
     Some(Reply::error(CommandError::new(format!("MOVED {slot} {host}:{port}"))))
 }
@@ -245,14 +242,6 @@ pub fn crosses_slots(
     crosses
 }
 
-/// The Raft of a command's keys. `None` if no single group is known to own them.
-#[must_use]
-pub fn raft_of_keys(node: &Node, row: &Command, args: Args<'_>) -> Option<Arc<RaftNode>> {
-    let (cluster, mut slots) = (node.groups.get()?, Vec::new());
-    row.each_named_key(args, |key| slots.push(cluster.slot_of(key)));
-    cluster.owner_of(&slots)
-}
-
 /// Prepares a command of a tracking client. The keys of a read are entered now. A proposal gets a
 /// sender: this node enters its keys when it applies it.
 pub fn track(
@@ -277,7 +266,12 @@ pub fn track(
         // A read of several groups may borrow a key. The key's next change is in another log than the
         // read, and may reach this node first.
         each_queued(session, |entry, args| {
-            if entry.row.flags.has(Flags::READONLY) && raft_of_keys(node, entry.row, args).is_none()
+            if entry.row.flags.has(Flags::READONLY)
+                && node
+                    .groups
+                    .get()
+                    .and_then(|cluster| cluster.groups.owner_of_keys(entry.row, args))
+                    .is_none()
             {
                 remember(entry, args);
             }
@@ -300,17 +294,6 @@ pub fn track(
         }
         _ => None,
     }
-}
-
-/// The sender of a blocked client's command, if the client uses tracking. The keys that it reads
-/// were entered when it blocked.
-#[must_use]
-pub fn sender_of_waiting(node: &Node, client_id: u64) -> Option<Sender> {
-    if !node.tracking.is_on(client_id) {
-        return None;
-    }
-    let this = node.replica.raft()?.running()?.id;
-    Some(Sender { node: this, client: client_id, reads_tracked: false })
 }
 
 /// Calls `look` with each command between MULTI and EXEC.
@@ -336,23 +319,17 @@ pub fn refused_on_replica(
         return None;
     }
     let mut needs_data = !entry.row.flags.has(Flags::LOADING);
-    let mut writes = kind == Kind::Once || may_write(entry);
+    let mut writes = kind == Kind::Once || may_write(entry.row);
     if kind == Kind::Exec {
         each_queued(session, |entry, _| {
             needs_data |= !entry.row.flags.has(Flags::LOADING);
-            writes |= may_write(entry);
+            writes |= may_write(entry.row);
         });
     }
     if needs_data && node.source.is_loading() {
         return Some(IS_LOADING);
     }
     (writes && node.persist.is_read_only()).then_some(CommandError::READ_ONLY)
-}
-
-/// Whether a command may change data. A script may, unless it is called as one that only reads.
-#[must_use]
-pub fn may_write(entry: &CommandEntry) -> bool {
-    entry.row.flags.has(Flags::WRITE) || matches!(entry.run, RunBy::Script) && !is_read(entry)
 }
 
 /// Parses the arguments of RAFT.ONCE: returns the tag and the command to run.
@@ -408,7 +385,7 @@ pub fn propose_once(
     libraries::try_out(node, entry.row, command)?;
     items.bind(bounds(session, entry));
     items.once((session.db, session.touch), session.user.name(), tag, command);
-    items.note(seen(node, [(session.db, entry.row, command)]));
+    items.note(seen(node));
     Ok(())
 }
 
@@ -501,28 +478,14 @@ pub fn propose(
     items.bind(bounds(session, entry));
     items.command(session.db, session.touch, args);
     if matches!(entry.row.handler, Handler::Write(_) | Handler::Script(_)) {
-        items.note(seen(node, [(session.db, entry.row, args)]));
+        items.note(seen(node));
     }
     Ok(())
 }
 
-/// Returns what only the leader can see, but all members need in order to run `commands` alike:
-/// whether clients wait for one of their locks, and whether memory is full.
-pub fn seen<'a>(
-    node: &Node,
-    commands: impl IntoIterator<Item = (DbIndex, &'a Command, Args<'a>)>,
-) -> Seen {
-    let (queues, is_full) =
-        (node.replica.blocked.locks(), node.is_exhausted() && !super::memory::awaits_expiry(node));
-    let mut must_queue = false;
-    if !queues.is_empty() {
-        for (db, row, args) in commands {
-            let _ = row.each_key(args, |index, _| {
-                must_queue |= queues.is_awaited(db, args[index]);
-            });
-        }
-    }
-    Seen { must_queue, is_full }
+/// What the leader must know of this node to run a write: whether its memory is full.
+pub fn seen(node: &Node) -> Seen {
+    Seen { is_full: memory::level(node) >= Memory::Exhausted, ..Seen::default() }
 }
 
 /// The message that a PUBLISH or SPUBLISH sends.

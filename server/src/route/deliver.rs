@@ -5,8 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_cluster::remote::Publication;
-use holdfast_cluster::state::surroundings::Changes;
+use holdfast_blocking::{Attempt, BlockingCommand, Key};
+use holdfast_cluster::host::Changes;
+use holdfast_cluster::protocol::message::Publication;
 use holdfast_commands::lock::acquire::ACQUIRE;
 use holdfast_engine::Reply;
 use holdfast_engine::command::Args;
@@ -16,8 +17,10 @@ use holdfast_engine::time::DbIndex;
 use holdfast_engine::value::lock::Mode;
 
 use super::lazyfree;
+use super::live::Live;
+use crate::context;
 use crate::node::Node;
-use crate::session::tracking::{Cause, Tracked};
+use crate::session::tracking::{Cause, Reads, Tracked};
 use crate::session::{Client, Kill};
 
 /// The classes of keyspace events that anyone listens to.
@@ -44,6 +47,7 @@ pub fn deliver(node: &Arc<Node>, effects: &mut Effects, by: Option<&Tracked>) {
         invalidate(node, &effects.notices, by);
     }
     for notice in effects.notices.drain(..) {
+        node.replica.blocked.add_ready_keys(&notice, &mut ready);
         match notice {
             Notice::Event(event) => publish_event(node, &event),
             Notice::Message(message) => {
@@ -54,22 +58,15 @@ pub fn deliver(node: &Arc<Node>, effects: &mut Effects, by: Option<&Tracked>) {
                     Origin::Change,
                 );
             }
-            // Some clients wait for a key to disappear: for a lock, or in XREADGROUP.
-            Notice::Flushed(flush) => {
-                if let Some(flush) = flush {
-                    note_flush(node, flush);
-                }
-                ready.extend(node.replica.blocked.locks().keys());
-                ready.extend(node.replica.blocked.keys_of_groups());
-            }
-            Notice::Ready(db, key) | Notice::StreamExpired(db, key) => {
-                ready.push((db, key.to_vec()));
-            }
-            Notice::ReadyDb(db) => ready.extend(node.replica.blocked.keys_of(db)),
+            Notice::Flushed(Some(flush)) => note_flush(node, flush),
+            Notice::Flushed(None)
+            | Notice::Ready(..)
+            | Notice::StreamExpired(..)
+            | Notice::ReadyDb(_) => {}
         }
     }
     if !ready.is_empty() {
-        node.replica.blocked.serve(node, ready);
+        serve_waiters(node, ready);
     }
 }
 
@@ -97,15 +94,15 @@ enum Origin {
 
 /// Sends a message to the subscribers of this node, and of the nodes that do not hold its group.
 fn publish(node: &Node, audience: Audience, (channel, payload): (&[u8], &[u8]), origin: Origin) {
-    if let (Some(raft), Some(groups)) = (node.replica.raft(), node.groups.get()) {
+    if let (Some(raft), Some(cluster)) = (node.replica.raft(), node.groups.get()) {
         let message = || Publication {
             audience,
             channel: Bytes::copy_from_slice(channel),
             payload: Bytes::copy_from_slice(payload),
         };
         match origin {
-            Origin::Read => groups.relay(raft, message),
-            Origin::Change if groups.keep_event(raft, message) => {}
+            Origin::Read => cluster.publisher.relay(raft, message),
+            Origin::Change if cluster.publisher.pass_on_event(raft, message) => {}
             Origin::Change => return,
         }
     }
@@ -251,7 +248,7 @@ pub fn expire_met(
 ) {
     let now = node.now();
     // The source of a replica says when a key has gone.
-    if node.source.is_set() || node.pause.stops_expiry(node.clock.monotonic_us()) {
+    if node.source.is_set() || node.pause.is_active() {
         return;
     }
     let _ = row.each_key(args, |index, _| {
@@ -276,4 +273,53 @@ pub fn note_misses(
             effects.event(EventClass::KEY_MISS, "keymiss", db, args[index]);
         }
     });
+}
+
+/// Runs the commands that wait for the `ready` keys, in order of arrival. Then serves the keys
+/// that become ready by that.
+pub fn serve_waiters(node: &Arc<Node>, ready: Vec<Key>) {
+    if !node.replica.blocked.any() {
+        return;
+    }
+    if let Some(raft) = node.replica.raft() {
+        return raft.leader.wake(ready);
+    }
+    let mut effects = Effects::new(wanted_events(node));
+    // The effects of each served client, if any client uses tracking: with NOLOOP a client gets
+    // no invalidations for its own changes.
+    let mut of_clients = Vec::new();
+    let type_of = |(db, key): &Key| node.replica.engine.group_of(*db, key, node.now());
+    node.replica.blocked.serve(ready, type_of, |waiter, ready| {
+        let began_us = node.clock.monotonic_us();
+        let reply = run_waiter(node, &waiter.command, &mut effects);
+        if let Some(wait) = effects.wait.take() {
+            return Some(Attempt::Waits(wait));
+        }
+        effects.notices.retain(|notice| {
+            let (Notice::Ready(db, key) | Notice::StreamExpired(db, key)) = notice else {
+                return true;
+            };
+            ready.push_back((*db, key.to_vec()));
+            false
+        });
+        if node.tracking.any() {
+            let own = std::mem::replace(&mut effects, Effects::new(wanted_events(node)));
+            of_clients.push((Tracked::new(waiter.client_id, Reads::Untracked), own));
+        }
+        Some(Attempt::Served { reply, took_us: node.clock.monotonic_us() - began_us })
+    });
+    for (by, mut effects) in of_clients {
+        deliver(node, &mut effects, Some(&by));
+    }
+    deliver(node, &mut effects, None);
+}
+
+pub(super) fn run_waiter(
+    node: &Arc<Node>,
+    command: &BlockingCommand,
+    effects: &mut Effects,
+) -> Reply {
+    let (context, live) =
+        (context::new(command.db, node.now(), command.touch), Live::new(node).next_in_queue());
+    node.replica.engine.run(command.row, &command.arg_slices(), context, &live, effects).reply
 }

@@ -298,9 +298,7 @@ pub fn propose(node: &Node, session: &Session, transaction: &Transaction, items:
         steps.iter().zip(&args).map(|(queued, args)| (queued.db, args.as_slice())).collect();
     items.bind(commands.iter().find_map(|queued| cluster::bounds(session, queued.entry)));
     items.transaction(session.db, session.touch, &proposed, watches);
-    let rows = steps.iter().zip(&proposed);
-    items
-        .note(cluster::seen(node, rows.map(|(queued, (db, args))| (*db, queued.entry.row, *args))));
+    items.note(cluster::seen(node));
 }
 
 /// Completes a transaction whose engine commands ran in `took_ns`: runs the commands of the server,

@@ -61,3 +61,16 @@ pub fn script_calls_server(node: &Arc<Node>, args: Args<'_>) -> CommandResult {
         Answer::Many(_) | Answer::Wait(_) => Err(REFUSED),
     }
 }
+
+/// Runs a command of the server for a script that every member runs.
+pub(super) fn every_member_calls_server(node: &Arc<Node>, args: &[&[u8]]) -> CommandResult {
+    if let Some(answer) = table().find(args[0]).and_then(|entry| entry.in_script)
+        && let Some(reply) = answer(node, args, Runner::EveryMember)
+    {
+        return Ok(reply);
+    }
+    // Server commands may answer differently on each node, and a script could write the answer
+    // into the data. Errors are the same on all nodes.
+    callable_by_script(args)?;
+    Err(CommandError::known("ERR This Redis command is not allowed from script"))
+}

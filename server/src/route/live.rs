@@ -11,11 +11,11 @@ use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, CommandResult};
 use parking_lot::Mutex;
 
-use super::table::table;
+use super::table::{Runner, table};
 use super::track::track_reads;
 use super::{from_script, rights, tally};
-use crate::node::scripts;
-use crate::node::{Node, steady_us};
+use crate::acl::User;
+use crate::node::{Node, scripts, steady_us};
 use crate::session::tracking::{Reads, Tracked};
 use crate::session::{Caller, Sender};
 
@@ -33,6 +33,10 @@ pub struct Live<'a> {
     sender: Sender,
     /// The command is at the head of the queue for its lock, so it need not wait behind others.
     is_next: bool,
+    /// If every member of a cluster runs the command, nothing of this node may decide an answer.
+    runner: Runner,
+    /// Then this limits what a script may call: the user whose rules came with the command.
+    bound_user: Option<&'a User>,
     /// The script that the command runs.
     script: Mutex<Option<scripts::Current>>,
 }
@@ -48,8 +52,14 @@ impl<'a> Live<'a> {
             tracked: None,
             sender: Sender::Client,
             is_next: false,
+            runner: Runner::ThisNode,
+            bound_user: None,
             script: Mutex::new(None),
         }
+    }
+
+    fn user(&self) -> Option<&User> {
+        self.bound_user.or(self.caller.as_ref().map(|(user, _)| &**user))
     }
 
     /// Limits what scripts may call to what this caller may.
@@ -76,6 +86,12 @@ impl<'a> Live<'a> {
         self
     }
 
+    /// Every member runs the command, for a user that may do everything or for this one.
+    #[must_use]
+    pub fn on_every_member(self, bound_user: Option<&'a User>) -> Self {
+        Self { runner: Runner::EveryMember, bound_user, ..self }
+    }
+
     /// The command is the next one in the queue for its lock.
     #[must_use]
     pub fn next_in_queue(mut self) -> Self {
@@ -91,7 +107,10 @@ impl Host for Live<'_> {
 
     fn receivers(&self, audience: Audience, channel: &[u8]) -> i64 {
         let here = self.node.pubsub.receivers(audience, channel) as u64;
-        let elsewhere = self.node.pubsub.elsewhere().receivers(audience, channel);
+        let elsewhere = match self.runner {
+            Runner::ThisNode => self.node.pubsub.elsewhere().receivers(audience, channel),
+            Runner::EveryMember => 0,
+        };
         i64::try_from(here.saturating_add(elsewhere)).unwrap_or(i64::MAX)
     }
 
@@ -109,7 +128,7 @@ impl Host for Live<'_> {
     }
 
     fn lock_waiters(&self, db: DbIndex, key: &[u8]) -> Vec<LockWaiter> {
-        self.node.replica.blocked.locks().waiters(db, key, self.node.clock.monotonic_us())
+        self.node.replica.blocked.locks().waiters(db, key)
     }
 
     fn lock_holder(&self, db: DbIndex, key: &[u8], token: u64) -> Option<LockHolder> {
@@ -193,18 +212,24 @@ impl Host for Live<'_> {
     }
 
     fn script_may_call(&self, args: &[&[u8]]) -> Result<(), CommandError> {
-        rights::script_may_call(self.node, self.caller.as_ref(), args)
+        match self.bound_user {
+            Some(user) => rights::user_may_call(user, args),
+            None => rights::script_may_call(self.node, self.caller.as_ref(), args),
+        }
     }
 
     fn acl_check(&self, args: &[&[u8]]) -> Option<bool> {
-        rights::acl_check(self.caller.as_ref(), args)
+        rights::acl_check(self.user(), args)
     }
 
     fn may_read_key(&self, db: DbIndex, key: &[u8]) -> bool {
-        self.caller.as_ref().is_none_or(|(user, _)| user.may_read_key(db, key))
+        self.user().is_none_or(|user| user.may_read_key(db, key))
     }
 
     fn server_command(&self, args: &[&[u8]]) -> CommandResult {
-        from_script::script_calls_server(self.node, args)
+        match self.runner {
+            Runner::ThisNode => from_script::script_calls_server(self.node, args),
+            Runner::EveryMember => from_script::every_member_calls_server(self.node, args),
+        }
     }
 }

@@ -1,6 +1,5 @@
 //! This node as its Raft state machine and other members see it.
 
-use std::any::Any;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,42 +7,36 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use holdfast_cluster::entry::batch::Sender;
-use holdfast_cluster::entry::first_release::INSTRUCTION_LIMIT_MAX;
-use holdfast_cluster::groups::Cluster;
-use holdfast_cluster::remote::turns::Turns;
-use holdfast_cluster::remote::{Park, Publication, Request, Response};
-use holdfast_cluster::state::operations::Autopilot;
-use holdfast_cluster::state::surroundings::Changes;
-use holdfast_cluster::{RaftNode, Surroundings, TrackedClient};
-use holdfast_commands::hash::expire::HSWEEP;
-use holdfast_engine::effects::{Audience, Effects, EventClass, Notice};
+use holdfast_cluster::entry::batch::{Decoder, Sender};
+use holdfast_cluster::host::{Changes, Environment, EvictionGoal, Memory, Runner, TrackedClient};
+use holdfast_cluster::protocol::held_lock::HeldLock;
+use holdfast_cluster::protocol::message::{Listeners, Publication, Response};
+use holdfast_cluster::protocol::requests::Subscriptions;
+use holdfast_cluster::{Bounce, Cluster, LocalGroup, Outcome, Refusal};
+use holdfast_engine::CommandError;
+use holdfast_engine::context::Touch;
+use holdfast_engine::effects::{Audience, Effects, EventClass, Straying};
 use holdfast_engine::engine::Engine;
-use holdfast_engine::handler::Command;
-use holdfast_engine::host::{CallEnd, Host};
-use holdfast_engine::keyspace::Candidate;
-use holdfast_engine::time::DbIndex;
-use holdfast_engine::{CommandError, CommandResult};
-use holdfast_raft::runtime::threads::hold_thread;
+use holdfast_engine::handler::Handler;
+use holdfast_engine::host::Host;
+use holdfast_engine::keyspace::{Candidate, Lookups};
+use holdfast_engine::script::Sha;
+use holdfast_engine::time::UnixMillis;
 use parking_lot::Mutex;
-use tokio::sync::oneshot;
 
 use super::live::Live;
-use super::table::{Runner, table};
+use super::table::table;
 use super::track::{each_use, track_reads};
-use super::{deliver, forwarded, from_script, memory, rights, shared};
+use super::{cluster, deliver, forwarded, memory, shared};
 use crate::acl::{User, Users};
+use crate::context;
 use crate::node::{CHANGES, Node, steady_us};
 use crate::observe::Counter;
 use crate::session::tracking::{Reads, Tracked};
 
-/// While a member applies a long script, it sometimes sleeps this long, so that another thread
-/// takes over the other tasks of its worker.
-const OFFER: Duration = Duration::from_micros(500);
-
 /// This node, as the state machine sees it.
 pub struct Member {
-    pub(super) node: Arc<Node>,
+    node: Arc<Node>,
     users: BoundUsers,
 }
 
@@ -71,25 +64,27 @@ impl BoundUsers {
 }
 
 impl Member {
-    /// Wraps the node before its Raft is started.
+    /// What the cluster is given for the replica of this node.
     #[must_use]
-    pub fn new(node: Arc<Node>) -> Self {
-        Self { node, users: BoundUsers::default() }
+    pub fn environment(node: &Arc<Node>) -> Arc<Environment> {
+        Arc::new(Environment {
+            engine: Arc::clone(&node.replica.engine),
+            waiters: Arc::clone(&node.replica.blocked),
+            pause: Arc::clone(&node.pause),
+            settings: (&node.config).into(),
+            host: Arc::new(Self { node: Arc::clone(node), users: BoundUsers::default() }),
+        })
     }
 
     /// The user with the rules that came with a request.
-    pub(super) fn user_of(&self, rules: &[u8]) -> Arc<User> {
+    fn user_of(&self, rules: &[u8]) -> Arc<User> {
         self.users.get(rules, &self.node.acl)
     }
 
-    fn live(&self) -> Live<'_> {
-        Live::new(&self.node)
-    }
-
     /// The cluster and this replica, if a node without a replica needs its changes.
-    fn recorded(&self) -> Option<(&Cluster, &RaftNode)> {
+    fn recorded(&self) -> Option<(&Cluster, &LocalGroup)> {
         let (cluster, raft) = (self.node.groups.get()?, self.node.replica.raft()?);
-        cluster.records_changes(raft).then_some((cluster, raft))
+        cluster.multi.streams.records_changes(raft).then_some((cluster, raft))
     }
 
     /// Counts and sends the effects of an entry. `by` is the client that proposed them, if it is a
@@ -98,7 +93,7 @@ impl Member {
         if let Some((cluster, raft)) = self.recorded()
             && let Some(changes) = deliver::with_changed_keys(&effects.notices, changes)
         {
-            cluster.keep_changes(raft, changes);
+            cluster.multi.streams.keep_changes(raft, changes);
         }
         self.node.changes.fetch_add(std::mem::take(&mut effects.changes), Relaxed);
         let expired = std::mem::take(&mut effects.expired_keys);
@@ -156,82 +151,103 @@ impl TrackedClient for RemoteProposer<'_> {
     }
 }
 
-/// The member that a Raft belongs to.
-pub(super) fn member_of(raft: &RaftNode) -> &Member {
-    let surroundings: &dyn Any = raft.surroundings();
-    surroundings
-        .downcast_ref()
-        .expect("Invariant: a server's Raft has a member as its surroundings")
-}
-
-impl Surroundings for Member {
-    fn receivers(&self, audience: Audience, channel: &[u8]) -> i64 {
-        self.node.pubsub.receivers(audience, channel) as i64
-    }
-
-    fn has_blocked_clients(&self) -> bool {
-        self.live().has_blocked_clients()
-    }
-
-    fn has_lock_waiters(&self) -> bool {
-        self.live().has_lock_waiters()
-    }
-
-    fn queued_for_locks(&self) -> usize {
-        let queued = |member: &Self| member.node.replica.blocked.locks().len();
-        match self.node.groups.get() {
-            Some(groups) => groups.replicas().iter().map(|raft| queued(member_of(raft))).sum(),
-            None => queued(self),
+impl holdfast_cluster::host::Host for Member {
+    fn with_host(&self, runner: Runner<'_>, work: &mut dyn FnMut(&dyn Host)) {
+        match runner {
+            Runner::ThisNode => work(&Live::new(&self.node)),
+            Runner::EveryMember { rules } => work(
+                &Live::new(&self.node)
+                    .on_every_member(rules.map(|rules| self.user_of(rules)).as_deref()),
+            ),
         }
     }
 
-    fn follows_scripts(&self) -> bool {
-        self.node.monitors.any()
-    }
-
-    fn script_calls(&self, db: DbIndex, args: &[&[u8]]) {
-        self.node.monitors.show_script(self.node.now(), db, args);
-    }
-
-    fn monotonic_ns(&self) -> u64 {
-        self.node.clock.monotonic_ns()
-    }
-
-    fn script_called(&self, args: &[&[u8]], end: CallEnd<'_>, took_ns: u64) {
-        self.live().script_called(args, end, took_ns);
-    }
-
-    fn server_command(&self, args: &[&[u8]]) -> CommandResult {
-        if let Some(answer) = table().find(args[0]).and_then(|entry| entry.in_script)
-            && let Some(reply) = answer(&self.node, args, Runner::EveryMember)
-        {
-            return Ok(reply);
+    fn read(&self, engine: &Engine, decoder: &Decoder<'_>, now: UnixMillis) -> (Outcome, Lookups) {
+        let args = &decoder.args[..];
+        let (node, Some(raft), Ok(entry)) =
+            (&self.node, self.node.replica.raft(), table().resolve(args))
+        else {
+            return (CommandError::from(Refusal::NoQuorum).into(), Lookups::default());
+        };
+        if cluster::lacks_script(node, entry, args) {
+            // Each group has a cache of its own.
+            match Sha::parse(args[1])
+                .and_then(|sha| node.groups.get()?.home().engine().scripts().find(&sha))
+            {
+                Some(script) => engine.remember_script(&script.body),
+                None => return (Outcome::Bounced(Bounce::Moved), Lookups::default()),
+            }
         }
-        // Server commands may answer differently on each node, and a script could write the answer
-        // into the data. Errors are the same on all nodes.
-        from_script::callable_by_script(args)?;
-        Err(CommandError::known("ERR This Redis command is not allowed from script"))
+        let is_here = |id| raft.running().is_some_and(|running| running.id == id);
+        let tracked = match decoder.sender.filter(|sender| sender.reads_tracked) {
+            Some(sender) if is_here(sender.node) => {
+                Some(Tracked::in_log(sender.client, Reads::Tracked))
+            }
+            // The router then runs the script as a write, whose record tells the client's node what it has read.
+            Some(_) => return (Outcome::Bounced(Bounce::Moved), Lookups::default()),
+            None => None,
+        };
+        let caller = decoder.rules.map(|rules| (self.user_of(rules), forwarded::stand_in(node)));
+        let context = context::new(decoder.db, now, decoder.touch);
+        let mut effects = Effects::new(deliver::wanted_events(node));
+        if raft.logs_records() {
+            effects.straying = Straying::Allowed;
+        }
+        let began_us = node.clock.monotonic_us();
+        let live = Live::new(node).by(caller).tracked(tracked.as_ref());
+        let read = engine.run(entry.row, args, context, &live, &mut effects);
+        let took_us = node.clock.monotonic_us().saturating_sub(began_us);
+        if effects.straying == Straying::Happened {
+            return (Outcome::Bounced(Bounce::Strayed), Lookups::default());
+        }
+        if let Some(wait) = effects.wait.take() {
+            return (Outcome::Wait(wait), read.lookups);
+        }
+        if decoder.touch == Touch::Counts && read.lookups.hits > 0 {
+            super::memory::uses::note(node, decoder.db, entry.row, args);
+        }
+        if read.lookups.misses > 0 && matches!(entry.row.handler, Handler::Read(_)) {
+            deliver::note_misses(node, decoder.db, entry.row, args, &mut effects);
+        }
+        if !effects.is_quiet() {
+            deliver::deliver(node, &mut effects, None);
+        }
+        let (hits, misses) = (read.lookups.hits, read.lookups.misses);
+        (Outcome::Reply { reply: read.reply, hits, misses, took_us }, read.lookups)
     }
 
-    fn script_log(&self, level: i64, text: &[u8]) {
-        self.live().script_log(level, text);
+    fn memory(&self) -> Memory {
+        memory::level(&self.node)
     }
 
-    fn engine(&self) -> &Engine {
-        &self.node.replica.engine
+    fn evict(&self, goal: EvictionGoal, evict: &mut dyn FnMut(&Candidate) -> bool) -> bool {
+        match goal {
+            EvictionGoal::Room => memory::make_room_by(&self.node, evict),
+            EvictionGoal::Keys(count) => memory::evict_keys(&self.node, count, evict) > 0,
+        }
     }
 
-    fn field_sweep(&self) -> &'static Command {
-        &HSWEEP
+    fn publish(&self, Publication { audience, channel, payload }: &Publication) -> u64 {
+        match audience {
+            Audience::Channel => self.node.pubsub.publish(channel, payload) as u64,
+            Audience::Shard => self.node.pubsub.publish_shard(channel, payload) as u64,
+        }
     }
 
-    fn is_paused(&self) -> bool {
-        self.node.pause.stops_expiry(self.node.clock.monotonic_us())
+    fn subscriptions(&self, asked: &Listeners) -> Subscriptions {
+        forwarded::look_for_listeners(&self.node, asked)
     }
 
-    fn has_source(&self) -> bool {
-        // The setting is that of group 0, which may be replaying entries from before a split.
-        !self.engine().keyspace().is_partial() && !self.node.settings.replicaof_state().is_empty()
+    fn new_client_id(&self) -> u64 {
+        self.node.next_client_id()
+    }
+
+    fn lock_holders(&self, after: u64) -> (u64, Vec<HeldLock>) {
+        self.node.holders.news(after)
+    }
+
+    fn run_command(&self, args: Vec<Vec<u8>>) -> BoxFuture<'_, Response> {
+        Box::pin(async move { forwarded::run(&self.node, &args).await })
     }
 
     fn wanted_events(&self) -> EventClass {
@@ -241,19 +257,6 @@ impl Surroundings for Member {
 
     fn deliver(&self, effects: &mut Effects) {
         self.deliver_by(effects, None, Changes::default());
-    }
-
-    fn wake(&self, effects: &mut Effects) -> Option<oneshot::Receiver<()>> {
-        let (blocked, mut ready) = (&self.node.replica.blocked, Vec::new());
-        for notice in effects.notices.drain(..) {
-            match notice {
-                Notice::Ready(db, key) => ready.push((db, key.to_vec())),
-                Notice::ReadyDb(db) => ready.extend(blocked.keys_of(db)),
-                _ => unreachable!("Invariant: other notices wait for their commit"),
-            }
-        }
-        self.deliver(effects);
-        if ready.is_empty() { None } else { blocked.serve_through_log(&self.node, ready) }
     }
 
     fn tracked_client(&self, sender: Sender) -> Option<Arc<dyn TrackedClient + '_>> {
@@ -266,10 +269,6 @@ impl Surroundings for Member {
         Some(Arc::new(Proposer { member: self, tracked: Tracked::in_log(sender.client, reads) }))
     }
 
-    fn hand_over(&self) {
-        hold_thread(OFFER);
-    }
-
     fn monotonic_us(&self) -> u64 {
         steady_us()
     }
@@ -280,100 +279,8 @@ impl Surroundings for Member {
         since.as_millis() as i64
     }
 
-    fn election_timeout(&self) -> Duration {
-        Duration::from_millis(self.node.settings.raft_election_timeout_ms())
-    }
-
-    fn wait_timeout(&self) -> Duration {
-        Duration::from_millis(self.node.settings.raft_wait_timeout_ms())
-    }
-
-    fn compare_interval(&self) -> Duration {
-        Duration::from_secs(self.node.settings.raft_compare_interval_s())
-    }
-
-    fn autopilot(&self) -> Option<Autopilot> {
-        let settings = &self.node.settings;
-        (!settings.raft_peers().is_empty()).then(|| Autopilot {
-            expect: settings.raft_expect(),
-            replace_after: Some(Duration::from_secs(settings.raft_replace_after_s()))
-                .filter(|time| !time.is_zero()),
-            split_len: settings.raft_split_size(),
-            is_paused: settings.raft_autopilot_paused(),
-        })
-    }
-
-    fn zone(&self) -> String {
-        self.node.settings.zone()
-    }
-
-    fn backup_hold(&self) -> Duration {
-        /// Enough for an election and a few retries of the store.
-        const SPARE_S: u64 = 25;
-        let settings = &self.node.settings;
-        Duration::from_secs(if settings.backup_url().is_empty() {
-            0
-        } else {
-            settings.backup_lag_s() + SPARE_S
-        })
-    }
-
-    fn with_host(&self, work: &mut dyn FnMut(&dyn Host)) {
-        work(&self.live());
-    }
-
-    fn is_full(&self) -> bool {
-        self.node.is_full()
-    }
-
-    fn make_room(&self, evict: &mut dyn FnMut(&Candidate) -> bool) -> bool {
-        memory::make_room_by(&self.node, evict)
-    }
-
-    fn evict_keys(&self, count: u32, evict: &mut dyn FnMut(&Candidate) -> bool) -> u32 {
-        memory::evict_keys(&self.node, count, evict)
-    }
-
-    fn instruction_limit(&self) -> u64 {
-        match self.node.settings.lua_instruction_limit() {
-            0 => INSTRUCTION_LIMIT_MAX,
-            limit => limit.min(INSTRUCTION_LIMIT_MAX),
-        }
-    }
-
-    fn lost_leadership(&self) {
-        self.node.replica.blocked.move_away();
-    }
-
-    fn rules_admit(&self, rules: &[u8], args: &[&[u8]]) -> Result<(), CommandError> {
-        rights::user_may_call(&self.users.get(rules, &self.node.acl), args)
-    }
-
-    fn rules_check(&self, rules: Option<&[u8]>, args: &[&[u8]]) -> Option<bool> {
-        let user = rules.map(|rules| self.users.get(rules, &self.node.acl));
-        rights::user_may(user.as_deref(), args)
-    }
-
-    fn rules_allow_key(&self, rules: &[u8], db: DbIndex, key: &[u8]) -> bool {
-        self.users.get(rules, &self.node.acl).may_read_key(db, key)
-    }
-
     fn change_settings(&self, pairs: &[&[u8]]) -> Result<(), CommandError> {
         shared::change_settings(&self.node, pairs)
-    }
-
-    fn decides_entries(&self, setting: &[u8]) -> bool {
-        use holdfast_config::table::{find, rows};
-        find(setting).is_some_and(|index| rows()[index].decides_results)
-    }
-
-    fn is_same_setting(&self, one: &[u8], other: &[u8]) -> bool {
-        use holdfast_config::table::{find, rows};
-        find(one).is_some_and(|index| rows()[index].is_named(other))
-    }
-
-    fn publish(&self, message: &Publication) {
-        forwarded::publish(&self.node, std::slice::from_ref(message));
     }
 
     fn has_tracking_clients(&self) -> bool {
@@ -390,13 +297,5 @@ impl Surroundings for Member {
 
     fn change_user(&self, name_and_rules: &[&[u8]]) -> Result<(), CommandError> {
         shared::change_user(&self.node, name_and_rules)
-    }
-
-    fn serve(self: Arc<Self>, request: Request) -> BoxFuture<'static, Response> {
-        Box::pin(async move { forwarded::serve(&self.node, request).await })
-    }
-
-    fn park(self: Arc<Self>, park: Park, turns: Turns) -> BoxFuture<'static, ()> {
-        Box::pin(async move { forwarded::park(&self.node, park, turns).await })
     }
 }

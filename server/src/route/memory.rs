@@ -15,6 +15,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_cluster::Cluster;
+use holdfast_cluster::host::Memory;
 use holdfast_config::settings::EvictionPolicy;
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::Effects;
@@ -61,10 +62,9 @@ pub fn evict_between_commands(node: &Arc<Node>) {
 
 #[cold]
 fn make_room(node: &Arc<Node>) -> bool {
-    if let Some(raft) = node.replica.raft().filter(|raft| raft.running().is_some()) {
+    if node.replica.raft().is_some_and(|raft| raft.running().is_some()) {
         // The leader evicts when it runs the command.
-        let evicts = node.memory_limit().is_none_or(MemoryLimit::evicts);
-        return (evicts || awaits_expiry(node)) && raft.logs_records();
+        return level(node) != Memory::Closed;
     }
     let mut effects = Effects::new(deliver::wanted_events(node));
     expired::remove(node, &mut effects);
@@ -81,8 +81,25 @@ fn make_room(node: &Arc<Node>) -> bool {
     })
 }
 
+/// How full a member is.
+#[inline]
+pub(super) fn level(node: &Node) -> Memory {
+    let Some(limit) = node.memory_limit().filter(|limit| limit.is_exceeded()) else {
+        return Memory::Available;
+    };
+    if !node.replica.raft().is_some_and(|raft| raft.logs_records()) {
+        Memory::Closed
+    } else if !node.is_exhausted() || awaits_expiry(node) {
+        Memory::Full
+    } else if limit.evicts() {
+        Memory::Exhausted
+    } else {
+        Memory::Closed
+    }
+}
+
 /// Whether a member has something expired, which its leader removes before it judges a command.
-pub(super) fn awaits_expiry(node: &Node) -> bool {
+fn awaits_expiry(node: &Node) -> bool {
     let (keyspace, now) = (node.replica.engine.keyspace(), node.running_time());
     !keyspace.is_partial() && (keyspace.has_due(now) || keyspace.has_due_fields(now))
 }
@@ -107,7 +124,7 @@ fn evict_for_a_while(node: &Arc<Node>, evict: &mut dyn FnMut(&Candidate) -> bool
         return false;
     };
     let began_us = node.clock.monotonic_us();
-    if node.pause.stops_expiry(began_us) {
+    if node.pause.is_active() {
         return true;
     }
     let limit_us = limit_us(node.settings.maxmemory_eviction_tenacity());
@@ -153,8 +170,9 @@ pub async fn relieve(home: Arc<Node>, cluster: Arc<Cluster>) {
         let is_needed =
             home.memory_limit().is_some_and(MemoryLimit::evicts) && cluster.home().is_partial();
         if is_needed {
-            let has_room =
-                !home.is_full() || cluster.home().logs_records() && cluster.relieve().await;
+            let has_room = !home.is_full()
+                || cluster.home().logs_records()
+                    && holdfast_cluster::multi::evict::relieve(&cluster.gossip).await;
             home.eviction.exhausted.store(!has_room, Relaxed);
         }
         tokio::time::sleep(if is_needed && !home.is_exhausted() {

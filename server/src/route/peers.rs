@@ -6,8 +6,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use holdfast_cluster::RaftNode;
-use holdfast_cluster::remote::{Request, Response};
+use holdfast_blocking::PauseScope;
+use holdfast_cluster::LocalGroup;
+use holdfast_cluster::protocol::message::{Request, Response};
+use holdfast_cluster::protocol::requests::RunCommand;
+use holdfast_cluster::protocol::rpc::{Rpc, RpcError, RpcReply};
 use holdfast_engine::Reply;
 use holdfast_raft::types::NodeId;
 use tokio::time::{Instant, sleep};
@@ -39,10 +42,7 @@ pub fn patience(node: &Node) -> Duration {
 /// Answers one of this module's requests; `None` if `args` are another command.
 pub(super) async fn serve(node: &Node, args: &[Vec<u8>]) -> Option<Response> {
     match args.first()?.as_slice() {
-        PORTS => {
-            let Ports { tls, sentinel } = Ports::of(&node.settings);
-            Some(Response::Counts(vec![tls.into(), sentinel.into()]))
-        }
+        PORTS => Some(Ports::of(&node.settings).into_response()),
         BACKUP => {
             let backup::Report { branch, error } = node.backup.report();
             let text = format!("{} {}", branch.unwrap_or(0), error.unwrap_or_default());
@@ -65,21 +65,43 @@ pub(super) async fn serve(node: &Node, args: &[Vec<u8>]) -> Option<Response> {
 }
 
 /// Asks a member for its ports; `None` if it does not tell them.
-pub async fn ask_for_ports(node: &Node, raft: &RaftNode, id: NodeId) -> Option<Ports> {
-    let request = Request::Run(vec![PORTS.to_vec()]);
-    let Response::Counts(ports) = raft.ask_node(id, &request, patience(node)).await? else {
-        return None;
-    };
-    let port = |place: usize| u16::try_from(*ports.get(place)?).ok();
-    Some(Ports { tls: port(0)?, sentinel: port(1)? })
+pub async fn ask_for_ports(node: &Node, raft: &LocalGroup, id: NodeId) -> Option<Ports> {
+    raft.call(id, &GetPorts, patience(node)).await.ok()
+}
+
+struct GetPorts;
+
+impl Rpc for GetPorts {
+    type Reply = Ports;
+
+    fn to_request(&self) -> Request {
+        Request::Run(vec![PORTS.to_vec()])
+    }
+}
+
+impl RpcReply for Ports {
+    fn into_response(self) -> Response {
+        Response::Counts(vec![self.tls.into(), self.sentinel.into()])
+    }
+
+    fn from_response(response: Response) -> Result<Self, RpcError> {
+        let ports = Vec::<u64>::from_response(response)?;
+        let port = |place: usize| {
+            ports.get(place).and_then(|port| u16::try_from(*port).ok()).ok_or(RpcError::Malformed)
+        };
+        Ok(Self { tls: port(0)?, sentinel: port(1)? })
+    }
 }
 
 /// Asks the leader how its uploads go; `None` if it does not answer. A release that lacks the request reports nothing.
-pub async fn ask_about_backup(node: &Node, raft: &RaftNode) -> Option<backup::Report> {
-    let ((leader, _), request) = (raft.leadership().leader?, Request::Run(vec![BACKUP.to_vec()]));
-    let Response::Reply(Reply::Bulk(text)) =
-        raft.ask_node(leader, &request, patience(node)).await?
-    else {
+pub async fn ask_about_backup(node: &Node, raft: &LocalGroup) -> Option<backup::Report> {
+    let ((leader, _), request) =
+        (raft.known().leadership().leader?, RunCommand(vec![BACKUP.to_vec()]));
+    let reply = match raft.call(leader, &request, patience(node)).await {
+        Err(RpcError::NotSent | RpcError::NoReply) => return None,
+        reply => reply,
+    };
+    let Ok(Reply::Bulk(text)) = reply else {
         return Some(backup::Report::default());
     };
     let (branch, error) = str::from_utf8(&text).ok()?.split_once(' ')?;
@@ -90,11 +112,11 @@ pub async fn ask_about_backup(node: &Node, raft: &RaftNode) -> Option<backup::Re
 }
 
 /// Lets any member run [`hold_writes`]. Returns when it has, or does not answer.
-pub async fn ask_to_hold_writes(node: &Node, raft: &RaftNode, id: NodeId) {
+pub async fn ask_to_hold_writes(node: &Node, raft: &LocalGroup, id: NodeId) {
     if raft.running().is_some_and(|running| running.id == id) {
         return hold_writes(node).await;
     }
-    raft.ask_node(id, &Request::Run(vec![HOLD_WRITES.to_vec()]), patience(node)).await;
+    let _ = raft.call(id, &RunCommand(vec![HOLD_WRITES.to_vec()]), patience(node)).await;
 }
 
 /// Holds back new writes of this node's clients for a while, and returns once the earlier ones are
@@ -104,11 +126,7 @@ pub async fn ask_to_hold_writes(node: &Node, raft: &RaftNode, id: NodeId) {
 /// unanswered commands again. After this call none of those has run.
 pub async fn hold_writes(node: &Node) {
     let patience = patience(node);
-    let pause = || {
-        let now_us = node.clock.monotonic_us();
-        let patience_us = u64::try_from(patience.as_micros()).unwrap_or(u64::MAX);
-        node.pause.begin(now_us, now_us.saturating_add(patience_us), true);
-    };
+    let pause = || node.pause.begin(patience, PauseScope::NewWrites);
     pause();
     // Whoever asked must get the answer before its own patience ends.
     let until = Instant::now() + patience / 2;

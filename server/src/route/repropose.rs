@@ -170,8 +170,9 @@ pub fn submit(node: &Node, items: Items) -> Result<(), NotCommitted> {
         return Err(NotCommitted::Refused(Refusal::NotLeader));
     };
     let (cluster, (tell, told)) = (Arc::clone(cluster), tokio::sync::oneshot::channel());
-    tokio::runtime::Handle::current()
-        .spawn(async move { drop(tell.send(cluster.replicate(items).await)) });
+    tokio::runtime::Handle::current().spawn(async move {
+        drop(tell.send(Arc::clone(&cluster.multi.programs).replicate(items).await))
+    });
     let told = told.blocking_recv().unwrap_or(Err(Refusal::Unknown));
     for outcome in told.map_err(NotCommitted::Refused)? {
         let failed = match outcome {

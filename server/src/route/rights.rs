@@ -244,18 +244,12 @@ pub(crate) fn user_may_call(user: &User, args: Args<'_>) -> Result<(), CommandEr
     })
 }
 
-/// As [`acl_check`], for a user that came with a proposal; `None` means an unrestricted user.
-pub(crate) fn user_may(user: Option<&User>, args: Args<'_>) -> Option<bool> {
-    let entry = entry_of(args)?;
-    Some(user.is_none_or(|user| user.check(None, entry.id, entry.row, args).is_ok()))
-}
-
 fn in_script(user: &User, entry: &CommandEntry, denied: Denied) -> CommandError {
     CommandError::new(format!("ERR ACL failure in script: {}", short_text(user, entry, denied)))
 }
 
 /// `redis.acl_check_cmd`: whether the caller may run a command. `None` if there is no such command.
-pub(crate) fn acl_check(caller: Option<&Caller>, args: Args<'_>) -> Option<bool> {
+pub(crate) fn acl_check(caller: Option<&User>, args: Args<'_>) -> Option<bool> {
     let entry = entry_of(args)?;
-    Some(caller.is_none_or(|(user, _)| user.check(None, entry.id, entry.row, args).is_ok()))
+    Some(caller.is_none_or(|user| user.check(None, entry.id, entry.row, args).is_ok()))
 }

@@ -336,7 +336,11 @@ fn run_in_engine(
     effects.want(deliver::wanted_events(node));
     if row.flags.has(Flags::BLOCKING)
         && node.replica.blocked.any()
-        && let Some(waiting) = node.replica.blocked.queue_behind(session.db, row, args, context.now)
+        && let Some(waiting) = node
+            .replica
+            .blocked
+            .queue_behind(session.db, row, args, context.now)
+            .map(waiting_for_keys)
     {
         return Flow::Wait(Box::new(waiting));
     }

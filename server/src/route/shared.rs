@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::entry::batch::Items;
-use holdfast_cluster::remote::Request;
-use holdfast_cluster::{Outcome, RaftNode, Refusal};
+use holdfast_cluster::protocol::requests::{Executed, PublishAfter};
+use holdfast_cluster::{LocalGroup, Outcome, Refusal};
 use holdfast_config::commands;
 use holdfast_config::settings::Origin;
 use holdfast_engine::{CommandError, Reply};
@@ -30,9 +30,9 @@ pub fn proposes(node: &Node, entry: &CommandEntry, args: &[&[u8]]) -> bool {
 
 /// Whether a member takes these settings without the log. That includes the one which lets clients read from what
 /// is left of a cluster, because without a majority the members cannot agree on it.
-pub fn stays_here(raft: &RaftNode, split: &commands::Split) -> bool {
+pub fn stays_here(raft: &LocalGroup, split: &commands::Split) -> bool {
     match &split.shared[..] {
-        [name, _] => name == b"raft-stale-reads" && !raft.sees_quorum(),
+        [name, _] => name == b"raft-stale-reads" && !raft.monitor.sees_quorum(),
         pairs => pairs.is_empty(),
     }
 }
@@ -135,8 +135,9 @@ fn how(client: &crate::session::Client) -> Kill {
 ///
 /// # Errors
 /// When the change was rejected, or its outcome is unknown.
-pub async fn propose(raft: &Arc<RaftNode>, items: Items) -> Result<(), CommandError> {
-    let (next, outcomes) = raft.propose(items).await.map_err(CommandError::from)?;
+pub async fn propose(raft: &Arc<LocalGroup>, items: Items) -> Result<(), CommandError> {
+    let Executed { next, outcomes } =
+        raft.client.write(&items).await.map_err(CommandError::from)?;
     raft.applied().reaches(next).await;
     for outcome in outcomes {
         match outcome {
@@ -149,19 +150,19 @@ pub async fn propose(raft: &Arc<RaftNode>, items: Items) -> Result<(), CommandEr
 }
 
 /// Waits until the other nodes have the users that this one has, because each checks the rights of its own clients.
-pub async fn spread_users(raft: &RaftNode) {
+pub async fn spread_users(raft: &LocalGroup) {
     others_reach(raft, raft.applied().next_index()).await;
 }
 
 /// Waits until the other members have applied the entries below `next`, unless they are lost or take too long.
-pub async fn others_reach(raft: &RaftNode, next: u64) {
+pub async fn others_reach(raft: &LocalGroup, next: u64) {
     const TIMEOUT: Duration = Duration::from_secs(5);
     const RETRY: Duration = Duration::from_millis(20);
     // Without messages, this request only waits for the index.
-    let request = Request::Publish(next, Vec::new());
-    let alive = || raft.status().members.iter().filter(|member| !member.is_lost).count();
+    let request = PublishAfter(next, Vec::new());
+    let alive = || raft.monitor.status().members.iter().filter(|member| !member.is_lost).count();
     let reached = async {
-        while raft.ask_others(&request).await.len() + 1 < alive() {
+        while raft.call_others(&request).await.len() + 1 < alive() {
             tokio::time::sleep(RETRY).await;
         }
     };

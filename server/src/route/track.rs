@@ -1,7 +1,7 @@
 //! Remembers the keys that tracking clients read.
 
 use bytes::Bytes;
-use holdfast_cluster::state::surroundings::Changes;
+use holdfast_cluster::host::Changes;
 use holdfast_engine::command::{Access, Args, Flags};
 use holdfast_engine::handler::{Command, Handler};
 

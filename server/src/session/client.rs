@@ -9,7 +9,6 @@ use std::task::Context;
 use atomic_waker::AtomicWaker;
 use bytes::Bytes;
 use holdfast_engine::Reply;
-use holdfast_engine::time::DbIndex;
 use holdfast_resp::{Protocol, encode_into};
 
 use crate::pubsub::{PushMessage, PushSink};
@@ -130,26 +129,12 @@ pub struct Client {
 /// How the block of a client ended.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Unblock {
-    /// The client was served: its reply, and the database in which the command ran.
-    Served(Reply, DbIndex),
-    /// This node no longer leads, and the command has not run. The client waits at the next leader.
-    Moved,
+    /// The client was served. Its place in the queues has the reply.
+    Served,
     /// CLIENT UNBLOCK id TIMEOUT.
     Timeout,
     /// CLIENT UNBLOCK id ERROR.
     Error,
-}
-
-impl Unblock {
-    /// Whether the client gets an error.
-    #[must_use]
-    pub fn is_error(&self) -> bool {
-        match self {
-            Self::Served(reply, _) => reply.is_error(),
-            Self::Error => true,
-            Self::Moved | Self::Timeout => false,
-        }
-    }
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

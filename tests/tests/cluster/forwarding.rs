@@ -459,3 +459,34 @@ fn a_full_follower_refuses_writes_of_scripts() {
         assert!(client.cmd(&script).is_ok());
     });
 }
+
+#[test]
+fn a_write_can_be_followed_through_the_logs_by_its_ticket() {
+    with_three(|cluster| {
+        let (leader, follower) = (cluster.leader(), followers(cluster)[0]);
+        let set_level = |level: &str| {
+            for at in [leader, follower] {
+                assert!(
+                    cluster.nodes[at].client().cmd(&["CONFIG", "SET", "loglevel", level]).is_ok()
+                );
+            }
+        };
+        set_level("debug");
+        assert!(cluster.nodes[follower].client().line("SET traced 1").is_ok());
+        set_level("notice");
+        let ticket_at = |at: usize, step: &str| {
+            let log = cluster.nodes[at].log();
+            let lines = log.lines().filter(|line| line.contains(&format!(" - {step} ")));
+            lines.filter_map(|line| Some(line.split_once(" ticket=")?.1.to_owned())).next_back()
+        };
+        let ticket = ticket_at(follower, "forwarded").expect("a line with a ticket");
+        for (at, step) in [
+            (leader, "admitted"),
+            (leader, "has run"),
+            (leader, "committed"),
+            (follower, "returned"),
+        ] {
+            assert_eq!(ticket_at(at, step).as_ref(), Some(&ticket), "{step}");
+        }
+    });
+}

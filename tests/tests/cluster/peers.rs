@@ -5,8 +5,7 @@
 use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use holdfast_cluster::remote::message::put_with_id;
-use holdfast_cluster::remote::{Request, Response};
+use holdfast_cluster::protocol::message::{Request, Response, put_with_id};
 use holdfast_raft::peers::versions::{OURS, Versions};
 use holdfast_raft::transport::frame::{Connection, FRAME_LEN_MAX, open_socket};
 use holdfast_raft::transport::handshake::{Hello, Purpose, Secret};

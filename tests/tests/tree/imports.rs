@@ -21,6 +21,7 @@ const PACKAGES: &[&str] = &[
     "server/config",
     "server/resp",
     "server/backup",
+    "server/blocking",
     "server/store",
     "server/tls",
     "server/raft",

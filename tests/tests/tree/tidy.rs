@@ -2,7 +2,7 @@
 //! transcript for every command. Reads the sources as text.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -140,6 +140,74 @@ fn files_are_short_and_open_with_a_header() {
         }
     }
     none(&found, "files");
+}
+
+/// The sources of these packages, without their tests.
+fn sources_of(packages: &[&str]) -> Vec<Source> {
+    let is_wanted = |source: &Source| {
+        !source.is_test()
+            && packages.iter().any(|package| source.path.starts_with(&format!("{package}/src/")))
+    };
+    files(&[".rs"]).into_iter().filter(is_wanted).collect()
+}
+
+/// The last name of a path such as `a::Name<'_> {`.
+fn type_name(text: &str) -> &str {
+    text.split(['<', ' ']).next().unwrap().trim_end_matches(':').rsplit("::").next().unwrap()
+}
+
+/// A method call needs no import, so such a type ties its files together without showing in the layers.
+#[test]
+fn no_type_of_the_cluster_has_methods_in_many_files() {
+    const FILES_MAX: usize = 4;
+    let mut places = BTreeMap::<_, BTreeSet<_>>::new();
+    for source in sources_of(&["server/cluster", "server/raft"]) {
+        for (_, line) in source.code().filter(|(_, line)| !line.contains(" for ")) {
+            let generic = || Some(line.strip_prefix("impl<")?.split_once("> ")?.1);
+            if let Some(rest) = line.strip_prefix("impl ").or_else(generic) {
+                places.entry(type_name(rest).to_owned()).or_default().insert(source.path.clone());
+            }
+        }
+    }
+    assert!(places["Replica"].len() > 1, "the blocks are not recognised");
+    places.retain(|_, files| files.len() > FILES_MAX);
+    assert!(places.is_empty(), "give a part of these types an owner of its own: {places:#?}");
+}
+
+#[test]
+fn the_server_answers_few_callbacks() {
+    const CALLBACKS_MAX: usize = 30;
+    /// These only encode a value.
+    const CODECS: [&str; 2] = ["Rpc", "RpcReply"];
+    let mut callbacks = Vec::new();
+    for source in sources_of(&["server/cluster", "server/blocking"]) {
+        let mut current = None;
+        for (_, line) in source.code() {
+            if let Some(rest) = line.strip_prefix("pub trait ") {
+                current = Some(type_name(rest)).filter(|name| !CODECS.contains(name));
+            } else if line == "}" {
+                current = None;
+            } else if let (Some(name), Some(method)) = (current, line.strip_prefix("    fn ")) {
+                callbacks.push(format!("{name}::{method}"));
+            }
+        }
+    }
+    assert!(
+        (1..=CALLBACKS_MAX).contains(&callbacks.len()),
+        "pass a value instead of adding a callback: {callbacks:#?}"
+    );
+}
+
+#[test]
+fn the_raft_package_is_not_re_exported() {
+    let mut found = Vec::new();
+    for source in sources_of(&["server/cluster", "server"]) {
+        let exports = source.code().filter(|(_, line)| {
+            line.trim().starts_with("pub") && line.contains(" use holdfast_raft")
+        });
+        found.extend(exports.map(|(number, _)| format!("{}:{number}", source.path)));
+    }
+    none(&found, "import from holdfast_raft by its own name");
 }
 
 #[test]

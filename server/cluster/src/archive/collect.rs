@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::{BoxFuture, try_join_all};
-use holdfast_engine::Reply;
 use holdfast_engine::slots::{SLOTS, SlotRange};
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::runtime::tasks;
@@ -14,13 +14,14 @@ use holdfast_raft::types::{Entry, GroupId};
 use holdfast_raft::wire::entry_len;
 use tokio::time::timeout;
 
+use super::captures::STEP_MAX;
 use super::format::{Entries, Fingerprint, Progress, Round};
 use crate::entry::codec::{Wire, wire_struct};
-use crate::groups::message::Message;
-use crate::groups::table::Cluster;
+use crate::error::{OperationError, refused};
+use crate::groups::table::Groups;
 use crate::machine::held::applying::skips;
-use crate::ops::backup::STEP_MAX;
-use crate::replica::node::refused;
+use crate::peers::links::Target;
+use crate::protocol::rpc::{EncodedReply, numbered_requests};
 use crate::state::applied::ERA_TERMS;
 use crate::state::directory::FIRST_ENTRY;
 
@@ -28,6 +29,8 @@ use crate::state::directory::FIRST_ENTRY;
 const SEGMENT_LEN_AIM: usize = 8 << 20;
 /// How many groups are asked for entries at a time.
 const ASKED_MAX: usize = 8;
+/// An entry may be very large.
+const ENTRIES_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The next entries of all groups.
 #[derive(Debug)]
@@ -61,7 +64,7 @@ impl From<io::Error> for Halt {
 
 /// How far a group is.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Head {
+pub(crate) struct Head {
     pub(super) next: u64,
     slots: SlotRange,
     pub(super) era: u64,
@@ -70,13 +73,32 @@ pub(super) struct Head {
 
 wire_struct!(Head: next, slots, era, token);
 
-impl Cluster {
+numbered_requests! {
+    /// For the node that leads a group: an index above all its committed entries.
+    23 => GetHead { group: GroupId } -> Head;
+    /// For a member: the first of these committed entries. None if they are gone.
+    24 => GetEntries { group: GroupId, from: u64, to: u64 } -> Vec<Entry>;
+}
+
+impl EncodedReply for Head {}
+impl EncodedReply for Vec<Entry> {}
+
+/// Reads the committed entries of all groups for a backup.
+pub struct Collector {
+    groups: Arc<Groups>,
+}
+
+impl Collector {
+    pub(crate) fn new(groups: &Arc<Groups>) -> Self {
+        Self { groups: Arc::clone(groups) }
+    }
+
     /// The entries that follow a position.
     ///
     /// # Errors
     /// See [`Halt`].
     pub fn collect<'a>(
-        self: &'a Arc<Self>,
+        &'a self,
         position: &'a [u8],
         fingerprint: &'a [u8],
     ) -> BoxFuture<'a, Result<Collected, Halt>> {
@@ -132,11 +154,11 @@ impl Cluster {
         })
     }
 
-    async fn begin_round(self: &Arc<Self>, progress: &mut Progress) -> Result<Round, Halt> {
-        let time = self.home.clock();
+    async fn begin_round(&self, progress: &mut Progress) -> Result<Round, Halt> {
+        let time = self.groups.home().clock();
         let (first, second) = (self.heads(progress).await?, self.heads(progress).await?);
         if let Some(group) =
-            self.home.applied().ledger().layout.retired.difference(&progress.ended).next()
+            self.groups.home().applied().ledger().layout.retired.difference(&progress.ended).next()
         {
             return Err(Halt::Gap(format!("the log of the merged group {group} is gone")));
         }
@@ -169,18 +191,17 @@ impl Cluster {
         })
     }
 
-    pub(super) async fn heads(
-        self: &Arc<Self>,
-        progress: &Progress,
-    ) -> io::Result<BTreeMap<GroupId, Head>> {
-        let map = self.look();
+    pub(super) async fn heads(&self, progress: &Progress) -> io::Result<BTreeMap<GroupId, Head>> {
+        let map = self.groups.look();
         let views: Vec<_> = map
             .all()
             .map(|route| &route.view)
             .filter(|view| !progress.ended.contains(&view.id))
             .collect();
         let asked = views.iter().map(|view| async {
-            self.ask_for::<Head>(view.leader, &Message::Head { group: view.id })
+            self.groups
+                .peers()
+                .call_or(view.leader, GetHead { group: view.id }, self.serve_head(view.id))
                 .await
                 .map(|head| (view.id, head))
         });
@@ -190,7 +211,9 @@ impl Cluster {
             (head.slots.first <= end).then_some(head.slots.end.max(end))
         });
         let is_known = |group: &GroupId| {
-            progress.ended.contains(group) || map.group(*group).is_some() || self.is_retired(*group)
+            progress.ended.contains(group)
+                || map.group(*group).is_some()
+                || self.groups.is_retired(*group)
         };
         match end == Some(SLOTS) && progress.fetched.keys().all(is_known) {
             true => Ok(heads.into_iter().collect()),
@@ -200,25 +223,29 @@ impl Cluster {
 
     /// At least the first of these entries, from any member that has it.
     pub(super) async fn entries(
-        self: &Arc<Self>,
+        &self,
         group: GroupId,
         range: Range<u64>,
     ) -> Result<Vec<Entry>, Halt> {
         let route = self
+            .groups
             .map()
             .group(group)
             .cloned()
             .ok_or_else(|| io::Error::other("the groups are changing"))?;
         let mut halt = Halt::Gap(format!("group {group} no longer has entry {}", range.start));
-        for node in [route.nearest()]
-            .into_iter()
-            .chain(route.view.voters.iter().copied().filter(|id| self.home.answers_probes(*id)))
-        {
-            let request = Message::Entries { group, from: range.start, to: range.end };
-            let found = if node == self.id() {
+        for node in [route.nearest()].into_iter().chain(
+            route.view.voters.iter().copied().filter(|id| self.groups.peers().answers_probes(*id)),
+        ) {
+            let request = GetEntries { group, from: range.start, to: range.end };
+            let found = if node == self.groups.id() {
                 self.own_entries(group, range.clone()).await
             } else {
-                self.ask_for(node, &request).await
+                self.groups
+                    .peers()
+                    .call_within(Target::Node(node), &request, ENTRIES_TIMEOUT)
+                    .await
+                    .map_err(|error| error.at(node).into())
             };
             match found {
                 Ok(entries) if entries.is_empty() => {}
@@ -229,9 +256,14 @@ impl Cluster {
         Err(halt)
     }
 
-    async fn own_entries(&self, group: GroupId, range: Range<u64>) -> io::Result<Vec<Entry>> {
-        let behind = || io::Error::other(format!("node {} is behind in group {group}", self.id()));
-        let raft = self.replica(group).ok_or_else(behind)?;
+    pub(crate) async fn own_entries(
+        &self,
+        group: GroupId,
+        range: Range<u64>,
+    ) -> io::Result<Vec<Entry>> {
+        let behind =
+            || io::Error::other(format!("node {} is behind in group {group}", self.groups.id()));
+        let raft = self.groups.replica(group).ok_or_else(behind)?;
         timeout(STEP_MAX, raft.applied().reaches(range.start + 1)).await.map_err(|_| behind())?;
         // Later ones may not be the committed ones.
         let (log, end) = (
@@ -241,33 +273,22 @@ impl Cluster {
         tasks::blocking(move || log.read_recent(range.start, end)).await
     }
 
-    /// Answers [`Message::Entries`].
-    pub(crate) async fn serve_entries(
-        &self,
-        group: GroupId,
-        range: Range<u64>,
-    ) -> Result<Reply, String> {
-        let entries =
-            self.own_entries(group, range).await.map_err(|error| refused(error.to_string()))?;
-        Ok(Reply::Bulk(entries.encoded().into()))
-    }
-
-    /// Answers [`Message::Head`].
-    pub(crate) async fn serve_head(&self, group: GroupId) -> Result<Reply, String> {
+    /// Answers [`GetHead`].
+    pub(crate) async fn serve_head(&self, group: GroupId) -> Result<Head, OperationError> {
         let failed = || refused(format!("group {group} has no leader with a majority"));
-        let raft = self.replica(group).ok_or_else(failed)?;
+        let raft = self.groups.replica(group).ok_or_else(failed)?;
         loop {
             let slots = raft.slots();
             raft.confirm_leadership().await.map_err(|_| failed())?;
-            let (next, token) = (
-                raft.applied().next_index(),
-                raft.surroundings.engine().keyspace().locks().token(),
-            );
+            let (next, token) =
+                (raft.applied().next_index(), raft.engine().keyspace().locks().token());
             if slots == raft.slots() {
-                return Ok(Reply::bulk(
-                    &Head { next, slots, era: raft.term() / ERA_TERMS, token }.encoded(),
-                ));
+                return Ok(Head { next, slots, era: raft.term() / ERA_TERMS, token });
             }
         }
+    }
+
+    pub(crate) fn groups(&self) -> &Groups {
+        &self.groups
     }
 }

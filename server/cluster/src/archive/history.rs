@@ -4,27 +4,25 @@
 //! tell the two apart.
 
 use std::io;
-use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
-use super::collect::Halt;
+use super::collect::{Collector, Halt};
 use super::format::{Anchor, Fingerprint, Indexes, Progress};
 use crate::entry::codec::Wire;
-use crate::groups::table::Cluster;
 
 /// Whether the logs have what a backup has at this position; `None` if they are compacted beyond it.
 ///
 /// # Errors
 /// If a group does not serve.
 pub fn is_own<'a>(
-    cluster: &'a Arc<Cluster>,
+    collector: &'a Collector,
     position: &'a [u8],
     fingerprint: &'a [u8],
 ) -> BoxFuture<'a, io::Result<Option<bool>>> {
     Box::pin(async move {
         let (theirs, fingerprint) = (Progress::decoded(position)?, Fingerprint::of(fingerprint)?);
-        let map = cluster.look();
+        let map = collector.groups().look();
         let ended = map
             .all()
             .filter(|route| route.view.slots.is_empty())
@@ -32,19 +30,19 @@ pub fn is_own<'a>(
             .collect();
         let mut is_known = true;
         // A group that only one side has needs no look: the entry of its split is in another one.
-        for (group, head) in cluster.heads(&Progress { ended, ..Progress::default() }).await? {
+        for (group, head) in collector.heads(&Progress { ended, ..Progress::default() }).await? {
             let Some(&next) = theirs.fetched.get(&group) else { continue };
             if next > head.next || theirs.eras.get(&group) > Some(&head.era) {
                 return Ok(Some(false));
             }
             for anchor in fingerprint.groups.get(&group).into_iter().flatten() {
-                match cluster.entries(group, anchor.index..anchor.index + 1).await {
+                match collector.entries(group, anchor.index..anchor.index + 1).await {
                     Ok(entries) if Anchor::of(&entries[0]) != *anchor => return Ok(Some(false)),
                     Ok(_) => {}
                     // The log of a copy would hardly be compacted at the very same entry.
                     Err(Halt::Gap(_)) => {
                         is_known &= next == head.next
-                            || cluster.entries(group, next..next + 1).await.is_ok()
+                            || collector.entries(group, next..next + 1).await.is_ok()
                     }
                     Err(Halt::Unavailable(error)) => return Err(error),
                 }
@@ -55,10 +53,10 @@ pub fn is_own<'a>(
 }
 
 /// The fingerprint of snapshots. The entries that have frozen their groups are recent and unique.
-pub(super) async fn fingerprint_at(cluster: &Arc<Cluster>, nexts: &Indexes) -> io::Result<Vec<u8>> {
+pub(super) async fn fingerprint_at(collector: &Collector, nexts: &Indexes) -> io::Result<Vec<u8>> {
     let mut fingerprint = Fingerprint::default();
     for (&group, &next) in nexts {
-        match cluster.entries(group, next - 1..next).await {
+        match collector.entries(group, next - 1..next).await {
             Ok(entries) => fingerprint.extend(group, &entries),
             Err(Halt::Gap(_)) => {}
             Err(Halt::Unavailable(error)) => return Err(error),

@@ -3,7 +3,9 @@
 //! The leader of group 0 fetches both (`snapshots`, `collect`). A restore applies them with the state machine of a
 //! member (`replay`), up to a place in each log at which no transaction is half done (`cut`).
 
-mod collect;
+pub mod backup;
+pub(crate) mod captures;
+pub mod collect;
 mod cut;
 mod format;
 mod history;

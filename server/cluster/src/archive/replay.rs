@@ -17,14 +17,14 @@ use super::format::{Entries, Indexes, Progress};
 use crate::entry::action::Action;
 use crate::entry::batch::{self, Header};
 use crate::entry::codec::Wire;
+use crate::host::Environment;
 use crate::machine::StateMachine;
 use crate::state::applied::Applied;
 use crate::state::directory::{Directory, FIRST_ENTRY};
 use crate::state::snapshot::{Loaded, read_checked};
-use crate::state::surroundings::Surroundings;
 
-/// Creates the surroundings of a group, with an empty engine.
-type NewGroup<'a> = &'a dyn Fn(GroupId, Arc<Applied>) -> Arc<dyn Surroundings>;
+/// Creates the environment of a group, with an empty engine.
+type NewGroup<'a> = &'a dyn Fn(GroupId, Arc<Applied>) -> Arc<Environment>;
 
 /// The groups of a backup, as far as its entries are applied.
 pub struct Replay<'a> {
@@ -180,7 +180,7 @@ impl<'a> Replay<'a> {
     ///
     /// # Errors
     /// If a part cannot be applied, or the groups do not own each slot once.
-    pub fn finish(mut self) -> io::Result<Vec<Arc<dyn Surroundings>>> {
+    pub fn finish(mut self) -> io::Result<Vec<Arc<Environment>>> {
         let decided: BTreeMap<_, _> = self
             .machines
             .values()
@@ -199,7 +199,7 @@ impl<'a> Replay<'a> {
                 }
             }
         }
-        let slots = |node: &Arc<dyn Surroundings>| node.engine().keyspace().slots();
+        let slots = |node: &Arc<Environment>| node.engine().keyspace().slots();
         let mut groups: Vec<_> = self
             .machines
             .into_values()

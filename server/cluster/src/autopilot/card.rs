@@ -9,8 +9,9 @@ use holdfast_raft::types::{LogId, NodeId};
 use holdfast_raft::wire::Reader;
 
 use crate::entry::codec::{Wire, wire_enum, wire_struct};
+use crate::groups::gossip::Gossip;
 use crate::groups::map::Route;
-use crate::groups::table::{Cluster, locked};
+use crate::sync::locked;
 
 /// One node's account of itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -108,10 +109,13 @@ impl Presence {
     }
 
     /// The card of this node, whose groups are `cluster`.
-    pub fn card(&self, cluster: Option<&Cluster>) -> Card {
+    pub fn card(&self, cluster: Option<&Gossip>) -> Card {
         // In this order, so that a cluster is not seen while it is being founded.
         let member = cluster.and_then(|of| {
-            Some(Standing::Member { cluster: of.home.running()?.cluster, majority: of.majority() })
+            Some(Standing::Member {
+                cluster: of.groups().home().running()?.cluster,
+                majority: majority(of),
+            })
         });
         let card = locked(&self.card).clone();
         match member {
@@ -138,27 +142,25 @@ impl Presence {
     }
 }
 
-impl Cluster {
-    fn majority(&self) -> Option<Majority> {
-        let (home, map) = (&self.home, self.map());
-        let (leader, members) = (
-            home.leadership().leader.filter(|_| home.sees_quorum())?,
-            home.applied().position().membership,
-        );
-        let serves = |route: &Route| {
-            let answering = route
-                .view
-                .voters
-                .iter()
-                .filter(|id| **id == self.id() || home.answers_probes(**id));
-            self.is_up(route) && answering.count() > route.view.voters.len() / 2
-        };
-        Some(Majority {
-            leader: leader.1.raft_addr,
-            members: members.nodes().map(|(id, _)| *id).collect(),
-            members_at: (*members.log_id())?,
-            is_everywhere: map.is_complete() && map.routes().iter().all(serves),
-            protocol: home.applied().protocol(),
-        })
-    }
+fn majority(gossip: &Gossip) -> Option<Majority> {
+    let (home, map) = (gossip.groups().home(), gossip.groups().map());
+    let (leader, members) = (
+        home.known().leadership().leader.filter(|_| home.monitor.sees_quorum())?,
+        home.applied().position().membership,
+    );
+    let serves = |route: &Route| {
+        let answering = route
+            .view
+            .voters
+            .iter()
+            .filter(|id| **id == gossip.groups().id() || home.peers().answers_probes(**id));
+        gossip.is_up(route) && answering.count() > route.view.voters.len() / 2
+    };
+    Some(Majority {
+        leader: leader.1.raft_addr,
+        members: members.nodes().map(|(id, _)| *id).collect(),
+        members_at: (*members.log_id())?,
+        is_everywhere: map.is_complete() && map.routes().iter().all(serves),
+        protocol: home.applied().protocol(),
+    })
 }

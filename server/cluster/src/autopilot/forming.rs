@@ -11,9 +11,9 @@ use tokio::time::{Instant, sleep};
 
 use super::card::{Card, Peer, Presence, Standing};
 use super::verdict::{self, Verdict};
-use crate::groups::table::Cluster;
-use crate::membership::newcomer::NEW_SEED;
-use crate::replica::node::Running;
+use crate::error::OperationError;
+use crate::groups::gossip::Gossip;
+use crate::replica::running::Running;
 use crate::state::marks;
 
 /// The time between two surveys of a node that is no member, and of one that has lost its leader.
@@ -34,14 +34,14 @@ pub trait Site: Send + Sync {
     }
 
     /// As RAFT.CLUSTER INIT, for the node at this address.
-    fn found<'a>(&'a self, own_addr: &'a str) -> BoxFuture<'a, Result<(), String>>;
+    fn found<'a>(&'a self, own_addr: &'a str) -> BoxFuture<'a, Result<(), OperationError>>;
 
     /// As RAFT.CLUSTER JOIN, with the leader's address for members.
     fn join<'a>(
         &'a self,
         leader: &'a str,
         own_addr: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<(), String>>;
+    ) -> BoxFuture<'a, Result<(), OperationError>>;
 }
 
 /// Why a node must start again.
@@ -86,7 +86,7 @@ async fn judge<'a>(site: &dyn Site, own: &Card, peers: &'a [Peer]) -> Result<Ver
 /// A node whose data is loaded.
 pub struct Former<'a> {
     /// Its groups.
-    pub cluster: &'a Cluster,
+    pub gossip: &'a Gossip,
     /// Its server.
     pub site: &'a dyn Site,
 }
@@ -95,9 +95,9 @@ impl Former<'_> {
     /// Runs for as long as the node need not start again.
     pub fn run(&self) -> BoxFuture<'_, Restart> {
         Box::pin(async move {
-            let (home, presence) = (&self.cluster.home, self.site.presence());
-            let (dir, is_empty) = (&home.options.dir, || {
-                home.surroundings.engine().keyspace().is_pristine(home.clock())
+            let (home, presence) = (self.gossip.groups().home(), self.site.presence());
+            let (dir, is_empty) = (&home.peers().options().dir, || {
+                home.engine().keyspace().is_pristine(home.clock())
             });
             let is_new = !home.has_joined();
             let running = loop {
@@ -110,7 +110,7 @@ impl Former<'_> {
                     None if is_empty() => Standing::Empty,
                     None => Standing::HasData,
                 });
-                match self.enter(&presence.card(Some(self.cluster))).await {
+                match self.enter(&presence.card(Some(self.gossip))).await {
                     Ok(None) => continue,
                     Ok(Some(restart)) => return restart,
                     Err(text) => presence.note(Some(text)),
@@ -126,11 +126,12 @@ impl Former<'_> {
 
     /// One attempt to become a member. The error says what to wait for.
     async fn enter(&self, own: &Card) -> Result<Option<Restart>, String> {
-        let (home, peers) = (&self.cluster.home, self.site.survey().await);
+        let (home, peers) = (self.gossip.groups().home(), self.site.survey().await);
         // Its data is then a backup of that cluster, or the file with which it has founded it. A restore removes that mark.
         if own.standing == Standing::HasData
-            && verdict::existing(own, &peers)?
-                .is_some_and(|(cluster, _)| marks::has_belonged(&home.options.dir, cluster))
+            && verdict::existing(own, &peers)?.is_some_and(|(cluster, _)| {
+                marks::has_belonged(&home.peers().options().dir, cluster)
+            })
         {
             return Ok(Some(Restart::Replaced));
         }
@@ -139,17 +140,18 @@ impl Former<'_> {
         if let Verdict::Await(founder) = verdict {
             return Err(format!("{founder} to found the cluster"));
         }
-        let failed =
-            |what: &str, text: &str| format!("{what}: {}", text.trim_start_matches("ERR "));
+        let failed = |what: &str, text: &str| format!("{what}: {text}");
         if let Verdict::Join(majority) = verdict {
             self.site
                 .presence()
                 .note(Some(format!("the data of the leader at {}", majority.leader)));
             return match self.site.join(&majority.leader, own_addr).await {
-                Err(text) if text.ends_with(NEW_SEED) => {
+                Err(OperationError::NewSeed) => {
                     Ok(Some(Restart::AsItIs("it has taken over the cluster's hash seed".into())))
                 }
-                joined => joined.map(|()| None).map_err(|text| failed("the leader", &text)),
+                joined => {
+                    joined.map(|()| None).map_err(|text| failed("the leader", &text.reason()))
+                }
             };
         }
         // Invariant: it says so before it looks again. Of two that would found a cluster, one sees the other.
@@ -159,34 +161,39 @@ impl Former<'_> {
             self.site.presence().set(own.standing.clone());
             return Err("its peers, of which one has just changed".into());
         }
-        marks::begin_founding(&home.options.dir)
+        marks::begin_founding(&home.peers().options().dir)
             .map_err(|error| failed("its disk", &error.to_string()))?;
         home.operations.is_forming.store(true, Relaxed);
         match self.site.found(own_addr.unwrap_or_default()).await {
             Ok(()) => Ok(None),
-            Err(text) if Identity::is_in(&home.options.dir) => {
-                Ok(Some(Restart::AsItIs(failed("founding has failed", &text))))
+            Err(text) if Identity::is_in(&home.peers().options().dir) => {
+                Ok(Some(Restart::AsItIs(failed("founding has failed", &text.reason()))))
             }
             Err(text) => {
                 home.operations.is_forming.store(false, Relaxed);
-                marks::end_founding(&home.options.dir)
+                marks::end_founding(&home.peers().options().dir)
                     .map_err(|error| failed("its disk", &error.to_string()))?;
-                Err(failed("another try at founding", &text))
+                Err(failed("another try at founding", &text.reason()))
             }
         }
     }
 
     /// As a founder, lets writes in once each of them will be on two nodes.
     async fn wait_for_voters(&self) {
-        let (cluster, home) = (self.cluster, &self.cluster.home);
+        let (gossip, home) = (self.gossip, self.gossip.groups().home());
         let copies = self.site.presence().card(None).expect.min(2) as usize;
         while home.operations.is_forming.load(Relaxed) {
-            let map = cluster.look();
-            let least =
-                |group| if group == 0 { copies } else { copies.min(cluster.machine.replicas()) };
+            let map = gossip.groups().look();
+            let least = |group| {
+                if group == 0 {
+                    copies
+                } else {
+                    copies.min(gossip.groups().settings().replicas_per_group())
+                }
+            };
             if map.is_complete()
                 && map.routes().iter().all(|of| of.view.voters.len() >= least(of.view.id))
-                && marks::end_founding(&home.options.dir).is_ok()
+                && marks::end_founding(&home.peers().options().dir).is_ok()
             {
                 break;
             }
@@ -198,14 +205,14 @@ impl Former<'_> {
 
     /// Asks the peers whenever this member hears no leader. `heard` is when it last did.
     async fn watch(&self, running: &Running, mut heard: Option<Instant>) -> Restart {
-        let (home, presence) = (&self.cluster.home, self.site.presence());
+        let (home, presence) = (self.gossip.groups().home(), self.site.presence());
         presence.note(None);
         loop {
-            if home.sees_quorum() {
+            if home.monitor.sees_quorum() {
                 heard = Some(Instant::now());
                 presence.note(None);
-            } else if heard.unwrap_or(home.started).elapsed() >= WATCH_EVERY {
-                let (own, peers) = (presence.card(Some(self.cluster)), self.site.survey().await);
+            } else if heard.unwrap_or(home.peers().started()).elapsed() >= WATCH_EVERY {
+                let (own, peers) = (presence.card(Some(self.gossip)), self.site.survey().await);
                 let own_at = *running.metrics.borrow_watched().membership_config.log_id();
                 match verdict::existing(&own, &peers) {
                     Ok(Some((_, of)))
@@ -218,15 +225,16 @@ impl Former<'_> {
                     Err(text) => presence.note(Some(text)),
                 }
             }
-            sleep(if home.sees_quorum() { ASK_EVERY } else { WATCH_EVERY }).await;
+            sleep(if home.monitor.sees_quorum() { ASK_EVERY } else { WATCH_EVERY }).await;
         }
         // The autopilot removes only a node that has been silent. One that an operator has removed must stay out.
         let limit = home
-            .surroundings
+            .env()
+            .settings
             .autopilot()
             .and_then(|pilot| pilot.replace_after)
             .unwrap_or(Duration::MAX);
-        if heard.is_some_and(|at| at.elapsed() + home.lost_after() < limit) {
+        if heard.is_some_and(|at| at.elapsed() + home.peers().lost_after() < limit) {
             presence.note(Some("an operator: it was removed from its cluster. Stop it, or restart it to let it join anew".into()));
             return std::future::pending().await;
         }

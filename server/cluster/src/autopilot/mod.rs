@@ -4,13 +4,13 @@
 //! From then on the leader of group 0 compares what should be with what is (`plan`), and makes one change at a time
 //! (`pilot`). `weight` finds the groups that have grown too large, and `setbacks` the nodes that cannot lead.
 
-mod card;
+pub mod card;
 mod forming;
-mod pilot;
+pub(crate) mod pilot;
 mod plan;
 mod setbacks;
-mod verdict;
-mod weight;
+pub(crate) mod verdict;
+pub(crate) mod weight;
 
 pub use card::{Card, Peer, Presence};
 pub use forming::{Former, Restart, Site, wait_until_dispensable};

@@ -9,12 +9,17 @@ use tokio::time::{Instant, sleep};
 
 use super::plan::{Facts, Health, Step};
 use super::setbacks::Setbacks;
+use super::weight::{GetOutgrown, GroupSizes, Outgrown};
+use crate::error::OperationError;
+use crate::groups::gossip::Gossip;
 use crate::groups::map::GroupView;
-use crate::groups::message::{Message, Order, Outgrown};
-use crate::groups::table::Cluster;
+use crate::groups::table::Groups;
 use crate::membership::changes::Change;
-use crate::ops::GROUPS_MAX;
-use crate::state::operations::Autopilot;
+use crate::multi::operator::{GROUPS_MAX, Operator};
+use crate::multi::orders::Order;
+use crate::protocol::rpc::{EncodedReply, numbered_requests};
+use crate::settings::Autopilot;
+use crate::state::operations::Report;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// How often the other nodes copy the leader's report.
@@ -68,11 +73,40 @@ fn describe(step: Step) -> String {
     }
 }
 
-impl Cluster {
+numbered_requests! {
+    /// For the leader of group 0: the report of its autopilot.
+    19 => GetReport {} -> Report;
+}
+
+impl EncodedReply for Report {}
+
+/// The autopilot of one node. It acts while that leads group 0.
+pub(crate) struct Pilot {
+    groups: Arc<Groups>,
+    gossip: Arc<Gossip>,
+    operator: Arc<Operator>,
+    sizes: Arc<GroupSizes>,
+}
+
+impl Pilot {
+    pub(crate) fn new(
+        groups: &Arc<Groups>,
+        gossip: &Arc<Gossip>,
+        operator: &Arc<Operator>,
+        sizes: &Arc<GroupSizes>,
+    ) -> Self {
+        Self {
+            groups: Arc::clone(groups),
+            gossip: Arc::clone(gossip),
+            operator: Arc::clone(operator),
+            sizes: Arc::clone(sizes),
+        }
+    }
+
     /// Runs until the process ends.
-    pub(crate) async fn steer(self: Arc<Self>) {
-        let (home, mut seen) = (&self.home, Seen::default());
-        while let Some(pilot) = home.surroundings.autopilot() {
+    pub(crate) async fn steer(self) {
+        let (home, mut seen) = (self.groups.home(), Seen::default());
+        while let Some(pilot) = home.env().settings.autopilot() {
             if !home.leads() {
                 seen = Seen::default();
                 self.copy_report().await;
@@ -97,7 +131,7 @@ impl Cluster {
                 continue;
             };
             home.operations.report().waits_for.push(format!("the change \"{}\"", describe(step)));
-            let mut leader = home.follow_leader();
+            let mut leader = home.known().follow_leader();
             let taken = tokio::select! {
                 biased;
                 _ = leader.wait_for(|_| !home.leads()) => continue,
@@ -119,10 +153,10 @@ impl Cluster {
         }
     }
 
-    async fn copy_report(self: &Arc<Self>) {
-        let (home, mut changes) = (&self.home, self.home.follow_leader());
-        let leader = home.leadership().leader.map_or(0, |(id, _)| id);
-        match self.ask_for(leader, &Message::Report {}).await {
+    async fn copy_report(&self) {
+        let (home, mut changes) = (self.groups.home(), self.groups.home().known().follow_leader());
+        let leader = home.known().leadership().leader.map_or(0, |(id, _)| id);
+        match self.groups.peers().call(leader, &GetReport {}).await {
             Ok(report) if !home.leads() => *home.operations.report() = report,
             _ => {
                 home.operations.report().waits_for =
@@ -133,32 +167,38 @@ impl Cluster {
     }
 
     fn obstacle(&self, pilot: Autopilot) -> Option<&'static str> {
-        let home = &self.home;
+        let home = self.groups.home();
         let is_balancing = |id: &NodeId| {
-            home.answers_probes(*id) && home.reach.vitals(*id, |of| of.is_balancing) == Some(true)
+            home.peers().answers_probes(*id)
+                && home.peers().reach().vitals(*id, |of| of.is_balancing) == Some(true)
         };
-        let is_operated = self.is_balancing() || self.nodes().keys().any(is_balancing);
-        home.autopilot_obstacle(pilot)
+        let is_operated =
+            self.operator.is_balancing() || self.groups.nodes().keys().any(is_balancing);
+        home.monitor
+            .autopilot_obstacle(pilot)
             .or(is_operated.then_some("an operator's REBALANCE or REMOVE to end"))
-            .or((!self.look().is_complete()).then_some("news of all groups"))
+            .or((!self.groups.look().is_complete()).then_some("news of all groups"))
     }
 
     fn facts(&self, pilot: Autopilot, seen: &mut Seen) -> Facts {
-        let (home, members) = (&self.home, self.nodes());
+        let (home, members) = (self.groups.home(), self.groups.nodes());
         seen.answering.retain(|id, _| members.contains_key(id));
         let least = home.applied().next_index().saturating_sub(BEHIND_ENTRIES);
         let mut health_of = |id| {
-            if id != self.id() && !(home.answers_probes(id) && self.answers(id)) {
+            if id != self.groups.id()
+                && !(home.peers().answers_probes(id) && self.gossip.answers(id))
+            {
                 seen.note_silence(id);
                 // The silence may have been this node's own, if it has only just become the leader.
                 let is_lost = home.led_for() > STEADY_AFTER
-                    && !home.answers_probes(id)
-                    && pilot.replace_after.is_some_and(|limit| self.silent_for(id) >= limit);
+                    && !home.peers().answers_probes(id)
+                    && pilot.replace_after.is_some_and(|limit| self.gossip.silent_for(id) >= limit);
                 return if is_lost { Health::Lost } else { Health::Silent };
             }
             let is_steady = seen.is_steady(id);
             match home
-                .reach
+                .peers()
+                .reach()
                 .vitals(id, |of| of.is_in_doubt || of.receives.1 > 0 || of.next_index <= least)
             {
                 Some(true) => Health::Behind,
@@ -166,24 +206,21 @@ impl Cluster {
                 _ => Health::Recent,
             }
         };
-        let nodes = members.into_keys().map(|id| (id, (health_of(id), home.zone_of(id)))).collect();
+        let nodes =
+            members.into_keys().map(|id| (id, (health_of(id), home.peers().zone_of(id)))).collect();
         Facts {
             pilot,
-            replicas: self.machine.replicas(),
+            replicas: self.groups.settings().replicas_per_group(),
             nodes,
-            views: self.map().routes().iter().map(|of| of.view.clone()).collect(),
+            views: self.groups.map().routes().iter().map(|of| of.view.clone()).collect(),
         }
     }
 
     /// The possible steps, and what keeps the cluster from being as it should.
-    async fn plan(
-        self: &Arc<Self>,
-        facts: &Facts,
-        setbacks: &Setbacks,
-    ) -> (Vec<Step>, Vec<String>) {
-        let (map, members) = (self.map(), self.nodes());
+    async fn plan(&self, facts: &Facts, setbacks: &Setbacks) -> (Vec<Step>, Vec<String>) {
+        let (map, members) = (self.groups.map(), self.groups.nodes());
         let obstacle = |view: &GroupView| match view.learners.first().filter(|_| view.id != 0) {
-            _ if !map.group(view.id).is_some_and(|route| self.is_up(route)) => {
+            _ if !map.group(view.id).is_some_and(|route| self.gossip.is_up(route)) => {
                 Some(format!("a majority in group {}", view.id))
             }
             learner => learner.map(|node| format!("node {node} to catch up in group {}", view.id)),
@@ -218,8 +255,12 @@ impl Cluster {
             for node in
                 facts.nodes.iter().filter(|(_, of)| of.0 == Health::Steady).map(|(id, _)| *id)
             {
-                let outgrown: Vec<Outgrown> =
-                    self.ask_for(node, &Message::Outgrown {}).await.unwrap_or_default();
+                let outgrown: Vec<Outgrown> = self
+                    .groups
+                    .peers()
+                    .call_or(node, GetOutgrown {}, async { Ok(self.sizes.outgrown()) })
+                    .await
+                    .unwrap_or_default();
                 for Outgrown { group, at, .. } in outgrown
                     .into_iter()
                     .filter(|of| map.group(of.group).is_some_and(|now| now.view.slots == of.slots))
@@ -235,21 +276,25 @@ impl Cluster {
         (steps, waits)
     }
 
-    async fn take(&self, step: Step) -> Result<(), String> {
+    async fn take(&self, step: Step) -> Result<(), OperationError> {
         match step {
             Step::Add(0, node) | Step::Spread(0, node) => {
-                self.home.change(Change::Promote(node)).await
+                self.groups.home().changes.change(Change::Promote(node)).await
             }
-            Step::Remove(0, node, _) => self.home.change(Change::Demote(node)).await,
-            Step::Forget(node) => self.home.change(Change::Remove(node)).await,
+            Step::Remove(0, node, _) => {
+                self.groups.home().changes.change(Change::Demote(node)).await
+            }
+            Step::Forget(node) => self.groups.home().changes.change(Change::Remove(node)).await,
             Step::Add(group, node) | Step::Spread(group, node) => {
-                self.order(group, Order::Add { node }).await
+                self.operator.order(group, Order::Add { node }).await
             }
             Step::Remove(group, node, voters) => {
-                self.order(group, Order::Remove { node, voters_min: voters as u32 - 1 }).await
+                self.operator
+                    .order(group, Order::Remove { node, voters_min: voters as u32 - 1 })
+                    .await
             }
-            Step::Lead(group, node) => self.order(group, Order::Lead { node }).await,
-            Step::Split(group, at) => self.split(group, Some(at)).await,
+            Step::Lead(group, node) => self.operator.order(group, Order::Lead { node }).await,
+            Step::Split(group, at) => self.operator.split(group, Some(at)).await,
         }
     }
 }

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use holdfast_raft::types::{GroupId, NodeId};
 
 use crate::groups::map::GroupView;
-use crate::ops::balance::{Choice, Zones};
-use crate::state::operations::Autopilot;
+use crate::multi::operator::balance::{Choice, Zones};
+use crate::settings::Autopilot;
 
 /// How a node is, from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

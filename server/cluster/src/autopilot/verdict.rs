@@ -84,7 +84,7 @@ pub(super) fn any_has_data(peers: &[Peer]) -> bool {
 }
 
 /// The peers without an answer, with the reasons.
-pub(super) fn silent(peers: &[Peer]) -> Option<String> {
+pub(crate) fn silent(peers: &[Peer]) -> Option<String> {
     let silent = peers
         .iter()
         .filter_map(|peer| Some(format!("{}: {}", peer.addr, peer.card.as_ref().err()?)));

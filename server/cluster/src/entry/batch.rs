@@ -7,12 +7,14 @@
 //! logs on disk contain these numbers. What a later release adds needs a new version of the
 //! protocol ([`versions`](holdfast_raft::peers::versions)), and is not proposed before entries have that version.
 
-mod decode;
-mod encode;
+pub(crate) mod decode;
+mod decoded;
+pub(crate) mod encode;
 mod layout;
 
 pub(crate) use decode::seed_of;
 pub use decode::{Decoder, Proposal, calls_in, protocol_of};
+pub(crate) use decoded::{DecodedBatch, Item};
 pub(crate) use encode::encode_with;
 pub use encode::{Items, encode};
 pub use layout::{Header, Seen, Sender, StepArgs, Tag};

@@ -33,7 +33,7 @@ pub struct Ticket {
 
 /// What became of a group.
 #[derive(Debug, Default)]
-pub(crate) enum Fate {
+pub(crate) enum WriteOutcome {
     /// This node has not run it.
     #[default]
     Open,
@@ -51,7 +51,7 @@ pub(crate) enum Fate {
 #[derive(Debug, Default)]
 struct Fates {
     next: Option<u64>,
-    open: HashMap<u64, Fate>,
+    open: HashMap<u64, WriteOutcome>,
     suspected: BTreeSet<u64>,
 }
 
@@ -80,7 +80,7 @@ impl Tickets {
         let mut fates = self.fates();
         let number = fates.next.unwrap_or_else(random);
         fates.next = Some(number.wrapping_add(1));
-        fates.open.insert(number, Fate::Open);
+        fates.open.insert(number, WriteOutcome::Open);
         self.count.fetch_add(1, AcqRel);
         Open { tickets: self, number }
     }
@@ -88,7 +88,7 @@ impl Tickets {
     /// A new ticket for a whole entry, whose number is fit to be its seed.
     pub(crate) fn open_random(&self) -> Open<'_> {
         let number = random();
-        self.fates().open.insert(number, Fate::Open);
+        self.fates().open.insert(number, WriteOutcome::Open);
         self.count.fetch_add(1, AcqRel);
         Open { tickets: self, number }
     }
@@ -107,7 +107,7 @@ impl Tickets {
         match self.fates().open.get_mut(&number) {
             Some(fate) if answers => {
                 // Until the answer arrives. If it does not, the group must not run again.
-                *fate = Fate::Lost;
+                *fate = WriteOutcome::Lost;
                 false
             }
             Some(_) => true,
@@ -118,7 +118,7 @@ impl Tickets {
     /// Notes the outcomes of a group that this node has run, unless it was answered meanwhile.
     pub(crate) fn note(&self, number: u64, next: u64, outcomes: Vec<Outcome>) {
         if let Some(fate) = self.fates().open.get_mut(&number) {
-            *fate = Fate::Ran(next, outcomes);
+            *fate = WriteOutcome::Ran(next, outcomes);
         }
     }
 
@@ -128,12 +128,14 @@ impl Tickets {
             return;
         }
         match self.fates().open.get_mut(&answers.ticket) {
-            Some(fate @ Fate::Open) => *fate = Fate::Recorded(next, vec![answers.clone()]),
-            Some(Fate::Recorded(until, parts)) => {
+            Some(fate @ WriteOutcome::Open) => {
+                *fate = WriteOutcome::Recorded(next, vec![answers.clone()])
+            }
+            Some(WriteOutcome::Recorded(until, parts)) => {
                 *until = next;
                 parts.push(answers.clone());
             }
-            Some(Fate::Ran(..) | Fate::Lost) | None => {}
+            Some(WriteOutcome::Ran(..) | WriteOutcome::Lost) | None => {}
         }
     }
 
@@ -145,8 +147,10 @@ impl Tickets {
 
     /// Notes that this node's data comes from a snapshot now.
     pub(crate) fn lose(&self) {
-        for fate in self.fates().open.values_mut().filter(|fate| !matches!(fate, Fate::Ran(..))) {
-            *fate = Fate::Lost;
+        for fate in
+            self.fates().open.values_mut().filter(|fate| !matches!(fate, WriteOutcome::Ran(..)))
+        {
+            *fate = WriteOutcome::Lost;
         }
     }
 }
@@ -157,10 +161,12 @@ impl Open<'_> {
     }
 
     /// What is known of the group by now.
-    pub(crate) fn fate(&self) -> Fate {
+    pub(crate) fn outcome(&self) -> WriteOutcome {
         let mut fates = self.tickets.fates();
         match fates.open.get_mut(&self.number) {
-            Some(Fate::Recorded(next, parts)) => Fate::Recorded(*next, parts.clone()),
+            Some(WriteOutcome::Recorded(next, parts)) => {
+                WriteOutcome::Recorded(*next, parts.clone())
+            }
             fate => fate.map(std::mem::take).unwrap_or_default(),
         }
     }
@@ -184,16 +190,16 @@ mod tests {
         let tickets = Tickets::default();
         let (first, second) = (tickets.open(), tickets.open());
         assert_ne!(first.number, second.number);
-        assert!(matches!(first.fate(), Fate::Open));
+        assert!(matches!(first.outcome(), WriteOutcome::Open));
         assert!(tickets.begin(first.number, false));
         tickets.note(first.number, 8, Vec::new());
         tickets.lose();
-        assert!(matches!(first.fate(), Fate::Ran(8, _)));
-        assert!(matches!(second.fate(), Fate::Lost), "the snapshot may contain it");
+        assert!(matches!(first.outcome(), WriteOutcome::Ran(8, _)));
+        assert!(matches!(second.outcome(), WriteOutcome::Lost), "the snapshot may contain it");
         let number = first.number;
         drop(first);
         assert!(!tickets.begin(number, false), "it was answered");
         assert!(!tickets.begin(second.number, true), "the answer goes elsewhere");
-        assert!(matches!(second.fate(), Fate::Lost), "it ran, so it must not run again");
+        assert!(matches!(second.outcome(), WriteOutcome::Lost), "it ran, so it must not run again");
     }
 }

@@ -5,20 +5,24 @@
 //! disconnected. Usually the sender reports a gap (`outbox`). A sender that has died cannot, so a
 //! node also looks for the times at which one may have gone on without it.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use holdfast_engine::Reply;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{GroupId, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::outbox::LATE_AFTER;
-use crate::groups::message::{Delivery, Message};
-use crate::groups::table::{Cluster, locked};
-use crate::remote::{Publication, Request, Response};
-use crate::replica::node::RaftNode;
+use super::outbox::{Delivery, LATE_AFTER};
+use crate::groups::gossip::Gossip;
+use crate::groups::local::Group;
+use crate::groups::map::Route;
+use crate::groups::table::Groups;
+use crate::multi::events::Streams;
+use crate::protocol::message::Publication;
+use crate::protocol::rpc::numbered_requests;
+use crate::sync::locked;
 
 /// Messages wait this long for the log entries that their client wrote before.
 const BEHIND_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,7 +31,35 @@ const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
 /// How often a node checks whether it was paused or cut off.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-impl Cluster {
+/// How often a waiting client looks whether the group still serves.
+const SERVED_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The run and the number of a node's last request. Locked while one is delivered.
+type Inbox = tokio::sync::Mutex<(u64, u64)>;
+
+numbered_requests! {
+    /// For any node: for how many milliseconds it has been running.
+    12 => GetUptime {} -> i64;
+}
+
+/// Delivers messages to this node's subscribers, in the order of the logs.
+pub struct Subscribers {
+    groups: Arc<Groups>,
+    gossip: Arc<Gossip>,
+    streams: Arc<Streams>,
+    inboxes: Mutex<BTreeMap<NodeId, Arc<Inbox>>>,
+}
+
+impl Subscribers {
+    pub(crate) fn new(groups: &Arc<Groups>, gossip: &Arc<Gossip>, streams: &Arc<Streams>) -> Self {
+        Self {
+            groups: Arc::clone(groups),
+            gossip: Arc::clone(gossip),
+            streams: Arc::clone(streams),
+            inboxes: Mutex::default(),
+        }
+    }
+
     /// Sends messages to this node's subscribers, after those of the log entries below the indices
     /// in `behind`. Returns the number of receivers of each.
     pub fn publish_here<'a>(
@@ -36,30 +68,27 @@ impl Cluster {
         messages: Vec<Publication>,
     ) -> BoxFuture<'a, Vec<u64>> {
         Box::pin(async move {
-            let node = &self.home.surroundings;
-            if messages.iter().all(|one| node.receivers(one.audience, &one.channel) == 0) {
+            let node = self.groups.home().env();
+            if messages.iter().all(|one| node.local_receivers(one.audience, &one.channel) == 0) {
                 return vec![0; messages.len()];
             }
-            let map = self.map();
+            let (map, home) = (self.groups.map(), Group::Local(Arc::clone(self.groups.home())));
             let delivered = behind.iter().filter_map(|(group, next)| {
-                let raft = if *group == 0 { &self.home } else { &map.group(*group)?.raft };
+                let raft = if *group == 0 { &home } else { &map.group(*group)?.group };
                 Some(self.delivers(raft, *next))
             });
             if timeout(BEHIND_TIMEOUT, join_all(delivered)).await.is_err() {
                 node.missed_messages(Duration::ZERO);
                 return vec![0; messages.len()];
             }
-            match Arc::clone(node).serve(Request::Publish(0, messages)).await {
-                Response::Counts(counts) => counts,
-                _ => Vec::new(),
-            }
+            messages.iter().map(|message| node.publish(message)).collect()
         })
     }
 
-    /// Answers [`Message::Publish`].
+    /// Answers `Deliver`.
     pub(crate) async fn receive(&self, delivery: Delivery) -> Vec<u64> {
         let Delivery { from, run, number, missed_ms, behind, messages } = delivery;
-        let inbox = Arc::clone(locked(&self.queues.inboxes).entry(from).or_default());
+        let inbox = Arc::clone(locked(&self.inboxes).entry(from).or_default());
         let mut last = inbox.lock().await;
         if last.0 == run && last.1 >= number {
             // Its sender had given it up, and has reported it as missed.
@@ -67,29 +96,9 @@ impl Cluster {
         }
         *last = (run, number);
         if let Some(ms) = missed_ms {
-            self.home.surroundings.missed_messages(Duration::from_millis(ms));
+            self.groups.home().env().missed_messages(Duration::from_millis(ms));
         }
         self.publish_here(&behind, messages).await
-    }
-
-    /// Answers [`Message::Missed`].
-    pub(crate) fn tell_missed(self: &Arc<Self>, node: NodeId, ms: u64) {
-        if let Some(at) = Instant::now().checked_sub(Duration::from_millis(ms))
-            && self.nodes().contains_key(&node)
-        {
-            self.outbox(node).note_missed(at);
-        }
-    }
-
-    /// Sends a message that no entry of the log has to the nodes without a replica of a group.
-    pub fn relay(self: &Arc<Self>, raft: &RaftNode, message: impl Fn() -> Publication) {
-        if raft.group != 0
-            && let Some(route) = self.map().group(raft.group)
-        {
-            let outside: Vec<_> =
-                locked(&self.met).keys().copied().filter(|id| !route.view.has(*id)).collect();
-            outside.into_iter().for_each(|id| self.pass_on(id, message()));
-        }
     }
 
     /// Looks for messages that nobody will report as missed, until the process ends.
@@ -106,14 +115,16 @@ impl Cluster {
                     connected_at = if is_cut_off { connected_at } else { now };
                     tasks::spawn(Arc::clone(&self).look_back(before, now));
                 }
-                if self.home.running().is_none() || self.home.sees_quorum() {
+                if self.groups.home().running().is_none()
+                    || self.groups.home().monitor.sees_quorum()
+                {
                     if std::mem::take(&mut is_cut_off) {
                         tasks::spawn(Arc::clone(&self).look_back(connected_at, now));
                     }
                     connected_at = now;
                 } else if !is_cut_off && now - connected_at >= CUT_OFF_AFTER {
                     is_cut_off = true;
-                    self.home.surroundings.missed_messages(Duration::ZERO);
+                    self.groups.home().env().missed_messages(Duration::ZERO);
                 }
             }
         })
@@ -123,23 +134,70 @@ impl Cluster {
     /// they deliver or report what they have published. Otherwise messages may be lost.
     async fn look_back(self: Arc<Self>, began: Instant, ended: Instant) {
         if !self.all_have_run_since(began).await {
-            self.home.surroundings.missed_messages(ended.elapsed());
+            self.groups.home().env().missed_messages(ended.elapsed());
         }
     }
 
     /// Whether all other nodes answer, and none of them was started after `then`.
     async fn all_have_run_since(&self, then: Instant) -> bool {
-        let request = &Message::Uptime {}.request();
+        let request = &GetUptime {};
         let has_run = |id| async move {
             // The first request may take a connection that the other side has given up.
-            let answer = match self.ask_node(id, request).await {
-                None => self.ask_node(id, request).await,
+            let answer = match self.groups.peers().call(id, request).await {
+                Err(_) => self.groups.peers().call(id, request).await,
                 answer => answer,
             };
-            matches!(answer, Some(Response::Reply(Reply::Integer(ms)))
+            matches!(answer, Ok(ms)
                 if Duration::from_millis(ms.unsigned_abs()) + LOOK_EVERY >= then.elapsed())
         };
-        let others = self.nodes().into_keys().filter(|id| *id != self.id());
+        let others = self.groups.nodes().into_keys().filter(|id| *id != self.groups.id());
         join_all(others.map(has_run)).await.into_iter().all(|has_run| has_run)
+    }
+
+    /// Waits for the events of the entries below `next`.
+    pub async fn delivers(&self, group: &Group, next: u64) {
+        self.streams.stream(group.client().group()).reaches(next).await;
+        if let Some(local) = group.local() {
+            local.applied().delivers(next).await;
+        }
+    }
+
+    fn is_behind_in(&self, route: &Route) -> bool {
+        let reached = match route.group.local() {
+            Some(local) => Some(local.applied().delivered()),
+            None => *self.streams.stream(route.view.id).reached.borrow(),
+        };
+        reached.is_some_and(|reached| reached < route.group.client().known().answered())
+    }
+
+    /// Whether this node's clients know of a write whose events they have not got.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        self.groups
+            .map()
+            .routes()
+            .iter()
+            .any(|route| self.is_behind_in(route) && self.gossip.is_served(route))
+    }
+
+    /// Waits for the events of the writes that this node's clients know of now, in the groups that serve.
+    pub fn catch_up(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            let map = self.groups.map();
+            let waits =
+                map.routes().iter().filter(|route| self.is_behind_in(route)).map(|route| async {
+                    let next = route.group.client().known().answered();
+                    while self
+                        .groups
+                        .map()
+                        .group(route.view.id)
+                        .is_some_and(|now| self.gossip.is_served(now))
+                        && timeout(SERVED_POLL_INTERVAL, self.delivers(&route.group, next))
+                            .await
+                            .is_err()
+                    {}
+                });
+            join_all(waits).await;
+        })
     }
 }

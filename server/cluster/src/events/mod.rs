@@ -1,10 +1,5 @@
-//! What reaches the clients of other nodes beside the log.
-//!
-//! `outbox` sends messages, and `inbox` delivers them in order. `follow` brings the events of a log to the nodes
-//! without a replica, and `changes` makes invalidations of them.
+//! PUBLISH between nodes, which needs no entry in the log: `outbox` sends messages, and `inbox` delivers them.
 
-mod changes;
-mod delivered;
-mod follow;
-mod inbox;
-mod outbox;
+pub mod inbox;
+pub mod outbox;
+mod queue;

@@ -8,21 +8,28 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use holdfast_raft::extra_time;
 use holdfast_raft::runtime::tasks;
-use holdfast_raft::types::{GroupId, Member, NodeId};
+use holdfast_raft::types::{GroupId, NodeId};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use crate::groups::message::{Delivery, Message};
-use crate::groups::queues::{Outbox, Waiting};
-use crate::groups::table::{Cluster, locked};
-use crate::remote::{Publication, Request, Response};
+use super::queue::{Outbox, Waiting};
+use crate::entry::codec::{Wire, wire_struct};
+use crate::groups::gossip::Gossip;
+use crate::groups::table::Groups;
+use crate::multi::events::Streams;
+use crate::peers::links::Target;
+use crate::protocol::message::Publication;
+use crate::protocol::requests::PublishAfter;
+use crate::protocol::rpc::{RpcError, numbered_requests};
+use crate::replica::Replica;
+use crate::sync::locked;
 
 /// A publisher waits this long for a node, and then not at all until that node answers again.
 pub(crate) const LATE_AFTER: Duration = Duration::from_secs(1);
@@ -39,7 +46,48 @@ fn ms_since(at: Instant) -> u64 {
     u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 
-impl Cluster {
+/// Messages from one node for the subscribers of another.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Delivery {
+    pub(crate) from: NodeId,
+    /// Differs after a restart of the sender.
+    pub(crate) run: u64,
+    /// Grows with each delivery of a run.
+    pub(crate) number: u64,
+    /// Set if earlier messages were missed: how long ago the last of them was published.
+    pub(crate) missed_ms: Option<u64>,
+    /// The messages of the entries below these indices come first.
+    pub(crate) behind: Vec<(GroupId, u64)>,
+    pub(crate) messages: Vec<Publication>,
+}
+
+wire_struct!(Delivery: from, run, number, missed_ms, behind, messages);
+
+numbered_requests! {
+    /// For any node: messages for its subscribers. Answered with the number of receivers of each.
+    10 => Deliver { delivery: Delivery } -> Vec<u64>;
+    /// For any node: tell `node` that it has missed messages, the last one `ms` ago.
+    11 => ReportMissed { node: NodeId, ms: u64 } -> ();
+}
+
+/// Sends this node's messages to the other nodes.
+pub struct Publisher {
+    groups: Arc<Groups>,
+    gossip: Arc<Gossip>,
+    streams: Arc<Streams>,
+    outboxes: Mutex<BTreeMap<NodeId, Arc<Outbox>>>,
+}
+
+impl Publisher {
+    pub(crate) fn new(groups: &Arc<Groups>, gossip: &Arc<Gossip>, streams: &Arc<Streams>) -> Self {
+        Self {
+            groups: Arc::clone(groups),
+            gossip: Arc::clone(gossip),
+            streams: Arc::clone(streams),
+            outboxes: Mutex::default(),
+        }
+    }
+
     /// Sends messages to the subscribers of all other nodes, after those of the log entries below
     /// the indices in `behind`. Returns the number of receivers of each on the nodes that answer in
     /// time. They are sent whether or not the result is awaited.
@@ -49,7 +97,7 @@ impl Cluster {
         messages: &[Publication],
     ) -> BoxFuture<'static, Vec<u64>> {
         let mut answers = Vec::new();
-        for id in self.nodes().into_keys().filter(|id| *id != self.id()) {
+        for id in self.groups.nodes().into_keys().filter(|id| *id != self.groups.id()) {
             let (outbox, (tell, told)) = (self.outbox(id), oneshot::channel());
             let (behind, messages) = (behind.to_vec(), messages.to_vec());
             if !outbox.is_late.load(Relaxed) {
@@ -73,7 +121,7 @@ impl Cluster {
 
     /// The queue for a node. It is started on first use.
     pub(crate) fn outbox(self: &Arc<Self>, id: NodeId) -> Arc<Outbox> {
-        let mut outboxes = locked(&self.queues.outboxes);
+        let mut outboxes = locked(&self.outboxes);
         Arc::clone(outboxes.entry(id).or_insert_with(|| {
             let outbox = Arc::<Outbox>::default();
             tasks::spawn(Arc::clone(self).send_all(id, Arc::clone(&outbox)));
@@ -91,7 +139,7 @@ impl Cluster {
             let mut pause = IDLE;
             if !batch.is_empty() || missed_at.is_some() {
                 number += 1;
-                let (from, missed_ms) = (self.id(), missed_at.map(ms_since));
+                let (from, missed_ms) = (self.groups.id(), missed_at.map(ms_since));
                 let (behind, messages) = Default::default();
                 let delivery = Delivery { from, run, number, missed_ms, behind, messages };
                 if self.send_batch((id, &outbox), delivery, &mut batch).await.is_some() {
@@ -112,9 +160,9 @@ impl Cluster {
             }
             if !outbox.has_waiting()
                 && timeout(pause, outbox.wakeup.notified()).await.is_err()
-                && !self.nodes().contains_key(&id)
+                && !self.groups.nodes().contains_key(&id)
             {
-                locked(&self.queues.outboxes).remove(&id);
+                locked(&self.outboxes).remove(&id);
                 return;
             }
         }
@@ -156,23 +204,66 @@ impl Cluster {
     }
 
     async fn deliver(&self, id: NodeId, delivery: Delivery) -> Option<Vec<u64>> {
-        let (forwarder, member) = (self.forwarder(0), Member::default());
-        let request = Message::Publish { delivery: delivery.clone() }.request();
-        let patience = ANSWER_TIMEOUT + extra_time(request.len_bytes());
-        let mut answer = forwarder.ask_member(id, &member, &request, patience).await.ok()?;
-        if matches!(&answer, Response::Reply(reply) if reply.is_error()) {
-            // A member of the first version of the protocol knows only this request.
-            let next = delivery.behind.iter().find(|(group, _)| *group == 0).map_or(0, |of| of.1);
-            let request = Request::Publish(next, delivery.messages);
-            answer = forwarder.ask_member(id, &member, &request, patience).await.ok()?;
+        let (peers, to) = (self.groups.peers(), Target::Node(id));
+        let limit = ANSWER_TIMEOUT
+            + extra_time(
+                delivery.messages.iter().map(|one| one.channel.len() + one.payload.len()).sum(),
+            );
+        let request = Deliver { delivery };
+        match peers.call_within(to, &request, limit).await {
+            // A member of the first version of the protocol knows only the other request.
+            Err(RpcError::Failed(_)) => {
+                let Delivery { behind, messages, .. } = request.delivery;
+                let next =
+                    behind.iter().find(|(group, _)| *group == 0).map_or(0, |(_, next)| *next);
+                peers.call_within(to, &PublishAfter(next, messages), limit).await.ok()
+            }
+            counts => counts.ok(),
         }
-        if let Response::Counts(counts) = answer { Some(counts) } else { None }
     }
 
     /// Another node may reach the one that has missed messages, and may outlive this one.
     async fn ask_others_to_tell(self: Arc<Self>, node: NodeId, missed_at: Instant) {
-        let request = Message::Missed { node, ms: ms_since(missed_at) }.request();
-        let others = self.nodes().into_keys().filter(|id| ![node, self.id()].contains(id));
-        join_all(others.map(|id| self.ask_node(id, &request))).await;
+        let request = ReportMissed { node, ms: ms_since(missed_at) };
+        let others =
+            self.groups.nodes().into_keys().filter(|id| ![node, self.groups.id()].contains(id));
+        join_all(others.map(|id| self.groups.peers().call(id, &request))).await;
+    }
+
+    /// Answers [`ReportMissed`].
+    pub(crate) fn tell_missed(self: &Arc<Self>, node: NodeId, ms: u64) {
+        if let Some(at) = Instant::now().checked_sub(Duration::from_millis(ms))
+            && self.groups.nodes().contains_key(&node)
+        {
+            self.outbox(node).note_missed(at);
+        }
+    }
+
+    /// Sends a message that no entry of the log has to the nodes without a replica of a group.
+    pub fn relay(self: &Arc<Self>, raft: &Replica, message: impl Fn() -> Publication) {
+        if raft.group() != 0
+            && let Some(route) = self.groups.map().group(raft.group())
+        {
+            let outside: Vec<_> =
+                self.gossip.others().into_iter().filter(|id| !route.view.has(*id)).collect();
+            outside.into_iter().for_each(|id| self.pass_on(id, message()));
+        }
+    }
+
+    /// Passes a message of the entry that a replica is applying on to the nodes that lack its group. Returns whether
+    /// the subscribers of this node get it from that replica.
+    pub fn pass_on_event(
+        self: &Arc<Self>,
+        replica: &Replica,
+        message: impl Fn() -> Publication,
+    ) -> bool {
+        if replica.group() != 0 && self.groups.home().logs_records() {
+            return self.streams.keep_event(replica, message);
+        }
+        // Members of protocol 1 do not ask.
+        if replica.applied().is_proposer.load(Relaxed) {
+            self.relay(replica, message);
+        }
+        true
     }
 }

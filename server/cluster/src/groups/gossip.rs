@@ -5,87 +5,149 @@
 //! without a replica of a group learns from this who leads it.
 
 use std::collections::BTreeMap;
-use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use holdfast_engine::Reply;
 use holdfast_engine::keyspace::DbSize;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::time::DbIndex;
 use holdfast_raft::runtime::tasks;
-use holdfast_raft::types::{Member, NodeId};
+use holdfast_raft::types::{GroupId, NodeId};
+use smallvec::SmallVec;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
-use super::map::{GroupView, Route};
-use super::message::{Message, News, Size};
-use super::table::{Cluster, locked};
-use crate::entry::codec::Wire;
-use crate::groups::table::Heard;
-use crate::remote::{Request, Response};
-use crate::replica::node::RaftNode;
+use super::local::LocalGroup;
+use super::map::{GroupView, Map, Route};
+use super::table::Groups;
+use crate::entry::codec::{Wire, wire_struct};
+use crate::protocol::rpc::{Completion, numbered_requests};
+use crate::replica::Replica;
+use crate::state::role::Role;
+use crate::sync::locked;
 
 /// How often a node sends news while nothing changes.
-const TELL_EVERY: Duration = Duration::from_millis(500);
+pub(crate) const TELL_EVERY: Duration = Duration::from_millis(500);
 
 /// How often a leader counts the keys of its groups.
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
 
-/// Maximum time for the answer of a node.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
+/// What a node tells the others, periodically and after each change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct News {
+    pub(crate) from: NodeId,
+    pub(crate) map_sum: u32,
+    /// The groups that it leads with a majority, and the sizes of their databases.
+    pub(crate) serves: BTreeMap<GroupId, Vec<Size>>,
+}
 
-impl Cluster {
-    /// Keeps the map up to date, and starts the tasks of a member once this node is one.
-    pub(crate) async fn follow(self: Arc<Self>) {
-        let mut changes = self.home.directory.changes();
-        while self.home.running().is_none() {
-            self.look();
-            let _ = changes.changed().await;
-        }
-        tasks::spawn(Arc::clone(&self).keep_replicas());
-        tasks::spawn(Arc::clone(&self).measure());
-        tasks::spawn(Arc::clone(&self).adopt_programs());
-        if self.home.surroundings.autopilot().is_some() {
-            tasks::spawn(Arc::clone(&self).steer());
-            tasks::spawn(Arc::clone(&self).weigh());
-        }
-        tasks::spawn(Arc::clone(&self).tend(Arc::clone(&self.home)));
-        let (mut ticks, joined) = (self.home.ticks(TELL_EVERY), Instant::now());
-        let (mut map, led) = (self.look(), watch::Sender::new(Vec::new()));
-        loop {
-            let views: Vec<_> =
-                map.all().filter(|route| route.raft.leads()).map(|of| of.view.clone()).collect();
-            if views != *led.borrow() {
-                led.send_replace(views);
-            }
-            self.meet_nodes(&led);
-            self.follow_events(&map, joined);
-            self.drop_idle_captures();
-            tokio::select! {
-                biased;
-                _ = changes.changed() => map = self.look(),
-                _ = ticks.tick() => {}
-            }
+/// The size of a database in one group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Size {
+    pub(crate) db: DbIndex,
+    pub(crate) keys: u64,
+    pub(crate) expires: u64,
+    pub(crate) avg_ttl_ms: i64,
+}
+
+wire_struct!(Size: db, keys, expires, avg_ttl_ms);
+wire_struct!(News: from, map_sum, serves);
+
+numbered_requests! {
+    /// For any node: how the sender is. Pending if their maps differ.
+    3 => ShareNews { news: News } -> Completion;
+    /// For any node: the sender's map.
+    9 => ShareMap { views: Vec<GroupView> } -> ();
+}
+
+/// The last news of a node.
+struct Heard {
+    at: Instant,
+    serves: BTreeMap<GroupId, Vec<Size>>,
+}
+
+/// What this node has heard of the others, and tells them.
+pub struct Gossip {
+    groups: Arc<Groups>,
+    heard: Mutex<BTreeMap<NodeId, Heard>>,
+    /// The sizes of the groups that this node leads, measured periodically.
+    sizes: Mutex<BTreeMap<GroupId, Vec<Size>>>,
+    /// The groups that it leads.
+    led: watch::Sender<Vec<GroupView>>,
+    /// The other nodes that get news. Removing one ends its task.
+    met: Mutex<BTreeMap<NodeId, oneshot::Sender<()>>>,
+}
+
+impl Gossip {
+    pub(crate) fn new(groups: &Arc<Groups>) -> Self {
+        Self {
+            groups: Arc::clone(groups),
+            heard: Mutex::default(),
+            sizes: Mutex::default(),
+            led: watch::Sender::default(),
+            met: Mutex::default(),
         }
     }
 
+    /// The groups that it tells of.
+    pub(crate) fn groups(&self) -> &Arc<Groups> {
+        &self.groups
+    }
+
+    /// Tells the other nodes at once if the groups that this one leads have changed.
+    pub(crate) fn note_map(self: &Arc<Self>, map: &Map) {
+        let views: Vec<_> =
+            map.all().filter(|route| route.group.leads()).map(|route| route.view.clone()).collect();
+        if views != *self.led.borrow() {
+            self.led.send_replace(views);
+        }
+        self.meet_nodes();
+    }
+
+    pub(crate) fn note_news(&self, News { from, map_sum, serves }: News) -> Completion {
+        self.groups.home().contacts().note_news(from);
+        locked(&self.heard).insert(from, Heard { at: Instant::now(), serves });
+        if map_sum == self.groups.map().sum { Completion::Done } else { Completion::Pending }
+    }
+
+    /// The other nodes. Cheaper than [`Groups::nodes`].
+    pub(crate) fn others(&self) -> SmallVec<[NodeId; 8]> {
+        locked(&self.met).keys().copied().collect()
+    }
+
+    /// The replicas through which this node's clients are served now.
+    pub(crate) fn voting(&self) -> Vec<Arc<LocalGroup>> {
+        let map = self.groups.map();
+        let rafts = map.routes().iter().filter(|route| self.is_served(route));
+        rafts.filter_map(|route| route.group.local().cloned()).collect()
+    }
+
+    /// As [`Self::is_up`]. A node that has just joined has pulses before it has heard how the others are.
+    pub(crate) fn is_served(&self, route: &Route) -> bool {
+        route
+            .group
+            .local()
+            .and_then(|local| local.last_pulse())
+            .is_some_and(|at| at.elapsed() < self.groups.peers().lost_after())
+            || self.is_up(route)
+    }
+
     /// Starts a task for each new node, and ends those of removed nodes.
-    fn meet_nodes(self: &Arc<Self>, led: &watch::Sender<Vec<GroupView>>) {
-        let (nodes, mut met) = (self.nodes(), locked(&self.met));
+    fn meet_nodes(self: &Arc<Self>) {
+        let (nodes, mut met) = (self.groups.nodes(), locked(&self.met));
         met.retain(|id, _| nodes.contains_key(id));
-        for id in nodes.into_keys().filter(|id| *id != self.id()) {
+        for id in nodes.into_keys().filter(|id| *id != self.groups.id()) {
             met.entry(id).or_insert_with(|| {
                 // Its silence counts from now on.
                 locked(&self.heard)
                     .entry(id)
                     .or_insert_with(|| Heard { at: Instant::now(), serves: BTreeMap::new() });
                 let (member, removed) = oneshot::channel();
-                let (groups, led) = (Arc::clone(self), led.subscribe());
+                let (gossip, led) = (Arc::clone(self), self.led.subscribe());
                 tasks::spawn(async move {
                     tokio::select! {
                         biased;
-                        () = groups.tell(id, led) => {}
+                        () = gossip.tell(id, led) => {}
                         _ = removed => {}
                     }
                 });
@@ -94,56 +156,12 @@ impl Cluster {
         }
     }
 
-    /// Sends a request to a node; `None` if it does not answer.
-    pub(crate) async fn ask_node(&self, id: NodeId, request: &Request) -> Option<Response> {
-        self.forwarder(0).ask_member(id, &Member::default(), request, ANSWER_PATIENCE).await.ok()
-    }
-
-    /// Sends a message to a node, which may be this one.
-    pub(crate) async fn send_to(
-        self: &Arc<Self>,
-        node: NodeId,
-        message: &Message,
-    ) -> io::Result<Reply> {
-        let answer = match node == self.id() {
-            true => Some(self.serve(&self.home, &message.encoded()).await),
-            false => self
-                .forwarder(0)
-                .ask_member(
-                    node,
-                    &Member::default(),
-                    &message.request(),
-                    message.timeout().unwrap_or(ANSWER_PATIENCE),
-                )
-                .await
-                .ok(),
-        };
-        match answer {
-            Some(Response::Reply(Reply::Error(error))) => Err(io::Error::other(error.to_string())),
-            Some(Response::Reply(reply)) => Ok(reply),
-            _ => Err(io::Error::other(format!("node {node} does not answer"))),
-        }
-    }
-
-    /// As [`Self::send_to`], for a reply that encodes a value.
-    pub(crate) async fn ask_for<T: Wire>(
-        self: &Arc<Self>,
-        node: NodeId,
-        message: &Message,
-    ) -> io::Result<T> {
-        let Reply::Bulk(bytes) = self.send_to(node, message).await? else {
-            return Err(io::ErrorKind::InvalidData.into());
-        };
-        Ok(T::decoded(&bytes)?)
-    }
-
     async fn tell(&self, id: NodeId, mut led: watch::Receiver<Vec<GroupView>>) {
-        let mut ticks = self.home.ticks(TELL_EVERY);
+        let mut ticks = self.groups.peers().ticks(TELL_EVERY);
         loop {
-            let answer = self.ask_node(id, &Message::News { news: self.news() }.request()).await;
-            if matches!(answer, Some(Response::Reply(Reply::Nil))) {
-                let views = locked(&self.views).values().cloned().collect();
-                self.ask_node(id, &Message::Map { views }.request()).await;
+            let peers = self.groups.peers();
+            if peers.call(id, &ShareNews { news: self.news() }).await == Ok(Completion::Pending) {
+                let _ = peers.call(id, &ShareMap { views: self.groups.told_views() }).await;
             }
             tokio::select! {
                 biased;
@@ -154,21 +172,25 @@ impl Cluster {
     }
 
     fn news(&self) -> News {
-        let served = self.replicas().into_iter().filter(|raft| serves(raft));
+        let served = self.groups.replicas().into_iter().filter(|raft| serves(raft));
         let sizes = locked(&self.sizes);
-        let serves =
-            served.map(|raft| (raft.group, sizes.get(&raft.group).cloned().unwrap_or_default()));
-        News { from: self.id(), map_sum: self.map().sum, serves: serves.collect() }
+        let serves = served
+            .map(|raft| (raft.group(), sizes.get(&raft.group()).cloned().unwrap_or_default()));
+        News { from: self.groups.id(), map_sum: self.groups.map().sum, serves: serves.collect() }
     }
 
     /// The time since a node has sent news, or since this node was started.
     pub(crate) fn silent_for(&self, id: NodeId) -> Duration {
-        locked(&self.heard).get(&id).map_or(self.home.started, |heard| heard.at).elapsed()
+        locked(&self.heard)
+            .get(&id)
+            .map_or(self.groups.peers().started(), |heard| heard.at)
+            .elapsed()
     }
 
     /// Whether a node has sent news lately.
     pub(crate) fn answers(&self, id: NodeId) -> bool {
-        id == self.id() || self.home.contacts().has_news_within(id, self.home.lost_after())
+        id == self.groups.id()
+            || self.groups.home().contacts().has_news_within(id, self.groups.peers().lost_after())
     }
 
     /// The least number of followers that answer in the groups that are not on every node.
@@ -176,7 +198,8 @@ impl Cluster {
     pub fn followers_min(&self) -> usize {
         let answering =
             |route: &Route| route.view.voters.iter().filter(|id| self.answers(**id)).count();
-        self.map()
+        self.groups
+            .map()
             .routes()
             .iter()
             .skip(1)
@@ -193,27 +216,28 @@ impl Cluster {
 
         // News lag behind Raft, and members of protocol 1 send none before the first split.
         if route.view.slots == SlotRange::ALL {
-            return self.home.sees_quorum();
+            return self.groups.home().monitor.sees_quorum();
         }
-        serves(&route.raft)
+        route.group.local().is_some_and(|local| serves(local))
             || self.answers(leader)
                 && locked(&self.heard).get(&leader).is_some_and(|of| of.serves.contains_key(&group))
     }
 
     /// Counts the keys of the groups that this node leads and some other node lacks.
-    async fn measure(self: Arc<Self>) {
-        let mut ticks = self.home.ticks(MEASURE_EVERY);
+    pub(crate) async fn measure(self: Arc<Self>) {
+        let mut ticks = self.groups.peers().ticks(MEASURE_EVERY);
         loop {
             ticks.tick().await;
-            let (map, nodes) = (self.map(), self.nodes().len());
-            let is_wanted = |route: &&Route| route.raft.leads() && route.view.voters.len() < nodes;
+            let (map, nodes) = (self.groups.map(), self.groups.nodes().len());
+            let is_wanted = |route: &&Route| route.group.leads() && route.view.voters.len() < nodes;
             let wanted = map.routes().iter().filter(is_wanted);
-            let rafts: Vec<_> = wanted.map(|route| Arc::clone(&route.raft)).collect();
+            let rafts: Vec<_> = wanted.filter_map(|route| route.group.local().cloned()).collect();
             if rafts.is_empty() {
                 continue;
             }
             // On another thread, because it waits for shards that a long command holds.
-            let sizes = move || Ok(rafts.iter().map(|raft| (raft.group, sizes_of(raft))).collect());
+            let sizes =
+                move || Ok(rafts.iter().map(|raft| (raft.group(), sizes_of(raft))).collect());
             let sizes = tasks::blocking(sizes).await.unwrap_or_default();
             *locked(&self.sizes) = sizes;
         }
@@ -224,9 +248,9 @@ impl Cluster {
     #[must_use]
     pub fn sizes(&self) -> Vec<(DbIndex, DbSize)> {
         let mut all: BTreeMap<DbIndex, DbSize> = BTreeMap::new();
-        for Route { view, raft } in self.map().routes() {
+        for Route { view, group } in self.groups.map().routes() {
             let told = || locked(&self.heard).get(&view.leader)?.serves.get(&view.id).cloned();
-            let sizes = raft.running().map(|_| sizes_of(raft)).or_else(told);
+            let sizes = group.local().map(|local| sizes_of(local)).or_else(told);
             for size in sizes.into_iter().flatten() {
                 let sum = all.entry(size.db).or_default();
                 let ttls_ms = i128::from(sum.avg_ttl_ms) * sum.expires as i128
@@ -240,12 +264,12 @@ impl Cluster {
     }
 }
 
-fn serves(raft: &RaftNode) -> bool {
-    raft.leads() && raft.has_quorum() && raft.held().is_none()
+fn serves(raft: &Replica) -> bool {
+    raft.leads() && raft.has_quorum() && raft.role() != Role::Held
 }
 
-fn sizes_of(raft: &RaftNode) -> Vec<Size> {
-    let sizes = raft.surroundings.engine().keyspace().sizes(raft.applied().now());
+fn sizes_of(raft: &Replica) -> Vec<Size> {
+    let sizes = raft.engine().keyspace().sizes(raft.applied().now());
     let size = |(db, of): (DbIndex, DbSize)| Size {
         db,
         keys: of.keys as u64,

@@ -6,14 +6,14 @@
 //! reachable while any other has no majority, also group 0.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use holdfast_engine::slots::{SLOTS, SlotRange};
 use holdfast_raft::types::{GroupId, LogId, NodeId};
 use holdfast_raft::wire::{Malformed, Reader};
 
+use super::local::Group;
 use crate::entry::codec::Wire;
-use crate::replica::node::RaftNode;
+use crate::replica::Replica;
 
 /// What is known of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,13 +68,13 @@ impl Wire for GroupView {
 
 impl GroupView {
     /// What a replica knows of its group; `None` while it has no data.
-    pub(crate) fn of(replica: &RaftNode) -> Option<Self> {
+    pub(crate) fn of(replica: &Replica) -> Option<Self> {
         let members = replica.applied().position().membership;
-        let known = replica.leadership();
+        let known = replica.known().leadership();
         let (term, leader) = known.leader.map_or((0, 0), |(id, _)| (known.term, id));
-        let (shifts, slots) = replica.surroundings.engine().keyspace().shifted_slots();
+        let (shifts, slots) = replica.engine().keyspace().shifted_slots();
         Some(Self {
-            id: replica.group,
+            id: replica.group(),
             shifts,
             slots: Some(slots).filter(|slots| *slots != SlotRange::NONE)?,
             term,
@@ -105,29 +105,23 @@ impl GroupView {
 }
 
 /// A group, and the way to it.
-#[derive(Debug, Clone)]
+#[derive(Clone, PartialEq)]
 pub struct Route {
     /// The group.
     pub view: GroupView,
-    /// This node's replica if it votes, or else a Raft that only forwards.
-    pub raft: Arc<RaftNode>,
+    /// The way to it.
+    pub group: Group,
 }
 
 impl Route {
     /// This node if it has a replica, or else the leader.
     pub(crate) fn nearest(&self) -> NodeId {
-        self.raft.running().map_or(self.view.leader, |own| own.id)
-    }
-}
-
-impl PartialEq for Route {
-    fn eq(&self, other: &Self) -> bool {
-        self.view == other.view && Arc::ptr_eq(&self.raft, &other.raft)
+        self.group.local().map_or(self.view.leader, |own| own.peers().id())
     }
 }
 
 /// The known groups, in the order of their slots. Just after a split some slots may be missing.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Default, PartialEq)]
 pub struct Map {
     routes: Vec<Route>,
     /// Groups that a merge has left without slots. They still tell their decisions.

@@ -1,19 +1,15 @@
-//! The Raft groups of a cluster, each with consecutive hash slots. There may be only one.
+//! The Raft groups of a node, each with consecutive hash slots. Usually there is one.
 //!
-//! `map` says where they are, and `gossip` keeps it up to date. `replicas` are those on this node.
-//! `pulse` joins the heartbeats of all groups.
+//! `local` puts the parts of a replica together, and `enrollment` starts the first. `table` has all of them and the `map`,
+//! which `gossip` keeps up to date. `pulse` and `probe` run once for all groups.
 
-pub mod crossings;
-mod fate;
-mod gossip;
-pub(crate) mod map;
-pub(crate) mod message;
-mod pulse;
-pub(crate) mod queues;
-pub(crate) mod replicas;
+pub(crate) mod dispatch;
+pub mod enrollment;
+pub mod gossip;
+pub mod local;
+pub mod map;
+pub(crate) mod probe;
+pub(crate) mod pulse;
+pub(crate) mod retry;
 pub(crate) mod rollback;
-pub(crate) mod stream;
-pub(crate) mod table;
-
-pub use map::{GroupView, Map, Route};
-pub use table::{Cluster, Machine, PipelineOrder};
+pub mod table;

@@ -10,14 +10,13 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use holdfast_raft::peers::pulses::RESTING_HEARTBEAT;
 use holdfast_raft::peers::versions::PROBES_SINCE;
 use holdfast_raft::peers::vitals::Reading;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::transport::frame::Connection;
-use holdfast_raft::transport::handshake::{Hello, Purpose};
+use holdfast_raft::transport::handshake::Purpose;
 use holdfast_raft::transport::message as msg;
 use holdfast_raft::transport::trunks::Traffic;
 use holdfast_raft::types::{GroupId, LeaderId, NodeId};
@@ -26,128 +25,127 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::table::{Cluster, locked};
+use super::table::Groups;
 use crate::entry::codec::Wire;
-use crate::replica::node::{RaftNode, Running};
+use crate::peers::Peers;
+use crate::replica::Replica;
+use crate::replica::running::Running;
 use crate::state::role::Role;
 
 /// The groups that a node leads, each with its term, and then their clocks: 0 for one that the leader
 /// has not taken over yet. Version 1 of the protocol has no clocks.
 type Pulse = (Vec<(GroupId, u64)>, Vec<i64>);
 
-impl Cluster {
-    /// Runs until the process ends.
-    pub(crate) async fn pulse(self: Arc<Self>) {
-        let (mut senders, mut last_resting) = (BTreeMap::new(), 0);
-        loop {
-            // At the same moments as the node's other timers.
-            let period = self.home.heartbeat_interval();
-            let passed_us = self.home.started.elapsed().as_micros() % period.as_micros();
-            let left = period - Duration::from_micros(passed_us as u64);
-            let _ = timeout(left, self.home.pulses.due.notified()).await;
-            let resting = self.home.started.elapsed().as_millis() / RESTING_HEARTBEAT.as_millis();
-            let is_for_all = std::mem::replace(&mut last_resting, resting) != resting;
-            let (now, mut pulses) = (Instant::now(), BTreeMap::new());
-            for raft in &self.replicas() {
-                raft.look_for_quorum();
-                let Some(running) = raft.running().filter(|_| raft.leads()) else { continue };
-                raft.give_way(running);
-                if is_for_all {
-                    raft.aim_clock();
-                }
-                let may_rest = add_to_pulses(raft, running, &mut pulses, now);
-                if !may_rest || is_for_all {
-                    // Fails only if Raft has stopped.
-                    let _ = running.raft.trigger().heartbeat().await;
-                }
+/// Runs until the process ends.
+pub(crate) async fn run(groups: Arc<Groups>) {
+    let (mut senders, mut last_resting) = (BTreeMap::new(), 0);
+    loop {
+        // At the same moments as the node's other timers.
+        let left = groups.peers().until_tick(groups.peers().heartbeat_interval());
+        let _ = timeout(left, groups.home().pulses().due.notified()).await;
+        let resting =
+            groups.peers().started().elapsed().as_millis() / RESTING_HEARTBEAT.as_millis();
+        let is_for_all = std::mem::replace(&mut last_resting, resting) != resting;
+        let (now, mut pulses) = (Instant::now(), BTreeMap::new());
+        for raft in &groups.replicas() {
+            raft.election.look_for_quorum();
+            let Some(running) = raft.running().filter(|_| raft.leads()) else { continue };
+            raft.succession.give_way(running);
+            if is_for_all {
+                raft.timekeeper.aim_clock();
             }
-            senders.retain(|node, _| pulses.contains_key(node));
-            for (node, pulse) in pulses {
-                senders.entry(node).or_insert_with(|| self.pulses_to(node)).send_replace(pulse);
+            let may_rest = add_to_pulses(raft, running, &mut pulses, now);
+            if !may_rest || is_for_all {
+                // Fails only if Raft has stopped.
+                let _ = running.raft.trigger().heartbeat().await;
+            }
+        }
+        senders.retain(|node, _| pulses.contains_key(node));
+        for (node, pulse) in pulses {
+            senders
+                .entry(node)
+                .or_insert_with(|| pulses_to(groups.peers(), node))
+                .send_replace(pulse);
+        }
+    }
+}
+
+/// Starts the task that sends pulses to a node. It ends with the returned sender.
+fn pulses_to(peers: &Arc<Peers>, node: NodeId) -> watch::Sender<Pulse> {
+    let (peers, (sender, mut pulses)) = (Arc::clone(peers), watch::channel(Pulse::default()));
+    tasks::spawn_urgent(async move {
+        while pulses.changed().await.is_ok() {
+            if let Err(error) = send_pulses(&peers, node, &mut pulses).await {
+                tracing::debug!("no pulse reaches node {node}: {error}");
+            }
+        }
+    });
+    sender
+}
+
+/// Reads the pulses of a node until its connection ends.
+pub(crate) async fn hear_pulses(
+    groups: &Groups,
+    from: NodeId,
+    mut connection: Connection,
+) -> io::Result<()> {
+    while let Some((msg::PULSE, body)) = connection.reader.next().await? {
+        let mut body = Reader::new(&body);
+        let terms = Vec::<(GroupId, u64)>::read(&mut body)?;
+        let clocks = if body.is_empty() { Vec::new() } else { Vec::<i64>::read(&mut body)? };
+        let now = Instant::now();
+        for (nth, (group, term)) in terms.into_iter().enumerate() {
+            let Some(raft) = groups.replica(group) else { continue };
+            let leader = LeaderId { term, node_id: from };
+            raft.pulses().note_pulse(leader, now);
+            raft.contacts().note_leader();
+            if let Some(&unix_us) = clocks.get(nth).filter(|unix_us| **unix_us != 0) {
+                let monotonic_us = raft.env().monotonic_us();
+                raft.applied().clock.note_reading(Reading { leader, unix_us }, monotonic_us);
             }
         }
     }
-
-    /// Starts the task that sends pulses to a node. It ends with the returned sender.
-    fn pulses_to(&self, node: NodeId) -> watch::Sender<Pulse> {
-        let (home, (sender, mut pulses)) =
-            (Arc::clone(&self.home), watch::channel(Pulse::default()));
-        tasks::spawn_urgent(async move {
-            while pulses.changed().await.is_ok() {
-                if let Err(error) = send_pulses(&home, node, &mut pulses).await {
-                    tracing::debug!("no pulse reaches node {node}: {error}");
-                }
-            }
-        });
-        sender
-    }
-
-    /// Reads the pulses of a node until its connection ends.
-    pub(crate) async fn hear_pulses(
-        &self,
-        from: NodeId,
-        mut connection: Connection,
-    ) -> io::Result<()> {
-        while let Some((msg::PULSE, body)) = connection.reader.next().await? {
-            let mut body = Reader::new(&body);
-            let terms = Vec::<(GroupId, u64)>::read(&mut body)?;
-            let clocks = if body.is_empty() { Vec::new() } else { Vec::<i64>::read(&mut body)? };
-            let (now, replicas) = (Instant::now(), locked(&self.replicas));
-            for (nth, (group, term)) in terms.into_iter().enumerate() {
-                let Some(raft) = replicas.get(&group) else { continue };
-                let leader = LeaderId { term, node_id: from };
-                raft.pulses.note_pulse(leader, now);
-                raft.contacts().note_leader();
-                if let Some(&unix_us) = clocks.get(nth).filter(|unix_us| **unix_us != 0) {
-                    let monotonic_us = raft.surroundings.monotonic_us();
-                    raft.applied.clock.note_reading(Reading { leader, unix_us }, monotonic_us);
-                }
-            }
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
 /// Adds a group that this node leads to the pulses for its members, if a majority answers its
 /// heartbeats. So a leader whose Raft hangs is replaced. Returns whether the group may rest.
 fn add_to_pulses(
-    raft: &RaftNode,
+    raft: &Replica,
     running: &Running,
     pulses: &mut BTreeMap<NodeId, Pulse>,
     now: Instant,
 ) -> bool {
     let seen = running.metrics.borrow_watched();
     let leader = LeaderId { term: seen.current_term, node_id: running.id };
-    let is_given_up = raft.pulses.handed_over(leader.term).is_some();
+    let is_given_up = raft.pulses().handed_over(leader.term).is_some();
     if seen.current_leader != Some(running.id) || !raft.has_quorum() || is_given_up {
         return false;
     }
-    raft.pulses.note_pulse(leader, now);
+    raft.pulses().note_pulse(leader, now);
     let is_own = |reading: &Reading| reading.leader == leader;
-    let reading = raft.reading().filter(|_| raft.applied.role.get() == Role::Leading);
+    let reading = raft.reading().filter(|_| raft.applied().role.get() == Role::Leading);
     let unix_us = reading.filter(is_own).map_or(0, |reading| reading.unix_us);
     for (id, _) in seen.membership_config.membership().nodes().filter(|(id, _)| **id != running.id)
     {
         let (terms, clocks) = pulses.entry(*id).or_default();
-        terms.push((raft.group, leader.term));
+        terms.push((raft.group(), leader.term));
         clocks.push(unix_us);
     }
     let silent = running.majority_silent_for(&seen);
     // Group 0 never rests: its heartbeats tell which nodes are up, and reach those that are joining.
-    raft.group != 0 && silent <= RESTING_HEARTBEAT && !raft.pulses.is_busy(now)
+    raft.group() != 0 && silent <= RESTING_HEARTBEAT && !raft.pulses().is_busy(now)
 }
 
 async fn send_pulses(
-    home: &RaftNode,
+    peers: &Peers,
     to: NodeId,
     pulses: &mut watch::Receiver<Pulse>,
 ) -> io::Result<()> {
-    let (Some(running), Some(addr)) = (home.running(), home.addresses.of(to)) else {
-        return Ok(());
-    };
-    let (cluster, from, versions) = (running.cluster, running.id, home.versions());
-    let hello = Hello { purpose: Purpose::Pulse, cluster, group: 0, from, to, versions };
-    let mut connection = home.trunks.open(&addr, &hello, Traffic::Urgent).await?;
+    let mut connection = peers
+        .trunks()
+        .open(&peers.address_of(to)?, &peers.hello(Purpose::Pulse, to), Traffic::Urgent)
+        .await?;
     loop {
         let pulse = match connection.version >= PROBES_SINCE {
             true => pulses.borrow_and_update().encoded(),

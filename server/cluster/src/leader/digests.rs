@@ -6,8 +6,8 @@ use std::time::Duration;
 use holdfast_engine::keyspace::ShardId;
 use tokio::time::Instant;
 
+use super::Leader;
 use crate::machine::digest::log;
-use crate::replica::node::RaftNode;
 
 /// How long one step may take. There is one in a second, so this is 1 % of a processor.
 const STEP_US: u64 = 10_000;
@@ -28,21 +28,23 @@ impl Rounds {
     }
 
     /// Logs the next digests, if any are due. To be called once in a second.
-    pub(crate) async fn step(&mut self, node: &RaftNode) {
-        let around = &*node.surroundings;
-        let (interval, sequence) = (around.compare_interval(), node.applied.numbers().0);
-        if !node.logs_records()
+    pub(crate) async fn step(&mut self, leader: &Leader) {
+        let around = leader.replica.env();
+        let (interval, sequence) =
+            (around.settings.compare_interval(), leader.replica.applied().numbers().0);
+        if !leader.replica.logs_records()
             || interval == Duration::ZERO
-            || node.applied().has_source(node.surroundings())
+            || leader.replica.applied().has_source(leader.replica.env())
         {
             return;
         }
         // Members that ran all commands themselves, under protocol 1, may differ already.
-        let is_upgraded = self.sequence == 0 && node.applied.has_older_data.load(Relaxed);
+        let is_upgraded =
+            self.sequence == 0 && leader.replica.applied().has_older_data.load(Relaxed);
         let is_backed_up = || {
             around.engine().keyspace().used_shards().next().is_some()
-                && node.applied.ledger().prepared.values().all(|of| !of.locks.all)
-                && node.applied.comparisons.is_due.swap(false, Relaxed)
+                && leader.replica.applied().ledger().prepared.values().all(|of| !of.locks.all)
+                && leader.replica.applied().comparisons.is_due.swap(false, Relaxed)
         };
         if self.left.is_empty()
             && sequence != self.sequence
@@ -55,9 +57,9 @@ impl Rounds {
         if self.left.is_empty() {
             return;
         }
-        node.prepare_tenure().await;
+        leader.executor.prepare_tenure().await;
         let until_us = around.monotonic_us() + STEP_US;
-        node.try_run_ahead(|ahead| {
+        leader.try_run_ahead(|ahead| {
             while let Some(place) = self.left.last()
                 && around.monotonic_us() < until_us
                 && log(ahead, around.engine(), *place).is_ok()

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use holdfast_commands::hash::expire::HSWEEP;
 use holdfast_engine::Reply;
 use holdfast_engine::context::Touch;
 use holdfast_engine::time::UnixMillis;
 use tokio::time::{Instant, timeout};
 
+use super::Leader;
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Outcome, Refusal};
-use crate::replica::node::RaftNode;
 
 /// Keys that are removed before other tasks get a turn. While more are due, the steps grow up to some
 /// milliseconds, so that they outpace any number of clients.
@@ -23,46 +24,48 @@ const VALUES_PER_BATCH: usize = 1024;
 const ROUND_MAX: Duration = Duration::from_millis(250);
 
 /// Removes expired keys, fields, members and holders, and adds delayed messages that are due.
-pub(crate) async fn run_round(node: &RaftNode) {
-    if !node.surroundings.is_paused() {
+pub(crate) async fn run_round(leader: &Leader) {
+    if !leader.replica.env().pause.is_active() {
         let end = Instant::now() + ROUND_MAX;
-        futures_util::future::join(expire_keys(node, end), sweep_values(node, end)).await;
+        futures_util::future::join(expire_keys(leader, end), sweep_values(leader, end)).await;
     }
 }
 
-async fn expire_keys(node: &RaftNode, end: Instant) {
-    if !node.surroundings.engine().keyspace().has_due(node.clock()) {
+async fn expire_keys(leader: &Leader, end: Instant) {
+    if !leader.replica.engine().keyspace().has_due(leader.replica.clock()) {
         return;
     }
-    if !node.logs_records() {
+    if !leader.replica.logs_records() {
         // Each member removes the keys that have expired at the time of an entry.
-        return drop(node.submit(&Items::default()).await);
+        return drop(leader.submit(&Items::default()).await);
     }
-    node.prepare_tenure().await;
+    leader.executor.prepare_tenure().await;
     let mut step = STEP_MIN;
-    while let Some(tenure) = node.applied.gate.tenure()
-        && node.run_own(|ahead| ahead.expire(step)).await >= Some(step)
+    while let Some(tenure) = leader.replica.applied().access.tenure()
+        && leader.run_own(|ahead| ahead.expire(step)).await >= Some(step)
         && Instant::now() < end
     {
         step = STEP_MAX.min(2 * step);
         if tenure.waiting_len() > UNCOMMITTED_LEN_MAX {
-            let _ = timeout(node.wait_timeout(), tenure.settled(tenure.appended())).await;
+            let _ =
+                timeout(leader.replica.peers().wait_timeout(), tenure.settled(tenure.appended()))
+                    .await;
         }
         tokio::task::yield_now().await;
     }
 }
 
-async fn sweep_values(node: &RaftNode, end: Instant) {
-    let (host, now) = (&*node.surroundings, node.clock());
+async fn sweep_values(leader: &Leader, end: Instant) {
+    let (host, now) = (leader.replica.env(), leader.replica.clock());
     let has_swept =
         |outcome: &Outcome| matches!(outcome, Outcome::Reply { reply: Reply::Integer(1..), .. });
-    while Instant::now() < end && !host.is_paused() {
+    while Instant::now() < end && !host.pause.is_active() {
         let mut items = Items::default();
         for (db, key) in host.engine().keyspace().hashes_to_sweep(now, VALUES_PER_BATCH) {
-            items.command(db, Touch::No, &[host.field_sweep().name.as_bytes(), &key]);
+            items.command(db, Touch::No, &[HSWEEP.name.as_bytes(), &key]);
         }
         if items.count() == 0
-            || !node.submit(&items).await.is_ok_and(|all| all.iter().any(has_swept))
+            || !leader.submit(&items).await.is_ok_and(|all| all.iter().any(has_swept))
         {
             return;
         }
@@ -74,11 +77,11 @@ async fn sweep_values(node: &RaftNode, end: Instant) {
 ///
 /// # Errors
 /// [`Refusal::NotLeader`] if the read must run again.
-pub(crate) async fn commit_time(node: &RaftNode, now: UnixMillis) -> Result<(), Refusal> {
-    if node.applied.now() < now {
+pub(crate) async fn commit_time(leader: &Leader, now: UnixMillis) -> Result<(), Refusal> {
+    if leader.replica.applied().now() < now {
         // Later reads of the key then need no entry.
-        node.try_run_ahead(|ahead| _ = ahead.expire(STEP_MIN));
-        node.submit(&Items::default()).await.map_err(|_| Refusal::NotLeader)?;
+        leader.try_run_ahead(|ahead| _ = ahead.expire(STEP_MIN));
+        leader.submit(&Items::default()).await.map_err(|_| Refusal::NotLeader)?;
     }
-    if node.applied.now() < now { Err(Refusal::NotLeader) } else { Ok(()) }
+    if leader.replica.applied().now() < now { Err(Refusal::NotLeader) } else { Ok(()) }
 }

@@ -9,8 +9,7 @@ use holdfast_raft::runtime::tasks;
 use holdfast_raft::runtime::threads::run_copy;
 use holdfast_raft::transport::frame::Connection;
 use holdfast_raft::transport::handshake::Hello;
-use holdfast_raft::transport::message as msg;
-use holdfast_raft::transport::relay;
+use holdfast_raft::transport::{message as msg, relay};
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -18,7 +17,10 @@ use tokio::time::Instant;
 use crate::entry::codec::Wire;
 use crate::entry::config::TypeConfig;
 use crate::entry::tickets::Ticket;
-use crate::replica::node::{RaftNode, Running};
+use crate::groups::local::LocalGroup;
+use crate::groups::probe::answer_probe;
+use crate::groups::table::Groups;
+use crate::replica::running::Running;
 
 type Append = AppendEntriesRequest<TypeConfig>;
 
@@ -27,7 +29,7 @@ const UNANSWERED_MAX: usize = 64;
 
 /// Answers a stream of appends, in order.
 pub(crate) async fn appends(
-    node: &RaftNode,
+    node: &LocalGroup,
     running: &Running,
     connection: Connection,
 ) -> io::Result<()> {
@@ -51,10 +53,10 @@ pub(crate) async fn appends(
             }
             frame = reader.next(), if unanswered.len() < UNANSWERED_MAX => {
                 let Some(request) = frame?.and_then(read_append) else { return Ok(()) };
-                node.assurance().ok_or(io::ErrorKind::ConnectionRefused)?;
+                node.election.assurance().ok_or(io::ErrorKind::ConnectionRefused)?;
                 if version < PROBES_SINCE {
                     // With one group, a leader of protocol 1 sends no pulses.
-                    node.pulses.note_pulse(request.vote.leader_id, Instant::now());
+                    node.pulses().note_pulse(request.vote.leader_id, Instant::now());
                 }
                 if !unanswered.is_empty() || !running.has_acknowledged(&request) {
                     unanswered.push_back(request.vote);
@@ -95,23 +97,10 @@ fn read_append((kind, bytes): (u8, bytes::BytesMut)) -> Option<Append> {
     request.entries.first().is_none_or(|first| first.log_id.index == next_index).then_some(request)
 }
 
-impl Running {
-    /// Whether an append asks nothing but what this replica has acknowledged to the same leader before,
-    /// as a heartbeat does. Every read waits for one, so it is answered without openraft's tasks.
-    ///
-    /// Invariant: the log has the vote for a later leader before anybody is told of it. So such an
-    /// answer confirms no leader that may have been replaced.
-    fn has_acknowledged(&self, request: &Append) -> bool {
-        request.entries.is_empty()
-            && self.acknowledged.covers(request.vote, request.prev_log_id)
-            && self.log.end().0 == Some(request.vote)
-            && self.is_running()
-    }
-}
-
 /// Answers single requests until the connection ends.
 pub(crate) async fn control(
-    node: &RaftNode,
+    groups: &Groups,
+    node: &LocalGroup,
     running: &Running,
     (mut connection, hello): (Connection, &Hello),
 ) -> io::Result<()> {
@@ -119,7 +108,7 @@ pub(crate) async fn control(
         let (writer, is_current) = (&mut connection.writer, connection.version >= PROBES_SINCE);
         match kind {
             msg::PRE_VOTE => {
-                let answer = node.pre_vote(running, &msg::vote_request(&bytes)?);
+                let answer = node.election.pre_vote(running, &msg::vote_request(&bytes)?);
                 let put = |out: &mut Vec<u8>| {
                     msg::put_voted(out, &answer);
                     if is_current {
@@ -129,35 +118,35 @@ pub(crate) async fn control(
                 writer.send(msg::VOTED, put).await?;
             }
             msg::VOTE => {
-                let answer = node.vote(running, msg::vote_request(&bytes)?).await?;
+                let answer = node.election.vote(running, msg::vote_request(&bytes)?).await?;
                 writer.send(msg::VOTED, |out| msg::put_voted(out, &answer)).await?;
             }
             msg::TRANSFER => {
                 let request = msg::transfer::<TypeConfig>(&bytes)?;
-                node.assurance().ok_or(io::ErrorKind::ConnectionRefused)?;
+                node.election.assurance().ok_or(io::ErrorKind::ConnectionRefused)?;
                 let answer = running.raft.handle_transfer_leader(request.clone()).await;
                 let answer = answer.map_err(io::Error::other)?;
                 if answer.is_ok() && *request.to_node_id() == running.id {
-                    node.pulses.note_ballot();
+                    node.pulses().note_ballot();
                 }
                 writer.send(msg::TRANSFERRED, |out| msg::put_transferred(out, &answer)).await?;
             }
-            msg::PROBE => node.home().answer_probe((hello.from, &bytes), &mut connection).await?,
+            msg::PROBE => answer_probe(groups, (hello.from, &bytes), &mut connection).await?,
             msg::RELAY => {
-                let credentials = (node.secret(), &node.options().encryption);
-                let addr_of = |id| node.addresses.of(id);
+                let credentials = (node.peers().secret(), &node.peers().options().encryption);
+                let addr_of = |id| node.peers().addresses().of(id);
                 return relay::serve((connection, hello), &bytes, addr_of, credentials).await;
             }
             msg::VOUCH => {
                 let answer = match bytes.is_empty() {
-                    true => node.vouch(running).await,
-                    false => node.vouch_by_leader(running, &Wire::decoded(&bytes)?).await,
+                    true => node.election.vouch(running).await,
+                    false => node.election.vouch_by_leader(running, &Wire::decoded(&bytes)?).await,
                 };
                 writer.send(msg::VOTED, |out| msg::put_voted(out, &answer)).await?;
             }
             msg::REVOKE => {
                 let (number, term) = Wire::decoded(&bytes)?;
-                match node.revoke(Ticket { number, term }).await {
+                match node.leader.executor().revoke(Ticket { number, term }).await {
                     Ok(next) => writer.send(msg::REVOKED, |out| next.put(out)).await?,
                     Err(_) => msg::fail(writer, "the ticket was not revoked").await?,
                 }

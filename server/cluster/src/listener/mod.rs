@@ -2,4 +2,5 @@
 
 mod answers;
 mod receiving;
+mod requests;
 pub mod server;

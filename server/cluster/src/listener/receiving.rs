@@ -13,11 +13,12 @@ use holdfast_raft::transport::transfer::Progress;
 use holdfast_raft::wire;
 use holdfast_store::files::{self, InSteps};
 
-use crate::replica::node::{RaftNode, Running};
+use crate::groups::local::LocalGroup;
+use crate::replica::running::Running;
 
 /// Receives a snapshot into a file. An interrupted transfer continues where it stopped.
 pub(crate) async fn snapshot(
-    node: &RaftNode,
+    node: &LocalGroup,
     running: &Running,
     mut connection: Connection,
     from: u64,
@@ -26,7 +27,7 @@ pub(crate) async fn snapshot(
         return Err(io::ErrorKind::InvalidData.into());
     };
     let announced = msg::announcement(&bytes)?;
-    node.assurance().ok_or(io::ErrorKind::ConnectionRefused)?;
+    node.election.assurance().ok_or(io::ErrorKind::ConnectionRefused)?;
     let receiving = &running.receiving;
     let (rank, mut latest) =
         (receiving.announce(announced.vote.leader_id), receiving.latest.subscribe());

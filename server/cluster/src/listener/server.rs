@@ -7,8 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use holdfast_raft::runtime::notices;
-use holdfast_raft::runtime::tasks;
+use holdfast_raft::runtime::{notices, tasks};
 use holdfast_raft::transport::channel::{Channel, Trunk};
 use holdfast_raft::transport::frame::Connection;
 use holdfast_raft::transport::handshake::{self, Hello, Purpose};
@@ -16,11 +15,9 @@ use holdfast_raft::transport::socket::Socket;
 use holdfast_raft::transport::trunks;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::answers;
-use super::receiving;
-use crate::forward;
-use crate::groups::Cluster;
-use crate::membership::admission;
+use super::{answers, receiving, requests};
+use crate::cluster::Cluster;
+use crate::groups::pulse::hear_pulses;
 
 /// Maximum number of connections with an unfinished handshake. Further ones are closed at once.
 const HANDSHAKES_MAX: usize = 64;
@@ -28,7 +25,7 @@ const HANDSHAKES_MAX: usize = 64;
 static HANDSHAKES: AtomicUsize = AtomicUsize::new(0);
 
 /// Accepts members until the task is dropped.
-pub fn run(groups: Arc<Cluster>, listener: TcpListener) -> BoxFuture<'static, ()> {
+pub fn run(cluster: Arc<Cluster>, listener: TcpListener) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         loop {
             let stream = match listener.accept().await {
@@ -46,10 +43,10 @@ pub fn run(groups: Arc<Cluster>, listener: TcpListener) -> BoxFuture<'static, ()
                 ));
                 continue;
             }
-            let groups = Arc::clone(&groups);
+            let cluster = Arc::clone(&cluster);
             tasks::spawn(async move {
                 let peer = stream.peer_addr().map(|peer| peer.to_string()).unwrap_or_default();
-                if let Err(error) = serve(&groups, stream).await {
+                if let Err(error) = serve(&cluster, stream).await {
                     tracing::debug!("the connection of {peer} to the Raft port ended: {error}");
                 }
             });
@@ -58,25 +55,27 @@ pub fn run(groups: Arc<Cluster>, listener: TcpListener) -> BoxFuture<'static, ()
 }
 
 /// Performs the handshakes: that of TLS, if it is used, and that of the members.
-async fn shake(groups: &Cluster, stream: TcpStream) -> io::Result<Greeted> {
-    greet(groups, groups.home().options().encryption.accept(stream).await?).await
+async fn shake(cluster: &Cluster, stream: TcpStream) -> io::Result<Greeted> {
+    greet(cluster, cluster.home().peers().options().encryption.accept(stream).await?).await
 }
 
 /// A connection after its handshake, with what the peer said and the version of what follows.
 type Greeted = (Socket, (Hello, u8));
 
 /// Performs the handshake of the members.
-pub(crate) async fn greet(groups: &Cluster, mut socket: Socket) -> io::Result<Greeted> {
-    let (node, judged) = (groups.home(), |hello: &Hello| judge(groups, hello));
-    let shaken = handshake::accept(&mut socket, node.secret(), node.versions(), judged).await?;
+pub(crate) async fn greet(cluster: &Cluster, mut socket: Socket) -> io::Result<Greeted> {
+    let (node, judged) = (cluster.home(), |hello: &Hello| judge(cluster, hello));
+    let shaken =
+        handshake::accept(&mut socket, node.peers().secret(), node.peers().versions(), judged)
+            .await?;
     Ok((socket, shaken))
 }
 
-async fn serve(groups: &Arc<Cluster>, stream: TcpStream) -> io::Result<()> {
-    let node = groups.home();
+async fn serve(cluster: &Arc<Cluster>, stream: TcpStream) -> io::Result<()> {
+    let node = cluster.home();
     let _ = stream.set_nodelay(true);
     let peer = stream.peer_addr();
-    let shaken = shake(groups, stream).await;
+    let shaken = shake(cluster, stream).await;
     HANDSHAKES.fetch_sub(1, Relaxed);
     let ip = peer?.ip();
     let (mut socket, (hello, version)) = shaken.inspect_err(|error| match error.kind() {
@@ -86,52 +85,57 @@ async fn serve(groups: &Arc<Cluster>, stream: TcpStream) -> io::Result<()> {
         io::ErrorKind::TimedOut => notices::warn(format!(
             "{ip} connects to the Raft port {} and does not greet in time: it is no member, or the \
              link loses packets",
-            node.options().raft_port
+            node.peers().options().raft_port
         )),
         io::ErrorKind::InvalidData => notices::warn(format!(
             "{ip} connects to the Raft port {} and is no member: clients connect to port {}, and \
              only members should be able to reach this one",
-            node.options().raft_port,
-            node.options().client_port
+            node.peers().options().raft_port,
+            node.peers().options().client_port
         )),
         _ => {}
     })?;
-    node.look_at_address(hello.from, ip);
+    node.monitor.look_at_address(hello.from, ip);
     // With one group, a trunk carries only pulses and votes.
     if hello.purpose == Purpose::Control || hello.purpose == Purpose::Trunk && !node.is_partial() {
         socket.make_urgent()?;
-        let groups = Arc::clone(groups);
+        let cluster = Arc::clone(cluster);
         return tasks::urgently(
-            async move { serve_member(&groups, (socket, (hello, version))).await },
+            async move { serve_member(&cluster, (socket, (hello, version))).await },
         )
         .await;
     }
-    serve_member(groups, (socket, (hello, version))).await
+    serve_member(cluster, (socket, (hello, version))).await
 }
 
 /// Serves a connection until it ends.
 pub(crate) async fn serve_member(
-    groups: &Arc<Cluster>,
+    cluster: &Arc<Cluster>,
     (socket, (hello, version)): Greeted,
 ) -> io::Result<()> {
     if hello.purpose == Purpose::Join {
-        return admission::admit(groups.home(), socket, version).await;
+        return cluster.joins.admit(socket, version).await;
     }
     if hello.purpose == Purpose::Abort {
-        return groups.home().reach.aborts.report_to(hello.from, socket.into_tcp()?.into_std()?);
+        return cluster
+            .home()
+            .peers()
+            .reach()
+            .aborts
+            .report_to(hello.from, socket.into_tcp()?.into_std()?);
     }
     let connection = Connection::accepted(socket, (&hello, version));
     if hello.purpose != Purpose::Trunk {
-        return serve_replica(groups, &hello, connection).await;
+        return serve_replica(cluster, &hello, connection).await;
     }
     let trunk = Trunk::new(version);
     let opened = |purpose, group, channel| {
-        if judge(groups, &hello).is_err() {
+        if judge(cluster, &hello).is_err() {
             // The node was removed. The handshake of its next connection tells it so.
             return trunk.end();
         }
         let hello = Hello { purpose, group, ..hello };
-        let served = serve_channel(Arc::clone(groups), (hello, version), channel);
+        let served = serve_channel(Arc::clone(cluster), (hello, version), channel);
         match purpose {
             Purpose::Control | Purpose::Pulse => tasks::spawn_urgent(served),
             _ => tasks::spawn(served),
@@ -140,28 +144,34 @@ pub(crate) async fn serve_member(
     trunks::carry(&trunk, connection, opened).await
 }
 
-async fn serve_channel(groups: Arc<Cluster>, (hello, version): (Hello, u8), channel: Channel) {
-    if !groups.has_replica_soon(hello.group).await {
+async fn serve_channel(cluster: Arc<Cluster>, (hello, version): (Hello, u8), channel: Channel) {
+    if !cluster.groups.has_replica_soon(hello.group).await {
         return;
     }
     channel.1.accept();
-    if let Err(error) = serve_replica(&groups, &hello, Connection::over(channel, version)).await {
+    if let Err(error) = serve_replica(&cluster, &hello, Connection::over(channel, version)).await {
         tracing::debug!("a channel of node {} ended: {error}", hello.from);
     }
 }
 
-async fn serve_replica(groups: &Cluster, hello: &Hello, connection: Connection) -> io::Result<()> {
-    let Some(node) = &groups.replica(hello.group) else { return Ok(()) };
+async fn serve_replica(
+    cluster: &Arc<Cluster>,
+    hello: &Hello,
+    connection: Connection,
+) -> io::Result<()> {
+    let Some(node) = &cluster.groups.replica(hello.group) else { return Ok(()) };
     let Some(running) = node.running() else { return Ok(()) };
     let served = async {
         match hello.purpose {
             Purpose::Append => answers::appends(node, running, connection).await,
-            Purpose::Control => answers::control(node, running, (connection, hello)).await,
+            Purpose::Control => {
+                answers::control(&cluster.groups, node, running, (connection, hello)).await
+            }
             Purpose::Snapshot => {
                 Box::pin(receiving::snapshot(node, running, connection, hello.from)).await
             }
-            Purpose::Forward => forward::serve::serve(node, connection).await,
-            Purpose::Pulse => groups.hear_pulses(hello.from, connection).await,
+            Purpose::Forward => requests::serve(cluster, node, connection).await,
+            Purpose::Pulse => hear_pulses(&cluster.groups, hello.from, connection).await,
             Purpose::Join | Purpose::Trunk | Purpose::Abort => Ok(()),
         }
     };
@@ -169,8 +179,8 @@ async fn serve_replica(groups: &Cluster, hello: &Hello, connection: Connection) 
 }
 
 /// Refuses a peer that knows the secret but must not connect to this node. The error says why.
-fn judge(groups: &Cluster, hello: &Hello) -> Result<(), String> {
-    let node = groups.home();
+fn judge(cluster: &Cluster, hello: &Hello) -> Result<(), String> {
+    let node = cluster.home();
     if hello.purpose == Purpose::Join {
         let known = node.running().map_or(0, |running| running.cluster);
         return if !node.leads() {
@@ -190,7 +200,7 @@ fn judge(groups: &Cluster, hello: &Hello) -> Result<(), String> {
     if hello.to != running.id && hello.to != 0 {
         return Err(format!("this is node {}, not node {}", running.id, hello.to));
     }
-    if node.has_removed(hello.from) {
+    if node.monitor.has_removed(hello.from) {
         return Err(format!(
             "node {} was removed from this cluster: stop it, or delete its Raft directory and let it \
              join anew",
@@ -198,7 +208,7 @@ fn judge(groups: &Cluster, hello: &Hello) -> Result<(), String> {
         ));
     }
 
-    if groups.replica(hello.group).is_none() {
+    if cluster.groups.replica(hello.group).is_none() {
         return Err(handshake::NO_GROUP.to_owned());
     }
     Ok(())

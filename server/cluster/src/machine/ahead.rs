@@ -5,7 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use holdfast_engine::command::{Args, Flags};
+use holdfast_blocking::Key;
+use holdfast_commands::hash::expire::HSWEEP;
+use holdfast_engine::command::Args;
 use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::{Effects, Notice};
 use holdfast_engine::handler::{Handler, ScriptName};
@@ -18,19 +20,19 @@ use holdfast_raft::ENTRY_LEN_MAX;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::runtime::threads::{LongWork, run_copy};
 use smallvec::SmallVec;
-use tokio::sync::oneshot;
 
+use super::prefetch::{PREFETCHED, prefetch_items};
 use super::run::{GroupState, Run};
 use crate::entry::action::Action;
-use crate::entry::batch::{self, Decoder, Header, Items, Proposal};
+use crate::entry::batch::{self, DecodedBatch, Header, Item, Items, Proposal};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::entry::record::{Answers, Kind, Notes, Record, Tagged};
-use crate::remote::message::put_outcome;
+use crate::host::{Environment, EvictionGoal};
+use crate::protocol::message::put_outcome;
 use crate::state::applied::Applied;
 use crate::state::ledger::Needs;
 use crate::state::snapshot::Store;
-use crate::state::surroundings::Surroundings;
 use crate::state::tenure::{Held, Running, Tenure};
 
 /// A longer outcome is not kept in the log. If the leader's answer is lost, it is unknown.
@@ -54,8 +56,8 @@ pub(crate) struct Ran {
     pub(crate) seen: u64,
     /// A proposal whose change cannot be logged, and its error.
     pub(crate) fatal: Option<(usize, CommandError)>,
-    /// Ends once the clients that waited for its keys are served.
-    pub(crate) woken: Option<oneshot::Receiver<()>>,
+    /// The keys that it has made ready for waiters.
+    pub(crate) ready: Vec<Key>,
 }
 
 /// The record of the running command, which has its place but not yet its notes.
@@ -103,7 +105,7 @@ impl Recorder<'_> {
         held.work = std::mem::take(&mut pending.work);
         let is_needed = !held.notices.is_empty() || held.tracked.is_some() || !held.work.is_empty();
         if self.tenure.fill(number, record, is_needed.then(|| Box::new(held))) {
-            self.applied.gate.filled.notify_one();
+            self.applied.access.filled.notify_one();
         }
         Some(number)
     }
@@ -148,7 +150,7 @@ impl Log for Recorder<'_> {
 
 /// A batch while it runs.
 pub(crate) struct Ahead<'a> {
-    node: &'a dyn Surroundings,
+    node: &'a Environment,
     snapshots: &'a Arc<Store>,
     log: Recorder<'a>,
     /// The ticket by which another node looks for the outcomes in the log.
@@ -157,34 +159,24 @@ pub(crate) struct Ahead<'a> {
     ran: Ran,
     /// How many outcomes are in records.
     answered: usize,
-    is_of_program: bool,
 }
 
 impl<'a> Ahead<'a> {
     pub(crate) fn new(
-        (node, applied, snapshots): (&'a dyn Surroundings, &'a Applied, &'a Arc<Store>),
+        (node, applied, snapshots): (&'a Environment, &'a Applied, &'a Arc<Store>),
         (tenure, batch): (&'a Tenure, Running),
         ticket: Option<u64>,
     ) -> Self {
         let log = Recorder { applied, tenure, batch, pending: Mutex::default() };
         let effects = Effects::new(node.wanted_events());
-        Self {
-            node,
-            snapshots,
-            log,
-            ticket,
-            effects,
-            ran: Ran::default(),
-            answered: 0,
-            is_of_program: false,
-        }
+        Self { node, snapshots, log, ticket, effects, ran: Ran::default(), answered: 0 }
     }
 
     /// Runs proposals in order, up to the first one that must be sent again.
-    pub(crate) fn run(&mut self, items: &Items) {
-        self.ran.outcomes.reserve(items.count());
+    pub(crate) fn run(&mut self, batch: &DecodedBatch<'_>) {
+        self.ran.outcomes.reserve(batch.items.len());
         let ran = catch_unwind(AssertUnwindSafe(|| {
-            run_copy(items.len_bytes(), || self.run_all(items));
+            run_copy(batch.len_bytes, || self.run_all(batch));
         }));
         if ran.is_err() {
             tracing::error!(
@@ -201,43 +193,40 @@ impl<'a> Ahead<'a> {
         self.ran.fatal = Some((self.ran.outcomes.len().max(last), error));
     }
 
-    fn run_all(&mut self, items: &Items) {
+    fn run_all(&mut self, batch: &DecodedBatch<'_>) {
         let (node, applied, tenure) = (self.node, self.log.applied, self.log.tenure);
-        let (mut decoder, mut now_us) = (Decoder::over(items.bytes()), node.monotonic_us());
+        let mut now_us = node.monotonic_us();
         let (seed, protocol) = (tasks::random(), applied.protocol());
         let mut work = LongWork::new(now_us);
         let mut ticked_us = now_us;
-        loop {
-            let bytes = decoder.rest();
-            if self.ran.outcomes.len().is_multiple_of(super::prefetch::PREFETCHED) {
-                super::prefetch::prefetch(node.engine().keyspace(), bytes);
+        for (nth, item) in batch.items.iter().enumerate() {
+            if nth.is_multiple_of(PREFETCHED) {
+                prefetch_items(node.engine().keyspace(), &batch.items[nth..]);
             }
-            let Ok(Some(item)) = decoder.next() else { return };
-            let bytes = &bytes[..bytes.len() - decoder.rest().len()];
             work.go_on(now_us);
             if now_us > ticked_us + 1000 {
                 ticked_us = now_us;
                 applied.clock.now(now_us).map(|now| tenure.advance(now));
             }
-            let instruction_limit = node.instruction_limit();
+            let instruction_limit = node.settings.instruction_limit();
             let header =
                 Header { protocol, stamp: tenure.now(), lag_ms: None, seed, instruction_limit };
             // A client may have begun to track, and read a key that this proposal changes.
             self.effects.want(node.wanted_events());
             let mut notes = Notes::default();
-            let outcome = match self.refusal(&item, &decoder.args) {
+            let outcome = match self.refusal(item) {
                 Some(outcome) => outcome,
-                None => self.run_one((item, bytes), &decoder, (header, &mut now_us), &mut notes),
+                None => self.run_one(item, (header, &mut now_us), &mut notes),
             };
             let is_last = matches!(outcome, Outcome::Bounced(_)) || tenure.is_closed();
-            if !self.complete(outcome, notes, items.count()) {
+            if !self.complete(outcome, notes, batch.items.len()) {
                 return self.give_up(TOO_LARGE);
             }
             if is_last {
                 let last = self.ran.outcomes.last().cloned();
                 if let Some(bounced @ Outcome::Bounced(_)) = last {
                     // So that a pipeline keeps its order.
-                    self.ran.outcomes.resize(items.count(), bounced);
+                    self.ran.outcomes.resize(batch.items.len(), bounced);
                 }
                 return;
             }
@@ -245,28 +234,20 @@ impl<'a> Ahead<'a> {
     }
 
     /// The outcome of a proposal that must not run: it lacks its script, or memory.
-    fn refusal(&mut self, item: &Proposal<'_>, args: Args<'_>) -> Option<Outcome> {
+    fn refusal(&mut self, item: &Item<'_>) -> Option<Outcome> {
         let engine = self.node.engine();
-        let needs_memory = |args: Args<'_>| {
-            engine.table().row_of(args).is_some_and(|row| row.flags.has(Flags::DENYOOM))
-        };
-        if self.node.is_full() && !self.make_room() {
-            match item {
-                Proposal::Command | Proposal::Once(_) if needs_memory(args) => {
-                    return Some(CommandError::OUT_OF_MEMORY.into());
-                }
-                Proposal::Transaction { steps, .. }
-                    if steps.iter().any(|(_, args)| needs_memory(args)) =>
-                {
-                    return Some(CommandError::EXEC_OUT_OF_MEMORY.into());
-                }
-                _ => {}
-            }
+        // Admission could not know whether eviction would make room. Every member runs a phase, whatever its memory.
+        if self.node.is_full()
+            && !self.make_room()
+            && !matches!(item.proposal, Proposal::Across { .. })
+            && let Some(error) = item.out_of_memory(engine.table())
+        {
+            return Some(error.into());
         }
-        let sha =
-            args.get(1).filter(|_| *item == Proposal::Command).and_then(|of| Sha::parse(of))?;
-        let is_named = matches!(engine.table().row_of(args)?.script, ScriptName::Sha { .. });
-        (is_named && engine.scripts().find(&sha).is_none())
+        engine
+            .scripts()
+            .find(&item.script_hash(engine.table())?)
+            .is_none()
             .then_some(Outcome::Bounced(Bounce::Moved))
     }
 
@@ -279,13 +260,13 @@ impl<'a> Ahead<'a> {
         while node.is_full() && self.expire(STEP) + self.sweep(STEP) > 0 {
             self.effects.garbage.clear();
         }
-        node.make_room(&mut |candidate| self.evict(candidate))
+        node.evict(EvictionGoal::Room, &mut |candidate| self.evict(candidate))
     }
 
     /// Removes about `limit` expired keys at most, by records. Returns their number.
     pub(crate) fn expire(&mut self, limit: usize) -> usize {
         let (engine, applied) = (self.node.engine(), self.log.applied);
-        if self.node.is_paused() || applied.has_source(self.node) {
+        if self.node.pause.is_active() || applied.has_source(self.node) {
             return 0;
         }
         // A prepared transaction runs at the time of its prepare, and needs the keys of then.
@@ -306,8 +287,8 @@ impl<'a> Ahead<'a> {
 
     /// Removes the expired fields and members of up to `limit` values. Returns how many had any.
     fn sweep(&mut self, limit: usize) -> usize {
-        let (engine, row) = (self.node.engine(), self.node.field_sweep());
-        if self.node.is_paused() || self.log.applied.has_source(self.node) {
+        let (engine, row) = (self.node.engine(), &HSWEEP);
+        if self.node.pause.is_active() || self.log.applied.has_source(self.node) {
             return 0;
         }
         let due = engine.keyspace().hashes_to_sweep(self.now(), limit);
@@ -354,20 +335,19 @@ impl<'a> Ahead<'a> {
 
     fn run_one(
         &mut self,
-        (item, bytes): (Proposal<'_>, &[u8]),
-        decoder: &Decoder<'_>,
+        item: &Item<'_>,
         (header, now_us): (Header, &mut u64),
         notes: &mut Notes,
     ) -> Outcome {
-        let (node, log, args) = (self.node, &self.log, &decoder.args[..]);
+        let (node, log, args) = (self.node, &self.log, &item.args[..]);
         let (applied, tenure, engine) = (log.applied, log.tenure, node.engine());
         let mut run = Run::ahead(node, header, (tenure, log), &mut self.effects);
-        (run.seen, run.rules, run.ended_us) = (decoder.seen, decoder.rules, *now_us);
-        run.note_sender(decoder.sender);
-        if let Some(bounce) = run.bounce(applied, &item, (decoder.db, args)) {
+        (run.seen, run.rules, run.ended_us) = (item.seen, item.rules, *now_us);
+        run.note_sender(item.sender);
+        if let Some(bounce) = run.bounce(applied, &item.proposal, (item.db, args)) {
             return Outcome::Bounced(bounce);
         }
-        let context = run.context(decoder.db, decoder.touch, tenure.next_sequence());
+        let context = run.context(item.db, item.touch, tenure.next_sequence());
         let new_script = |args: Args<'_>| {
             let row = engine.table().row_of(args)?;
             let has_text =
@@ -375,24 +355,24 @@ impl<'a> Ahead<'a> {
             let sha = Sha::of(args.get(1).filter(|_| has_text)?);
             engine.scripts().find(&sha).is_none().then(|| (sha, Bytes::copy_from_slice(args[1])))
         };
-        let script = match &item {
+        let script = match &item.proposal {
             Proposal::Transaction { steps, .. } => steps.iter().find_map(|of| new_script(&of.1)),
             Proposal::Command | Proposal::Once(_) => new_script(args),
             _ => None,
         };
-        self.is_of_program |= item.is_of_program();
+
         let token = engine.keyspace().locks().token();
-        let is_phase = matches!(item, Proposal::Across { .. });
-        let is_tracked = decoder.sender.is_some_and(|sender| sender.reads_tracked);
+        let is_phase = matches!(item.proposal, Proposal::Across { .. });
+        let is_tracked = item.sender.is_some_and(|sender| sender.reads_tracked);
         if is_tracked {
             log.pending().is_tracked = true;
         }
-        let outcome = match item {
+        let outcome = match &item.proposal {
             Proposal::Command => run.command(args, context),
             Proposal::Transaction { steps, watches } => {
-                Some(run.transaction(&steps, &watches, context))
+                Some(run.transaction(steps, watches, context))
             }
-            Proposal::Once((client, number)) => {
+            &Proposal::Once((client, number)) => {
                 // Held until the record has its place, so that all members see tags in one order.
                 let mut once = applied
                     .try_once()
@@ -411,15 +391,16 @@ impl<'a> Ahead<'a> {
             }
             Proposal::Across { action, steps, watches } => {
                 log.pending().sequence = context.sequence;
-                let items = Items::from_parts(bytes.to_vec(), 1);
+                let mut items = Items::default();
+                items.append(item.bytes, item.seen);
                 let phase = batch::encode(header, std::iter::once(&items));
                 tenure.note_unmarked(log.reserve(Kind::Phase, |out| out.extend(&phase)));
                 // Every member runs it, and must get the same answers from its host.
                 run.log = None;
                 let (once, snapshots) = (&mut *applied.once(), self.snapshots);
-                let (directory, sender) = (None, decoder.sender);
+                let (directory, sender) = (None, item.sender);
                 let state = GroupState { applied, once, directory, snapshots, sender };
-                run.across(state, action, (&steps, &watches), context).ok()
+                run.across(state, action, (steps, watches), context).ok()
             }
             _ => Some(Outcome::Bounced(Bounce::Moved)),
         };
@@ -506,12 +487,14 @@ impl<'a> Ahead<'a> {
         self.ran.seen = tenure.appended();
         tenure.finish(batch);
         if tenure.ready().count > 0 {
-            applied.gate.filled.notify_one();
+            applied.access.filled.notify_one();
         }
         applied.is_proposer.store(true, Relaxed);
         self.effects.notices.retain(|of| matches!(of, Notice::Ready(..) | Notice::ReadyDb(_)));
-        // The clients that a program has woken may need the next program.
-        self.ran.woken = self.node.wake(&mut self.effects).filter(|_| !self.is_of_program);
+        for notice in self.effects.notices.drain(..) {
+            self.node.waiters.add_ready_keys(&notice, &mut self.ran.ready);
+        }
+        self.node.deliver(&mut self.effects);
         self.ran
     }
 }

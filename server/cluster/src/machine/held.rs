@@ -12,7 +12,7 @@
 //! one node alone has seen must never decide.
 
 pub(crate) mod applying;
-mod marks;
+pub(crate) mod marks;
 #[cfg(test)]
 mod tests;
 

@@ -4,17 +4,18 @@
 use holdfast_engine::keyspace::Keyspace;
 use smallvec::SmallVec;
 
-use crate::entry::batch::{Decoder, Proposal};
+use crate::entry::batch::{Decoder, Item, Proposal};
 
 /// How many proposals are looked at together.
 pub(super) const PREFETCHED: usize = 48;
+/// A longer argument is rather a script than a key.
+const KEY_LEN_MAX: usize = 128;
 
 /// Assumes that the first argument of each command is a key. A wrong guess only costs time.
 pub(super) fn prefetch(keyspace: &Keyspace, proposals: &[u8]) {
     /// Fewer bytes hold hardly more than one command.
     const LEN_MIN: usize = 128;
-    /// A longer argument is rather a script than a key.
-    const KEY_LEN_MAX: usize = 128;
+
     if proposals.len() < LEN_MIN {
         return;
     }
@@ -32,5 +33,21 @@ pub(super) fn prefetch(keyspace: &Keyspace, proposals: &[u8]) {
     }
     if let Some(db) = db.filter(|db| db.0 < keyspace.databases()) {
         keyspace.prefetch(db, &hashes);
+    }
+}
+
+/// As [`prefetch`], for proposals that are decoded.
+pub(super) fn prefetch_items(keyspace: &Keyspace, items: &[Item<'_>]) {
+    let [Item { db, .. }, _, ..] = *items else { return };
+    let commands = items
+        .iter()
+        .take(PREFETCHED)
+        .take_while(|item| item.proposal == Proposal::Command && item.db == db);
+    let keys = commands.filter_map(|item| item.args.get(1).filter(|key| key.len() <= KEY_LEN_MAX));
+    if db.0 < keyspace.databases() {
+        keyspace.prefetch(
+            db,
+            &keys.map(|key| keyspace.hash(key)).collect::<SmallVec<[_; PREFETCHED]>>(),
+        );
     }
 }

@@ -17,10 +17,10 @@ use super::run::{GroupState, Run};
 use crate::entry::batch::{Decoder, Header, Proposal, Sender};
 use crate::entry::record::{Kind, Record, Records, Tracked};
 use crate::entry::tickets::Tickets;
+use crate::host::Environment;
 use crate::state::applied::Applied;
 use crate::state::once::{First, Seen};
 use crate::state::snapshot::Store;
-use crate::state::surroundings::Surroundings;
 use crate::state::tenure::Tenure;
 
 /// What the records of an entry change in the position.
@@ -40,7 +40,7 @@ fn unusable(id: LogId, number: u64, why: impl std::fmt::Display) -> io::Error {
 
 /// Applies the records of one entry.
 pub(super) struct RecordApplier<'a> {
-    pub(super) node: &'a dyn Surroundings,
+    pub(super) node: &'a Environment,
     pub(super) applied: &'a Applied,
     pub(super) snapshots: &'a Arc<Store>,
     pub(super) tickets: &'a Tickets,

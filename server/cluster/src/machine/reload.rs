@@ -37,14 +37,14 @@ impl StateMachine {
             // The effects hold the old tables. Nobody is told of them, because the data will be back.
             drop(keyspace.take_over(&keyspace.stage(), context));
             keyspace.locks().reset_tokens();
-            applied.gate.forget();
+            applied.access.forget();
         }
     }
 
     /// Ends a tenure, if there is one, before an entry of `next` is applied, or a snapshot for `None`.
     /// Returns whether the data has changes that the log lacks.
     pub(super) async fn end_tenure(&mut self, next: Option<LeaderId>) -> bool {
-        let Some(tenure) = self.applied.gate.come_to(next) else { return false };
+        let Some(tenure) = self.applied.access.come_to(next) else { return false };
         tenure.close();
         // A script ends at its next look at the tenure.
         while tenure.running_since().is_some() {
@@ -54,7 +54,7 @@ impl StateMachine {
         if is_ahead {
             self.applied.disturbances.begin_replacement();
         } else {
-            self.applied.gate.forget();
+            self.applied.access.forget();
             self.wake_all();
         }
         tenure.end(if next.is_some() { Rest::Lost } else { Rest::Unknown });
@@ -82,7 +82,9 @@ impl StateMachine {
     pub(crate) async fn repair(&mut self, path: PathBuf, next: u64) -> io::Result<()> {
         let (snapshots, applied) = (Arc::clone(&self.snapshots), Arc::clone(&self.applied));
         let is_busy = snapshots.is_pinned() || snapshots.is_building();
-        if is_busy || !applied.comparisons.differs() || next < applied.gate.split_next.load(SeqCst)
+        if is_busy
+            || !applied.comparisons.differs()
+            || next < applied.access.split_next.load(SeqCst)
         {
             return Ok(());
         }

@@ -17,17 +17,23 @@ use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::peers::versions::RECORDS_SINCE;
 use holdfast_raft::types::NodeId;
 
-use super::multi::across::UNKNOWN;
+use super::command_host::{CommandHost, Leading};
+
 use crate::entry::batch::{Header, Seen, Sender, Tag};
 use crate::entry::first_release;
 use crate::entry::outcome::{Bounce, Outcome};
 use crate::entry::record::Tracked;
+use crate::host::{Environment, Runner, TrackedClient};
 use crate::state::applied::Applied;
 use crate::state::directory::Directory;
 use crate::state::once::{self, First, Once};
 use crate::state::snapshot::Store;
-use crate::state::surroundings::{Leading, Replica, Surroundings, TrackedClient};
 use crate::state::tenure::Tenure;
+
+pub(super) const UNKNOWN: CommandError = CommandError::known(
+    "ERR not every member of the cluster knows all parts of the transaction: upgrade all to one \
+     release",
+);
 
 /// Stands in for a tracking client at the leader. Its node learns from the record what it has read.
 struct Collector(Mutex<Tracked>);
@@ -45,7 +51,7 @@ impl TrackedClient for Collector {
 
 /// What proposals share while they run.
 pub(super) struct Run<'a> {
-    pub(super) node: &'a dyn Surroundings,
+    pub(super) node: &'a Environment,
     pub(super) header: Header,
     pub(super) now: UnixMillis,
     /// Whether somebody waits for the outcome of the current proposal.
@@ -100,11 +106,7 @@ pub(super) fn reply(reply: Reply) -> Outcome {
 
 impl<'a> Run<'a> {
     /// For a member that applies an entry with this header. Nobody waits for the outcomes.
-    pub(super) fn new(
-        node: &'a dyn Surroundings,
-        header: Header,
-        effects: &'a mut Effects,
-    ) -> Self {
+    pub(super) fn new(node: &'a Environment, header: Header, effects: &'a mut Effects) -> Self {
         Self {
             node,
             header,
@@ -129,7 +131,7 @@ impl<'a> Run<'a> {
 
     /// For a leader that runs proposals ahead of its log.
     pub(super) fn ahead(
-        node: &'a dyn Surroundings,
+        node: &'a Environment,
         header: Header,
         (tenure, log): (&'a Tenure, &'a dyn Log),
         effects: &'a mut Effects,
@@ -170,14 +172,10 @@ impl<'a> Run<'a> {
         let (Some(tenure), Some(log)) = (self.tenure, self.log) else {
             return work(&host, self.effects);
         };
-        let (mut work, mut done) = (Some((work, host)), None);
-        self.node.with_host(&mut |server| {
-            done = work.take().map(|(work, host)| {
-                let leading = Some(Leading { server, log, tenure });
-                work(&Replica { leading, ..host }, self.effects)
-            });
-        });
-        done.expect("Invariant: a node lends its host")
+        self.node.ask(Runner::ThisNode, |server| {
+            let leading = Some(Leading { server, log, tenure });
+            work(&CommandHost { leading, ..host }, self.effects)
+        })
     }
 
     /// The row that runs these arguments. A command that came with a later version of the protocol
@@ -224,11 +222,11 @@ impl<'a> Run<'a> {
         Context { now: self.node.engine().time_for(steps, source, context), ..context }
     }
 
-    pub(super) fn host(&self, counts_receivers: bool) -> Replica<'a> {
+    pub(super) fn host(&self, counts_receivers: bool) -> CommandHost<'a> {
         let instruction_limit = self.header.instruction_limit;
         let (node, seen, rules, counts_calls) =
             (self.node, self.seen, self.rules, self.counts_calls);
-        Replica {
+        CommandHost {
             node,
             instruction_limit,
             offered_at: AtomicU64::new(0),

@@ -37,7 +37,7 @@ impl StateMachine {
 
     /// Begins the snapshot that openraft will ask for, and returns whether it has. No command may run ahead meanwhile.
     pub(crate) fn prepare_snapshot(&mut self) -> bool {
-        let is_ahead = self.applied.gate.tenure().is_some_and(|tenure| tenure.is_ahead());
+        let is_ahead = self.applied.access.tenure().is_some_and(|tenure| tenure.is_ahead());
         let may_begin = !is_ahead
             && !self.snapshots.is_pinned()
             && !self.snapshots.is_building()
@@ -61,7 +61,7 @@ impl StateMachine {
         self.limit_changes.clear();
         self.applied.comparisons.differs_before.store(0, std::sync::atomic::Ordering::SeqCst);
         *self.applied.ledger() = ledger.unwrap_or_default();
-        self.shared.apply_to(&*self.node);
+        self.shared.apply_to(&self.node);
         self.applied.move_on(self.node.monotonic_us(), |place| *place = position);
         self.applied.disturbances.end_replacement();
         // Any key may have changed: caches are invalidated, and blocked clients look again.
@@ -118,9 +118,10 @@ impl<C: Types<R = Vec<Outcome>>> RaftStateMachine<C> for StateMachine {
         }
         self.snapshots.wait_until_unpinned().await;
         // Invariant: a snapshot holds no change that is not committed.
-        match Arc::clone(&self.applied.gate.entrance).try_read_owned() {
+        match Arc::clone(&self.applied.access.batch_lock).try_read_owned() {
             Ok(_no_tenure_begins)
-                if self.applied.gate.tenure().is_none() && !self.applied.comparisons.differs() =>
+                if self.applied.access.tenure().is_none()
+                    && !self.applied.comparisons.differs() =>
             {
                 self.capture()
             }

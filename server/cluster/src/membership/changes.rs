@@ -10,15 +10,14 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_raft::runtime::tasks;
-use holdfast_raft::types::{GroupId, Member, NodeId};
+use holdfast_raft::types::{Member, NodeId};
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use tokio::time::Instant;
 
-use crate::entry::config::TypeConfig;
-use crate::replica::node::refused;
-use crate::replica::node::{RaftNode, Running};
+use crate::error::{OperationError, refused};
+use crate::replica::Replica;
 
 /// Members have this long to acknowledge a heartbeat before a change counts them as silent.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -26,10 +25,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Delay before retrying a change while another one is in progress.
 pub(crate) const CHANGE_RETRY: Duration = Duration::from_millis(100);
-
-const UNDER_WAY: &str = "another change of members is under way: try again in a moment";
-
-pub(crate) const NOT_LEADER: &str = "this node does not lead the cluster any longer";
 
 /// A change of the members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -116,54 +111,26 @@ fn objection(
     })
 }
 
-impl Running {
-    /// The voters, and the addresses of all members.
-    pub(crate) fn voters(&self) -> (BTreeSet<NodeId>, BTreeMap<NodeId, Member>) {
-        let metrics = self.raft.metrics();
-        let seen = metrics.borrow_watched();
-        let membership = seen.membership_config.membership();
-        let members = membership.nodes().map(|(id, member)| (*id, member.clone()));
-        (membership.voter_ids().collect(), members.collect())
-    }
-
-    /// Members that have acknowledged a heartbeat sent since `began`.
-    pub(crate) fn answered_since(&self, began: Instant) -> BTreeSet<NodeId> {
-        let metrics = self.raft.metrics();
-        let seen = metrics.borrow_watched();
-        let heartbeats = seen.heartbeat.iter().flatten();
-        let answered = heartbeats.filter(|(_, sent)| {
-            let sent = sent.as_ref();
-            sent.is_some_and(|sent| openraft::Instant::elapsed(&**sent) <= began.elapsed())
-        });
-        answered.map(|(id, _)| *id).chain([self.id]).collect()
-    }
-
-    /// The members that answer within `limit`. Returns early once they are `enough`.
-    async fn answering(
-        &self,
-        limit: Duration,
-        enough: impl Fn(&BTreeSet<NodeId>) -> bool,
-    ) -> BTreeSet<NodeId> {
-        let began = Instant::now();
-        let mut metrics = self.raft.metrics();
-        let look = async {
-            while !enough(&self.answered_since(began)) && metrics.changed().await.is_ok() {}
-        };
-        let _ = tokio::time::timeout(limit, look).await;
-        self.answered_since(began)
-    }
+/// Changes the members of one group, one change at a time.
+pub struct MemberChanges {
+    replica: Arc<Replica>,
+    changing: Arc<tokio::sync::Mutex<()>>,
 }
 
-impl RaftNode {
+impl MemberChanges {
+    pub(crate) fn new(replica: &Arc<Replica>) -> Self {
+        Self { replica: Arc::clone(replica), changing: Arc::default() }
+    }
+
     /// RAFT.NODE REMOVE: removes a member.
     ///
     /// # Errors
     /// A text for the operator.
-    pub fn remove<'a>(&'a self, id: NodeId) -> BoxFuture<'a, Result<(), String>> {
+    pub fn remove<'a>(&'a self, id: NodeId) -> BoxFuture<'a, Result<(), OperationError>> {
         Box::pin(async move {
-            let (voters, members) = self.leading()?.voters();
+            let (voters, members) = self.replica.leading()?.voters();
             if !members.contains_key(&id) {
-                return Err(refused(format!("there is no node {id}")));
+                return Err(OperationError::NoSuchNode(id));
             }
             if voters.len() == 1 && voters.contains(&id) {
                 return Err(refused("the last voter cannot be removed"));
@@ -177,7 +144,7 @@ impl RaftNode {
     /// Finishes a change of members that an earlier leader left half done. Until then each write
     /// needs a majority of the old voters and one of the new voters.
     pub(crate) async fn finish_change(&self) {
-        let Some(running) = self.running().filter(|_| self.leads()) else { return };
+        let Some(running) = self.replica.running().filter(|_| self.replica.leads()) else { return };
         let is_half_done = {
             let metrics = running.raft.metrics();
             let seen = metrics.borrow_watched();
@@ -197,13 +164,17 @@ impl RaftNode {
     ///
     /// # Errors
     /// A text for the operator.
-    pub fn update<'a>(&'a self, id: NodeId, member: Member) -> BoxFuture<'a, Result<(), String>> {
+    pub fn update<'a>(
+        &'a self,
+        id: NodeId,
+        member: Member,
+    ) -> BoxFuture<'a, Result<(), OperationError>> {
         Box::pin(async move { self.set_addresses(id, member, &BTreeSet::new()).await })
     }
 
     /// Sets the addresses of a member that has just announced them itself. So it answers there,
     /// although the leader cannot reach it yet.
-    pub(crate) async fn has_moved(&self, id: NodeId, member: Member) -> Result<(), String> {
+    pub(crate) async fn has_moved(&self, id: NodeId, member: Member) -> Result<(), OperationError> {
         self.set_addresses(id, member, &BTreeSet::from([id])).await
     }
 
@@ -212,10 +183,10 @@ impl RaftNode {
         id: NodeId,
         member: Member,
         heard_of: &BTreeSet<NodeId>,
-    ) -> Result<(), String> {
-        let (_, members) = self.leading()?.voters();
+    ) -> Result<(), OperationError> {
+        let (_, members) = self.replica.leading()?.voters();
         let Some(before) = members.get(&id) else {
-            return Err(refused(format!("there is no node {id}")));
+            return Err(OperationError::NoSuchNode(id));
         };
         if *before == member {
             return Ok(());
@@ -234,7 +205,7 @@ impl RaftNode {
         Ok(())
     }
 
-    pub(crate) async fn change(&self, change: Change) -> Result<(), String> {
+    pub(crate) async fn change(&self, change: Change) -> Result<(), OperationError> {
         self.change_keeping(change, 1).await
     }
 
@@ -244,16 +215,17 @@ impl RaftNode {
         &self,
         change: Change,
         voters_min: usize,
-    ) -> Result<(), String> {
+    ) -> Result<(), OperationError> {
         let plan = |voters: &BTreeSet<NodeId>| match change.voters_after(voters) {
             after if after.len() < voters.len().min(voters_min) => {
-                Err(too_few_replicas(self.group))
+                Err(OperationError::TooFewReplicas(self.replica.group()))
             }
             after => Ok((after, change.request(voters))),
         };
         // Half a change does not tell which was meant, and a node that has left by mistake would lose its groups.
-        let may_demote =
-            change == Change::Finish && self.group == 0 && self.surroundings.autopilot().is_some();
+        let may_demote = change == Change::Finish
+            && self.replica.group() == 0
+            && self.replica.env().settings.autopilot().is_some();
         let former = if may_demote || matches!(change, Change::Demote(_)) {
             Former::Learns
         } else {
@@ -268,19 +240,21 @@ impl RaftNode {
         &self,
         heard_of: &BTreeSet<NodeId>,
         former: Former,
-        plan: impl FnOnce(&BTreeSet<NodeId>) -> Result<Plan, String>,
-    ) -> Result<(), String> {
-        let running = self.leading()?;
+        plan: impl FnOnce(&BTreeSet<NodeId>) -> Result<Plan, OperationError>,
+    ) -> Result<(), OperationError> {
+        let running = self.replica.leading()?;
         let until = Instant::now() + CHANGE_TIMEOUT;
         let turn = Arc::clone(&self.changing).lock_owned();
-        let turn = tokio::time::timeout_at(until, turn).await.map_err(|_| refused(UNDER_WAY))?;
+        let turn = tokio::time::timeout_at(until, turn)
+            .await
+            .map_err(|_| OperationError::ChangeUnderWay)?;
         let (voters, members) = running.voters();
         let (after, request) = plan(&voters)?;
         let objects = |answering: &BTreeSet<NodeId>| {
             objection(&voters, &after, &(answering | heard_of), &members)
         };
-        self.pulses.note_use();
-        let limit = PROBE_TIMEOUT + self.term_start_time();
+        self.replica.pulses().note_use();
+        let limit = PROBE_TIMEOUT + self.replica.term_start_time();
         let answering = running.answering(limit, |answering| objects(answering).is_none()).await;
         if let Some(text) = objects(&answering) {
             return Err(refused(text));
@@ -301,7 +275,7 @@ impl RaftNode {
         });
         match tokio::time::timeout(CHANGE_TIMEOUT, work).await {
             Ok(Ok(Ok(()))) => Ok(()),
-            Ok(Ok(Err(error))) => Err(refused(told(&error))),
+            Ok(Ok(Err(error))) => Err(error.into()),
             Ok(Err(error)) => Err(refused(error.to_string())),
             Err(_) => Err(refused(format!(
                 "no majority has agreed to this within {} s; it is done as soon as one does, see \
@@ -309,19 +283,6 @@ impl RaftNode {
                 CHANGE_TIMEOUT.as_secs()
             ))),
         }
-    }
-}
-
-pub(crate) fn too_few_replicas(group: GroupId) -> String {
-    refused(format!("group {group} would be left with too few replicas"))
-}
-
-type ChangeError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
-
-pub(crate) fn told(error: &ChangeError) -> String {
-    match error {
-        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => NOT_LEADER.to_owned(),
-        other => other.to_string(),
     }
 }
 

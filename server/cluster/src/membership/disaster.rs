@@ -19,7 +19,7 @@ use holdfast_raft::types::{Batch, Entry, LeaderId, LogId, Member, Membership, No
 use openraft::EntryPayload;
 
 use crate::entry::batch::{self, Header, Items};
-use crate::replica::node::StartError;
+use crate::error::StartError;
 use crate::state::directory::has_groups;
 
 /// Distance between the last known token of a lock and the first one after data was lost. Lost

@@ -25,13 +25,13 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::entry::batch::{self, Header, Items};
 use crate::entry::config::TypeConfig;
 use crate::entry::outcome::{Outcome, Refusal};
-use crate::entry::tickets::{Fate, Open, Tickets};
+use crate::entry::tickets::{Open, Tickets, WriteOutcome};
+use crate::host::Environment;
 use crate::machine::StateMachine;
 use crate::machine::held::Hold;
+use crate::state::access::WriteBarrier;
 use crate::state::applied::Applied;
-use crate::state::gate::Quiet;
 use crate::state::role::Role;
-use crate::state::surroundings::Surroundings;
 use crate::state::tenure::Size;
 
 /// An entry takes no more submissions once it has this many proposals.
@@ -50,18 +50,30 @@ pub(crate) struct Submission {
     /// The proposals.
     pub items: Items,
     /// Held until they are applied.
-    pub quiet: Option<Quiet>,
+    pub barrier: Option<WriteBarrier>,
     /// When it was submitted.
     pub since: Instant,
     /// Receives the outcomes, or why there are none.
     pub done: oneshot::Sender<Result<Vec<Outcome>, Refusal>>,
 }
 
-impl Submission {
-    /// A submission of this node itself, and the receiver of its outcomes.
-    pub(crate) fn of(items: Items) -> (Self, oneshot::Receiver<Result<Vec<Outcome>, Refusal>>) {
-        let (done, told) = oneshot::channel();
-        (Self { items, quiet: None, since: Instant::now(), done }, told)
+/// The way to a proposer.
+#[derive(Clone)]
+pub(crate) struct Proposals(pub(super) mpsc::UnboundedSender<Submission>);
+
+impl Proposals {
+    /// Proposes what every member applies at its commit, whether or not the outcomes are awaited. An empty entry only
+    /// advances the log's time.
+    pub(crate) fn propose(
+        &self,
+        items: Items,
+        barrier: Option<WriteBarrier>,
+    ) -> impl Future<Output = Result<Vec<Outcome>, Refusal>> + use<> {
+        let (done, outcomes) = oneshot::channel();
+        if let Err(back) = self.0.send(Submission { items, barrier, since: Instant::now(), done }) {
+            let _ = back.0.done.send(Err(Refusal::NoQuorum));
+        }
+        async { outcomes.await.unwrap_or(Err(Refusal::Unknown)) }
     }
 }
 
@@ -74,14 +86,14 @@ struct Asker {
     /// The term in which the submission may run; `None` for any.
     term: Option<u64>,
     since: Instant,
-    quiet: Option<Quiet>,
+    barrier: Option<WriteBarrier>,
     done: oneshot::Sender<Result<Vec<Outcome>, Refusal>>,
 }
 
 impl Asker {
     fn tell(self, end: Result<Vec<Outcome>, Refusal>) {
-        if let Some(quiet) = self.quiet.filter(|_| !matches!(end, Err(Refusal::Unknown))) {
-            quiet.release();
+        if let Some(barrier) = self.barrier.filter(|_| !matches!(end, Err(Refusal::Unknown))) {
+            barrier.release();
         }
         let _ = self.done.send(end);
     }
@@ -106,9 +118,9 @@ impl Gathered {
         }
         self.count += submission.items.count();
         self.len += len;
-        let Submission { items, since, quiet, done } = submission;
+        let Submission { items, since, barrier, done } = submission;
         let term = items.ticket().map(|ticket| ticket.term);
-        self.askers.push(Asker { count: items.count(), term, since, quiet, done });
+        self.askers.push(Asker { count: items.count(), term, since, barrier, done });
         self.items.push(items);
     }
 
@@ -120,7 +132,7 @@ impl Gathered {
 /// What proposing needs.
 pub(crate) struct Proposer {
     pub(crate) raft: Raft,
-    pub(crate) node: Arc<dyn Surroundings>,
+    pub(crate) node: Arc<Environment>,
     pub(crate) applied: Arc<Applied>,
     pub(crate) tickets: Arc<Tickets>,
     pub(crate) log: LogStore,
@@ -140,9 +152,9 @@ impl Proposer {
     ) {
         let mut in_flight = FuturesOrdered::new();
         let (mut group, mut under_way) = (Gathered::default(), Size::default());
-        let (gate, mut has_yielded) = (&self.applied.gate, false);
+        let (access, mut has_yielded) = (&self.applied.access, false);
         let take = |group: &mut Gathered, next: Submission| match next.items.ticket() {
-            Some(ticket) if gate.is_revoked(ticket) => {
+            Some(ticket) if access.is_revoked(ticket) => {
                 drop(next.done.send(Err(Refusal::NotLeader)))
             }
             _ => group.take(next),
@@ -153,7 +165,7 @@ impl Proposer {
             {
                 take(&mut group, next);
             }
-            let ready = gate.tenure().map(|tenure| tenure.ready()).unwrap_or_default();
+            let ready = access.tenure().map(|tenure| tenure.ready()).unwrap_or_default();
             let is_full =
                 group.is_full() || ready.count >= ENTRY_COUNT_MAX || ready.len >= ENTRY_LEN_AIM;
             let count = group.count + ready.count;
@@ -193,7 +205,7 @@ impl Proposer {
                     Some(next) => take(&mut group, next),
                     None => return,
                 },
-                () = gate.filled.notified() => {}
+                () = access.filled.notified() => {}
             }
         }
     }
@@ -206,7 +218,7 @@ impl Proposer {
         under_way: Size,
     ) -> Option<(Size, impl Future<Output = ()>)> {
         let stamped = match askers.first() {
-            Some(oldest) => stamp(&self.applied, &*self.node, &self.hold, oldest.since).await,
+            Some(oldest) => stamp(&self.applied, &self.node, &self.hold, oldest.since).await,
             // Records leave even if this node has begun to hand over.
             None => Ok(self.applied.clock.stamp(self.node.monotonic_us()).unwrap_or(UnixMillis(0))),
         };
@@ -218,7 +230,7 @@ impl Proposer {
             }
         };
         // After the stamp was taken, so that the commands of a later tenure have no earlier time.
-        let tenure = self.applied.gate.tenure();
+        let tenure = self.applied.access.tenure();
         let most = Size { count: ENTRY_COUNT_MAX, len: ENTRY_LEN_AIM };
         let cut = tenure.as_ref().map(|tenure| tenure.cut(stamp, most));
         let records = cut.as_ref().map(|cut| (cut.mark, &cut.records[..]));
@@ -233,7 +245,7 @@ impl Proposer {
             stamp: cut.as_ref().map_or(stamp, |cut| cut.stamp),
             lag_ms: self.applied.clock.lag_ms(self.node.monotonic_us()),
             seed: open.number,
-            instruction_limit: self.node.instruction_limit(),
+            instruction_limit: self.node.settings.instruction_limit(),
         };
         let bytes = run_copy(len, || batch::encode_with(header, records, items.iter()));
         drop((items, cut));
@@ -246,7 +258,7 @@ impl Proposer {
         // The entries before this one take their time, too.
         let (sent, extra) = (Instant::now(), extra_time(under_way.len + len));
         let told = async move {
-            let limit = self.node.wait_timeout();
+            let limit = self.node.settings.wait_timeout();
             let due = |since| (sent + limit / LAST_WAIT_PARTS).max(since + limit) + extra;
             let outcomes = async {
                 let end = self.outcomes(answer, &open).await;
@@ -286,10 +298,10 @@ impl Proposer {
         {
             self.applied.reaches(next + 1).await;
         }
-        match open.fate() {
-            Fate::Ran(term, outcomes) => Ok((term, outcomes)),
-            Fate::Open => Err(Refusal::NotLeader),
-            Fate::Recorded(..) | Fate::Lost => Err(Refusal::Unknown),
+        match open.outcome() {
+            WriteOutcome::Ran(term, outcomes) => Ok((term, outcomes)),
+            WriteOutcome::Open => Err(Refusal::NotLeader),
+            WriteOutcome::Recorded(..) | WriteOutcome::Lost => Err(Refusal::Unknown),
         }
     }
 }
@@ -297,7 +309,7 @@ impl Proposer {
 /// The time of the next entry. A new leader must first take the clock over.
 pub(crate) async fn stamp(
     applied: &Applied,
-    node: &dyn Surroundings,
+    node: &Environment,
     hold: &Hold,
     since: Instant,
 ) -> Result<UnixMillis, Refusal> {
@@ -310,7 +322,7 @@ pub(crate) async fn stamp(
             }
             // It will never be prepared, so its entries leave the time as it is.
             Role::Preparing if hold.get().is_some() => return Ok(UnixMillis(0)),
-            Role::Preparing if since.elapsed() >= node.wait_timeout() => {
+            Role::Preparing if since.elapsed() >= node.settings.wait_timeout() => {
                 return Err(Refusal::NoQuorum);
             }
             Role::Preparing => _ = Box::pin(timeout(POLL_INTERVAL, applied.role.prepared())).await,
@@ -363,11 +375,18 @@ mod tests {
 
     use super::*;
 
+    fn submission_of(
+        items: Items,
+    ) -> (Submission, oneshot::Receiver<Result<Vec<Outcome>, Refusal>>) {
+        let (done, told) = oneshot::channel();
+        (Submission { items, barrier: None, since: Instant::now(), done }, told)
+    }
+
     #[tokio::test(start_paused = true)]
     async fn a_submitter_that_has_given_up_takes_no_outcome_of_another() {
         let (mut group, began) = (Gathered::default(), Instant::now());
         let told = [0, 3].map(|after_s| {
-            let (submission, told) = Submission::of(Items::from_parts(Vec::new(), 1));
+            let (submission, told) = submission_of(Items::from_parts(Vec::new(), 1));
             group.take(Submission { since: began + Duration::from_secs(after_s), ..submission });
             told
         });
@@ -385,7 +404,7 @@ mod tests {
     fn what_fits_into_no_entry_is_refused() {
         let mut group = Gathered::default();
         let mut take = |len| {
-            let (submission, mut told) = Submission::of(Items::from_parts(vec![0; len], 1));
+            let (submission, mut told) = submission_of(Items::from_parts(vec![0; len], 1));
             group.take(submission);
             told.try_recv().ok()
         };

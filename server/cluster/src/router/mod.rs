@@ -1,16 +1,296 @@
-//! Runs the commands of clients in the groups that own their keys.
+//! Sends the commands of a pipeline to the groups that own their keys.
 //!
-//! `pipeline` sends each proposal to its group, and `query` each read. `plan` divides a transaction across
-//! groups, `commit` runs it, and `merge` makes one reply of its parts. `program` runs scripts across groups.
+//! Consecutive commands of one group go together. By default the next group gets its commands only
+//! once those have run, so that a pipeline takes effect in its order; see [`PipelineOrder`]. A command on
+//! several groups runs alone, after all before it. What a group bounces has not run, and is routed
+//! again.
 
-mod commit;
-mod job;
-mod leases;
-mod merge;
-pub(crate) mod pipeline;
-mod plan;
-pub(crate) mod program;
-pub(crate) mod query;
+pub mod blocking;
 mod questions;
-pub(crate) mod retry;
-pub(crate) mod session;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use futures_util::future::{BoxFuture, join_all};
+use holdfast_engine::CommandError;
+use holdfast_engine::slots::SlotRange;
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::types::GroupId;
+use smallvec::SmallVec;
+
+use crate::client::job::Job;
+use crate::client::session::{Access, Demand, Position};
+use crate::entry::batch::Items;
+use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::groups::dispatch::{Dispatcher, Target, target};
+use crate::groups::local::Group;
+use crate::groups::retry::{End, Retries};
+use crate::groups::table::Groups;
+use crate::multi::coordinator::Coordinator;
+use crate::protocol::requests::Executed;
+use crate::settings::PipelineOrder;
+
+/// Reads are answered in parts of about this many bytes, so that the limits on output hold.
+const REPLIES_LEN_AIM: usize = 1 << 20;
+
+const FOLLOWS_UNKNOWN: CommandError = CommandError::known(
+    "TRYAGAIN An earlier command of the pipeline may still be executed; nothing was done",
+);
+
+/// How the commands of one batch run.
+pub(super) struct Pipeline<'a> {
+    pub(super) order: PipelineOrder,
+    pub(super) access: Access,
+    pub(super) position: &'a mut Position,
+}
+
+impl Pipeline<'_> {
+    fn demand(&self, group: GroupId) -> Demand {
+        let replies_len_max =
+            if self.access == Access::Write { usize::MAX } else { REPLIES_LEN_AIM };
+        Demand { access: self.access, written: self.position.of(group), replies_len_max }
+    }
+}
+
+fn is_bounced(end: &End) -> bool {
+    matches!(end, Ok(Outcome::Bounced(_)))
+}
+
+fn is_unknown(end: &End) -> bool {
+    matches!(end, Err(Refusal::Unknown))
+}
+
+/// Runs the batches of clients. Every one passes here, with one group or several.
+pub struct Router {
+    groups: Arc<Groups>,
+    dispatcher: Arc<Dispatcher>,
+    coordinator: Arc<Coordinator>,
+    home: Group,
+}
+
+impl Router {
+    pub(crate) fn new(
+        groups: &Arc<Groups>,
+        dispatcher: &Arc<Dispatcher>,
+        coordinator: &Arc<Coordinator>,
+    ) -> Self {
+        Self {
+            groups: Arc::clone(groups),
+            dispatcher: Arc::clone(dispatcher),
+            coordinator: Arc::clone(coordinator),
+            home: Group::Local(Arc::clone(groups.home())),
+        }
+    }
+
+    /// Runs a batch of a session at `position`. Returns one result for each command; none is a bounce.
+    /// Of reads with long replies only the first ones are answered, and the others must be sent again.
+    pub fn run<'a>(
+        self: &'a Arc<Self>,
+        position: &'a mut Position,
+        access: Access,
+        items: &'a Items,
+    ) -> BoxFuture<'a, Vec<Result<Outcome, Refusal>>> {
+        Box::pin(self.run_in(
+            Pipeline { order: self.groups.settings().pipeline_order(), access, position },
+            items,
+        ))
+    }
+
+    /// Runs one command that belongs to no session.
+    ///
+    /// # Errors
+    /// After [`Refusal::Unknown`] it may have run; after the others it has not.
+    pub async fn run_one(
+        self: &Arc<Self>,
+        access: Access,
+        item: Items,
+    ) -> Result<Outcome, Refusal> {
+        self.run(&mut Position::default(), access, &item).await.pop().ok_or(Refusal::Unknown)?
+    }
+
+    pub(super) async fn run_in(
+        self: &Arc<Self>,
+        mut pipeline: Pipeline<'_>,
+        items: &Items,
+    ) -> Vec<End> {
+        let mut ends = Vec::with_capacity(items.count());
+        // A batch for a group that owns all slots need not be decoded.
+        if !self.groups.home().is_partial() && items.count() > 0 {
+            match self.home.run(SlotRange::ALL, pipeline.demand(0), items).await {
+                Ok(Executed { next, outcomes }) => {
+                    pipeline.position.raise(0, next);
+                    ends.extend(outcomes.into_iter().map(Ok));
+                }
+                Err(Refusal::NotLeader) => {}
+                Err(refusal) => ends.resize(items.count(), Err(refusal)),
+            }
+        }
+        if ends.is_empty() {
+            ends.resize(items.count(), Ok(Outcome::Bounced(Bounce::Moved)));
+        }
+        if ends.iter().any(is_bounced) {
+            Box::pin(self.route_all(&mut pipeline, items.bytes(), &mut ends)).await;
+        }
+        ends
+    }
+
+    /// Runs the jobs in `bytes` whose end is a bounce so far.
+    async fn route_all(
+        self: &Arc<Self>,
+        pipeline: &mut Pipeline<'_>,
+        bytes: &[u8],
+        ends: &mut Vec<End>,
+    ) {
+        let mut left: VecDeque<usize> =
+            (0..ends.len()).filter(|nth| is_bounced(&ends[*nth])).collect();
+        left.iter().for_each(|nth| ends[*nth] = Err(Refusal::NoQuorum));
+        let Ok(jobs) = Job::all(bytes, self.groups.home().engine()) else { return };
+        // Without this, each of their batches would wait for a leader again.
+        let mut down = BTreeSet::new();
+        // The jobs before this one have been tried at less cost.
+        let mut tried = 0;
+        while let Some(&first) = left.front() {
+            let is_held_up = self.run_batches(pipeline, &jobs, &mut left, ends, &mut down).await;
+            let after = left.front().copied().unwrap_or(ends.len());
+            let mut is_known = !ends[first..after].iter().any(is_unknown);
+            if is_held_up && is_known && after >= tried {
+                let outcomes = self
+                    .coordinator
+                    .run_cheaply(&jobs, &left, pipeline.access, pipeline.position)
+                    .await;
+                let run: Vec<usize> = left.drain(..outcomes.len()).collect();
+                if let Some(last) = run.last() {
+                    tried = last + 1;
+                    for (nth, outcome) in run.into_iter().zip(outcomes).rev() {
+                        outcome.map_or_else(
+                            || left.push_front(nth),
+                            |outcome| ends[nth] = Ok(outcome),
+                        );
+                    }
+                    if pipeline.access == Access::Write {
+                        self.note_writes(pipeline.position);
+                    }
+                    continue;
+                }
+            }
+            if is_held_up && let Some(nth) = left.pop_front() {
+                ends[nth] = match jobs[nth].with_script_text(self.groups.home().engine()) {
+                    // In a task, so that a transaction ends although its client disconnects.
+                    Ok(item) => tasks::detach(Arc::clone(self).run_alone(item))
+                        .await
+                        .unwrap_or(Err(Refusal::Unknown)),
+                    Err(error) => Ok(error.into()),
+                };
+                is_known &= !is_unknown(&ends[nth]);
+                if !jobs[nth].is_read() {
+                    self.note_writes(pipeline.position);
+                }
+            }
+            if pipeline.order == PipelineOrder::Total && !is_known {
+                left.drain(..).for_each(|nth| ends[nth] = Ok(FOLLOWS_UNKNOWN.into()));
+            }
+        }
+    }
+
+    /// Notes that a session may have written in any group.
+    fn note_writes(&self, position: &mut Position) {
+        self.groups.map().routes().iter().for_each(|route| {
+            position.raise(route.view.id, route.group.client().known().answered())
+        });
+    }
+
+    /// Runs the first jobs of `left` that have one group each and may run side by side. Bounced ones
+    /// stay in `left`. Returns whether its first job must now run alone.
+    async fn run_batches(
+        &self,
+        pipeline: &mut Pipeline<'_>,
+        jobs: &[Job<'_>],
+        left: &mut VecDeque<usize>,
+        ends: &mut Vec<End>,
+        down: &mut BTreeSet<GroupId>,
+    ) -> bool {
+        // One map for all, so that two jobs on one key cannot take different ways.
+        let map = self.groups.map();
+        let mut batches: BTreeMap<usize, SmallVec<[usize; 4]>> = BTreeMap::new();
+        let mut changes_group = false;
+        while let Some(nth) = left.front()
+            && let Target::One(place) = target(&jobs[*nth].needs, &map)
+        {
+            if down.contains(&map.routes()[place].view.id) {
+                ends[*nth] = Err(Refusal::NoQuorum);
+                left.pop_front();
+            } else if pipeline.order == PipelineOrder::PerGroup
+                || batches.keys().all(|other| *other == place)
+            {
+                batches.entry(place).or_default().extend(left.pop_front());
+            } else {
+                changes_group = true;
+                break;
+            }
+        }
+        let sent = batches.iter().map(|(place, batch)| {
+            let (route, jobs) = (&map.routes()[*place], batch.iter().map(|nth| &jobs[*nth]));
+            let access = match pipeline.access {
+                Access::Write if jobs.clone().all(Job::is_read) => Access::Read,
+                access => access,
+            };
+            let bytes = jobs.map(|job| job.bytes).collect::<Vec<_>>().concat();
+            let (items, demand) =
+                (Items::from_parts(bytes, batch.len()), pipeline.demand(route.view.id));
+            async move { self.dispatcher.send_by(route, Demand { access, ..demand }, &items).await }
+        });
+        let sent = join_all(sent).await;
+        let (mut bounced, mut answered) = (Vec::new(), ends.len());
+        for ((place, batch), outcomes) in batches.iter().zip(sent) {
+            match outcomes {
+                Ok(Executed { next, outcomes }) => {
+                    pipeline.position.raise(map.routes()[*place].view.id, next);
+                    answered = batch.get(outcomes.len()).map_or(answered, |nth| answered.min(*nth));
+                    for (nth, outcome) in batch.iter().zip(outcomes) {
+                        match outcome {
+                            Outcome::Bounced(_) => bounced.push(*nth),
+                            outcome => ends[*nth] = Ok(outcome),
+                        }
+                    }
+                }
+                Err(refusal) => {
+                    down.extend(
+                        (refusal == Refusal::NoQuorum).then(|| map.routes()[*place].view.id),
+                    );
+                    batch.iter().for_each(|nth| ends[*nth] = Err(refusal.clone()));
+                }
+            }
+        }
+        bounced.sort_unstable();
+        bounced.iter().rev().for_each(|nth| left.push_front(*nth));
+        if answered < ends.len() {
+            ends.truncate(answered);
+            left.retain(|nth| *nth < answered);
+        }
+        !bounced.is_empty() || !changes_group
+    }
+
+    /// Runs one job, again and again until it is not bounced.
+    async fn run_alone(self: Arc<Self>, item: Items) -> End {
+        let (mut retries, mut has_strayed) = (Retries::new(), false);
+        loop {
+            // Each time, because a prefix may have been colocated.
+            let (jobs, map) =
+                (Job::all(item.bytes(), self.groups.home().engine()), self.groups.map());
+            let Ok([job]) = jobs.as_deref() else { return Err(Refusal::NoQuorum) };
+            let mut outcome = match target(&job.needs, &map) {
+                Target::One(place) => {
+                    self.dispatcher.try_alone(&map.routes()[place], job, &retries).await?
+                }
+                Target::Several => self.coordinator.run_across(job, &map, &retries).await?,
+                Target::Unknown => Outcome::Bounced(Bounce::Moved),
+            };
+            if let Outcome::Bounced(why @ (Bounce::Strayed | Bounce::Lacks)) = outcome {
+                outcome = self.coordinator.run_strayed(job, &map, why, &mut has_strayed).await?;
+            }
+            if let Some(end) = retries.judge(outcome, &self.groups, &map).await {
+                return end;
+            }
+        }
+    }
+}

@@ -9,16 +9,16 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::Watch;
 
-use super::pipeline::Pipeline;
-use super::query::{answer_of, watches_of};
-use super::session::{Access, Position};
+use super::{Pipeline, Router};
+use crate::client::reader::{answer_of, ask_for_version, watches_of, with_versions};
+use crate::client::session::{Access, Position};
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
 use crate::entry::codec::Wire;
 use crate::entry::outcome::Refusal;
-use crate::groups::table::{Cluster, PipelineOrder};
+use crate::settings::PipelineOrder;
 
-impl Cluster {
+impl Router {
     /// WATCH: the versions of keys.
     ///
     /// # Errors
@@ -28,29 +28,15 @@ impl Cluster {
         db: DbIndex,
         keys: Args<'a>,
     ) -> BoxFuture<'a, Result<Vec<Watch>, CommandError>> {
-        self.watch_by(Access::Read, db, keys)
-    }
-
-    pub(super) fn watch_by<'a>(
-        self: &'a Arc<Self>,
-        access: Access,
-        db: DbIndex,
-        keys: Args<'a>,
-    ) -> BoxFuture<'a, Result<Vec<Watch>, CommandError>> {
         Box::pin(async move {
-            let (mut watches, mut items) = (watches_of(db, keys), Items::default());
-            for watch in watches.chunks(1) {
-                items.across(Touch::No, &Action::Versions.encoded(), &[], watch);
-            }
-            let position = &mut Position::default();
-            let pipeline = Pipeline { order: PipelineOrder::PerGroup, access, position };
-            for (watch, end) in watches.iter_mut().zip(self.run_in(pipeline, &items).await) {
-                match answer_of(end)? {
-                    Answer::Numbers { numbers } if numbers.len() == 1 => watch.version = numbers[0],
-                    _ => return Err(Refusal::NoQuorum.into()),
-                }
-            }
-            Ok(watches)
+            let (watches, mut items) = (watches_of(db, keys), Items::default());
+            watches.iter().for_each(|watch| ask_for_version(watch, &mut items));
+            let pipeline = Pipeline {
+                order: PipelineOrder::PerGroup,
+                access: Access::Read,
+                position: &mut Position::default(),
+            };
+            with_versions(watches, self.run_in(pipeline, &items).await)
         })
     }
 
@@ -58,17 +44,17 @@ impl Cluster {
     ///
     /// # Errors
     /// When the group of its keys cannot be read.
-    pub fn arguments_of_wait<'a>(
+    pub(super) fn arguments_of_wait<'a>(
         self: &'a Arc<Self>,
         db: DbIndex,
         args: Args<'a>,
     ) -> BoxFuture<'a, Result<Vec<Vec<u8>>, CommandError>> {
         Box::pin(async move {
             let row =
-                self.home.surroundings.engine().table().row_of(args).ok_or(CommandError::SYNTAX)?;
+                self.groups.home().engine().table().row_of(args).ok_or(CommandError::SYNTAX)?;
             let mut slots = Vec::new();
-            row.each_named_key(args, |key| slots.push(self.slot_of(key)));
-            if slots.len() > 1 && self.owner_of(&slots).is_none() {
+            row.each_named_key(args, |key| slots.push(self.groups.slot_of(key)));
+            if slots.len() > 1 && self.groups.owner_of(&slots).is_none() {
                 let mut fixed: Vec<Vec<u8>> =
                     args[..args.len() - slots.len()].iter().map(|arg| arg.to_vec()).collect();
                 for nth in 0..slots.len() {

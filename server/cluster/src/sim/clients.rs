@@ -15,7 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::world::{SimRaft, World, assert_holds, now_us};
 use crate::entry::batch::{Header, Items, encode};
 use crate::entry::outcome::Outcome;
-use crate::replica::reader::READ_POLICY;
+use crate::replica::read_index::READ_POLICY;
 
 /// Number of clients.
 pub(super) const COUNT: u64 = 3;

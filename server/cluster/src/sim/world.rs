@@ -7,17 +7,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use holdfast_commands::table;
+use holdfast_engine::Reply;
 use holdfast_engine::context::{Context, Touch};
-use holdfast_engine::effects::{Audience, Effects, EventClass};
+use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
-use holdfast_engine::handler::Command;
-use holdfast_engine::host::{Alone, CallEnd};
+use holdfast_engine::host::Alone;
 use holdfast_engine::time::{DbIndex, UnixMillis};
-use holdfast_engine::{CommandError, CommandResult, Reply};
-use holdfast_raft::sim::TempDir;
-use holdfast_raft::sim::executor;
+use holdfast_raft::sim::{TempDir, executor};
 use holdfast_raft::types::{Member, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, ServerState, SnapshotPolicy};
@@ -27,14 +24,11 @@ use super::Tally;
 use super::disk::Disk;
 use super::network::SimNetwork;
 use crate::entry::config::TypeConfig;
-use crate::entry::outcome::Refusal;
+use crate::host::Host;
 use crate::machine::StateMachine;
-use crate::remote::turns::Turns;
-use crate::remote::{Park, Request, Response};
 use crate::state::applied::Applied;
 use crate::state::snapshot::Store;
-use crate::state::surroundings::Surroundings;
-use crate::tests::no_clients;
+use crate::tests::environment;
 
 pub(super) type SimRaft = openraft::Raft<TypeConfig, StateMachine>;
 
@@ -67,20 +61,14 @@ pub(super) fn now_us() -> u64 {
 
 /// The host of a node's state machine.
 struct Around {
-    engine: Engine,
+    engine: Arc<Engine>,
     id: NodeId,
     applied: Arc<Applied>,
     wall_offset_ms: Arc<Mutex<i64>>,
     digests: Arc<Mutex<BTreeMap<u64, (NodeId, u64)>>>,
 }
 
-impl Surroundings for Around {
-    no_clients!();
-
-    fn engine(&self) -> &Engine {
-        &self.engine
-    }
-
+impl Host for Around {
     /// Called after each entry: compares the replicas.
     fn deliver(&self, effects: &mut Effects) {
         effects.notices.clear();
@@ -100,14 +88,6 @@ impl Surroundings for Around {
 
     fn wall_ms(&self) -> i64 {
         EPOCH_MS + (now_us() / 1000) as i64 + *self.wall_offset_ms.lock().expect("the clock")
-    }
-
-    fn instruction_limit(&self) -> u64 {
-        100_000
-    }
-
-    fn serve(self: Arc<Self>, _request: Request) -> BoxFuture<'static, Response> {
-        Box::pin(async { Response::Refused(Refusal::NotLeader) })
     }
 }
 
@@ -188,15 +168,15 @@ impl World {
         };
         let applied = Arc::new(Applied::default());
         let around = Arc::new(Around {
-            engine: Engine::new(table(), 2, 1),
+            engine: Arc::new(Engine::new(table(), 2, 1)),
             id,
             applied: Arc::clone(&applied),
             wall_offset_ms,
             digests: Arc::clone(&self.digests),
         });
         let store = Store::open_with(&snapshots, false).expect("a directory");
-        let surroundings: Arc<dyn Surroundings> = Arc::<Around>::clone(&around);
-        let machine = StateMachine::new(surroundings, applied, store);
+        let env = Arc::new(environment(Arc::clone(&around.engine), Arc::clone(&around) as _));
+        let machine = StateMachine::new(env, applied, store);
         let config = Config {
             heartbeat_interval: 50,
             election_timeout_min: 150,

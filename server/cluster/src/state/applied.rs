@@ -14,13 +14,13 @@ use holdfast_raft::types::{LeaderId, LogId, StoredMembership};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
+use super::access::WriteAccess;
 use super::clock::Clock;
 use super::disturbances::Disturbances;
-use super::gate::Gate;
 use super::ledger::Ledger;
 use super::once::Once;
 use super::role::CurrentRole;
-use super::surroundings::Surroundings;
+use crate::host::Environment;
 
 /// The recovery of a group begins an *era* of this many terms. Invariant: a log that lacks the beginning of an
 /// era gets no vote in it. The lost members could otherwise come back, learn the term, and elect one of them.
@@ -86,8 +86,7 @@ pub struct Applied {
     /// As `next_index`, but of entries whose effects have been sent to this node's clients. That
     /// happens after the data has become visible.
     delivered: watch::Sender<u64>,
-    /// The greatest `next_index` at the time of any reply to a client of this node.
-    answered: AtomicU64,
+
     /// The least index in `awaited`, or `u64::MAX`. It saves `move_on` from taking the lock.
     least_awaited: AtomicU64,
     /// The version of new entries.
@@ -97,7 +96,7 @@ pub struct Applied {
     /// No later change of the data has an earlier time.
     floor_ms: AtomicI64,
     /// Whether the data is ahead of all this.
-    pub(crate) gate: Gate,
+    pub(crate) access: WriteAccess,
     pub(crate) comparisons: Comparisons,
     /// How often this replica was deposed as the leader with changes that the log lacks.
     pub(crate) reloads: AtomicU64,
@@ -122,13 +121,13 @@ impl Default for Applied {
             position: Mutex::default(),
             awaited: Mutex::default(),
             delivered: watch::Sender::new(0),
-            answered: AtomicU64::default(),
+
             least_awaited: AtomicU64::new(u64::MAX),
             protocol: AtomicU8::new(OURS.oldest).into(),
             ledger: Mutex::default(),
             once: Mutex::default(),
             floor_ms: AtomicI64::default(),
-            gate: Gate::default(),
+            access: WriteAccess::default(),
             comparisons: Comparisons::default(),
             reloads: AtomicU64::default(),
             has_older_data: AtomicBool::default(),
@@ -176,8 +175,10 @@ impl Applied {
     }
 
     /// Whether only the commands of a source remove what has expired in this group.
-    pub(crate) fn has_source(&self, node: &dyn Surroundings) -> bool {
-        node.has_source() || self.ledger().layout.has_source
+    pub(crate) fn has_source(&self, node: &Environment) -> bool {
+        // The setting is that of group 0, which may be replaying entries from before a split.
+        !node.engine().keyspace().is_partial() && node.settings.has_source()
+            || self.ledger().layout.has_source
     }
 
     /// The replies of tagged commands.
@@ -309,22 +310,6 @@ impl Applied {
     pub async fn delivers(&self, next: u64) {
         // Fails only if `self` is gone.
         let _ = self.delivered.subscribe().wait_for(|delivered| *delivered >= next).await;
-    }
-
-    /// Notes that a client of this node knows of the entries below `next`.
-    pub fn note_answered(&self, next: u64) {
-        self.answered.fetch_max(next, Relaxed);
-    }
-
-    /// Notes that entries which clients know of may have been lost with a majority.
-    pub(crate) fn forget_answered(&self) {
-        self.answered.store(0, Relaxed);
-    }
-
-    /// The index after the last entry that a client of this node knows of.
-    #[must_use]
-    pub fn answered(&self) -> u64 {
-        self.answered.load(Relaxed)
     }
 }
 

@@ -1,12 +1,11 @@
 //! A replica's state beside its keys, its snapshots, and what it needs from the server.
 
+pub(crate) mod access;
 pub mod applied;
-pub(crate) mod brake;
 pub mod clock;
 pub(crate) mod data;
 pub(crate) mod directory;
 pub mod disturbances;
-pub(crate) mod gate;
 pub(crate) mod ledger;
 pub mod marks;
 pub(crate) mod once;
@@ -15,5 +14,4 @@ pub(crate) mod programs;
 pub mod role;
 pub(crate) mod shared;
 pub mod snapshot;
-pub mod surroundings;
 pub(crate) mod tenure;

@@ -12,12 +12,12 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use holdfast_raft::wire::{self, Malformed, Reader};
-
-use super::surroundings::Surroundings;
-use crate::entry::reply::{put_reply, reply};
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::wire::{self, Malformed, Reader};
+
+use crate::entry::reply::{put_reply, reply};
+use crate::host::Environment;
 
 /// A client is remembered for this long after its last tagged command.
 const REMEMBERED_MS: i64 = 3_600_000;
@@ -58,7 +58,7 @@ pub(crate) enum First {
 }
 
 impl First {
-    pub(crate) fn of(node: &dyn Surroundings) -> Self {
+    pub(crate) fn of(node: &Environment) -> Self {
         if node.engine().keyspace().was_divided() { Self::Any } else { Self::One }
     }
 }

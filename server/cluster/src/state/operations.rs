@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use tokio::sync::Semaphore;
 
@@ -11,26 +10,6 @@ use crate::entry::codec::{Wire, wire_struct};
 
 /// The report has this many actions.
 const ACTIONS_MAX: usize = 20;
-
-/// The settings of the autopilot.
-#[derive(Debug, Clone, Copy)]
-pub struct Autopilot {
-    /// `raft-expect`: the number of nodes.
-    pub expect: usize,
-    /// `raft-replace-after`; `None` for never.
-    pub replace_after: Option<Duration>,
-    /// `raft-split-size`; 0 for none.
-    pub split_len: u64,
-    /// RAFT.AUTOPILOT PAUSE
-    pub is_paused: bool,
-}
-
-impl Autopilot {
-    /// How many of these nodes should vote in group 0. A fourth voter would allow for no further failure.
-    pub(crate) fn voters_among(self, nodes: usize) -> usize {
-        if nodes.max(self.expect) < 5 { 3 } else { 5 }
-    }
-}
 
 /// What the autopilot tells operators.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

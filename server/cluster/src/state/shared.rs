@@ -10,8 +10,8 @@ use holdfast_engine::CommandError;
 use holdfast_raft::wire::{self, Malformed, Reader};
 
 use super::ledger::Saved;
-use super::surroundings::Surroundings;
 use crate::entry::codec::Wire;
+use crate::host::Environment;
 
 /// Logs that this node refuses a setting. If another member accepts it, the two run different
 /// releases, or have different files.
@@ -70,7 +70,7 @@ impl Shared {
     }
 
     /// Applies all settings and users to this node.
-    pub(crate) fn apply_to(&self, node: &dyn Surroundings) {
+    pub(crate) fn apply_to(&self, node: &Environment) {
         for (name, value) in &self.settings {
             if let Err(error) = node.change_settings(&[name, value]) {
                 warn_of_setting(name, &error);

@@ -31,8 +31,8 @@ use super::applied::Position;
 use super::data;
 use super::once::Once;
 use super::shared::Shared;
-use super::surroundings::Surroundings;
 use crate::entry::codec::Wire;
+use crate::host::Environment;
 
 /// The first bytes of a file, before its version.
 const MAGIC: &[u8; 7] = b"HFSNAP\x00";
@@ -311,7 +311,7 @@ impl Store {
     /// can be applied while the snapshot is being written.
     pub(crate) fn capture(
         self: &Arc<Self>,
-        node: Arc<dyn Surroundings>,
+        node: Arc<Environment>,
         position: Position,
         (once, shared): (&Once, &Shared),
     ) -> Builder {
@@ -444,7 +444,7 @@ impl Store {
         self: &Arc<Self>,
         meta: &SnapshotMeta,
         snapshot: SnapshotFile,
-        node: Arc<dyn Surroundings>,
+        node: Arc<Environment>,
         make_room: impl FnOnce() + Send + 'static,
     ) -> io::Result<Loaded> {
         let (store, expected) = (Arc::clone(self), meta.last_log_id);
@@ -454,7 +454,7 @@ impl Store {
     /// As [`Store::load`], for the current snapshot; `None` if there is none.
     pub(crate) async fn load_current(
         self: &Arc<Self>,
-        node: Arc<dyn Surroundings>,
+        node: Arc<Environment>,
         make_room: impl FnOnce() + Send + 'static,
     ) -> io::Result<Option<Loaded>> {
         let store = Arc::clone(self);

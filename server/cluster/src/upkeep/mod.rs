@@ -1,5 +1,6 @@
-//! The start of a replica, and the tasks that keep it in order.
+//! What keeps a replica in order: expiry, snapshots, and the repair of its data.
 
-mod periodic;
-mod repair;
-mod start;
+pub mod held;
+pub(crate) mod periodic;
+pub(crate) mod repair;
+pub mod snapshots;

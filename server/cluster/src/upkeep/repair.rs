@@ -12,7 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use holdfast_engine::Reply;
 use holdfast_engine::dump::Sink;
 use holdfast_engine::dump::record::Detail;
 use holdfast_engine::engine::Engine;
@@ -23,42 +22,33 @@ use holdfast_store::files::{self, InSteps};
 use holdfast_store::rdb;
 use tokio::time::{Instant, sleep};
 
-use crate::entry::outcome::Refusal;
-use crate::remote::{Request, Response};
-use crate::replica::node::{RaftNode, Running};
+use crate::client::{IfLost, LeaderClient};
+use crate::election::hand_over::Succession;
+use crate::protocol::requests::{GetReplicaHealth, GetSnapshotPart, SnapshotPart};
+use crate::replica::Replica;
+use crate::replica::running::Running;
 
-/// The bytes of a snapshot in one answer.
-const PART_LEN: u64 = 1 << 20;
 /// In the directory of the replica. A later one replaces it.
 const KEPT_FILE: &str = "diverged.rdb";
 const RETRY: Duration = Duration::from_millis(200);
 
-impl RaftNode {
-    /// Answers [`Request::Snapshot`]. If the snapshot is too old, begins a new one.
-    pub(crate) async fn snapshot_part(&self, next_min: u64, offset: u64) -> Response {
-        let Some(running) = self.running().filter(|_| self.leads()) else {
-            return Response::Refused(Refusal::NotLeader);
-        };
-        let snapshots = Arc::clone(&running.snapshots);
-        let part = tasks::blocking(move || {
-            let Some(current) = snapshots.current()? else { return Ok(None) };
-            let next = current.meta.last_log_id.map_or(0, |last| last.index + 1);
-            if next < next_min {
-                return Ok(None);
-            }
-            let len = current.snapshot.len();
-            let mut bytes = vec![0; len.saturating_sub(offset).min(PART_LEN) as usize];
-            current.snapshot.open()?.read_exact_at(&mut bytes, offset)?;
-            let numbers = [next, len].map(|number| Reply::Integer(number as i64));
-            Ok(Some(numbers.into_iter().chain([Reply::bulk(&bytes)]).collect()))
-        });
-        match part.await {
-            Ok(Some(part)) => Response::Reply(Reply::Array(part)),
-            Ok(None) | Err(_) => {
-                // If this fails, the member asks again.
-                let _ = self.begin_snapshot().await;
-                Response::Reply(Reply::Nil)
-            }
+/// Replaces the data of one replica whenever it differs from the leader's.
+pub(crate) struct Repair {
+    replica: Arc<Replica>,
+    client: Arc<LeaderClient>,
+    succession: Arc<Succession>,
+}
+
+impl Repair {
+    pub(crate) fn new(
+        replica: &Arc<Replica>,
+        client: &Arc<LeaderClient>,
+        succession: &Arc<Succession>,
+    ) -> Self {
+        Self {
+            replica: Arc::clone(replica),
+            client: Arc::clone(client),
+            succession: Arc::clone(succession),
         }
     }
 
@@ -68,66 +58,101 @@ impl RaftNode {
         let path = running.snapshots.part("repair");
         let (file, mut offset, mut first) = (Arc::new(File::create(&path)?), 0, None);
         loop {
-            let answer = self.ask_leader(&Request::Snapshot { next_min, offset }, true).await;
-            let Ok(Response::Reply(Reply::Array(part))) = answer else { return Ok(None) };
-            let [Reply::Integer(next), Reply::Integer(len), Reply::Bulk(bytes)] = &part[..] else {
+            let Ok(Some(SnapshotPart { next, len, bytes })) =
+                self.client.call(&GetSnapshotPart(next_min, offset), IfLost::Retry).await
+            else {
                 return Ok(None);
             };
-            if *first.get_or_insert((*next, *len)) != (*next, *len) || bytes.is_empty() {
+            if *first.get_or_insert((next, len)) != (next, len) || bytes.is_empty() {
                 return Ok(None);
             }
-            let (file, bytes, at) = (Arc::clone(&file), bytes.to_vec(), offset);
+            let (file, at) = (Arc::clone(&file), offset);
             offset += bytes.len() as u64;
             tasks::blocking(move || file.write_all_at(&bytes, at)).await?;
-            if offset >= *len as u64 {
-                return Ok(Some((path, *next as u64)));
+            if offset >= len {
+                return Ok(Some((path, next)));
             }
         }
     }
 
     /// One attempt to replace this replica's data.
     async fn try_repair(&self, running: &Running, keep_as: Option<PathBuf>) -> io::Result<()> {
-        let gate = &self.applied.gate;
-        let next_min = (running.snapshot_index() + 1).max(gate.split_next.load(SeqCst));
-        let next_min = next_min.max(self.applied.comparisons.differs_before.load(SeqCst));
+        let access = &self.replica.applied().access;
+        let next_min = (running.snapshot_index() + 1).max(access.split_next.load(SeqCst));
+        let next_min = next_min.max(self.replica.applied().comparisons.differs_before.load(SeqCst));
         let Some((path, next)) = self.fetch(running, next_min).await? else { return Ok(()) };
-        self.applied.reaches(next).await;
+        self.replica.applied().reaches(next).await;
         if let Some(kept) = keep_as {
-            let host = Arc::clone(&self.surroundings);
+            let host = Arc::clone(self.replica.env());
             tasks::blocking(move || keep_aside(host.engine(), &kept)).await?;
         }
         let done =
             running.raft.with_state_machine(move |machine| Box::pin(machine.repair(path, next)));
         done.await.map_err(io::Error::other)?
     }
-}
 
-/// One attempt at a repair, unless another member makes one.
-async fn repair_in_turn(node: &RaftNode, running: &Running) -> io::Result<()> {
-    let comparisons = &node.applied.comparisons;
-    // Set before the others are asked, so that of two members at least one sees the other.
-    comparisons.is_repairing.store(true, SeqCst);
-    let (since, mut others) = (Instant::now(), node.standings().await);
-    let compared = comparisons.differs_before.load(SeqCst).saturating_sub(1);
-    while others.iter().any(|other| other.applied < compared)
-        && since.elapsed() < node.wait_timeout()
-    {
-        sleep(RETRY).await;
-        others = node.standings().await;
+    /// One attempt at a repair, unless another member makes one.
+    async fn repair_in_turn(&self, running: &Running) -> io::Result<()> {
+        let comparisons = &self.replica.applied().comparisons;
+        // Set before the others are asked, so that of two members at least one sees the other.
+        comparisons.is_repairing.store(true, SeqCst);
+        let (since, mut others) =
+            (Instant::now(), self.replica.call_others(&GetReplicaHealth()).await);
+        let compared = comparisons.differs_before.load(SeqCst).saturating_sub(1);
+        while others.iter().any(|other| other.applied < compared)
+            && since.elapsed() < self.replica.peers().wait_timeout()
+        {
+            sleep(RETRY).await;
+            others = self.replica.call_others(&GetReplicaHealth()).await;
+        }
+        let mut repaired = Ok(());
+        if others.iter().all(|other| !other.divergence.unwrap_or_default().is_repairing) {
+            let (own, voters) = (comparisons.fingerprint.load(SeqCst), running.voter_ids());
+            let agrees = |id: &&NodeId| {
+                **id == running.id
+                    || others.iter().any(|other| {
+                        other.id == **id && other.divergence.unwrap_or_default().fingerprint == own
+                    })
+            };
+            let is_majority = voters.iter().filter(agrees).count() > voters.len() / 2;
+            repaired = self
+                .try_repair(running, is_majority.then(|| self.replica.dir().join(KEPT_FILE)))
+                .await;
+        }
+        comparisons.is_repairing.store(false, SeqCst);
+        repaired
     }
-    let mut repaired = Ok(());
-    if others.iter().all(|other| !other.is_repairing) {
-        let (own, voters) = (comparisons.fingerprint.load(SeqCst), running.voter_ids());
-        let agrees = |id: &&NodeId| {
-            **id == running.id
-                || others.iter().any(|other| other.id == **id && other.fingerprint == own)
+
+    /// Runs until the process ends.
+    pub(crate) async fn run(self) {
+        let (Some(running), comparisons) =
+            (self.replica.running(), &self.replica.applied().comparisons)
+        else {
+            return;
         };
-        let is_majority = voters.iter().filter(agrees).count() > voters.len() / 2;
-        repaired =
-            node.try_repair(running, is_majority.then(|| node.options().dir.join(KEPT_FILE))).await;
+        loop {
+            comparisons.found.notified().await;
+            while comparisons.differs() {
+                if self.replica.leads()
+                    && self.succession.hand_over(None).await.is_err()
+                    && self.replica.leads()
+                {
+                    tracing::error!(
+                        "no other member can lead, so the data of this node counts from now on"
+                    );
+                    comparisons.differs_before.store(0, SeqCst);
+                    self.replica.applied().disturbances.end_replacement();
+                } else if let Err(error) = self.repair_in_turn(running).await {
+                    tracing::warn!(
+                        "the leader's snapshot could not be taken over, so this is tried again: {error}"
+                    );
+                    sleep(10 * RETRY).await;
+                }
+                // Two members that have asked at the same moment must not do so again.
+                sleep(RETRY + RETRY * (tasks::random() % 16) as u32 / 16).await;
+            }
+        }
     }
-    comparisons.is_repairing.store(false, SeqCst);
-    repaired
 }
 
 /// Saves the data as an RDB file.
@@ -146,28 +171,4 @@ fn keep_aside(engine: &Engine, path: &Path) -> io::Result<()> {
         path.display()
     );
     Ok(())
-}
-
-/// Runs until the process ends.
-pub(crate) async fn run(node: Arc<RaftNode>) {
-    let (Some(running), comparisons) = (node.running(), &node.applied.comparisons) else { return };
-    loop {
-        comparisons.found.notified().await;
-        while comparisons.differs() {
-            if node.leads() && node.hand_over(None).await.is_err() && node.leads() {
-                tracing::error!(
-                    "no other member can lead, so the data of this node counts from now on"
-                );
-                comparisons.differs_before.store(0, SeqCst);
-                node.applied.disturbances.end_replacement();
-            } else if let Err(error) = repair_in_turn(&node, running).await {
-                tracing::warn!(
-                    "the leader's snapshot could not be taken over, so this is tried again: {error}"
-                );
-                sleep(10 * RETRY).await;
-            }
-            // Two members that have asked at the same moment must not do so again.
-            sleep(RETRY + RETRY * (tasks::random() % 16) as u32 / 16).await;
-        }
-    }
 }

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use holdfast_cluster::remote::{Request, Response};
+use holdfast_cluster::protocol::requests::RunCommand;
+use holdfast_cluster::protocol::rpc::RpcError;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::types::NodeId;
 
@@ -20,12 +21,12 @@ pub(super) fn owners(call: &Call<'_>, ids: &[i64]) -> Result<Vec<NodeId>, Comman
     let node = call.node;
     let own = node.replica.raft().and_then(|raft| raft.running()).map(|running| running.id);
     // A command that another member has passed on goes no further.
-    let Some(groups) = node.groups.get().filter(|_| !call.session.client.is_stand_in()) else {
+    let Some(cluster) = node.groups.get().filter(|_| !call.session.client.is_stand_in()) else {
         return Ok(Vec::new());
     };
     let ids = ids.iter().filter_map(|id| u64::try_from(*id).ok());
     let missing: Vec<u64> = ids.filter(|id| node.clients.get(*id).is_none()).collect();
-    let mut owners: Vec<NodeId> = groups.nodes().into_keys().collect();
+    let mut owners: Vec<NodeId> = cluster.groups.nodes().into_keys().collect();
     owners
         .retain(|other| Some(*other) != own && missing.iter().any(|id| may_belong_to(*id, *other)));
     if call.in_transaction && !owners.is_empty() {
@@ -40,18 +41,17 @@ pub(super) fn owners(call: &Call<'_>, ids: &[i64]) -> Result<Vec<NodeId>, Comman
 pub(super) fn pass_on(call: &Call<'_>, owners: Vec<NodeId>, own_count: i64) -> Answer {
     let raft = call.node.replica.raft().filter(|_| !owners.is_empty()).map(Arc::clone);
     let Some(raft) = raft else { return Reply::Integer(own_count).into() };
-    let request = Request::Run(call.args.iter().map(|arg| arg.to_vec()).collect());
+    let request = RunCommand(call.args.iter().map(|arg| arg.to_vec()).collect());
     let patience = peers::patience(call.node);
     Answer::Wait(Waiting::Later(Later(Box::pin(async move {
-        let answers =
-            join_all(owners.iter().map(|id| raft.ask_node(*id, &request, patience))).await;
+        let answers = join_all(owners.iter().map(|id| raft.call(*id, &request, patience))).await;
         let mut count = own_count;
         for (id, answer) in owners.iter().zip(answers) {
             match answer {
-                Some(Response::Reply(Reply::Integer(more))) => count += more,
+                Ok(Reply::Integer(more)) => count += more,
                 // A release that refuses the command gives out no such ids.
-                Some(_) => {}
-                None => {
+                Ok(_) | Err(RpcError::Refused(_)) => {}
+                Err(_) => {
                     return Reply::error(CommandError::new(format!(
                         "UNKNOWN node {id}, which may have the client, does not answer"
                     )));

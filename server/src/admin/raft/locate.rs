@@ -19,15 +19,19 @@ fn locate(call: &mut Call<'_>) -> Answer {
         return CommandError::SYNTAX.into();
     }
     let parse = |text: &&[u8]| u64::from_str_radix(str::from_utf8(text).ok()?, 16).ok();
-    if !call.args[2..].iter().filter_map(parse).any(|proof| proof == proof_of(raft.secret())) {
+    if !call.args[2..]
+        .iter()
+        .filter_map(parse)
+        .any(|proof| proof == proof_of(raft.peers().secret()))
+    {
         call.node.observe.stats.count(Counter::AuthFailures);
         return CommandError::known(WRONG_SECRET).into();
     }
-    let status = raft.status();
+    let status = raft.monitor.status();
     let leader = status.leader.as_ref().map_or("", |(_, leader)| &leader.raft_addr);
     let (run_id, role) = (&call.node.run_id, status.role);
     let text = format!("run_id:{run_id}\r\nraft_role:{role}\r\nraft_leader_raft:{leader}\r\n");
-    let card = call.node.presence.card(call.node.groups.get().map(|cluster| &**cluster));
+    let card = call.node.presence.card(call.node.groups.get().map(|cluster| &*cluster.gossip));
     Reply::Verbatim(
         format!("{text}raft_card:{}\r\n", BASE64_STANDARD.encode(card.to_bytes())).into(),
     )

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use holdfast_cluster::RaftNode;
+use holdfast_cluster::LocalGroup;
 use holdfast_raft::types::{Member, NodeId};
 
 use super::entrance::Entrance;
@@ -31,11 +31,11 @@ pub fn start(node: &Arc<Node>) {
     }
 }
 
-async fn follow_leader(node: Arc<Node>, raft: Arc<RaftNode>) {
-    let mut changes = raft.follow_leader();
+async fn follow_leader(node: Arc<Node>, raft: Arc<LocalGroup>) {
+    let mut changes = raft.known().follow_leader();
     let mut named: Option<(NodeId, Member)> = None;
     loop {
-        let leader = raft.leadership().leader;
+        let leader = raft.known().leadership().leader;
         if let Some(new) = leader.filter(|leader| Some(leader) != named.as_ref()) {
             switch(&node, &raft, named.as_ref(), &new).await;
             named = Some(new);
@@ -49,7 +49,7 @@ async fn follow_leader(node: Arc<Node>, raft: Arc<RaftNode>) {
 /// Names `new` as the master instead of `old`.
 async fn switch(
     node: &Node,
-    raft: &RaftNode,
+    raft: &LocalGroup,
     old: Option<&(NodeId, Member)>,
     new: &(NodeId, Member),
 ) {
@@ -69,16 +69,16 @@ async fn switch(
     });
 }
 
-fn is_lost(raft: &RaftNode, id: NodeId) -> bool {
-    raft.status().members.iter().any(|member| member.id == id && member.is_lost)
+fn is_lost(raft: &LocalGroup, id: NodeId) -> bool {
+    raft.monitor.status().members.iter().any(|member| member.id == id && member.is_lost)
 }
 
 /// Keeps the ports of the other members up to date, while a client may need them.
-async fn follow_ports(node: Arc<Node>, raft: Arc<RaftNode>) {
+async fn follow_ports(node: Arc<Node>, raft: Arc<LocalGroup>) {
     let (node, raft, settings) = (&*node, &*raft, &node.settings);
     loop {
         if is_on(settings) && (settings.tls_port() != 0 || settings.sentinel_port() != 0) {
-            let status = raft.status();
+            let status = raft.monitor.status();
             let others = status.members.iter().filter(|one| one.id != status.id && !one.is_lost);
             join_all(others.map(|other| async move {
                 if let Some(ports) = peers::ask_for_ports(node, raft, other.id).await {

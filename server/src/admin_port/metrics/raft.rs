@@ -2,9 +2,9 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_cluster::RaftNode;
-use holdfast_cluster::groups::{Cluster, Route};
+use holdfast_cluster::groups::map::Route;
 use holdfast_cluster::membership::status::{MemberStatus, Status};
+use holdfast_cluster::{Cluster, LocalGroup};
 use holdfast_raft::peers::contacts::Lag;
 
 use super::family::{Families, Labels, Sample};
@@ -14,8 +14,8 @@ use crate::node::Node;
 const FAILED: [&str; 3] = ["CLUSTERDOWN", "MISCONF", "UNKNOWN"];
 
 /// Adds the metrics.
-pub(super) fn collect(node: &Node, raft: &RaftNode, out: &mut Families) {
-    let status = raft.status();
+pub(super) fn collect(node: &Node, raft: &LocalGroup, out: &mut Families) {
+    let status = raft.monitor.status();
     let yes = |yes: bool| f64::from(u8::from(yes));
     // A leader that is cut off keeps its role here. In etcd it steps down, and alerts rely on that.
     let has_leader = yes(status.leader.is_some() && status.quorum);
@@ -97,7 +97,7 @@ pub(super) fn collect(node: &Node, raft: &RaftNode, out: &mut Families) {
         replicas(all, out);
     }
     round_trips(raft, &status, out);
-    let forwarded = raft.forwarded();
+    let forwarded = raft.peers().forwarded();
     for (name, help, count) in [
         (
             "holdfast_raft_forwarded_commands_total",
@@ -120,9 +120,9 @@ pub(super) fn collect(node: &Node, raft: &RaftNode, out: &mut Families) {
 }
 
 /// A leader measures all members, the others measure the leader.
-fn round_trips(raft: &RaftNode, status: &Status, out: &mut Families) {
+fn round_trips(raft: &LocalGroup, status: &Status, out: &mut Families) {
     let samples = status.members.iter().filter_map(|other| {
-        let durations = raft.round_trips().to(other.id)?;
+        let durations = raft.running()?.round_trips.to(other.id)?;
         Some((labels(other), Sample::from(&*durations)))
     });
     out.add_all(
@@ -162,8 +162,8 @@ fn members(status: &Status, out: &mut Families) {
 }
 
 /// The other metrics of Raft are those of group 0.
-fn groups(groups: &Cluster, out: &mut Families) {
-    let map = groups.map();
+fn groups(cluster: &Cluster, out: &mut Families) {
+    let map = cluster.groups.map();
     let mut gauge = |name, help, value: &dyn Fn(&Route) -> u64| {
         let sample = |route: &Route| {
             (vec![("group", route.view.id.to_string())], Sample::Gauge(value(route) as f64))
@@ -171,10 +171,10 @@ fn groups(groups: &Cluster, out: &mut Families) {
         out.add_all(name, help, map.routes().iter().map(sample).collect());
     };
     gauge("holdfast_raft_group_has_quorum", "Whether the group serves", &|route| {
-        groups.is_up(route).into()
+        cluster.gossip.is_up(route).into()
     });
     gauge("holdfast_raft_group_is_leader", "Whether this node leads it", &|route| {
-        route.raft.leads().into()
+        route.group.leads().into()
     });
     gauge("holdfast_raft_group_term", "Its term", &|route| route.view.term);
     gauge("holdfast_raft_group_voters", "Its replicas", &|route| route.view.voters.len() as u64);
@@ -187,9 +187,10 @@ fn groups(groups: &Cluster, out: &mut Families) {
 }
 
 /// Only for the groups that this node holds: a 0 would look like a replica that is far behind.
-fn replicas(groups: &Cluster, out: &mut Families) {
-    let all: Vec<_> = groups.replicas().into_iter().map(|raft| (raft.status(), raft)).collect();
-    let mut gauge = |name, help, value: &dyn Fn(&Status, &RaftNode) -> Option<u64>| {
+fn replicas(cluster: &Cluster, out: &mut Families) {
+    let all: Vec<_> =
+        cluster.groups.replicas().into_iter().map(|raft| (raft.monitor.status(), raft)).collect();
+    let mut gauge = |name, help, value: &dyn Fn(&Status, &LocalGroup) -> Option<u64>| {
         let samples = all.iter().filter_map(|(status, raft)| {
             let labels = vec![("group", raft.group().to_string())];
             Some((labels, Sample::Gauge(value(status, raft)? as f64)))

@@ -13,11 +13,11 @@ mod waits;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use holdfast_blocking::may_block;
 use holdfast_cluster::entry::batch::Items;
-use holdfast_cluster::remote::Publication;
+use holdfast_cluster::protocol::message::Publication;
 use holdfast_cluster::{Access, Cluster};
-use holdfast_engine::command::Flags;
-use holdfast_engine::command::Group;
+use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::{CommandError, Reply};
 
 use super::lane::{Lane, Parts, Submitted};
@@ -115,7 +115,7 @@ impl Gathered {
                     &mut self.items,
                 ) {
                     Ok(()) => {
-                        is_last = cluster::may_block(entry.row, args);
+                        is_last = may_block(entry.row, args);
                         Slot::One(entry, owned(args))
                     }
                     Err(error) => Slot::Known(Reply::error(error)),
@@ -276,7 +276,7 @@ impl Lane for ThroughLog {
             // What was delivered since the connection last looked comes before the reply.
             parts.session.client.take_pushes(|bytes| parts.output.push(&bytes));
             if cluster::reads_no_data(entry) {
-                match raft.time() {
+                match raft.timekeeper.time() {
                     Some(now) => parts.scratch.tally.set_now(now),
                     None if cluster::tells_time(entry) && parts.session.queue.is_none() => {
                         return Submitted::Wait(Wait::Clock);
@@ -395,11 +395,11 @@ impl Lane for ThroughLog {
             Wait::Changes => {
                 connection.aside.push_front(command);
                 self.caught_up = true;
-                connection.finishing(cluster.prepare_tracking()).await?;
+                connection.finishing(cluster.multi.streams.prepare_tracking()).await?;
                 connection.catch_up(cluster).await
             }
             Wait::Clock => {
-                match connection.finishing(raft.learn_time()).await? {
+                match connection.finishing(raft.timekeeper.learn_time()).await? {
                     Ok(()) => connection.aside.push_front(command),
                     Err(refusal) => connection.reply_in_order(&Reply::error(refusal.into())),
                 }
@@ -421,9 +421,9 @@ fn must_catch_up(cluster: &Cluster, session: &Session, entry: &CommandEntry) -> 
     session.queue.is_none()
         && (!entry.is_of_engine() || session.tracking.is_some())
         && !entry.row.flags.has(Flags::NOT_QUEUED)
-        && cluster.is_behind()
+        && cluster.subscribers.is_behind()
 // A reload takes long, so then only those wait to whom the order of messages matters.
-&& (session.tracking.is_some() || entry.row.group == Group::PubSub || !cluster.replicas().iter().any(|raft| raft.applied().is_loading()))
+&& (session.tracking.is_some() || entry.row.group == Group::PubSub || !cluster.groups.replicas().iter().any(|raft| raft.applied().is_loading()))
 }
 
 /// Whether CLIENT PAUSE holds a command back.
@@ -437,9 +437,8 @@ fn is_paused(
     if !pause.any() {
         return false;
     }
-    let now_us = node.clock.monotonic_us();
     let holds = |entry: &CommandEntry, args: &[&[u8]]| {
-        !entry.row.flags.has(Flags::ALLOW_BUSY) && pause.holds(engine, entry.row, args, now_us)
+        !entry.row.flags.has(Flags::ALLOW_BUSY) && pause.holds(engine, entry.row, args)
     };
     match kind {
         Kind::Read | Kind::ReadAtLeader | Kind::Write | Kind::Script | Kind::Publish => {
@@ -449,7 +448,7 @@ fn is_paused(
             route::table().resolve(command).is_ok_and(|entry| holds(entry, command))
         }),
         Kind::Exec => {
-            session.queue.as_ref().is_some_and(|queue| admit::is_queue_paused(node, queue, now_us))
+            session.queue.as_ref().is_some_and(|queue| admit::is_queue_paused(node, queue))
         }
         Kind::Local | Kind::OnLeader | Kind::Watch | Kind::AfterBarrier => false,
     }

@@ -71,7 +71,7 @@ impl Connection {
         }
         self.stream.say_goodbye();
         self.session.client.close_outbox();
-        self.node.replica.blocked.leave(self.session.client.id);
+
         self.node.monitors.remove(self.session.client.id);
         self.node.persist.journal.forget(self.session.client.id);
         if let Some(choice) = self.session.tracking.take() {

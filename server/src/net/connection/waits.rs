@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::Duration;
 
+use holdfast_blocking::BlockingCommand;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_store::journal::Target;
 use tokio::io::AsyncReadExt;
@@ -15,7 +16,7 @@ use tokio::time::Instant;
 use super::io::bound_output;
 use super::state::{Connection, End, Event, OwnedCommand};
 use crate::net::workers::RELAY;
-use crate::route::{self, CommandEntry, Waiting, deliver, measure, table};
+use crate::route::{self, CommandEntry, Waiting, deliver, measure, table, wake};
 use crate::session::Kill;
 use crate::session::client::Unblock;
 
@@ -96,19 +97,17 @@ impl Connection {
                 let Ok(entry) = table().resolve(&args) else {
                     return Ok(());
                 };
-                let (client, db) = (Arc::clone(&self.session.client), self.session.db);
-                self.node.replica.blocked.park(
-                    &self.node,
-                    client,
-                    (entry.row, &args),
-                    db,
-                    self.session.touch,
-                );
+                let (node, db, touch) =
+                    (Arc::clone(&self.node), self.session.db, self.session.touch);
+                let blocking =
+                    || BlockingCommand { row: entry.row, args: command.clone(), db, touch };
+                let mut place = wake::park(&node, &self.session, blocking());
                 let outcome = self.wait_until(deadline(timeout)).await;
-                self.node.replica.blocked.leave(self.session.client.id);
-                let ended = self.session.client.end_block();
-                if let (Err(_), Some(Unblock::Served(reply, db))) = (&outcome, &ended) {
-                    self.node.replica.blocked.give_back(&self.node, entry.row, &args, *db, reply);
+                assert!(place.try_leave(), "Invariant: one server claims no waiter");
+                let (served, ended) =
+                    (place.reply.try_recv().ok(), self.session.client.end_block());
+                if let (Err(_), Some(reply)) = (&outcome, &served) {
+                    wake::give_back(&node, &blocking(), reply);
                 }
                 outcome?;
                 if ended.is_none() && self.is_ending() {
@@ -116,18 +115,12 @@ impl Connection {
                     return Ok(());
                 }
                 self.must_be_durable = self.node.persist.journal.appended();
-                let failed = ended.as_ref().is_some_and(Unblock::is_error);
-                self.scratch.tally.record(&self.node, entry.id, 0, failed);
+                let reply = served
+                    .or_else(|| matches!(ended, Some(Unblock::Error)).then(unblocked_error))
+                    .unwrap_or(reply);
+                self.scratch.tally.record(&self.node, entry.id, 0, reply.is_error());
                 self.scratch.tally.expect_requests(holdfast_resp::request_len(&args));
-                let reply = match ended {
-                    Some(Unblock::Served(served, db)) => {
-                        let (node, client) = (&self.node, &self.session.client);
-                        deliver::note_grant(node, client, (entry.row, &args), db, &served);
-                        served
-                    }
-                    Some(Unblock::Error) => unblocked_error(),
-                    Some(Unblock::Timeout | Unblock::Moved) | None => reply,
-                };
+                deliver::note_grant(&node, &self.session.client, (entry.row, &args), db, &reply);
                 self.reply_to(entry, &args, &reply);
             }
         }
@@ -260,13 +253,10 @@ impl Connection {
     async fn wait_for_pause(&mut self) -> Result<(), End> {
         /// How often to check whether the pause has ended early.
         const STEP: Duration = Duration::from_millis(20);
-        while let Some(until_us) = self.node.pause.until_us() {
-            let now_us = self.node.clock.monotonic_us();
-            if until_us <= now_us || self.is_ending() {
-                break;
-            }
-            let left = Duration::from_micros(until_us - now_us).min(STEP);
-            self.event(Some(Instant::now() + left), true).await?;
+        while let Some(left) = self.node.pause.remaining()
+            && !self.is_ending()
+        {
+            self.event(Some(Instant::now() + left.min(STEP)), true).await?;
         }
         Ok(())
     }

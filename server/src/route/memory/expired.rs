@@ -20,7 +20,7 @@ const STEP: usize = 16;
 
 /// Returns once memory suffices, or nothing is left that has expired.
 pub(super) fn remove(node: &Arc<Node>, effects: &mut Effects) {
-    if node.source.is_set() || node.pause.stops_expiry(node.clock.monotonic_us()) {
+    if node.source.is_set() || node.pause.is_active() {
         return;
     }
     let (engine, now) = (&node.replica.engine, node.now());

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use holdfast_cluster::remote::Request;
+use holdfast_cluster::protocol::requests::RunCommand;
 use holdfast_config::settings::EvictionPolicy;
 
 use crate::node::Node;
@@ -36,9 +36,9 @@ pub async fn announce(home: &Node) {
     let (bytes, policy) = (home.settings.maxmemory(), home.settings.maxmemory_policy());
     let args =
         vec![LIMIT.into(), id.to_string().into(), bytes.to_string().into(), policy.name().into()];
-    let (request, members) = (Request::Run(args), raft.status().members);
+    let (request, members) = (RunCommand(args), raft.monitor.status().members);
     let others = members.iter().filter(|member| member.id != id && !member.is_lost);
-    join_all(others.map(|member| raft.ask_node(member.id, &request, ANNOUNCE_EVERY))).await;
+    join_all(others.map(|member| raft.call(member.id, &request, ANNOUNCE_EVERY))).await;
 }
 
 /// Takes the announcement of another member; `None` if it is malformed.

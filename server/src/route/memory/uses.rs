@@ -49,6 +49,6 @@ async fn send(node: Arc<Node>) {
     by_db.iter().for_each(|(db, args)| items.command(*db, Touch::Counts, args));
     if let Some(cluster) = node.groups.get().filter(|_| !used.is_empty()) {
         // If it is lost, some keys only look older than they are.
-        cluster.run(&mut Position::default(), Access::LeaderRead, &items).await;
+        cluster.router.run(&mut Position::default(), Access::LeaderRead, &items).await;
     }
 }

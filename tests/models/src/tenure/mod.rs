@@ -1,5 +1,5 @@
 //! Checks the write path of a cluster: the leader runs commands, and the log keeps what changed.
-//! `docs/internals/architecture.md` has the design.
+//! `docs/internals/cluster.md` has the design.
 //! `--nocapture` prints the number of states and the counterexamples.
 //!
 //! A tenure ends at an entry of a later term, at a void entry *of its own*, or at a snapshot from

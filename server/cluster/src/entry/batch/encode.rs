@@ -1,16 +1,14 @@
 //! Writes proposals and entries.
 
 use bytes::Bytes;
-use holdfast_engine::CommandError;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::Watch;
 use holdfast_raft::peers::versions::PROBES_SINCE;
-use holdfast_raft::wire::Malformed;
 
-use super::decode::{Decoder, Proposal};
+use super::decode::Decoder;
 use super::layout::{
     ACROSS, COMMAND, FLAGS_OFFSET, HAS_RULES, HAS_SENDER, HEADER_LEN, Header, IS_FULL, LAG,
     MUST_QUEUE, NEW_MEMBER, NO_TOUCH, OF_SOURCE, ONCE, RAISE_TOKENS, READS_TRACKED, RECORDS,
@@ -259,47 +257,13 @@ impl Items {
         self.bytes
     }
 
-    /// Reads proposals that another member has encoded, but ignores whether it saw a queue. For
-    /// each one, `judge` returns what this node sees, or why it refuses the proposal. Refused
-    /// proposals are left out. The returned list has one item per proposal: its error, if it was
-    /// refused.
-    ///
-    /// # Errors
-    /// When the bytes are malformed, or contain a proposal that members must not forward.
-    pub fn from_member(
-        bytes: &[u8],
-        mut judge: impl FnMut(&Proposal<'_>, &Decoder<'_>) -> Result<Seen, CommandError>,
-    ) -> Result<(Self, Vec<Option<CommandError>>), Malformed> {
-        let mut items = Self { bytes: Vec::with_capacity(bytes.len()), ..Self::default() };
-        let mut refused = Vec::new();
-        let mut decoder = Decoder::over(bytes);
-        loop {
-            let start = bytes.len() - decoder.rest().len();
-            let Some(item) = decoder.next()? else { break };
-            if matches!(
-                item,
-                Proposal::NewMember
-                    | Proposal::Skip(_)
-                    | Proposal::RaiseTokens(_)
-                    | Proposal::Ticket(..)
-            ) {
-                return Err(Malformed("proposal: members do not pass this on"));
-            }
-            match judge(&item, &decoder) {
-                Ok(seen) => {
-                    let end = bytes.len() - decoder.rest().len();
-                    items.flags_at = items.bytes.len() + FLAGS_OFFSET;
-                    items.bytes.extend_from_slice(&bytes[start..end]);
-                    // Only the leader knows who waits. Memory may be full at either of the two.
-                    items.bytes[items.flags_at] &= !MUST_QUEUE;
-                    items.count += 1;
-                    items.note(seen);
-                    refused.push(None);
-                }
-                Err(error) => refused.push(Some(error)),
-            }
-        }
-        Ok((items, refused))
+    /// Appends an encoded proposal, with what the leader has seen.
+    pub(crate) fn append(&mut self, proposal: &[u8], seen: Seen) {
+        self.flags_at = self.bytes.len() + FLAGS_OFFSET;
+        self.bytes.extend_from_slice(proposal);
+        self.bytes[self.flags_at] &= !(MUST_QUEUE | IS_FULL);
+        self.count += 1;
+        self.note(seen);
     }
 }
 

@@ -1,7 +1,6 @@
 //! Entries are read as they were written, and members pass on nothing else than proposals.
 
 use bytes::Bytes;
-use holdfast_engine::CommandError;
 use holdfast_engine::context::Touch;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Watch;
@@ -79,49 +78,6 @@ fn a_cut_batch_never_panics_and_never_yields_more() {
         }
         assert!(items < 9, "cut at {len}");
     }
-}
-
-#[test]
-fn of_the_flags_of_another_member_only_full_memory_counts() {
-    let mut sent = Items::default();
-    sent.command(DbIndex(2), Touch::Counts, &[b"set", b"a", b"1"]);
-    sent.note(Seen { must_queue: true, is_full: true });
-    sent.command(DbIndex(0), Touch::No, &[b"set", b"b", b"2"]);
-    sent.script_load(b"return 1");
-    let mut asked = 0;
-    let (items, refused) = Items::from_member(&sent.into_bytes(), |_, decoder| {
-        asked += 1;
-        match decoder.args.get(1) {
-            Some(&b"b") if asked == 2 => Err(CommandError::OUT_OF_MEMORY),
-            _ => Ok(Seen::default()),
-        }
-    })
-    .expect("proposals");
-    assert_eq!(refused, [None, Some(CommandError::OUT_OF_MEMORY), None]);
-    assert_eq!(items.count(), 2);
-    let bytes = encode(HEADER, [&items].into_iter());
-    let (_, mut decoder) = Decoder::new(&bytes).expect("a header");
-    assert_eq!(decoder.next(), Ok(Some(Proposal::Command)));
-    assert_eq!((decoder.db, decoder.args[1]), (DbIndex(2), &b"a"[..]));
-    assert_eq!(decoder.seen, Seen { must_queue: false, is_full: true });
-    assert_eq!(decoder.next(), Ok(Some(Proposal::ScriptLoad(b"return 1"))));
-    assert_eq!(decoder.next(), Ok(None));
-}
-
-#[test]
-fn members_cannot_forward_requests_for_new_ids() {
-    let mut sent = Items::default();
-    sent.new_member();
-    let judged = Items::from_member(&sent.into_bytes(), |_, _| Ok(Seen::default()));
-    assert!(judged.is_err());
-    assert!(Items::from_member(&[0, 0, 0, 0, 9], |_, _| Ok(Seen::default())).is_err());
-    let mut sent = Items::default();
-    sent.raise_tokens(1 << 40);
-    let bytes = encode(HEADER, [&sent].into_iter());
-    let (_, mut decoder) = Decoder::new(&bytes).expect("a header");
-    assert_eq!(decoder.next(), Ok(Some(Proposal::RaiseTokens(1 << 40))));
-    let judged = Items::from_member(&sent.into_bytes(), |_, _| Ok(Seen::default()));
-    assert!(judged.is_err());
 }
 
 /// Logs on disk contain exactly these bytes.

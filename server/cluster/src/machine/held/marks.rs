@@ -152,7 +152,7 @@ fn parse(text: &str) -> Option<BTreeSet<u64>> {
     numbers.split_whitespace().map(|number| number.parse().ok()).collect()
 }
 
-fn text_of(left_out: &BTreeSet<u64>) -> String {
+pub(crate) fn text_of(left_out: &BTreeSet<u64>) -> String {
     let lines: Vec<String> = left_out.iter().map(u64::to_string).collect();
     let body = format!("{HEADER}\n{}\n", lines.join("\n"));
     format!("{body}checksum {:08x}\n", crc32fast::hash(body.as_bytes()))

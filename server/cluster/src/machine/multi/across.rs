@@ -27,11 +27,12 @@ use crate::entry::action::{Action, Answer, Attempt, Commit, Votes};
 use crate::entry::batch::{Decoder, Items, Proposal};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome};
-use crate::machine::run::{GroupState, Run};
+use crate::machine::command_host::CommandHost;
+use crate::machine::run::{GroupState, Run, UNKNOWN};
+use crate::settings::decides_entries;
 use crate::state::applied::Applied;
 use crate::state::ledger::{Decided, Needs, Prepared};
 use crate::state::once::{First, Seen};
-use crate::state::surroundings::Replica;
 
 /// The steps and the watches of a proposal.
 type Work<'a> = (&'a [(DbIndex, Vec<&'a [u8]>)], &'a [Watch]);
@@ -43,11 +44,6 @@ type Answered = Result<Answer, Outcome>;
 const RECOVERY_GAP: u64 = 1 << 40;
 /// The same for the ids of groups.
 const RECOVERY_GROUP_GAP: GroupId = 100;
-
-pub(crate) const UNKNOWN: CommandError = CommandError::known(
-    "ERR not every member of the cluster knows all parts of the transaction: upgrade all to one \
-     release",
-);
 
 impl Run<'_> {
     /// Why a group must not run a client's proposal; `None` if it may.
@@ -147,7 +143,7 @@ impl Run<'_> {
     pub(in crate::machine) fn fixes_any(&self, pairs: Args<'_>) -> bool {
         self.header.protocol < RECORDS_SINCE
             && self.node.engine().keyspace().is_partial()
-            && pairs.iter().step_by(2).any(|name| self.node.decides_entries(name))
+            && pairs.iter().step_by(2).any(|name| decides_entries(name))
     }
 
     /// Applies an encoded action.
@@ -423,7 +419,7 @@ impl Run<'_> {
             steps.iter().for_each(|step| client.runs(step.args));
         }
         engine.keyspace().locks().raise_token(commit.token);
-        let host = &Replica { seen: decoder.seen, rules: decoder.rules, ..self.host(false) };
+        let host = &CommandHost { seen: decoder.seen, rules: decoder.rules, ..self.host(false) };
         let context = Context { now: prepared.at, touch: decoder.touch, ..context };
         let part = Part { steps: &steps, watches: &[], loans: &loans, context, host };
         let replies = engine.finish_part(part, self.effects)?;

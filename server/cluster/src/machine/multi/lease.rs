@@ -1,4 +1,4 @@
-//! Applies one group's part of the work on a lease. `router::leases` has the whole of it.
+//! Applies one group's part of the work on a lease. `multi::leases` has the whole of it.
 
 use holdfast_engine::Reply;
 use holdfast_engine::context::Context;
@@ -11,10 +11,10 @@ use holdfast_engine::transaction::Step;
 use crate::entry::codec::Wire;
 use crate::entry::lease::LeaseStep;
 use crate::entry::outcome::{Bounce, Outcome};
+use crate::machine::command_host::CommandHost;
 use crate::machine::run::Run;
 use crate::state::applied::Applied;
 use crate::state::ledger::Needs;
-use crate::state::surroundings::Replica;
 
 /// Bounces a step that may change keys which a transaction has locked.
 pub(super) fn check_leased_keys(
@@ -58,7 +58,7 @@ pub(super) fn step_lease(
     context: Context,
 ) -> Reply {
     let (engine, now) = (run.node.engine(), context.now);
-    let host = &Replica { lease_floor: floor_of(engine, step, now), ..run.host(false) };
+    let host = &CommandHost { lease_floor: floor_of(engine, step, now), ..run.host(false) };
     let (locks, own) = (engine.keyspace().locks(), engine.keyspace().slots());
     let mut run = |now| {
         commands.first().map_or(Reply::Ok, |&Step { row, args, db }| {

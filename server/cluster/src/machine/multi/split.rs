@@ -80,10 +80,10 @@ pub(super) fn split(
     if run.header.protocol >= RECORDS_SINCE {
         state.applied.ledger().layout.children.insert(new.1);
     }
-    let gate = &state.applied.gate;
-    gate.split_next.store(state.applied.next_index() + 1, Relaxed);
+    let access = &state.applied.access;
+    access.split_next.store(state.applied.next_index() + 1, Relaxed);
     // No command runs now. The next tenure begins once there is a snapshot of the slots that stay.
-    gate.forget();
+    access.forget();
     // Clients that wait for keys of the new group must wait there.
     let databases = 0..run.node.engine().keyspace().databases();
     run.effects.notices.extend(databases.map(|db| Notice::ReadyDb(DbIndex(db))));

@@ -98,7 +98,7 @@ pub(super) fn make_move(
 
 fn release(run: &mut Run<'_>, applied: &Applied, number: u64) {
     let Some(hold) = applied.ledger().programs.release(number) else { return };
-    if run.node.has_blocked_clients() || run.node.has_lock_waiters() {
+    if run.node.waiters.any() {
         hold.written.iter().for_each(|(db, key)| run.effects.ready(*db, key));
         let is_wide = hold.all.is_some() || !hold.leaving.is_empty();
         let databases = if is_wide { run.node.engine().keyspace().databases() } else { 0 };

@@ -18,8 +18,8 @@ use super::clients::{insist, numbers, send_to};
 use super::cluster::Nodes;
 use super::progress::{key_in, with_one_and_several};
 use super::server::{ALTERED, MESSAGES};
+use crate::groups::local::LocalGroup;
 use crate::membership::status::DataCounts;
-use crate::replica::node::RaftNode;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -31,7 +31,7 @@ fn begin(cluster: &Arc<Nodes>, id: NodeId, lines: String) -> Answer {
 }
 
 fn counts(cluster: &Nodes, id: NodeId) -> DataCounts {
-    DataCounts::of(&cluster.node(id).replicas())
+    cluster.node(id).groups.data_counts()
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_deposed_leader_keeps_nothing_that_the_log_lacks_not_even_in_a_snapshot() {
         begin(&cluster, leader, format!("lock.acquire {} owner 1", key_in(&views[0], "lock")));
         let answer = begin(&cluster, leader, format!("incrby {key} 10"));
         sleep(SECOND / 20).await;
-        assert!(old.applied().gate.tenure().is_some_and(|tenure| tenure.is_ahead()));
+        assert!(old.applied().access.tenure().is_some_and(|tenure| tenure.is_ahead()));
         let saving = Arc::clone(&old);
         on(leader, async move {
             saving.running().expect("a member").raft.trigger().snapshot().await.is_ok()
@@ -107,7 +107,7 @@ fn a_leader_that_hands_over_need_not_reload() {
         let answers: Vec<_> =
             (0..20).map(|_| begin(&cluster, leader, format!("incr {key}"))).collect();
         let old = Arc::clone(cluster.node(leader).home());
-        on(leader, async move { old.hand_over(None).await })
+        on(leader, async move { old.succession.hand_over(None).await })
             .await
             .expect("no crash")
             .expect("handed over");
@@ -124,14 +124,14 @@ fn a_member_whose_data_differs_takes_that_of_the_leader() {
         let (follower, key) = (view.leader % 3 + 1, key_in(view, "a"));
         insist(&cluster, &format!("set {key} 1")).await;
         sleep(SECOND / 10).await;
-        let replica = cluster.node(follower).replica(view.id).expect("a replica");
+        let replica = cluster.node(follower).groups.replica(view.id).expect("a replica");
         alter(&replica, &key);
         for _ in 0..8 {
             insist(&cluster, &format!("incr {}", key_in(view, "b"))).await;
             sleep(SECOND).await;
         }
         ALTERED.take();
-        assert!(!replica.options().dir.join("diverged.rdb").exists(), "no majority has its data");
+        assert!(!replica.dir().join("diverged.rdb").exists(), "no majority has its data");
         assert!(
             !replica.applied().comparisons.differs()
                 && replica.applied().disturbances.mark().is_some()
@@ -145,8 +145,8 @@ fn a_member_whose_data_differs_takes_that_of_the_leader() {
 }
 
 /// Sets a key to 2 behind the log.
-fn alter(replica: &RaftNode, key: &str) {
-    let (engine, args) = (replica.surroundings().engine(), [b"set", key.as_bytes(), b"2"]);
+fn alter(replica: &LocalGroup, key: &str) {
+    let (engine, args) = (replica.engine(), [b"set", key.as_bytes(), b"2"]);
     let (row, context) =
         (engine.table().row_of(&args), Context::in_db(DbIndex(0), replica.applied().now()));
     engine.run(row.expect("SET"), &args, context, &Alone, &mut Effects::new(EventClass::NONE));
@@ -161,18 +161,18 @@ fn members_that_agree_against_the_leader_take_turns_and_keep_their_data() {
         insist(&cluster, &format!("set {other} 1")).await;
         sleep(SECOND / 10).await;
         let followers = [0, 1].map(|nth| {
-            cluster.node((view.leader + nth) % 3 + 1).replica(view.id).expect("a replica")
+            cluster.node((view.leader + nth) % 3 + 1).groups.replica(view.id).expect("a replica")
         });
         followers.iter().for_each(|replica| alter(replica, &key));
-        let kept =
-            |replica: &RaftNode| std::fs::read(replica.options().dir.join("diverged.rdb")).ok();
+        let kept = |replica: &LocalGroup| std::fs::read(replica.dir().join("diverged.rdb")).ok();
         for ms in 0..12_000 {
             if ms % 1000 == 0 {
                 drop(begin(&cluster, view.leader, format!("incr {other}")));
             }
             sleep(SECOND / 1000).await;
-            let is_replacing =
-                |replica: &Arc<RaftNode>| replica.applied().is_loading() && kept(replica).is_some();
+            let is_replacing = |replica: &Arc<LocalGroup>| {
+                replica.applied().is_loading() && kept(replica).is_some()
+            };
             assert!(!followers.iter().all(is_replacing), "both replace their data at once");
         }
         ALTERED.take();

@@ -16,10 +16,11 @@ use super::clients::{Clients, numbers, send};
 use super::cluster::{Counts, Nodes};
 use super::count_seeds;
 use super::progress::key_in;
-use super::server::AUTOPILOT;
+use super::server::ARGUMENTS;
 use crate::autopilot::{Former, Peer, Presence, Site};
-use crate::groups::table::{Cluster, locked};
-use crate::state::operations::Autopilot;
+use crate::cluster::Cluster;
+use crate::error::OperationError;
+use crate::sync::locked;
 
 /// Nodes are known by their addresses here, which are not their ids in the cluster.
 struct World {
@@ -45,18 +46,19 @@ impl Site for Host {
             sleep_below(30).await;
             let is_cut = network::with(|network| network.cut.contains(&(executor::current(), at)));
             let node = self.world.nodes.running().get(&at).cloned().filter(|_| !is_cut);
-            let card = node
-                .and_then(|node| Some(locked(&self.world.presences).get(&at)?.card(Some(&node))));
+            let card = node.and_then(|node| {
+                Some(locked(&self.world.presences).get(&at)?.card(Some(&node.gossip)))
+            });
             sleep_below(30).await;
             Peer { addr: format!("{at}:1"), card: card.ok_or_else(|| "it is silent".into()) }
         };
         Box::pin(join_all(self.world.nodes.ids().into_iter().map(ask)))
     }
 
-    fn found<'a>(&'a self, own_addr: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn found<'a>(&'a self, own_addr: &'a str) -> BoxFuture<'a, Result<(), OperationError>> {
         Box::pin(async {
-            self.node.home().init(own_addr).await?;
-            self.node.divide(self.world.groups).await
+            self.node.enrollment.init(own_addr).await?;
+            self.node.multi.operator.divide(self.world.groups).await
         })
     }
 
@@ -64,19 +66,16 @@ impl Site for Host {
         &'a self,
         leader: &'a str,
         own_addr: Option<&'a str>,
-    ) -> BoxFuture<'a, Result<(), String>> {
-        Box::pin(async move { self.node.home().join(leader, own_addr).await.map(drop) })
+    ) -> BoxFuture<'a, Result<(), OperationError>> {
+        Box::pin(async move { self.node.enrollment.join(leader, own_addr).await.map(drop) })
     }
 }
 
 impl World {
     fn new(count: u64, groups: usize) -> Arc<Self> {
-        AUTOPILOT.set(Some(Autopilot {
-            expect: count as usize,
-            replace_after: Some(Duration::from_secs(4)),
-            split_len: 0,
-            is_paused: false,
-        }));
+        ARGUMENTS.set(format!(
+            "--raft-peers peers:1 --raft-expect {count} --raft-replace-after 4 --raft-split-size 0"
+        ));
         let (presences, clusters) = Default::default();
         Arc::new(Self { nodes: Nodes::unstarted(count, 4 << 10), groups, presences, clusters })
     }
@@ -93,7 +92,7 @@ impl World {
         drop(on(at, async move {
             panic!(
                 "node {at} must restart: {:?}",
-                Former { cluster: &host.node, site: &host }.run().await
+                Former { gossip: &host.node.gossip, site: &host }.run().await
             )
         }));
     }
@@ -152,12 +151,12 @@ impl World {
         self.heal().await;
         let (began, nodes) = (Instant::now(), self.nodes.running().clone());
         let is_whole = |node: &Arc<Cluster>| {
-            let ids: BTreeSet<_> = nodes.values().map(|node| node.id()).collect();
+            let ids: BTreeSet<_> = nodes.values().map(|node| node.groups.id()).collect();
             let wanted = |group| if group == 0 && ids.len() >= 5 { 5 } else { 3 };
-            node.has_caught_up()
-                && node.nodes().keys().eq(&ids)
-                && node.look().routes().iter().all(|of| {
-                    node.is_up(of)
+            node.groups.has_caught_up()
+                && node.groups.nodes().keys().eq(&ids)
+                && node.groups.look().routes().iter().all(|of| {
+                    node.gossip.is_up(of)
                         && of.view.voters.is_subset(&ids)
                         && of.view.voters.len() == wanted(of.view.id)
                 })
@@ -234,13 +233,14 @@ fn a_node_that_cannot_lead_is_tried_ever_less_often() {
         let nodes = world.nodes.running().clone();
         let (at, slow) = nodes.iter().find(|(_, node)| !node.home().leads()).expect("a follower");
         let pilot = nodes.values().find(|node| node.home().leads()).expect("a leader");
-        let terms = || pilot.look().routes().iter().map(|of| of.view.term).sum::<u64>();
+        let terms = || pilot.groups.look().routes().iter().map(|of| of.view.term).sum::<u64>();
         let led = || {
             pilot
+                .groups
                 .look()
                 .routes()
                 .iter()
-                .find(|of| of.view.leader == slow.id())
+                .find(|of| of.view.leader == slow.groups.id())
                 .map(|of| of.view.clone())
         };
         let write = format!("incr {}", key_in(&led().expect("spread leaders"), "key"));

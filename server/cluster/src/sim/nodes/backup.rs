@@ -2,7 +2,7 @@
 //! the data of the cluster.
 
 use std::io::Read;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_commands::table;
@@ -17,11 +17,11 @@ use tokio::time::{Instant, timeout};
 
 use super::clients::{Clients, ELEMENTS, numbers};
 use super::cluster::{Counts, Nodes};
-use super::server::{BACKUP_HOLD, Process};
+use super::server::{ARGUMENTS, Process};
 use super::{count_seeds, faults};
 use crate::archive::{Collected, Halt, Replay, is_own};
-use crate::groups::table::{Cluster, Machine};
-use crate::state::surroundings::Surroundings;
+use crate::cluster::Cluster;
+use crate::host::Environment;
 
 struct Chain {
     time: UnixMillis,
@@ -32,7 +32,7 @@ struct Chain {
 }
 
 async fn begin_chain(node: Arc<Cluster>) -> Option<Chain> {
-    let snapshots = node.snapshots().await.ok()?;
+    let snapshots = crate::archive::Snapshots::begin(&node.backups, &node.collector).await.ok()?;
     let mut files = vec![Vec::new(); snapshots.count()];
     for (nth, file) in files.iter_mut().enumerate() {
         while let piece = snapshots.next_piece(nth).await.ok()?
@@ -68,11 +68,11 @@ async fn back_up(cluster: Arc<Nodes>, mut end: oneshot::Receiver<()>) -> Vec<Cha
         };
         let step = async move {
             assert_ne!(
-                is_own(&node, &from, &fingerprint).await?,
+                is_own(&node.collector, &from, &fingerprint).await?,
                 Some(false),
                 "a fork without a copy"
             );
-            node.collect(&from, &fingerprint).await
+            node.collector.collect(&from, &fingerprint).await
         };
         match timeout(limit, on(id, step)).await {
             Ok(Ok(Ok(collected))) => {
@@ -88,15 +88,15 @@ async fn back_up(cluster: Arc<Nodes>, mut end: oneshot::Receiver<()>) -> Vec<Cha
     }
 }
 
-fn restore(chain: &Chain, segments: usize, until: UnixMillis) -> Vec<Arc<dyn Surroundings>> {
+fn restore(chain: &Chain, segments: usize, until: UnixMillis) -> Vec<Arc<Environment>> {
     let process = Arc::new(Process {
         began: (Instant::now(), Arc::default()),
         drift_ppm: 0,
         states: Arc::default(),
-        groups: OnceLock::new(),
+        pause: Arc::default(),
     });
     let (new_group, files) = (
-        |_, applied| process.surroundings(applied),
+        |_, _| process.environment().0,
         &mut chain.files.iter().map(|file| Box::new(&file[..]) as Box<dyn Read>),
     );
     let mut replay = Replay::begin(&chain.position, files, &new_group).expect("snapshots");
@@ -107,7 +107,7 @@ fn restore(chain: &Chain, segments: usize, until: UnixMillis) -> Vec<Arc<dyn Sur
     replay.finish().expect("all groups")
 }
 
-fn assert_whole(groups: &[Arc<dyn Surroundings>]) {
+fn assert_whole(groups: &[Arc<Environment>]) {
     let read = |command: &str, key: &str| -> usize {
         let args = [command.as_bytes(), key.as_bytes()];
         let (row, context) =
@@ -132,7 +132,7 @@ fn assert_whole(groups: &[Arc<dyn Surroundings>]) {
     );
 }
 
-fn digest(groups: &[Arc<dyn Surroundings>], now: UnixMillis) -> u64 {
+fn digest(groups: &[Arc<Environment>], now: UnixMillis) -> u64 {
     let views = groups.iter().map(|group| {
         View::lock(
             group.engine().keyspace(),
@@ -152,7 +152,7 @@ fn digest(groups: &[Arc<dyn Surroundings>], now: UnixMillis) -> u64 {
 
 fn run(seed: u64) -> Counts {
     executor::run(seed, async {
-        BACKUP_HOLD.set(Duration::from_secs(3));
+        ARGUMENTS.set("--backup-url file:///unused".into());
         let cluster = Nodes::form_with_logs(4, 3, [4 << 10, 1 << 20][below(2) as usize]).await;
         let (clients, (end, ended)) = (Clients::begin(&cluster).await, oneshot::channel());
         let chains = on(OUTSIDE, back_up(Arc::clone(&cluster), ended));
@@ -185,7 +185,7 @@ fn run(seed: u64) -> Counts {
             .iter()
             .map(|view| {
                 Arc::clone(
-                    &cluster.node(view.leader).replica(view.id).expect("a replica").surroundings,
+                    cluster.node(view.leader).groups.replica(view.id).expect("a replica").env(),
                 )
             })
             .collect();

@@ -18,10 +18,8 @@ use holdfast_raft::types::NodeId;
 use tokio::sync::oneshot;
 
 use super::cluster::Nodes;
-use crate::Access;
 use crate::entry::batch::Items;
-use crate::membership::status::DataCounts;
-use crate::{Outcome, Refusal};
+use crate::{Access, Outcome, Refusal};
 
 const CLIENTS: usize = 3;
 const LISTS: u64 = 8;
@@ -83,7 +81,7 @@ pub(super) async fn send_to(cluster: &Nodes, id: NodeId, lines: &str) -> Result<
     let is_read =
         matches!(steps[..], [(_, args)] if table().row_of(args).is_some_and(|row| !row.is_write()));
     let access = if is_read { Access::Read } else { Access::Write };
-    let end = on(id, async move { node.run_one(access, items).await });
+    let end = on(id, async move { node.router.run_one(access, items).await });
     let end = tokio::time::timeout(ANSWER_LIMIT, end);
     match end.await.unwrap_or_else(|_| panic!("node {id} does not answer {lines}")) {
         Err(_) | Ok(Err(Refusal::Unknown)) => Err(Failure::Unknown),
@@ -248,7 +246,7 @@ impl Clients {
     pub(super) async fn judge(&self) {
         let cluster = &self.cluster;
         for (id, node) in cluster.running().iter() {
-            assert_eq!(DataCounts::of(&node.replicas()).differences, 0, "at node {id}");
+            assert_eq!(node.groups.data_counts().differences, 0, "at node {id}");
         }
         // In one transaction, because one whose outcome is unknown may still be on its way.
         let lines: Vec<_> = (0..LISTS).map(|list| format!("lrange list{list} 0 -1")).collect();

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use holdfast_raft::runtime::tasks;
-use holdfast_raft::sim::TempDir;
 use holdfast_raft::sim::executor::{self, below, on};
-use holdfast_raft::sim::network;
+use holdfast_raft::sim::{TempDir, network};
 use holdfast_raft::transport::handshake::Secret;
 use holdfast_raft::transport::socket::Encryption;
 use holdfast_raft::types::{GroupId, NodeId};
@@ -18,10 +17,12 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use super::server::{Process, States};
-use crate::RaftNode;
-use crate::groups::{Cluster, GroupView, Machine};
+use crate::LocalGroup;
+use crate::cluster::Cluster;
+use crate::groups::enrollment::Enrollment;
+use crate::groups::map::GroupView;
 use crate::listener::server;
-use crate::replica::node::Options;
+use crate::settings::Options;
 
 const EPOCH_MS: i64 = 1_700_000_000_000;
 /// Once all faults are gone, the cluster must be in order within this time.
@@ -66,14 +67,14 @@ impl Nodes {
     /// Starts a new node. The first founds a cluster with so many groups, and the others join it.
     pub(super) async fn enter(&self, id: NodeId, groups: usize) {
         let node = self.start(id).await;
-        let leader = self.running()[&1].home().leadership().leader;
+        let leader = self.running()[&1].home().known().leadership().leader;
         let entered = on(id, async move {
             let Some((_, leader)) = leader else {
-                node.home().init("").await?;
-                return node.divide(groups).await;
+                node.enrollment.init("").await?;
+                return node.multi.operator.divide(groups).await;
             };
-            assert_eq!(node.home().join(&leader.raft_addr, None).await?, id);
-            node.fill().await
+            assert_eq!(node.enrollment.join(&leader.raft_addr, None).await?, id);
+            node.multi.operator.fill().await
         });
         entered.await.expect("no crash").expect("a member");
     }
@@ -103,13 +104,12 @@ impl Nodes {
         let (began, states) =
             ((self.began, Arc::clone(&self.clocks[&id])), Arc::clone(&self.states));
         let drift_ppm = self.drifts_ppm.lock().expect("the drifts").get(&id).copied().unwrap_or(0);
-        let process = Arc::new(Process { began, drift_ppm, states, groups: OnceLock::new() });
+        let process = Arc::new(Process { began, drift_ppm, states, pause: Arc::default() });
         let started = on(id, async move {
-            let around = process.surroundings(Arc::default());
-            let home = RaftNode::start(options, Arc::default(), around).await?;
-            process.attach(&home);
-            Cluster::start(home, Box::new(Arc::clone(&process))).await.inspect(|groups| {
-                let _ = process.groups.set(Arc::downgrade(groups));
+            let (env, attach) = process.environment();
+            let enrollment = Enrollment::open(options, Arc::default(), env).await?;
+            attach(enrollment.home());
+            Cluster::start(enrollment, Box::new(process)).await.inspect(|groups| {
                 tasks::spawn(listen(id, Arc::clone(groups)));
             })
         });
@@ -123,8 +123,8 @@ impl Nodes {
         let Some(groups) = self.running().remove(&id) else { return };
         assert_eq!(groups.failure(), None, "node {id}");
         let is_saving =
-            |raft: &Arc<RaftNode>| raft.running().is_some_and(|of| of.snapshots.is_pinned());
-        if groups.replicas().iter().any(is_saving) {
+            |raft: &Arc<LocalGroup>| raft.running().is_some_and(|of| of.snapshots.is_pinned());
+        if groups.groups.replicas().iter().any(is_saving) {
             self.count("crashes before a split was saved");
         }
         executor::crash(id);
@@ -146,7 +146,8 @@ impl Nodes {
 
     /// The node that leads a group in the latest term, if any believes to.
     pub(super) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
-        let term = |node: &Cluster| node.replica(group).filter(|of| of.leads()).map(|of| of.term());
+        let term =
+            |node: &Cluster| node.groups.replica(group).filter(|of| of.leads()).map(|of| of.term());
         self.running().iter().filter_map(|(id, node)| Some((term(node)?, *id))).max().map(|of| of.1)
     }
 
@@ -157,9 +158,10 @@ impl Nodes {
 
     /// What each replica's Raft says of itself.
     pub(super) fn describe(&self) -> String {
-        let replicas = self.running().values().flat_map(|node| node.replicas()).collect::<Vec<_>>();
+        let replicas =
+            self.running().values().flat_map(|node| node.groups.replicas()).collect::<Vec<_>>();
         let line =
-            |of: &Arc<RaftNode>| Some(format!("{} ({})", of.running()?.describe(), of.group()));
+            |of: &Arc<LocalGroup>| Some(format!("{} ({})", of.running()?.describe(), of.group()));
         replicas.iter().filter_map(line).collect()
     }
 
@@ -218,16 +220,19 @@ impl Nodes {
     fn settled(&self) -> Result<Vec<GroupView>, String> {
         let nodes = self.running();
         let views_of = |node: &Cluster| -> Vec<GroupView> {
-            node.look().routes().iter().map(|route| route.view.clone()).collect()
+            node.groups.look().routes().iter().map(|route| route.view.clone()).collect()
         };
         let views = nodes.values().next().map(|node| views_of(node)).unwrap_or_default();
         for (id, node) in nodes.iter() {
             assert_eq!(node.failure(), None, "node {id}");
-            if views_of(node) != views || !node.map().is_complete() {
+            if views_of(node) != views || !node.groups.map().is_complete() {
                 return Err(format!("node {id} knows {:?}, not {views:?}", views_of(node)));
             }
-            if let Some(left) =
-                node.replicas().iter().find(|raft| views.iter().all(|view| view.id != raft.group()))
+            if let Some(left) = node
+                .groups
+                .replicas()
+                .iter()
+                .find(|raft| views.iter().all(|view| view.id != raft.group()))
             {
                 return Err(format!(
                     "node {id} still holds the merged group {}{}",
@@ -235,18 +240,19 @@ impl Nodes {
                     left.running().map(|of| of.describe()).unwrap_or_default()
                 ));
             }
-            for (route, view) in node.map().routes().iter().zip(&views) {
-                let leader = nodes.get(&view.leader).and_then(|leader| leader.replica(view.id));
-                let state = |raft: &Arc<RaftNode>| {
+            for (route, view) in node.groups.map().routes().iter().zip(&views) {
+                let leader =
+                    nodes.get(&view.leader).and_then(|leader| leader.groups.replica(view.id));
+                let state = |raft: &Arc<LocalGroup>| {
                     (raft.slots(), raft.applied().next_index(), raft.open_transactions())
                 };
                 let wanted = leader.as_ref().map(|leader| (view.slots, state(leader).1, (0, 0)));
-                let own = node.replica(view.id).as_ref().map(state);
-                if !node.is_up(route)
+                let own = node.groups.replica(view.id).as_ref().map(state);
+                if !node.gossip.is_up(route)
                     || !view.learners.is_empty()
                     || own != wanted.filter(|_| view.has(*id))
                 {
-                    let all = nodes.values().filter_map(|node| node.replica(view.id));
+                    let all = nodes.values().filter_map(|node| node.groups.replica(view.id));
                     let all = all.filter_map(|raft| Some(raft.running()?.describe()));
                     let all: String = all.collect();
                     return Err(format!("node {id} has {own:?}, not {wanted:?}, of {view:?}{all}"));
@@ -257,7 +263,7 @@ impl Nodes {
     }
 }
 
-impl crate::replica::node::Running {
+impl crate::replica::running::Running {
     fn describe(&self) -> String {
         format!("\n{}", *openraft::async_runtime::WatchReceiver::borrow_watched(&self.metrics))
     }

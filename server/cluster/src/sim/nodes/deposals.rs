@@ -15,7 +15,6 @@ use holdfast_raft::sim::network;
 use super::clients::{insist, numbers};
 use super::cluster::{Counts, Nodes};
 use crate::entry::batch::Items;
-use crate::membership::status::DataCounts;
 use crate::{Access, Outcome, Position, Refusal};
 
 const SEEDS: u64 = 200;
@@ -60,7 +59,8 @@ async fn send_pipeline(nodes: Arc<Nodes>, history: Shared) {
     let is_read = appended.iter().all(Option::is_none) && below(3) > 0;
     let access = if is_read { Access::Read } else { Access::Write };
     let ends =
-        on(id, async move { node.run(&mut Position::default(), access, &items).await }).await;
+        on(id, async move { node.router.run(&mut Position::default(), access, &items).await })
+            .await;
     let mut history = history.lock().expect("the history");
     for (number, end) in appended.into_iter().zip(ends.unwrap_or_default()) {
         let told = match (number, end) {
@@ -103,15 +103,15 @@ fn strike_leader(nodes: &Nodes) {
     let (raft, others) = (Arc::clone(nodes.node(id).home()), [id % 3 + 1, (id + 1) % 3 + 1]);
     if below(3) == 0 {
         let raft = Arc::clone(&raft);
-        on(id, async move { raft.begin_snapshot().await });
+        on(id, async move { raft.snapshots.begin_snapshot().await });
     }
     let cut = |ways: &[_]| network::with(|network| network.cut.extend(ways));
     match below(8) {
         0 => nodes.crash(id),
         1 => executor::hang(id),
-        2 => drop(on(id, async move { raft.hand_over(None).await })),
+        2 => drop(on(id, async move { raft.succession.hand_over(None).await })),
         // As after a command that has panicked.
-        3 => raft.applied().gate.tenure().iter().for_each(|tenure| tenure.spoil()),
+        3 => raft.applied().access.tenure().iter().for_each(|tenure| tenure.spoil()),
         4 => cut(&others.map(|other| (other, id))),
         5 => cut(&others.map(|other| (id, other))),
         _ => cut(&others.map(|other| [(id, other), (other, id)]).concat()),
@@ -141,7 +141,7 @@ async fn play() -> Counts {
     nodes.settle().await;
     check(&history.lock().expect("the history"), &list);
     for id in nodes.ids() {
-        let counts = DataCounts::of(&nodes.node(id).replicas());
+        let counts = nodes.node(id).groups.data_counts();
         assert_eq!(counts.differences, 0, "at node {id}");
         (0..counts.reloads).for_each(|_| nodes.count("reloads"));
     }

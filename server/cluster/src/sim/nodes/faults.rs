@@ -16,21 +16,27 @@ const HOUR_MS: i64 = 3_600_000;
 pub(super) fn operate(cluster: &Arc<Nodes>) {
     let (Some((id, node)), cluster) = (cluster.any(), Arc::clone(cluster)) else { return };
     drop(on(id, async move {
-        let map = node.look();
+        let map = node.groups.look();
         let view = &map.routes().get(below(map.routes().len().max(1) as u64) as usize)?.view;
         let voter = *view.voters.iter().nth(below(view.voters.len() as u64) as usize)?;
         let others = cluster.ids().into_iter().filter(|id| !view.has(*id));
         let other = others.cycle().nth(below(2) as usize);
         let (event, end) = match below(13) {
-            0..3 => ("splits", node.split(view.id, None).await),
-            3..6 => ("moves", node.move_replica(view.id, (voter, other?)).await),
-            6 => ("transfers", node.transfer(view.id, voter).await),
-            7..11 => ("merges", node.merge(view.id, map.owner(view.slots.end)?.view.id).await),
+            0..3 => ("splits", node.multi.operator.split(view.id, None).await),
+            3..6 => ("moves", node.multi.operator.move_replica(view.id, (voter, other?)).await),
+            6 => ("transfers", node.multi.operator.transfer(view.id, voter).await),
+            7..11 => (
+                "merges",
+                node.multi.operator.merge(view.id, map.owner(view.slots.end)?.view.id).await,
+            ),
             11 => (
                 "colocations",
-                node.colocate(["list", "pile", "lock", "leased"][below(4) as usize].into()).await,
+                node.multi
+                    .operator
+                    .colocate(["list", "pile", "lock", "leased"][below(4) as usize].into())
+                    .await,
             ),
-            _ => ("rebalances", node.rebalance().await.map(drop)),
+            _ => ("rebalances", node.multi.operator.rebalance().await.map(drop)),
         };
         end.ok().map(|()| cluster.count(event))
     }));
@@ -65,16 +71,20 @@ pub(super) async fn crash_coordinator(cluster: &Nodes) {
 /// Crashes the driver of a program that has written, if there is one soon.
 async fn crash_driver(cluster: &Nodes) {
     let driver = |cluster: &Nodes| {
-        cluster.running().values().flat_map(|node| node.replicas()).find_map(|raft| {
-            let hold = raft
-                .applied()
-                .ledger()
-                .programs
-                .hold
-                .clone()
-                .filter(|of| !of.written.is_empty())?;
-            Some(raft.home().applied().ledger().programs.queue.get(&hold.number)?.driver)
-        })
+        cluster
+            .running()
+            .values()
+            .flat_map(|node| node.groups.replicas().into_iter().map(move |raft| (node, raft)))
+            .find_map(|(node, raft)| {
+                let hold = raft
+                    .applied()
+                    .ledger()
+                    .programs
+                    .hold
+                    .clone()
+                    .filter(|of| !of.written.is_empty())?;
+                Some(node.home().applied().ledger().programs.queue.get(&hold.number)?.driver)
+            })
     };
     crash_soon(cluster, driver, "drivers crashed").await;
 }
@@ -90,7 +100,8 @@ async fn crash_soon(cluster: &Nodes, find: fn(&Nodes) -> Option<NodeId>, event: 
 }
 
 fn undecided_coordinator(cluster: &Nodes) -> Option<NodeId> {
-    let replicas = cluster.running().values().flat_map(|node| node.replicas()).collect::<Vec<_>>();
+    let replicas =
+        cluster.running().values().flat_map(|node| node.groups.replicas()).collect::<Vec<_>>();
     let leaders = replicas.iter().filter(|raft| raft.leads());
     leaders.clone().find_map(|raft| {
         let attempt = raft.applied().ledger().prepared.values().next()?.attempt;

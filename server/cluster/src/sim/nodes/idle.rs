@@ -10,7 +10,8 @@ use tokio::time::{Instant, sleep};
 
 use super::clients::send;
 use super::cluster::Nodes;
-use crate::groups::{Cluster, GroupView};
+use crate::cluster::Cluster;
+use crate::groups::map::GroupView;
 
 const IDLE_S: u64 = 10;
 
@@ -22,7 +23,7 @@ async fn resting(nodes: u64, groups: usize) -> (Arc<Nodes>, Vec<GroupView>) {
         if nodes > 10 {
             return spread(&first, nodes).await;
         }
-        while !first.rebalance().await.is_ok_and(|steps| steps.is_empty()) {
+        while !first.multi.operator.rebalance().await.is_ok_and(|steps| steps.is_empty()) {
             sleep(Duration::from_millis(500)).await;
         }
     });
@@ -34,11 +35,11 @@ async fn resting(nodes: u64, groups: usize) -> (Arc<Nodes>, Vec<GroupView>) {
 
 /// Moves all groups off the first three nodes at once. A rebalance would take one step at a time.
 async fn spread(first: &Cluster, nodes: u64) {
-    let map = first.map();
+    let map = first.groups.map();
     let moves = map.routes()[1..].iter().map(|route| async move {
         for from in [3, 2, 1] {
             let to = 4 + (u64::from(route.view.id) * 3 + from) % (nodes - 3);
-            first.move_replica(route.view.id, (from, to)).await.expect("a move");
+            first.multi.operator.move_replica(route.view.id, (from, to)).await.expect("a move");
         }
     });
     futures_util::future::join_all(moves).await;
@@ -74,7 +75,7 @@ async fn fail_over(cluster: &Nodes, lost: NodeId) -> Duration {
     executor::hang(lost);
     let began = Instant::now();
     while cluster.running().iter().any(|(id, node)| {
-        *id != lost && node.map().routes().iter().any(|route| route.view.leader == lost)
+        *id != lost && node.groups.map().routes().iter().any(|route| route.view.leader == lost)
     }) {
         assert!(began.elapsed() < Duration::from_secs(10), "node {lost} is not replaced");
         sleep(Duration::from_millis(5)).await;
@@ -122,7 +123,7 @@ fn a_resting_group_takes_a_write_at_once_and_only_a_lost_leader_is_replaced() {
 }
 
 #[test]
-#[ignore = "takes minutes; prints the counts for docs/internals/architecture.md"]
+#[ignore = "takes minutes; prints the counts for docs/internals/groups.md"]
 fn a_hundred_nodes() {
     for groups in [64, 8] {
         executor::run(3, async move {

@@ -20,7 +20,7 @@ async fn reads_after_late_answers() -> bool {
     let home = |id| Arc::clone(cluster.running()[&id].home());
     pass(500).await;
     network::with(|network| network.stalled = [(2, 1), (3, 1)].into());
-    let write = home(1).running().expect("a member").propose(Items::default(), None);
+    let write = home(1).running().expect("a member").proposals.propose(Items::default(), None);
     pass(20).await;
     network::with(|network| network.cut = [(1, 2), (1, 3)].into());
     let successor = loop {
@@ -29,10 +29,14 @@ async fn reads_after_late_answers() -> bool {
             break leader;
         }
     };
-    while !matches!(
-        successor.running().expect("a member").propose(Items::default(), None).await,
-        Ok(Ok(_))
-    ) {
+    while successor
+        .running()
+        .expect("a member")
+        .proposals
+        .propose(Items::default(), None)
+        .await
+        .is_err()
+    {
         pass(5).await;
     }
     let deposed = home(1);
@@ -43,7 +47,7 @@ async fn reads_after_late_answers() -> bool {
         pass(10).await;
         network::with(|network| network.stalled.remove(&(follower, 1)));
     }
-    assert!(matches!(write.await, Ok(Ok(_))), "the late answers have arrived");
+    assert!(write.await.is_ok(), "the late answers have arrived");
     read.await.expect("no crash").is_ok()
 }
 

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::clients::{insist, numbers};
 use super::cluster::Nodes;
 use super::progress::key_in;
-use crate::groups::GroupView;
+use crate::groups::map::GroupView;
 
 const TTL: Duration = Duration::from_secs(60);
 
@@ -28,7 +28,7 @@ async fn outage(cluster: &Nodes, length: Duration) {
 /// Merges the first two of these groups.
 async fn merge(cluster: &Nodes, views: &[GroupView]) {
     let (node, ids) = (cluster.node(1), (views[0].id, views[1].id));
-    let merged = on(1, async move { node.merge(ids.0, ids.1).await }).await;
+    let merged = on(1, async move { node.multi.operator.merge(ids.0, ids.1).await }).await;
     assert_eq!(merged.expect("no crash"), Ok(()));
 }
 
@@ -46,8 +46,8 @@ async fn with_lost_lock(nth: usize) -> (Arc<Nodes>, Vec<GroupView>, usize, Strin
 }
 
 fn assert_original_lives(cluster: &Nodes, lease: usize) {
-    let home = cluster.node(1).replica(0).expect("a replica");
-    let locks = home.surroundings.engine().keyspace().locks();
+    let home = cluster.node(1).groups.replica(0).expect("a replica");
+    let locks = home.engine().keyspace().locks();
     assert!(locks.terms(lease as u64, home.clock()).is_some(), "the original has ended");
 }
 
@@ -72,9 +72,11 @@ fn a_lease_that_has_lost_a_lock_is_not_renewed() {
         assert_ended(&cluster, lease).await;
 
         for id in cluster.ids() {
-            let raft = cluster.node(id).replica(views[1].id).expect("a replica");
+            let raft = cluster.node(id).groups.replica(views[1].id).expect("a replica");
             assert!(
-                on(id, async move { raft.begin_snapshot().await.is_ok() }).await.expect("no crash")
+                on(id, async move { raft.snapshots.begin_snapshot().await.is_ok() })
+                    .await
+                    .expect("no crash")
             );
         }
         sleep(Duration::from_secs(1)).await;

@@ -1,6 +1,6 @@
 //! Deterministic simulation of whole nodes with several groups, in virtual time.
 //!
-//! All of this crate runs as in a server: router, two-phase commit, splits, moves, pulses, trunks, the
+//! All of this crate runs as in a server: router, admission, the queues of waiters, two-phase commit, splits, moves, pulses, trunks, the
 //! shared log and its files. Only tasks, sockets and random numbers are replaced, and the server
 //! around it. A crash loses the memory of a node, with the records that wait for its log's writer. Files
 //! keep what was written: the loss of unsynced bytes is tested with real processes.
@@ -24,6 +24,7 @@ mod rollback;
 mod server;
 mod skew;
 mod time;
+mod waiters;
 mod weather;
 
 use std::sync::Mutex;

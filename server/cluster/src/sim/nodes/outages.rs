@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::clients::{insist, numbers, send_to};
 use super::cluster::Nodes;
 use super::progress::key_in;
-use crate::groups::GroupView;
+use crate::groups::map::GroupView;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The majority of the far group.
@@ -23,8 +23,8 @@ async fn form(far: usize) -> (Arc<Nodes>, Vec<GroupView>) {
     let cluster = Nodes::form(5, 3).await;
     let (group, node) = (cluster.settle().await[far].id, cluster.node(1));
     let moved = on(1, async move {
-        node.move_replica(group, (2, FAR[0])).await?;
-        node.move_replica(group, (3, FAR[1])).await
+        node.multi.operator.move_replica(group, (2, FAR[0])).await?;
+        node.multi.operator.move_replica(group, (3, FAR[1])).await
     });
     assert_eq!(moved.await.expect("no crash"), Ok(()));
     sleep(SECOND).await;
@@ -41,8 +41,8 @@ async fn at_once(cluster: &Nodes, line: &str) -> Reply {
 /// Begins to merge two groups. Returns once the upper one has read the first keys.
 async fn begin_merge(cluster: &Nodes, views: &[GroupView]) {
     let (node, ids) = (cluster.node(1), (views[0].id, views[1].id));
-    let raft = node.replica(ids.1).expect("a replica");
-    drop(on(1, async move { node.merge(ids.0, ids.1).await }));
+    let raft = node.groups.replica(ids.1).expect("a replica");
+    drop(on(1, async move { node.multi.operator.merge(ids.0, ids.1).await }));
     while raft.leaving_slots() == 0 {
         sleep(Duration::from_millis(1)).await;
     }
@@ -64,16 +64,17 @@ fn a_merge_that_waits_for_a_group_locks_only_the_slots_that_move() {
             insist(&cluster, &format!("set {leased} 1 lease {lease};set {moves} 1")).await;
             FAR.into_iter().for_each(|id| executor::slow_down_disk(id, SECOND / 20));
             begin_merge(&cluster, &views[1..]).await;
-            let leader = cluster.node(views[far].leader).replica(views[far].id).expect("a replica");
+            let leader =
+                cluster.node(views[far].leader).groups.replica(views[far].id).expect("a replica");
             // Only that step keeps commands out until its commit.
             while leader.applied().ledger().programs.hold.is_none()
-                || leader.applied().gate.entrance.try_read().is_ok()
+                || leader.applied().access.batch_lock.try_read().is_ok()
             {
                 sleep(Duration::from_millis(1)).await;
             }
             FAR.into_iter().for_each(|id| cluster.crash(id));
             sleep(3 * SECOND).await;
-            let raft = cluster.node(1).replica(views[near].id).expect("a replica");
+            let raft = cluster.node(1).groups.replica(views[near].id).expect("a replica");
             assert_eq!(raft.open_transactions().0, 1, "the merge does not wait");
             at_once(&cluster, &format!("mset {stays} 1 {home} 1")).await;
             at_once(&cluster, &format!("incr {stays}")).await;

@@ -18,7 +18,7 @@ async fn stalled() -> (Arc<Nodes>, [String; 3]) {
     let cluster = Nodes::form(4, 3).await;
     let (views, node) = (cluster.settle().await, cluster.node(1));
     drop(on(1, async move {
-        let _driver = node.hold_programs().await.expect("a turn");
+        let _driver = node.multi.programs.hold_programs().await.expect("a turn");
         std::future::pending::<()>().await;
     }));
     sleep(2 * SECOND).await;
@@ -33,7 +33,7 @@ fn jobs_that_overtake_a_stalled_program_are_serializable() {
             let cluster = Nodes::form(4, 3).await;
             let node = cluster.node(1);
             let held = on(1, async move {
-                let driver = node.hold_programs().await.expect("a turn");
+                let driver = node.multi.programs.hold_programs().await.expect("a turn");
                 sleep(8 * SECOND).await;
                 driver.end().await;
             });

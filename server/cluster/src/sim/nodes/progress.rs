@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::clients::{numbers, send_to};
 use super::cluster::Nodes;
-use crate::groups::GroupView;
+use crate::groups::map::GroupView;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -224,10 +224,9 @@ fn slow_disks_do_not_keep_a_leader_that_hears_nothing() {
         });
         // The vote counts before its sync, which may have to wait for that of another group.
         sleep(2 * SECOND - SECOND / 3).await;
-        let terms = cluster
-            .ids()
-            .into_iter()
-            .filter_map(|id| Some(cluster.node(id).replica(view.id)?.running()?.voted_for().term));
+        let terms = cluster.ids().into_iter().filter_map(|id| {
+            Some(cluster.node(id).groups.replica(view.id)?.running()?.voted_for().term)
+        });
         assert!(terms.max() > Some(view.term), "no election has begun{}", cluster.describe());
     });
 }
@@ -310,7 +309,7 @@ fn a_relay_that_has_lost_its_own_link_is_not_waited_for() {
             sleep(SECOND / 5).await;
             network::with(|network| network.cut.extend([(5, 2), (5, 3)]));
             sleep(SECOND * 5 / 2).await;
-            assert_eq!(cluster.node(1).home().reach.relay_to(5), Some(4));
+            assert_eq!(cluster.node(1).home().peers().reach().relay_to(5), Some(4));
         });
     }
 }
@@ -351,7 +350,7 @@ fn one_stalled_disk_does_not_delay_the_election_after_one_that_has_failed() {
             let home = Arc::clone(cluster.node(*id).home());
             let voted = on(*id, async move {
                 let running = home.running().expect("a member");
-                home.vote(running, VoteRequest::new(vote, running.log.end().1)).await
+                home.election.vote(running, VoteRequest::new(vote, running.log.end().1)).await
             });
             assert!(voted.await.expect("no crash").expect("an answer").vote_granted);
         }
@@ -413,7 +412,7 @@ fn a_hand_over_to_a_node_that_is_down_ends_in_an_election() {
         work_without_errors(&cluster, leader, &views[..1], SECOND / 10).await;
         cluster.crash(down);
         let home = Arc::clone(cluster.node(leader).home());
-        drop(on(leader, async move { home.hand_over(Some(down)).await }));
+        drop(on(leader, async move { home.succession.hand_over(Some(down)).await }));
         sleep(SECOND / 10).await;
         network::with(|network| network.cut.clear());
         assert_serves(&cluster, leader, &views[0], 2 * SECOND).await;

@@ -14,7 +14,7 @@ use super::cluster::Nodes;
 use super::moves::move_replica;
 use super::progress::{key_in, with_one_and_several};
 use crate::groups::map::GroupView;
-use crate::groups::message::Order;
+use crate::multi::orders::Order;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -60,7 +60,7 @@ pub(super) async fn roll_back(cluster: &Nodes, id: NodeId, restore: Restore) {
 pub(super) async fn assert_repaired(cluster: &Nodes, id: NodeId) {
     let began = Instant::now();
     for is_raised in [true, false] {
-        while cluster.node(id).home().doubt.is_raised() != is_raised {
+        while cluster.node(id).home().peers().doubt().is_raised() != is_raised {
             assert!(
                 began.elapsed() < 20 * SECOND,
                 "in doubt: {}{}",
@@ -141,7 +141,7 @@ fn what_a_node_remembers_from_before_a_repair_raises_no_second_doubt() {
         cluster.start(2).await;
         executor::resume(5);
         sleep(3 * SECOND).await;
-        assert!(!cluster.node(2).home().doubt.was_raised());
+        assert!(!cluster.node(2).home().peers().doubt().was_raised());
         assert_eq!(numbers(&insist(&cluster, "incr count").await), [201]);
     });
 }
@@ -163,7 +163,7 @@ fn a_longer_log_from_before_a_repair_is_noticed() {
         fs::rename(longer, old).expect("moved");
         roll_back(&cluster, 2, Restore::Disk).await;
         sleep(SECOND).await;
-        assert!(cluster.node(2).home().doubt.is_raised());
+        assert!(cluster.node(2).home().peers().doubt().is_raised());
     });
 }
 
@@ -208,7 +208,7 @@ fn an_older_copy_that_knows_none_of_the_other_members_is_repaired() {
             for (old, new) in [(2, 4), (3, 5)] {
                 cluster.enter(new, groups).await;
                 let node = cluster.node(1);
-                let removed = on(1, async move { node.drain(old).await });
+                let removed = on(1, async move { node.multi.operator.drain(old).await });
                 removed.await.expect("no crash").expect("removed");
                 cluster.crash(old);
                 cluster.settle().await;
@@ -218,7 +218,7 @@ fn an_older_copy_that_knows_none_of_the_other_members_is_repaired() {
             roll_back(&cluster, 1, restore).await;
             assert_repaired(&cluster, 1).await;
             cluster.settle().await;
-            assert_eq!(cluster.node(1).home().addresses.ids(), [1, 4, 5]);
+            assert_eq!(cluster.node(1).home().peers().addresses().ids(), [1, 4, 5]);
             cluster.crash(4);
             assert_eq!(numbers(&send_to(&cluster, 1, &count).await.expect("a reply")), [2]);
         });
@@ -251,20 +251,28 @@ fn a_transfer_to_a_member_that_is_being_repaired_costs_no_election() {
         executor::slow_down_disk(forgetful, Duration::MAX);
         sleep(SECOND).await;
         let node = cluster.node(leader);
-        let end = on(leader, async move { node.transfer(0, forgetful).await }).await;
-        assert!(end.expect("no crash").is_err_and(|text| text.contains("is being repaired")));
+        let end = on(leader, async move { node.multi.operator.transfer(0, forgetful).await }).await;
+        assert!(
+            end.expect("no crash").is_err_and(|text| text.reason().contains("is being repaired"))
+        );
         assert!(cluster.node(leader).home().leads_in(views[0].term));
     });
 }
 
 async fn order(cluster: &Nodes, group: GroupId, order: Order) {
     let node = cluster.node(3);
-    on(3, async move { node.order(group, order).await }).await.expect("no crash").expect("done");
+    on(3, async move { node.multi.operator.order(group, order).await })
+        .await
+        .expect("no crash")
+        .expect("done");
 }
 
 async fn split(cluster: &Nodes, group: GroupId) {
     let node = cluster.node(1);
-    on(1, async move { node.split(group, None).await }).await.expect("no crash").expect("split");
+    on(1, async move { node.multi.operator.split(group, None).await })
+        .await
+        .expect("no crash")
+        .expect("split");
 }
 
 #[test]
@@ -299,7 +307,7 @@ fn a_group_that_is_split_off_during_a_repair_needs_only_a_majority() {
         roll_back(&cluster, 2, Restore::Files).await;
         sleep(SECOND).await;
         cluster.crash(3);
-        assert!(cluster.node(2).home().doubt.is_raised());
+        assert!(cluster.node(2).home().peers().doubt().is_raised());
         let began = Instant::now();
         split(&cluster, views[1].id).await;
         assert!(began.elapsed() < SECOND);
@@ -317,7 +325,7 @@ async fn assert_forgotten_write_is_kept(cluster: &Nodes, new: &GroupView) {
     roll_back(cluster, 2, Restore::Files).await;
     cluster.start(3).await;
     sleep(10 * SECOND).await;
-    assert!(cluster.node(2).replica(new.id).is_some());
+    assert!(cluster.node(2).groups.replica(new.id).is_some());
     assert_eq!(cluster.leader_of(new.id), None);
     cluster.heal().await;
     assert_eq!(numbers(&insist(cluster, &count).await), [2]);
@@ -346,7 +354,8 @@ fn a_repaired_member_that_misses_a_later_split_counts_for_its_majority() {
         network::with(|network| network.cut.extend([(1, 2), (2, 1), (2, 3), (3, 2)]));
         sleep(5 * SECOND).await;
         split(&cluster, old.id).await;
-        let count = format!("incr {}", key_in(&cluster.node(1).map().routes()[2].view, "count"));
+        let count =
+            format!("incr {}", key_in(&cluster.node(1).groups.map().routes()[2].view, "count"));
         // So node 2 never gets the entry of the split.
         order(&cluster, old.id, Order::Remove { node: 2, voters_min: 2 }).await;
         assert!(send_to(&cluster, 1, &count).await.is_ok());
@@ -354,7 +363,7 @@ fn a_repaired_member_that_misses_a_later_split_counts_for_its_majority() {
         network::with(|network| network.cut.clear());
         sleep(10 * SECOND).await;
         assert_eq!(numbers(&send_to(&cluster, 2, &count).await.expect("a reply")), [2]);
-        assert!(!cluster.node(2).home().doubt.is_raised());
+        assert!(!cluster.node(2).home().peers().doubt().is_raised());
     });
 }
 

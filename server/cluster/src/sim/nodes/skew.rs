@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::clients::{insist, numbers, send_to};
 use super::cluster::Nodes;
 use super::progress::key_in;
-use crate::groups::GroupView;
+use crate::groups::map::GroupView;
 
 const SKEW_MS: i64 = 700;
 const TTL_MS: u128 = 3000;
@@ -24,8 +24,8 @@ async fn with_one_ahead(nth: usize) -> (Arc<Nodes>, Vec<GroupView>) {
     sleep(Duration::from_secs(2)).await;
     let views = cluster.settle().await;
     let GroupView { id, leader: node_id, term, .. } = views[nth];
-    let raft = cluster.node(node_id).replica(id).expect("a replica");
-    let (ahead, now_us) = (UnixMillis(raft.clock().0 + SKEW_MS), raft.surroundings.monotonic_us());
+    let raft = cluster.node(node_id).groups.replica(id).expect("a replica");
+    let (ahead, now_us) = (UnixMillis(raft.clock().0 + SKEW_MS), raft.env().monotonic_us());
     raft.applied().clock.take_over(LeaderId { term, node_id }, ahead, now_us);
     (cluster, views)
 }
@@ -59,7 +59,9 @@ fn a_merge_shortens_no_lock() {
             }
             let (node, ids) = (cluster.node(1), (views[lower].id, views[lower + 1].id));
             assert_eq!(
-                on(1, async move { node.merge(ids.0, ids.1).await }).await.expect("no crash"),
+                on(1, async move { node.multi.operator.merge(ids.0, ids.1).await })
+                    .await
+                    .expect("no crash"),
                 Ok(())
             );
             tokio::join!(
@@ -79,7 +81,7 @@ fn a_colocation_shortens_no_lock() {
         let prefix = key_in(&views[0], "app");
         let (lock, since, node) = (key_in(&views[1], &prefix), Instant::now(), cluster.node(1));
         insist(&cluster, &format!("lock.acquire {lock} first {TTL_MS}")).await;
-        let moved = on(1, async move { node.colocate(prefix.into()).await }).await;
+        let moved = on(1, async move { node.multi.operator.colocate(prefix.into()).await }).await;
         assert_eq!(moved.expect("no crash"), Ok(()));
         assert_lasts(&cluster, since, format!("lock.acquire {lock} second 1")).await;
     });

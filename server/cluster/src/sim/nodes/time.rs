@@ -16,7 +16,7 @@ use super::clients::{insist, numbers, send, send_to};
 use super::cluster::Nodes;
 use super::faults;
 use super::progress::{assert_serves, key_in, with_one_and_several};
-use crate::groups::GroupView;
+use crate::groups::map::GroupView;
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR_MS: i64 = 3_600_000;
@@ -64,7 +64,9 @@ async fn watch_time(cluster: Arc<Nodes>) {
     loop {
         sleep(Duration::from_millis(37)).await;
         for (id, node) in cluster.running().iter() {
-            let (Some(time), wall_ms) = (node.home().time(), cluster.wall_ms()) else { continue };
+            let (Some(time), wall_ms) = (node.home().timekeeper.time(), cluster.wall_ms()) else {
+                continue;
+            };
             assert!((time.0 - wall_ms).abs() < 1000, "node {id} is off by {} ms", time.0 - wall_ms);
             assert!(told.insert(*id, time) <= Some(time), "the time of node {id} has gone back");
         }
@@ -93,8 +95,8 @@ async fn play(cluster: Arc<Nodes>) {
             _ => restart(&cluster, heir).await,
         }
         if let Some(leader) = cluster.leader_of(view.id) {
-            let raft = cluster.node(leader).replica(view.id).expect("a replica");
-            let _ = on(leader, async move { raft.hand_over(Some(heir)).await }).await;
+            let raft = cluster.node(leader).groups.replica(view.id).expect("a replica");
+            let _ = on(leader, async move { raft.succession.hand_over(Some(heir)).await }).await;
         }
         let crash =
             async { cluster.leader_of(view.id).into_iter().for_each(|id| cluster.crash(id)) };
@@ -128,8 +130,8 @@ fn a_node_whose_clock_has_run_ahead_takes_the_time_of_a_later_leader() {
         let group = views[0].id;
         let hand_over = async |to: u64| {
             while let Some(leader) = cluster.leader_of(group).filter(|leader| *leader != to) {
-                let raft = cluster.node(leader).replica(group).expect("a replica");
-                let _ = on(leader, async move { raft.hand_over(Some(to)).await }).await;
+                let raft = cluster.node(leader).groups.replica(group).expect("a replica");
+                let _ = on(leader, async move { raft.succession.hand_over(Some(to)).await }).await;
             }
         };
         let [first, second, fast] = [0, 1, 2].map(|step| (views[0].leader + step - 1) % 3 + 1);
@@ -149,7 +151,7 @@ fn a_node_whose_clock_has_run_ahead_takes_the_time_of_a_later_leader() {
         assert!(acquire(second, "first").await);
         cluster.heal().await;
         let applied =
-            |id| cluster.node(id).replica(group).expect("a replica").applied().next_index();
+            |id| cluster.node(id).groups.replica(group).expect("a replica").applied().next_index();
         while applied(fast) < applied(second) {
             sleep(SECOND / 100).await;
         }
@@ -165,14 +167,19 @@ fn a_node_whose_clock_has_run_ahead_takes_the_time_of_a_later_leader() {
 fn a_node_that_starts_alone_does_not_guess_the_time() {
     with_one_and_several(3, |cluster, _| async move {
         sleep(10 * SECOND).await;
-        let before = cluster.node(1).home().time().expect("a time");
+        let before = cluster.node(1).home().timekeeper.time().expect("a time");
         cluster.ids().into_iter().for_each(|id| cluster.crash(id));
         cluster.set_clock(1, -HOUR_MS);
         let home = Arc::clone(cluster.start(1).await.home());
         sleep(2 * SECOND).await;
-        assert_eq!(home.time(), None);
+        assert_eq!(home.timekeeper.time(), None);
         cluster.heal().await;
-        let time = on(1, async move { home.learn_time().await.map(|()| home.time()) }).await;
+        let time =
+            on(
+                1,
+                async move { home.timekeeper.learn_time().await.map(|()| home.timekeeper.time()) },
+            )
+            .await;
         assert!(time.expect("no crash").expect("a time") > Some(before));
     });
 }
@@ -187,7 +194,9 @@ fn after_an_outage_a_wall_clock_behind_the_log_does_not_count() {
         assert_serves(&cluster, 1, &views[0], 3 * SECOND).await;
         sleep(SECOND).await;
         for node in cluster.running().values() {
-            assert!((node.home().time().expect("a time").0 - cluster.wall_ms()).abs() < 100);
+            assert!(
+                (node.home().timekeeper.time().expect("a time").0 - cluster.wall_ms()).abs() < 100
+            );
         }
     });
 }
@@ -242,7 +251,7 @@ fn after_an_outage_dates_are_right_and_locks_and_leases_are_lengthened() {
         sleep(5 * SECOND).await;
         insist(&cluster, &format!("lease.renew {lease}")).await;
         assert!(numbers(&insist(&cluster, &format!("pttl {leased}")).await)[0] > 9000);
-        for raft in cluster.running().values().flat_map(|node| node.replicas()) {
+        for raft in cluster.running().values().flat_map(|node| node.groups.replicas()) {
             assert!((raft.clock().0 - cluster.wall_ms()).abs() < 100, "group {}", raft.group());
         }
     });
@@ -255,8 +264,9 @@ async fn add_lag(cluster: &Nodes, view: &GroupView) {
     for _ in 0..6 {
         sleep(2 * SECOND).await;
         let leader = cluster.leader_of(view.id).expect("a leader");
-        let raft = cluster.node(leader).replica(view.id).expect("a replica");
-        let _ = on(leader, async move { raft.hand_over(Some(leader % 3 + 1)).await }).await;
+        let raft = cluster.node(leader).groups.replica(view.id).expect("a replica");
+        let _ =
+            on(leader, async move { raft.succession.hand_over(Some(leader % 3 + 1)).await }).await;
     }
 }
 
@@ -273,7 +283,7 @@ fn an_outage_shortens_no_ttl_by_the_lag_of_the_clock() {
             assert_eq!(insist(&cluster, &take).await, Reply::Ok);
             sleep(SECOND).await;
             for id in cluster.ids().into_iter().filter(|_| has_snapshot) {
-                let raft = cluster.node(id).replica(view.id).expect("a replica");
+                let raft = cluster.node(id).groups.replica(view.id).expect("a replica");
                 let made = async move {
                     raft.running().expect("a member").raft.trigger().snapshot().await
                 };
@@ -307,8 +317,8 @@ fn an_outage_ends_the_lag_behind_wall_clocks_that_were_corrected() {
         cluster.heal().await;
         cluster.settle().await;
         sleep(SECOND).await;
-        for raft in cluster.running().values().flat_map(|node| node.replicas()) {
-            assert!(raft.clock_offset_ms().abs() < 100, "group {}", raft.group());
+        for raft in cluster.running().values().flat_map(|node| node.groups.replicas()) {
+            assert!(raft.timekeeper.clock_offset_ms().abs() < 100, "group {}", raft.group());
         }
     });
 }

@@ -5,13 +5,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use holdfast_cluster::remote::ReadPoint;
-use holdfast_cluster::{Cluster, RaftNode, Refusal};
+use holdfast_cluster::client::reader::ReadPoint;
+use holdfast_cluster::groups::local::Group;
+use holdfast_cluster::protocol::requests::Replication;
+use holdfast_cluster::{Cluster, LocalGroup, Refusal};
 use holdfast_engine::{CommandError, Reply};
 use tokio::time::Instant;
 
-use super::super::state::{Connection, End, OwnedCommand};
-use super::super::waits::{deadline, unblocked_error};
+use crate::net::connection::state::{Connection, End, OwnedCommand};
+use crate::net::connection::waits::{deadline, unblocked_error};
 use crate::route::{self, Flow};
 use crate::session::client::Unblock;
 
@@ -35,7 +37,7 @@ impl Connection {
         let mut keys = args[1..].to_vec();
         // A key that is already watched keeps the version of its first WATCH.
         keys.retain(|key| !self.session.watches.iter().any(|one| one.db == db && one.key == *key));
-        let reply = match self.finishing(cluster.watch(db, &keys)).await? {
+        let reply = match self.finishing(cluster.router.watch(db, &keys)).await? {
             Ok(watches) => {
                 self.session.watches.extend(watches);
                 self.session.publish();
@@ -65,7 +67,7 @@ impl Connection {
         self.session.client.shown.timed.store(until.is_some(), Relaxed);
         self.session.client.begin_block();
         let mut rafts: Vec<_> =
-            cluster.map().routes().iter().map(|route| (Arc::clone(&route.raft), 0)).collect();
+            cluster.groups.map().routes().iter().map(|route| (route.group.clone(), 0)).collect();
         let mut found;
         let ended = loop {
             found = self.least_acked(&mut rafts).await?;
@@ -89,12 +91,10 @@ impl Connection {
 
     /// The least number of followers that have a group's log up to its index. An index of 0 is
     /// replaced by the last one.
-    pub(super) async fn least_acked(
-        &mut self,
-        rafts: &mut [(Arc<RaftNode>, u64)],
-    ) -> Result<u64, End> {
+    pub(super) async fn least_acked(&mut self, rafts: &mut [(Group, u64)]) -> Result<u64, End> {
         let asked = rafts.iter_mut().map(|(raft, index)| async move {
-            let (at, count) = raft.acked_at(*index).await?;
+            let Replication { index: at, followers: count } =
+                raft.client().replication(*index).await?;
             *index = at;
             Ok::<_, Refusal>(count)
         });
@@ -105,10 +105,10 @@ impl Connection {
     /// Runs a command of the server on the leader.
     pub(super) async fn run_at_leader(
         &mut self,
-        raft: &Arc<RaftNode>,
+        raft: &Arc<LocalGroup>,
         command: OwnedCommand,
     ) -> Result<(), End> {
-        match self.finishing(raft.run_at_leader(command.clone())).await? {
+        match self.finishing(raft.client.run_at_leader(command.clone())).await? {
             Ok(reply) => self.reply_in_order(&reply),
             Err(Refusal::NotLeader) => self.aside.push_front(command),
             Err(refusal) => {
@@ -120,17 +120,19 @@ impl Connection {
 
     /// Waits, 5 s at most, until this node has delivered the messages of its clients' writes.
     pub(super) async fn catch_up(&mut self, cluster: &Cluster) -> Result<(), End> {
-        let _ = self.finishing(tokio::time::timeout(CATCH_UP_PATIENCE, cluster.catch_up())).await?;
+        let _ = self
+            .finishing(tokio::time::timeout(CATCH_UP_PATIENCE, cluster.subscribers.catch_up()))
+            .await?;
         Ok(())
     }
 
     /// Runs a command on this node after a read barrier.
     pub(super) async fn after_barrier(
         &mut self,
-        raft: &RaftNode,
+        raft: &LocalGroup,
         command: OwnedCommand,
     ) -> Result<(), End> {
-        let point = self.finishing(raft.read()).await?;
+        let point = self.finishing(raft.reader.barrier()).await?;
         if !matches!(point, Ok(ReadPoint::Here(_))) {
             self.reply_in_order(&Reply::error(point.err().unwrap_or(Refusal::NoQuorum).into()));
             return Ok(());

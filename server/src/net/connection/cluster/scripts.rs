@@ -7,13 +7,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::remote::ReadPoint;
-use holdfast_cluster::{Outcome, RaftNode, Refusal};
+use holdfast_cluster::client::reader::ReadPoint;
+use holdfast_cluster::protocol::requests::Executed;
+use holdfast_cluster::{LocalGroup, Outcome, Refusal};
 use holdfast_engine::command::Args;
 use holdfast_engine::{CommandError, Reply};
 use tokio::time::{Instant, timeout};
 
-use super::super::state::{Connection, End};
+use crate::net::connection::state::{Connection, End};
 use crate::route::exec::Transaction;
 use crate::route::exec::scripts::Change;
 use crate::route::{self, At, CommandEntry, cluster};
@@ -28,11 +29,11 @@ impl Connection {
     /// it may still lack some.
     pub(super) async fn learn_scripts(
         &mut self,
-        raft: &Arc<RaftNode>,
+        raft: &Arc<LocalGroup>,
     ) -> Result<Option<Refusal>, End> {
         let until = Instant::now() + CATCH_UP_TIMEOUT;
         loop {
-            match self.finishing(raft.read()).await? {
+            match self.finishing(raft.reader.barrier()).await? {
                 Ok(ReadPoint::Here(_)) => return Ok(None),
                 // Outside a transaction NOSCRIPT does no harm, because nothing else has run.
                 Ok(ReadPoint::AtLeader)
@@ -72,9 +73,9 @@ impl Connection {
         else {
             return Ok(());
         };
-        let replies: Vec<Reply> = match (items.count(), raft.propose(items).await) {
-            (_, Ok((next, outcomes))) => {
-                raft.applied().note_answered(next);
+        let replies: Vec<Reply> = match (items.count(), raft.client.write(&items).await) {
+            (_, Ok(Executed { next, outcomes })) => {
+                raft.known().note_answered(next);
                 self.wait_for_caches(&transaction.script_changes()).await?;
                 outcomes.into_iter().map(reply_of).collect()
             }
@@ -88,7 +89,7 @@ impl Connection {
     /// nodes must have, because a node asks the leader only about scripts that it does not know.
     async fn wait_for_caches(&mut self, changes: &[Change<'_>]) -> Result<(), End> {
         let Some(raft) = self.node.replica.raft().map(Arc::clone) else { return Ok(()) };
-        let next = raft.applied().answered();
+        let next = raft.known().answered();
         if changes.contains(&Change::Flush) {
             self.finishing(route::shared::others_reach(&raft, next)).await?;
         }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use holdfast_cluster::remote::Publication;
+use holdfast_cluster::protocol::message::Publication;
 use holdfast_cluster::{Access, Cluster, Outcome, Refusal};
 use holdfast_engine::command::{Args, Group};
 use holdfast_engine::{CommandError, Reply};
 
-use super::super::state::{Connection, End};
 use super::{Gathered, Slot, Way};
+use crate::net::connection::state::{Connection, End};
 use crate::route::run::waiting_for_keys;
 use crate::route::{self, At, CommandEntry, Waiting, admit, deliver, exec};
 
@@ -28,7 +28,7 @@ impl Connection {
         let Way::Run(access) = way else { return self.publish(cluster, publications, slots).await };
         loop {
             let mut position = std::mem::take(&mut self.session.position);
-            let ends = cluster.run(&mut position, access, &items);
+            let ends = cluster.router.run(&mut position, access, &items);
             let ends =
                 if self.may_message_itself() { ends.await } else { self.finishing(ends).await? };
             self.session.position = position;
@@ -51,12 +51,6 @@ impl Connection {
 
     /// Waits for what must precede the replies to writes.
     async fn follow_writes(&mut self, cluster: &Cluster) -> Result<(), End> {
-        // Clients that wait for the pushed keys are served before the client that pushed them.
-        if cluster.home().leads() && self.node.replica.blocked.any() && !cluster.home().runs_ahead()
-        {
-            let node = Arc::clone(&self.node);
-            self.finishing(async move { node.replica.blocked.served().await }).await?;
-        }
         if self.session.tracking.is_some() {
             self.wait_for_tracked_keys(cluster).await;
         }
@@ -73,10 +67,11 @@ impl Connection {
     ) -> Result<(), End> {
         let began_ns = self.scratch.tally.now_ns(&self.node);
         let behind = self.session.position.take_news();
-        let elsewhere = self.finishing(cluster.publish_elsewhere(&behind, &messages)).await;
+        let elsewhere =
+            self.finishing(cluster.publisher.publish_elsewhere(&behind, &messages)).await;
         // This node comes last, so that a client that receives its own message gets the reply
         // first. Its subscribers get the messages even if the publisher has gone.
-        let mut counts = cluster.publish_here(&behind, messages).await;
+        let mut counts = cluster.subscribers.publish_here(&behind, messages).await;
         counts.iter_mut().zip(elsewhere?).for_each(|(count, more)| *count += more);
         let took_ns = self.scratch.tally.elapsed_ns(&self.node, began_ns);
         let share_ns = took_ns / counts.len().max(1) as u64;
@@ -98,9 +93,11 @@ impl Connection {
     /// entered the keys that the client read in a transaction or script. If that takes too long,
     /// the client must drop all that it has cached.
     async fn wait_for_tracked_keys(&self, cluster: &Cluster) {
-        let (map, position) = (cluster.map(), &self.session.position);
+        let (map, position) = (cluster.groups.map(), &self.session.position);
         let applied = join_all(
-            map.routes().iter().map(|of| cluster.delivers(&of.raft, position.of(of.view.id))),
+            map.routes()
+                .iter()
+                .map(|of| cluster.subscribers.delivers(&of.group, position.of(of.view.id))),
         );
         if tokio::time::timeout(OWN_WRITES_PATIENCE, applied).await.is_err() {
             self.node.tracking.invalidate_all(&self.node.clients, self.session.client.id);

@@ -1,0 +1,259 @@
+//! The queues of clients that wait for locks: their order, and when to check them again.
+//!
+//! `queues` has the waiting commands. This module records which clients wait for which lock, and
+//! since when. LOCK.INFO shows that, and new clients must not overtake waiting ones. It also knows
+//! when a lock may expire without any command touching it. Invariant: this module is called under a
+//! shard's lock and takes no lock but its own.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use foldhash::fast::RandomState;
+use holdfast_engine::host::LockWaiter;
+use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_os::durations::Durations;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::waiter::Key;
+
+/// A client in a queue.
+#[derive(Debug, Clone)]
+pub(crate) struct Queued {
+    pub(crate) arrival: u64,
+    pub(crate) client_id: u64,
+    pub(crate) owner: Vec<u8>,
+    /// When it began to wait, in monotonic microseconds. Earlier than its arrival by its AGE.
+    pub(crate) since_us: i64,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    queues: BTreeMap<Key, VecDeque<Queued>>,
+    /// When to check each lock again.
+    timers: BTreeSet<(UnixMillis, Key)>,
+    timer_of: HashMap<Key, UnixMillis, RandomState>,
+}
+
+/// The queues of clients that wait for locks.
+#[derive(Debug, Default)]
+pub struct LockQueues {
+    origin: OnceLock<Instant>,
+    count: AtomicUsize,
+    inner: Mutex<Inner>,
+    pub(crate) sooner: Notify,
+    served: AtomicU64,
+    waited_us: AtomicU64,
+    waits: Durations,
+}
+
+impl LockQueues {
+    /// The clock of [`Queued::since_us`].
+    pub(crate) fn now_us(&self) -> i64 {
+        self.origin.get_or_init(Instant::now).elapsed().as_micros() as i64
+    }
+
+    fn inner(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Number of waiting clients.
+    #[inline]
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.count.load(SeqCst)
+    }
+
+    /// Whether no client waits.
+    #[inline]
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Whether a client that requests this lock now must wait behind others.
+    #[must_use]
+    pub fn is_awaited(&self, db: DbIndex, key: &[u8]) -> bool {
+        !self.is_empty() && self.inner().queues.contains_key(&(db, key.to_vec()))
+    }
+
+    /// Number of clients that wait for this lock.
+    #[must_use]
+    pub fn len_of(&self, db: DbIndex, key: &[u8]) -> usize {
+        self.inner().queues.get(&(db, key.to_vec())).map_or(0, VecDeque::len)
+    }
+
+    /// The clients that wait for this lock, the next one first.
+    #[must_use]
+    pub fn waiters(&self, db: DbIndex, key: &[u8]) -> Vec<LockWaiter> {
+        if self.is_empty() {
+            return Vec::new();
+        }
+        let now_us = self.now_us();
+        let inner = self.inner();
+        let queue = inner.queues.get(&(db, key.to_vec())).into_iter().flatten();
+        let waiter = |queued: &Queued| LockWaiter {
+            owner: queued.owner.clone(),
+            client_id: queued.client_id,
+            waited_ms: u64::try_from((now_us - queued.since_us) / 1000).unwrap_or(0),
+        };
+        queue.map(waiter).collect()
+    }
+
+    /// The locks that clients wait for.
+    #[must_use]
+    pub fn keys(&self) -> Vec<Key> {
+        if self.is_empty() { Vec::new() } else { self.inner().queues.keys().cloned().collect() }
+    }
+
+    /// Number of clients served, and the sum of their waiting times in microseconds.
+    #[must_use]
+    pub fn totals(&self) -> (u64, u64) {
+        (self.served.load(Relaxed), self.waited_us.load(Relaxed))
+    }
+
+    /// How long the clients that were served had waited.
+    #[must_use]
+    pub fn waits(&self) -> &Durations {
+        &self.waits
+    }
+
+    /// Inserts a client by its waiting time. Returns the number of clients before it.
+    pub(crate) fn join(&self, key: &Key, queued: Queued) -> usize {
+        let mut inner = self.inner();
+        let queue = inner.queues.entry(key.clone()).or_default();
+        let at = queue.partition_point(|other| other.since_us <= queued.since_us);
+        queue.insert(at, queued);
+        self.count.fetch_add(1, SeqCst);
+        at
+    }
+
+    /// Removes a client.
+    pub(crate) fn leave(&self, key: &Key, arrival: u64) {
+        let mut inner = self.inner();
+        let Some(queue) = inner.queues.get_mut(key) else { return };
+        let before = queue.len();
+        queue.retain(|queued| queued.arrival != arrival);
+        let (left, empty) = (before - queue.len(), queue.is_empty());
+        if empty {
+            inner.queues.remove(key);
+            if let Some(at) = inner.timer_of.remove(key) {
+                inner.timers.remove(&(at, key.clone()));
+            }
+        }
+        self.count.fetch_sub(left, SeqCst);
+    }
+
+    /// Counts a client that has got its lock.
+    pub(crate) fn count_served(&self, waited_us: u64) {
+        self.served.fetch_add(1, Relaxed);
+        self.waited_us.fetch_add(waited_us, Relaxed);
+        self.waits.note(Duration::from_micros(waited_us));
+    }
+
+    /// Sets when to check the lock again, if at all.
+    pub fn look_again(&self, key: &Key, at: Option<UnixMillis>) {
+        let mut inner = self.inner();
+        let Inner { queues, timers, timer_of } = &mut *inner;
+        if timer_of.get(key).copied() == at {
+            return;
+        }
+        if let Some(before) = timer_of.remove(key) {
+            timers.remove(&(before, key.clone()));
+        }
+        if let Some(at) = at
+            && queues.contains_key(key)
+        {
+            timer_of.insert(key.clone(), at);
+            timers.insert((at, key.clone()));
+            if timers.first().is_some_and(|(first, _)| *first == at) {
+                self.sooner.notify_one();
+            }
+        }
+    }
+
+    /// Sets until when at the latest to run the commands again that wait for a key which is no
+    /// lock.
+    pub fn look_by(&self, key: &Key, at: UnixMillis) {
+        let mut inner = self.inner();
+        let Inner { timers, timer_of, .. } = &mut *inner;
+        if timer_of.get(key).is_some_and(|before| *before <= at) {
+            return;
+        }
+        if let Some(before) = timer_of.insert(key.clone(), at) {
+            timers.remove(&(before, key.clone()));
+        }
+        timers.insert((at, key.clone()));
+        if timers.first().is_some_and(|(first, _)| *first == at) {
+            self.sooner.notify_one();
+        }
+    }
+
+    pub(crate) fn next_look(&self) -> Option<UnixMillis> {
+        self.inner().timers.first().map(|(at, _)| *at)
+    }
+
+    /// The locks that are due to be checked, each once.
+    pub(crate) fn due(&self, now: UnixMillis) -> Vec<Key> {
+        let mut inner = self.inner();
+        let mut keys = Vec::new();
+        while let Some((at, key)) = inner.timers.first().cloned()
+            && at <= now
+        {
+            inner.timers.remove(&(at, key.clone()));
+            inner.timer_of.remove(&key);
+            keys.push(key);
+        }
+        keys
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn queued(arrival: u64, since_us: i64) -> Queued {
+        Queued { arrival, client_id: arrival, owner: vec![b'a' + arrival as u8], since_us }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn who_waits_longest_is_next() {
+        let queues = LockQueues::default();
+        let key: Key = (DbIndex(0), b"k".to_vec());
+        assert_eq!(queues.join(&key, queued(1, 100)), 0);
+        assert_eq!(queues.join(&key, queued(2, 100)), 1);
+        // It has waited on another node before.
+        assert_eq!(queues.join(&key, queued(3, -5_000)), 0);
+        let order: Vec<u64> =
+            queues.waiters(DbIndex(0), b"k").iter().map(|one| one.client_id).collect();
+        assert_eq!(order, [3, 1, 2]);
+        tokio::time::advance(Duration::from_micros(1_100)).await;
+        assert_eq!(queues.waiters(DbIndex(0), b"k")[0].waited_ms, 6);
+        assert!(queues.is_awaited(DbIndex(0), b"k") && !queues.is_awaited(DbIndex(1), b"k"));
+        for arrival in [3, 1, 2] {
+            queues.leave(&key, arrival);
+        }
+        assert!(queues.is_empty() && queues.keys().is_empty());
+    }
+
+    #[test]
+    fn each_lock_is_looked_at_once_when_its_time_has_come() {
+        let queues = LockQueues::default();
+        let key: Key = (DbIndex(0), b"k".to_vec());
+        queues.look_again(&key, Some(UnixMillis(5)));
+        assert_eq!(queues.next_look(), None, "nobody waits for it");
+        queues.join(&key, queued(1, 0));
+        queues.look_again(&key, Some(UnixMillis(50)));
+        queues.look_again(&key, Some(UnixMillis(9)));
+        assert_eq!(queues.next_look(), Some(UnixMillis(9)));
+        assert!(queues.due(UnixMillis(8)).is_empty());
+        assert_eq!(queues.due(UnixMillis(60)), std::slice::from_ref(&key));
+        assert!(queues.due(UnixMillis(60)).is_empty());
+        queues.look_again(&key, Some(UnixMillis(70)));
+        queues.leave(&key, 1);
+        assert_eq!(queues.next_look(), None);
+    }
+}

@@ -1,0 +1,319 @@
+//! Takes the commands of this node's clients to the leader of a group, which may be this node.
+//!
+//! A session stays on the node that its client connected to. `writes` forwards batches, `reader` answers reads from
+//! this node's replica, and `parked` keeps a place in the leader's queues.
+//!
+//! Invariant: a request is sent again only if it certainly had no effect, or cannot have one.
+
+pub(crate) mod job;
+pub(crate) mod parked;
+pub mod reader;
+pub mod session;
+mod writes;
+
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use holdfast_engine::slots::SlotRange;
+use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::extra_time;
+use holdfast_raft::types::{GroupId, NodeId};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use self::parked::{Parked, WaiterLink};
+use crate::entry::batch::Items;
+use crate::entry::outcome::{Outcome, Refusal};
+use crate::entry::tickets::Tickets;
+use crate::leader::Leader;
+use crate::peers::links::Target;
+use crate::peers::{Peers, REPLY_TIMEOUT};
+use crate::protocol::message::{Park, Request, Response};
+use crate::protocol::requests::{GetReplication, Query, Replication, RunCommand};
+use crate::protocol::rpc::{Rpc, RpcError, RpcReply};
+use crate::replica::Replica;
+use crate::replica::known_leader::KnownLeader;
+
+/// A follower waits this much longer for the outcome of a proposal than the leader does.
+const ANSWER_MARGIN: Duration = Duration::from_secs(1);
+/// How long to wait for the answer of a leader that has lost leadership, if nobody else can tell.
+const OLD_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
+/// Delay before retrying a request that did not reach a leader.
+const RETRY: Duration = Duration::from_millis(10);
+/// Delay before retrying a request while CLIENT PAUSE holds up writes at the leader.
+const PAUSED_RETRY: Duration = Duration::from_millis(20);
+/// Commands that crash a leader must not be sent to one node after the other.
+const SUSPECTED: CommandError = CommandError::known(
+    "TRYAGAIN a leader was lost while it had this command, which may be its fault; nothing was done",
+);
+
+/// What happens if the reply to a request is lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfLost {
+    /// It changes nothing, so it is sent again, if need be to the next leader.
+    Retry,
+    /// What became of it stays unknown.
+    GiveUp,
+}
+
+/// The way to the leader of one group.
+pub struct LeaderClient {
+    group: GroupId,
+    peers: Arc<Peers>,
+    known: Arc<KnownLeader>,
+    tickets: Arc<Tickets>,
+    /// That of this node's replica, if it has one.
+    local: Option<Arc<Leader>>,
+    /// When the requests so far have had the time that their size needs, counted from the start of the process.
+    sent_by_us: AtomicU64,
+}
+
+impl LeaderClient {
+    /// For a group of which this node has no replica.
+    pub(crate) fn remote(group: GroupId, peers: &Arc<Peers>) -> Self {
+        let (known, tickets, sent_by_us) = Default::default();
+        Self { group, peers: Arc::clone(peers), known, tickets, local: None, sent_by_us }
+    }
+
+    /// For a group of which this node has a replica.
+    pub(crate) fn beside(leader: &Arc<Leader>) -> Self {
+        let replica = leader.replica();
+        let (known, tickets) = (Arc::clone(replica.known()), Arc::clone(replica.tickets()));
+        Self {
+            known,
+            tickets,
+            local: Some(Arc::clone(leader)),
+            ..Self::remote(replica.group(), replica.peers())
+        }
+    }
+
+    pub(crate) fn group(&self) -> GroupId {
+        self.group
+    }
+
+    /// Who leads.
+    #[must_use]
+    pub fn known(&self) -> &KnownLeader {
+        &self.known
+    }
+
+    fn replica(&self) -> Option<&Replica> {
+        self.local.as_ref().map(|leader| &**leader.replica())
+    }
+
+    /// The leader, if it is on this node.
+    fn local_leader(&self) -> Option<&Arc<Leader>> {
+        self.local.as_ref().filter(|leader| leader.replica().leads())
+    }
+
+    /// How long a command that has waited since `since` goes on waiting for a leader.
+    fn wait_left(&self, since: Instant) -> Duration {
+        match self.replica() {
+            Some(replica) => replica.wait_left(since),
+            None => self.peers.wait_timeout().saturating_sub(since.elapsed()),
+        }
+    }
+
+    /// How much longer a request of `len` bytes may take. It may have to wait behind a large one that
+    /// this node has sent before.
+    fn extra_wait(&self, len: usize) -> Duration {
+        let now_us = self.peers.started().elapsed().as_micros() as u64;
+        let own_us = now_us + extra_time(len).as_micros() as u64;
+        Duration::from_micros(self.sent_by_us.fetch_max(own_us, Relaxed).max(own_us) - now_us)
+    }
+
+    /// Waits until a leader is known, for a command that has waited since `since`.
+    async fn find_leader(&self, since: Instant) -> Result<NodeId, Refusal> {
+        if let Some(error) = self.replica().and_then(Replica::failure) {
+            return Err(Refusal::stopped(error));
+        }
+        let known = self.known.wait_for_leader(self.wait_left(since)).await;
+        known.leader.map(|(id, _)| id).ok_or_else(|| self.no_leader())
+    }
+
+    /// A node that cannot write its log cannot follow a new leader either.
+    fn no_leader(&self) -> Refusal {
+        self.replica().and_then(Replica::full_disk).unwrap_or(Refusal::NoQuorum)
+    }
+
+    /// Ends once `leader` is deposed, and if only it can tell what became of a request, a moment later.
+    async fn deposed(&self, leader: NodeId, if_lost: IfLost) {
+        let _ = self.known.follow_leader().wait_for(|known| *known != Some(leader)).await;
+        if if_lost == IfLost::GiveUp {
+            sleep(OLD_LEADER_TIMEOUT).await;
+        }
+    }
+
+    /// Counts the commands that `work` sends, unless this node leads.
+    async fn counting<T>(
+        &self,
+        commands: usize,
+        work: Pin<&mut impl Future<Output = Result<T, Refusal>>>,
+    ) -> Result<T, Refusal> {
+        let began = self.local_leader().is_none().then(Instant::now);
+        let result = work.await;
+        if let Some(began) = began {
+            self.peers.forwarded().note(commands, began.elapsed(), result.is_ok());
+        }
+        result
+    }
+
+    /// Asks the leader, across elections.
+    ///
+    /// # Errors
+    /// [`Refusal::NotLeader`] if this node leads, so that the caller must do the work.
+    pub(crate) async fn call<Q: Rpc>(
+        &self,
+        request: &Q,
+        if_lost: IfLost,
+    ) -> Result<Q::Reply, RpcError> {
+        Q::Reply::from_response(self.exchange(request.to_request(), if_lost).boxed().await?)
+    }
+
+    /// Asks the known leader, once.
+    pub(crate) async fn call_once<Q: Rpc>(
+        &self,
+        leader: NodeId,
+        request: &Q,
+    ) -> Result<Q::Reply, RpcError> {
+        Q::Reply::from_response(
+            self.exchange_with(leader, request.to_request(), IfLost::Retry).await?,
+        )
+    }
+
+    async fn exchange(&self, request: Request, if_lost: IfLost) -> Result<Response, Refusal> {
+        let (mut since, may_retry) = (Instant::now(), if_lost == IfLost::Retry);
+        loop {
+            let leader = self.find_leader(since).await?;
+            if self.local_leader().is_some() {
+                return Err(Refusal::NotLeader);
+            }
+            match self.exchange_with(leader, request.clone(), if_lost).await {
+                Ok(Response::Refused(Refusal::Paused)) => {
+                    since = Instant::now();
+                    sleep(PAUSED_RETRY).await;
+                    continue;
+                }
+                Ok(Response::Refused(Refusal::NotLeader)) | Err(RpcError::NotSent) => {}
+                Ok(Response::Refused(Refusal::NoQuorum | Refusal::Unknown)) | Err(_)
+                    if may_retry => {}
+                response => return response.map_err(|_| Refusal::Unknown),
+            }
+            if self.wait_left(since).is_zero() {
+                return Err(Refusal::NoQuorum);
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    async fn exchange_with(
+        &self,
+        leader: NodeId,
+        request: Request,
+        if_lost: IfLost,
+    ) -> Result<Response, RpcError> {
+        let limit = match if_lost {
+            IfLost::Retry => REPLY_TIMEOUT,
+            IfLost::GiveUp => self.peers.wait_timeout() + ANSWER_MARGIN,
+        };
+        let (to, limit) =
+            (Target::Replica(leader, self.group), limit + self.extra_wait(request.len_bytes()));
+        tokio::select! {
+            biased;
+            response = self.peers.exchange(to, request, limit) => response,
+            () = self.deposed(leader, if_lost) => Err(RpcError::NoReply),
+        }
+    }
+
+    /// Has the leader run reads, if its group owns exactly `slots`. Returns one outcome per read.
+    pub(crate) async fn read_at_leader(
+        &self,
+        slots: SlotRange,
+        reads: &Items,
+    ) -> Result<Vec<Outcome>, Refusal> {
+        let (query, leader) = (
+            Query { slots, items: Bytes::copy_from_slice(reads.bytes()) },
+            self.known.follow_leader(),
+        );
+        let first = *leader.borrow();
+        let aborted =
+            self.peers.reach().aborts.next(|id| [first, *leader.borrow()].contains(&Some(id)));
+        let read = async {
+            tokio::select! {
+                biased;
+                () = aborted => Ok(vec![SUSPECTED.into(); reads.count()]),
+                reply = self.call(&query, IfLost::Retry) => {
+                    let outcomes = reply.map_err(|error| error.refusal_or(Refusal::NoQuorum))?.outcomes;
+                    if outcomes.len() == reads.count() { Ok(outcomes) } else { Err(Refusal::NoQuorum) }
+                }
+            }
+        };
+        self.counting(reads.count(), pin!(read)).await
+    }
+
+    /// Runs a command of the server on the leader.
+    ///
+    /// # Errors
+    /// When there is no leader, or what became of the command is unknown.
+    pub fn run_at_leader(&self, args: Vec<Vec<u8>>) -> BoxFuture<'_, Result<Reply, Refusal>> {
+        let run = async {
+            self.call(&RunCommand(args), IfLost::GiveUp)
+                .await
+                .map_err(|error| error.refusal_or(Refusal::Unknown))
+        };
+        Box::pin(async { self.counting(1, pin!(run)).await })
+    }
+
+    /// How many followers have the log up to `index`; 0 means the last index that the leader has applied.
+    ///
+    /// # Errors
+    /// When there is no leader.
+    pub async fn replication(&self, index: u64) -> Result<Replication, Refusal> {
+        match self.local_leader() {
+            Some(leader) => leader.replica().replication(index),
+            None => self
+                .call(&GetReplication(index), IfLost::Retry)
+                .await
+                .map_err(|error| error.refusal_or(Refusal::NoQuorum)),
+        }
+    }
+
+    /// Lets a blocking command wait for its keys at the leader. Returns once it has its place
+    /// there.
+    ///
+    /// # Errors
+    /// When there is no leader.
+    pub(crate) async fn park(&self, park: Park) -> Result<Parked, Refusal> {
+        let until = Instant::now() + self.wait_left(Instant::now());
+        loop {
+            let left = until.saturating_duration_since(Instant::now());
+            if let Some((id, _)) = self.known.wait_for_leader(left).await.leader
+                && let Some(line) = self.link_to(id, park.clone()).await
+            {
+                let mut parked = Parked::new(line, self.known.follow_leader(), id);
+                if timeout_at(until, parked.is_placed()).await == Ok(true) {
+                    return Ok(parked);
+                }
+            }
+            if Instant::now() >= until {
+                return Err(Refusal::NoQuorum);
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    async fn link_to(&self, leader: NodeId, park: Park) -> Option<WaiterLink> {
+        if let Some(leader) = self.local_leader() {
+            return Some(WaiterLink::local(leader, park));
+        }
+        let request = Request::Park(park);
+        let link = self.peers.link(Target::Replica(leader, self.group), &request).await.ok()?;
+        let (place, answers) = link.follow(request).ok()?;
+        Some(WaiterLink::Remote { link, place, answers })
+    }
+}

@@ -1,0 +1,159 @@
+//! The parts that a node has once, and how they are put together.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use holdfast_raft::runtime::tasks;
+use tokio::time::Instant;
+
+use crate::archive::backup::Backups;
+use crate::archive::captures::Captures;
+use crate::archive::collect::Collector;
+use crate::autopilot::pilot::Pilot;
+use crate::autopilot::weight::GroupSizes;
+use crate::error::StartError;
+use crate::events::inbox::Subscribers;
+use crate::events::outbox::Publisher;
+use crate::groups::dispatch::Dispatcher;
+use crate::groups::enrollment::Enrollment;
+use crate::groups::gossip::{Gossip, TELL_EVERY};
+use crate::groups::local::LocalGroup;
+use crate::groups::rollback::RollbackRepair;
+use crate::groups::table::Groups;
+use crate::groups::{probe, pulse};
+use crate::membership::joins::Joins;
+use crate::multi::Multi;
+use crate::multi::placement::ReplicaFactory;
+use crate::router::Router;
+
+/// A cluster as one of its nodes sees it. Each part is given only some of those before it, and none is given this.
+pub struct Cluster {
+    /// Founds or joins it.
+    pub enrollment: Arc<Enrollment>,
+    pub(crate) joins: Joins,
+    /// Its groups, and this node's replicas.
+    pub groups: Arc<Groups>,
+    /// Which of them serve.
+    pub gossip: Arc<Gossip>,
+    /// All that exists only for several groups.
+    pub multi: Multi,
+    /// Runs the commands of clients.
+    pub router: Arc<Router>,
+    /// Sends messages to other nodes.
+    pub publisher: Arc<Publisher>,
+    /// Delivers messages on this node.
+    pub subscribers: Arc<Subscribers>,
+    pub(crate) captures: Arc<Captures>,
+    /// Makes the snapshots of backups.
+    pub backups: Arc<Backups>,
+    /// Reads the entries of backups.
+    pub collector: Collector,
+    pub(crate) group_sizes: Arc<GroupSizes>,
+}
+
+impl std::fmt::Debug for Cluster {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Cluster").finish_non_exhaustive()
+    }
+}
+
+impl Cluster {
+    /// Starts the node's replicas of all groups but 0, and its tasks.
+    ///
+    /// # Errors
+    /// When the files of a replica are damaged or incomplete.
+    pub fn start(
+        enrollment: Arc<Enrollment>,
+        factory: Box<dyn ReplicaFactory>,
+    ) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
+        let home = enrollment.home();
+        let groups = Arc::new(Groups::new(home));
+        let gossip = Arc::new(Gossip::new(&groups));
+        let dispatcher = Arc::new(Dispatcher::new(&groups, &gossip));
+        let rollback = Arc::new(RollbackRepair::new(&groups));
+        let multi = Multi::new(&gossip, &dispatcher, &rollback, factory);
+        let captures = Arc::new(Captures::new(&groups));
+        let cluster = Arc::new(Self {
+            joins: Joins::new(
+                home,
+                home.peers(),
+                &home.leader,
+                &home.monitor,
+                &home.changes,
+                &home.operations,
+            ),
+            router: Arc::new(Router::new(&groups, &dispatcher, &multi.coordinator)),
+            publisher: Arc::new(Publisher::new(&groups, &gossip, &multi.streams)),
+            subscribers: Arc::new(Subscribers::new(&groups, &gossip, &multi.streams)),
+            backups: Arc::new(Backups::new(
+                &groups,
+                &gossip,
+                &dispatcher,
+                &multi.transactions,
+                &multi.programs,
+                &captures,
+            )),
+            collector: Collector::new(&groups),
+            group_sizes: Arc::new(GroupSizes::new(&groups)),
+            enrollment,
+            groups,
+            gossip,
+            multi,
+            captures,
+        });
+        Box::pin(async move {
+            tasks::spawn(probe::run(Arc::clone(&cluster.groups)));
+            cluster.multi.placement.open_replicas().await?;
+            tasks::spawn(Arc::clone(&cluster).follow_map());
+            tasks::spawn(Arc::clone(&cluster.multi.streams).track());
+            tasks::spawn_urgent(pulse::run(Arc::clone(&cluster.groups)));
+            tasks::spawn(rollback.repair());
+            Ok(cluster)
+        })
+    }
+
+    /// The node's replica of group 0.
+    #[inline]
+    #[must_use]
+    pub fn home(&self) -> &Arc<LocalGroup> {
+        self.groups.home()
+    }
+
+    /// Why a replica has stopped or could not start, if one has.
+    #[must_use]
+    pub fn failure(&self) -> Option<String> {
+        self.groups
+            .replicas()
+            .iter()
+            .find_map(|replica| replica.failure())
+            .or_else(|| self.multi.placement.failure())
+    }
+
+    /// Keeps the map up to date, and starts the tasks of a member once this node is one.
+    async fn follow_map(self: Arc<Self>) {
+        let Self { groups, gossip, multi, group_sizes, .. } = &*self;
+        let mut changes = self.home().directory.changes();
+        while self.home().running().is_none() {
+            groups.look();
+            let _ = changes.changed().await;
+        }
+        multi.start(self.home());
+        tasks::spawn(Arc::clone(gossip).measure());
+        if groups.settings().autopilot().is_some() {
+            tasks::spawn(Pilot::new(groups, gossip, &multi.operator, group_sizes).steer());
+            tasks::spawn(Arc::clone(group_sizes).weigh());
+        }
+        let (mut ticks, mut map, joined) =
+            (groups.peers().ticks(TELL_EVERY), groups.look(), Instant::now());
+        loop {
+            gossip.note_map(&map);
+            multi.streams.follow_events(&map, joined);
+            self.captures.drop_idle_captures();
+            tokio::select! {
+                biased;
+                _ = changes.changed() => map = groups.look(),
+                _ = ticks.tick() => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! Handing leadership to another voter: on request, when the leader's disk stalls, and when it
+//! reaches its majority only through relays.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use holdfast_raft::log::pace::{Pace, is_much_faster};
+use holdfast_raft::peers::versions::EXPIRY_RECORDS_SINCE;
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::types::NodeId;
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::time::{Instant, sleep};
+
+use crate::error::{OperationError, refused};
+use crate::peers::Peers;
+use crate::protocol::requests::{Divergence, GetReplicaHealth, ReplicaHealth};
+use crate::replica::Replica;
+use crate::replica::running::Running;
+use crate::replica::timers::STALLED_AFTER;
+use crate::state::role::Role;
+
+/// Maximum time until a new leader has taken over, besides what the network and the disks need.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
+/// The syncs of the members that take over from a stalled disk are this many times as fast.
+const FASTER_BY: u32 = 4;
+/// A leader with a slow disk has led for at least this long before it hands over, so that leadership
+/// does not go back and forth.
+const LED_MIN: Duration = Duration::from_secs(15);
+
+/// Gives up the leadership of one replica.
+pub struct Succession {
+    replica: Arc<Replica>,
+    peers: Arc<Peers>,
+    /// How fast the disk of this node has been lately.
+    disk_pace: Pace,
+}
+
+impl Succession {
+    pub(crate) fn new(replica: &Arc<Replica>, peers: &Arc<Peers>) -> Self {
+        Self { replica: Arc::clone(replica), peers: Arc::clone(peers), disk_pace: Pace::default() }
+    }
+
+    /// The other voters, from the best successor to the worst: those that answer and have their data,
+    /// by their logs.
+    fn successors(&self, running: &Running) -> Vec<NodeId> {
+        let mut voters = running.voter_ids();
+        voters.retain(|id| *id != running.id);
+        let matched = running.metrics.borrow_watched().replication.clone().unwrap_or_default();
+        voters.sort_by_cached_key(|id| {
+            let is_sure = self.peers.reach().vitals(*id, |vitals| vitals.is_in_doubt) != Some(true);
+            let is_fit = is_sure && self.peers.answers_probes(*id);
+            let has_data = self.peers.reach().vitals(*id, |vitals| vitals.next_index) != Some(0);
+            std::cmp::Reverse((is_fit, has_data, matched.get(id).copied(), *id))
+        });
+        voters
+    }
+
+    /// Takes no more proposals, and waits for those under way. Afterwards this node might have to wait
+    /// for its disk before it could answer them.
+    async fn drain(&self, running: &Running) {
+        /// Notes the hand-over even if the wait is cancelled, so that it ends in an election.
+        struct GivesUp<'n>(&'n Replica, u64);
+
+        impl Drop for GivesUp<'_> {
+            fn drop(&mut self) {
+                self.0.pulses().note_hand_over(self.1);
+            }
+        }
+
+        let _gives_up = GivesUp(&self.replica, self.replica.term());
+        self.replica.applied().role.advance(self.replica.term(), Role::Draining);
+        // In turn with the entries that Raft has been given, and has not appended yet.
+        let last = running.raft.with_raft_state(|_| ());
+        let applied = async {
+            self.drain_records().await;
+            let _ = last.await;
+            self.replica.applied().reaches(running.log.last_index() + 1).await;
+        };
+        if !running.is_held() {
+            let _ = tokio::time::timeout(self.peers.answer_timeout(), applied).await;
+        }
+    }
+
+    /// Whether a node answers probes. One that has just started gets a moment for its first answer.
+    async fn answers_soon(&self, id: NodeId) -> bool {
+        let answers = async {
+            while !self.peers.answers_probes(id) {
+                tokio::time::sleep(self.peers.heartbeat_interval()).await;
+            }
+        };
+        tokio::time::timeout(self.peers.answer_timeout(), answers).await.is_ok()
+    }
+
+    /// RAFT.TRANSFER_LEADER: hands leadership to `to`, or to the voter with most of the log.
+    ///
+    /// # Errors
+    /// A text for the operator.
+    pub fn hand_over<'a>(
+        &'a self,
+        to: Option<NodeId>,
+    ) -> BoxFuture<'a, Result<NodeId, OperationError>> {
+        Box::pin(async move {
+            let running = self.replica.leading()?;
+            let others = self.successors(running);
+            let target = match to {
+                Some(id) if id == running.id => return Err(refused("this node leads already")),
+                Some(id) if !others.contains(&id) => {
+                    return Err(refused(format!("node {id} is no voter of this cluster")));
+                }
+                Some(id)
+                    if self.peers.reach().vitals(id, |vitals| vitals.is_in_doubt) == Some(true) =>
+                {
+                    return Err(refused(format!(
+                        "node {id} is being repaired: wait for its raft_caught_up:yes"
+                    )));
+                }
+                // The attempt would cost a term.
+                Some(id) if !self.answers_soon(id).await => {
+                    return Err(OperationError::NoReply(id));
+                }
+                Some(id) => id,
+                None => *others.first().ok_or_else(|| refused("there is no other voter"))?,
+            };
+            let mut leader = self.replica.known().follow_leader();
+            self.drain(running).await;
+            let triggered = running.raft.trigger().transfer_leader(target).await;
+            triggered.map_err(refused)?;
+            // Another voter may be faster than the target. Only an operator who has named one minds.
+            let is_wanted = |id: NodeId| id == target || (to.is_none() && id != running.id);
+            let moved = async { *leader.wait_for(|id| id.is_some_and(is_wanted)).await.ok()? };
+            let moved =
+                tokio::time::timeout(HAND_OVER_TIMEOUT + self.replica.term_start_time(), moved);
+            moved.await.ok().flatten().ok_or(OperationError::NotTakenOver(target))
+        })
+    }
+
+    /// Waits until all records so far are committed, and the commands that run have ended.
+    async fn drain_records(&self) {
+        let Some(tenure) = self.replica.applied().access.tenure() else { return };
+        while tenure.running_since().is_some() {
+            sleep(Duration::from_millis(1)).await;
+        }
+        tenure.settled(tenure.appended()).await;
+    }
+
+    /// Hands leadership over if another voter is in a better position.
+    pub(crate) fn give_way(self: &Arc<Self>, running: &Running) {
+        let found = self.successor_with_disk(running).map(|id| (id, "its disk stalls"));
+        let found = found.or_else(|| {
+            Some((self.successor_with_links(running)?, "it reaches no majority directly"))
+        });
+        let Some((id, why)) = found.filter(|_| self.replica.applied().role.get() == Role::Leading)
+        else {
+            return;
+        };
+        tracing::warn!(
+            "this node hands leadership in group {} to node {id}, because {why}",
+            self.replica.group()
+        );
+        let node = Arc::clone(self);
+        // If it fails, there is an election.
+        tasks::spawn(async move { drop(node.hand_over(Some(id)).await) });
+    }
+
+    /// A successor if this leader's disk stalls, and a majority can go on without it.
+    fn successor_with_disk(&self, running: &Running) -> Option<NodeId> {
+        let stalled =
+            Some(running.log.activity().stalled_for()).filter(|of| *of > STALLED_AFTER)?;
+        let is_fit = |id: &NodeId| {
+            let sync_us =
+                self.peers.reach().vitals(*id, |of| (!of.is_in_doubt).then_some(of.sync_us));
+            let sync = sync_us.flatten().map(Duration::from_micros);
+            sync.is_some_and(|sync| sync * FASTER_BY < stalled.min(2 * STALLED_AFTER))
+                && self.peers.answers_probes(*id)
+        };
+        let fit: Vec<NodeId> = self.successors(running).into_iter().filter(is_fit).collect();
+        let mut hidden = running.voter_ids();
+        let half = hidden.len() / 2;
+        // Nothing is known of their disks, but a successor may reach them.
+        hidden.retain(|id| {
+            *id != running.id
+                && (self.peers.is_out_of_reach(*id) || self.peers.reach().answered(*id).is_none())
+        });
+        fit.iter().copied().find(|id| {
+            let reached = self
+                .peers
+                .reach()
+                .vitals(*id, |of| hidden.iter().filter(|id| !of.unreached.contains(id)).count());
+            fit.len() + reached.unwrap_or(0) > half
+        })
+    }
+
+    /// A successor with direct links to a majority, if this leader has none. Any two such nodes have a
+    /// relay in common, so the clients of all of them are served.
+    fn successor_with_links(&self, running: &Running) -> Option<NodeId> {
+        if !self.peers.reach().uses_relays() {
+            return None;
+        }
+        let voters = running.voter_ids();
+        let is_majority = |count: usize| count > voters.len() / 2;
+        let is_direct = |id: &&NodeId| {
+            **id == running.id
+                || self.peers.answers_probes(**id) && self.peers.reach().relay_to(**id).is_none()
+        };
+        if is_majority(voters.iter().filter(is_direct).count()) {
+            return None;
+        }
+        let mut successors = self.successors(running);
+        // If its relays are no members of the group, it may have a direct link to none of them.
+        successors.sort_by_key(|id| !is_direct(&id));
+        successors.into_iter().find(|id| {
+            let is_fit = self.peers.reach().vitals(*id, |of| {
+                !of.is_in_doubt
+                    && Duration::from_micros(of.sync_us) < STALLED_AFTER
+                    && is_majority(voters.iter().filter(|id| !of.unreached.contains(id)).count())
+            });
+            is_fit == Some(true) && self.peers.answers_probes(*id)
+        })
+    }
+
+    /// To be called once in a second.
+    pub(crate) fn measure_disk(&self, running: &Running) {
+        self.disk_pace.note(&running.log.syncs().counts(), Instant::now());
+    }
+
+    /// What the other members judge this replica by.
+    pub(crate) fn health(&self, running: &Running) -> ReplicaHealth {
+        let applied = self.replica.applied();
+        ReplicaHealth {
+            id: running.id,
+            held_at: running.hold.get().map_or(0, |held| held.index),
+            applied: applied.next_index().saturating_sub(1),
+            sync_us: self.disk_pace.average().map_or(0, |average| average.as_micros() as u64),
+            divergence: (applied.protocol() >= EXPIRY_RECORDS_SINCE).then(|| Divergence {
+                fingerprint: applied.comparisons.fingerprint.load(SeqCst),
+                is_repairing: applied.comparisons.is_repairing.load(SeqCst),
+            }),
+        }
+    }
+
+    /// A voter that applies the log and meets a condition.
+    async fn successor(&self, is_fit: impl Fn(&ReplicaHealth) -> bool) -> Option<NodeId> {
+        let (voters, _) = self.replica.running()?.voters();
+        let healths = self.replica.call_others(&GetReplicaHealth()).await;
+        let mut fit =
+            healths.iter().filter(|other| other.held_at == 0 && voters.contains(&other.id));
+        fit.find(|other| is_fit(other)).map(|other| other.id)
+    }
+
+    /// Hands leadership over if this node cannot use it: it is held, its disk has no room, or its
+    /// disk is much slower than that of another member.
+    pub(crate) async fn leave_leadership_if_unfit(&self) {
+        let Some(running) = self.replica.running().filter(|_| self.replica.leads()) else { return };
+        let slow = self.disk_pace.slow().filter(|_| self.replica.led_for() > LED_MIN);
+        let to = if self.replica.role() == Role::Held {
+            self.successor(|_| true).await
+        } else if running.log.waits_for_room().is_some() {
+            return self.leave_leadership(None).await;
+        } else if let Some(slow) = slow {
+            self.successor(|other| is_much_faster(other.sync_us, slow)).await
+        } else {
+            None
+        };
+        if to.is_some() {
+            self.leave_leadership(to).await;
+        }
+    }
+
+    async fn leave_leadership(&self, to: Option<NodeId>) {
+        match self.hand_over(to).await {
+            Ok(id) => tracing::warn!("this node cannot lead now: node {id} does"),
+            Err(text) => tracing::debug!("leadership was not handed over: {text}"),
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! A batch as the leader admits and runs it, decoded once.
+
+use holdfast_engine::CommandError;
+use holdfast_engine::command::Flags;
+use holdfast_engine::context::Touch;
+use holdfast_engine::handler::{CommandTable, ScriptName};
+use holdfast_engine::script::Sha;
+use holdfast_engine::time::DbIndex;
+use holdfast_engine::transaction::Step;
+use holdfast_raft::wire::Malformed;
+use smallvec::SmallVec;
+
+use super::decode::{Decoder, Proposal};
+use super::encode::Items;
+use super::layout::{Seen, Sender};
+use crate::entry::tickets::Ticket;
+
+/// One proposal. The fields are those of [`Decoder`].
+#[derive(Debug)]
+pub(crate) struct Item<'a> {
+    pub(crate) bytes: &'a [u8],
+    pub(crate) proposal: Proposal<'a>,
+    pub(crate) args: SmallVec<[&'a [u8]; 6]>,
+    pub(crate) db: DbIndex,
+    pub(crate) touch: Touch,
+    /// Admission changes this, and not `bytes`.
+    pub(crate) seen: Seen,
+    pub(crate) rules: Option<&'a [u8]>,
+    pub(crate) sender: Option<Sender>,
+    pub(crate) is_of_source: bool,
+}
+
+impl Item<'_> {
+    /// The commands that it runs, as far as `table` knows them.
+    pub(crate) fn steps<'s>(
+        &'s self,
+        table: &'s CommandTable,
+    ) -> impl Iterator<Item = Step<'s>> + Clone {
+        let (one, many) = match &self.proposal {
+            Proposal::Command | Proposal::Once(_) => (Some((self.db, &self.args[..])), &[][..]),
+            Proposal::Transaction { steps, .. } | Proposal::Across { steps, .. } => {
+                (None, &steps[..])
+            }
+            _ => (None, &[][..]),
+        };
+        one.into_iter().chain(many.iter().map(|(db, args)| (*db, &args[..]))).filter_map(
+            |(db, args)| {
+                Some(Step {
+                    row: table.row_of(args).filter(|row| row.accepts(args.len()))?,
+                    args,
+                    db,
+                })
+            },
+        )
+    }
+
+    /// The error of this proposal if memory is full; `None` if it needs none.
+    pub(crate) fn out_of_memory(&self, table: &CommandTable) -> Option<CommandError> {
+        self.steps(table).any(|step| step.row.flags.has(Flags::DENYOOM)).then_some(
+            match self.proposal {
+                Proposal::Transaction { .. } => CommandError::EXEC_OUT_OF_MEMORY,
+                _ => CommandError::OUT_OF_MEMORY,
+            },
+        )
+    }
+
+    /// The script that it names by its hash.
+    pub(crate) fn script_hash(&self, table: &CommandTable) -> Option<Sha> {
+        let sha = Sha::parse(self.args.get(1).filter(|_| self.proposal == Proposal::Command)?)?;
+        matches!(table.row_of(&self.args)?.script, ScriptName::Sha { .. }).then_some(sha)
+    }
+}
+
+/// The proposals of one batch.
+#[derive(Debug)]
+pub(crate) struct DecodedBatch<'a> {
+    pub(crate) items: Vec<Item<'a>>,
+    pub(crate) len_bytes: usize,
+    pub(crate) ticket: Option<Ticket>,
+}
+
+impl<'a> DecodedBatch<'a> {
+    pub(crate) fn new(all: &'a [u8], ticket: Option<Ticket>) -> Result<Self, Malformed> {
+        let (mut decoder, mut items) = (Decoder::over(all), Vec::with_capacity(1));
+        while let rest = decoder.rest()
+            && let Some(proposal) = decoder.next()?
+        {
+            let Decoder { db, touch, seen, rules, sender, source, .. } = decoder;
+            let (bytes, args) =
+                (&rest[..rest.len() - decoder.rest().len()], SmallVec::from_slice(&decoder.args));
+            items.push(Item {
+                bytes,
+                proposal,
+                args,
+                db,
+                touch,
+                seen,
+                rules,
+                sender,
+                is_of_source: source.is_some(),
+            });
+        }
+        Ok(Self { items, len_bytes: all.len(), ticket })
+    }
+
+    /// The admitted proposals, for every member to run.
+    pub(crate) fn encode(&self) -> Items {
+        let mut items = Items::default();
+        self.items.iter().for_each(|item| items.append(item.bytes, item.seen));
+        self.ticket.into_iter().fold(items, Items::with_ticket)
+    }
+}

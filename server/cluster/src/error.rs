@@ -1,0 +1,175 @@
+//! Why a node does not start, and why an operation fails. Commands of clients fail with a [`Refusal`].
+
+use std::io;
+
+use holdfast_engine::CommandError;
+use holdfast_raft::log::LogError;
+use holdfast_raft::types::{GroupId, NodeId};
+use openraft::errors::{ClientWriteError, RaftError};
+
+use crate::entry::config::TypeConfig;
+use crate::entry::outcome::Refusal;
+
+/// Why a node's Raft cannot start.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum StartError {
+    /// An I/O error.
+    Io(io::Error),
+    /// The log cannot be opened.
+    Log(LogError),
+    /// Files are damaged or missing, as this text says.
+    Damaged(String),
+    /// Any other reason, as a text for the operator.
+    Refused(String),
+}
+
+impl std::fmt::Display for StartError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Io(error) => write!(f, "{error}"),
+            Self::Log(error) => write!(f, "{error}"),
+            Self::Damaged(text) | Self::Refused(text) => f.write_str(text),
+        }
+    }
+}
+
+impl std::error::Error for StartError {}
+
+impl StartError {
+    /// Whether the files are at fault, and not the configuration or the machine.
+    #[must_use]
+    pub fn is_damage(&self) -> bool {
+        match self {
+            Self::Io(error) => {
+                matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof)
+            }
+            Self::Log(error) => !matches!(error, LogError::Io(..)),
+            Self::Damaged(_) => true,
+            Self::Refused(_) => false,
+        }
+    }
+}
+
+impl From<io::Error> for StartError {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
+impl From<LogError> for StartError {
+    fn from(error: LogError) -> Self {
+        Self::Log(error)
+    }
+}
+
+/// Why an operation on the cluster has failed. It displays as the error that the operator gets.
+#[derive(Debug, Clone, PartialEq)]
+pub enum OperationError {
+    /// This node has neither founded nor joined a cluster.
+    NoCluster,
+    /// It has done so before.
+    AlreadyMember,
+    /// Only the leader can do this.
+    NotLeader,
+    /// This node was deposed meanwhile.
+    Deposed,
+    /// Raft has stopped on this node.
+    Stopped,
+    /// The members change one at a time.
+    ChangeUnderWay,
+    /// The cluster has no such node.
+    NoSuchNode(NodeId),
+    /// A node that is needed is down.
+    NodeDown(NodeId),
+    /// A hand-over has cost an election in vain.
+    NotTakenOver(NodeId),
+    /// A group would have fewer voters than it must.
+    TooFewReplicas(GroupId),
+    /// This node must restart before it can join.
+    NewSeed,
+    /// A request to a node got no answer.
+    NoReply(NodeId),
+    /// The error of a command or of another node, with its own code.
+    Command(CommandError),
+    /// It was not done, for a reason that no caller acts on.
+    Rejected(String),
+    /// It was done in part, or may still be done.
+    Incomplete(String),
+}
+
+impl std::fmt::Display for OperationError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::NoCluster => f.write_str("ERR this node belongs to no cluster"),
+            Self::AlreadyMember => f.write_str("ERR this node belongs to a cluster already"),
+            Self::NotLeader => f.write_str("ERR this node does not lead the cluster"),
+            Self::Deposed => f.write_str("ERR this node does not lead the cluster any longer"),
+            Self::Stopped => f.write_str("ERR Raft has stopped on this node"),
+            Self::ChangeUnderWay => f.write_str("ERR another change of members is under way: try again in a moment"),
+            Self::NoSuchNode(id) => write!(f, "ERR there is no node {id}"),
+            Self::NodeDown(id) => write!(f, "ERR node {id} does not answer: bring it back, or remove it if it is gone for good"),
+            Self::NotTakenOver(id) => write!(f, "ERR node {id} has not taken over in time"),
+            Self::TooFewReplicas(group) => write!(f, "ERR group {group} would be left with too few replicas"),
+            Self::NewSeed => f.write_str("ERR this node has taken over the cluster's hash seed: restart it and let it join again"),
+            Self::NoReply(id) => write!(f, "ERR node {id} does not answer"),
+            Self::Command(error) => write!(f, "{error}"),
+            Self::Rejected(text) => write!(f, "ERR {text}"),
+            Self::Incomplete(text) => write!(f, "UNKNOWN {text}"),
+        }
+    }
+}
+
+impl std::error::Error for OperationError {}
+
+impl OperationError {
+    /// The text without the code `ERR`, for use within another one.
+    #[must_use]
+    pub fn reason(&self) -> String {
+        self.to_string().trim_start_matches("ERR ").to_owned()
+    }
+}
+
+pub(crate) fn refused(reason: impl std::fmt::Display) -> OperationError {
+    OperationError::Rejected(reason.to_string())
+}
+
+impl From<CommandError> for OperationError {
+    fn from(error: CommandError) -> Self {
+        Self::Command(error)
+    }
+}
+
+impl From<Refusal> for OperationError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Command(refusal.into())
+    }
+}
+
+impl From<RaftError<TypeConfig, ClientWriteError<TypeConfig>>> for OperationError {
+    fn from(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Self {
+        match error {
+            RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Self::Deposed,
+            other => refused(other),
+        }
+    }
+}
+
+impl From<OperationError> for CommandError {
+    fn from(error: OperationError) -> Self {
+        Self::new(error.to_string())
+    }
+}
+
+impl From<OperationError> for io::Error {
+    fn from(error: OperationError) -> Self {
+        Self::other(error.reason())
+    }
+}
+
+/// From the text of an error of the server, which begins with its code.
+impl From<String> for OperationError {
+    fn from(text: String) -> Self {
+        Self::Command(CommandError::new(text))
+    }
+}

@@ -1,0 +1,197 @@
+//! The parts that a node has for each of its replicas, and how they are put together.
+
+use std::sync::Arc;
+
+use holdfast_engine::slots::SlotRange;
+use holdfast_raft::log::LogStore;
+use holdfast_raft::peers::identity::Identity;
+use holdfast_raft::runtime::tasks;
+
+use crate::REQUEST_TARGET;
+use crate::client::LeaderClient;
+use crate::client::reader::Reader;
+use crate::client::session::{Access, Demand};
+use crate::clock::Timekeeper;
+use crate::election::Election;
+use crate::election::hand_over::Succession;
+use crate::entry::batch::encode::Items;
+use crate::entry::outcome::{Outcome, Refusal};
+use crate::error::StartError;
+use crate::leader::Leader;
+use crate::membership::changes::MemberChanges;
+use crate::membership::monitor::Monitor;
+use crate::protocol::requests::Executed;
+use crate::replica::Replica;
+use crate::replica::start::Storage;
+use crate::state::directory::Directory;
+use crate::state::operations::Operations;
+use crate::state::snapshot::{Loaded, Store};
+use crate::upkeep::periodic::Upkeep;
+use crate::upkeep::repair::Repair;
+use crate::upkeep::snapshots::Snapshotter;
+
+/// A replica and the parts that work on it. Each part is given only some of those before it, and none is given this.
+/// It dereferences to the replica.
+pub struct LocalGroup {
+    pub(crate) replica: Arc<Replica>,
+    /// Shared by all replicas of the node.
+    pub operations: Arc<Operations>,
+    pub(crate) directory: Arc<Directory>,
+    pub(crate) election: Arc<Election>,
+    /// Hands leadership over.
+    pub succession: Arc<Succession>,
+    /// Keeps the cluster's clock.
+    pub timekeeper: Arc<Timekeeper>,
+    /// Runs batches while this node leads.
+    pub leader: Arc<Leader>,
+    /// Takes batches to the leader.
+    pub client: Arc<LeaderClient>,
+    /// Answers reads.
+    pub reader: Reader,
+    /// Changes the members.
+    pub changes: Arc<MemberChanges>,
+    /// Knows how the members are.
+    pub monitor: Arc<Monitor>,
+    /// Makes snapshots.
+    pub snapshots: Arc<Snapshotter>,
+}
+
+impl std::ops::Deref for LocalGroup {
+    type Target = Arc<Replica>;
+
+    #[inline]
+    fn deref(&self) -> &Arc<Replica> {
+        &self.replica
+    }
+}
+
+impl std::fmt::Debug for LocalGroup {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LocalGroup").field("role", &self.role()).finish_non_exhaustive()
+    }
+}
+
+impl LocalGroup {
+    /// `home` is that of group 0, unless this becomes it.
+    pub(crate) fn new(replica: Replica, home: Option<&Self>) -> Arc<Self> {
+        let (peers, replica) = (Arc::clone(replica.peers()), Arc::new(replica));
+        let (operations, directory) = match home {
+            Some(home) => (Arc::clone(&home.operations), Arc::clone(&home.directory)),
+            None => (Arc::default(), Arc::new(Directory::new(replica.dir()))),
+        };
+        let election = Arc::new(Election::new(&replica, &peers));
+        let timekeeper =
+            Arc::new(Timekeeper::new(&replica, home.map_or(&replica, |home| &home.replica)));
+        let leader = Arc::new(Leader::new(&replica, &operations));
+        let client = Arc::new(LeaderClient::beside(&leader));
+        Arc::new(Self {
+            succession: Arc::new(Succession::new(&replica, &peers)),
+            reader: Reader::new(&leader, &client, &election),
+            changes: Arc::new(MemberChanges::new(&replica)),
+            monitor: Arc::new(Monitor::new(&replica, &peers, &client, &timekeeper)),
+            snapshots: Arc::new(Snapshotter::new(&replica, leader.executor())),
+            replica,
+            operations,
+            directory,
+            election,
+            timekeeper,
+            leader,
+            client,
+        })
+    }
+
+    /// Runs Raft on this log and these snapshots, and starts the tasks of the parts. A new group begins with `half`.
+    pub(crate) async fn start(
+        &self,
+        identity: &Identity,
+        log: LogStore,
+        snapshots: Arc<Store>,
+        half: Option<Loaded>,
+    ) -> Result<(), StartError> {
+        let Self { replica, leader, client, changes, succession, .. } = self;
+        replica
+            .start_raft(
+                identity,
+                Storage { log, snapshots, half, directory: Arc::clone(&self.directory) },
+            )
+            .await?;
+        let (voter, election) = (Arc::clone(replica), Arc::clone(&self.election));
+        tasks::spawn_urgent(async move { _ = voter.until_retired(election.run()).await });
+        replica.spawn(Arc::clone(&self.timekeeper).run());
+        replica.spawn(Arc::clone(&self.monitor).run());
+        replica.spawn(
+            Arc::new(Upkeep::new(replica, leader, &self.snapshots, changes, succession)).run(),
+        );
+        replica.spawn(Repair::new(replica, client, succession).run());
+        leader.start();
+        Ok(())
+    }
+}
+
+/// The way to a group.
+#[derive(Clone)]
+pub enum Group {
+    /// This node has a replica that votes.
+    Local(Arc<LocalGroup>),
+    /// It has none, and sends everything to the leader.
+    Remote(Arc<LeaderClient>),
+}
+
+impl PartialEq for Group {
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::eq(self.client(), other.client())
+    }
+}
+
+impl Group {
+    /// This node's replica.
+    #[must_use]
+    pub fn local(&self) -> Option<&Arc<LocalGroup>> {
+        if let Self::Local(local) = self { Some(local) } else { None }
+    }
+
+    /// The way to its leader.
+    #[must_use]
+    pub fn client(&self) -> &LeaderClient {
+        match self {
+            Self::Local(local) => &local.client,
+            Self::Remote(client) => client,
+        }
+    }
+
+    /// Whether this node believes that it leads.
+    #[must_use]
+    pub fn leads(&self) -> bool {
+        self.local().is_some_and(|local| local.leads())
+    }
+
+    /// Runs reads, if the group owns `slots`.
+    pub(crate) async fn read(
+        &self,
+        slots: SlotRange,
+        demand: Demand,
+        reads: &Items,
+    ) -> Result<Vec<Outcome>, Refusal> {
+        match self {
+            Self::Local(local) => local.reader.query(slots, demand, reads).await,
+            Self::Remote(client) => Box::pin(client.read_at_leader(slots, reads)).await,
+        }
+    }
+
+    /// Runs a batch of any kind. `next` is 0 for reads.
+    #[tracing::instrument(name = "batch", target = REQUEST_TARGET, level = "debug", skip_all, fields(access = ?demand.access))]
+    pub(crate) async fn run(
+        &self,
+        slots: SlotRange,
+        demand: Demand,
+        items: &Items,
+    ) -> Result<Executed, Refusal> {
+        if demand.access != Access::Write {
+            return Ok(Executed { next: 0, outcomes: self.read(slots, demand, items).await? });
+        }
+        self.client()
+            .write(items)
+            .await
+            .inspect(|executed| self.client().known().note_answered(executed.next))
+    }
+}

@@ -1,0 +1,238 @@
+//! What a replica is given by the server around it: values where they suffice, and a few callbacks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use holdfast_blocking::{Pause, Queues};
+use holdfast_engine::CommandError;
+use holdfast_engine::context::Context;
+use holdfast_engine::effects::{Audience, Effects, EventClass};
+use holdfast_engine::engine::Engine;
+use holdfast_engine::host::Alone;
+use holdfast_engine::keyspace::{Candidate, Lookups};
+use holdfast_engine::time::UnixMillis;
+use holdfast_raft::types::NodeId;
+
+use crate::entry::batch::Sender;
+use crate::entry::batch::decode::Decoder;
+use crate::entry::outcome::{Outcome, Refusal};
+use crate::protocol::held_lock::HeldLock;
+use crate::protocol::message::{Listeners, Publication, Response};
+use crate::protocol::requests::Subscriptions;
+use crate::settings::Settings;
+
+/// A tracking client of this node, while its proposal is applied.
+pub trait TrackedClient: Send + Sync {
+    /// Records the keys of a command that the client, or its script, is about to run.
+    fn runs(&self, args: &[&[u8]]);
+
+    /// Sends the effects of the client's own proposal to the clients of this node, and empties
+    /// `effects`.
+    fn deliver(&self, effects: &mut Effects);
+}
+
+/// What one proposal of a tracking client has done, or any number of other proposals.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// The node and the id of that client.
+    pub client: Option<(NodeId, u64)>,
+    /// The keys of its commands in order, each with whether the command only reads.
+    pub used: Vec<(Bytes, bool)>,
+    /// The changed keys, each with whether it has expired.
+    pub changed: Vec<(Bytes, bool)>,
+    /// Whether any other key may have changed, too.
+    pub is_flush: bool,
+}
+
+/// How full the memory of a node is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Memory {
+    /// Within `maxmemory`.
+    Available,
+    /// Above it. Expiry or eviction may make room.
+    Full,
+    /// Above it, and the last eviction has found nothing.
+    Exhausted,
+    /// Above it, and nothing may be evicted.
+    Closed,
+}
+
+/// How much to evict.
+#[derive(Debug, Clone, Copy)]
+pub enum EvictionGoal {
+    /// Until memory suffices, for a limited time.
+    Room,
+    /// Up to this many keys, for another node that is full.
+    Keys(u32),
+}
+
+/// Who runs a command.
+#[derive(Debug, Clone, Copy)]
+pub enum Runner<'a> {
+    /// This node alone, like one server.
+    ThisNode,
+    /// Every member, so that nothing of this node may decide an answer.
+    EveryMember {
+        /// The ACL rules of its user; `None` if that may do everything.
+        rules: Option<&'a [u8]>,
+    },
+}
+
+/// The server, as one replica sees it.
+pub trait Host: Send + Sync {
+    /// Microseconds of a monotonic clock with any origin.
+    fn monotonic_us(&self) -> u64;
+
+    /// Milliseconds since 1970.
+    fn wall_ms(&self) -> i64;
+
+    /// Lends `work` what the server gives the engine for one command.
+    fn with_host(
+        &self,
+        _runner: Runner<'_>,
+        work: &mut dyn FnMut(&dyn holdfast_engine::host::Host),
+    ) {
+        work(&Alone);
+    }
+
+    /// Runs the read that `decoder` has just decoded, at the time `now`. Also returns what its look-ups have met.
+    fn read(&self, engine: &Engine, decoder: &Decoder<'_>, now: UnixMillis) -> (Outcome, Lookups) {
+        let row =
+            engine.table().row_of(&decoder.args).expect("Invariant: only known commands are read");
+        let (context, effects) =
+            (Context::in_db(decoder.db, now), &mut Effects::new(EventClass::NONE));
+        let read = engine.run(row, &decoder.args, context, &Alone, effects);
+        (read.reply.into(), read.lookups)
+    }
+
+    /// How full this node is.
+    fn memory(&self) -> Memory {
+        Memory::Available
+    }
+
+    /// Offers `evict` keys to remove. Returns whether a command that needs memory may run.
+    fn evict(&self, _goal: EvictionGoal, _evict: &mut dyn FnMut(&Candidate) -> bool) -> bool {
+        true
+    }
+
+    /// The classes of keyspace events that clients of this node may receive.
+    fn wanted_events(&self) -> EventClass {
+        EventClass::NONE
+    }
+
+    /// Sends the effects of an entry to the clients of this node, and empties `effects`.
+    fn deliver(&self, effects: &mut Effects);
+
+    /// Sends a message to the subscribers of this node. Returns their number.
+    fn publish(&self, _message: &Publication) -> u64 {
+        0
+    }
+
+    /// Disconnects the subscribers that were connected `ago`, because they may have missed a message
+    /// that was published until then.
+    fn missed_messages(&self, _ago: Duration) {}
+
+    /// What the clients of this node are subscribed to.
+    fn subscriptions(&self, _asked: &Listeners) -> Subscriptions {
+        Subscriptions::Names(Vec::new())
+    }
+
+    /// The sender of a proposal, if it is a client of this node.
+    fn tracked_client(&self, _sender: Sender) -> Option<Arc<dyn TrackedClient + '_>> {
+        None
+    }
+
+    /// Whether a client of this node uses CLIENT TRACKING.
+    fn has_tracking_clients(&self) -> bool {
+        false
+    }
+
+    /// Tells those clients of changes in a group that this node lacks.
+    fn invalidate(&self, _changes: Changes) {}
+
+    /// An id that no client has, for a waiter of another member.
+    fn new_client_id(&self) -> u64 {
+        0
+    }
+
+    /// The locks that clients of this node have got after the grant with the number `after`, and the last number.
+    fn lock_holders(&self, after: u64) -> (u64, Vec<HeldLock>) {
+        (after, Vec::new())
+    }
+
+    /// Changes settings that all members share. `pairs` alternates names and values.
+    ///
+    /// # Errors
+    /// When a value cannot be applied.
+    fn change_settings(&self, _pairs: &[&[u8]]) -> Result<(), CommandError> {
+        Ok(())
+    }
+
+    /// Replaces a user by one with these rules. Without rules the user is removed.
+    ///
+    /// # Errors
+    /// When this version does not know a rule.
+    fn change_user(&self, _name_and_rules: &[&[u8]]) -> Result<(), CommandError> {
+        Ok(())
+    }
+
+    /// Runs a command of the server, such as CLIENT KILL, for another member. No command on keys comes this way.
+    fn run_command(&self, _args: Vec<Vec<u8>>) -> BoxFuture<'_, Response> {
+        Box::pin(async { Response::Refused(Refusal::NotLeader) })
+    }
+}
+
+/// All that a replica has of the server. It dereferences to the [`Host`].
+pub struct Environment {
+    /// The data.
+    pub engine: Arc<Engine>,
+    /// The clients that wait for its keys.
+    pub waiters: Arc<Queues>,
+    /// CLIENT PAUSE on this node.
+    pub pause: Arc<Pause>,
+    /// The settings of this node.
+    pub settings: Settings,
+    /// The callbacks.
+    pub host: Arc<dyn Host>,
+}
+
+impl std::ops::Deref for Environment {
+    type Target = dyn Host;
+
+    #[inline]
+    fn deref(&self) -> &Self::Target {
+        &*self.host
+    }
+}
+
+impl Environment {
+    /// The data.
+    #[inline]
+    #[must_use]
+    pub fn engine(&self) -> &Engine {
+        &self.engine
+    }
+
+    /// Whether more memory is in use than `maxmemory` allows.
+    pub(crate) fn is_full(&self) -> bool {
+        self.memory() >= Memory::Full
+    }
+
+    /// [`Host::with_host`] for work with a result.
+    pub(crate) fn ask<T>(
+        &self,
+        runner: Runner<'_>,
+        work: impl FnOnce(&dyn holdfast_engine::host::Host) -> T,
+    ) -> T {
+        let (mut work, mut result) = (Some(work), None);
+        self.with_host(runner, &mut |host| result = work.take().map(|work| work(host)));
+        result.expect("Invariant: a server lends its host once")
+    }
+
+    /// How many clients of this node a message reaches.
+    pub(crate) fn local_receivers(&self, audience: Audience, channel: &[u8]) -> i64 {
+        self.ask(Runner::EveryMember { rules: None }, |host| host.receivers(audience, channel))
+    }
+}

@@ -1,0 +1,396 @@
+//! Serves the waiters of a leader: each command runs again when its turn comes.
+//!
+//! Lists, sorted sets and streams are served one key at a time, which keeps the order between them. Each lock is served
+//! separately. The command of another member's client is sent by that member, once it is told of its turn. None of this is
+//! replicated: the waiters of a deposed leader queue at the next one, those for locks with the AGE that they have reached.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use holdfast_blocking::{
+    Attempt, BlockingCommand, Eligible, Key, Queues, SWEEP_INTERVAL, Waiter, WaiterOrigin,
+};
+use holdfast_commands::lock;
+use holdfast_engine::Reply;
+use holdfast_engine::command::Group;
+use holdfast_engine::context::Context;
+use holdfast_engine::effects::{Effects, EventClass, Wait};
+use holdfast_engine::time::UnixMillis;
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::types::NodeId;
+use tokio::sync::{Notify, oneshot, watch};
+use tokio::time::{sleep, timeout};
+
+use super::executor::Executor;
+use crate::entry::batch::{DecodedBatch, Items, Sender};
+use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::host::Runner;
+use crate::replica::Replica;
+use crate::sync::locked;
+
+/// A reply waits at most this long for the waiters that its command has woken.
+const SERVED_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay before the keys of a waiter are served again that a round may have passed by.
+const RETRY: Duration = Duration::from_millis(10);
+
+type TurnResult = Result<Outcome, Refusal>;
+
+/// A waiter that has had its turn.
+enum Turn {
+    Ended(TurnResult),
+    /// It has run, so the next one may. Its outcome waits for the commit.
+    Commits(BoxFuture<'static, TurnResult>),
+}
+
+/// The waiters that a batch has woken.
+#[derive(Default)]
+pub(super) struct Woken(Option<oneshot::Receiver<()>>);
+
+impl Woken {
+    /// Waits until they are served. Those for locks are not waited for.
+    pub(super) async fn served(self) {
+        if let Some(round) = self.0 {
+            let _ = Box::pin(timeout(SERVED_TIMEOUT, round)).await;
+        }
+    }
+}
+
+/// How a waiter goes on whose slot a transaction has locked. It keeps its place.
+pub(crate) fn wait_for_slot(now: UnixMillis) -> Wait {
+    const DELAY_MS: i64 = 3;
+    Wait { timeout_ms: None, retry_at: now.checked_add_ms(DELAY_MS) }
+}
+
+/// The command of a waiter on `node` as a batch. The keys that a tracking client reads were entered when it blocked.
+pub(crate) fn items_of(Waiter { command, client_id, origin }: &Waiter, node: NodeId) -> Items {
+    let (mut items, is_tracking) =
+        (Items::default(), matches!(origin, WaiterOrigin::Local { is_tracking: true, .. }));
+    items.sent_by(is_tracking.then_some(Sender { node, client: *client_id, reads_tracked: false }));
+    items.command(command.db, command.touch, &command.arg_slices());
+    items
+}
+
+/// Gives the waiters of one replica their turns.
+pub struct Turns {
+    replica: Arc<Replica>,
+    executor: Arc<Executor>,
+    /// Held while the commands of a round for other keys than locks run, not until their commit.
+    round: tokio::sync::Mutex<()>,
+    rounds_begun: AtomicU64,
+    rounds_ended: watch::Sender<u64>,
+    /// Notified when the command of another member's client has used its turn in a round.
+    turn_used: Notify,
+    /// The locks whose queues are being served, each with whether it was touched again meanwhile.
+    served_locks: Mutex<BTreeMap<Key, bool>>,
+}
+
+impl Turns {
+    pub(crate) fn new(replica: &Arc<Replica>, executor: &Arc<Executor>) -> Self {
+        Self {
+            replica: Arc::clone(replica),
+            executor: Arc::clone(executor),
+            round: tokio::sync::Mutex::default(),
+            rounds_begun: AtomicU64::default(),
+            rounds_ended: watch::Sender::default(),
+            turn_used: Notify::default(),
+            served_locks: Mutex::default(),
+        }
+    }
+
+    fn queues(&self) -> &Queues {
+        &self.replica.env().waiters
+    }
+
+    fn type_of(&self, (db, key): &Key) -> Option<Group> {
+        self.replica.engine().group_of(*db, key, self.replica.applied().now())
+    }
+
+    /// Begins to serve the waiters of keys that have become ready.
+    pub(super) fn wake(self: &Arc<Self>, mut ready: Vec<Key>) -> Woken {
+        if ready.is_empty() || !self.queues().any() {
+            return Woken::default();
+        }
+        self.dismiss_strays(&ready);
+        if !self.replica.leads() {
+            // Some clients may have blocked just after this node stepped down.
+            self.queues().dismiss_writes();
+            ready.iter().for_each(|key| self.serve_reads(key));
+            return Woken::default();
+        }
+        for key in ready.iter().filter(|(db, key)| self.queues().locks().is_awaited(*db, key)) {
+            let is_served = *locked(&self.served_locks)
+                .entry(key.clone())
+                .and_modify(|is_touched| *is_touched = true)
+                .or_default();
+            if !is_served {
+                tasks::spawn(Arc::clone(self).serve_lock(key.clone()));
+            }
+        }
+        ready.retain(|key| self.queues().is_value_awaited(key));
+        if ready.is_empty() {
+            return Woken::default();
+        }
+        // Nobody waits for a round on keys that are gone: the pop that emptied them may be another round's.
+        let is_awaited =
+            self.queues().locks().is_empty() || ready.iter().any(|key| self.type_of(key).is_some());
+        self.rounds_begun.fetch_add(1, SeqCst);
+        let round = tasks::detach(Arc::clone(self).serve_values(ready));
+        Woken(is_awaited.then_some(round))
+    }
+
+    /// Wakes the waiters for which time alone has made a key ready, until the replica ends.
+    pub(super) async fn run_timer(self: Arc<Self>) {
+        let (replica, mut sweeps) = (&self.replica, self.replica.peers().ticks(SWEEP_INTERVAL));
+        let now = || if replica.leads() { replica.clock() } else { replica.applied().now() };
+        loop {
+            self.wake(self.queues().next_due(&mut sweeps, now).await);
+        }
+    }
+
+    /// Lets the next waiter of a round run, because that of another member has.
+    pub(super) fn note_turn_used(&self) {
+        self.turn_used.notify_waiters();
+    }
+
+    /// Waits for the rounds that have begun, and for those that they cause. For commands that every member runs,
+    /// which cannot tell whom they have woken.
+    pub(super) async fn all_served(&self) {
+        /// Other clients may make keys ready all the time.
+        const CHAIN_LEN_MAX: usize = 8;
+        let chain = async {
+            for _ in 0..CHAIN_LEN_MAX {
+                let begun = self.rounds_begun.load(SeqCst);
+                let _ = self.rounds_ended.subscribe().wait_for(|ended| *ended >= begun).await;
+            }
+        };
+        let _ = timeout(SERVED_TIMEOUT, chain).await;
+    }
+
+    /// Makes the waiters of keys that another group owns now queue there.
+    fn dismiss_strays(&self, keys: &[Key]) {
+        let strays = keys.iter().filter(|(_, key)| !self.replica.engine().keyspace().owns(key));
+        strays.for_each(|key| self.queues().dismiss_key(key));
+    }
+
+    fn wake_later(self: &Arc<Self>, arrival: u64) {
+        let (turns, keys) = (Arc::clone(self), self.queues().keys_of(arrival));
+        tasks::spawn(async move {
+            sleep(RETRY).await;
+            turns.wake(keys);
+        });
+    }
+
+    /// One round: runs the waiters of these keys in their order, and answers each at its commit.
+    async fn serve_values(self: Arc<Self>, ready: Vec<Key>) {
+        let (round, mut commits) = (self.round.lock().await, Vec::new());
+        for key in ready {
+            self.serve_reads(&key);
+            for (arrival, waiter) in self.queues().waiters_of(&key) {
+                if waiter.command.is_read()
+                    || !self.queues().claim(arrival, Eligible::ForValue(self.type_of(&key)))
+                {
+                    continue;
+                }
+                match self.give_turn(&waiter).await {
+                    Turn::Ended(result) => {
+                        if let Some(at) =
+                            self.settle(arrival, &waiter, result).and_then(|wait| wait.retry_at)
+                        {
+                            self.queues().locks().look_by(&key, at);
+                        }
+                    }
+                    Turn::Commits(result) => {
+                        let turns = Arc::clone(&self);
+                        commits.push(tasks::detach(async move {
+                            if turns.settle(arrival, &waiter, result.await).is_some() {
+                                turns.wake_later(arrival);
+                            }
+                        }));
+                    }
+                }
+            }
+        }
+        drop(round);
+        join_all(commits).await;
+        self.rounds_ended.send_modify(|ended| *ended += 1);
+    }
+
+    /// Serves the reads that wait for a stream. A follower uses its own data. That is linearizable, because the write
+    /// that made the key ready was committed and applied after the read began to wait. A leader's data may have
+    /// more, so there the read runs like a write, whose reply waits for the commit.
+    fn serve_reads(self: &Arc<Self>, key: &Key) {
+        if !self.queues().is_value_awaited(key) || self.type_of(key) != Some(Group::Stream) {
+            return;
+        }
+        let runs_ahead = self.replica.runs_ahead();
+        let is_direct =
+            |waiter: &Waiter| !runs_ahead && waiter.command.is_read() && waiter.client().is_some();
+        if !runs_ahead {
+            self.queues().serve(
+                vec![key.clone()],
+                |key| self.type_of(key),
+                |waiter, _| is_direct(waiter).then(|| self.read(&waiter.command)),
+            );
+        }
+        for (arrival, waiter) in self.queues().waiters_of(key) {
+            if !waiter.command.is_read() || is_direct(&waiter) {
+                continue;
+            }
+            if self.queues().claim(arrival, Eligible::ForValue(Some(Group::Stream))) {
+                let turns = Arc::clone(self);
+                tasks::spawn(async move { _ = turns.serve(arrival, &waiter).await });
+            } else {
+                // It may be running already, and have missed this change.
+                self.wake_later(arrival);
+            }
+        }
+    }
+
+    fn read(&self, command: &BlockingCommand) -> Attempt {
+        let (env, effects) = (self.replica.env(), &mut Effects::new(EventClass::NONE));
+        let context = Context {
+            touch: command.touch,
+            ..Context::in_db(command.db, self.replica.applied().settled_time())
+        };
+        let began_us = env.monotonic_us();
+        let read = env.ask(Runner::ThisNode, |host| {
+            env.engine.run(command.row, &command.arg_slices(), context, host, effects)
+        });
+        effects.wait.map_or(
+            Attempt::Served {
+                reply: read.reply,
+                took_us: env.monotonic_us().saturating_sub(began_us),
+            },
+            Attempt::Waits,
+        )
+    }
+
+    /// Serves the queue of a lock, again and again while the lock is touched meanwhile.
+    async fn serve_lock(self: Arc<Self>, key: Key) {
+        loop {
+            self.grant_in_order(&key).await;
+            let mut served = locked(&self.served_locks);
+            if !std::mem::take(served.get_mut(&key).expect("Invariant: one task serves a lock")) {
+                served.remove(&key);
+                return;
+            }
+        }
+    }
+
+    /// If the head of the queue cannot get the lock, no waiter behind it can, because readers do not overtake writers.
+    async fn grant_in_order(self: &Arc<Self>, key: &Key) {
+        for (arrival, waiter) in self.queues().waiters_of(key) {
+            // Usually the lock is still held. Checking that first saves a log entry.
+            let now = self.replica.clock();
+            if let Some(until) = self
+                .replica
+                .engine()
+                .look_at(key.0, &key.1, now, |record| lock::closed_until(record, now))
+                .flatten()
+            {
+                return self.queues().locks().look_again(key, until);
+            }
+            if self.queues().claim(arrival, Eligible::ForLock)
+                && let Some(wait) = self.serve(arrival, &waiter).await
+            {
+                return self.queues().locks().look_again(key, wait.retry_at);
+            }
+        }
+    }
+
+    /// Runs a claimed waiter up to its commit. Returns how it goes on waiting, if it does.
+    async fn serve(self: &Arc<Self>, arrival: u64, waiter: &Waiter) -> Option<Wait> {
+        let result = self.give_turn(waiter).await.result().await;
+        self.settle(arrival, waiter, result)
+    }
+
+    /// Runs the command of a claimed waiter, or lets its member send it.
+    async fn give_turn(self: &Arc<Self>, waiter: &Waiter) -> Turn {
+        let WaiterOrigin::Remote(member) = &waiter.origin else { return self.run(waiter).await };
+        if waiter.command.is_read() {
+            // The member reads only what is committed. With an earlier turn it would find nothing, and get no other.
+            let result = self.run(waiter).await.result().await;
+            if !matches!(result, Ok(Outcome::Reply { .. })) {
+                return Turn::Ended(result);
+            }
+        }
+        let (used, (sender, report)) = (self.turn_used.notified(), oneshot::channel());
+        // If the member is gone, the channel is closed and the waiter is removed.
+        let _ = member.send(sender);
+        let mut result = async {
+            Ok(report.await.map_err(|_| Refusal::Unknown)?.map_or(Reply::Nil.into(), Outcome::Wait))
+        }
+        .boxed();
+        tokio::select! {
+            biased;
+            result = &mut result => Turn::Ended(result),
+            () = used => Turn::Commits(result),
+        }
+    }
+
+    /// It was admitted when it first came.
+    async fn run(self: &Arc<Self>, waiter: &Waiter) -> Turn {
+        let items = items_of(waiter, self.replica.peers().id());
+        let batch = DecodedBatch::new(items.bytes(), None)
+            .expect("Invariant: what is encoded here can be decoded");
+        let mut ran = match Box::pin(self.executor.run(&batch)).await {
+            Ok(ran) => ran,
+            Err(refusal) => return Turn::Ended(Err(refusal)),
+        };
+        let (woken, executor) = (self.wake(ran.take_ready_keys()), Arc::clone(&self.executor));
+        if let Some(wait) = ran.wait() {
+            return Turn::Ended(Ok(Outcome::Wait(wait)));
+        }
+        Turn::Commits(Box::pin(async move {
+            let outcome = executor.commit(ran).await?.pop().ok_or(Refusal::Unknown);
+            woken.served().await;
+            outcome
+        }))
+    }
+
+    /// Ends a claim with the result of its turn. Returns how the waiter goes on waiting here, if it does.
+    fn settle(self: &Arc<Self>, arrival: u64, waiter: &Waiter, result: TurnResult) -> Option<Wait> {
+        let queues = self.queues();
+        match result {
+            Ok(Outcome::Reply { reply, took_us, .. }) => queues.complete(arrival, reply, took_us),
+            Ok(Outcome::Wait(wait)) => {
+                queues.release(arrival);
+                // A split and an election leave claimed waiters where they are.
+                self.dismiss_strays(&queues.keys_of(arrival));
+                if !self.replica.leads() {
+                    queues.dismiss_writes();
+                }
+                return Some(wait);
+            }
+            // A read keeps waiting on this node, whoever leads.
+            _ if waiter.command.is_read() => {
+                queues.release(arrival);
+                self.wake_later(arrival);
+            }
+            Ok(Outcome::Bounced(Bounce::Locked)) => {
+                queues.release(arrival);
+                return Some(wait_for_slot(self.replica.clock()));
+            }
+            Ok(Outcome::Bounced(_)) | Err(Refusal::NotLeader | Refusal::NoQuorum) => {
+                queues.dismiss(arrival)
+            }
+            Ok(Outcome::Transaction(_)) => unreachable!("Invariant: no transaction waits"),
+            Err(refusal) => queues.complete(arrival, Reply::error(refusal.into()), 0),
+        }
+        None
+    }
+}
+
+impl Turn {
+    async fn result(self) -> TurnResult {
+        match self {
+            Self::Ended(result) => result,
+            Self::Commits(result) => result.await,
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! All that exists only for several groups.
+//!
+//! The router hands a job that one group cannot run to the `coordinator`. `plan` divides a transaction, `transactions`
+//! commits it, and `merge` makes one reply of its parts. `program` runs scripts across groups. `operator` splits, moves
+//! and merges groups, by `orders` to their leaders, and `placement` starts and discards this node's replicas.
+
+pub mod coordinator;
+pub mod crossings;
+pub mod events;
+pub mod evict;
+pub(crate) mod leases;
+mod maintenance;
+pub(crate) mod merge;
+pub mod operator;
+pub(crate) mod orders;
+pub mod placement;
+pub(crate) mod plan;
+pub mod program;
+pub(crate) mod queues;
+mod reads;
+pub mod settings;
+pub(crate) mod transactions;
+
+use std::sync::Arc;
+
+use holdfast_raft::runtime::tasks;
+
+use self::coordinator::Coordinator;
+use self::events::Streams;
+use self::maintenance::Maintenance;
+use self::operator::Operator;
+use self::orders::Orders;
+use self::placement::{Placement, ReplicaFactory};
+use self::program::queue::ProgramQueue;
+use self::settings::SettingsSync;
+use self::transactions::Transactions;
+use crate::groups::dispatch::Dispatcher;
+use crate::groups::gossip::Gossip;
+use crate::groups::local::LocalGroup;
+use crate::groups::rollback::RollbackRepair;
+
+/// The parts that a node has for several groups.
+pub struct Multi {
+    pub(crate) transactions: Arc<Transactions>,
+    /// Runs scripts across groups.
+    pub programs: Arc<ProgramQueue>,
+    /// Runs commands across groups.
+    pub coordinator: Arc<Coordinator>,
+    /// Brings events to the nodes without a replica.
+    pub streams: Arc<Streams>,
+    /// Brings settings to all groups.
+    pub settings: Arc<SettingsSync>,
+    pub(crate) orders: Arc<Orders>,
+    /// Splits, moves and merges groups.
+    pub operator: Arc<Operator>,
+    maintenance: Arc<Maintenance>,
+    pub(crate) placement: Arc<Placement>,
+}
+
+impl Multi {
+    pub(crate) fn new(
+        gossip: &Arc<Gossip>,
+        dispatcher: &Arc<Dispatcher>,
+        rollback: &Arc<RollbackRepair>,
+        factory: Box<dyn ReplicaFactory>,
+    ) -> Self {
+        let groups = gossip.groups();
+        let transactions = Arc::new(Transactions::new(groups, dispatcher));
+        let programs = Arc::new(ProgramQueue::new(groups, gossip, dispatcher));
+        let coordinator =
+            Arc::new(Coordinator::new(groups, gossip, dispatcher, &transactions, &programs));
+        let streams = Arc::new(Streams::new(groups, gossip));
+        let settings = Arc::new(SettingsSync::new(groups, gossip, dispatcher));
+        let orders = Arc::new(Orders::new(groups, gossip));
+        let operator = Arc::new(Operator::new(groups, gossip, dispatcher, &orders, &programs));
+        let maintenance = Arc::new(Maintenance::new(
+            groups,
+            dispatcher,
+            &transactions,
+            &programs,
+            &streams,
+            &settings,
+            &orders,
+        ));
+        let placement = Arc::new(Placement::new(groups, rollback, &maintenance, factory));
+        Self {
+            transactions,
+            programs,
+            coordinator,
+            streams,
+            settings,
+            orders,
+            operator,
+            maintenance,
+            placement,
+        }
+    }
+
+    /// Starts their tasks, once this node is a member.
+    pub(crate) fn start(&self, home: &Arc<LocalGroup>) {
+        tasks::spawn(Arc::clone(&self.placement).keep_replicas());
+        tasks::spawn(Arc::clone(&self.programs).adopt_programs());
+        tasks::spawn(Arc::clone(&self.maintenance).maintain(Arc::clone(home)));
+    }
+}

@@ -1,0 +1,119 @@
+//! The persistent connections of a node to the other members.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use holdfast_raft::transport::frame::Connection;
+use holdfast_raft::types::{GroupId, NodeId};
+use tokio::time::Instant;
+
+use super::link::Link;
+use crate::protocol::message::Request;
+use crate::protocol::rpc::RpcError;
+
+/// Delay before connecting is tried again after a failure.
+const RETRY_AFTER: Duration = Duration::from_millis(50);
+/// How long a member gets no requests after it has not answered one.
+const SILENCE: Duration = Duration::from_secs(1);
+/// Maximum time for connecting.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
+/// Longer requests use a second connection, so that short ones do not wait behind them.
+const LARGE_LEN: usize = 64 << 10;
+
+/// Selects one of the two connections to a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Lane {
+    Small,
+    Large,
+}
+
+#[derive(Default)]
+struct PeerLink {
+    link: Option<Arc<Link>>,
+    failed: Option<Instant>,
+    silent_until: Option<Instant>,
+}
+
+/// The state of one connection, locked while the connection is being opened.
+type Shared = Arc<tokio::sync::Mutex<PeerLink>>;
+
+/// The connections, each opened on first use.
+#[derive(Default)]
+pub(super) struct Links {
+    places: Mutex<HashMap<(Target, Lane), Shared>>,
+}
+
+/// Whom a request is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Target {
+    /// A node as a whole. No client's request shares these connections.
+    Node(NodeId),
+    /// A node's replica of a group.
+    Replica(NodeId, GroupId),
+}
+
+impl Target {
+    pub(super) fn node(self) -> NodeId {
+        let (Self::Node(id) | Self::Replica(id, _)) = self;
+        id
+    }
+}
+
+fn lane_of(request: &Request) -> Lane {
+    if request.len_bytes() > LARGE_LEN { Lane::Large } else { Lane::Small }
+}
+
+impl Links {
+    /// Records that a member did not answer. It gets no requests for 1 s.
+    pub(crate) fn note_silence(&self, to: Target) {
+        let places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
+        let place = places.get(&(to, Lane::Small)).map(Arc::clone);
+        drop(places);
+        if let Some(mut place) = place.as_ref().and_then(|place| place.try_lock().ok()) {
+            place.link = None;
+            place.silent_until = Some(Instant::now() + SILENCE);
+        }
+    }
+
+    /// Returns the connection to a member for this request, and opens it if necessary.
+    ///
+    /// # Errors
+    /// When the member cannot be reached or rejects this node.
+    pub(crate) async fn get<'a>(
+        &self,
+        to: Target,
+        request: &Request,
+        open: impl FnOnce() -> BoxFuture<'a, io::Result<Connection>>,
+    ) -> Result<Arc<Link>, RpcError> {
+        let place = {
+            let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
+            Arc::clone(places.entry((to, lane_of(request))).or_default())
+        };
+        let mut place = place.lock().await;
+        if let Some(link) = place.link.as_ref().filter(|link| link.is_alive()) {
+            return Ok(Arc::clone(link));
+        }
+        place.link = None;
+        let is_silent = place.silent_until.is_some_and(|until| Instant::now() < until);
+        if is_silent || place.failed.is_some_and(|failed| failed.elapsed() < RETRY_AFTER) {
+            return Err(RpcError::NotSent);
+        }
+        let opened = tokio::time::timeout(OPEN_TIMEOUT, open()).await;
+        match opened.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into())) {
+            Ok(connection) => {
+                let link = Link::begin(connection);
+                place.failed = None;
+                place.link = Some(Arc::clone(&link));
+                Ok(link)
+            }
+            Err(error) => {
+                tracing::debug!("cannot connect to node {}: {error}", to.node());
+                place.failed = Some(Instant::now());
+                Err(RpcError::NotSent)
+            }
+        }
+    }
+}

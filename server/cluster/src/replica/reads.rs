@@ -1,0 +1,90 @@
+//! When the data of a replica may be read, and when what was read may leave the node.
+
+use std::time::Duration;
+
+use holdfast_engine::time::UnixMillis;
+use holdfast_raft::extra_time;
+use tokio::time::{Instant, timeout};
+
+use super::Replica;
+use crate::entry::outcome::Refusal;
+use crate::state::disturbances::Mark;
+
+/// A node that has not heard of a leader for this long after its start may serve stale data.
+const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
+/// Delay before a leader without a majority is looked at again.
+const QUORUM_RETRY: Duration = Duration::from_millis(10);
+
+impl Replica {
+    /// Waits until a read of this leader's data is linearizable. Returns the time at which to read.
+    pub(crate) async fn read_barrier(&self) -> Result<UnixMillis, Refusal> {
+        self.read_barrier_since(Instant::now()).await
+    }
+
+    /// As [`Self::read_barrier`], for a read that has waited since then.
+    pub(crate) async fn read_barrier_since(&self, since: Instant) -> Result<UnixMillis, Refusal> {
+        loop {
+            match self.confirm_leadership().await {
+                // A round that expires keys may have proposed an entry.
+                Err(Refusal::NoQuorum | Refusal::Unknown)
+                    if self.running().is_some() && !self.wait_left(since).is_zero() =>
+                {
+                    tokio::time::sleep(QUORUM_RETRY).await;
+                }
+                Err(Refusal::Unknown) => return Err(Refusal::NoQuorum),
+                end => return end,
+            }
+        }
+    }
+
+    /// One attempt of [`Self::read_barrier`].
+    pub(crate) async fn confirm_leadership(&self) -> Result<UnixMillis, Refusal> {
+        let running = self.running().ok_or(Refusal::NoQuorum)?;
+        if !self.leads() {
+            return Err(Refusal::NotLeader);
+        }
+        if let Some(refusal) = self.held() {
+            return Err(refusal);
+        }
+        if !self.has_quorum() {
+            return Err(Refusal::NoQuorum);
+        }
+        running.confirmations.join().await
+    }
+
+    /// Whether this node may answer clients that accept stale data with what it has. After a
+    /// restart it first catches up with the leader. It waits some seconds for that, not for ever,
+    /// because the majority may be lost for good.
+    pub(crate) fn may_read_stale(&self) -> bool {
+        if self.leads() {
+            return !self.has_quorum() && self.held().is_none();
+        }
+        let is_cut_off = || self.contacts.leader_silent_for(self.started) > CUT_OFF_AFTER;
+        self.has_recovered() || self.held().is_none() && is_cut_off()
+    }
+
+    /// Waits until what reads have seen is committed. `mark` was taken before they ran, and `marked` is
+    /// the last record that their shards name.
+    ///
+    /// # Errors
+    /// [`Refusal::NotLeader`] if they must run again, [`Refusal::NoQuorum`] if the commit takes too long.
+    pub(crate) async fn settle_reads(
+        &self,
+        mark: Option<Mark>,
+        marked: u64,
+    ) -> Result<(), Refusal> {
+        // Before the mark is compared, because the data is dropped before its tenure is forgotten.
+        let tenure = self.applied.access.tenure();
+        if mark.is_none() || self.applied.disturbances.mark() != mark {
+            return Err(Refusal::NotLeader);
+        }
+        let Some(tenure) = tenure else { return Ok(()) };
+        let (seen, mut progress) = (tenure.seen_by(marked), tenure.progress());
+        if progress.committed < seen {
+            let limit = self.peers.wait_timeout() + extra_time(tenure.waiting_len());
+            progress = timeout(limit, tenure.settled(seen)).await.map_err(|_| Refusal::NoQuorum)?;
+        }
+        let is_true = progress.committed >= seen && !tenure.is_spoiled();
+        if is_true { Ok(()) } else { Err(Refusal::NotLeader) }
+    }
+}

@@ -1,0 +1,248 @@
+//! Starts a replica's Raft, and follows its changes of leader.
+
+use std::sync::Arc;
+
+use holdfast_raft::log::LogStore;
+use holdfast_raft::peers::addresses::RoundTrips;
+use holdfast_raft::peers::identity::Identity;
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::transport::appends::ACK_DEADLINE;
+use holdfast_raft::transport::peer::Network;
+use holdfast_raft::types::LeaderId;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
+use openraft::{Config, RaftMetrics, ServerState, SnapshotPolicy};
+use tokio::sync::mpsc;
+
+use super::Replica;
+use super::known_leader::Leadership;
+use super::proposer::{Proposals, Proposer};
+use super::read_index::Confirmation;
+use super::rounds::SharedRounds;
+use super::running::Running;
+use crate::entry::config::TypeConfig;
+use crate::error::StartError;
+use crate::machine::StateMachine;
+use crate::machine::held::Guard;
+use crate::state::directory::Directory;
+use crate::state::snapshot::{Loaded, Store};
+
+/// What a replica starts from.
+pub(crate) struct Storage {
+    pub(crate) log: LogStore,
+    pub(crate) snapshots: Arc<Store>,
+    /// The data with which a new group begins.
+    pub(crate) half: Option<Loaded>,
+    /// Where a split puts the next one.
+    pub(crate) directory: Arc<Directory>,
+}
+
+impl Replica {
+    /// Runs Raft as `identity`.
+    pub(crate) async fn start_raft(
+        self: &Arc<Self>,
+        identity: &Identity,
+        Storage { log, snapshots, half, directory }: Storage,
+    ) -> Result<(), StartError> {
+        let guard = Guard::open(&self.dir, log.clone())?;
+        let hold = Arc::clone(guard.hold());
+        let mut machine = StateMachine::new(
+            Arc::clone(self.env()),
+            Arc::clone(&self.applied),
+            Arc::clone(&snapshots),
+        )
+        .guarded(guard)
+        .telling(Arc::clone(&self.tickets));
+        machine.log = Some(log.clone());
+        machine.directory = Some((Arc::clone(&directory), identity.id));
+        half.map(|half| machine.begin_with(half)).transpose()?;
+        let network = Network {
+            group: self.group,
+            trunks: Arc::clone(self.peers.trunks()),
+            cluster: identity.cluster,
+            id: identity.id,
+            addresses: self.peers.addresses().clone(),
+            spoken: self.peers.spoken().clone(),
+            reach: Arc::clone(self.peers.reach()),
+            round_trips: RoundTrips::default(),
+            has_backlog: Arc::default(),
+            has_bad_snapshot: Arc::default(),
+            protocol: Arc::clone(&self.applied.protocol),
+        };
+        let config = Arc::new(config());
+        let raft =
+            openraft::Raft::new(identity.id, config, network.clone(), log.clone(), machine).await;
+        let raft = raft.map_err(|fatal| {
+            // openraft keeps only the text. An error of the system says nothing against the files.
+            let kind = if fatal.to_string().contains("(os error") {
+                StartError::Refused
+            } else {
+                StartError::Damaged
+            };
+            kind(format!(
+                "{fatal}. If {} cannot be mended: remove this node on another member (RAFT.NODE \
+                 REMOVE {}), delete the directory and let it join anew",
+                self.dir.display(),
+                identity.id
+            ))
+        })?;
+        let (proposals, submissions) = mpsc::unbounded_channel();
+        let (proposals, commits) = (Proposals(proposals), Arc::default());
+        let confirmation = Confirmation {
+            raft: raft.clone(),
+            node: Arc::clone(self.env()),
+            applied: Arc::clone(&self.applied),
+            proposals: proposals.clone(),
+        };
+        let proposer = Proposer {
+            raft: raft.clone(),
+            node: Arc::clone(self.env()),
+            applied: Arc::clone(&self.applied),
+            tickets: Arc::clone(&self.tickets),
+            log: log.clone(),
+            hold: Arc::clone(&hold),
+            has_backlog: Arc::clone(&network.has_backlog),
+            commits: Arc::clone(&commits),
+        };
+        let node = Arc::clone(self);
+        self.spawn(proposer.run(submissions, move || node.pulses.note_use()));
+        let (confirmations, rounds) = SharedRounds::new(move || confirmation.clone().round());
+        self.spawn(rounds);
+        self.peers.identify(identity);
+        let running = Running {
+            id: identity.id,
+            cluster: identity.cluster,
+            raft: raft.clone(),
+            metrics: raft.metrics(),
+            log: log.clone(),
+            round_trips: network.round_trips.clone(),
+            network,
+            acknowledged: Default::default(),
+            snapshots,
+            hold,
+            receiving: Default::default(),
+            proposals,
+            confirmations,
+            commits,
+        };
+        assert!(self.running.set(running).is_ok(), "Invariant: the Raft of a replica starts once");
+        tasks::spawn(Arc::clone(self).follow(directory));
+
+        let node = Arc::clone(self);
+        self.spawn(async move {
+            // Needs a leader. Until there is one, no client may read this node's data.
+            if raft.wait_for_recovery(None).await.is_ok() {
+                let _ = node.recovered.set(());
+                tracing::info!("this node has caught up with what it had before it started");
+            }
+        });
+        Ok(())
+    }
+
+    /// Follows changes of leadership.
+    async fn follow(self: Arc<Self>, directory: Arc<Directory>) {
+        let Some(running) = self.running() else { return };
+        let mut metrics = running.raft.metrics();
+        let mut roles = running.raft.server_metrics();
+        let mut known = None;
+        let facts = |seen: &RaftMetrics<TypeConfig>| {
+            (seen.state, seen.current_leader, seen.current_term, *seen.membership_config.log_id())
+        };
+        let facts_of_role = |seen: &RaftServerMetrics<TypeConfig>| {
+            let term = seen.vote.leader_id.term;
+            (seen.state, seen.current_leader, term, *seen.membership_config.log_id())
+        };
+        loop {
+            let (now, before) = {
+                let seen = metrics.borrow_watched();
+                // The addresses in group 0 count for all groups.
+                if self.group == 0 && known != Some(*seen.membership_config.log_id()) {
+                    known = Some(*seen.membership_config.log_id());
+                    self.peers.addresses().learn(seen.membership_config.membership());
+                }
+                // Raft waits for the disk before it tells of a new leader. Clients need not.
+                let heard = self.pulses.last().map(|(leader, _)| leader);
+                let heard = heard.filter(|leader| leader.term > seen.current_term);
+                let id = heard.map(|leader| leader.node_id).or(seen.current_leader);
+                let here = seen.state == ServerState::Leader && id == Some(seen.id);
+                let leader = id.and_then(|id| {
+                    let member = seen.membership_config.membership().get_node(&id)?.clone();
+                    Some((id, member))
+                });
+                let term = heard.map_or(seen.current_term, |leader| leader.term);
+                (Leadership { leader, here, term }, facts(&seen))
+            };
+            self.note_leadership(&now, &directory);
+            while facts(&metrics.borrow_watched()) == before {
+                // The full metrics change with each message, so waiting for them is expensive.
+                // openraft updates the server metrics first, and only if they have changed.
+                let is_same_role = facts_of_role(&roles.borrow_watched()) == before;
+                let changed = tokio::select! {
+                    biased;
+                    changed = roles.changed(), if is_same_role => changed,
+                    changed = metrics.changed(), if !is_same_role => changed,
+                    () = self.pulses.new_leader.notified() => break,
+                };
+                if changed.is_err() {
+                    return self.note_leadership(&Leadership::default(), &directory);
+                }
+            }
+        }
+    }
+
+    fn note_leadership(&self, now: &Leadership, directory: &Directory) {
+        let has_led = self.leads();
+        let change_role = |before: &Leadership| {
+            match now.here {
+                true if !before.here || before.term != now.term => {
+                    self.applied.role.elect(LeaderId { term: now.term, node_id: self.peers.id() })
+                }
+                false if before.here => self.applied.role.depose(),
+                _ => return,
+            }
+            self.pulses.note_use();
+            let word = if now.here { "leads" } else { "follows" };
+            match self.group {
+                0 => tracing::info!("this node {word} now"),
+                group => tracing::info!("this node {word} in group {group} now"),
+            }
+        };
+        if self.known.update(now, change_role) {
+            directory.announce();
+        }
+        if has_led && !now.here {
+            self.env.waiters.dismiss_writes();
+        }
+    }
+}
+
+fn config() -> Config {
+    const DAY_MS: u64 = 24 * 3600 * 1000;
+    Config {
+        cluster_name: "holdfast".to_owned(),
+        // The timers are ours, see `election`. So these three only limit how long openraft waits for
+        // a heartbeat's answer, for a vote, and for a majority before it refuses entries.
+        enable_tick: false,
+        enable_elect: false,
+        heartbeat_interval: ACK_DEADLINE.as_millis() as u64,
+        election_timeout_min: 10_000,
+        election_timeout_max: DAY_MS,
+        // A member may have an older copy of its directory, see `rollback`. And a learner may discard a
+        // replica that an earlier membership has left on its node.
+        allow_log_reversion: Some(true),
+        // While the queue is full, Raft answers nothing. A long script or a snapshot must not fill it.
+        state_machine_channel_size: Some(1 << 24),
+        enable_leader_restore: Some(false),
+        // `upkeep` triggers snapshots, by the size of the log.
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: 1_000,
+        purge_batch_size: 256,
+        max_payload_entries: 256,
+        // For a whole snapshot. Each of its steps has its own limit.
+        install_snapshot_timeout: 3_600_000,
+        backoff: Some("50ms 100ms ...200ms".to_owned()),
+        ..Config::default()
+    }
+    .validate()
+    .expect("Invariant: these constants are valid")
+}

@@ -1,0 +1,289 @@
+//! The wait of a blocking command that has found nothing, across changes of leader.
+//!
+//! It waits in this node's queues if the node leads or the command only reads, and else in those of the leader.
+//! Invariant: a wait ends without a reply only if the command has not run.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, select_all, try_join_all};
+use holdfast_blocking::{Attempt, BlockedClient, BlockingCommand, Progress, Waiter, WaiterOrigin};
+use holdfast_commands::lock::acquire::aged;
+use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::runtime::tasks;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::Router;
+use crate::REQUEST_TARGET;
+use crate::client::parked::QueueEvent;
+use crate::client::session::{Access, Position};
+use crate::entry::batch::encode::Items;
+use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::groups::local::Group;
+use crate::leader::Leader;
+use crate::leader::turns::{items_of, wait_for_slot};
+use crate::multi::queues::{Queue, queues_of};
+use crate::protocol::message::Park;
+use crate::protocol::requests::{Executed, Origin};
+
+/// Delay before a command queues again after a change of leader.
+const REQUEUE_DELAY: Duration = Duration::from_millis(20);
+/// How often a command that should stop looks whether it is still running.
+const LEAVE_RETRY: Duration = Duration::from_millis(1);
+
+/// A client's command, and what its wait needs of the session.
+pub struct BlockedCommand {
+    /// The command.
+    pub command: BlockingCommand,
+    /// Its client.
+    pub client: Arc<dyn BlockedClient>,
+    /// The id of that client.
+    pub client_id: u64,
+    /// Its address.
+    pub addr: String,
+    /// Whether it uses CLIENT TRACKING.
+    pub is_tracking: bool,
+    /// What it has written.
+    pub position: Position,
+}
+
+/// How a wait has ended.
+pub struct WaitEnd {
+    /// `None` if it was stopped, and the command has not run.
+    pub reply: Option<Reply>,
+    /// With the position after it, and with ids in the place of `$`.
+    pub blocked: BlockedCommand,
+    /// Whether it has waited in the queues of another node.
+    pub was_remote: bool,
+}
+
+/// A wait in progress. It has no timeout of its own.
+pub struct KeyWait {
+    router: Arc<Router>,
+    work: BoxFuture<'static, WaitEnd>,
+    stop: watch::Sender<bool>,
+}
+
+impl KeyWait {
+    /// Begins when it is first awaited.
+    #[must_use]
+    pub fn new(router: &Arc<Router>, blocked: BlockedCommand) -> Self {
+        let (stop, stopped) = watch::channel(false);
+        let work = WaitLoop { router: Arc::clone(router), blocked, stopped, was_remote: false }
+            .run()
+            .boxed();
+        Self { router: Arc::clone(router), work, stop }
+    }
+
+    /// Waits for its end. It may be cancelled, and called again.
+    pub async fn end(&mut self) -> WaitEnd {
+        (&mut self.work).await
+    }
+
+    /// Lets it end at once, or with the outcome of the command if that is running.
+    pub fn stop(&self) {
+        self.stop.send_replace(true);
+    }
+
+    /// Stops it for a client that has gone. A lock that it gets nevertheless is released.
+    pub fn abandon(mut self) {
+        self.stop();
+        // Not in the task, or it might be served until that begins.
+        let end = tokio::task::unconstrained(self.end()).now_or_never();
+        tasks::spawn(async move {
+            let WaitEnd { reply, blocked, .. } = match end {
+                Some(end) => end,
+                None => self.end().await,
+            };
+            if let Some(release) = reply.and_then(|reply| blocked.command.undoing(&reply)) {
+                let mut items = Items::default();
+                items.command(release.db, release.touch, &release.arg_slices());
+                // If this fails, the lock expires.
+                let _ = self.router.run_one(Access::Write, items).await;
+            }
+        });
+    }
+}
+
+struct WaitLoop {
+    router: Arc<Router>,
+    blocked: BlockedCommand,
+    stopped: watch::Receiver<bool>,
+    was_remote: bool,
+}
+
+impl WaitLoop {
+    #[tracing::instrument(name = "wait", target = REQUEST_TARGET, level = "debug", skip_all, fields(client = self.blocked.client_id))]
+    async fn run(mut self) -> WaitEnd {
+        WaitEnd { reply: self.reply().await, blocked: self.blocked, was_remote: self.was_remote }
+    }
+
+    async fn reply(&mut self) -> Option<Reply> {
+        let (began, command) = (Instant::now(), &mut self.blocked.command);
+        if command.is_read() {
+            // The wait may begin anew, or on a replica that is behind, and `$` must keep its meaning.
+            let fixed = self.router.arguments_of_wait(command.db, &command.arg_slices()).await;
+            match fixed {
+                Ok(args) => command.args = args,
+                Err(error) => return Some(Reply::error(error)),
+            }
+        }
+        loop {
+            self.unless_stopped(async {}).await?;
+            let (mut command, waited_ms) =
+                (self.blocked.command.clone(), began.elapsed().as_millis() as u64);
+            if waited_ms > 0
+                && let Some(args) = aged(&command.arg_slices(), waited_ms)
+            {
+                command.args = args;
+            }
+            tracing::debug!(target: REQUEST_TARGET, waited_ms, "queues");
+            if let Some(reply) = self.queue(&command).await {
+                return Some(reply);
+            }
+            self.blocked.client.notify(Progress::StillWaiting);
+            self.unless_stopped(async {}).await?;
+            // So that CLIENT UNBLOCK finds it while there is no leader.
+            self.blocked.client.notify(Progress::Queued);
+            self.unless_stopped(sleep(REQUEUE_DELAY)).await?;
+            // A key may have appeared while it was in no queue. A value of another type wakes no waiter: if another of
+            // its keys is ready, its turn there brings the error.
+            match self.try_command(&command, None).await {
+                Some(Attempt::Served { reply, took_us })
+                    if command.wakes_on_any_change()
+                        || reply != Reply::error(CommandError::WRONG_TYPE) =>
+                {
+                    return self.served(reply, took_us);
+                }
+                _ => self.blocked.client.notify(Progress::StillWaiting),
+            }
+        }
+    }
+
+    fn served(&self, reply: Reply, took_us: u64) -> Option<Reply> {
+        self.blocked
+            .client
+            .notify(Progress::Served { command: &self.blocked.command, took_us: Some(took_us) });
+        Some(reply)
+    }
+
+    async fn unless_stopped<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            _ = self.stopped.wait_for(|is_stopped| *is_stopped) => None,
+            result = work => Some(result),
+        }
+    }
+
+    fn waiter(&self, command: &BlockingCommand) -> Waiter {
+        let BlockedCommand { ref client, client_id, is_tracking, .. } = self.blocked;
+        Waiter {
+            command: command.clone(),
+            client_id,
+            origin: WaiterOrigin::Local { client: Arc::clone(client), is_tracking },
+        }
+    }
+
+    /// Waits in the queues of the present leaders. `None` if it was stopped, or has lost its place.
+    async fn queue(&mut self, command: &BlockingCommand) -> Option<Reply> {
+        let (groups, args) = (Arc::clone(&self.router.groups), command.arg_slices());
+        let queues = match groups.owner_of_keys(command.row, &args) {
+            Some(Group::Local(local)) if local.leads() || command.is_read() => {
+                return self.queue_here(&local.leader, command).await;
+            }
+            Some(group) => Some(vec![(group, command.args.clone())]),
+            None => queues_of(&groups, command.row, &args),
+        };
+        self.was_remote = true;
+        // Leaders of protocol 1 park no reads, so those are repeated until they find something.
+        let queues = queues.filter(|_| !command.is_read() || groups.home().logs_records())?;
+        let _counted =
+            groups.home().env().waiters.note_forwarded(self.blocked.client_id, command.clone());
+        self.queue_at_leaders(&queues, command).await
+    }
+
+    async fn queue_here(&mut self, leader: &Leader, command: &BlockingCommand) -> Option<Reply> {
+        let mut place = leader.enqueue(self.waiter(command));
+        if let Some(reply) = self.unless_stopped(&mut place.reply).await {
+            return reply.ok();
+        }
+        while !place.try_leave() {
+            sleep(LEAVE_RETRY).await;
+        }
+        place.reply.try_recv().ok()
+    }
+
+    /// Runs the command whenever its turn comes in one of these queues.
+    async fn queue_at_leaders(
+        &mut self,
+        queues: &[Queue],
+        command: &BlockingCommand,
+    ) -> Option<Reply> {
+        let park = |args: &Vec<Vec<u8>>| Park {
+            db: command.db,
+            addr: self.blocked.addr.clone(),
+            args: args.clone(),
+        };
+        let placing: Vec<_> =
+            queues.iter().map(|(group, args)| group.client().park(park(args)).boxed()).collect();
+        let mut places = self.unless_stopped(try_join_all(placing)).await?.ok()?;
+        // CLIENT LIST shows the client as blocked from here on. A client that blocks after that must
+        // be served after it, so it needs its place in the queue first.
+        self.blocked.client.notify(Progress::Queued);
+        loop {
+            let events: Vec<_> = places.iter_mut().map(|place| place.next().boxed()).collect();
+            let (QueueEvent::Turn, nth, _) = self.unless_stopped(select_all(events)).await? else {
+                return None;
+            };
+            // For a read, and for a command on keys of several groups, a turn is only a hint.
+            let (group, queued) = &queues[nth];
+            match self
+                .try_command(
+                    command,
+                    (*queued == command.args && !command.is_read()).then_some(group),
+                )
+                .await?
+            {
+                Attempt::Served { reply, took_us } => return self.served(reply, took_us),
+                Attempt::Waits(wait) => places[nth].waits_on(wait),
+            }
+            self.blocked.client.notify(Progress::StillWaiting);
+        }
+    }
+
+    /// Runs the command once. `turn` is the group whose leader has given it its turn. `None` if it has not run.
+    async fn try_command(
+        &mut self,
+        command: &BlockingCommand,
+        turn: Option<&Group>,
+    ) -> Option<Attempt> {
+        let failed = |error| Some(Attempt::Served { reply: Reply::error(error), took_us: 0 });
+        if let Err(error) = self.blocked.client.check_permissions(&command.arg_slices()) {
+            return failed(error);
+        }
+        self.blocked.client.notify(Progress::Running);
+        let (items, position) =
+            (items_of(&self.waiter(command), self.router.groups.id()), &mut self.blocked.position);
+        let outcome = match turn.map(Group::client) {
+            None => self.router.run(position, Access::Write, &items).await.pop()?,
+            Some(client) => client.write_as(&items, Origin::Turn).await.and_then(
+                |Executed { next, mut outcomes }| {
+                    client.known().note_answered(next);
+                    position.raise(client.group(), next);
+                    outcomes.pop().ok_or(Refusal::Unknown)
+                },
+            ),
+        };
+        match outcome {
+            Ok(Outcome::Reply { reply, took_us, .. }) => Some(Attempt::Served { reply, took_us }),
+            Ok(Outcome::Wait(wait)) => Some(Attempt::Waits(wait)),
+            Ok(Outcome::Bounced(Bounce::Locked)) => {
+                Some(Attempt::Waits(wait_for_slot(self.router.groups.home().clock())))
+            }
+            Ok(_) | Err(Refusal::NotLeader | Refusal::NoQuorum | Refusal::Paused) => None,
+            Err(refusal) => failed(refusal.into()),
+        }
+    }
+}
