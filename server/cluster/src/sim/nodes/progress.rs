@@ -72,8 +72,31 @@ pub(super) async fn assert_hubs_serve(
 ) -> usize {
     let all =
         views.iter().flat_map(|view| hubs(view, working).into_iter().map(move |id| (id, view)));
-    let served = all.map(|(id, view)| assert_serves(cluster, id, view, limit));
-    futures_util::future::join_all(served).await.len()
+    let is_any_down = views.iter().any(|view| hubs(view, working).is_empty());
+    let served = all.map(|(id, view)| async move {
+        let is_locked = async {
+            sleep(limit - Duration::from_millis(1)).await;
+            is_any_down && is_locked_by_revocation(cluster, id, view)
+        };
+        tokio::select! {
+            biased;
+            () = assert_serves(cluster, id, view, limit) => 1,
+            true = is_locked => 0,
+        }
+    });
+    futures_util::future::join_all(served).await.into_iter().sum()
+}
+
+/// Whether LEASE.REVOKE has locked a group whole. It stays so while another group of the lease is down.
+fn is_locked_by_revocation(cluster: &Nodes, id: NodeId, view: &GroupView) -> bool {
+    let node = cluster.node(id);
+    let hold = node
+        .groups
+        .replica(view.id)
+        .and_then(|replica| replica.applied().ledger().programs.hold.clone());
+    let Some(hold) = hold.filter(|hold| hold.all.is_some()) else { return false };
+    let program = node.home().applied().ledger().programs.queue.get(&hold.number).cloned();
+    program.is_some_and(|program| String::from_utf8_lossy(&program.job).contains("lease.revoke"))
 }
 
 /// Replaces the cut links by random ones, some of them in one direction only.
