@@ -18,6 +18,10 @@ mod founding;
 #[cfg(test)]
 mod groups;
 #[cfg(test)]
+mod pipeline;
+#[cfg(test)]
+mod reads;
+#[cfg(test)]
 mod search;
 pub mod serializable;
 #[cfg(test)]
@@ -26,3 +30,5 @@ mod tenure;
 mod tests;
 #[cfg(test)]
 mod timed;
+#[cfg(test)]
+mod waiters;

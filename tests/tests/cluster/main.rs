@@ -5,6 +5,7 @@
 
 mod autopilot;
 mod backup;
+mod balancer;
 mod basics;
 mod client_mode;
 mod clock;
@@ -28,6 +29,7 @@ mod peers;
 mod pipelines;
 mod power;
 mod progress;
+mod reads;
 mod receivers;
 mod replicaof;
 mod reports;
@@ -44,3 +46,4 @@ mod torture;
 mod undeclared;
 mod upgrade;
 mod users;
+mod waiters;

@@ -10,36 +10,20 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::transport::frame::{Connection, FrameReader};
 use holdfast_raft::transport::message as msg;
-use holdfast_raft::wire::Malformed;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::archive::captures::{CancelBackup, Capture, CopySnapshot, FetchPiece, IsSaving};
-use crate::archive::collect::{GetEntries, GetHead};
-use crate::autopilot::pilot::GetReport;
-use crate::autopilot::weight::GetOutgrown;
+use super::numbered;
 use crate::cluster::Cluster;
-use crate::entry::codec::Wire;
 use crate::entry::outcome::Refusal;
-use crate::entry::tickets::Ticket;
-use crate::error::refused;
-use crate::events::inbox::GetUptime;
-use crate::events::outbox::{Deliver, ReportMissed};
-use crate::groups::gossip::{ShareMap, ShareNews};
 use crate::groups::local::LocalGroup;
-use crate::groups::table::AwaitApplied;
 use crate::leader::remote_waiter::keep_place;
-use crate::leader::write_outcome::recorded_answers;
-use crate::multi::events::{GetEvents, RecordChanges};
-use crate::multi::operator::recover::{GetLogEnd, Revive};
-use crate::multi::orders::{HoldReplica, StepOrder};
-use crate::multi::program::drive::IsDriving;
 use crate::peers::link::{request_of, write_answers};
 use crate::protocol::message::{Request, Response};
 use crate::protocol::requests::{
-    BatchState, Evict, GetBatchState, GetHolders, GetMembers, GetReadIndex, GetReplicaHealth,
-    GetReplication, GetSnapshotPart, GetSubscriptions, GetWriteOutcome, LockHolders, Origin,
-    PublishAfter, Query, ReadIndex, Submit,
+    BatchState, GetBatchState, GetHolders, GetMembers, GetReadIndex, GetReplicaHealth,
+    GetReplication, GetSnapshotPart, GetSubscriptions, LockHolders, Origin, PublishAfter, Query,
+    ReadIndex, Submit,
 };
 use crate::protocol::rpc::{RpcError, respond};
 
@@ -127,7 +111,7 @@ async fn answer(cluster: &Cluster, group: &LocalGroup, request: Request) -> Resp
             Err(refusal) => Response::Refused(refusal),
         },
         // Boxed, so that the frequent requests need not move their bytes.
-        Request::Groups(bytes) => Box::pin(answer_numbered(cluster, group, &bytes))
+        Request::Groups(bytes) => Box::pin(numbered::answer(cluster, group, &bytes))
             .await
             .unwrap_or_else(RpcError::into_response),
         request => Box::pin(answer_rare(group, request)).await.unwrap_or_else(Response::Refused),
@@ -172,128 +156,4 @@ async fn answer_rare(group: &LocalGroup, request: Request) -> Result<Response, R
         | Request::Park(_)
         | Request::Parked(_) => unreachable!("Invariant: the callers answer these"),
     })
-}
-
-/// Answers the content of a [`Request::Groups`]. Protocol 1 lacks the numbers from 10 on. Its members ask for changed
-/// keys with 8, and drop their clients' caches at the error.
-async fn answer_numbered(
-    cluster: &Cluster,
-    own: &LocalGroup,
-    bytes: &[u8],
-) -> Result<Response, RpcError> {
-    macro_rules! by_number {
-        ($($name:ident $fields:tt => $reply:expr,)*) => {
-            match bytes.first().copied() {
-                $(Some($name::NUMBER) => {
-                    let $name $fields = Wire::decoded(bytes).map_err(refused)?;
-                    Ok(respond::<$name>($reply))
-                })*
-                _ => Err(refused(Malformed("Message")).into()),
-            }
-        };
-    }
-    let Cluster { groups, gossip, multi, captures, collector, .. } = cluster;
-    by_number! {
-        Query { slots, items } => own.reader.serve(Query { slots, items }).await?,
-        Evict { keys } => own.leader.evict(keys).await?,
-        GetWriteOutcome { number, term, from } => {
-            recorded_answers(&own.leader, Ticket { number, term }, from).await?
-        },
-        ShareNews { news } => gossip.note_news(news),
-        ShareMap { views } => groups.learn(views),
-        AwaitApplied { next } => groups.home().applied().reaches(next).await,
-        Deliver { delivery } => cluster.subscribers.receive(delivery).await,
-        ReportMissed { node, ms } => cluster.publisher.tell_missed(node, ms),
-        GetUptime {} => groups.peers().started().elapsed().as_millis() as i64,
-        GetReport {} => own.operations.report().clone(),
-        GetOutgrown {} => cluster.group_sizes.outgrown(),
-
-        Capture { id, group, next } => captures.capture((id, group), next).await?,
-        CopySnapshot { id, group, next } => captures.copy((id, group), next).await?,
-        FetchPiece { id, group } => captures.fetch((id, group)).await?,
-        CancelBackup { id } => captures.cancel(id),
-        IsSaving { group } => captures.is_saving(group),
-        GetHead { group } => collector.serve_head(group).await?,
-        GetEntries { group, from, to } => {
-            collector.own_entries(group, from..to).await.map_err(refused)?
-        },
-
-        StepOrder { order } => {
-            own.leading().map_err(|_| Refusal::NotLeader)?;
-            multi.orders.execute(own, order).await?
-        },
-        HoldReplica { group, since } => multi.placement.hold(group, since).await?,
-        IsDriving { number } => multi.programs.drivers().drives(number),
-        GetLogEnd { group } => multi.operator.log_end(group),
-        Revive { group, voters } => multi.operator.revive(group, voters).await?,
-        GetEvents { group, subscription } => multi.streams.serve_events(group, subscription).await?,
-        RecordChanges {} => multi.streams.record_changes(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use holdfast_engine::Reply;
-
-    use super::*;
-    use crate::protocol::requests::{Divergence, ReplicaHealth, SnapshotPart};
-    use crate::protocol::rpc::{Completion, Rpc, RpcReply};
-
-    /// Members of earlier releases send and expect exactly these.
-    #[test]
-    fn numbers_and_replies_are_frozen() {
-        let numbers = [
-            Query::NUMBER,
-            StepOrder::NUMBER,
-            ShareNews::NUMBER,
-            HoldReplica::NUMBER,
-            Capture::NUMBER,
-            FetchPiece::NUMBER,
-            CancelBackup::NUMBER,
-            ShareMap::NUMBER,
-            Deliver::NUMBER,
-            ReportMissed::NUMBER,
-            GetUptime::NUMBER,
-            Evict::NUMBER,
-            IsDriving::NUMBER,
-            GetLogEnd::NUMBER,
-            Revive::NUMBER,
-            GetEvents::NUMBER,
-            GetWriteOutcome::NUMBER,
-            GetReport::NUMBER,
-            GetOutgrown::NUMBER,
-            IsSaving::NUMBER,
-            CopySnapshot::NUMBER,
-            GetHead::NUMBER,
-            GetEntries::NUMBER,
-            RecordChanges::NUMBER,
-            AwaitApplied::NUMBER,
-        ];
-        assert!(numbers.into_iter().eq((1..=7).chain(9..=26)));
-        assert_eq!(
-            FetchPiece { id: 1, group: 2 }.to_request(),
-            Request::Groups(vec![6, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0].into())
-        );
-
-        assert_eq!(
-            respond::<GetBatchState>(BatchState { is_running: true }),
-            Response::Counts(vec![1])
-        );
-        assert_eq!(respond::<StepOrder>(Completion::Pending), Response::Reply(Reply::Nil));
-        assert_eq!(respond::<RecordChanges>(7), Response::Reply(Reply::bulk(&7u64.to_le_bytes())));
-        let part = Reply::Array(vec![Reply::Integer(1), Reply::Integer(2), Reply::bulk(b"ab")]);
-        assert_eq!(
-            respond::<GetSnapshotPart>(Some(SnapshotPart { next: 1, len: 2, bytes: b"ab".into() })),
-            Response::Reply(part)
-        );
-        let earlier = ReplicaHealth::from_response(Response::Counts(vec![1, 2, 3, 4]))
-            .expect("of protocol 2");
-        assert_eq!((earlier.id, earlier.held_at, earlier.applied, earlier.sync_us), (1, 2, 3, 4));
-        assert_eq!(earlier.into_response(), Response::Counts(vec![1, 2, 3, 4]));
-        let divergence = Some(Divergence { fingerprint: 5, is_repairing: true });
-        assert_eq!(
-            ReplicaHealth { divergence, ..earlier }.into_response(),
-            Response::Counts(vec![1, 2, 3, 4, 5, 1])
-        );
-    }
 }

@@ -102,7 +102,7 @@ pub enum Request {
     /// Which of this member's clients hold locks. Has the ids of members, and the number up to
     /// which each has answered this before. Answered by [`Response::Holders`].
     Holders(Vec<(NodeId, u64)>),
-    /// A request with a number of its own, see `listener::requests`.
+    /// A request with a number of its own, see `listener::numbered`.
     Groups(Bytes),
 }
 

@@ -36,6 +36,15 @@ pub const EXPIRY_RECORDS_SINCE: u8 = 3;
 /// From this version on, a script that only reads may name its tracking client.
 pub const TRACKED_READS_SINCE: u8 = 3;
 
+/// From this version on, a connection may have several batches on their way to the leader.
+pub const SEQUENCES_SINCE: u8 = 3;
+
+/// From this version on, the leader runs the commands of other members' waiters.
+pub const SERVED_WAITERS_SINCE: u8 = 3;
+
+/// From this version on, a follower's question confirms the leader, and voters promise leases.
+pub const FAST_READS_SINCE: u8 = 3;
+
 impl fmt::Display for Versions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.oldest == self.newest {

@@ -1,0 +1,1 @@
+//! Connections with several batches in flight.

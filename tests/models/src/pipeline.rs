@@ -1,0 +1,1 @@
+//! Batches in flight over an election.

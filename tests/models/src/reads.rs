@@ -1,0 +1,1 @@
+//! Reads, with and without a lease.

@@ -1,0 +1,1 @@
+//! A waiter's cancellation against its service.

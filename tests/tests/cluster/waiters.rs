@@ -1,0 +1,1 @@
+//! Blocked clients on any node.
