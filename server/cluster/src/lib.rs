@@ -36,6 +36,8 @@ pub use cluster::Cluster;
 pub use entry::outcome::{Bounce, Outcome, Refusal};
 pub use error::OperationError;
 pub use groups::local::LocalGroup;
+pub use router::Overlap;
+pub use router::pipeline::Pipeline;
 pub use state::role::Role;
 
 /// The `tracing` target of the spans and events by which a request can be followed.

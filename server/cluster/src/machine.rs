@@ -6,6 +6,7 @@
 //! the host reveals nothing about its node.
 
 pub(crate) mod ahead;
+pub(crate) mod answers;
 pub(crate) mod command_host;
 pub mod digest;
 pub mod held;

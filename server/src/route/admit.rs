@@ -79,11 +79,29 @@ pub fn refuse(
     refusal: CommandError,
     out: &mut Output,
 ) {
+    let reply = refusal_reply(node, session, args, refusal);
+    send_refusal(node, session, args, &reply, out);
+    after_command(session);
+}
+
+/// As [`refuse`], but returns the reply.
+#[cold]
+pub fn refusal_reply(
+    node: &Arc<Node>,
+    session: &mut Session,
+    args: Args<'_>,
+    refusal: CommandError,
+) -> Reply {
     // The second check records the denial in ACL LOG. The first, in `admit`, recorded nothing.
     let _ = check(node, session, args, Heard::Yes);
-    let refusal = note_refusal(node, session, args, refusal);
-    send_refusal(node, session, args, refusal, out);
-    after_command(session);
+    Reply::error(note_refusal(node, session, args, refusal))
+}
+
+/// Whether a refusal stands whatever the commands before it do, and leaves the connection open.
+#[cold]
+#[must_use]
+pub fn is_final(args: Args<'_>, refusal: &CommandError) -> bool {
+    !is_http(args[0]) && ["ERR ", "NOPERM "].iter().any(|code| refusal.text().starts_with(code))
 }
 
 /// Marks the transaction as failed and counts the refusal. Returns the error for the client.
@@ -113,10 +131,10 @@ fn send_refusal(
     node: &Arc<Node>,
     session: &mut Session,
     args: Args<'_>,
-    refusal: CommandError,
+    reply: &Reply,
     out: &mut Output,
 ) {
-    if is_http(args[0]) {
+    if let (true, Reply::Error(refusal)) = (is_http(args[0]), reply) {
         // A web page can make a browser send HTTP here. No line of it may run as a command.
         tracing::warn!(
             client = session.client.id,
@@ -125,7 +143,7 @@ fn send_refusal(
         session.closing = true;
         return;
     }
-    send(node, session, &Reply::error(refusal), out);
+    send(node, session, reply, out);
 }
 
 /// Whether a word begins an HTTP request.

@@ -95,6 +95,24 @@ pub fn only_queues(session: &Session, entry: &CommandEntry) -> bool {
     }
 }
 
+/// Whether a command has one reply that depends only on the session, and changes nothing that the replies to earlier
+/// commands depend on, except for the database.
+#[must_use]
+pub fn needs_only_session(session: &Session, entry: &CommandEntry) -> bool {
+    const NAMES: [&str; 5] =
+        ["unwatch", "client|id", "client|getname", "client|setname", "client|setinfo"];
+    let name = entry.full_name.as_str();
+    match &session.queue {
+        Some(queue) => entry.at == At::Exec && queue.failed,
+        None => {
+            reads_no_data(entry) && !tells_time(entry)
+                || matches!(entry.at, At::Select | At::Exec)
+                || NAMES.contains(&name)
+                || name.starts_with("command|")
+        }
+    }
+}
+
 /// Whether a queue has commands for the engine or for what the members share, and EXEC will try to run them.
 fn has_steps(node: &Node, queue: &Queue) -> bool {
     let of_engine = |command: &Vec<Vec<u8>>| {

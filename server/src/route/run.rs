@@ -96,23 +96,26 @@ pub fn run(
     flow
 }
 
-/// Runs MULTI or DISCARD, or queues a command, and returns the reply instead of sending it.
-pub fn queue(
+/// Queues a command, or runs one that needs only the session, and returns the reply instead of sending it. `None` if
+/// CLIENT PAUSE holds it back.
+pub fn reply_of(
     node: &Arc<Node>,
     session: &mut Session,
     entry: &'static CommandEntry,
     args: Args<'_>,
     scratch: &mut Scratch,
-) -> Reply {
+) -> Option<Reply> {
     session.client.shown.last_command.store(u32::from(entry.id) + 1, Relaxed);
-    let Answer::Reply(reply) = answer(node, session, entry, args, scratch) else {
-        unreachable!("Invariant: these commands have one reply, and no pause holds them")
+    let reply = match answer(node, session, entry, args, scratch) {
+        Answer::Reply(reply) => reply,
+        Answer::Wait(Waiting::Pause) => return None,
+        _ => unreachable!("Invariant: these commands have one reply, at once"),
     };
     if measure::is_wanted(node, &scratch.tally, "+QUEUED\r\n".len()) {
         let reply_len = measure::encoded_len(session, &reply);
         measure::answered(node, session, (entry.row, args), &scratch.tally, reply_len);
     }
-    reply
+    Some(reply)
 }
 
 /// Whether [`answer`] would only call [`run_in_engine`]. The reply is then encoded where the

@@ -1,7 +1,17 @@
 //! What a client's connection tells the router besides its commands.
 
+pub(crate) mod sequence;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
 use holdfast_raft::types::GroupId;
 use smallvec::SmallVec;
+use tokio::time::Instant;
+
+/// Reads are answered in parts of about this many bytes, so that the limits on output hold.
+const REPLIES_LEN_AIM: usize = 1 << 20;
 
 /// What the commands of a batch need.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -65,8 +75,33 @@ pub(crate) struct Demand {
     pub(crate) replies_len_max: usize,
 }
 
+impl Demand {
+    /// That of a client's batch.
+    pub(crate) fn of(access: Access, written: u64) -> Self {
+        let replies_len_max = if access == Access::Write { usize::MAX } else { REPLIES_LEN_AIM };
+        Self { access, written, replies_len_max }
+    }
+}
+
 impl From<Access> for Demand {
     fn from(access: Access) -> Self {
         Self { access, written: 0, replies_len_max: usize::MAX }
+    }
+}
+
+/// What has happened to a batch so far, and so limits further attempts to run it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Attempts {
+    /// When the first one began.
+    pub(crate) since: Option<Instant>,
+    /// Whether a leader was lost while it had the batch.
+    pub(crate) has_lost_leader: bool,
+    /// Set once its client may be gone, if it takes something that the client would lose.
+    pub(crate) withdrawal: Option<Arc<AtomicBool>>,
+}
+
+impl Attempts {
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.withdrawal.as_ref().is_some_and(|is_withdrawn| is_withdrawn.load(Relaxed))
     }
 }

@@ -4,6 +4,8 @@
 //! first has not run and never will.
 
 use std::pin::pin;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +17,7 @@ use holdfast_raft::types::NodeId;
 use holdfast_raft::wire::Reader;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use super::session::Attempts;
 use super::{ANSWER_MARGIN, IfLost, LeaderClient, PAUSED_RETRY, RETRY, SUSPECTED};
 use crate::REQUEST_TARGET;
 use crate::entry::batch::{DecodedBatch, Items};
@@ -24,6 +27,7 @@ use crate::entry::record::Answers;
 use crate::entry::tickets::{Open, Ticket, WriteOutcome};
 use crate::leader::executor::ExecutionMode;
 use crate::peers::REPLY_TIMEOUT;
+use crate::peers::link::Link;
 use crate::peers::links::Target;
 use crate::protocol::message;
 use crate::protocol::requests::{
@@ -35,8 +39,8 @@ use crate::replica::Replica;
 /// After this time a follower asks whether its proposals are still running.
 const LONG_RUN: Duration = Duration::from_millis(500);
 
-/// The outcomes in the records of a batch, and the number of its proposals.
-fn recorded(parts: &[Answers]) -> Option<(Vec<Outcome>, usize)> {
+/// The outcomes in the records of a ticket.
+pub(super) fn outcomes_in(parts: &[Answers]) -> Option<Vec<Outcome>> {
     let mut outcomes = Vec::new();
     for part in parts {
         let mut from = Reader::new(&part.encoded);
@@ -44,16 +48,16 @@ fn recorded(parts: &[Answers]) -> Option<(Vec<Outcome>, usize)> {
             outcomes.push(message::outcome(&mut from).ok()?);
         }
     }
-    Some((outcomes, parts.first()?.total as usize))
+    Some(outcomes)
 }
 
 /// A batch that was sent, and whose reply is lost.
-struct LostWrite<'a> {
-    open: &'a Open<'a>,
-    ticket: Ticket,
+pub(super) struct LostWrite<'a> {
+    pub(super) open: &'a Open,
+    pub(super) ticket: Ticket,
     /// It was sent after all entries below this index.
-    sent_after: u64,
-    arrived: Instant,
+    pub(super) sent_after: u64,
+    pub(super) arrived: Instant,
 }
 
 impl LeaderClient {
@@ -71,21 +75,38 @@ impl LeaderClient {
         items: &'a Items,
         origin: Origin,
     ) -> BoxFuture<'a, Result<Executed, Refusal>> {
-        Box::pin(
-            async move { self.counting(items.count(), pin!(self.forward(items, origin))).await },
-        )
+        Box::pin(async move {
+            self.counting(items.count(), pin!(self.forward(items, origin, &Attempts::default())))
+                .await
+        })
     }
 
-    /// The life of a write at the node of its client.
-    async fn forward(&self, items: &Items, origin: Origin) -> Result<Executed, Refusal> {
+    /// As [`Self::write`], for a client's batch that may have been tried before.
+    pub(crate) async fn write_after(
+        &self,
+        items: &Items,
+        attempts: &Attempts,
+    ) -> Result<Executed, Refusal> {
+        let executed =
+            self.counting(items.count(), pin!(self.forward(items, Origin::Client, attempts))).await;
+        executed.inspect(|executed| self.known.note_answered(executed.next))
+    }
+
+    /// The life of a write that is alone, at the node of its client.
+    async fn forward(
+        &self,
+        items: &Items,
+        origin: Origin,
+        attempts: &Attempts,
+    ) -> Result<Executed, Refusal> {
         if let Some(refusal) = self.replica().and_then(Replica::held) {
             return Err(refusal);
         }
-        let mut arrived = Instant::now();
+        let mut arrived = attempts.since.unwrap_or_else(Instant::now);
 
         // The leader of the only group needs neither a copy nor a ticket.
         if let Some(leader) = self.local_leader().filter(|leader| !leader.replica().is_partial()) {
-            match leader.execute(items.bytes(), None, origin).await {
+            match leader.execute(items.bytes(), None, origin, None).await {
                 Err(Refusal::NotLeader | Refusal::NoQuorum)
                     if self.wait_left(arrived).is_zero() =>
                 {
@@ -98,8 +119,8 @@ impl LeaderClient {
 
         let (count, bytes) =
             (items.count(), run_copy(items.len_bytes(), || Bytes::copy_from_slice(items.bytes())));
-        let limit = self.peers.wait_timeout() + ANSWER_MARGIN + self.extra_wait(bytes.len());
-        let (mut open, mut has_lost_leader) = (self.tickets.open(), false);
+        let limit = self.reply_limit(bytes.len());
+        let (mut open, mut has_lost_leader) = (self.tickets.open(), attempts.has_lost_leader);
         loop {
             let (ticket, sent_after) =
                 (Ticket { number: open.number, term: self.known.term() }, self.known.answered());
@@ -137,23 +158,39 @@ impl LeaderClient {
                 return Err(self.no_leader());
             }
             sleep(RETRY).await;
+            if attempts.is_withdrawn() {
+                return Err(Refusal::NoQuorum);
+            }
         }
+    }
+
+    /// How long the reply to a batch of `len` bytes may take.
+    pub(super) fn reply_limit(&self, len: usize) -> Duration {
+        self.peers.wait_timeout() + ANSWER_MARGIN + self.extra_wait(len)
+    }
+
+    /// The leader of this term. Sent to one that is out of reach, a batch would have an unknown outcome unless that
+    /// comes back.
+    pub(super) fn reachable_leader(&self, term: u64) -> Option<NodeId> {
+        let known = self.known.leadership();
+        let leader = known.leader.map(|(id, _)| id);
+        leader.filter(|id| known.term == term && !self.peers.is_out_of_reach(*id))
     }
 
     /// Sends a batch once, to the leader of its ticket's term.
     #[tracing::instrument(target = REQUEST_TARGET, level = "debug", skip_all, fields(group = self.group, ticket = submit.ticket.number))]
     async fn submit(&self, submit: Submit) -> Result<Executed, Refusal> {
         if let Some(leader) = self.local_leader() {
-            return Box::pin(leader.execute(&submit.items, Some(submit.ticket), submit.origin))
-                .await;
+            return Box::pin(leader.execute(
+                &submit.items,
+                Some(submit.ticket),
+                submit.origin,
+                None,
+            ))
+            .await;
         }
-        let known = self.known.leadership();
-        // Sent to a leader that is out of reach, it would have an unknown outcome unless that comes back.
-        let leader = known
-            .leader
-            .filter(|(id, _)| known.term == submit.ticket.term && !self.peers.is_out_of_reach(*id));
-        let (leader, _) = leader.ok_or(Refusal::NotLeader)?;
-        tracing::debug!(target: REQUEST_TARGET, leader, term = known.term, "forwarded");
+        let leader = self.reachable_leader(submit.ticket.term).ok_or(Refusal::NotLeader)?;
+        tracing::debug!(target: REQUEST_TARGET, leader, term = submit.ticket.term, "forwarded");
         let if_lost = if self.can_recover_outcomes() { IfLost::Retry } else { IfLost::GiveUp };
         let reply = tokio::select! {
             biased;
@@ -161,58 +198,56 @@ impl LeaderClient {
             () = self.deposed(leader, if_lost) => Err(RpcError::NoReply),
         };
         tracing::debug!(target: REQUEST_TARGET, error = reply.as_ref().err().map(tracing::field::debug), "returned");
-        reply.map_err(|error| {
-            if error == RpcError::NotSent {
-                Refusal::NotLeader
-            } else {
-                error.refusal_or(Refusal::Unknown)
-            }
-        })
+        reply.map_err(RpcError::refusal_of_write)
     }
 
     async fn await_reply(&self, leader: NodeId, submit: &Submit) -> Result<Executed, RpcError> {
-        let limit = self.peers.wait_timeout() + ANSWER_MARGIN + self.extra_wait(submit.items.len());
-        let request = submit.to_request();
+        let (request, runs_long) = (submit.to_request(), AtomicBool::new(false));
         let link = self.peers.link(Target::Replica(leader, self.group), &request).await?;
-        let (heard, mut is_running) = (link.heard(), false);
-        let timed_out = async {
-            let mut deadline = Instant::now() + limit;
-            // A script may run for longer than anybody waits for a commit. The questions also show whether
-            // the connection still carries anything.
-            sleep(LONG_RUN).await;
-            while Instant::now() < deadline
-                && self.peers.all_read_records()
-                && submit.origin == Origin::Client
-            {
-                let next = deadline.min(Instant::now() + self.peers.answer_timeout());
-                let response =
-                    timeout_at(next, link.ask(GetBatchState(submit.ticket.number).to_request()))
-                        .await;
-                if let Ok(Ok(state)) = response.map(|response| BatchState::from_response(response?))
-                {
-                    is_running = state.is_running;
-                    if is_running {
-                        deadline = Instant::now() + limit;
-                    }
-                }
-                sleep_until(next).await;
-            }
-            sleep_until(deadline).await;
-        };
+        let (ticket, len) = (submit.ticket.number, submit.items.len());
         let response = tokio::select! {
             biased;
             response = link.ask(request) => response,
-            () = timed_out => {
-                if limit >= REPLY_TIMEOUT {
-                    self.peers.close_if_broken(leader, &link, heard);
-                }
+            () = self.reply_overdue((leader, &link), (ticket, submit.origin), len, &runs_long) => {
                 return Err(RpcError::NoReply);
             }
         };
-        if response.is_err() && is_running {
-            self.tickets.suspect(submit.ticket.number);
+        if response.is_err() && runs_long.load(Relaxed) {
+            self.tickets.suspect(ticket);
         }
         Executed::from_response(response?)
+    }
+
+    /// Ends when the reply to a batch of `len` bytes is not to be expected any more. Meanwhile `runs_long` says whether
+    /// the leader is still at work on it.
+    pub(super) async fn reply_overdue(
+        &self,
+        (leader, link): (NodeId, &Link),
+        (ticket, origin): (u64, Origin),
+        len: usize,
+        runs_long: &AtomicBool,
+    ) {
+        let (limit, heard) = (self.reply_limit(len), link.heard());
+        let mut deadline = Instant::now() + limit;
+        // A script may run for longer than anybody waits for a commit. The questions also show whether
+        // the connection still carries anything.
+        sleep(LONG_RUN).await;
+        while Instant::now() < deadline && self.peers.all_read_records() && origin == Origin::Client
+        {
+            let next = deadline.min(Instant::now() + self.peers.answer_timeout());
+            let response = timeout_at(next, link.ask(GetBatchState(ticket).to_request())).await;
+            if let Ok(Ok(state)) = response.map(|response| BatchState::from_response(response?)) {
+                runs_long.store(state.is_running, Relaxed);
+                if state.is_running {
+                    deadline = Instant::now() + limit;
+                }
+            }
+            sleep_until(next).await;
+        }
+        sleep_until(deadline).await;
+        if limit >= REPLY_TIMEOUT {
+            self.peers.close_if_broken(leader, link, heard);
+        }
     }
 
     fn runs_only_at_leader(&self, items: &[u8]) -> bool {
@@ -222,7 +257,7 @@ impl LeaderClient {
     }
 
     /// Whether a batch may have crashed the leader that was lost with it.
-    fn is_suspected(&self, lost: &LostWrite<'_>) -> bool {
+    pub(super) fn is_suspected(&self, lost: &LostWrite<'_>) -> bool {
         lost.open.is_suspected() || self.peers.reach().aborts.any_since(lost.arrived)
     }
 
@@ -249,7 +284,8 @@ impl LeaderClient {
                 WriteOutcome::Open if is_final => return Ok(None),
                 WriteOutcome::Open => {}
                 WriteOutcome::Recorded(next, parts) => {
-                    let (mut outcomes, total) = recorded(&parts).ok_or(Refusal::Unknown)?;
+                    let mut outcomes = outcomes_in(&parts).ok_or(Refusal::Unknown)?;
+                    let total = parts.first().ok_or(Refusal::Unknown)?.total as usize;
                     if is_final || outcomes.len() == total {
                         outcomes.resize(
                             total,
@@ -277,7 +313,7 @@ impl LeaderClient {
     }
 
     /// Gives a ticket all that any entry will ever have for it. Returns `false` if no leader has answered.
-    async fn search_log(&self, lost: &LostWrite<'_>) -> Result<bool, Refusal> {
+    pub(super) async fn search_log(&self, lost: &LostWrite<'_>) -> Result<bool, Refusal> {
         if let Some(replica) = self.replica() {
             let Some(next) = self.end_of(replica, lost.ticket).await else { return Ok(false) };
             replica.applied().reaches(next).await;

@@ -26,6 +26,9 @@ pub enum Outcome {
     Bounced(Bounce),
 }
 
+/// How a command has ended.
+pub type End = Result<Outcome, Refusal>;
+
 /// Why a Raft group did not run a proposal or a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bounce {

@@ -49,7 +49,7 @@ pub(crate) struct Notes {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Answers {
     pub(crate) ticket: u64,
-    /// The number of proposals in the batch.
+    /// The number of proposals in the batch. In a sequence: the position after these outcomes.
     pub(crate) total: u32,
     pub(crate) count: u32,
     pub(crate) encoded: Bytes,

@@ -9,12 +9,14 @@
 //! safely be proposed again. If only the connection was lost, the node has the leader revoke the
 //! ticket, and the same holds once it has applied the entry that this takes.
 //!
+//! The batches of a *sequence* are in flight together, and share one ticket.
+//!
 //! This is no replicated state: a node remembers only its own tickets that are not answered yet.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_raft::runtime::tasks::random;
 
@@ -29,6 +31,17 @@ pub struct Ticket {
     pub number: u64,
     /// The term in which the group may run.
     pub term: u64,
+}
+
+/// How far the leader has run a sequence.
+#[derive(Debug)]
+pub(crate) struct SequenceState {
+    /// The term in which it may run.
+    pub(crate) term: u64,
+    /// How many of its commands have run.
+    pub(crate) position: u32,
+    /// The outcomes of the last ones, which neither a record nor their node is known to have.
+    pub(crate) unlogged: Vec<Outcome>,
 }
 
 /// What became of a group.
@@ -65,8 +78,8 @@ pub(crate) struct Tickets {
 
 /// A ticket. It is forgotten when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Open<'a> {
-    tickets: &'a Tickets,
+pub(crate) struct Open {
+    tickets: Arc<Tickets>,
     pub(crate) number: u64,
 }
 
@@ -76,21 +89,21 @@ impl Tickets {
     }
 
     /// A new ticket.
-    pub(crate) fn open(&self) -> Open<'_> {
+    pub(crate) fn open(self: &Arc<Self>) -> Open {
         let mut fates = self.fates();
         let number = fates.next.unwrap_or_else(random);
         fates.next = Some(number.wrapping_add(1));
         fates.open.insert(number, WriteOutcome::Open);
         self.count.fetch_add(1, AcqRel);
-        Open { tickets: self, number }
+        Open { tickets: Arc::clone(self), number }
     }
 
     /// A new ticket for a whole entry, whose number is fit to be its seed.
-    pub(crate) fn open_random(&self) -> Open<'_> {
+    pub(crate) fn open_random(self: &Arc<Self>) -> Open {
         let number = random();
         self.fates().open.insert(number, WriteOutcome::Open);
         self.count.fetch_add(1, AcqRel);
-        Open { tickets: self, number }
+        Open { tickets: Arc::clone(self), number }
     }
 
     /// Whether somebody waits for what has this number.
@@ -155,9 +168,17 @@ impl Tickets {
     }
 }
 
-impl Open<'_> {
+impl Open {
     pub(crate) fn is_suspected(&self) -> bool {
         self.tickets.fates().suspected.contains(&self.number)
+    }
+
+    /// Forgets the records of a sequence that have only outcomes below this position.
+    pub(crate) fn forget_below(&self, position: u32) {
+        let mut fates = self.tickets.fates();
+        if let Some(WriteOutcome::Recorded(_, parts)) = fates.open.get_mut(&self.number) {
+            parts.drain(..parts.partition_point(|part| part.total <= position));
+        }
     }
 
     /// What is known of the group by now.
@@ -172,7 +193,7 @@ impl Open<'_> {
     }
 }
 
-impl Drop for Open<'_> {
+impl Drop for Open {
     fn drop(&mut self) {
         let mut fates = self.tickets.fates();
         fates.open.remove(&self.number);
@@ -187,7 +208,7 @@ mod tests {
 
     #[test]
     fn a_ticket_is_known_until_it_is_answered() {
-        let tickets = Tickets::default();
+        let tickets = Arc::<Tickets>::default();
         let (first, second) = (tickets.open(), tickets.open());
         assert_ne!(first.number, second.number);
         assert!(matches!(first.outcome(), WriteOutcome::Open));

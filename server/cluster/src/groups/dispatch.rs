@@ -9,13 +9,13 @@ use holdfast_raft::types::GroupId;
 
 use super::gossip::Gossip;
 use super::map::{Map, Route};
-use super::retry::{End, Retries};
+use super::retry::Retries;
 use super::table::Groups;
 use crate::client::job::Job;
 use crate::client::session::{Access, Demand};
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
-use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
 use crate::protocol::requests::Executed;
 use crate::state::ledger::Needs;
 

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::map::Map;
 use super::table::Groups;
-use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
 
 /// Maximum time for which a command is routed again.
 pub(crate) const ROUTING_TIMEOUT: Duration = Duration::from_secs(10);
@@ -17,9 +17,6 @@ pub(crate) const ROUTING_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) const STAYS_LOCKED: CommandError = CommandError::known(
     "TRYAGAIN A transaction across Raft groups keeps a slot locked; nothing was done",
 );
-
-/// How a job has ended.
-pub(crate) type End = Result<Outcome, Refusal>;
 
 /// Waits before the next try. The time is random, so that those who wait for one slot do not all
 /// come at once, and it hardly grows, so that none of them starves.

@@ -96,9 +96,14 @@ pub(crate) struct Uncommitted {
     tenure: Option<Arc<Tenure>>,
     ticket: Option<Ticket>,
     count: usize,
+    is_in_sequence: bool,
 }
 
 impl Uncommitted {
+    pub(super) fn ran(&self) -> &Ran {
+        &self.ran
+    }
+
     /// Takes the keys that it has made ready for waiters.
     pub(super) fn take_ready_keys(&mut self) -> Vec<Key> {
         std::mem::take(&mut self.ran.ready)
@@ -119,6 +124,7 @@ impl From<Vec<Outcome>> for Uncommitted {
             ran: Ran { outcomes, ..Ran::default() },
             tenure: None,
             ticket: None,
+            is_in_sequence: false,
         }
     }
 }
@@ -175,16 +181,45 @@ impl Executor {
     /// Returns the outcomes of a batch once all that it has changed or seen is committed.
     pub(super) async fn commit(
         &self,
-        Uncommitted { ran, tenure, ticket, count }: Uncommitted,
+        Uncommitted { ran, tenure, ticket, count, is_in_sequence }: Uncommitted,
     ) -> Result<Vec<Outcome>, Refusal> {
         assert!(ran.ready.is_empty(), "Invariant: waiters are woken before the commit");
         let Some(tenure) = tenure else { return Ok(ran.outcomes) };
-        let outcomes = self.wait_for_commit(&tenure, ran, count).await;
+        let since = Instant::now();
+        // Without a record, no commit will prove that this node still led when the batch arrived.
+        if ran.records.is_empty()
+            && ran.fatal.is_none()
+            && let Err(refusal) = self.confirm(&tenure, since).await
+        {
+            // It could not run again once a successor has changed something.
+            let may_be_followed = is_in_sequence && refusal == Refusal::NotLeader;
+            if !(may_be_followed && Box::pin(self.commits_after(&tenure, ran.seen)).await) {
+                return Err(refusal);
+            }
+        }
+        let outcomes = self.wait_for_commit(&tenure, ran, count, since).await;
         if let (Err(Refusal::Unknown), Some(ticket)) = (&outcomes, ticket) {
             // This node never applies its own records, so the log cannot tell it either.
             self.replica.tickets().begin(ticket.number, true);
         }
         outcomes
+    }
+
+    /// Makes sure that the tenure has lasted until now.
+    async fn confirm(&self, tenure: &Tenure, since: Instant) -> Result<(), Refusal> {
+        self.replica.read_barrier_since(since).await?;
+        if self.replica.term() == tenure.leader.term { Ok(()) } else { Err(Refusal::NotLeader) }
+    }
+
+    /// Whether a tenure that is ending commits a record after the record `seen`. That confirms what has run before it.
+    async fn commits_after(&self, tenure: &Tenure, seen: u64) -> bool {
+        let commits = async {
+            while tenure.appended() == seen && tenure.running_since().is_some() {
+                sleep(POLL_INTERVAL).await;
+            }
+            tenure.appended() > seen && tenure.settled(seen + 1).await.committed > seen
+        };
+        timeout(self.replica.peers().wait_timeout(), commits).await == Ok(true)
     }
 
     /// Lets a batch whose shards are busy wait as a task, while many threads are stalled.
@@ -240,6 +275,9 @@ impl Executor {
         }
         loop {
             let running = self.may_propose()?;
+            if batch.sequence.is_some() && mode != ExecutionMode::Shared {
+                return Err(Refusal::NotLeader.into());
+            }
             if mode == ExecutionMode::Aside {
                 return Ok(running.proposals.propose(encode(), None).await?.into());
             }
@@ -263,6 +301,9 @@ impl Executor {
                     Box::pin(self.open_tenure(running, since)).await?;
                     continue;
                 }
+                if batch.sequence.is_some() {
+                    return Err(Refusal::NotLeader.into());
+                }
                 if batch
                     .items
                     .iter()
@@ -279,6 +320,9 @@ impl Executor {
             if mode == ExecutionMode::AtCommit {
                 continue;
             }
+            if batch.sequence.as_ref().is_some_and(|state| state.term != tenure.leader.term) {
+                return Err(Refusal::NotLeader.into());
+            }
             let Some(claim) = tenure.claim(batch.len_bytes, WAITING_LEN_MAX) else {
                 drop(guard);
                 if self.replica.wait_left(since + extra_time(tenure.waiting_len())).is_zero() {
@@ -294,6 +338,7 @@ impl Executor {
                 tenure: Some(tenure),
                 ticket: batch.ticket,
                 count: batch.items.len(),
+                is_in_sequence: batch.sequence.is_some(),
             });
         }
     }
@@ -396,16 +441,9 @@ impl Executor {
         tenure: &Tenure,
         ran: Ran,
         count: usize,
+        since: Instant,
     ) -> Result<Vec<Outcome>, Refusal> {
         let Ran { mut outcomes, records, seen, fatal, .. } = ran;
-        let since = Instant::now();
-        if records.is_empty() && fatal.is_none() {
-            // No commit will prove that this node still led when the batch arrived.
-            self.replica.read_barrier_since(since).await?;
-            if self.replica.term() != tenure.leader.term {
-                return Err(Refusal::NotLeader);
-            }
-        }
         let by = since + self.replica.peers().wait_timeout() + extra_time(tenure.waiting_len());
         let late = if records.is_empty() { Refusal::NoQuorum } else { Refusal::Unknown };
         let progress = timeout_at(by, tenure.settled(seen)).await.map_err(|_| late)?;

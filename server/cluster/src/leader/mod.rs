@@ -17,6 +17,7 @@ pub(crate) mod digests;
 pub(crate) mod executor;
 pub(crate) mod expiry;
 pub(crate) mod remote_waiter;
+pub(crate) mod sequence;
 pub mod turns;
 pub(crate) mod write_outcome;
 
@@ -30,6 +31,7 @@ use tokio::time::timeout;
 
 use self::admission::Rejections;
 use self::executor::{Executor, Uncommitted};
+use self::sequence::SequencePlace;
 use self::turns::Turns;
 use crate::REQUEST_TARGET;
 use crate::entry::batch::{DecodedBatch, Items};
@@ -72,7 +74,7 @@ impl Leader {
     }
 
     /// The life of a write at the leader, whichever node its client is on. If this node is deposed meanwhile, or
-    /// lacks a script, the last commands may be bounced.
+    /// lacks a script, the last commands may be bounced. With a `place` it first waits until its predecessor has run.
     ///
     /// # Errors
     /// After [`Refusal::Unknown`] any of them may have run; after the others none has.
@@ -82,19 +84,29 @@ impl Leader {
         items: &[u8],
         ticket: Option<Ticket>,
         origin: Origin,
+        place: Option<SequencePlace>,
     ) -> Result<Executed, Refusal> {
         let (replica, env) = (&self.replica, self.replica.env());
+        let (sequence, mut successor) = match place {
+            Some(place) => Some(place.reached().await.ok_or(Refusal::NotLeader)?).unzip(),
+            None => (None, None),
+        };
         if ticket.is_some_and(|ticket| !replica.leads_in(ticket.term)) {
             return Err(Refusal::NotLeader);
         }
         let mut batch = DecodedBatch::new(items, ticket).map_err(admission::malformed)?;
         let count = batch.items.len();
+        batch.sequence = sequence;
 
         let rejections = match origin {
             Origin::Client | Origin::Turn => admission::admit(env, &mut batch, origin)?,
             Origin::Leader => Rejections::default(),
         };
         tracing::debug!(target: REQUEST_TARGET, commands = count, rejected = count - batch.items.len(), "admitted");
+        if batch.sequence.is_some() && batch.items.len() < count {
+            // The outcomes in the log would have wrong positions. Its node sends it again, alone.
+            return Err(Refusal::NotLeader);
+        }
 
         let mut ran = match batch.items.is_empty() && origin != Origin::Leader {
             true => Uncommitted::from(Vec::new()),
@@ -103,7 +115,13 @@ impl Leader {
         tracing::debug!(target: REQUEST_TARGET, "has run");
 
         // Waiters need not wait for the commit, because their own replies do.
-        let woken = self.turns.wake(ran.take_ready_keys());
+        let ready = ran.take_ready_keys();
+        let (has_woken, woken) = (!ready.is_empty(), self.turns.wake(ready));
+        let state = batch.sequence.take();
+        let mut state = state.and_then(|state| sequence::advance(state, ticket, ran.ran(), count));
+        if !has_woken && let Some((successor, state)) = successor.take().zip(state.take()) {
+            successor.release(state);
+        }
         if origin == Origin::Turn {
             if let Some(wait) = ran.wait() {
                 return Ok(Executed {
@@ -135,6 +153,9 @@ impl Leader {
                 Box::pin(self.turns.all_served()).await;
             }
         }
+        if let Some((successor, state)) = successor.zip(state) {
+            successor.release(state);
+        }
         Ok(Executed { next: replica.applied().next_index(), outcomes })
     }
 
@@ -143,7 +164,9 @@ impl Leader {
     /// # Errors
     /// After [`Refusal::Unknown`] any of them may have run; after the others none has.
     pub fn submit<'a>(&'a self, items: &'a Items) -> BoxFuture<'a, Result<Vec<Outcome>, Refusal>> {
-        Box::pin(async { Ok(self.execute(items.bytes(), None, Origin::Leader).await?.outcomes) })
+        Box::pin(async {
+            Ok(self.execute(items.bytes(), None, Origin::Leader, None).await?.outcomes)
+        })
     }
 
     /// Queues a command until its keys are ready. A read may wait at a follower, too.

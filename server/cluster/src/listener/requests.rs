@@ -18,6 +18,7 @@ use crate::cluster::Cluster;
 use crate::entry::outcome::Refusal;
 use crate::groups::local::LocalGroup;
 use crate::leader::remote_waiter::keep_place;
+use crate::leader::sequence::Sequences;
 use crate::peers::link::{request_of, write_answers};
 use crate::protocol::message::{Request, Response};
 use crate::protocol::requests::{
@@ -53,6 +54,7 @@ async fn read(
 ) -> io::Result<()> {
     // Parked commands by request id. When the connection ends, dropping the channels ends them.
     let mut parked: BTreeMap<u64, mpsc::UnboundedSender<Option<Wait>>> = BTreeMap::new();
+    let mut sequences = Sequences::new();
     while let Some((kind, bytes)) = reader.next().await? {
         if kind != msg::REQUEST {
             return Err(io::Error::new(
@@ -81,6 +83,20 @@ async fn read(
                     reports,
                 ));
             }
+            Request::SubmitNext(batch) => {
+                let place = sequences.push(&batch);
+                let (leader, answers) = (Arc::clone(&group.leader), answers.clone());
+                tasks::spawn(async move {
+                    let executed = leader.execute(
+                        &batch.items,
+                        Some(batch.ticket),
+                        Origin::Client,
+                        Some(place),
+                    );
+                    let answer = executed.await.map_or_else(Response::Refused, respond::<Submit>);
+                    let _ = answers.send((id, answer));
+                });
+            }
             request => {
                 let (cluster, group, answers) =
                     (Arc::clone(cluster), Arc::clone(group), answers.clone());
@@ -100,7 +116,7 @@ async fn answer(cluster: &Cluster, group: &LocalGroup, request: Request) -> Resp
     match request {
         Request::Submit(ticket, items) | Request::SubmitTurn(ticket, items) => group
             .leader
-            .execute(&items, Some(ticket), origin)
+            .execute(&items, Some(ticket), origin, None)
             .await
             .map_or_else(Response::Refused, respond::<Submit>),
         Request::ReadAt => match group.read_barrier().await {
@@ -151,6 +167,7 @@ async fn answer_rare(group: &LocalGroup, request: Request) -> Result<Response, R
         }
         Request::Submit(..)
         | Request::SubmitTurn(..)
+        | Request::SubmitNext(_)
         | Request::ReadAt
         | Request::Groups(_)
         | Request::Park(_)

@@ -21,22 +21,19 @@ use holdfast_raft::runtime::tasks;
 use holdfast_raft::runtime::threads::{LongWork, run_copy};
 use smallvec::SmallVec;
 
+use super::answers;
 use super::prefetch::{PREFETCHED, prefetch_items};
 use super::run::{GroupState, Run};
 use crate::entry::action::Action;
 use crate::entry::batch::{self, DecodedBatch, Header, Item, Items, Proposal};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
-use crate::entry::record::{Answers, Kind, Notes, Record, Tagged};
+use crate::entry::record::{Kind, Notes, Record, Tagged};
 use crate::host::{Environment, EvictionGoal};
-use crate::protocol::message::put_outcome;
 use crate::state::applied::Applied;
 use crate::state::ledger::Needs;
 use crate::state::snapshot::Store;
 use crate::state::tenure::{Held, Running, Tenure};
-
-/// A longer outcome is not kept in the log. If the leader's answer is lost, it is unknown.
-const ANSWER_LEN_MAX: usize = 1 << 20;
 
 const TOO_LARGE: CommandError = CommandError::known(
     "ERR the command changes more than an entry of the Raft log may hold (1 GiB); nothing was done",
@@ -219,7 +216,7 @@ impl<'a> Ahead<'a> {
                 None => self.run_one(item, (header, &mut now_us), &mut notes),
             };
             let is_last = matches!(outcome, Outcome::Bounced(_)) || tenure.is_closed();
-            if !self.complete(outcome, notes, batch.items.len()) {
+            if !self.complete(outcome, notes, batch) {
                 return self.give_up(TOO_LARGE);
             }
             if is_last {
@@ -444,22 +441,14 @@ impl<'a> Ahead<'a> {
     }
 
     /// Keeps an outcome, and completes its record if it has one. Returns whether that fits into the log.
-    fn complete(&mut self, outcome: Outcome, mut notes: Notes, total: usize) -> bool {
+    fn complete(&mut self, outcome: Outcome, mut notes: Notes, batch: &DecodedBatch<'_>) -> bool {
         self.ran.outcomes.push(outcome);
         if !self.log.has_record() {
             return true;
         }
-        if let Some(ticket) = self.ticket {
-            let (mut encoded, new) = (Vec::new(), &self.ran.outcomes[self.answered..]);
-            for outcome in new {
-                match encoded.len() + outcome.weight() > ANSWER_LEN_MAX {
-                    true => put_outcome(&mut encoded, &CommandError::from(Refusal::Unknown).into()),
-                    false => put_outcome(&mut encoded, outcome),
-                }
-            }
-            let (total, count, encoded) = (total as u32, new.len() as u32, encoded.into());
-            notes.answers = Some(Answers { ticket, total, count, encoded });
-        }
+        let (outcomes, logged) = (&self.ran.outcomes, self.answered);
+        notes.answers =
+            self.ticket.map(|ticket| answers::of_record(ticket, batch, outcomes, logged));
         self.answered = self.ran.outcomes.len();
         let held = Held { tracked: notes.tracked.clone(), ..self.held() };
         let Some(number) = self.log.fill(&notes, held) else {

@@ -18,11 +18,11 @@ use super::transactions::{Transactions, has_programs};
 use crate::client::job::{Form, Job};
 use crate::client::reader::ReadPoint;
 use crate::client::session::{Access, Position};
-use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
 use crate::groups::dispatch::{Dispatcher, UNLOCKED_READS_MAX};
 use crate::groups::gossip::Gossip;
 use crate::groups::map::{Map, Route};
-use crate::groups::retry::{End, ROUTING_TIMEOUT, Retries, STAYS_LOCKED};
+use crate::groups::retry::{ROUTING_TIMEOUT, Retries, STAYS_LOCKED};
 use crate::groups::table::Groups;
 
 const OTHER_SLOT: CommandError = CommandError::known(

@@ -23,12 +23,12 @@ use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
 use crate::entry::codec::Wire;
 use crate::entry::lease::LeaseStep;
-use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
 use crate::entry::program::Kept;
 use crate::groups::dispatch::Dispatcher;
 use crate::groups::gossip::Gossip;
 use crate::groups::map::{Map, Route};
-use crate::groups::retry::{End, ROUTING_TIMEOUT, STAYS_LOCKED, pause};
+use crate::groups::retry::{ROUTING_TIMEOUT, STAYS_LOCKED, pause};
 use crate::groups::table::Groups;
 
 /// The groups that get a step.

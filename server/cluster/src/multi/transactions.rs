@@ -29,10 +29,10 @@ use super::plan::{Part, expiry_for};
 use crate::client::job::{Form, Job};
 use crate::entry::action::{Action, Answer, Attempt, Commit, Votes};
 use crate::entry::batch::Items;
-use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
 use crate::groups::dispatch::Dispatcher;
 use crate::groups::local::LocalGroup;
-use crate::groups::retry::{End, pause};
+use crate::groups::retry::pause;
 use crate::groups::table::Groups;
 use crate::sync::locked;
 

@@ -21,7 +21,7 @@ const SILENCE: Duration = Duration::from_secs(1);
 /// Maximum time for connecting.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Longer requests use a second connection, so that short ones do not wait behind them.
-const LARGE_LEN: usize = 64 << 10;
+pub(crate) const LARGE_LEN: usize = 64 << 10;
 
 /// Selects one of the two connections to a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

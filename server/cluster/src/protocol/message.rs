@@ -30,6 +30,21 @@ pub struct Park {
     pub args: Vec<Vec<u8>>,
 }
 
+/// A batch that its node has sent without waiting for the replies to earlier ones.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SequencedBatch {
+    /// The ticket of the whole sequence.
+    pub ticket: Ticket,
+    /// Stands for the client's connection, which has one sequence at a time.
+    pub connection: u64,
+    /// How many commands of the sequence precede it.
+    pub first: u32,
+    /// How many of those the node has the outcomes of.
+    pub answered: u32,
+    /// The proposals.
+    pub items: Bytes,
+}
+
 /// A message for subscribers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Publication {
@@ -59,6 +74,8 @@ pub enum Request {
     Submit(Ticket, Bytes),
     /// As `Submit`, for a parked command whose turn it is. It does not queue behind other clients.
     SubmitTurn(Ticket, Bytes),
+    /// As `Submit`, right after the batch before it on this link has run.
+    SubmitNext(SequencedBatch),
     /// From which index and time a read of any member's data is linearizable. Answered by
     /// [`Response::ReadAt`].
     ReadAt,
@@ -151,6 +168,7 @@ const STANDING: u8 = 14;
 const HOLDERS: u8 = 15;
 const RUNS: u8 = 24;
 const SNAPSHOT: u8 = 25;
+const SUBMIT_NEXT: u8 = 26;
 const GROUPS: u8 = 32;
 
 const REFUSED: u8 = 1;
@@ -237,6 +255,7 @@ impl Request {
     pub fn len_bytes(&self) -> usize {
         match self {
             Self::Submit(_, items) | Self::SubmitTurn(_, items) | Self::Read(items) => items.len(),
+            Self::SubmitNext(batch) => batch.items.len(),
             Self::Groups(bytes) => bytes.len(),
             _ => 0,
         }
@@ -254,6 +273,12 @@ impl Request {
                 out.push(SUBMIT_TURN);
                 put_ticket(out, *ticket);
                 out.extend_from_slice(items);
+            }
+            Self::SubmitNext(batch) => {
+                out.push(SUBMIT_NEXT);
+                put_ticket(out, batch.ticket);
+                (batch.connection, (batch.first, batch.answered)).put(out);
+                out.extend_from_slice(&batch.items);
             }
             Self::ReadAt => out.push(READ_AT),
             Self::Groups(bytes) => {
@@ -345,6 +370,18 @@ impl Request {
             SUBMIT => return ticketed().map(|(ticket, items)| Self::Submit(ticket, items)),
             SUBMIT_TURN => {
                 return ticketed().map(|(ticket, items)| Self::SubmitTurn(ticket, items));
+            }
+            SUBMIT_NEXT => {
+                let (ticket, (connection, (first, answered))) =
+                    (ticket(&mut from)?, Wire::read(&mut from)?);
+                let items = bytes.slice_ref(from.rest());
+                return Ok(Self::SubmitNext(SequencedBatch {
+                    ticket,
+                    connection,
+                    first,
+                    answered,
+                    items,
+                }));
             }
             READ => return Ok(Self::Read(rest())),
             GROUPS => return Ok(Self::Groups(rest())),

@@ -74,6 +74,11 @@ impl RpcError {
         if let Self::Refused(refusal) = self { refusal } else { otherwise }
     }
 
+    /// What a batch has ended with that may write.
+    pub(crate) fn refusal_of_write(self) -> Refusal {
+        if self == Self::NotSent { Refusal::NotLeader } else { self.refusal_or(Refusal::Unknown) }
+    }
+
     /// What an operator is told of a request to this node.
     pub(crate) fn at(self, node: NodeId) -> OperationError {
         if let Self::Failed(error) = self { error.into() } else { OperationError::NoReply(node) }

@@ -1,7 +1,7 @@
 //! Turns the leader's records, and what every member must run, into log entries.
 //!
-//! A few entries are in flight at a time. Whatever queues up meanwhile makes up the next entry. So
-//! a busy cluster syncs once for hundreds of writes, and an idle one syncs each write at once.
+//! An entry waits for no earlier one, but at most a millisecond for company. So a busy cluster syncs once
+//! for hundreds of writes, and an idle one syncs each write at once.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -20,7 +20,7 @@ use openraft::errors::ClientWriteError;
 use openraft::impls::OneshotResponder;
 use openraft::raft::ClientWriteResult;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use crate::entry::batch::{self, Header, Items};
 use crate::entry::config::TypeConfig;
@@ -38,10 +38,11 @@ use crate::state::tenure::Size;
 const ENTRY_COUNT_MAX: usize = 1024;
 /// An entry takes no more submissions once it has this many bytes.
 const ENTRY_LEN_AIM: usize = 1 << 20;
-/// Maximum number of entries in flight. Start another one only if it is full or has as many
-/// proposals as all of them together: each entry has a fixed cost on every node, so many small ones
-/// are slow.
-const IN_FLIGHT_MAX: usize = 4;
+/// No entry begins while those in flight have this many bytes.
+const IN_FLIGHT_LEN_MAX: usize = 4 * ENTRY_LEN_AIM;
+/// Each entry has a fixed cost on every node. So while others are in flight, the next one begins only after this time,
+/// or if it is full, or has as many proposals as all of them together. Timers have no finer resolution.
+const ENTRY_SPACING: Duration = Duration::from_millis(1);
 /// A proposal that has used up its time before it got into an entry still waits for this part of it.
 const LAST_WAIT_PARTS: u32 = 5;
 /// What a connection submits, and the receiver of the outcomes, one per proposal.
@@ -153,6 +154,7 @@ impl Proposer {
         let mut in_flight = FuturesOrdered::new();
         let (mut group, mut under_way) = (Gathered::default(), Size::default());
         let (access, mut has_yielded) = (&self.applied.access, false);
+        let mut spaced_at = Instant::now();
         let take = |group: &mut Gathered, next: Submission| match next.items.ticket() {
             Some(ticket) if access.is_revoked(ticket) => {
                 drop(next.done.send(Err(Refusal::NotLeader)))
@@ -170,16 +172,16 @@ impl Proposer {
                 group.is_full() || ready.count >= ENTRY_COUNT_MAX || ready.len >= ENTRY_LEN_AIM;
             let count = group.count + ready.count;
 
-            let is_due = in_flight.is_empty()
-                || in_flight.len() < IN_FLIGHT_MAX && (is_full || count >= under_way.count);
+            let has_work = !group.items.is_empty() || count > 0;
+            let may_begin = has_work && under_way.len < IN_FLIGHT_LEN_MAX;
             self.has_backlog.store(count > 0, Relaxed);
-            if (!group.items.is_empty() || count > 0) && is_due {
+            if may_begin && (is_full || count >= under_way.count || Instant::now() >= spaced_at) {
                 if !is_full && !std::mem::replace(&mut has_yielded, true) {
                     // The requests that have arrived meanwhile can share this entry.
                     tokio::task::yield_now().await;
                     continue;
                 }
-                has_yielded = false;
+                (has_yielded, spaced_at) = (false, Instant::now() + ENTRY_SPACING);
                 if count > 0 {
                     note_use();
                 }
@@ -206,6 +208,7 @@ impl Proposer {
                     None => return,
                 },
                 () = access.filled.notified() => {}
+                () = sleep_until(spaced_at), if may_begin => {}
             }
         }
     }
@@ -278,7 +281,7 @@ impl Proposer {
     async fn outcomes<E>(
         &self,
         answer: impl Future<Output = Result<ClientWriteResult<TypeConfig>, E>>,
-        open: &Open<'_>,
+        open: &Open,
     ) -> Result<(u64, Vec<Outcome>), Refusal> {
         match answer.await {
             Ok(Ok(response)) => Ok((response.log_id.leader_id.term, response.data)),
@@ -291,7 +294,7 @@ impl Proposer {
 
     /// Finds out what became of an entry that a later leader has removed from this node's log. Another
     /// member may still have it, until an entry of such a leader is committed.
-    async fn find_out(&self, open: &Open<'_>) -> Result<(u64, Vec<Outcome>), Refusal> {
+    async fn find_out(&self, open: &Open) -> Result<(u64, Vec<Outcome>), Refusal> {
         let later = self.log.end().0.map(|vote| vote.leader_id);
         while let next = self.applied.next_index()
             && self.applied.last_leader() < later

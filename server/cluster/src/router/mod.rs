@@ -5,7 +5,9 @@
 //! several groups runs alone, after all before it. What a group bounces has not run, and is routed
 //! again.
 
+mod backlog;
 pub mod blocking;
+pub mod pipeline;
 mod questions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,37 +20,34 @@ use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::GroupId;
 use smallvec::SmallVec;
 
+pub use self::backlog::Overlap;
 use crate::client::job::Job;
-use crate::client::session::{Access, Demand, Position};
+use crate::client::session::{Access, Attempts, Demand, Position};
 use crate::entry::batch::Items;
-use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
 use crate::groups::dispatch::{Dispatcher, Target, target};
 use crate::groups::local::Group;
-use crate::groups::retry::{End, Retries};
+use crate::groups::retry::Retries;
 use crate::groups::table::Groups;
 use crate::multi::coordinator::Coordinator;
 use crate::protocol::requests::Executed;
 use crate::settings::PipelineOrder;
-
-/// Reads are answered in parts of about this many bytes, so that the limits on output hold.
-const REPLIES_LEN_AIM: usize = 1 << 20;
 
 const FOLLOWS_UNKNOWN: CommandError = CommandError::known(
     "TRYAGAIN An earlier command of the pipeline may still be executed; nothing was done",
 );
 
 /// How the commands of one batch run.
-pub(super) struct Pipeline<'a> {
+pub(super) struct Routing<'a> {
     pub(super) order: PipelineOrder,
     pub(super) access: Access,
     pub(super) position: &'a mut Position,
+    pub(super) attempts: Attempts,
 }
 
-impl Pipeline<'_> {
+impl Routing<'_> {
     fn demand(&self, group: GroupId) -> Demand {
-        let replies_len_max =
-            if self.access == Access::Write { usize::MAX } else { REPLIES_LEN_AIM };
-        Demand { access: self.access, written: self.position.of(group), replies_len_max }
+        Demand::of(self.access, self.position.of(group))
     }
 }
 
@@ -91,7 +90,12 @@ impl Router {
         items: &'a Items,
     ) -> BoxFuture<'a, Vec<Result<Outcome, Refusal>>> {
         Box::pin(self.run_in(
-            Pipeline { order: self.groups.settings().pipeline_order(), access, position },
+            Routing {
+                order: self.groups.settings().pipeline_order(),
+                access,
+                position,
+                attempts: Attempts::default(),
+            },
             items,
         ))
     }
@@ -110,15 +114,19 @@ impl Router {
 
     pub(super) async fn run_in(
         self: &Arc<Self>,
-        mut pipeline: Pipeline<'_>,
+        mut routing: Routing<'_>,
         items: &Items,
     ) -> Vec<End> {
         let mut ends = Vec::with_capacity(items.count());
         // A batch for a group that owns all slots need not be decoded.
         if !self.groups.home().is_partial() && items.count() > 0 {
-            match self.home.run(SlotRange::ALL, pipeline.demand(0), items).await {
+            let executed = match routing.access {
+                Access::Write => self.home.client().write_after(items, &routing.attempts).await,
+                _ => self.home.run(SlotRange::ALL, routing.demand(0), items).await,
+            };
+            match executed {
                 Ok(Executed { next, outcomes }) => {
-                    pipeline.position.raise(0, next);
+                    routing.position.raise(0, next);
                     ends.extend(outcomes.into_iter().map(Ok));
                 }
                 Err(Refusal::NotLeader) => {}
@@ -129,7 +137,7 @@ impl Router {
             ends.resize(items.count(), Ok(Outcome::Bounced(Bounce::Moved)));
         }
         if ends.iter().any(is_bounced) {
-            Box::pin(self.route_all(&mut pipeline, items.bytes(), &mut ends)).await;
+            Box::pin(self.route_all(&mut routing, items.bytes(), &mut ends)).await;
         }
         ends
     }
@@ -137,7 +145,7 @@ impl Router {
     /// Runs the jobs in `bytes` whose end is a bounce so far.
     async fn route_all(
         self: &Arc<Self>,
-        pipeline: &mut Pipeline<'_>,
+        routing: &mut Routing<'_>,
         bytes: &[u8],
         ends: &mut Vec<End>,
     ) {
@@ -150,13 +158,13 @@ impl Router {
         // The jobs before this one have been tried at less cost.
         let mut tried = 0;
         while let Some(&first) = left.front() {
-            let is_held_up = self.run_batches(pipeline, &jobs, &mut left, ends, &mut down).await;
+            let is_held_up = self.run_batches(routing, &jobs, &mut left, ends, &mut down).await;
             let after = left.front().copied().unwrap_or(ends.len());
             let mut is_known = !ends[first..after].iter().any(is_unknown);
             if is_held_up && is_known && after >= tried {
                 let outcomes = self
                     .coordinator
-                    .run_cheaply(&jobs, &left, pipeline.access, pipeline.position)
+                    .run_cheaply(&jobs, &left, routing.access, routing.position)
                     .await;
                 let run: Vec<usize> = left.drain(..outcomes.len()).collect();
                 if let Some(last) = run.last() {
@@ -167,8 +175,8 @@ impl Router {
                             |outcome| ends[nth] = Ok(outcome),
                         );
                     }
-                    if pipeline.access == Access::Write {
-                        self.note_writes(pipeline.position);
+                    if routing.access == Access::Write {
+                        self.note_writes(routing.position);
                     }
                     continue;
                 }
@@ -183,10 +191,10 @@ impl Router {
                 };
                 is_known &= !is_unknown(&ends[nth]);
                 if !jobs[nth].is_read() {
-                    self.note_writes(pipeline.position);
+                    self.note_writes(routing.position);
                 }
             }
-            if pipeline.order == PipelineOrder::Total && !is_known {
+            if routing.order == PipelineOrder::Total && !is_known {
                 left.drain(..).for_each(|nth| ends[nth] = Ok(FOLLOWS_UNKNOWN.into()));
             }
         }
@@ -203,7 +211,7 @@ impl Router {
     /// stay in `left`. Returns whether its first job must now run alone.
     async fn run_batches(
         &self,
-        pipeline: &mut Pipeline<'_>,
+        routing: &mut Routing<'_>,
         jobs: &[Job<'_>],
         left: &mut VecDeque<usize>,
         ends: &mut Vec<End>,
@@ -219,7 +227,7 @@ impl Router {
             if down.contains(&map.routes()[place].view.id) {
                 ends[*nth] = Err(Refusal::NoQuorum);
                 left.pop_front();
-            } else if pipeline.order == PipelineOrder::PerGroup
+            } else if routing.order == PipelineOrder::PerGroup
                 || batches.keys().all(|other| *other == place)
             {
                 batches.entry(place).or_default().extend(left.pop_front());
@@ -230,13 +238,13 @@ impl Router {
         }
         let sent = batches.iter().map(|(place, batch)| {
             let (route, jobs) = (&map.routes()[*place], batch.iter().map(|nth| &jobs[*nth]));
-            let access = match pipeline.access {
+            let access = match routing.access {
                 Access::Write if jobs.clone().all(Job::is_read) => Access::Read,
                 access => access,
             };
             let bytes = jobs.map(|job| job.bytes).collect::<Vec<_>>().concat();
             let (items, demand) =
-                (Items::from_parts(bytes, batch.len()), pipeline.demand(route.view.id));
+                (Items::from_parts(bytes, batch.len()), routing.demand(route.view.id));
             async move { self.dispatcher.send_by(route, Demand { access, ..demand }, &items).await }
         });
         let sent = join_all(sent).await;
@@ -244,7 +252,7 @@ impl Router {
         for ((place, batch), outcomes) in batches.iter().zip(sent) {
             match outcomes {
                 Ok(Executed { next, outcomes }) => {
-                    pipeline.position.raise(map.routes()[*place].view.id, next);
+                    routing.position.raise(map.routes()[*place].view.id, next);
                     answered = batch.get(outcomes.len()).map_or(answered, |nth| answered.min(*nth));
                     for (nth, outcome) in batch.iter().zip(outcomes) {
                         match outcome {

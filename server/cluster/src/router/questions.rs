@@ -9,9 +9,9 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::Watch;
 
-use super::{Pipeline, Router};
+use super::{Router, Routing};
 use crate::client::reader::{answer_of, ask_for_version, watches_of, with_versions};
-use crate::client::session::{Access, Position};
+use crate::client::session::{Access, Attempts, Position};
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
 use crate::entry::codec::Wire;
@@ -31,12 +31,13 @@ impl Router {
         Box::pin(async move {
             let (watches, mut items) = (watches_of(db, keys), Items::default());
             watches.iter().for_each(|watch| ask_for_version(watch, &mut items));
-            let pipeline = Pipeline {
+            let routing = Routing {
                 order: PipelineOrder::PerGroup,
                 access: Access::Read,
                 position: &mut Position::default(),
+                attempts: Attempts::default(),
             };
-            with_versions(watches, self.run_in(pipeline, &items).await)
+            with_versions(watches, self.run_in(routing, &items).await)
         })
     }
 

@@ -1,36 +1,33 @@
 //! A client's connection on a node that runs Raft.
 //!
-//! Commands from the front of the pipeline form a batch. The cluster runs the batch, and the replies are
-//! sent in order. A batch ends with a command that may block or change the session. Commands that touch
-//! only the session run between batches, except those that queue a transaction. The session stays on
-//! this node, whichever node leads.
+//! Commands from the front of the pipeline form a batch, and the connection goes on while the cluster runs it. Only
+//! replies wait, in order. It stops at a command that blocks, and where the session depends on a reply. Commands that
+//! touch only the session run at once, and their replies keep their place. Other commands of the server run when all
+//! before them are answered. The session stays on this node, whichever node leads.
 
 mod elsewhere;
+mod gathered;
 mod scripts;
 mod settle;
+mod unanswered;
 mod waits;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use holdfast_blocking::may_block;
-use holdfast_cluster::entry::batch::Items;
-use holdfast_cluster::protocol::message::Publication;
 use holdfast_cluster::{Access, Cluster};
 use holdfast_engine::command::{Flags, Group};
 use holdfast_engine::{CommandError, Reply};
 
+use self::gathered::{Gathered, Next, Slot, Way};
+use self::unanswered::{Unanswered, Until};
 use super::lane::{Lane, Parts, Submitted};
-use super::state::{Connection, End, OwnedCommand, owned};
+use super::state::{Connection, End, OwnedCommand};
 use crate::node::Node;
-use crate::route::cluster::{self, Kind, Scripts};
-use crate::route::exec::{self, Transaction};
+use crate::route::cluster::{self, Kind};
 use crate::route::{self, At, CommandEntry, Flow, Waiting, admit};
 use crate::session::Session;
 
-/// A batch is complete once it has this many commands, or the bytes below.
-const BATCH_COUNT_MAX: usize = 1024;
-const BATCH_LEN_AIM: usize = 1 << 20;
 /// The error of a node that has neither founded nor joined a cluster.
 const NO_CLUSTER: CommandError = CommandError::known(
     "CLUSTERDOWN This node belongs to no cluster yet: RAFT.CLUSTER INIT or JOIN",
@@ -39,119 +36,6 @@ const NO_CLUSTER: CommandError = CommandError::known(
 /// The error for keys of several slots under `cross-slot no`.
 const CROSS_SLOT: CommandError =
     CommandError::known("CROSSSLOT Keys in request don't hash to the same slot");
-
-/// One command of a batch.
-enum Slot {
-    /// Its reply is known already.
-    Known(Reply),
-    /// One proposal or read.
-    One(&'static CommandEntry, OwnedCommand),
-    /// EXEC.
-    Transaction(&'static CommandEntry, OwnedCommand, Transaction),
-}
-
-/// How the commands of a batch run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-enum Way {
-    /// On keys.
-    Run(Access),
-    /// Messages to subscribers.
-    #[default]
-    Publish,
-}
-
-/// Commands that are proposed or read together.
-#[derive(Default)]
-struct Gathered {
-    items: Items,
-    slots: Vec<Slot>,
-    publications: Vec<Publication>,
-    way: Way,
-}
-
-impl Gathered {
-    /// Whether a command that runs this way may join. Reads may join writes: they then run at the
-    /// leader, in their place.
-    fn admits(&mut self, way: Way) -> bool {
-        if self.slots.is_empty() {
-            self.way = way;
-            return true;
-        }
-        match (self.way, way) {
-            (Way::Run(Access::Write), Way::Run(Access::Read)) => true,
-            (Way::Run(Access::Read), Way::Run(Access::Write)) => {
-                self.way = Way::Run(Access::Write);
-                true
-            }
-            (all, one) => all == one,
-        }
-    }
-
-    /// Whether it has commands on keys.
-    fn has_items(&self) -> bool {
-        self.items.count() > 0
-    }
-
-    fn is_full(&self) -> bool {
-        self.slots.len() >= BATCH_COUNT_MAX || self.items.len_bytes() >= BATCH_LEN_AIM
-    }
-
-    /// Adds a command to the batch. Returns whether the batch must end with it.
-    fn add(
-        &mut self,
-        node: &Arc<Node>,
-        session: &mut Session,
-        (kind, entry): (Kind, &'static CommandEntry),
-        args: &[&[u8]],
-    ) -> bool {
-        let mut is_last = false;
-        let slot = match kind {
-            Kind::Read | Kind::ReadAtLeader | Kind::Write => {
-                match cluster::propose(
-                    node,
-                    session,
-                    (entry, args),
-                    Scripts::ByHash,
-                    &mut self.items,
-                ) {
-                    Ok(()) => {
-                        is_last = may_block(entry.row, args);
-                        Slot::One(entry, owned(args))
-                    }
-                    Err(error) => Slot::Known(Reply::error(error)),
-                }
-            }
-            Kind::Publish => {
-                self.publications.push(cluster::publication(entry, args));
-                Slot::One(entry, owned(args))
-            }
-            Kind::Once => match cluster::propose_once(node, session, args, &mut self.items) {
-                Ok(()) => Slot::One(entry, owned(args)),
-                Err(error) => Slot::Known(Reply::error(error)),
-            },
-            Kind::Script => {
-                cluster::propose_script(entry, args, &mut self.items);
-                // Later commands may name the script.
-                is_last = true;
-                Slot::One(entry, owned(args))
-            }
-            Kind::Exec => match exec::prepare(node, session) {
-                Ok(transaction) => {
-                    exec::propose(node, session, &transaction, &mut self.items);
-                    // MONITOR shows a transaction when it is answered, and other commands before.
-                    is_last = transaction.has_server_commands() || node.monitors.any();
-                    Slot::Transaction(entry, owned(args), transaction)
-                }
-                Err(reply) => Slot::Known(reply),
-            },
-            Kind::Local | Kind::OnLeader | Kind::Watch | Kind::AfterBarrier => {
-                unreachable!("Invariant: these run between batches")
-            }
-        };
-        self.slots.push(slot);
-        is_last
-    }
-}
 
 /// What a command waits for.
 pub(super) enum Wait {
@@ -179,14 +63,13 @@ pub(super) enum Wait {
 pub(super) struct ThroughLog {
     cluster: Arc<Cluster>,
     batch: Gathered,
+    unanswered: Unanswered,
+    /// What the commands so far make the connection wait for.
+    until: Until,
+    /// Whether the cluster lets batches be in flight together, as of the start of the round.
+    may_overlap: bool,
     /// Whether this node has caught up as far as the next command requires.
     caught_up: bool,
-}
-
-impl ThroughLog {
-    pub(super) fn new(cluster: Arc<Cluster>) -> Self {
-        Self { cluster, batch: Gathered::default(), caught_up: false }
-    }
 }
 
 /// A node that looks for its cluster must not advise founding another one.
@@ -225,45 +108,103 @@ fn way_of(node: &Node, session: &Session, kind: Kind) -> Option<Way> {
     }
 }
 
-impl Lane for ThroughLog {
-    type Wait = Wait;
-
-    fn begin(&mut self, connection: &mut Connection) {
-        connection.session.client.shown.in_flight.store(true, Relaxed);
+impl ThroughLog {
+    pub(super) fn new(cluster: Arc<Cluster>) -> Self {
+        let (batch, until, may_overlap, caught_up) = Default::default();
+        Self {
+            unanswered: Unanswered::new(&cluster),
+            cluster,
+            batch,
+            until,
+            may_overlap,
+            caught_up,
+        }
     }
 
-    fn submit(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Wait> {
-        let (node, raft) = (parts.node, &**self.cluster.home());
+    /// Whether the next reply must wait for others.
+    fn is_busy(&self) -> bool {
+        !self.batch.slots.is_empty() || !self.unanswered.is_empty()
+    }
+
+    /// Whether a session may go on while replies wait. Its own messages and invalidations must come between the right
+    /// replies, and MONITOR must show commands when they run.
+    fn overlaps(&self, node: &Node, session: &Session) -> bool {
+        self.may_overlap
+            && session.tracking.is_none()
+            && !session.is_subscriber()
+            && !node.monitors.any()
+            && !node.pause.any()
+    }
+
+    /// Lets a reply that is known wait for those before it.
+    fn defer(&mut self, reply: Reply) -> Submitted<Wait> {
+        if self.batch.slots.is_empty() {
+            self.batch.way = Way::Run(Access::Read);
+        }
+        self.batch.slots.push(Slot::Known(reply));
+        self.after(Next::Commands)
+    }
+
+    /// Ends the batch if it must end, and says whether the connection takes another command.
+    fn after(&mut self, next: Next) -> Submitted<Wait> {
+        if next == Next::Commands && !self.batch.is_full() {
+            return Submitted::Done;
+        }
+        if next == Next::Reply || self.batch.is_alone || self.batch.way == Way::Publish {
+            self.until = Until::Answered;
+            return Submitted::Last;
+        }
+        self.unanswered.push(std::mem::take(&mut self.batch));
+        if self.unanswered.has_room() { Submitted::Done } else { Submitted::Last }
+    }
+
+    /// Runs a command, lets it join the batch, or says what it waits for.
+    fn take(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Wait> {
+        let (node, is_busy) = (parts.node, self.is_busy());
+        let overlaps = self.overlaps(node, parts.session) && !self.batch.is_alone;
+        if !overlaps && !self.unanswered.is_empty() {
+            return Submitted::Later;
+        }
         let entry = match route::admit(node, parts.session, args) {
             Ok(entry) => entry,
-            // The replies of the batch must be sent before the error.
-            Err(_) if !self.batch.slots.is_empty() => return Submitted::Later,
-            Err(refusal) => {
+            Err(refusal) if !is_busy => {
                 route::refuse(node, parts.session, args, refusal, parts.output);
                 return Submitted::Done;
             }
+            Err(refusal) if overlaps && admit::is_final(args, &refusal) => {
+                return self.defer(admit::refusal_reply(node, parts.session, args, refusal));
+            }
+            Err(_) => return Submitted::Later,
         };
-        if self.batch.has_items() && cluster::only_queues(parts.session, entry) {
-            let reply = route::run::queue(node, parts.session, entry, args, parts.scratch);
-            self.batch.slots.push(Slot::Known(reply));
-            return if self.batch.is_full() { Submitted::Last } else { Submitted::Done };
+        if (self.batch.items.count() > 0 || is_busy && overlaps)
+            && cluster::only_queues(parts.session, entry)
+            || is_busy && overlaps && cluster::needs_only_session(parts.session, entry)
+        {
+            let reply = route::run::reply_of(node, parts.session, entry, args, parts.scratch);
+            return reply.map_or(Submitted::Later, |reply| self.defer(reply));
         }
         let kind = cluster::classify(node, parts.session, entry, args);
-        let way = way_of(node, parts.session, kind);
+        let follows_writes =
+            overlaps && (self.batch.writes_until > 0 || self.unanswered.has_writes());
+        let way = match way_of(node, parts.session, kind) {
+            // The message is delivered at the commit of these writes, and the read sees them.
+            Some(Way::Publish | Way::Run(Access::StaleRead)) if follows_writes => {
+                Some(Way::Run(Access::Write))
+            }
+            way => way,
+        };
         let is_alone = way.is_none() || kind == Kind::Script || node.pause.any();
-        if !self.batch.slots.is_empty() && is_alone
+        if is_busy && is_alone
+            || way == Some(Way::Publish) && !self.unanswered.is_empty()
             || way.is_some_and(|way| !self.batch.admits(way))
         {
             return Submitted::Later;
         }
+        let raft = &**self.cluster.home();
         if node.source.is_set()
             && let Some(error) = cluster::refused_on_replica(node, parts.session, (kind, entry))
         {
-            if !self.batch.slots.is_empty() {
-                return Submitted::Later;
-            }
-            refuse_and_keep_transaction_state(parts, kind, error);
-            return Submitted::Done;
+            return self.refuse(parts, kind, error);
         }
         if kind == Kind::Local {
             if !self.caught_up && entry.at == At::Tracking {
@@ -287,19 +228,14 @@ impl Lane for ThroughLog {
             return run_here(parts, entry, args);
         }
         if raft.running().is_none() {
-            refuse_and_keep_transaction_state(parts, kind, no_cluster(node));
-            return Submitted::Done;
+            return self.refuse(parts, kind, no_cluster(node));
         }
         if !node.settings.cross_slot() && cluster::crosses_slots(parts.session, (kind, entry), args)
         {
-            if !self.batch.slots.is_empty() {
-                return Submitted::Later;
-            }
-            refuse_and_keep_transaction_state(parts, kind, CROSS_SLOT);
-            return Submitted::Done;
+            return self.refuse(parts, kind, CROSS_SLOT);
         }
         if let Some(reply) = cluster::moved(node, parts.session, raft, (kind, entry), args) {
-            if !self.batch.slots.is_empty() {
+            if is_busy {
                 return Submitted::Later;
             }
             route::send(node, parts.session, &reply, parts.output);
@@ -323,21 +259,18 @@ impl Lane for ThroughLog {
         if !self.caught_up
             && cluster::names_unknown_script(node, parts.session, (kind, entry), args)
         {
-            return match self.batch.slots.is_empty() {
-                true => Submitted::Wait(Wait::Scripts),
-                false => Submitted::Later,
-            };
+            return if is_busy { Submitted::Later } else { Submitted::Wait(Wait::Scripts) };
         }
         // Otherwise a write that was answered before would invalidate what this reads.
         if kind == Kind::Read
             && !self.caught_up
-            && self.batch.slots.is_empty()
+            && !is_busy
             && must_catch_up(&self.cluster, parts.session, entry)
         {
             return Submitted::Wait(Wait::OwnWrites);
         }
         self.caught_up = false;
-        if self.batch.slots.is_empty() {
+        if !is_busy {
             parts.session.client.take_pushes(|bytes| parts.output.push(&bytes));
         }
         if kind != Kind::Exec && node.monitors.any() {
@@ -345,20 +278,57 @@ impl Lane for ThroughLog {
         }
         let sender = cluster::track(node, parts.session, (kind, entry), args);
         self.batch.items.sent_by(sender);
-        let is_last = self.batch.add(node, parts.session, (kind, entry), args);
-        if is_last || self.batch.is_full() { Submitted::Last } else { Submitted::Done }
+        self.batch.is_alone |= !overlaps;
+        let next = self.batch.add(node, parts.session, (kind, entry), args);
+        self.after(next)
+    }
+
+    /// Refuses a command once all before it are answered.
+    fn refuse(&self, parts: Parts<'_>, kind: Kind, error: CommandError) -> Submitted<Wait> {
+        if self.is_busy() {
+            return Submitted::Later;
+        }
+        refuse_and_keep_transaction_state(parts, kind, error);
+        Submitted::Done
+    }
+}
+
+impl Lane for ThroughLog {
+    type Wait = Wait;
+
+    fn is_idle(&self) -> bool {
+        self.unanswered.is_empty()
+    }
+
+    fn begin(&mut self, connection: &mut Connection) {
+        connection.session.client.shown.in_flight.store(true, Relaxed);
+        self.may_overlap = self.unanswered.may_overlap();
+    }
+
+    fn submit(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Wait> {
+        let submitted = self.take(parts, args);
+        self.until = self.until.max(match submitted {
+            Submitted::Done => Until::Input,
+            Submitted::Last => Until::Room,
+            Submitted::Later | Submitted::Wait(_) => Until::Answered,
+        });
+        submitted
     }
 
     async fn settle(&mut self, connection: &mut Connection) -> Result<bool, End> {
-        let batch = std::mem::take(&mut self.batch);
-        let has_commands = !batch.slots.is_empty();
-        if has_commands {
-            // A transaction that is still open began after the commands that are answered now.
-            let queue = connection.session.queue.take();
-            connection.settle(&self.cluster, batch).await?;
-            connection.session.queue = queue;
+        let (has_commands, batch) = (self.is_busy(), std::mem::take(&mut self.batch));
+        let until = match std::mem::take(&mut self.until) {
+            _ if batch.is_alone => Until::Answered,
+            Until::Input if !connection.aside.is_empty() => Until::Room,
+            until => until,
+        };
+        if batch.publications.is_empty() {
+            self.unanswered.push(batch);
+            self.unanswered.answer(connection, until).await?;
+        } else {
+            Box::pin(connection.publish(&self.cluster, batch.publications, batch.slots)).await?;
         }
-        connection.session.client.shown.in_flight.store(false, Relaxed);
+        connection.session.client.shown.in_flight.store(!self.is_idle(), Relaxed);
         Ok(has_commands)
     }
 
@@ -423,7 +393,9 @@ fn must_catch_up(cluster: &Cluster, session: &Session, entry: &CommandEntry) -> 
         && !entry.row.flags.has(Flags::NOT_QUEUED)
         && cluster.subscribers.is_behind()
 // A reload takes long, so then only those wait to whom the order of messages matters.
-&& (session.tracking.is_some() || entry.row.group == Group::PubSub || !cluster.groups.replicas().iter().any(|raft| raft.applied().is_loading()))
+&& (session.tracking.is_some()
+ || entry.row.group == Group::PubSub
+ || !cluster.groups.replicas().iter().any(|raft| raft.applied().is_loading()))
 }
 
 /// Whether CLIENT PAUSE holds a command back.

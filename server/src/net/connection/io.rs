@@ -27,7 +27,45 @@ const WRITE_EARLY_LEN: usize = 128 * 1024;
 /// Otherwise it could make the server store replies without limit (CVE-2025-21605).
 const UNAUTHENTICATED_OUTPUT_MAX: usize = 64 * 1024;
 
+/// If `client-output-buffer-limit` sets no limit, a client's commands wait while it leaves more output than this unread.
+const UNREAD_OUTPUT_MAX: usize = 256 << 20;
+
 impl Connection {
+    /// Whether further commands may run while replies wait.
+    pub(super) fn takes_commands(&self) -> bool {
+        self.failed.is_none()
+            && !self.session.closing
+            && !self.is_ending()
+            && !self.has_unread_output()
+    }
+
+    /// Whether the client must read before more of its commands run.
+    #[inline]
+    pub(super) fn has_unread_output(&self) -> bool {
+        self.output.len() > UNREAD_OUTPUT_MAX
+            && self.node.settings.output_buffer_limit(class(&self.session)).hard_bytes == 0
+    }
+
+    /// Waits while [`Self::has_unread_output`]. A client may send its whole pipeline before it reads, so input is still
+    /// read, up to `client-query-buffer-limit`.
+    pub(super) async fn wait_for_reader(&mut self) -> Result<(), End> {
+        let mut read = true;
+        poll_fn(|context| {
+            while self.has_unread_output() && !self.is_ending() {
+                match self.poll_event(context, None, read) {
+                    Poll::Ready(Err(End::Gone)) if std::mem::take(&mut self.has_input_ended) => {
+                        read = false
+                    }
+                    Poll::Ready(Err(end)) => return Poll::Ready(Err(end)),
+                    Poll::Pending if self.has_unread_output() => return Poll::Pending,
+                    Poll::Pending | Poll::Ready(Ok(_)) => {}
+                }
+            }
+            Poll::Ready(Ok(()))
+        })
+        .await
+    }
+
     /// Sends pending output and waits for the next event.
     pub(super) async fn event(&mut self, until: Option<Instant>, read: bool) -> Result<Event, End> {
         let mut sleep = until.map(|until| Box::pin(tokio::time::sleep_until(until)));

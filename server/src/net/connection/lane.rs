@@ -48,13 +48,18 @@ pub(super) trait Lane: Send {
         false
     }
 
+    /// Whether all commands that it has taken are answered.
+    fn is_idle(&self) -> bool {
+        true
+    }
+
     /// Begins a round of commands.
     fn begin(&mut self, connection: &mut Connection);
 
     /// Takes one command.
     fn submit(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Self::Wait>;
 
-    /// Completes the replies of all commands that were taken. Returns whether the connection may
+    /// Completes the replies of the commands that were taken, or waits until it can take more. Returns whether the connection may
     /// have read more commands meanwhile.
     fn settle(
         &mut self,

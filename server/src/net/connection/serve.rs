@@ -90,8 +90,19 @@ impl Connection {
             }
             lane.begin(self);
             let stop = if self.is_ending() { None } else { self.run_commands(&mut lane) };
-            let has_read = lane.settle(self).await?;
+            let mut has_read = lane.settle(self).await?;
             self.scratch.tally.flush(&self.node);
+            if !lane.is_idle() {
+                self.show();
+                if !self.aside.is_empty() || self.input.len() >= SHORT_COPY_MAX {
+                    tokio::task::yield_now().await;
+                }
+                continue;
+            }
+            if self.has_unread_output() {
+                Box::pin(self.wait_for_reader()).await?;
+                has_read = true;
+            }
             if let Some(Stop::Wait(wait, command)) = stop {
                 if !self.session.closing {
                     lane.wait(self, wait, command).await?;

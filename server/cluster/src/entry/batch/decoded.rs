@@ -13,7 +13,7 @@ use smallvec::SmallVec;
 use super::decode::{Decoder, Proposal};
 use super::encode::Items;
 use super::layout::{Seen, Sender};
-use crate::entry::tickets::Ticket;
+use crate::entry::tickets::{SequenceState, Ticket};
 
 /// One proposal. The fields are those of [`Decoder`].
 #[derive(Debug)]
@@ -77,6 +77,8 @@ pub(crate) struct DecodedBatch<'a> {
     pub(crate) items: Vec<Item<'a>>,
     pub(crate) len_bytes: usize,
     pub(crate) ticket: Option<Ticket>,
+    /// Set if its connection has not waited for the batches before it. It then runs ahead of the log, or not at all.
+    pub(crate) sequence: Option<SequenceState>,
 }
 
 impl<'a> DecodedBatch<'a> {
@@ -100,7 +102,7 @@ impl<'a> DecodedBatch<'a> {
                 is_of_source: source.is_some(),
             });
         }
-        Ok(Self { items, len_bytes: all.len(), ticket })
+        Ok(Self { items, len_bytes: all.len(), ticket, sequence: None })
     }
 
     /// The admitted proposals, for every member to run.

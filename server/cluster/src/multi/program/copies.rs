@@ -16,11 +16,11 @@ use crate::client::session::Access;
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
 use crate::entry::codec::Wire;
-use crate::entry::outcome::{Bounce, Outcome};
+use crate::entry::outcome::{Bounce, End, Outcome};
 use crate::entry::program::Program;
 use crate::groups::gossip::Gossip;
 use crate::groups::map::Map;
-use crate::groups::retry::{End, pause};
+use crate::groups::retry::pause;
 
 /// How long a job waits for a locked key, besides the round trips, before it makes way for others.
 const READ_TIME: Duration = Duration::from_millis(100);

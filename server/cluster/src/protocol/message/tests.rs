@@ -158,6 +158,22 @@ fn the_format_is_frozen() {
     assert_eq!(crc(&bytes), 485_512_188);
 }
 
+#[test]
+fn a_batch_of_a_sequence_is_frozen() {
+    let (ticket, items) = (Ticket { number: 7, term: 3 }, Bytes::from_static(b"items"));
+    let request =
+        Request::SubmitNext(SequencedBatch { ticket, connection: 9, first: 5, answered: 4, items });
+    let mut bytes = Vec::new();
+    request.put(&mut bytes);
+    let numbers = [7u64, 3, 9, 5 | 4 << 32].map(u64::to_le_bytes).concat();
+    assert_eq!(bytes, [&[26], &numbers[..], b"items"].concat());
+    assert!(
+        (0..=numbers.len())
+            .all(|len| Request::read(&Bytes::copy_from_slice(&bytes[..len])).is_err())
+    );
+    assert_eq!(Request::read(&bytes.into()), Ok(request));
+}
+
 fn crc(bytes: &[u8]) -> u32 {
     crc32fast::hash(bytes)
 }

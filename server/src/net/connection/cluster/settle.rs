@@ -1,16 +1,17 @@
-//! Gives a batch of commands to the cluster, and answers them in order.
+//! Turns the outcome of a command into its reply, and sends the messages that need no log.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_cluster::protocol::message::Publication;
-use holdfast_cluster::{Access, Cluster, Outcome, Refusal};
+use holdfast_cluster::{Cluster, Outcome, Refusal};
 use holdfast_engine::command::{Args, Group};
 use holdfast_engine::{CommandError, Reply};
 
-use super::{Gathered, Slot, Way};
+use super::gathered::{Sent, Slot};
 use crate::net::connection::state::{Connection, End};
+use crate::route::exec::Transaction;
 use crate::route::run::waiting_for_keys;
 use crate::route::{self, At, CommandEntry, Waiting, admit, deliver, exec};
 
@@ -18,48 +19,9 @@ use crate::route::{self, At, CommandEntry, Waiting, admit, deliver, exec};
 const OWN_WRITES_PATIENCE: Duration = Duration::from_secs(1);
 
 impl Connection {
-    /// Runs a batch and answers it.
-    pub(super) async fn settle(
-        &mut self,
-        cluster: &Arc<Cluster>,
-        batch: Gathered,
-    ) -> Result<(), End> {
-        let Gathered { mut items, mut slots, publications, way } = batch;
-        let Way::Run(access) = way else { return self.publish(cluster, publications, slots).await };
-        loop {
-            let mut position = std::mem::take(&mut self.session.position);
-            let ends = cluster.router.run(&mut position, access, &items);
-            let ends =
-                if self.may_message_itself() { ends.await } else { self.finishing(ends).await? };
-            self.session.position = position;
-            if access == Access::Write {
-                self.follow_writes(cluster).await?;
-            }
-            if ends.len() == items.count() {
-                drop(items);
-                return self.answer(cluster, slots, ends).await;
-            }
-            items = items.after(ends.len());
-            let mut sent = (0..slots.len()).filter(|nth| !matches!(slots[*nth], Slot::Known(_)));
-            let answered = sent.nth(ends.len()).unwrap_or(slots.len());
-            Box::pin(self.answer(cluster, slots.drain(..answered).collect(), ends)).await?;
-            if self.overflowed {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Waits for what must precede the replies to writes.
-    async fn follow_writes(&mut self, cluster: &Cluster) -> Result<(), End> {
-        if self.session.tracking.is_some() {
-            self.wait_for_tracked_keys(cluster).await;
-        }
-        Ok(())
-    }
-
     /// Sends messages to the subscribers on all nodes. Replies with the number of receivers of
     /// each.
-    async fn publish(
+    pub(super) async fn publish(
         &mut self,
         cluster: &Arc<Cluster>,
         messages: Vec<Publication>,
@@ -75,15 +37,21 @@ impl Connection {
         counts.iter_mut().zip(elsewhere?).for_each(|(count, more)| *count += more);
         let took_ns = self.scratch.tally.elapsed_ns(&self.node, began_ns);
         let share_ns = took_ns / counts.len().max(1) as u64;
-        for (slot, count) in slots.into_iter().zip(counts) {
-            let reply = Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX));
-            if let Slot::One(entry, command) = slot {
-                let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-                let (node, client) = (&self.node, &self.session.client);
-                self.scratch.tally.note(node, client, (entry, &args), share_ns, false);
-                self.answer_in_order(entry, &args, &reply);
-            } else {
-                self.reply_in_order(&reply);
+        let mut counts = counts.into_iter();
+        for slot in slots {
+            match slot {
+                Slot::Known(reply) => self.reply_in_order(&reply),
+                Slot::Sent(Sent { entry, command, .. }) => {
+                    let count = counts.next().expect("Invariant: each message has a count");
+                    let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+                    let (node, client) = (&self.node, &self.session.client);
+                    self.scratch.tally.note(node, client, (entry, &args), share_ns, false);
+                    self.answer_in_order(
+                        entry,
+                        &args,
+                        &Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX)),
+                    );
+                }
             }
         }
         Ok(())
@@ -92,7 +60,7 @@ impl Connection {
     /// Waits until this node has the events of what a tracking client has just written, and with them has
     /// entered the keys that the client read in a transaction or script. If that takes too long,
     /// the client must drop all that it has cached.
-    async fn wait_for_tracked_keys(&self, cluster: &Cluster) {
+    pub(super) async fn wait_for_tracked_keys(&self, cluster: &Cluster) {
         let (map, position) = (cluster.groups.map(), &self.session.position);
         let applied = join_all(
             map.routes()
@@ -121,74 +89,83 @@ impl Connection {
         route::after_command(&mut self.session);
     }
 
-    /// Answers the commands of a batch that has run.
-    async fn answer(
+    /// Answers a command that has ended, or lets it wait for its keys.
+    pub(super) async fn answer(
         &mut self,
         cluster: &Arc<Cluster>,
-        slots: Vec<Slot>,
-        ends: Vec<Result<Outcome, Refusal>>,
+        mut sent: Sent,
+        end: Result<Outcome, Refusal>,
     ) -> Result<(), End> {
-        let mut ends = ends.into_iter();
-        for slot in slots {
-            let end = if matches!(slot, Slot::Known(_)) { None } else { ends.next() };
-            let outcome = end.map(|end| end.unwrap_or_else(|refusal| outcome_of(refusal, &slot)));
-            let (entry, command) = match slot {
-                Slot::Known(reply) => {
-                    self.reply_in_order(&reply);
-                    continue;
+        let outcome = end.unwrap_or_else(|refusal| outcome_of(refusal, &sent));
+        // Later commands may have begun a transaction, or selected another database.
+        let (queue, db) =
+            (self.session.queue.take(), std::mem::replace(&mut self.session.db, sent.db));
+        match sent.transaction.take() {
+            Some(transaction) => self.answer_exec(&sent, transaction, outcome).await?,
+            None => self.answer_command(cluster, &sent, outcome).await?,
+        }
+        self.session.queue = queue;
+        if db != sent.db {
+            self.session.db = db;
+        }
+        Ok(())
+    }
+
+    async fn answer_exec(
+        &mut self,
+        Sent { entry, command, .. }: &Sent,
+        mut transaction: Box<Transaction>,
+        outcome: Outcome,
+    ) -> Result<(), End> {
+        let (reply, took_ns) = match outcome {
+            Outcome::Transaction(Some((done, took_us))) => {
+                Box::pin(self.share_scripts(&mut transaction)).await?;
+                let (Self { node, session, scratch, .. }, took_ns) = (&mut *self, took_us * 1000);
+                (
+                    exec::finish(node, session, &transaction, (done, took_ns), None, scratch).await,
+                    took_ns,
+                )
+            }
+            Outcome::Transaction(None) => (Reply::NilArray, 0),
+            Outcome::Reply { reply, took_us, .. } => (reply, took_us * 1000),
+            Outcome::Wait(_) | Outcome::Bounced(_) => (Reply::error(Refusal::Unknown.into()), 0),
+        };
+        let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+        let Self { node, session, scratch, .. } = self;
+        scratch.tally.note(node, &session.client, (entry, &args), took_ns, reply.is_error());
+        if node.monitors.any() {
+            node.monitors.show_client(node.now(), session, entry.row, &args);
+        }
+        self.answer_in_order(entry, &args, &reply);
+        Ok(())
+    }
+
+    async fn answer_command(
+        &mut self,
+        cluster: &Arc<Cluster>,
+        &Sent { entry, ref command, .. }: &Sent,
+        outcome: Outcome,
+    ) -> Result<(), End> {
+        match outcome {
+            Outcome::Reply { reply, hits, misses, took_us } => {
+                self.scratch.tally.lookups(hits, misses);
+                let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+                let (node, client) = (&self.node, &self.session.client);
+                let (took_ns, failed) = (took_us * 1000, reply.is_error());
+                self.scratch.tally.note(node, client, (entry, &args), took_ns, failed);
+                self.note_reply(entry, &args, &reply);
+                if entry.row.group == Group::Scripting || entry.at == At::Once {
+                    self.follow_script_change(entry, &args, &reply).await?;
                 }
-                Slot::Transaction(entry, command, mut transaction) => {
-                    if matches!(outcome, Some(Outcome::Transaction(Some(_)))) {
-                        Box::pin(self.share_scripts(&mut transaction)).await?;
-                    }
-                    let (node, session) = (&self.node, &mut self.session);
-                    let (reply, took_ns) = match outcome {
-                        Some(Outcome::Transaction(Some((done, took_us)))) => {
-                            let done = (done, took_us * 1000);
-                            let scratch = &mut self.scratch;
-                            let reply =
-                                exec::finish(node, session, &transaction, done, None, scratch)
-                                    .await;
-                            (reply, took_us * 1000)
-                        }
-                        Some(Outcome::Transaction(None)) => (Reply::NilArray, 0),
-                        Some(Outcome::Reply { reply, took_us, .. }) => (reply, took_us * 1000),
-                        Some(Outcome::Wait(_) | Outcome::Bounced(_)) | None => {
-                            (Reply::error(CommandError::from(Refusal::Unknown)), 0)
-                        }
-                    };
-                    let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-                    let (client, failed) = (&session.client, reply.is_error());
-                    self.scratch.tally.note(node, client, (entry, &args), took_ns, failed);
-                    if node.monitors.any() {
-                        node.monitors.show_client(node.now(), session, entry.row, &args);
-                    }
-                    self.answer_in_order(entry, &args, &reply);
-                    continue;
+                self.answer_in_order(entry, &args, &reply);
+            }
+            Outcome::Wait(wait) => {
+                if let Waiting::Keys { timeout, reply } = waiting_for_keys(wait) {
+                    Box::pin(self.park(cluster, entry, command, timeout, &reply)).await?;
                 }
-                Slot::One(entry, command) => (entry, command),
-            };
-            match outcome {
-                Some(Outcome::Reply { reply, hits, misses, took_us }) => {
-                    self.scratch.tally.lookups(hits, misses);
-                    let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
-                    let (node, client) = (&self.node, &self.session.client);
-                    let (took_ns, failed) = (took_us * 1000, reply.is_error());
-                    self.scratch.tally.note(node, client, (entry, &args), took_ns, failed);
-                    self.note_reply(entry, &args, &reply);
-                    if entry.row.group == Group::Scripting || entry.at == At::Once {
-                        self.follow_script_change(entry, &args, &reply).await?;
-                    }
-                    self.answer_in_order(entry, &args, &reply);
-                }
-                Some(Outcome::Wait(wait)) => {
-                    if let Waiting::Keys { timeout, reply } = waiting_for_keys(wait) {
-                        self.park(cluster, entry, &command, timeout, &reply).await?;
-                    }
-                }
-                Some(Outcome::Transaction(_) | Outcome::Bounced(_)) | None => {
-                    self.reply_in_order(&Reply::error(CommandError::from(Refusal::Unknown)));
-                }
+            }
+            Outcome::Transaction(_) | Outcome::Bounced(_) => {
+                self.reply_in_order(&Reply::error(CommandError::from(Refusal::Unknown)));
             }
         }
         Ok(())
@@ -206,11 +183,9 @@ impl Connection {
     }
 }
 
-fn outcome_of(refusal: Refusal, slot: &Slot) -> Outcome {
-    match slot {
-        Slot::Transaction(..) if refusal != Refusal::Unknown => {
-            admit::discarded(&refusal.into()).into()
-        }
+fn outcome_of(refusal: Refusal, sent: &Sent) -> Outcome {
+    match sent.transaction {
+        Some(_) if refusal != Refusal::Unknown => admit::discarded(&refusal.into()).into(),
         _ => CommandError::from(refusal).into(),
     }
 }

@@ -1,0 +1,172 @@
+//! Runs the batches of a connection in their order, although none waits for the commit of another.
+//!
+//! Invariant: a batch of a sequence runs only after all commands before it have run, in the same tenure. So nothing
+//! overtakes a command that was refused, was bounced, or has blocked.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::entry::outcome::Outcome;
+use crate::entry::tickets::{SequenceState, Ticket};
+use crate::machine::ahead::Ran;
+use crate::machine::answers;
+use crate::protocol::message::SequencedBatch;
+
+/// A sequence of another member is forgotten after one to two times this without a batch. Its next one is refused.
+const IDLE_LIMIT: Duration = Duration::from_secs(10);
+
+/// The end of a sequence, where its next batch queues.
+pub(crate) struct Sequence(oneshot::Receiver<SequenceState>);
+
+impl Sequence {
+    /// One that runs only in this term.
+    pub(crate) fn new(term: u64) -> Self {
+        let (begin, start) = oneshot::channel();
+        let _ = begin.send(SequenceState { term, position: 0, unlogged: Vec::new() });
+        Self(start)
+    }
+
+    /// One in which nothing runs any more.
+    fn broken() -> Self {
+        Self(oneshot::channel().1)
+    }
+
+    /// The place of a batch whose first command has the position `first`. Its node has the outcomes below `answered`.
+    pub(crate) fn push(&mut self, first: u32, answered: u32) -> SequencePlace {
+        let (successor, end) = oneshot::channel();
+        let predecessor = std::mem::replace(&mut self.0, end);
+        SequencePlace { first, answered, predecessor, successor: Successor(successor) }
+    }
+}
+
+/// The place of a batch in its sequence.
+pub(crate) struct SequencePlace {
+    first: u32,
+    answered: u32,
+    predecessor: oneshot::Receiver<SequenceState>,
+    successor: Successor,
+}
+
+impl SequencePlace {
+    /// Waits until the batch before it has run. `None` if this one must not.
+    pub(super) async fn reached(self) -> Option<(SequenceState, Successor)> {
+        let mut state = self.predecessor.await.ok().filter(|state| state.position == self.first)?;
+        let unanswered = self.first.saturating_sub(self.answered) as usize;
+        state.unlogged.drain(..state.unlogged.len().saturating_sub(unanswered));
+        Some((state, self.successor))
+    }
+}
+
+/// The next batch of a sequence. It is refused if this is dropped.
+pub(super) struct Successor(oneshot::Sender<SequenceState>);
+
+impl Successor {
+    /// Lets it run with this state.
+    pub(super) fn release(self, state: SequenceState) {
+        let _ = self.0.send(state);
+    }
+}
+
+/// The state after a batch of `count` commands, unless one of them is not over. Only a batch with a ticket needs its
+/// outcomes in the log.
+pub(super) fn advance(
+    mut state: SequenceState,
+    ticket: Option<Ticket>,
+    ran: &Ran,
+    count: usize,
+) -> Option<SequenceState> {
+    let is_over = |outcome: &Outcome| !matches!(outcome, Outcome::Wait(_) | Outcome::Bounced(_));
+    if ran.fatal.is_some() || ran.outcomes.len() != count || !ran.outcomes.iter().all(is_over) {
+        return None;
+    }
+    state.position = state.position.checked_add(u32::try_from(count).ok()?)?;
+    if ticket.is_some() {
+        let logged = ran.records.last().map_or(0, |(_, outcomes)| *outcomes);
+        if !ran.records.is_empty() {
+            state.unlogged.clear();
+        }
+        state.unlogged.extend(ran.outcomes[logged..].iter().map(answers::of_unchanged));
+    }
+    Some(state)
+}
+
+/// The sequences that arrive over one link, by the connection of their client.
+pub(crate) struct Sequences {
+    recent: HashMap<u64, (Ticket, Sequence)>,
+    earlier: HashMap<u64, (Ticket, Sequence)>,
+    recent_since: Instant,
+}
+
+impl Sequences {
+    pub(crate) fn new() -> Self {
+        Self { recent: HashMap::new(), earlier: HashMap::new(), recent_since: Instant::now() }
+    }
+
+    /// The place of a batch that has just arrived.
+    pub(crate) fn push(&mut self, batch: &SequencedBatch) -> SequencePlace {
+        let &SequencedBatch { ticket, connection, first, answered, .. } = batch;
+        if self.recent_since.elapsed() >= IDLE_LIMIT {
+            (self.earlier, self.recent_since) = (std::mem::take(&mut self.recent), Instant::now());
+        }
+        let mut sequence =
+            match self.recent.remove(&connection).or_else(|| self.earlier.remove(&connection)) {
+                _ if first == 0 => Sequence::new(ticket.term),
+                Some((known, sequence)) if known == ticket => sequence,
+                _ => Sequence::broken(),
+            };
+        let place = sequence.push(first, answered);
+        self.recent.insert(connection, (ticket, sequence));
+        place
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use futures_util::FutureExt;
+    use holdfast_engine::Reply;
+
+    use super::*;
+
+    fn batch(number: u64, first: u32, answered: u32) -> SequencedBatch {
+        let ticket = Ticket { number, term: 3 };
+        SequencedBatch { ticket, connection: 1, first, answered, items: Bytes::new() }
+    }
+
+    /// Runs a batch of two commands without a record. Returns how many outcomes it has inherited.
+    fn run(sequences: &mut Sequences, batch: &SequencedBatch) -> Option<usize> {
+        let (state, successor) =
+            sequences.push(batch).reached().now_or_never().expect("no wait")?;
+        let inherited = state.unlogged.len();
+        let ran = Ran { outcomes: vec![Reply::Nil.into(); 2], ..Ran::default() };
+        successor.release(advance(state, Some(batch.ticket), &ran, 2)?);
+        Some(inherited)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_batch_runs_only_right_after_its_predecessor() {
+        let sequences = &mut Sequences::new();
+        assert_eq!(run(sequences, &batch(7, 0, 0)), Some(0));
+        assert_eq!(run(sequences, &batch(7, 2, 0)), Some(2));
+        assert_eq!(run(sequences, &batch(7, 4, 3)), Some(1), "its node has the others");
+        assert_eq!(run(sequences, &batch(7, 8, 3)), None, "one is missing");
+        assert_eq!(run(sequences, &batch(7, 6, 3)), None, "the sequence is broken");
+        assert_eq!(run(sequences, &batch(8, 0, 0)), Some(0));
+        assert_eq!(run(sequences, &batch(9, 2, 0)), None, "another ticket");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_sequence_is_forgotten() {
+        let sequences = &mut Sequences::new();
+        assert_eq!(run(sequences, &batch(7, 0, 0)), Some(0));
+        for _ in 0..2 {
+            tokio::time::sleep(IDLE_LIMIT).await;
+            run(sequences, &SequencedBatch { connection: 2, ..batch(8, 0, 0) });
+        }
+        assert_eq!(sequences.recent.len() + sequences.earlier.len(), 2);
+        assert_eq!(run(sequences, &batch(7, 2, 2)), None);
+    }
+}

@@ -1,0 +1,307 @@
+//! The commands of one connection that have no reply yet. Its next batch does not wait for them.
+//!
+//! Batches that may write are in flight together as a *sequence*. Reads wait for their barriers together, and then run
+//! in order. Everything else, and whatever must be sent again, runs alone through [`Router::run`].
+//!
+//! Invariant: commands take effect in the order in which they were pushed, and their ends are returned in that order.
+
+use std::future::poll_fn;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll};
+
+use futures_util::future::BoxFuture;
+use futures_util::FutureExt;
+use holdfast_raft::peers::versions::SEQUENCES_SINCE;
+use holdfast_raft::runtime::tasks;
+use tokio::time::Instant;
+
+use super::backlog::{Backlog, Batch, Overlap};
+use super::{FOLLOWS_UNKNOWN, Router, Routing, is_bounced, is_unknown};
+use crate::client::session::sequence::{Remains, SequenceSender};
+use crate::client::session::{Access, Attempts, Position};
+use crate::entry::batch::Items;
+use crate::entry::outcome::{End, Outcome, Refusal};
+use crate::groups::local::LocalGroup;
+use crate::sync::locked;
+
+/// A pipeline takes no further batch while it has this many commands, or the bytes below.
+const COUNT_MAX: usize = 2048;
+const LEN_MAX: usize = 1 << 20;
+
+/// What a pipeline shares with its driver. Only one task uses it.
+#[derive(Default)]
+struct Shared {
+    backlog: Backlog,
+    /// The ends of the oldest commands, until the connection takes them.
+    ends: Option<Vec<End>>,
+    position: Position,
+    /// Whether a batch runs alone. New ones would only queue behind it, one commit each.
+    is_stalled: bool,
+    /// How many batches may be in flight. It shrinks when a sequence breaks, so that a pipeline of commands that all
+    /// block is not sent again for each.
+    window: usize,
+    /// Since when no command has had an outcome. Those that wait give up together, not one after the other.
+    progress_at: Option<Instant>,
+}
+
+/// The unanswered commands of one connection.
+pub struct Pipeline {
+    router: Arc<Router>,
+    shared: Arc<Mutex<Shared>>,
+    is_withdrawn: Arc<AtomicBool>,
+    id: u64,
+    driver: Option<BoxFuture<'static, ()>>,
+}
+
+impl Pipeline {
+    /// An empty one.
+    #[must_use]
+    pub fn new(router: &Arc<Router>) -> Self {
+        let shared = Arc::new(Mutex::new(Shared { window: COUNT_MAX, ..Shared::default() }));
+        Self {
+            router: Arc::clone(router),
+            shared,
+            is_withdrawn: Arc::default(),
+            id: tasks::random(),
+            driver: None,
+        }
+    }
+
+    /// Whether batches can be in flight together now: there is one group, and all members know sequences.
+    #[must_use]
+    pub fn overlaps(&self) -> bool {
+        overlaps(self.router.groups.home())
+    }
+
+    /// Whether another batch may be pushed.
+    #[must_use]
+    pub fn has_room(&self) -> bool {
+        let Shared { backlog, is_stalled, .. } = &*locked(&self.shared);
+        backlog.count() == 0
+            || !is_stalled && backlog.count() < COUNT_MAX && backlog.len_bytes() < LEN_MAX
+    }
+
+    /// Appends a batch that is not empty. Only its last command may block.
+    pub fn push(&mut self, access: Access, items: Items, overlap: Overlap) {
+        locked(&self.shared).backlog.push(access, items, overlap);
+    }
+
+    /// From now on a lone command that may block is not sent again, because its client may be gone.
+    pub fn withdraw(&self) {
+        self.is_withdrawn.store(true, Relaxed);
+    }
+
+    /// Ends the commands that have not been sent, because their client is gone. The others still get their ends.
+    pub fn abandon(&self) {
+        self.withdraw();
+        locked(&self.shared).backlog.abandon();
+    }
+
+    /// The ends of the oldest commands; none is a bounce. `None` if there is no command. After [`Outcome::Wait`], nothing
+    /// is in flight until the next call.
+    pub fn poll_ends(
+        &mut self,
+        context: &mut Context<'_>,
+        position: &mut Position,
+    ) -> Poll<Option<Vec<End>>> {
+        let mut shared = locked(&self.shared);
+        if shared.backlog.count() == 0 {
+            return Poll::Ready(None);
+        }
+        std::mem::swap(position, &mut shared.position);
+        drop(shared);
+        let driver = self.driver.get_or_insert_with(|| {
+            let (router, shared) = (Arc::clone(&self.router), Arc::clone(&self.shared));
+            Box::pin(
+                Driver {
+                    router,
+                    shared,
+                    is_withdrawn: Arc::clone(&self.is_withdrawn),
+                    id: self.id,
+                }
+                .run(),
+            )
+        });
+        assert!(driver.poll_unpin(context).is_pending(), "Invariant: a driver returns all ends");
+        let mut shared = locked(&self.shared);
+        std::mem::swap(position, &mut shared.position);
+        let ends = shared.ends.take();
+        if shared.backlog.count() == 0 {
+            shared.is_stalled = false;
+            drop(shared);
+            self.driver = None;
+        }
+        ends.map_or(Poll::Pending, |ends| Poll::Ready(Some(ends)))
+    }
+}
+
+fn overlaps(home: &LocalGroup) -> bool {
+    !home.is_partial() && home.applied().protocol() >= SEQUENCES_SINCE
+}
+
+fn is_wait(end: &End) -> bool {
+    matches!(end, Ok(Outcome::Wait(_)))
+}
+
+/// Runs the backlog of a pipeline. It is polled after each push, so it needs no waker for those.
+struct Driver {
+    router: Arc<Router>,
+    shared: Arc<Mutex<Shared>>,
+    is_withdrawn: Arc<AtomicBool>,
+    id: u64,
+}
+
+impl Driver {
+    fn shared(&self) -> MutexGuard<'_, Shared> {
+        locked(&self.shared)
+    }
+
+    fn home(&self) -> &LocalGroup {
+        self.router.groups.home()
+    }
+
+    async fn run(self) {
+        self.shared().progress_at = Some(Instant::now());
+        loop {
+            let access = {
+                let backlog = &self.shared().backlog;
+                backlog.shared_access().filter(|_| !backlog.is_abandoned())
+            };
+            let home = self.home();
+            match access
+                .filter(|_| overlaps(home) && home.running().is_some() && home.held().is_none())
+            {
+                Some(Access::Write) => self.run_sequence().await,
+                _ => Box::pin(self.run_alone()).await,
+            }
+        }
+    }
+
+    /// Gives the connection the ends of the oldest commands, and returns when it asks for more.
+    async fn deliver(&self, next: u64, ends: Vec<End>) {
+        let is_progress = ends.iter().any(Result::is_ok);
+        {
+            let mut shared = self.shared();
+            if next > 0 {
+                self.home().known().note_answered(next);
+                shared.position.raise(0, next);
+            }
+            shared.backlog.remove(ends.len());
+            shared.ends = Some(ends);
+        }
+        poll_fn(|_| if self.shared().ends.is_some() { Poll::Pending } else { Poll::Ready(()) })
+            .await;
+        if is_progress {
+            self.shared().progress_at = Some(Instant::now());
+        }
+    }
+
+    /// The life of a write at the node of its client, if nothing goes wrong.
+    async fn run_sequence(&self) {
+        let first = self.shared().backlog.batches()[0].bytes.clone();
+        let Some(mut sender) = SequenceSender::open(&self.home().client, self.id, &first).await
+        else {
+            return Box::pin(self.run_alone()).await;
+        };
+        drop(first);
+        let mut sent = 0;
+        loop {
+            let reply = poll_fn(|context| {
+                let shared = self.shared();
+                while sent < shared.window
+                    && let Some(batch) = shared.backlog.next_of_sequence(sent)
+                    && sender.takes(batch.bytes.len())
+                {
+                    sender.send(batch.bytes.clone(), batch.count);
+                    sent += 1;
+                }
+                drop(shared);
+                sender.poll_reply(context)
+            });
+            let Some(reply) = reply.await else { return };
+            let count = self.shared().backlog.batches()[0].count;
+            let is_over =
+                |outcome: &Outcome| !matches!(outcome, Outcome::Wait(_) | Outcome::Bounced(_));
+            match reply {
+                Ok(executed)
+                    if executed.outcomes.len() == count
+                        && executed.outcomes.iter().all(is_over) =>
+                {
+                    sender.confirm();
+                    sent -= 1;
+                    self.shared().window += 1;
+                    self.deliver(executed.next, executed.outcomes.into_iter().map(Ok).collect())
+                        .await;
+                }
+                reply => {
+                    self.shared().is_stalled = true;
+                    let remains = Box::pin(sender.break_off(reply)).await;
+                    return Box::pin(self.resume(remains, sent)).await;
+                }
+            }
+        }
+    }
+
+    /// Goes on after a sequence has broken with so many batches in flight.
+    async fn resume(&self, remains: Remains, sent: usize) {
+        let Remains { mut ends, next, has_lost_leader, is_suspected } = remains;
+        let (ended, in_flight) =
+            (ends.iter().take_while(|end| !is_bounced(end)).count(), ends.len());
+        ends.truncate(ended);
+        let must_retry = {
+            let mut shared = self.shared();
+            shared.window = 1;
+            let count = shared.backlog.count();
+            let mut batches = shared.backlog.batches_mut().take(sent);
+            let lose = |was: bool, batch: &mut Batch| {
+                was | std::mem::replace(&mut batch.has_lost_leader, true)
+            };
+            if has_lost_leader && (batches.by_ref().fold(false, lose) || is_suspected) {
+                ends.resize(in_flight, Ok(Remains::SUSPECTED.into()));
+            } else if ends.iter().any(is_unknown) {
+                ends.resize(count, Ok(FOLLOWS_UNKNOWN.into()));
+            }
+            ends.len() < in_flight && !ends.last().is_some_and(is_wait)
+        };
+        if !ends.is_empty() {
+            self.deliver(next, ends).await;
+        }
+        if must_retry {
+            self.run_alone().await;
+        }
+        self.shared().is_stalled = false;
+    }
+
+    /// Runs the oldest batch, with those behind it that can join it, across elections.
+    async fn run_alone(&self) {
+        let (batch, mut position, since) = {
+            let mut shared = self.shared();
+            shared.is_stalled = true;
+            (shared.backlog.take_joined(), shared.position.clone(), shared.progress_at)
+        };
+        let Batch { access, count, has_lost_leader, may_block, .. } = batch;
+        let is_abandoned = self.shared().backlog.is_abandoned();
+        let is_late = since.is_some_and(|since| self.home().wait_left(since).is_zero());
+        let items = Items::from_parts(batch.bytes.into(), count);
+        let mut ends = vec![Err(Refusal::NoQuorum); count];
+        if !is_abandoned && !is_late {
+            let withdrawal = (may_block && count == 1).then(|| Arc::clone(&self.is_withdrawn));
+            let attempts = Attempts { since, has_lost_leader, withdrawal };
+            let order = self.router.groups.settings().pipeline_order();
+            let routing = Routing { order, access, position: &mut position, attempts };
+            ends = self.router.run_in(routing, &items).boxed().await;
+        }
+        {
+            let mut shared = self.shared();
+            shared.position = position;
+            shared.backlog.put_back(items, ends.len());
+            if ends.iter().any(is_unknown) {
+                ends.resize(shared.backlog.count(), Ok(FOLLOWS_UNKNOWN.into()));
+            }
+            shared.is_stalled = false;
+        }
+        self.deliver(0, ends).await;
+    }
+}

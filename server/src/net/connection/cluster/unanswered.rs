@@ -1,0 +1,253 @@
+//! The commands of a connection that wait for their replies, in order.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_blocking::BlockingCommand;
+use holdfast_cluster::entry::batch::Items;
+use holdfast_cluster::entry::outcome::End as CommandEnd;
+use holdfast_cluster::{Access, Cluster, Outcome, Overlap, Pipeline, Position};
+use holdfast_engine::context::Touch;
+use holdfast_raft::runtime::tasks;
+use tokio::time::Instant;
+
+use super::gathered::{Gathered, Sent, Slot, Way};
+use crate::net::connection::state::{Connection, End, Event, READ_AHEAD_MAX};
+
+/// A client that has closed its sending side may still read, but usually it is gone. After this time it gets nothing more
+/// that it would take from other clients.
+const HALF_CLOSED_GRACE: Duration = Duration::from_millis(200);
+/// Limit on the replies that wait, with those that are known already.
+const SLOTS_MAX: usize = 8192;
+
+/// What a connection waits for before it takes more commands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(super) enum Until {
+    /// New input, and room for it.
+    #[default]
+    Input,
+    /// Room for the input that it has.
+    Room,
+    /// All replies.
+    Answered,
+}
+
+/// See the module.
+pub(super) struct Unanswered {
+    cluster: Arc<Cluster>,
+    pipeline: Pipeline,
+    slots: VecDeque<Slot>,
+    /// How many slots there are up to the last command that may write.
+    writes_until: usize,
+    /// When the client has closed its sending side.
+    input_ended_at: Option<Instant>,
+}
+
+impl Unanswered {
+    pub(super) fn new(cluster: &Arc<Cluster>) -> Self {
+        let (slots, writes_until, input_ended_at) = Default::default();
+        let pipeline = Pipeline::new(&cluster.router);
+        Self { cluster: Arc::clone(cluster), pipeline, slots, writes_until, input_ended_at }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// Whether the cluster lets batches be in flight together.
+    pub(super) fn may_overlap(&self) -> bool {
+        self.pipeline.overlaps()
+    }
+
+    pub(super) fn has_writes(&self) -> bool {
+        self.writes_until > 0
+    }
+
+    pub(super) fn has_room(&self) -> bool {
+        self.slots.len() < SLOTS_MAX && self.pipeline.has_room()
+    }
+
+    /// Appends a batch of commands on keys.
+    pub(super) fn push(
+        &mut self,
+        Gathered { items, slots, way, writes_until, is_alone, .. }: Gathered,
+    ) {
+        if let Way::Run(access) = way
+            && items.count() > 0
+        {
+            let overlap = match slots.last() {
+                _ if is_alone => Overlap::Alone,
+                Some(Slot::Sent(Sent { may_block: true, .. })) => Overlap::MayBlock,
+                _ => Overlap::Free,
+            };
+            self.pipeline.push(access, items, overlap);
+        }
+        if writes_until > 0 {
+            self.writes_until = self.slots.len() + writes_until;
+        }
+        self.slots.extend(slots);
+    }
+
+    /// Answers commands, and reads and writes meanwhile.
+    pub(super) async fn answer(
+        &mut self,
+        connection: &mut Connection,
+        until: Until,
+    ) -> Result<(), End> {
+        let answered = self.answer_until(connection, until).await;
+        if answered.is_err() {
+            self.abandon();
+        }
+        answered
+    }
+
+    async fn answer_until(
+        &mut self,
+        connection: &mut Connection,
+        mut until: Until,
+    ) -> Result<(), End> {
+        loop {
+            self.answer_known(connection);
+            if connection.overflowed {
+                self.abandon();
+            }
+            let takes_more =
+                until != Until::Answered && connection.takes_commands() && self.has_room();
+            if self.is_empty() || takes_more && until == Until::Room {
+                return Ok(());
+            }
+            if let Some(ends) = self.next_ends(connection, takes_more).await? {
+                if self.has_writes() && connection.session.tracking.is_some() {
+                    connection.wait_for_tracked_keys(&self.cluster).await;
+                }
+                self.answer_ended(connection, ends).await?;
+            }
+            // A command that has blocked has read meanwhile, too.
+            until = until.max(Until::Room);
+        }
+    }
+
+    /// The ends of the oldest commands, or `None` if the client has sent something before.
+    async fn next_ends(
+        &mut self,
+        connection: &mut Connection,
+        takes_more: bool,
+    ) -> Result<Option<Vec<CommandEnd>>, End> {
+        let mut position = std::mem::take(&mut connection.session.position);
+        let found = loop {
+            let ends = poll_fn(|context| self.pipeline.poll_ends(context, &mut position));
+            if connection.may_message_itself() {
+                break Ok(ends.await);
+            }
+            let reads = self.input_ended_at.is_none()
+                && (takes_more || connection.input.len() < READ_AHEAD_MAX);
+            let event = tokio::select! {
+                biased;
+                ends = ends => break Ok(ends),
+                event = connection.event(None, reads) => event,
+            };
+            match event {
+                Ok(Event::Read) => break Ok(None),
+                Ok(Event::Flushed | Event::Unblocked | Event::Deadline) => {}
+                Err(End::Gone) if std::mem::take(&mut connection.has_input_ended) => {
+                    self.input_ended_at = Some(Instant::now());
+                    self.pipeline.withdraw();
+                }
+                Err(end) => break Err(end),
+            }
+        };
+        connection.session.position = position;
+        found
+    }
+
+    fn pop(&mut self) -> Option<Slot> {
+        self.writes_until = self.writes_until.saturating_sub(1);
+        self.slots.pop_front()
+    }
+
+    fn answer_known(&mut self, connection: &mut Connection) {
+        while matches!(self.slots.front(), Some(Slot::Known(_)))
+            && let Some(Slot::Known(reply)) = self.pop()
+        {
+            connection.reply_in_order(&reply);
+        }
+    }
+
+    async fn answer_ended(
+        &mut self,
+        connection: &mut Connection,
+        ends: Vec<CommandEnd>,
+    ) -> Result<(), End> {
+        let mut ends = ends.into_iter();
+        while let Some(end) = ends.next() {
+            self.answer_known(connection);
+            let Some(Slot::Sent(sent)) = self.pop() else {
+                unreachable!("Invariant: an end is that of a command")
+            };
+            let is_wait = matches!(end, Ok(Outcome::Wait(_)));
+            let is_gone = self.input_ended_at.is_some_and(|at| {
+                is_wait || at.elapsed() > HALF_CLOSED_GRACE && give_back(&self.cluster, &sent, &end)
+            });
+            if !is_gone {
+                connection.answer(&self.cluster, sent, end).await?;
+            }
+            // A command that has blocked is not answered then, so no later one may be.
+            if is_gone || is_wait && connection.is_ending() {
+                connection.session.closing = true;
+                self.abandon_with(ends.collect());
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn abandon(&mut self) {
+        self.abandon_with(Vec::new());
+    }
+
+    /// Answers no more commands. What those in flight take is given back. `ends` are those of the first ones.
+    fn abandon_with(&mut self, mut ends: Vec<CommandEnd>) {
+        let Self { cluster, mut pipeline, slots, .. } =
+            std::mem::replace(self, Self::new(&self.cluster));
+        let sent = slots
+            .into_iter()
+            .filter_map(|slot| if let Slot::Sent(sent) = slot { Some(sent) } else { None });
+        let mut sent: VecDeque<Sent> = sent.collect();
+        if !sent.iter().any(|sent| sent.may_block) {
+            return;
+        }
+        pipeline.abandon();
+        tasks::spawn(async move {
+            let mut position = Position::default();
+            loop {
+                for (end, sent) in ends.iter().zip(sent.drain(..ends.len())) {
+                    give_back(&cluster, &sent, end);
+                }
+                let Some(more) =
+                    poll_fn(|context| pipeline.poll_ends(context, &mut position)).await
+                else {
+                    return;
+                };
+                ends = more;
+            }
+        });
+    }
+}
+
+/// Undoes what a command that may block has taken for a client that is gone. Returns whether there is such a thing.
+fn give_back(cluster: &Cluster, sent: &Sent, end: &CommandEnd) -> bool {
+    let (true, Ok(Outcome::Reply { reply, .. })) = (sent.may_block, end) else { return false };
+    let command = BlockingCommand {
+        row: sent.entry.row,
+        args: sent.command.clone(),
+        db: sent.db,
+        touch: Touch::No,
+    };
+    let Some(undoing) = command.undoing(reply) else { return false };
+    let (router, mut items) = (Arc::clone(&cluster.router), Items::default());
+    items.command(undoing.db, undoing.touch, &undoing.arg_slices());
+    tasks::spawn(async move { _ = router.run_one(Access::Write, items).await });
+    true
+}
