@@ -32,7 +32,9 @@ use crate::entry::batch::{Decoder, Items};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::leader::{Leader, expiry};
+use crate::protocol::read_point::{CommitPoint, GetReadPoint};
 use crate::protocol::requests::{Executed, GetReadIndex, Query, ReadIndex};
+use crate::protocol::rpc::RpcError;
 use crate::replica::Replica;
 use crate::replica::rounds::SharedRounds;
 use crate::state::ledger::Ledger;
@@ -92,13 +94,28 @@ pub enum ReadPoint {
     AtLeader,
 }
 
-/// Asks the leader from which index and time on a read is linearizable, and waits until this replica is there.
+/// Asks the leader from which index and time on a read is linearizable.
+async fn ask_leader(client: &LeaderClient, replica: &Replica) -> Result<ReadIndex, RpcError> {
+    let Some(running) = replica.running().filter(|of| of.confirmation.has_fast_reads()) else {
+        return client.call(&GetReadIndex(), IfLost::Retry).await;
+    };
+    // Invariant: the vote is taken after the reads have arrived, and the log has a vote before any node is told of it.
+    let vote = (!replica.peers().doubt().is_raised()).then(|| running.voted_for());
+    let question = GetReadPoint { from: running.id, vote };
+    let CommitPoint { committed, now } = client.call(&question, IfLost::Retry).await?;
+    if replica.applied().next_index() <= committed.index {
+        running.note_committed(committed);
+    }
+    Ok(ReadIndex { next: committed.index + 1, now })
+}
+
+/// Waits until this replica has all that the leader had committed when it was asked.
 async fn catch_up(
     client: Arc<LeaderClient>,
     replica: Arc<Replica>,
     election: Arc<Election>,
 ) -> Result<ReadPoint, Refusal> {
-    let reply = client.call(&GetReadIndex(), IfLost::Retry).await;
+    let reply = ask_leader(&client, &replica).await;
     let ReadIndex { next, now } = reply.map_err(|error| error.refusal_or(Refusal::NoQuorum))?;
     let is_stuck = replica.role() == Role::Reloading
         || replica.has_stalled_disk()

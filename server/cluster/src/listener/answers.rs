@@ -5,7 +5,6 @@ use std::io;
 
 use futures_util::StreamExt;
 use holdfast_raft::peers::versions::PROBES_SINCE;
-use holdfast_raft::runtime::tasks;
 use holdfast_raft::runtime::threads::run_copy;
 use holdfast_raft::transport::frame::Connection;
 use holdfast_raft::transport::handshake::Hello;
@@ -66,10 +65,7 @@ pub(crate) async fn appends(
                     continue;
                 }
                 let answer = Ok(request.prev_log_id);
-                if running.acknowledged.is_new_commit(request.leader_commit) {
-                    let raft = running.raft.clone();
-                    tasks::spawn(async move { drop(raft.append_entries(request).await) });
-                }
+                running.note_commit(request);
                 answer
             }
         };

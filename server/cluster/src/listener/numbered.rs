@@ -22,6 +22,7 @@ use crate::multi::operator::recover::{GetLogEnd, Revive};
 use crate::multi::orders::{HoldReplica, StepOrder};
 use crate::multi::program::drive::IsDriving;
 use crate::protocol::message::Response;
+use crate::protocol::read_point::GetReadPoint;
 use crate::protocol::requests::{Evict, GetWriteOutcome, Query};
 use crate::protocol::rpc::{RpcError, respond};
 
@@ -46,6 +47,7 @@ pub(super) async fn answer(
     let Cluster { groups, gossip, multi, captures, collector, .. } = cluster;
     by_number! {
         Query { slots, items } => own.reader.serve(Query { slots, items }).await?,
+        GetReadPoint { from, vote } => own.read_point(GetReadPoint { from, vote }).await?,
         Evict { keys } => own.leader.evict(keys).await?,
         GetWriteOutcome { number, term, from } => {
             recorded_answers(&own.leader, Ticket { number, term }, from).await?
@@ -122,8 +124,9 @@ mod tests {
             GetEntries::NUMBER,
             RecordChanges::NUMBER,
             AwaitApplied::NUMBER,
+            GetReadPoint::NUMBER,
         ];
-        assert!(numbers.into_iter().eq((1..=7).chain(9..=26)));
+        assert!(numbers.into_iter().eq((1..=7).chain(9..=27)));
         assert_eq!(
             FetchPiece { id: 1, group: 2 }.to_request(),
             Request::Groups(vec![6, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0].into())

@@ -3,5 +3,6 @@
 
 pub mod held_lock;
 pub mod message;
+pub(crate) mod read_point;
 pub mod requests;
 pub mod rpc;

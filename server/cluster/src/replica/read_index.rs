@@ -1,16 +1,20 @@
-//! Linearizable reads: one round of ReadIndex releases every read that waits for it.
+//! How a leader makes sure that it still leads, so that a read is linearizable.
 //!
-//! The leader asks a majority whether it still leads. Then it applies everything that was committed
-//! when it asked, and answers from its own data, at the time of its clock.
+//! A majority must have followed it at some time after the read arrived. The leader then applies everything that was
+//! committed by then, and the read runs at the time of its clock.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_engine::time::UnixMillis;
-use holdfast_raft::peers::versions::EXPIRY_RECORDS_SINCE;
-use openraft::ReadPolicy;
+use holdfast_raft::peers::versions::{EXPIRY_RECORDS_SINCE, FAST_READS_SINCE};
+use holdfast_raft::peers::voters::Voters;
+use holdfast_raft::transport::confirmations::Confirmations;
+use holdfast_raft::transport::peer::Network;
+use holdfast_raft::types::Vote;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::linearizable_read::LinearizerOption;
+use openraft::{ReadPolicy, ServerState};
 
 use super::proposer::Proposals;
 use crate::entry::batch::Items;
@@ -18,27 +22,83 @@ use crate::entry::config::TypeConfig;
 use crate::entry::outcome::Refusal;
 use crate::host::Environment;
 use crate::machine::StateMachine;
+use crate::peers::Peers;
+use crate::protocol::read_point::GetReadPoint;
 use crate::state::applied::Applied;
 use crate::state::role::Role;
 
 /// A round that takes longer ends, and its reads begin another one if they have time left.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How a read verifies that this node leads. Not by a lease, because voters keep none.
+/// How openraft verifies that this node leads. Not by its lease, which never ends and which our votes bypass.
 pub(crate) const READ_POLICY: ReadPolicy = ReadPolicy::ReadIndex;
 
+/// The state of a leader that has applied its own first entry, and so knows all that is committed.
+struct Standing {
+    vote: Vote,
+    voters: Voters,
+    /// The index after the last committed entry. Followers may have applied that before the leader.
+    next: u64,
+}
+
 /// What a round needs.
-#[derive(Clone)]
 pub(crate) struct Confirmation {
     pub(crate) raft: openraft::Raft<TypeConfig, StateMachine>,
     pub(crate) node: Arc<Environment>,
     pub(crate) applied: Arc<Applied>,
     pub(crate) proposals: Proposals,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) network: Network,
+    pub(crate) questions: Confirmations,
 }
 
 impl Confirmation {
+    /// Whether there is one group, all of whose members speak the protocol of fast reads.
+    pub(crate) fn has_fast_reads(&self) -> bool {
+        self.applied.protocol() >= FAST_READS_SINCE
+            && self.network.group == 0
+            && !self.node.engine().keyspace().is_partial()
+    }
+
+    /// `None` if only openraft can confirm this node.
+    async fn standing(&self) -> Option<Standing> {
+        if !self.has_fast_reads() || self.peers.doubt().is_raised() {
+            return None;
+        }
+        let standing = self.raft.with_raft_state(|state| {
+            let members = &state.membership_state;
+            (state.server_state == ServerState::Leader).then(|| Standing {
+                vote: *state.vote_ref(),
+                voters: Voters {
+                    latest: Arc::clone(members.effective()),
+                    committed: Arc::clone(members.committed()),
+                },
+                next: state.local_committed().map_or(0, |last| last.index + 1),
+            })
+        });
+        let standing = standing.await.ok()??;
+        (self.applied.last_leader() == Some(standing.vote.leader_id)).then_some(standing)
+    }
+
     /// Waits until a majority has confirmed this leader, and what was committed before is applied.
     async fn confirm(&self) -> Result<(), Refusal> {
+        if let Some(Standing { vote, voters, next }) = self.standing().await {
+            let is_confirmed = voters.are_majority(|id| id == self.network.id)
+                || tokio::select! {
+                    biased;
+                    yes = self.questions.ask::<TypeConfig>(&self.network, vote, voters) => yes,
+                    () = self.applied.role.deposed(vote.leader_id.term) => false,
+                };
+            if is_confirmed {
+                self.applied.reaches(next).await;
+                return Ok(());
+            }
+        }
+        Box::pin(self.confirm_by_raft()).await
+    }
+
+    /// As [`Self::confirm`], by openraft's heartbeats. It may first wait for one that is in flight.
+    async fn confirm_by_raft(&self) -> Result<(), Refusal> {
         let option = LinearizerOption::from(READ_POLICY).with_wait_timeout(ROUND_TIMEOUT);
         let linearizer =
             self.raft.get_read_linearizer(option).await.map_err(|error| match error {
@@ -51,16 +111,40 @@ impl Confirmation {
         linearizer.await_ready(&self.raft).await.map(drop).map_err(Refusal::stopped)
     }
 
-    pub(super) async fn round(self) -> Result<UnixMillis, Refusal> {
-        let limit = ROUND_TIMEOUT.min(self.node.settings.wait_timeout());
-        let confirmed = tokio::time::timeout(limit, self.confirm()).await;
+    fn time_limit(&self) -> Duration {
+        ROUND_TIMEOUT.min(self.node.settings.wait_timeout())
+    }
+
+    /// Asks a majority. Returns the time at which to read.
+    pub(super) async fn round(self: Arc<Self>) -> Result<UnixMillis, Refusal> {
+        let confirmed = tokio::time::timeout(self.time_limit(), self.confirm()).await;
         confirmed.unwrap_or(Err(Refusal::NoQuorum))?;
+        self.time_to_read().await
+    }
+
+    /// As [`Self::round`] without a message, if this leader and the follower that asks are a majority.
+    pub(super) async fn by_question(&self, question: &GetReadPoint) -> Option<UnixMillis> {
+        let confirmed = async {
+            let Standing { vote, voters, next } = self.standing().await?;
+            let follows =
+                question.vote == Some(vote.leader_id) && !self.peers.is_in_doubt(question.from);
+            let agrees = |id| id == self.network.id || follows && id == question.from;
+            voters.are_majority(agrees).then_some(())?;
+            self.applied.reaches(next).await;
+            Some(())
+        };
+        tokio::time::timeout(self.time_limit(), confirmed).await.ok()??;
+        self.time_to_read().await.ok()
+    }
+
+    /// The time at which to read, at a leader that is confirmed.
+    async fn time_to_read(&self) -> Result<UnixMillis, Refusal> {
         let clock = &self.applied.clock;
         if self.applied.role.get() == Role::Preparing
             && clock.reading(self.node.monotonic_us()).is_none()
         {
             // After an outage, the keys that have expired in it are alive until the clock is set forward.
-            tokio::time::timeout(limit, self.applied.role.prepared())
+            tokio::time::timeout(self.time_limit(), self.applied.role.prepared())
                 .await
                 .map_err(|_| Refusal::NoQuorum)?;
         }

@@ -7,7 +7,9 @@ use holdfast_raft::extra_time;
 use tokio::time::{Instant, timeout};
 
 use super::Replica;
+use super::running::Running;
 use crate::entry::outcome::Refusal;
+use crate::protocol::read_point::{CommitPoint, GetReadPoint};
 use crate::state::disturbances::Mark;
 
 /// A node that has not heard of a leader for this long after its start may serve stale data.
@@ -39,6 +41,25 @@ impl Replica {
 
     /// One attempt of [`Self::read_barrier`].
     pub(crate) async fn confirm_leadership(&self) -> Result<UnixMillis, Refusal> {
+        self.may_confirm()?.confirmations.join().await
+    }
+
+    /// Answers a follower's question for its reads.
+    pub(crate) async fn read_point(&self, question: GetReadPoint) -> Result<CommitPoint, Refusal> {
+        let at_once = match self.may_confirm() {
+            Ok(running) => running.confirmation.by_question(&question).await,
+            Err(_) => None,
+        };
+        let now = match at_once {
+            Some(now) => now,
+            None => self.read_barrier().await?,
+        };
+        // Taken last, so that it covers everything on which the confirmation relied.
+        Ok(CommitPoint { committed: self.applied.last().ok_or(Refusal::NotLeader)?, now })
+    }
+
+    /// This node's Raft, if it has reason to believe that a majority follows it.
+    fn may_confirm(&self) -> Result<&Running, Refusal> {
         let running = self.running().ok_or(Refusal::NoQuorum)?;
         if !self.leads() {
             return Err(Refusal::NotLeader);
@@ -49,7 +70,7 @@ impl Replica {
         if !self.has_quorum() {
             return Err(Refusal::NoQuorum);
         }
-        running.confirmations.join().await
+        Ok(running)
     }
 
     /// Whether this node may answer clients that accept stale data with what it has. After a

@@ -8,6 +8,7 @@ use std::time::Duration;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::log::LogStore;
 use holdfast_raft::peers::addresses::RoundTrips;
+use holdfast_raft::runtime::tasks;
 use holdfast_raft::transport::acknowledged::Acknowledged;
 use holdfast_raft::transport::peer::Network;
 use holdfast_raft::transport::transfer::Transfer;
@@ -20,6 +21,7 @@ use openraft::{Instant as _, RaftMetrics};
 use tokio::time::Instant;
 
 use super::proposer::Proposals;
+use super::read_index::Confirmation;
 use super::rounds::SharedRounds;
 use crate::entry::config::TypeConfig;
 use crate::error::{OperationError, refused};
@@ -52,6 +54,7 @@ pub struct Running {
     pub round_trips: RoundTrips,
     pub(crate) receiving: Transfer,
     pub(crate) proposals: Proposals,
+    pub(crate) confirmation: Arc<Confirmation>,
     pub(super) confirmations: SharedRounds<UnixMillis>,
 }
 
@@ -180,6 +183,29 @@ impl Running {
         );
         written.await.map_err(refused)?;
         self.raft.trigger().purge_log(index).await.map_err(refused)
+    }
+
+    /// Gives openraft the commit index of a heartbeat that it need not answer, if that is news.
+    pub(crate) fn note_commit(&self, heartbeat: AppendEntriesRequest<TypeConfig>) {
+        if self.acknowledged.is_new_commit(heartbeat.leader_commit) {
+            let raft = self.raft.clone();
+            tasks::spawn(async move { drop(raft.append_entries(heartbeat).await) });
+        }
+    }
+
+    /// Notes an entry that the leader's answer to a read calls committed. The append that says so may be
+    /// waiting for the answers to earlier ones.
+    pub(crate) fn note_committed(&self, entry: LogId) {
+        let vote = Vote { leader_id: entry.leader_id, committed: true };
+        if self.acknowledged.covers(vote, None) && self.log.end().0 == Some(vote) {
+            let (entries, leader_commit) = (Vec::new(), Some(entry));
+            self.note_commit(AppendEntriesRequest {
+                vote,
+                prev_log_id: None,
+                entries,
+                leader_commit,
+            });
+        }
     }
 
     /// Whether an append asks nothing but what this replica has acknowledged to the same leader before,

@@ -88,12 +88,15 @@ impl Replica {
         })?;
         let (proposals, submissions) = mpsc::unbounded_channel();
         let (proposals, commits) = (Proposals(proposals), Arc::default());
-        let confirmation = Confirmation {
+        let confirmation = Arc::new(Confirmation {
             raft: raft.clone(),
             node: Arc::clone(self.env()),
             applied: Arc::clone(&self.applied),
             proposals: proposals.clone(),
-        };
+            peers: Arc::clone(&self.peers),
+            network: network.clone(),
+            questions: Default::default(),
+        });
         let proposer = Proposer {
             raft: raft.clone(),
             node: Arc::clone(self.env()),
@@ -106,7 +109,10 @@ impl Replica {
         };
         let node = Arc::clone(self);
         self.spawn(proposer.run(submissions, move || node.pulses.note_use()));
-        let (confirmations, rounds) = SharedRounds::new(move || confirmation.clone().round());
+        let (confirmations, rounds) = SharedRounds::new({
+            let confirmation = Arc::clone(&confirmation);
+            move || Arc::clone(&confirmation).round()
+        });
         self.spawn(rounds);
         self.peers.identify(identity);
         let running = Running {
@@ -122,6 +128,7 @@ impl Replica {
             hold,
             receiving: Default::default(),
             proposals,
+            confirmation,
             confirmations,
             commits,
         };

@@ -223,6 +223,11 @@ impl Applied {
         locked(&self.position).clone()
     }
 
+    /// The last applied entry.
+    pub(crate) fn last(&self) -> Option<LogId> {
+        locked(&self.position).last
+    }
+
     /// The leader that has made the last applied entry.
     pub(crate) fn last_leader(&self) -> Option<LeaderId> {
         locked(&self.position).last.map(|last| last.leader_id)

@@ -103,6 +103,12 @@ impl CurrentRole {
         let _ = self.elected_at.subscribe().wait_for(|_| self.get() != Role::Preparing).await;
     }
 
+    /// Waits while this replica leads in that term.
+    pub(crate) async fn deposed(&self, term: u64) {
+        // Fails only if `self` is gone.
+        let _ = self.elected_at.subscribe().wait_for(|_| self.in_term(term).is_none()).await;
+    }
+
     pub(crate) fn led_for(&self) -> Duration {
         self.elected_at.borrow().map_or(Duration::ZERO, |at| at.elapsed())
     }

@@ -11,3 +11,4 @@ pub mod pulses;
 pub mod reach;
 pub mod versions;
 pub mod vitals;
+pub mod voters;

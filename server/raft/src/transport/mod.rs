@@ -9,6 +9,7 @@ pub mod acknowledged;
 pub mod appends;
 pub mod channel;
 pub mod client;
+pub mod confirmations;
 pub mod frame;
 pub mod handshake;
 pub mod links;

@@ -1,0 +1,40 @@
+//! A follower's question for its waiting reads, since protocol 3.
+
+use holdfast_engine::time::UnixMillis;
+use holdfast_raft::types::{LeaderId, LogId, NodeId};
+
+use super::rpc::{EncodedReply, numbered_requests};
+use crate::entry::codec::{Wire, wire_struct};
+
+numbered_requests! {
+    /// For the leader: from which entry and time a read is linearizable. `vote` is that of the node `from`, taken
+    /// after its reads arrived. A node that may have forgotten votes tells none.
+    27 => GetReadPoint { from: NodeId, vote: Option<LeaderId> } -> CommitPoint;
+}
+
+/// Where a read is linearizable.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct CommitPoint {
+    /// The last entry that it must see, which is committed.
+    pub(crate) committed: LogId,
+    pub(crate) now: UnixMillis,
+}
+
+wire_struct!(CommitPoint: committed, now);
+impl EncodedReply for CommitPoint {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bytes_are_frozen() {
+        let words =
+            |all: &[u64]| all.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<_>>();
+        let leader_id = LeaderId { term: 3, node_id: 1 };
+        let question = GetReadPoint { from: 2, vote: Some(leader_id) };
+        assert_eq!(question.encoded(), [vec![27], words(&[2]), vec![1], words(&[3, 1])].concat());
+        let point = CommitPoint { committed: LogId { leader_id, index: 9 }, now: UnixMillis(7) };
+        assert_eq!(point.encoded(), words(&[3, 1, 9, 7]));
+    }
+}
