@@ -85,6 +85,11 @@ impl Settings {
         Duration::from_millis(self.0.raft_wait_timeout_ms())
     }
 
+    /// Whether this node asks for a lease while it leads.
+    pub(crate) fn lease_reads(&self) -> bool {
+        self.0.raft_lease_reads()
+    }
+
     /// The least time from one comparison of all data to the next; 0 for none.
     pub(crate) fn compare_interval(&self) -> Duration {
         Duration::from_secs(self.0.raft_compare_interval_s())

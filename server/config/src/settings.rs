@@ -213,6 +213,8 @@ settings! {
         raft_replicas: u32 = "raft-replicas",
         /// Whether a command or transaction in a cluster may name keys of several slots.
         cross_slot: bool = "cross-slot",
+        /// Whether a leader answers reads by its lease.
+        raft_lease_reads: bool = "raft-lease-reads",
         /// Whether a pipeline takes effect in its order across Raft groups.
         raft_ordered_pipelines: bool = "raft-ordered-pipelines",
         /// Whether this node answers SENTINEL.

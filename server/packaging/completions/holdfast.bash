@@ -35,14 +35,14 @@ _holdfast_server_options() {
         --raft-replace-after --raft-spread-keys --raft-split-size --raft-autopilot-paused \
         --availability-zone --raft-port --raft-secret --raft-secret-alternate --raft-client-mode \
         --raft-tls --raft-announce --raft-election-timeout --raft-wait-timeout \
-        --raft-compare-interval --raft-snapshot-log-size --raft-stale-reads --raft-replicas \
-        --raft-ordered-pipelines --cross-slot --sentinel --sentinel-port --sentinel-master-name \
-        --tls-port --tls-replication --tls-cluster --tls-auth-clients --tls-auth-clients-user \
-        --tls-cert-file --tls-key-file --tls-client-cert-file --tls-client-key-file \
-        --tls-ca-cert-file --tls-ca-cert-dir --tls-protocols --tls-ciphersuites --activedefrag \
-        --active-defrag-ignore-bytes --active-defrag-threshold-lower \
-        --active-defrag-threshold-upper --active-defrag-cycle-min --active-defrag-cycle-max \
-        --active-defrag-max-scan-fields
+        --raft-compare-interval --raft-snapshot-log-size --raft-stale-reads --raft-lease-reads \
+        --raft-replicas --raft-ordered-pipelines --cross-slot --sentinel --sentinel-port \
+        --sentinel-master-name --tls-port --tls-replication --tls-cluster --tls-auth-clients \
+        --tls-auth-clients-user --tls-cert-file --tls-key-file --tls-client-cert-file \
+        --tls-client-key-file --tls-ca-cert-file --tls-ca-cert-dir --tls-protocols \
+        --tls-ciphersuites --activedefrag --active-defrag-ignore-bytes \
+        --active-defrag-threshold-lower --active-defrag-threshold-upper --active-defrag-cycle-min \
+        --active-defrag-cycle-max --active-defrag-max-scan-fields
 }
 
 _holdfast_server_values() {
@@ -79,6 +79,7 @@ _holdfast_server_values() {
         --raft-client-mode) echo cluster standalone ;;
         --raft-tls) echo no yes optional ;;
         --raft-stale-reads) echo yes no ;;
+        --raft-lease-reads) echo yes no ;;
         --raft-ordered-pipelines) echo yes no ;;
         --cross-slot) echo yes no ;;
         --sentinel) echo yes no ;;

@@ -321,7 +321,7 @@ pub(super) fn info(node: &Node, raft: &LocalGroup, out: &mut String) {
         out,
         "raft_role:{}\r\nraft_node_id:{}\r\nraft_cluster_id:{:016x}\r\nraft_leader:{}\r\n\
          raft_leader_id:{leader_id}\r\nraft_leader_raft:{leader_raft}\r\nraft_term:{}\r\n\
-         raft_quorum:{}\r\nraft_caught_up:{}\r\nraft_last_index:{}\r\nraft_commit_index:{}\r\n\
+         raft_quorum:{}\r\nraft_read_lease:{}\r\nraft_caught_up:{}\r\nraft_last_index:{}\r\nraft_commit_index:{}\r\n\
          raft_applied_index:{}\r\nraft_snapshot_index:{}\r\nraft_log_entries:{entries}\r\n\
          raft_log_cached_bytes:{bytes}\r\nraft_held_entry:{}\r\nraft_held_command:{}\r\n\
          raft_error:{}\r\nraft_protocol:{}\r\nraft_polled_usec:0\r\n\
@@ -332,6 +332,7 @@ pub(super) fn info(node: &Node, raft: &LocalGroup, out: &mut String) {
         leader_addr(&status),
         status.term,
         yes_no(status.quorum),
+        yes_no(raft.has_lease()),
         yes_no(node.groups.get().is_some_and(|cluster| cluster.groups.has_caught_up())),
         status.last_index,
         status.commit_index,

@@ -32,7 +32,7 @@ use crate::entry::batch::{Decoder, Items};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::leader::{Leader, expiry};
-use crate::protocol::read_point::{CommitPoint, GetReadPoint};
+use crate::protocol::read_point::{Basis, CommitPoint, GetReadPoint};
 use crate::protocol::requests::{Executed, GetReadIndex, Query, ReadIndex};
 use crate::protocol::rpc::RpcError;
 use crate::replica::Replica;
@@ -94,19 +94,31 @@ pub enum ReadPoint {
     AtLeader,
 }
 
+/// Whose lease has let reads pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Lease {
+    Unused,
+    Own,
+    OfLeader,
+}
+
 /// Asks the leader from which index and time on a read is linearizable.
-async fn ask_leader(client: &LeaderClient, replica: &Replica) -> Result<ReadIndex, RpcError> {
+async fn ask_leader(
+    client: &LeaderClient,
+    replica: &Replica,
+) -> Result<(ReadIndex, Lease), RpcError> {
     let Some(running) = replica.running().filter(|of| of.confirmation.has_fast_reads()) else {
-        return client.call(&GetReadIndex(), IfLost::Retry).await;
+        return Ok((client.call(&GetReadIndex(), IfLost::Retry).await?, Lease::Unused));
     };
     // Invariant: the vote is taken after the reads have arrived, and the log has a vote before any node is told of it.
     let vote = (!replica.peers().doubt().is_raised()).then(|| running.voted_for());
     let question = GetReadPoint { from: running.id, vote };
-    let CommitPoint { committed, now } = client.call(&question, IfLost::Retry).await?;
+    let CommitPoint { committed, now, basis } = client.call(&question, IfLost::Retry).await?;
     if replica.applied().next_index() <= committed.index {
         running.note_committed(committed);
     }
-    Ok(ReadIndex { next: committed.index + 1, now })
+    let lease = if basis == Basis::Lease { Lease::OfLeader } else { Lease::Unused };
+    Ok((ReadIndex { next: committed.index + 1, now }, lease))
 }
 
 /// Waits until this replica has all that the leader had committed when it was asked.
@@ -114,16 +126,16 @@ async fn catch_up(
     client: Arc<LeaderClient>,
     replica: Arc<Replica>,
     election: Arc<Election>,
-) -> Result<ReadPoint, Refusal> {
+) -> Result<(ReadPoint, Lease), Refusal> {
     let reply = ask_leader(&client, &replica).await;
-    let ReadIndex { next, now } = reply.map_err(|error| error.refusal_or(Refusal::NoQuorum))?;
+    let (ReadIndex { next, now }, lease) =
+        reply.map_err(|error| error.refusal_or(Refusal::NoQuorum))?;
     let is_stuck = replica.role() == Role::Reloading
         || replica.has_stalled_disk()
         || election.assurance().is_none();
     let limit = if is_stuck { Duration::ZERO } else { CATCH_UP_TIMEOUT };
-    Ok(timeout(limit, replica.applied().reaches(next))
-        .await
-        .map_or(ReadPoint::AtLeader, |()| ReadPoint::Here(now)))
+    let reached = timeout(limit, replica.applied().reaches(next)).await;
+    Ok((reached.map_or(ReadPoint::AtLeader, |()| ReadPoint::Here(now)), lease))
 }
 
 /// Answers reads from the data of one replica.
@@ -132,7 +144,7 @@ pub struct Reader {
     leader: Arc<Leader>,
     client: Arc<LeaderClient>,
     /// One request to the leader releases every read that waits at a follower.
-    catch_ups: SharedRounds<ReadPoint>,
+    catch_ups: SharedRounds<(ReadPoint, Lease)>,
 }
 
 impl Reader {
@@ -156,6 +168,10 @@ impl Reader {
     /// # Errors
     /// When there is no leader that reaches a majority.
     pub fn barrier<'a>(&'a self) -> BoxFuture<'a, Result<ReadPoint, Refusal>> {
+        Box::pin(async { Ok(self.confirm().await?.0) })
+    }
+
+    fn confirm<'a>(&'a self) -> BoxFuture<'a, Result<(ReadPoint, Lease), Refusal>> {
         Box::pin(async move {
             self.replica.running().ok_or(Refusal::NoQuorum)?;
             if let Some(refusal) = self.replica.held() {
@@ -164,7 +180,10 @@ impl Reader {
             let since = Instant::now();
             loop {
                 let found = if self.replica.leads() {
-                    self.replica.read_barrier_since(since).await.map(ReadPoint::Here)
+                    self.replica
+                        .ask_majority(since)
+                        .await
+                        .map(|now| (ReadPoint::Here(now), Lease::Unused))
                 } else {
                     self.catch_ups.join().await
                 };
@@ -182,7 +201,7 @@ impl Reader {
     /// Runs the reads that another node has sent to the leader.
     pub(crate) async fn serve(&self, Query { slots, items }: Query) -> Result<Executed, Refusal> {
         let now = self.replica.read_barrier().await?;
-        match self.query_here(slots, Access::Read.into(), &items, now).await? {
+        match self.query_here(slots, Access::Read.into(), &items, now, Lease::Unused).await? {
             Answered { needs_leader: true, .. } => Err(Refusal::NotLeader),
             Answered { outcomes, .. } => Ok(Executed { next: 0, outcomes }),
         }
@@ -197,29 +216,34 @@ impl Reader {
     ) -> Result<Vec<Outcome>, Refusal> {
         let (replica, Demand { access, written, .. }) = (&*self.replica, demand);
         let is_stale = access == Access::StaleRead && replica.may_read_stale();
-        let point = match access {
-            _ if replica.running().is_none() => ReadPoint::AtLeader,
-            Access::LeaderRead if !replica.leads() => ReadPoint::AtLeader,
+        let at_leader = (ReadPoint::AtLeader, Lease::Unused);
+        let (point, lease) = match access {
+            _ if replica.running().is_none() => at_leader,
+            Access::LeaderRead if !replica.leads() => at_leader,
             _ if is_stale => {
                 let own =
                     tokio::time::timeout(OWN_WRITES_TIMEOUT, replica.applied().reaches(written));
-                Box::pin(own).await.map_or(ReadPoint::AtLeader, |()| {
-                    ReadPoint::Here(replica.applied().settled_time())
+                Box::pin(own).await.map_or(at_leader, |()| {
+                    (ReadPoint::Here(replica.applied().settled_time()), Lease::Unused)
                 })
             }
-            _ if replica.leads() => self.barrier().await?,
+            _ if replica.leads() => match replica.read_by_lease().await {
+                Some(now) => (ReadPoint::Here(now), Lease::Own),
+                None => self.confirm().await?,
+            },
             _ => tokio::select! {
                 biased;
-                point = self.barrier() => point?,
-                () = stalled(replica) => ReadPoint::AtLeader,
+                point = self.confirm() => point?,
+                () = stalled(replica) => at_leader,
             },
         };
         tracing::debug!(target: REQUEST_TARGET, ?point, "may read");
         let mut outcomes = Vec::new();
         if let ReadPoint::Here(now) = point {
             let access = if is_stale { access } else { Access::Read };
-            let here =
-                self.query_here(slots, Demand { access, ..demand }, items.bytes(), now).await?;
+            let here = self
+                .query_here(slots, Demand { access, ..demand }, items.bytes(), now, lease)
+                .await?;
             if !here.needs_leader {
                 return Ok(here.outcomes);
             }
@@ -238,10 +262,12 @@ impl Reader {
         Demand { access, replies_len_max, .. }: Demand,
         items: &[u8],
         now: UnixMillis,
+        lease: Lease,
     ) -> Result<Answered, Refusal> {
         let replica = &*self.replica;
         let (is_stale, mut needs_leader, mut due_at) = (access == Access::StaleRead, false, None);
-        let (whole, mut marked) = (replica.applied().disturbances.mark(), 0);
+        let (whole, mut marked, mut checks_token) =
+            (replica.applied().disturbances.mark(), 0, false);
         let (mut decoder, mut outcomes) = (Decoder::over(items), Vec::new());
         let mut work = LongWork::new(replica.env().monotonic_us());
         let (mut replies_len, keyspace) = (0, replica.engine().keyspace());
@@ -295,6 +321,12 @@ impl Reader {
                 }
                 due_at = due_at.max(is_early.then_some(now));
             }
+            // Invariant: the check of a token relies on no clock. The leader asks a majority for a read that it is sent.
+            checks_token |= lookups.checks_token;
+            if checks_token && lease == Lease::OfLeader {
+                needs_leader = true;
+                break;
+            }
             marked = marked.max(match &job.calls[..] {
                 [call] if job.is_read() => {
                     replica.engine().last_seen(call.row, &call.args, call.db)
@@ -312,9 +344,18 @@ impl Reader {
                 outcome => outcome,
             });
         }
+        // The lease must have outlasted the reads.
+        let confirmed = match lease == Lease::Own && (checks_token || !replica.has_lease()) {
+            true => Box::pin(replica.read_barrier()).await.and_then(|_| {
+                (has_all && replica.leads_in(term)).then_some(()).ok_or(Refusal::NotLeader)
+            }),
+            false => Ok(()),
+        };
         let timed = match due_at {
-            Some(now) => Box::pin(expiry::commit_time(&self.leader, now)).await,
-            None => Ok(()),
+            Some(now) if confirmed.is_ok() => {
+                Box::pin(expiry::commit_time(&self.leader, now)).await
+            }
+            _ => confirmed,
         };
         match replica.settle_reads(whole, marked).await.and(timed) {
             Err(Refusal::NotLeader) => {

@@ -122,10 +122,18 @@ impl Election {
         {
             return Err(io::Error::other("the candidate may lack what this node has forgotten"));
         }
-        if request.vote.leader_id > running.voted_for()
-            && request.last_log_id >= running.log.end().1
-        {
-            self.replica.pulses().note_ballot();
+        let (candidate, own) = (request.vote.leader_id, running.voted_for());
+        if candidate >= own {
+            // A candidate that gets no vote must not end promises and the lease.
+            if let (Some(vote), last) = running.log.end()
+                && request.last_log_id < last
+            {
+                return Ok(VoteResponse::new(vote, last, false));
+            }
+            if candidate > own {
+                self.replica.pulses().note_ballot();
+            }
+            running.network.promises.clear_for(candidate).await;
         }
         // A majority has missed the leader, or the leader has sent the candidate.
         running.vote_despite_lease(request).await
@@ -300,6 +308,8 @@ impl Election {
     pub(crate) async fn run(&self) {
         let Some(running) = self.replica.running() else { return };
         let (mut since, mut luck) = (Instant::now(), random());
+        // For a lone voter, which asks nobody. It may be the survivor of a recovery, whose promise a leader counts on.
+        running.network.promises.clear_for(running.voted_for()).await;
         loop {
             if self.replica.leads() {
                 self.end_failed_term(running).await;

@@ -5,14 +5,16 @@
 //! *rests* sends only two in a second. Heartbeats do not delay an election, so a leader that has lost
 //! its majority can go on looking for it without keeping its last followers from voting.
 //!
-//! Invariant: a pulse only delays elections and sets clocks. No read, vote or commit relies on it.
+//! Invariant: a pulse only delays elections and sets clocks, unless it asks for a promise. Only the answers to those
+//! give a lease. Heartbeats never do, or such a leader would keep its last followers from voting after all.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use holdfast_raft::peers::promises::boot_time_us;
 use holdfast_raft::peers::pulses::RESTING_HEARTBEAT;
-use holdfast_raft::peers::versions::PROBES_SINCE;
+use holdfast_raft::peers::versions::{FAST_READS_SINCE, PROBES_SINCE};
 use holdfast_raft::peers::vitals::Reading;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::transport::frame::Connection;
@@ -20,21 +22,50 @@ use holdfast_raft::transport::handshake::Purpose;
 use holdfast_raft::transport::message as msg;
 use holdfast_raft::transport::trunks::Traffic;
 use holdfast_raft::types::{GroupId, LeaderId, NodeId};
-use holdfast_raft::wire::Reader;
+use holdfast_raft::wire::{Malformed, Reader};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use super::table::Groups;
 use crate::entry::codec::Wire;
-use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::replica::running::Running;
 use crate::state::role::Role;
 
-/// The groups that a node leads, each with its term, and then their clocks: 0 for one that the leader
-/// has not taken over yet. Version 1 of the protocol has no clocks.
-type Pulse = (Vec<(GroupId, u64)>, Vec<i64>);
+/// What a node tells one that follows it.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Pulse {
+    /// The groups that it leads, each with its term.
+    terms: Vec<(GroupId, u64)>,
+    /// Their clocks: 0 for one that the leader has not taken over yet.
+    clocks: Vec<i64>,
+    /// Asks for a promise in group 0. The answer repeats this time of the sender's boot clock.
+    asked_us: Option<u64>,
+}
+
+impl Pulse {
+    fn encode(&self, version: u8) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.terms.put(&mut out);
+        if version >= PROBES_SINCE {
+            self.clocks.put(&mut out);
+        }
+        if let Some(asked_us) = self.asked_us.filter(|_| version >= FAST_READS_SINCE) {
+            asked_us.put(&mut out);
+        }
+        out
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+        let mut from = Reader::new(bytes);
+        Ok(Self {
+            terms: Wire::read(&mut from)?,
+            clocks: if from.is_empty() { Vec::new() } else { Wire::read(&mut from)? },
+            asked_us: if from.is_empty() { None } else { Some(Wire::read(&mut from)?) },
+        })
+    }
+}
 
 /// Runs until the process ends.
 pub(crate) async fn run(groups: Arc<Groups>) {
@@ -64,18 +95,18 @@ pub(crate) async fn run(groups: Arc<Groups>) {
         for (node, pulse) in pulses {
             senders
                 .entry(node)
-                .or_insert_with(|| pulses_to(groups.peers(), node))
+                .or_insert_with(|| pulses_to(groups.home(), node))
                 .send_replace(pulse);
         }
     }
 }
 
 /// Starts the task that sends pulses to a node. It ends with the returned sender.
-fn pulses_to(peers: &Arc<Peers>, node: NodeId) -> watch::Sender<Pulse> {
-    let (peers, (sender, mut pulses)) = (Arc::clone(peers), watch::channel(Pulse::default()));
+fn pulses_to(home: &Arc<Replica>, node: NodeId) -> watch::Sender<Pulse> {
+    let (home, (sender, mut pulses)) = (Arc::clone(home), watch::channel(Pulse::default()));
     tasks::spawn_urgent(async move {
         while pulses.changed().await.is_ok() {
-            if let Err(error) = send_pulses(&peers, node, &mut pulses).await {
+            if let Err(error) = send_pulses(&home, node, &mut pulses).await {
                 tracing::debug!("no pulse reaches node {node}: {error}");
             }
         }
@@ -90,9 +121,7 @@ pub(crate) async fn hear_pulses(
     mut connection: Connection,
 ) -> io::Result<()> {
     while let Some((msg::PULSE, body)) = connection.reader.next().await? {
-        let mut body = Reader::new(&body);
-        let terms = Vec::<(GroupId, u64)>::read(&mut body)?;
-        let clocks = if body.is_empty() { Vec::new() } else { Vec::<i64>::read(&mut body)? };
+        let Pulse { terms, clocks, asked_us } = Pulse::decode(&body)?;
         let now = Instant::now();
         for (nth, (group, term)) in terms.into_iter().enumerate() {
             let Some(raft) = groups.replica(group) else { continue };
@@ -102,6 +131,13 @@ pub(crate) async fn hear_pulses(
             if let Some(&unix_us) = clocks.get(nth).filter(|unix_us| **unix_us != 0) {
                 let monotonic_us = raft.env().monotonic_us();
                 raft.applied().clock.note_reading(Reading { leader, unix_us }, monotonic_us);
+            }
+            // Whatever this node's own setting is.
+            if let Some(asked_us) = asked_us.filter(|_| group == 0)
+                && !raft.peers().doubt().is_raised()
+                && raft.running().is_some_and(|running| running.promise(leader))
+            {
+                connection.writer.send(msg::PROMISED, |out| (term, asked_us).put(out)).await?;
             }
         }
     }
@@ -126,34 +162,69 @@ fn add_to_pulses(
     let is_own = |reading: &Reading| reading.leader == leader;
     let reading = raft.reading().filter(|_| raft.applied().role.get() == Role::Leading);
     let unix_us = reading.filter(is_own).map_or(0, |reading| reading.unix_us);
-    for (id, _) in seen.membership_config.membership().nodes().filter(|(id, _)| **id != running.id)
-    {
-        let (terms, clocks) = pulses.entry(*id).or_default();
-        terms.push((raft.group(), leader.term));
-        clocks.push(unix_us);
+    let (members, asked_us) = (
+        seen.membership_config.membership(),
+        running.confirmation.wants_lease().then(boot_time_us),
+    );
+    for (id, _) in members.nodes().filter(|(id, _)| **id != running.id) {
+        let pulse = pulses.entry(*id).or_default();
+        pulse.terms.push((raft.group(), leader.term));
+        pulse.clocks.push(unix_us);
+        if asked_us.is_some() && members.voter_ids().any(|voter| voter == *id) {
+            pulse.asked_us = asked_us;
+        }
     }
     let silent = running.majority_silent_for(&seen);
     // Group 0 never rests: its heartbeats tell which nodes are up, and reach those that are joining.
     raft.group() != 0 && silent <= RESTING_HEARTBEAT && !raft.pulses().is_busy(now)
 }
 
+/// Sends pulses until the connection ends, and notes the promises that come back.
 async fn send_pulses(
-    peers: &Peers,
+    home: &Replica,
     to: NodeId,
     pulses: &mut watch::Receiver<Pulse>,
 ) -> io::Result<()> {
+    let peers = home.peers();
     let mut connection = peers
         .trunks()
         .open(&peers.address_of(to)?, &peers.hello(Purpose::Pulse, to), Traffic::Urgent)
         .await?;
+    pulses.mark_changed();
     loop {
-        let pulse = match connection.version >= PROBES_SINCE {
-            true => pulses.borrow_and_update().encoded(),
-            false => pulses.borrow_and_update().0.encoded(),
-        };
-        connection.writer.send(msg::PULSE, |body| body.extend_from_slice(&pulse)).await?;
-        if pulses.changed().await.is_err() {
-            return Ok(());
+        tokio::select! {
+            biased;
+            changed = pulses.changed() => {
+                if changed.is_err() {
+                    return Ok(());
+                }
+                let pulse = pulses.borrow_and_update().encode(connection.version);
+                connection.writer.send(msg::PULSE, |body| body.extend_from_slice(&pulse)).await?;
+            }
+            frame = connection.reader.next() => {
+                let frame = frame?.ok_or_else(|| io::ErrorKind::UnexpectedEof.into());
+                let (term, asked_us) = Wire::decoded(&msg::expect(frame, msg::PROMISED)?)?;
+                if let Some(running) = home.running() {
+                    let leader = LeaderId { term, node_id: running.id };
+                    running.network.promises.receive(to, leader, asked_us);
+                }
+            }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_version_gets_only_the_parts_that_it_knows() {
+        let pulse = Pulse { terms: vec![(0, 7)], clocks: vec![8], asked_us: Some(9) };
+        let terms = [&[1, 0, 0, 0, 0, 0, 0, 0][..], &7u64.to_le_bytes()].concat();
+        let clocks = [&terms[..], &[1, 0, 0, 0], &8u64.to_le_bytes()].concat();
+        let whole = [&clocks[..], &9u64.to_le_bytes()].concat();
+        assert_eq!(Pulse::decode(&clocks).map(|pulse| pulse.asked_us), Ok(None));
+        assert_eq!(Pulse::decode(&whole).as_ref(), Ok(&pulse));
+        assert_eq!([1, 2, 3].map(|version| pulse.encode(version)), [terms, clocks, whole]);
     }
 }

@@ -120,6 +120,7 @@ pub(crate) async fn control(
             msg::TRANSFER => {
                 let request = msg::transfer::<TypeConfig>(&bytes)?;
                 node.election.assurance().ok_or(io::ErrorKind::ConnectionRefused)?;
+                running.network.promises.give_up(request.from_leader().leader_id);
                 let answer = running.raft.handle_transfer_leader(request.clone()).await;
                 let answer = answer.map_err(io::Error::other)?;
                 if answer.is_ok() && *request.to_node_id() == running.id {

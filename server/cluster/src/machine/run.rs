@@ -4,11 +4,12 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
-use holdfast_engine::command::Args;
+use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::{Effects, Straying};
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::host::{Host, Log};
+use holdfast_engine::keyspace::Lookups;
 use holdfast_engine::slots::SlotRange;
 use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{DbIndex, UnixMillis};
@@ -76,7 +77,8 @@ pub(super) struct Run<'a> {
     collector: Option<Arc<Collector>>,
     /// Whether its effects have been delivered before.
     pub(super) is_silent: bool,
-    /// Whether a command has met something that is due.
+    /// Whether a command has met something that is due, or has checked a token while the leader may have a lease.
+    /// It then gets a record even if it has changed nothing, and so a majority confirms it.
     pub(super) is_overdue: bool,
     /// Later proposals must have greater sequence numbers than this.
     pub(super) last_sequence: u64,
@@ -297,13 +299,17 @@ impl<'a> Run<'a> {
         let Some(outcome) = outcome else {
             return Some(self.undone(&[Step { row, args, db: context.db }]));
         };
-        self.is_overdue |= outcome.lookups.overdue;
+        self.is_overdue |= self.needs_record(outcome.lookups);
         let took_us = self.took_since(began_us);
         if let Some(wait) = self.effects.wait.take() {
             return Some(Outcome::Wait(wait));
         }
         let (hits, misses) = (outcome.lookups.hits, outcome.lookups.misses);
         Some(Outcome::Reply { reply: outcome.reply, hits, misses, took_us })
+    }
+
+    fn needs_record(&self, lookups: Lookups) -> bool {
+        lookups.overdue || lookups.checks_token && self.node.settings.lease_reads()
     }
 
     /// Runs a command of RAFT.ONCE, unless it ran before.
@@ -362,12 +368,14 @@ impl<'a> Run<'a> {
         });
         let Some(done) = done else { return self.undone(&rows) };
         self.is_overdue |= match &done {
-            Ok(Some(outcomes)) => outcomes.iter().any(|outcome| outcome.lookups.overdue),
+            Ok(Some(outcomes)) => outcomes.iter().any(|outcome| self.needs_record(outcome.lookups)),
             // A watched key, or the lock of a condition, may have expired.
-            Ok(None) => {
-                engine.keyspace().has_due(context.now)
-                    || engine.keyspace().has_due_fields(context.now)
-            }
+            Ok(None) => self.needs_record(Lookups {
+                overdue: engine.keyspace().has_due(context.now)
+                    || engine.keyspace().has_due_fields(context.now),
+                checks_token: rows.iter().any(|step| step.row.flags.has(Flags::CONDITION)),
+                ..Lookups::default()
+            }),
             Err(_) => false,
         };
         self.effects.wait = None;

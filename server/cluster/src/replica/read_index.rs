@@ -1,9 +1,11 @@
 //! How a leader makes sure that it still leads, so that a read is linearizable.
 //!
-//! A majority must have followed it at some time after the read arrived. The leader then applies everything that was
-//! committed by then, and the read runs at the time of its clock.
+//! A majority must have followed it at some time after the read arrived: by their answers, by a follower's question,
+//! or by their promises. The leader then applies everything that was committed by then, and the read runs at the time
+//! of its clock.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use holdfast_engine::time::UnixMillis;
@@ -12,9 +14,11 @@ use holdfast_raft::peers::voters::Voters;
 use holdfast_raft::transport::confirmations::Confirmations;
 use holdfast_raft::transport::peer::Network;
 use holdfast_raft::types::Vote;
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{LinearizableReadError, RaftError};
 use openraft::raft::linearizable_read::LinearizerOption;
-use openraft::{ReadPolicy, ServerState};
+use openraft::type_config::alias::WatchReceiverOf;
+use openraft::{RaftMetrics, ReadPolicy, ServerState};
 
 use super::proposer::Proposals;
 use crate::entry::batch::Items;
@@ -23,12 +27,15 @@ use crate::entry::outcome::Refusal;
 use crate::host::Environment;
 use crate::machine::StateMachine;
 use crate::peers::Peers;
-use crate::protocol::read_point::GetReadPoint;
+use crate::protocol::read_point::{Basis, GetReadPoint};
 use crate::state::applied::Applied;
 use crate::state::role::Role;
 
 /// A round that takes longer ends, and its reads begin another one if they have time left.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A read by the lease waits this long for entries that are committed, and then asks a majority.
+const APPLY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// How openraft verifies that this node leads. Not by its lease, which never ends and which our votes bypass.
 pub(crate) const READ_POLICY: ReadPolicy = ReadPolicy::ReadIndex;
@@ -50,6 +57,7 @@ pub(crate) struct Confirmation {
     pub(crate) peers: Arc<Peers>,
     pub(crate) network: Network,
     pub(crate) questions: Confirmations,
+    pub(crate) metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
 }
 
 impl Confirmation {
@@ -58,6 +66,38 @@ impl Confirmation {
         self.applied.protocol() >= FAST_READS_SINCE
             && self.network.group == 0
             && !self.node.engine().keyspace().is_partial()
+    }
+
+    /// Whether this node asks for promises while it leads.
+    pub(crate) fn wants_lease(&self) -> bool {
+        self.node.settings.lease_reads() && self.has_fast_reads() && !self.peers.doubt().is_raised()
+    }
+
+    /// Whether this node leads, and the promises of its voters rule out a later leader at this moment.
+    pub(crate) fn has_lease(&self) -> bool {
+        if !self.wants_lease() {
+            return false;
+        }
+        let seen = self.metrics.borrow_watched();
+        let (leader, latest) = (seen.vote.leader_id, Arc::clone(&seen.membership_config));
+        let voters = Voters { latest, committed: Arc::clone(&seen.committed_membership_config) };
+        drop(seen);
+        // In this role it has applied its first entry. A voter that is left alone elects itself in spite of its promise.
+        self.applied.role.of(leader) == Some(Role::Leading)
+            && !voters.are_changing()
+            && voters.ids().any(|id| id == leader.node_id)
+            && self.network.promises.is_leased(leader, &voters)
+    }
+
+    /// As [`Self::round`] on the caller's task, if this leader has a lease. Only for a read of its own data.
+    pub(super) async fn by_lease(&self) -> Option<UnixMillis> {
+        self.has_lease().then_some(())?;
+        // Followers may have shown an entry that runs at its commit, and is not applied here.
+        let next = self.network.announced.load(SeqCst);
+        if self.applied.next_index() < next {
+            Box::pin(tokio::time::timeout(APPLY_TIMEOUT, self.applied.reaches(next))).await.ok()?;
+        }
+        self.time_to_read().await.ok()
     }
 
     /// `None` if only openraft can confirm this node.
@@ -122,19 +162,23 @@ impl Confirmation {
         self.time_to_read().await
     }
 
-    /// As [`Self::round`] without a message, if this leader and the follower that asks are a majority.
-    pub(super) async fn by_question(&self, question: &GetReadPoint) -> Option<UnixMillis> {
+    /// As [`Self::round`] without a message, if this leader and the follower that asks are a majority, or
+    /// if it has a lease.
+    pub(super) async fn by_question(&self, question: &GetReadPoint) -> Option<(UnixMillis, Basis)> {
         let confirmed = async {
             let Standing { vote, voters, next } = self.standing().await?;
             let follows =
                 question.vote == Some(vote.leader_id) && !self.peers.is_in_doubt(question.from);
             let agrees = |id| id == self.network.id || follows && id == question.from;
-            voters.are_majority(agrees).then_some(())?;
+            let basis = match voters.are_majority(agrees) {
+                true => Basis::Majority,
+                false => self.has_lease().then_some(Basis::Lease)?,
+            };
             self.applied.reaches(next).await;
-            Some(())
+            Some(basis)
         };
-        tokio::time::timeout(self.time_limit(), confirmed).await.ok()??;
-        self.time_to_read().await.ok()
+        let basis = tokio::time::timeout(self.time_limit(), confirmed).await.ok()??;
+        Some((self.time_to_read().await.ok()?, basis))
     }
 
     /// The time at which to read, at a leader that is confirmed.

@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 use super::Replica;
 use super::running::Running;
 use crate::entry::outcome::Refusal;
-use crate::protocol::read_point::{CommitPoint, GetReadPoint};
+use crate::protocol::read_point::{Basis, CommitPoint, GetReadPoint};
 use crate::state::disturbances::Mark;
 
 /// A node that has not heard of a leader for this long after its start may serve stale data.
@@ -18,13 +18,33 @@ const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
 const QUORUM_RETRY: Duration = Duration::from_millis(10);
 
 impl Replica {
-    /// Waits until a read of this leader's data is linearizable. Returns the time at which to read.
+    /// Waits until a read of this leader's data is linearizable, whatever the clocks do. Returns the time at which
+    /// to read.
     pub(crate) async fn read_barrier(&self) -> Result<UnixMillis, Refusal> {
-        self.read_barrier_since(Instant::now()).await
+        self.ask_majority(Instant::now()).await
+    }
+
+    /// As [`Self::read_barrier`], for a client's batch that has waited since then. A lease is enough for that.
+    pub(crate) async fn read_barrier_since(&self, since: Instant) -> Result<UnixMillis, Refusal> {
+        match self.read_by_lease().await {
+            Some(now) => Ok(now),
+            None => self.ask_majority(since).await,
+        }
+    }
+
+    /// The time at which to read, if this leader has a lease.
+    pub(crate) async fn read_by_lease(&self) -> Option<UnixMillis> {
+        self.may_confirm().ok()?.confirmation.by_lease().await
+    }
+
+    /// Whether this node leads, and answers reads without asking a majority.
+    #[must_use]
+    pub fn has_lease(&self) -> bool {
+        self.may_confirm().is_ok_and(|running| running.confirmation.has_lease())
     }
 
     /// As [`Self::read_barrier`], for a read that has waited since then.
-    pub(crate) async fn read_barrier_since(&self, since: Instant) -> Result<UnixMillis, Refusal> {
+    pub(crate) async fn ask_majority(&self, since: Instant) -> Result<UnixMillis, Refusal> {
         loop {
             match self.confirm_leadership().await {
                 // A round that expires keys may have proposed an entry.
@@ -50,12 +70,12 @@ impl Replica {
             Ok(running) => running.confirmation.by_question(&question).await,
             Err(_) => None,
         };
-        let now = match at_once {
-            Some(now) => now,
-            None => self.read_barrier().await?,
+        let (now, basis) = match at_once {
+            Some(confirmed) => confirmed,
+            None => (self.read_barrier().await?, Basis::Majority),
         };
         // Taken last, so that it covers everything on which the confirmation relied.
-        Ok(CommitPoint { committed: self.applied.last().ok_or(Refusal::NotLeader)?, now })
+        Ok(CommitPoint { committed: self.applied.last().ok_or(Refusal::NotLeader)?, now, basis })
     }
 
     /// This node's Raft, if it has reason to believe that a majority follows it.

@@ -121,6 +121,11 @@ impl Running {
         }
     }
 
+    /// Promises a leader to help no candidate for a while. Returns `false` if this replica has voted for another.
+    pub(crate) fn promise(&self, leader: LeaderId) -> bool {
+        self.voted_for() == leader && self.network.promises.give(leader)
+    }
+
     /// Ends this node's leadership of `term`. openraft has no call for it.
     pub(crate) async fn step_down(&self, term: u64) {
         self.raise_vote(LeaderId { term: term + 1, node_id: NOBODY }).await;

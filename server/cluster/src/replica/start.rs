@@ -5,6 +5,7 @@ use std::sync::Arc;
 use holdfast_raft::log::LogStore;
 use holdfast_raft::peers::addresses::RoundTrips;
 use holdfast_raft::peers::identity::Identity;
+use holdfast_raft::peers::promises::Promises;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::transport::appends::ACK_DEADLINE;
 use holdfast_raft::transport::peer::Network;
@@ -67,6 +68,12 @@ impl Replica {
             round_trips: RoundTrips::default(),
             has_backlog: Arc::default(),
             has_bad_snapshot: Arc::default(),
+            // Only the leader of group 0 asks for promises.
+            promises: Arc::new(match self.group {
+                0 => Promises::after_start(),
+                _ => Promises::default(),
+            }),
+            announced: Arc::default(),
             protocol: Arc::clone(&self.applied.protocol),
         };
         let config = Arc::new(config());
@@ -96,6 +103,7 @@ impl Replica {
             peers: Arc::clone(&self.peers),
             network: network.clone(),
             questions: Default::default(),
+            metrics: raft.metrics(),
         });
         let proposer = Proposer {
             raft: raft.clone(),

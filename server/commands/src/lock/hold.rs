@@ -113,6 +113,7 @@ fn release(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
 /// Inside MULTI it is a condition, like WATCH: if it fails, EXEC replies nil and runs nothing.
 fn check(view: &View<'_>, args: Args<'_>) -> CommandResult {
     let token = token_of(args[2])?;
+    view.note_token_check();
     let (lock, expires_at) = find(view, args[1])?.ok_or(FENCED)?;
     if lock.holders(expires_at, view.now()).any(|holder| holder.token == token) {
         return Ok(Reply::Ok);

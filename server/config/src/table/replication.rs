@@ -164,6 +164,11 @@ pub(super) const RAFT: &[Directive] = &[
         "Let READONLY clients read a follower's data without asking the leader. Such a read \
              may miss the latest writes of other clients.",
     ),
+    Directive::yes_no("raft-lease-reads", "no").about(
+        "Let this node, while it leads, answer reads without asking a majority. Reads can then be \
+             stale if its clock stops, as in a paused virtual machine, or runs a tenth slower than \
+             another member's. It has no effect with several Raft groups.",
+    ),
     Directive::int("raft-replicas", "3", 1, 9)
         .shared()
         .about("Number of nodes that hold each Raft group. Group 0 is on every node."),

@@ -96,6 +96,8 @@ pub struct Lookups {
     pub overdue: bool,
     /// Whether its reply has something that no record tells, and so only a leader knows.
     pub unreplicated: bool,
+    /// Whether it has checked the token of a lock. Its reply must then not rely on a leader's lease.
+    pub checks_token: bool,
 }
 
 /// The locked part of the keyspace with the context of the command that runs on it.
@@ -112,6 +114,7 @@ pub struct View<'k> {
     misses: Cell<u32>,
     overdue: Cell<bool>,
     unreplicated: Cell<bool>,
+    checks_token: Cell<bool>,
     /// Hits and misses before the current call.
     looks_before: Cell<(u32, u32)>,
     pace: Cell<Pace>,
@@ -180,6 +183,7 @@ impl<'k> View<'k> {
             misses: Cell::new(0),
             overdue: Cell::new(false),
             unreplicated: Cell::new(false),
+            checks_token: Cell::new(false),
             looks_before: Cell::new((0, 0)),
             pace: Cell::default(),
             wrote: false,
@@ -383,7 +387,13 @@ impl<'k> View<'k> {
             misses: self.misses.get(),
             overdue: self.overdue.get(),
             unreplicated: self.unreplicated.get(),
+            checks_token: self.checks_token.get(),
         }
+    }
+
+    /// Notes that the reply says whether a token still holds its lock.
+    pub fn note_token_check(&self) {
+        self.checks_token.set(true);
     }
 
     /// The next random number of the sequence that begins with the proposal's seed (splitmix64).

@@ -7,6 +7,7 @@ pub mod breaker;
 pub mod contacts;
 pub mod doubt;
 pub mod identity;
+pub mod promises;
 pub mod pulses;
 pub mod reach;
 pub mod versions;

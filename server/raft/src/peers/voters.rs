@@ -26,6 +26,12 @@ impl Voters {
             .flat_map(|of| of.membership().get_joint_config())
     }
 
+    /// Whether a change of members is under way.
+    pub fn are_changing(&self) -> bool {
+        self.latest.log_id() != self.committed.log_id()
+            || self.latest.membership().get_joint_config().len() > 1
+    }
+
     /// Whether the nodes that agree are a majority of every configuration. Learners do not count.
     pub fn are_majority(&self, agrees: impl Fn(NodeId) -> bool) -> bool {
         self.configurations()

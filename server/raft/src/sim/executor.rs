@@ -45,6 +45,14 @@ impl Wake for TaskWaker {
     }
 }
 
+/// Has shown `shown_us` at `set_at`, and has run too fast by `drift_ppm` since.
+#[derive(Clone, Copy)]
+struct BootClock {
+    set_at: Instant,
+    shown_us: u64,
+    drift_ppm: i64,
+}
+
 struct State {
     tasks: BTreeMap<Id, (BoxFuture<'static, ()>, Waker)>,
     woken: Arc<Woken>,
@@ -52,10 +60,21 @@ struct State {
     hanging: BTreeSet<NodeId>,
     /// How long the syncs of a node take, if its disk is slow.
     syncs: BTreeMap<NodeId, Duration>,
+    /// The boot clocks of the nodes, where they differ from virtual time.
+    clocks: BTreeMap<NodeId, BootClock>,
     current: NodeId,
     spawned: u64,
     began: Instant,
     random: SmallRng,
+}
+
+impl State {
+    fn boot_time_us(&self, node: NodeId) -> u64 {
+        let exact = BootClock { set_at: self.began, shown_us: 0, drift_ppm: 0 };
+        let clock = self.clocks.get(&node).unwrap_or(&exact);
+        let passed_us = clock.set_at.elapsed().as_micros() as i64;
+        clock.shown_us + (passed_us + passed_us * clock.drift_ppm / 1_000_000) as u64
+    }
 }
 
 thread_local! {
@@ -74,6 +93,19 @@ pub fn is_running() -> bool {
 /// The virtual time since the simulation began.
 pub fn elapsed() -> Duration {
     with(|state| state.began.elapsed())
+}
+
+/// The boot clock of the node whose task runs.
+pub fn boot_time_us() -> u64 {
+    with(|state| state.boot_time_us(state.current))
+}
+
+/// Lets the boot clock of a node run too fast by so many parts per million.
+pub fn drift_boot_clock(node: NodeId, drift_ppm: i64) {
+    with(|state| {
+        let shown_us = state.boot_time_us(node);
+        state.clocks.insert(node, BootClock { set_at: Instant::now(), shown_us, drift_ppm });
+    });
 }
 
 /// The next random number of the seed.
@@ -196,11 +228,22 @@ impl Drop for End {
 pub fn run<T: Send + 'static>(seed: u64, main: impl Future<Output = T> + Send + 'static) -> T {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build().expect("a runtime");
-    let (tasks, woken, ready, hanging, syncs) = Default::default();
+    let (tasks, woken, ready, hanging, syncs, clocks) = Default::default();
     let random = SmallRng::seed_from_u64(seed);
     let (current, spawned) = (OUTSIDE, 0);
     let began = runtime.block_on(async { Instant::now() });
-    STATE.set(Some(State { tasks, woken, ready, hanging, syncs, current, spawned, began, random }));
+    STATE.set(Some(State {
+        tasks,
+        woken,
+        ready,
+        hanging,
+        syncs,
+        clocks,
+        current,
+        spawned,
+        began,
+        random,
+    }));
     let (_end, mut result) = (End, on(OUTSIDE, main));
     let (mut at, mut turns) = (None, 0);
     runtime.block_on(tokio::task::unconstrained(std::future::poll_fn(|context| {

@@ -7,7 +7,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt};
@@ -99,6 +99,9 @@ where
         connection: &mut Connection,
         request: &AppendEntriesRequest<C>,
     ) -> io::Result<()> {
+        if let Some(commit) = request.leader_commit {
+            self.peer.network.announced.fetch_max(commit.index + 1, SeqCst);
+        }
         let len: usize = request.entries.iter().map(wire::entry_len).sum();
         // The appends before this one take their time, too.
         let under_way = len + self.pending.iter().map(|sent| sent.len).sum::<usize>();

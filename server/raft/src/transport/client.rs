@@ -84,6 +84,8 @@ impl<C: Types> RaftNetworkV2<C> for Peer {
         request: VoteRequest<C>,
         option: RPCOption,
     ) -> Result<VoteResponse<C>, RPCError<C>> {
+        // Here, because only now the term of the candidacy is certain. It counts this replica's own vote.
+        self.network.promises.clear_for(request.vote.leader_id).await;
         let put = |out: &mut Vec<u8>| msg::put_vote_request(out, &request);
         self.ask(msg::VOTE, msg::VOTED, option.hard_ttl(), put, msg::voted)
             .await
@@ -95,6 +97,7 @@ impl<C: Types> RaftNetworkV2<C> for Peer {
         request: TransferLeaderRequest<C>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<C>, RPCError<C>> {
+        self.network.promises.give_up(request.from_leader().leader_id);
         let put = |out: &mut Vec<u8>| msg::put_transfer(out, &request);
         self.ask(msg::TRANSFER, msg::TRANSFERRED, option.hard_ttl(), put, msg::transferred)
             .await

@@ -56,8 +56,8 @@ pub const REQUEST: u8 = 18;
 pub const ANSWER: u8 = 19;
 /// What the channels of a trunk have written.
 pub const PIECES: u8 = 20;
-/// The groups that the sender leads, each with its term, and since version 2 with its clock. It gets
-/// no answer.
+/// The groups that the sender leads, each with its term, and since version 2 with its clock. Since
+/// version 3 the time of its sending may follow, which asks for [`PROMISED`]. Otherwise it gets no answer.
 pub const PULSE: u8 = 21;
 /// How the sender is. This kind and the following ones exist since version 2.
 pub const PROBE: u8 = 22;
@@ -74,6 +74,9 @@ pub const VOUCH: u8 = 26;
 pub const REVOKE: u8 = 27;
 /// Answers [`REVOKE`] with an index. What has the ticket is in an entry before it, or in none.
 pub const REVOKED: u8 = 28;
+/// Answers a [`PULSE`] with the term of group 0 and the time that it had. The sender now helps no candidate for a
+/// while. Since version 3.
+pub const PROMISED: u8 = 29;
 
 /// The body of an answer of this kind. An error has the text of [`FAILED`].
 pub fn expect(answer: io::Result<(u8, BytesMut)>, kind: u8) -> io::Result<BytesMut> {

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use openraft::errors::{NetworkError, RPCError, Unreachable};
@@ -12,6 +12,7 @@ use super::handshake::{Hello, Purpose};
 use super::message as msg;
 use super::trunks::{Traffic, Trunks};
 use crate::peers::addresses::{Addresses, RoundTrips};
+use crate::peers::promises::Promises;
 use crate::peers::reach::Reach;
 use crate::peers::versions::{OURS, Spoken};
 use crate::types::Types;
@@ -43,6 +44,10 @@ pub struct Network {
     pub protocol: Arc<AtomicU8>,
     /// Set while writes wait for the next entry.
     pub has_backlog: Arc<AtomicBool>,
+    /// Hold back this replica's candidacies, and learn of its transfers.
+    pub promises: Arc<Promises>,
+    /// The index after the last entry that an append of this replica has called committed.
+    pub announced: Arc<AtomicU64>,
 }
 
 impl Network {

@@ -1,6 +1,7 @@
-//! Reads without a lease: their round trips, and leaders that must not answer them.
+//! Reads: their round trips, and leaders that must not answer them. `lease` has those of `raft-lease-reads yes`.
 
 mod history;
+mod lease;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,9 @@ use crate::LocalGroup;
 use crate::membership::changes::Change;
 use crate::protocol::read_point::GetReadPoint;
 
+const LEASE: &str = "--raft-lease-reads yes";
+/// How much too fast or too slow a boot clock may be, so that two differ by less than a tenth.
+const DRIFT_PPM: i64 = 45_000;
 const ROUND_TRIP: Duration = Duration::from_millis(20);
 /// What the simulated network adds to each packet is part of this.
 const TOLERANCE: f64 = 0.4;

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::super::clients::{insist, numbers, send_to};
 use super::super::cluster::{Counts, Nodes};
 use super::super::count_seeds;
-use super::{form, home, isolate, pass};
+use super::{DRIFT_PPM, LEASE, form, home, isolate, pass};
 use crate::membership::changes::Change;
 
 const SEEDS: u64 = 24;
@@ -93,6 +93,7 @@ async fn play(arguments: &str) -> Counts {
     let timeout = ["", "--raft-election-timeout 100"][below(2) as usize];
     let cluster = form([3, 3, 4, 5][below(4) as usize], &format!("{arguments} {timeout}")).await;
     for id in cluster.ids() {
+        executor::drift_boot_clock(id, [-DRIFT_PPM, 0, DRIFT_PPM][below(3) as usize]);
         network::with(|network| network.delays.insert(id, Duration::from_millis(below(6))));
     }
     let (known, mut sent) = (Arc::new(AtomicUsize::new(1)), Vec::new());
@@ -134,4 +135,9 @@ fn play_seeds(arguments: &'static str) -> u64 {
 #[test]
 fn no_read_is_stale_without_a_lease() {
     play_seeds("");
+}
+
+#[test]
+fn no_read_is_stale_with_a_lease() {
+    assert!(play_seeds(LEASE) >= 60, "too few reads by the lease");
 }
