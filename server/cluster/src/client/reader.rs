@@ -102,6 +102,14 @@ enum Lease {
     OfLeader,
 }
 
+/// Lets the reads run that had arrived when it was asked for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Clearance {
+    point: ReadPoint,
+    lease: Lease,
+    access: Access,
+}
+
 /// Asks the leader from which index and time on a read is linearizable.
 async fn ask_leader(
     client: &LeaderClient,
@@ -214,6 +222,11 @@ impl Reader {
         demand: Demand,
         items: &Items,
     ) -> Result<Vec<Outcome>, Refusal> {
+        Ok(self.read_at(self.locate(demand).await?, slots, demand, items).await?.0)
+    }
+
+    /// Waits until reads that have arrived by now may run.
+    pub(crate) async fn locate(&self, demand: Demand) -> Result<Clearance, Refusal> {
         let (replica, Demand { access, written, .. }) = (&*self.replica, demand);
         let is_stale = access == Access::StaleRead && replica.may_read_stale();
         let at_leader = (ReadPoint::AtLeader, Lease::Unused);
@@ -238,21 +251,31 @@ impl Reader {
             },
         };
         tracing::debug!(target: REQUEST_TARGET, ?point, "may read");
+        Ok(Clearance { point, lease, access: if is_stale { access } else { Access::Read } })
+    }
+
+    /// Runs reads where [`Self::locate`] has allowed it. Also returns where the last one has run.
+    pub(crate) async fn read_at(
+        &self,
+        Clearance { point, lease, access }: Clearance,
+        slots: SlotRange,
+        demand: Demand,
+        items: &Items,
+    ) -> Result<(Vec<Outcome>, ReadPoint), Refusal> {
         let mut outcomes = Vec::new();
         if let ReadPoint::Here(now) = point {
-            let access = if is_stale { access } else { Access::Read };
             let here = self
                 .query_here(slots, Demand { access, ..demand }, items.bytes(), now, lease)
                 .await?;
             if !here.needs_leader {
-                return Ok(here.outcomes);
+                return Ok((here.outcomes, point));
             }
             outcomes = here.outcomes;
         }
         let rest = items.after(outcomes.len());
 
         outcomes.extend(Box::pin(self.client.read_at_leader(slots, &rest)).await?);
-        Ok(outcomes)
+        Ok((outcomes, ReadPoint::AtLeader))
     }
 
     /// Runs reads on a replica that has passed a read barrier and is believed to own `slots`.
