@@ -1,4 +1,4 @@
-//! A pipeline takes a few commits. It ends a batch only where a command may block or change the session.
+//! A pipeline takes a few commits. It stops only where a command blocks, or the session depends on a reply.
 #![allow(clippy::unwrap_used)]
 
 use holdfast_tests::client::{Client, encode};
@@ -51,6 +51,10 @@ fn commands_that_cannot_block_share_their_commits() {
             ("LOCK.ACQUIRE lock:# block 60000 DATA block;", " 60000]"),
             ("MULTI; INCR a; INCR b; EXEC;", "OK QUEUED QUEUED ["),
             ("XREADGROUP GROUP g block COUNT 1 STREAMS s >;", "-0 [f v]"),
+            ("INCR a; PING; ECHO e;", " PONG e"),
+            ("INCR a; PUBLISH c m; PING;", " 0 PONG"),
+            ("INCR a; NOSUCH; GET; EXEC;", " -ERR -ERR -ERR"),
+            ("SELECT 1; INCR a; SELECT 0; CLIENT SETNAME n; CLIENT GETNAME;", " OK OK n"),
         ] {
             let before = last_index();
             let replies = run(&mut client, &repeated(100, lines));
@@ -60,6 +64,71 @@ fn commands_that_cannot_block_share_their_commits() {
     }
     assert!(entries.iter().all(|(_, count)| *count <= 5), "{entries:?}");
     cluster.assert_alike();
+}
+
+#[test]
+fn a_free_lock_stops_no_pipeline_although_it_might_block() {
+    let mut cluster = Cluster::new(3, &[]);
+    let leader = cluster.leader();
+    for node in [leader, (leader + 1) % 3] {
+        let before = cluster.nodes[leader].number("raft_last_index");
+        let lines = repeated(200, &format!("LOCK.ACQUIRE {node}:# a 60000 BLOCK 0;"));
+        let replies = run(&mut cluster.nodes[node].client(), &lines);
+        assert_eq!(replies.matches(" 60000]").count(), 200, "{replies}");
+        let entries = cluster.nodes[leader].number("raft_last_index") - before;
+        assert!(entries < 100, "{entries} entries");
+    }
+}
+
+#[test]
+fn messages_among_writes_keep_their_order_and_count_their_receivers() {
+    let cluster = Cluster::new(3, &[]);
+    let mut subscribers: Vec<_> = cluster.nodes.iter().map(|node| node.client()).collect();
+    subscribers
+        .iter_mut()
+        .for_each(|client| assert_eq!(run(client, "SUBSCRIBE c"), "[subscribe c 1]"));
+    for node in &cluster.nodes {
+        let mut client = node.client();
+        let count = send(
+            &mut client,
+            &format!("PUBLISH c first; {}", repeated(50, "SET k #; PUBLISH c #;")),
+        );
+        assert_eq!(read(&mut client, count), format!("3{}", " OK 3".repeat(50)));
+        assert_eq!(run(&mut client, "PUBLISH c last"), "3");
+        let expected =
+            format!("[message c first] {}[message c last]", repeated(50, "[message c #] "));
+        subscribers.iter_mut().for_each(|client| assert_eq!(read(client, 52), expected));
+    }
+}
+
+#[test]
+fn a_command_blocks_in_its_own_database_although_a_later_one_selects_another() {
+    let cluster = Cluster::new(2, &[]);
+    for node in &cluster.nodes {
+        let (mut waiter, mut other) = (node.client(), node.client());
+        let count = send(&mut waiter, "SET k 0; SELECT 1; BLPOP q 0; SELECT 0; PING; GET k");
+        wait_until_blocked(&mut other, 1);
+        assert_eq!(
+            run(&mut other, "RPUSH q wrong; SELECT 1; RPUSH q right; SELECT 0; DEL q"),
+            "1 OK 1 OK 1"
+        );
+        assert_eq!(read(&mut waiter, count), "OK OK [q right] OK PONG 0");
+        assert_eq!(run(&mut waiter, "GET k"), "0");
+    }
+}
+
+#[test]
+fn the_log_grows_with_a_change_and_not_with_its_reply() {
+    let mut cluster = Cluster::new(3, &[]);
+    let leader = cluster.leader();
+    let (mut client, value) = (cluster.nodes[(leader + 1) % 3].client(), "v".repeat(100_000));
+    run(&mut client, &format!("SET big {value}; HSET hash f {value}"));
+    for lines in ["GETEX big EX 10#;", "HGETEX hash EX 10# FIELDS 1 f;", "GET big; INCR n;"] {
+        let before = cluster.nodes[leader].number("raft_log_cached_bytes");
+        assert_eq!(run(&mut client, &repeated(10, lines)).matches(&value).count(), 10);
+        let grown = cluster.nodes[leader].number("raft_log_cached_bytes") - before;
+        assert!(grown < 20_000, "{lines} {grown} bytes");
+    }
 }
 
 fn assert_transactions_keep_their_meaning(client: &mut Client) {

@@ -73,3 +73,31 @@ fn the_output_limit_holds_while_a_pipeline_runs() {
         assert_eq!(main.line("PING").text(), "PONG");
     }
 }
+
+#[test]
+fn without_a_limit_commands_wait_for_a_client_that_does_not_read() {
+    const GETS: usize = 20_000;
+    for mode in [&[][..], &["--raft", "yes"]] {
+        let server = Server::start(Kind::Ours, mode);
+        let (mut client, mut other) = (server.client(), server.client());
+        if !mode.is_empty() {
+            assert!(other.line("RAFT.CLUSTER INIT").is_ok());
+        }
+        assert!(other.cmd(&["SET", "k", &"v".repeat(40_000)]).is_ok());
+        client.send_raw(&[&b"GET k\r\n".repeat(GETS)[..], b"INCR done\r\n"].concat()).unwrap();
+        let mut unread = || {
+            let list = other.line("CLIENT LIST").text();
+            list.split(' ')
+                .filter_map(|field| field.strip_prefix("omem=")?.parse::<u64>().ok())
+                .max()
+                .unwrap()
+        };
+        wait_until("the output piles up", || unread() > 256 * MIB);
+        for _ in 0..200 {
+            assert!(unread() < 400 * MIB, "{mode:?}");
+        }
+        assert!(other.line("GET done").is_nil(), "{mode:?}");
+        (0..GETS).for_each(|_| assert!(!client.read().is_any_error()));
+        assert_eq!(client.read().int(), 1);
+    }
+}

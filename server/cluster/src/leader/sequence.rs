@@ -166,7 +166,7 @@ mod tests {
             tokio::time::sleep(IDLE_LIMIT).await;
             run(sequences, &SequencedBatch { connection: 2, ..batch(8, 0, 0) });
         }
-        assert_eq!(sequences.recent.len() + sequences.earlier.len(), 2);
+        assert_eq!(sequences.recent.len() + sequences.earlier.len(), 1);
         assert_eq!(run(sequences, &batch(7, 2, 2)), None);
     }
 }

@@ -98,7 +98,7 @@ fn check(history: &History, list: &[usize]) {
     }
 }
 
-fn strike_leader(nodes: &Nodes) {
+pub(super) fn strike_leader(nodes: &Nodes) {
     let Some(id) = nodes.leader_of(0) else { return };
     let (raft, others) = (Arc::clone(nodes.node(id).home()), [id % 3 + 1, (id + 1) % 3 + 1]);
     if below(3) == 0 {
