@@ -14,6 +14,9 @@ const ARGS: &[&str] = &["--busy-reply-threshold", "60000", "--worker-threads", "
 /// Lets 300 clients wait for the key of an endless script, which runs in the process `pid`.
 fn crowd_a_key(pid: u32, connect: impl Fn(usize) -> Client) {
     let (mut runner, mut other) = (connect(0), connect(0));
+    // Within one database, any key may happen to be in the shard of the script's.
+    let [mut writer, mut reader] = [0, 1].map(&connect);
+    assert!(writer.line("SELECT 1").is_ok() && reader.line("SELECT 1").is_ok());
     let mut crowd: Vec<Client> = (0..300).map(connect).collect();
     assert!(other.line("SET hot 0").is_ok());
     runner.send(&["EVAL", "while true do end", "1", "hot"]).unwrap();
@@ -29,8 +32,10 @@ fn crowd_a_key(pid: u32, connect: impl Fn(usize) -> Client) {
             .send_raw(&commands.iter().flat_map(|args| encode(args)).collect::<Vec<_>>())
             .unwrap();
     }
-    for _ in 0..30 {
+    for count in 1..=30 {
         assert_eq!(other.line("PING").text(), "PONG");
+        assert_eq!(writer.line("INCR cold").int(), count);
+        assert_eq!(reader.line("GET cold").int(), count);
         std::thread::sleep(Duration::from_millis(50));
     }
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
@@ -76,8 +81,10 @@ fn a_node_that_reloads_says_so_answers_and_is_the_last_choice() {
     assert_eq!(client.info("raft", "raft_caught_up"), "no");
     assert_eq!(client.line("INCR n").int(), 1);
     // Each would wait 5 s for the write, which is longer than a reply may take here.
-    client.send_raw(&encode(&["SELECT", "0"]).repeat(10)).unwrap();
-    assert_eq!(client.receive_raw(50, Duration::from_secs(20)), b"+OK\r\n".repeat(10));
+    for command in [&["SELECT", "0"][..], &["AUTH", "default", "any"]] {
+        client.send_raw(&encode(command).repeat(10)).unwrap();
+        assert_eq!(client.receive_raw(50, Duration::from_secs(20)), b"+OK\r\n".repeat(10));
+    }
     // For the next probe.
     std::thread::sleep(Duration::from_millis(500));
     let leader = cluster.leader();
