@@ -2,19 +2,24 @@
 //!
 //! - Safety: the history of the clients is linearizable, no lock or TTL ends early in real time,
 //!   tokens grow, and the replicas are equal in the end.
+//! - Pipelines: the commands of a connection run at most once and in its order, and so do its messages arrive.
+//! - Waiters: no job is doubled, or lost without a wait whose outcome is unknown.
 //! - Progress: each group with a connected majority serves while the faults last.
 //! - Time: TIME never goes back at any node.
 //!
 //! `faults.rs` lists the faults. The seed decides them, but real processes never repeat a run
 //! exactly. So a run that fails leaves its timeline and the logs of its nodes.
 
+mod caller;
 mod clients;
 mod conditions;
 mod faults;
+mod jobs;
 mod judge;
 mod machines;
 mod merges;
 mod nemesis;
+mod pipelines;
 mod timeline;
 
 use std::collections::BTreeMap;
@@ -25,8 +30,10 @@ use std::time::Duration;
 use std::{fs, io};
 
 use clients::Shared;
+use jobs::Jobs;
 use machines::Machines;
 use nemesis::Nemesis;
+use pipelines::Pipelines;
 use timeline::Timeline;
 
 use crate::appends::{Appends, Counts};
@@ -54,6 +61,8 @@ pub struct Plan {
     /// How long a connected majority may take to serve. Slow links, disks and names add to it: 20
     /// round trips, 20 syncs, 5 look-ups, and a second for each percent of loss.
     pub grace: Duration,
+    /// Whether the nodes have `raft-lease-reads yes`.
+    pub lease_reads: bool,
     /// Whether to print the timeline on standard error.
     pub tells: bool,
 }
@@ -62,8 +71,45 @@ impl Plan {
     /// A quiet run with clients that do not pause.
     #[must_use]
     pub fn new(nodes: usize, groups: usize, time: Duration, seed: u64) -> Self {
-        Self { nodes, groups, time, seed, pause: Duration::ZERO, grace: GRACE, tells: false }
+        Self {
+            nodes,
+            groups,
+            time,
+            seed,
+            pause: Duration::ZERO,
+            grace: GRACE,
+            lease_reads: false,
+            tells: false,
+        }
     }
+}
+
+/// The steps of the pipelining clients. A step is a command or a transaction.
+#[derive(Debug, Default)]
+pub struct PipelineCounts {
+    /// With a reply.
+    pub answered: usize,
+    /// Without effect.
+    pub refused: usize,
+    /// With an unknown outcome, mostly because their client hung up.
+    pub unknown: usize,
+    /// The most that one connection had sent without having read their replies.
+    pub depth_max: usize,
+    /// Messages that the subscriber got.
+    pub heard: usize,
+}
+
+/// What the consumers in BLPOP got.
+#[derive(Debug, Default)]
+pub struct JobCounts {
+    /// Waits that ended with a job.
+    pub taken: usize,
+    /// Waits that timed out.
+    pub timeouts: usize,
+    /// Waits that ended with `-UNKNOWN` or with their connection.
+    pub unknown_waits: usize,
+    /// Jobs that those have taken with them.
+    pub lost: usize,
 }
 
 /// The result of a run.
@@ -89,6 +135,10 @@ pub struct Report {
     pub tokens: usize,
     /// Transactions across groups.
     pub transactions: Counts,
+    /// Commands of the pipelining clients.
+    pub pipelines: PipelineCounts,
+    /// Jobs of the consumers in BLPOP.
+    pub jobs: JobCounts,
     /// For each window in which progress was due and came, how long that took.
     pub waits: Vec<Duration>,
     /// Number of those windows in which a fault was in force.
@@ -109,7 +159,14 @@ impl Report {
     #[track_caller]
     pub fn assert_sound(&self) {
         assert!(self.failures.is_empty(), "{:#?}\nsee {:?}", self.failures, self.evidence);
-        let counts = [self.answered, self.tokens, self.waits.len(), self.time_readings];
+        let counts = [
+            self.answered,
+            self.tokens,
+            self.waits.len(),
+            self.time_readings,
+            self.pipelines.answered,
+            self.jobs.taken,
+        ];
         assert!(!counts.contains(&0) && !self.faults.is_empty(), "{self:?}");
     }
 }
@@ -133,6 +190,11 @@ impl Random {
         (mixed ^ (mixed >> 31)) % bound
     }
 
+    /// A generator for another thread.
+    fn fork(&mut self) -> Self {
+        Self(self.below(u64::MAX))
+    }
+
     fn between(&mut self, least: u64, most: u64) -> u64 {
         least + self.below(most - least + 1)
     }
@@ -154,7 +216,7 @@ pub fn run(plan: &Plan) -> Report {
     let timeline = &shared.timeline;
     timeline.note(&format!("{plan:?}; hosts {:?} are nodes {:?}", shared.addrs, machines.ids));
     let mut report = Report::default();
-    // The checks of replicas and of transactions are assertions.
+    // The checks of replicas and of transactions are assertions, and so is that the final values can be read.
     let ended =
         catch_unwind(AssertUnwindSafe(|| torment(plan, &mut machines, &shared, &mut report)));
     if let Err(panic) = ended {
@@ -179,11 +241,17 @@ fn torment(plan: &Plan, machines: &mut Machines, shared: &Shared, report: &mut R
     if let Some(appends) = &appends {
         appends.set_pause(Some(plan.pause));
     }
+    let (pipelines, jobs) = (Pipelines::new(plan, shared), Jobs::new(plan, shared));
     std::thread::scope(|scope| {
         let _stop = Stop(&shared.ends);
-        clients::spawn(scope, plan, shared);
+        let seeds = &mut Random::new(!plan.seed);
+        clients::spawn(scope, plan, shared, seeds);
+        pipelines.spawn(scope, seeds);
+        jobs.spawn(scope, seeds);
         Nemesis::new(plan, machines, (shared, appends.as_ref()), report).run();
     });
+    pipelines.check(report);
+    jobs.check(report);
     match appends {
         Some(appends) => {
             report.transactions = appends.end(shared.addrs[0]);

@@ -15,8 +15,8 @@ const PAUSE_MS_PER_RUN: u64 = 15;
 const START_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Runs Raft clusters of real processes under load and faults. Fails if a history is not
-/// linearizable, a connected majority does not serve while a fault lasts, a lock or a TTL ends early,
-/// or TIME goes back or leaves wall time.
+/// linearizable, a pipeline loses its order, a job is doubled or lost, a connected majority does not
+/// serve while a fault lasts, a lock or a TTL ends early, or TIME goes back or leaves wall time.
 #[derive(Parser)]
 #[command(name = "scripts/torture")]
 struct Options {
@@ -43,6 +43,9 @@ struct Options {
     /// look-ups, and a second for each percent of loss
     #[arg(long, default_value_t = GRACE.as_millis() as u64)]
     grace_ms: u64,
+    /// Start the nodes with `raft-lease-reads yes`
+    #[arg(long)]
+    lease_reads: bool,
 }
 
 fn minutes(text: &str) -> Result<Duration, String> {
@@ -63,6 +66,7 @@ impl Options {
             seed: first_seed.wrapping_add(run.into()),
             pause: Duration::from_millis(pause_ms),
             grace: Duration::from_millis(self.grace_ms),
+            lease_reads: self.lease_reads,
             tells: self.runs == 1,
         };
         (0..self.runs).zip(self.nodes.iter().cycle()).map(plan).collect()
@@ -123,12 +127,22 @@ fn print_counts(reports: &[Report]) {
         wait.map_or(0, |wait| wait.as_millis() as usize)
     };
     let offset = reports.iter().map(|report| report.time_offset_max).max().unwrap_or_default();
+    let depth = reports.iter().map(|report| report.pipelines.depth_max).max().unwrap_or_default();
     let checks = [
         ("faults in all", faults.values().sum()),
         ("operations answered", sum(|report| report.answered)),
         ("refused, nothing done", sum(|report| report.refused)),
         ("unknown", sum(|report| report.unknown)),
         ("keys judged", sum(|report| report.keys)),
+        ("pipelined steps answered", sum(|report| report.pipelines.answered)),
+        ("  refused", sum(|report| report.pipelines.refused)),
+        ("  unknown", sum(|report| report.pipelines.unknown)),
+        ("  most in flight", depth),
+        ("  messages heard", sum(|report| report.pipelines.heard)),
+        ("jobs taken by BLPOP", sum(|report| report.jobs.taken)),
+        ("  waits that timed out", sum(|report| report.jobs.timeouts)),
+        ("  waits with an unknown outcome", sum(|report| report.jobs.unknown_waits)),
+        ("  jobs lost to those", sum(|report| report.jobs.lost)),
         ("transactions across groups", sum(|report| report.transactions.done)),
         ("locks and TTLs judged", sum(|report| report.locks)),
         ("tokens given out", sum(|report| report.tokens)),

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread::Scope;
 use std::time::Duration;
 
+use super::caller::{Caller, REPLY_TIMEOUT, Told, words};
 use super::faults::CLOCK_PPM_MAX;
 use super::timeline::{Timeline, locked, wall_time};
 use super::{Plan, Random, Report};
@@ -27,10 +28,8 @@ const LOCK_WAIT_MS: u64 = 500;
 const SLEW_PPM_MAX: u64 = 500;
 /// How far TIME may be from wall time: a second, and what elections and clocks at different rates add.
 const TIME_OFFSET_MAX: Duration = Duration::from_secs(3);
-/// How long a client waits for a reply. Longer than `raft-wait-timeout`, so that it sees those errors.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
 /// How often each node is asked for the time, and how often idle clients look for work.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Default)]
 struct Seen {
@@ -58,20 +57,21 @@ pub(super) struct Shared {
 }
 
 /// Starts the clients. They run until [`Shared::ends`] is set.
-pub(super) fn spawn<'a>(scope: &'a Scope<'a, '_>, plan: &Plan, shared: &'a Shared) {
+pub(super) fn spawn<'a>(
+    scope: &'a Scope<'a, '_>,
+    plan: &Plan,
+    shared: &'a Shared,
+    seeds: &mut Random,
+) {
     let pause_us = plan.pause.as_micros() as u64;
     for number in 0..CLIENTS {
-        let random = Random::new(plan.seed.wrapping_mul(1_000_003).wrapping_add(number));
-        let mut worker = Worker { shared, random, number, client: None, next: 0 };
+        let (caller, random) = (shared.caller(seeds), seeds.fork());
+        let mut worker = Worker { shared, random, number, caller, next: 0 };
         scope.spawn(move || {
-            while !shared.ends.load(Relaxed) {
-                if shared.is_idle.load(Relaxed) {
-                    std::thread::sleep(POLL_INTERVAL);
-                    continue;
-                }
+            shared.repeat(|| {
                 worker.work();
                 std::thread::sleep(Duration::from_micros(worker.random.between(0, 2 * pause_us)));
-            }
+            });
         });
     }
     for node in 0..shared.addrs.len() {
@@ -84,6 +84,22 @@ impl Shared {
         let times = addrs.iter().map(|_| Mutex::new(Some(Duration::ZERO))).collect();
         let (ends, is_idle, may_lag, seen) = Default::default();
         Self { addrs, timeline: Timeline::new(plan), ends, is_idle, may_lag, times, seen }
+    }
+
+    pub(super) fn caller(&self, seeds: &mut Random) -> Caller<'_> {
+        Caller::new(&self.addrs, &self.timeline, seeds.fork())
+    }
+
+    /// Repeats the work of a client until the run ends, except in idle periods.
+    pub(super) fn repeat(&self, mut work: impl FnMut()) {
+        while !self.ends.load(Relaxed) {
+            if self.is_idle.load(Relaxed) { std::thread::sleep(POLL_INTERVAL) } else { work() }
+        }
+    }
+
+    /// The number in the names of the keys that are in use now.
+    pub(super) fn generation(&self) -> u64 {
+        (self.timeline.elapsed().as_nanos() / KEY_LIFE.as_nanos()) as u64
     }
 
     /// Forgets what a dead node has said about the time, because it loses its data.
@@ -170,18 +186,11 @@ fn ask_time(client: &mut Client) -> Option<Duration> {
     Some(Duration::from_secs(part(0)?) + Duration::from_micros(part(1)?))
 }
 
-/// The outcome of one command.
-enum Told {
-    Reply(Reply),
-    Refused,
-    Unknown,
-}
-
 struct Worker<'a> {
     shared: &'a Shared,
     random: Random,
     number: u64,
-    client: Option<Client>,
+    caller: Caller<'a>,
     next: i64,
 }
 
@@ -190,50 +199,12 @@ impl Worker<'_> {
         self.shared.timeline.elapsed().as_nanos() as u64
     }
 
-    fn command(&mut self, args: &[String]) -> Told {
-        if self.client.is_none() || self.random.below(40) == 0 {
-            let addrs = &self.shared.addrs;
-            self.client = Client::connect(addrs[self.random.index(addrs.len())]).ok();
-        }
-        let Some(client) = &mut self.client else {
-            std::thread::sleep(Duration::from_millis(5));
-            return Told::Refused;
-        };
-        if client.send(args).is_err() {
-            self.client = None;
-            return Told::Unknown;
-        }
-        match client.receive(REPLY_TIMEOUT) {
-            Received::Reply(reply)
-                if ["CLUSTERDOWN", "LOADING", "UNBLOCKED", "TRYAGAIN"]
-                    .iter()
-                    .any(|no| reply.is_error(no)) =>
-            {
-                self.client = None;
-                Told::Refused
-            }
-            Received::Reply(reply) if reply.is_error("UNKNOWN") => {
-                self.client = None;
-                Told::Unknown
-            }
-            Received::Reply(reply) if reply.is_any_error() => {
-                self.shared.timeline.fail(&format!("{args:?}: {}", reply.text()));
-                Told::Unknown
-            }
-            Received::Reply(reply) => Told::Reply(reply),
-            Received::Nothing | Received::Closed => {
-                self.client = None;
-                Told::Unknown
-            }
-        }
-    }
-
     fn note(&self, key: &str, op: Op, called: u64, returned: Option<u64>) {
         locked(&self.shared.seen).events.push(Event { key: key.to_owned(), op, called, returned });
     }
 
     fn work(&mut self) {
-        let life = self.shared.timeline.elapsed().as_nanos() / KEY_LIFE.as_nanos();
+        let life = self.shared.generation();
         let kind = self.random.below(13);
         if kind >= 11 {
             return self.lock();
@@ -293,7 +264,7 @@ impl Worker<'_> {
 
     fn perform(&mut self, key: &str, args: &[String], op: Op) -> Option<Reply> {
         let called = self.now();
-        let reply = match self.command(args) {
+        let reply = match self.caller.command(args) {
             Told::Refused => {
                 locked(&self.shared.seen).refused += 1;
                 return None;
@@ -338,9 +309,8 @@ impl Worker<'_> {
                 "LOCK.RELEASE",
             ),
         };
-        let acquire: Vec<String> = acquire.split(' ').map(str::to_owned).collect();
         let called = self.now();
-        let Told::Reply(reply) = self.command(&acquire) else { return };
+        let Told::Reply(reply) = self.caller.command(&words(&acquire)) else { return };
         if reply.is_nil() {
             return;
         }
@@ -354,7 +324,7 @@ impl Worker<'_> {
         if self.random.below(2) == 0 {
             std::thread::sleep(Duration::from_millis(self.random.below(40)));
             until = until.min(self.now());
-            self.command(&[release.to_owned(), name.clone(), owner]);
+            self.caller.command(&[release.to_owned(), name.clone(), owner]);
         }
         if until > returned {
             let held = Held { called, returned, until };

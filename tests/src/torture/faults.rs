@@ -4,7 +4,8 @@ use super::Random;
 use super::conditions::{Conditions, Life};
 use crate::netns::Link;
 
-/// The most by which a clock runs fast or slow: a hundred times the error of a bad quartz.
+/// The most by which a clock runs fast or slow: a hundred times the error of a bad quartz. Two clocks
+/// then differ by 2 %, of the 10 % that `raft-lease-reads` allows.
 pub(super) const CLOCK_PPM_MAX: u64 = 10_000;
 /// The longest round trip that default settings must bear.
 const ROUND_TRIP_MS_MAX: u64 = 150;

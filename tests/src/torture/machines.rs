@@ -78,7 +78,8 @@ impl Machines {
         allows.extend(net.as_ref().map(|_| Needs::Links));
         let places =
             net.as_ref().map_or_else(|| vec![place.clone(); plan.nodes], |net| net.places(&place));
-        let cluster = Cluster::with_groups(&places, plan.groups, &[]);
+        let args: &[&str] = if plan.lease_reads { &["--raft-lease-reads", "yes"] } else { &[] };
+        let cluster = Cluster::with_groups(&places, plan.groups, args);
         if plan.groups > 1 {
             let _ = cluster.nodes[0].operate("RAFT.CLUSTER REBALANCE");
         }

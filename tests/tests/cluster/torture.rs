@@ -11,6 +11,7 @@ fn short_run(nodes: usize, seconds: u64, seed: u64) {
     report.assert_sound();
     assert!(report.tokens > 5, "seed {seed}: {report:?}");
     assert!(report.answered > 200, "seed {seed}: {report:?}");
+    assert!(report.pipelines.answered > 200 && report.jobs.taken > 10, "seed {seed}: {report:?}");
 }
 
 #[test]

@@ -1,0 +1,119 @@
+//! A client that sends one command at a time to any node, and what each reply says about its command.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::Random;
+use super::timeline::Timeline;
+use crate::client::{Client, Received, encode};
+use crate::wait::wait_until;
+use crate::wire::Reply;
+
+/// How long a client waits for a reply. Longer than `raft-wait-timeout`, so that it sees those errors.
+pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
+/// The errors after which a command has changed nothing.
+const REFUSALS: [&str; 4] = ["CLUSTERDOWN", "LOADING", "UNBLOCKED", "TRYAGAIN"];
+/// So few commands fit the buffers of a socket, so that sending them waits for no reply.
+const READS_AT_ONCE: usize = 200;
+
+/// The outcome of one command.
+pub(super) enum Told {
+    Reply(Reply),
+    Refused,
+    Unknown,
+}
+
+impl Told {
+    /// An error that no fault explains is returned as it is.
+    pub(super) fn of(reply: Reply) -> Result<Self, Reply> {
+        match reply {
+            reply if REFUSALS.iter().any(|code| reply.is_error(code)) => Ok(Self::Refused),
+            reply if reply.is_error("UNKNOWN") => Ok(Self::Unknown),
+            reply if reply.is_any_error() => Err(reply),
+            reply => Ok(Self::Reply(reply)),
+        }
+    }
+}
+
+/// Connects to one of the nodes. Pauses if that fails, so that a loop around it does not spin.
+pub(super) fn connect_any(addrs: &[SocketAddr], random: &mut Random) -> Option<Client> {
+    let client = Client::connect(addrs[random.index(addrs.len())]).ok();
+    if client.is_none() {
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    client
+}
+
+pub(super) struct Caller<'a> {
+    addrs: &'a [SocketAddr],
+    timeline: &'a Timeline,
+    random: Random,
+    client: Option<Client>,
+}
+
+impl<'a> Caller<'a> {
+    pub(super) fn new(addrs: &'a [SocketAddr], timeline: &'a Timeline, random: Random) -> Self {
+        Self { addrs, timeline, random, client: None }
+    }
+
+    pub(super) fn command(&mut self, args: &[String]) -> Told {
+        self.command_within(args, REPLY_TIMEOUT)
+    }
+
+    /// Hangs up if no reply comes within `wait`. Changes the node after an error, and now and then.
+    pub(super) fn command_within(&mut self, args: &[String], wait: Duration) -> Told {
+        let kept = self.client.take().filter(|_| self.random.below(40) > 0);
+        let Some(mut client) = kept.or_else(|| connect_any(self.addrs, &mut self.random)) else {
+            return Told::Refused;
+        };
+        let Ok(Received::Reply(reply)) = client.send(args).map(|()| client.receive(wait)) else {
+            return Told::Unknown;
+        };
+        let told = Told::of(reply).unwrap_or_else(|error| {
+            self.timeline.fail(&format!("{args:?}: {}", error.text()));
+            Told::Unknown
+        });
+        self.client = matches!(told, Told::Reply(_)).then_some(client);
+        told
+    }
+}
+
+/// The replies of a cluster without faults to these reads.
+///
+/// # Panics
+/// If it does not serve them.
+pub(super) fn read_all(addr: SocketAddr, lines: &[String]) -> Vec<Reply> {
+    let attempt = |lines: &[String]| -> Option<Vec<Reply>> {
+        let mut client = Client::connect(addr).ok()?;
+        let bytes: Vec<u8> = lines.iter().flat_map(|line| encode(&words(line))).collect();
+        client.send_raw(&bytes).ok()?;
+        let reply = |_| match client.receive(REPLY_TIMEOUT) {
+            Received::Reply(reply) if !reply.is_any_error() => Some(reply),
+            _ => None,
+        };
+        lines.iter().map(reply).collect()
+    };
+    let mut all = Vec::new();
+    for lines in lines.chunks(READS_AT_ONCE) {
+        wait_until("the final values are read", || {
+            attempt(lines).map(|it| all.extend(it)).is_some()
+        });
+    }
+    all
+}
+
+pub(super) fn words(line: &str) -> Vec<String> {
+    line.split(' ').map(str::to_owned).collect()
+}
+
+/// The numbers in a reply: none in a null, one in a string, or those of an array.
+///
+/// # Panics
+/// If it has anything else.
+pub(super) fn numbers(reply: &Reply) -> Vec<usize> {
+    match reply {
+        Reply::Nil | Reply::NilArray => Vec::new(),
+        Reply::Array(all) => all.iter().flat_map(numbers).collect(),
+        one => vec![one.text().parse().unwrap_or_else(|_| panic!("no client wrote {one:?}"))],
+    }
+}
