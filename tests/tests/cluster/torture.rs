@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use holdfast_tests::torture::{Plan, run};
 
-fn short_run(nodes: usize, seconds: u64, seed: u64) {
-    let report = run(&Plan::new(nodes, 1, Duration::from_secs(seconds), seed));
+fn short_run(plan: &Plan) {
+    let (report, seed) = (run(plan), plan.seed);
     println!("{report:?}");
     report.assert_sound();
     assert!(report.tokens > 5, "seed {seed}: {report:?}");
@@ -16,10 +16,10 @@ fn short_run(nodes: usize, seconds: u64, seed: u64) {
 
 #[test]
 fn three_nodes_serve_and_are_linearizable_under_faults() {
-    short_run(3, 15, 1);
+    short_run(&Plan::new(3, 1, Duration::from_secs(15), 1));
 }
 
 #[test]
-fn five_nodes_serve_and_are_linearizable_under_faults() {
-    short_run(5, 12, 2);
+fn five_nodes_with_lease_reads_serve_and_are_linearizable_under_faults() {
+    short_run(&Plan { lease_reads: true, ..Plan::new(5, 1, Duration::from_secs(12), 2) });
 }
