@@ -1,1 +1,1 @@
-"""scripts/bench --apps: real libraries on a cluster of three, beside Redis with two replicas."""
+"""The benchmarks of a cluster of three: real libraries beside Redis with two replicas, and the harness for them."""

@@ -16,7 +16,7 @@ from pathlib import Path
 from measure.servers import Server
 
 from .network import Host, Network
-from .processes import TIMEOUT_S, Failure, output, started, wait_until
+from .processes import ROOT, TIMEOUT_S, Failure, output, started, wait_until
 
 SYNCED = ["--appendonly", "yes", "--appendfsync", "always"]
 # Replicas start at once, and one that lags is not dropped and sent everything again.
@@ -24,6 +24,7 @@ REPLICATION = ["--repl-diskless-sync-delay", "0", "--client-output-buffer-limit"
 # Servers are at rest when they use at most one tick of processor time within this time.
 REST_S = 0.1
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
+LEASE_READS = ["--raft-lease-reads", "yes"]
 
 
 @dataclass(frozen=True)
@@ -75,6 +76,11 @@ class Node:
         fields = Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
         return sum(map(int, fields[11:15]))
 
+    def processor_s(self) -> float:
+        """Returns its own processor time, without the steps of `ticks`."""
+        # The id that clock_getcpuclockid returns on Linux. Python lacks that function.
+        return time.clock_gettime(~self.process.pid << 3 | 2)
+
     def written_bytes(self) -> int:
         """Returns what it and those children have sent to the disk. Sockets do not count."""
         lines = Path(f"/proc/{self.process.pid}/io").read_text().splitlines()
@@ -121,8 +127,17 @@ class Deployment:
                 and all(node.info("persistence").get("aof_rewrite_in_progress") != "1" for node in self.nodes))
 
     def round_trip_ms(self) -> float:
-        """Returns the time of a PING from the host of one node to another node."""
-        return 1000 / self.nodes[1].benchmark(["-c", "1", "-n", "200", "PING"], self.nodes[0].host)
+        """Returns the median time of a PING from the host of one node to another node."""
+        figures = self.nodes[1].benchmark_row(["-c", "1", "-n", "50", "PING"], self.nodes[0].host)
+        return float(figures["p50_latency_ms"])
+
+    def delayed_round_trip_ms(self, delay_ms: int) -> float:
+        """Prints and returns that time. Fails unless the links take `delay_ms` each way."""
+        round_trip_ms = self.round_trip_ms()
+        print(f"  a round trip between two nodes takes {round_trip_ms:.2f} ms", flush=True)
+        if round_trip_ms < 2 * delay_ms:
+            raise Failure("the links between the nodes are not delayed")
+        return round_trip_ms
 
 
 class Cluster(Deployment):
@@ -165,3 +180,24 @@ def primary_with_replicas(site: Site, command: Sequence[str]) -> Deployment:
 
 def one_server(site: Site, command: Sequence[str]) -> Deployment:
     return Deployment([Node(site, site.network.nodes[0], command)])
+
+
+def slow_syncs(scratch: Path, delay_ms: int) -> list[str]:
+    """Returns the words before a server's command that make each of its syncs take `delay_ms` longer."""
+    library, delay = scratch / "slow_disk.so", scratch / "sync-delay"
+    output(["cc", "-O2", "-shared", "-fPIC", "-o", str(library), str(ROOT / "tests/src/slow_disk.c"), "-ldl"])
+    delay.write_text(str(delay_ms))
+    return ["env", f"LD_PRELOAD={library}", f"HOLDFAST_SLOW_DISK={delay}"]
+
+
+def has_lease_reads(server: str) -> bool:
+    """Whether this build of Holdfast accepts `LEASE_READS`. Says so if it does not."""
+    try:
+        output([server, *LEASE_READS, "--check"])
+    except Failure as failure:
+        # The text begins with the command line.
+        if "raft-lease-reads" not in str(failure).partition(" failed: ")[2]:
+            raise
+        print("skipped: the rows with the lease, because this server refuses raft-lease-reads", flush=True)
+        return False
+    return True

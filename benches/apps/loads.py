@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import math
 import select
 import subprocess
@@ -33,12 +34,19 @@ class Program:
     """A program of `clients/`. One process serves all turns, so every server meets equally warm code.
 
     It answers each line of its input with one line, and ends when something is wrong:
-    `prepare HOST PORT` with `ok`, `run SECONDS` with `OPERATIONS SECONDS`, and `check` with `ok`.
+    `prepare HOST PORT [VARIANT]` with `ok`, `run SECONDS` with `OPERATIONS SECONDS`, and `check` with `ok`.
     """
 
     def __init__(self, stack: ExitStack, host: Host, command: Sequence[str]) -> None:
         self.process = stack.enter_context(
             started([*host.prefix, *command], stdin=subprocess.PIPE, stdout=subprocess.PIPE))
+        self.variant = ""
+
+    def in_variant(self, variant: str) -> Program:
+        """Returns a load of the same process, for turns in a variant that `clients/turns.js` names."""
+        other = copy.copy(self)
+        other.variant = variant
+        return other
 
     def ask(self, line: str, timeout_s: float = TIMEOUT_S) -> str:
         assert self.process.stdin and self.process.stdout
@@ -55,7 +63,7 @@ class Program:
             raise Failure(f"the client answered '{line}' with '{answer}'")
 
     def prepare(self, deployment: Deployment, node: Node) -> None:
-        self.confirm(f"prepare {node.host.address} {node.port}")
+        self.confirm(f"prepare {node.host.address} {node.port} {self.variant}".strip())
 
     def run(self, seconds: float) -> tuple[int, float]:
         operations, elapsed_s = self.ask(f"run {seconds}", seconds + TIMEOUT_S).split()
@@ -71,8 +79,8 @@ class Command:
     Only a run of a given length has an exact count, so the length follows from the node's previous rate.
     """
 
-    def __init__(self, words: Sequence[str], keys: int, pipeline: int) -> None:
-        self.words, self.keys, self.pipeline = words, keys, pipeline
+    def __init__(self, words: Sequence[str], keys: int, pipeline: int, clients: int = CLIENTS) -> None:
+        self.words, self.keys, self.pipeline, self.clients = words, keys, pipeline, clients
         self.rates: dict[Node, float] = {}
         self.requests = 0
 
@@ -80,20 +88,20 @@ class Command:
         self.deployment, self.node = deployment, node
 
     def run(self, seconds: float) -> tuple[int, float]:
-        in_flight = CLIENTS * self.pipeline
+        in_flight = self.clients * self.pipeline
         # The first run only warms up. It assumes a round trip of 10 ms.
         rate = self.rates.get(self.node, in_flight * 100)
         self.requests = math.ceil(rate * seconds / in_flight) * in_flight
-        options = ["-c", CLIENTS, "-P", self.pipeline, "-r", self.keys, "-n", self.requests]
+        options = ["-c", self.clients, "-P", self.pipeline, "-r", self.keys, "-n", self.requests]
         rate = self.node.benchmark([*map(str, options), *self.words], self.node.clients, 10 * seconds + TIMEOUT_S)
         self.rates[self.node] = rate
         return self.requests, rate
 
 
 class Set(Command):
-    def __init__(self, value_bytes: int, keys: int, pipeline: int = 1) -> None:
+    def __init__(self, value_bytes: int, keys: int, pipeline: int = 1, clients: int = CLIENTS) -> None:
         self.value = "x" * value_bytes
-        super().__init__(["SET", "key:__rand_int__", self.value], keys, pipeline)
+        super().__init__(["SET", "key:__rand_int__", self.value], keys, pipeline, clients)
 
     def check(self) -> None:
         counts = [int(node.ask("DBSIZE")) for node in self.deployment.nodes]

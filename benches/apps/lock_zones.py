@@ -8,22 +8,16 @@ from contextlib import ExitStack
 from pathlib import Path
 from statistics import median
 
-from .deployments import Cluster, Site
+from .deployments import Cluster, Site, slow_syncs
 from .network import delayed
-from .processes import ROOT, TIMEOUT_S, Failure, output, unwind_on_signals
-
-TASKS = 64
-LINK_DELAY_MS = 1
-SYNC_DELAY_MS = 1
+from .processes import TIMEOUT_S, Failure, output, unwind_on_signals
+from .zones import LINK_DELAY_MS, SYNC_DELAY_MS, TASKS
 
 
 def cluster_in_zones(stack: ExitStack, server: str) -> Cluster:
     scratch = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-    library, delay = scratch / "slow_disk.so", scratch / "sync-delay"
-    output(["cc", "-O2", "-shared", "-fPIC", "-o", str(library), str(ROOT / "tests/src/slow_disk.c"), "-ldl"])
-    delay.write_text(str(SYNC_DELAY_MS))
     site = Site(stack, scratch, delayed(stack, scratch, LINK_DELAY_MS))
-    return Cluster(site, ["env", f"LD_PRELOAD={library}", f"HOLDFAST_SLOW_DISK={delay}", server])
+    return Cluster(site, [*slow_syncs(scratch, SYNC_DELAY_MS), server])
 
 
 def compare(cluster: Cluster, examples: str, rounds: int, seconds: int) -> float:

@@ -36,7 +36,7 @@ def ip(namespace: str, *lines: str) -> None:
 def delayed(stack: ExitStack, scratch: Path, delay_ms: int) -> Network:
     """Makes a network whose frames take `delay_ms` from node to node, and no time to and from clients."""
     if os.geteuid() != 0:
-        raise Failure("--delay makes network namespaces, which needs root")
+        raise Failure("delayed links need network namespaces, and so root")
     hub, *spaces = names = [f"holdfast-apps-{os.getpid()}-{n}" for n in range(1 + NODES)]
     for name in names:
         output(["ip", "netns", "add", name])

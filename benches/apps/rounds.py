@@ -65,10 +65,7 @@ def start_targets(site: Site, row: Row, args: Namespace) -> list[Target]:
         return [Target(PEER, peer, peer.leader), Target("one server", ours, ours.leader)]
     peer, ours = primary_with_replicas(site, [args.against]), Cluster(site, command)
     if args.delay:
-        round_trip_ms = ours.round_trip_ms()
-        print(f"  a round trip between two nodes takes {round_trip_ms:.2f} ms", flush=True)
-        if round_trip_ms < 2 * args.delay:
-            raise Failure("the links between the nodes are not delayed")
+        ours.delayed_round_trip_ms(args.delay)
     return [Target(PEER, peer, peer.leader), Target("leader", ours, ours.leader),
             Target("follower", ours, ours.follower)]
 
@@ -93,16 +90,22 @@ def turn(load: Load, target: Target, seconds: float) -> Sample:
     return Sample(rate, processor_s * 1e6 / operations, disk_bytes / operations, elections)
 
 
-def measure(row: Row, load: Load, targets: Sequence[Target], args: Namespace) -> list[Comparison]:
-    for target in targets:
+def take_turns(sides: Sequence[tuple[Load, Target]], args: Namespace) -> dict[str, list[Sample]]:
+    """Returns the samples of each target by its name, one for each round."""
+    for load, target in sides:
         turn(load, target, min(WARM_UP_S, args.seconds))
-    samples: dict[str, list[Sample]] = {target.name: [] for target in targets}
+    samples: dict[str, list[Sample]] = {target.name: [] for _, target in sides}
     for number in range(args.rounds):
-        began, first = host.ticks(), number % len(targets)
-        for target in (*targets[first:], *targets[:first]):
+        began, first = host.ticks(), number % len(sides)
+        for load, target in (*sides[first:], *sides[:first]):
             samples[target.name].append(turn(load, target, args.seconds))
         figures = "; ".join(f"{name} {taken[-1]}" for name, taken in samples.items())
         print(f"  {number + 1}/{args.rounds}: {figures}{host.warning(began)}", flush=True)
+    return samples
+
+
+def measure(row: Row, load: Load, targets: Sequence[Target], args: Namespace) -> list[Comparison]:
+    samples = take_turns([(load, target) for target in targets], args)
     peer = samples.pop(PEER)
     return [Comparison(row.name, row.title, name, peer, ours) for name, ours in samples.items()]
 
@@ -123,16 +126,20 @@ def compare(rows: Sequence[Row], args: Namespace, results: list[Comparison]) -> 
                 results += measure(row, ready, targets, args)
 
 
-def choose(args: Namespace, wanted: Callable[[str], bool]) -> list[Row]:
-    """Returns the rows to measure, and refuses options that give no valid result."""
-    rows = [row for row in ROWS if wanted(row.name) and (row.nodes > 1 or not args.delay)]
-    if not rows:
-        raise Failure(f"--only {args.only} matches no row; see --apps --list")
+def check_options(args: Namespace) -> None:
+    """Refuses options that give no valid result."""
     if args.rounds < 1 or args.seconds <= 0 or not 0 <= args.delay <= 1000:
         raise Failure("--rounds and --seconds must be positive, and --delay between 0 and 1000")
     data = args.data or tempfile.gettempdir()
     if not Path(data).is_dir() or host.file_system(data).startswith(("tmpfs", "ramfs")):
         raise Failure(f"{data} is no directory on a disk, so nothing would be synced; give --data DIRECTORY")
+
+
+def choose(args: Namespace, wanted: Callable[[str], bool]) -> list[Row]:
+    rows = [row for row in ROWS if wanted(row.name) and (row.nodes > 1 or not args.delay)]
+    if not rows:
+        raise Failure(f"--only {args.only} matches no row; see --apps --list")
+    check_options(args)
     return rows
 
 

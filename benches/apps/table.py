@@ -47,6 +47,9 @@ class Comparison:
         return cells + [f"{median(s.disk_bytes for s in side):,.0f}" for side in sides]
 
 
+def grid(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    return "\n".join(f"| {' | '.join(cells)} |" for cells in (columns, ["---"] * len(columns), *rows))
+
+
 def markdown(comparisons: Iterable[Comparison]) -> str:
-    lines = [COLUMNS, ["---"] * len(COLUMNS), *(comparison.cells() for comparison in comparisons)]
-    return "\n".join(f"| {' | '.join(cells)} |" for cells in lines)
+    return grid(COLUMNS, (comparison.cells() for comparison in comparisons))

@@ -3,18 +3,32 @@
 
 const assert = require('node:assert/strict');
 const { Queue, Worker } = require('bullmq');
-const { fail, serve } = require('./turns.js');
+const { fail, serve, waitAof } = require('./turns.js');
 
 // Jobs that are added and not yet completed: enough that no worker waits, and few enough to finish soon after the deadline.
 const BACKLOG = 200;
 const [workerCount, concurrency] = process.argv.slice(2).map(Number);
 
 /**
+ * Holds back the reply of each script until WAITAOF has confirmed it. BullMQ changes jobs only by scripts.
+ * @param {import('bullmq').RedisClient} redis
+ * @param {() => void} count Is called for each confirmation.
+ */
+function confirmScripts(redis, count) {
+  const send = redis.sendCommand.bind(redis);
+  redis.sendCommand = (/** @type {import('ioredis').Command} */ command) => {
+    const sent = Promise.resolve(send(command));
+    return command.name.startsWith('eval') ? sent.then((reply) => waitAof(redis).then(count).then(() => reply)) : sent;
+  };
+}
+
+/**
  * @param {string} host
  * @param {number} port
+ * @param {import('./turns.js').Variant} variant
  * @returns {Promise<import('./turns.js').Turn>}
  */
-async function prepare(host, port) {
+async function prepare(host, port, variant) {
   const connection = { host, port };
   /** @type {number[]} How often each job has run. */
   const runs = [];
@@ -26,6 +40,10 @@ async function prepare(host, port) {
   const workers = Array.from({ length: workerCount }, () =>
     new Worker('bench', work, { connection, concurrency }).on('error', fail).on('failed', (_, error) => fail(error)));
   await Promise.all([queue, ...workers].map((each) => each.waitUntilReady()));
+  let confirmed = 0;
+  if (variant === 'waitaof') {
+    for (const each of [queue, ...workers]) confirmScripts(await each.client, () => { confirmed += 1; });
+  }
 
   return {
     run: (deadlineMs) => new Promise((resolve) => {
@@ -47,6 +65,7 @@ async function prepare(host, port) {
       assert.equal(wrong, -1, `job ${wrong} ran ${runs[wrong]} times`);
       const states = Object.entries(await queue.getJobCounts()).filter(([, count]) => count > 0);
       assert.deepEqual(states, [['completed', runs.length]]);
+      assert.ok(variant !== 'waitaof' || confirmed >= 2 * runs.length, `only ${confirmed} scripts were confirmed`);
       await queue.close();
     },
   };

@@ -4,6 +4,11 @@
 const readline = require('node:readline');
 
 /**
+ * What a turn does differently: `waitaof` confirms each write with WAITAOF, and `native` uses Holdfast's own commands.
+ * @typedef {'waitaof' | 'native' | undefined} Variant
+ */
+
+/**
  * @typedef {object} Turn
  * @property {(deadlineMs: number) => Promise<number>} run Starts operations until the deadline, and counts them when all have ended.
  * @property {() => Promise<void>} check Throws if the result is wrong. Closes the connections.
@@ -19,7 +24,21 @@ function fail(error) {
 }
 
 /**
- * @param {(host: string, port: number) => Promise<Turn>} prepare
+ * Waits until the primary and one replica have synced what this connection has written.
+ * @param {Pick<import('ioredis').Redis, 'call'>} redis
+ * @returns {Promise<void>}
+ */
+async function waitAof(redis) {
+  // A replica that is asked before its sync tells of it only up to a second later. Each WAITAOF asks again.
+  const timeoutMs = 1;
+  for (;;) {
+    const [local, replicas] = /** @type {number[]} */ (await redis.call('WAITAOF', 1, 1, timeoutMs));
+    if (local === 1 && replicas >= 1) return;
+  }
+}
+
+/**
+ * @param {(host: string, port: number, variant: Variant) => Promise<Turn>} prepare
  * @returns {Promise<void>}
  */
 async function serve(prepare) {
@@ -28,7 +47,7 @@ async function serve(prepare) {
   for await (const line of readline.createInterface({ input: process.stdin })) {
     const [order, ...words] = line.split(' ');
     if (order === 'prepare') {
-      turn = await prepare(words[0], Number(words[1]));
+      turn = await prepare(words[0], Number(words[1]), /** @type {Variant} */ (words[2]));
       console.log('ok');
     } else if (order === 'run' && turn) {
       const beganMs = performance.now();
@@ -44,4 +63,4 @@ async function serve(prepare) {
   process.exit();
 }
 
-module.exports = { fail, serve };
+module.exports = { fail, serve, waitAof };

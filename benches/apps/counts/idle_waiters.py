@@ -1,0 +1,100 @@
+"""The processor time of one XADD while many consumers of its stream wait, on loopback."""
+
+from __future__ import annotations
+
+import asyncio
+import resource
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import replace
+from statistics import median
+
+from ..deployments import Cluster, Deployment, Node, Site, primary_with_replicas
+from ..processes import TIMEOUT_S, Failure
+from .connection import Connection, expect
+
+CONSUMERS = (30, 300, 3000)
+# The servers have finished when, within such a window, they use no more than twice their idle share and a little.
+WINDOW_S = 0.02
+NOISE_S = 0.001
+IDLE_S = 0.2
+IDLE_SAMPLES = 5
+# Beside servers that use more of a core than this without any command, the cost of one XADD cannot be told.
+IDLE_MAX = 0.25
+COLUMNS = ("processor time of one XADD (share of a core without any)",
+           *(f"{count:,} idle consumers" for count in CONSUMERS))
+
+
+def processor_s(deployment: Deployment) -> float:
+    return sum(node.processor_s() for node in deployment.nodes)
+
+
+async def used_within(deployment: Deployment, seconds: float) -> float:
+    """Returns the share of a core that the servers use in that time."""
+    began, before = time.monotonic(), processor_s(deployment)
+    await asyncio.sleep(seconds)
+    return (processor_s(deployment) - before) / (time.monotonic() - began)
+
+
+async def consume(connection: Connection, name: str, delivered: asyncio.Queue[object]) -> None:
+    try:
+        while True:
+            [[_, entries]] = await connection.call(f"XREADGROUP GROUP workers {name} COUNT 1 BLOCK 0 STREAMS jobs >")
+            delivered.put_nowait(entries)
+    except Failure as failure:
+        delivered.put_nowait(failure)
+
+
+async def cost(deployment: Deployment, node: Node, count: int, seconds: float) -> str:
+    """Returns the mean cost of an XADD, its delivery and that consumer's next XREADGROUP, and that of waiting."""
+    with ExitStack() as stack:
+        async def connect() -> Connection:
+            connection = await Connection.open(node.host.address, node.port)
+            stack.callback(connection.close)
+            return connection
+
+        producer = await connect()
+        await producer.call("XGROUP CREATE jobs workers $ MKSTREAM")
+        delivered: asyncio.Queue[object] = asyncio.Queue()
+        for number in range(count):
+            stack.callback(asyncio.ensure_future(consume(await connect(), f"consumer{number}", delivered)).cancel)
+        await producer.wait_until_blocked(count)
+        # A follower counts a client before the leader has queued it. This write follows them there.
+        await producer.call("SET queued yes")
+        idle = median([await used_within(deployment, IDLE_S) for _ in range(IDLE_SAMPLES)])
+        if idle > IDLE_MAX:
+            return f"**never at rest** ({idle:.0%})"
+        began, before, added = time.monotonic(), processor_s(deployment), 0
+        while not added or time.monotonic() < began + seconds:
+            entry = await producer.call("XADD jobs * field value")
+            expect(await delivered.get(), [[entry, ["field", "value"]]])
+            added += 1
+            while await used_within(deployment, WINDOW_S) > 2 * idle + NOISE_S / WINDOW_S:
+                pass
+        used_s = processor_s(deployment) - before - idle * (time.monotonic() - began)
+        expect((await producer.call("XPENDING jobs workers"))[0], added)
+        return f"{used_s * 1000 / added:,.1f} ms ({idle:.0%})"
+
+
+def measure(deployment: Deployment, node: Node, count: int, seconds: float) -> str:
+    async def in_time() -> str:
+        return await asyncio.wait_for(cost(deployment, node, count, seconds), seconds + TIMEOUT_S)
+
+    node.ask("FLUSHALL", "SYNC")
+    try:
+        return asyncio.run(in_time())
+    except asyncio.TimeoutError:
+        raise Failure(f"XADD beside {count} consumers did not finish within {seconds + TIMEOUT_S:g} s") from None
+
+
+def lines(site: Site, ours: Sequence[str], peer: Sequence[str], seconds: float) -> Iterator[list[str]]:
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    with ExitStack() as stack:
+        cluster = Cluster(replace(site, stack=stack), ours)
+        yield ["Holdfast, through a follower",
+               *(measure(cluster, cluster.follower(), count, seconds) for count in CONSUMERS)]
+    with ExitStack() as stack:
+        redis = primary_with_replicas(replace(site, stack=stack), peer)
+        yield ["Redis with two replicas", *(measure(redis, redis.leader(), count, seconds) for count in CONSUMERS)]
