@@ -21,7 +21,7 @@ from_conda() {
 
 install_peers() {
     local pair missing=() release program
-    for pair in redis-server:redis-server redis-cli:redis-tools nutcracker:nutcracker ip:iproute2 chromium:chromium; do
+    for pair in redis-server:redis-server redis-cli:redis-tools nutcracker:nutcracker haproxy:haproxy ip:iproute2 chromium:chromium; do
         command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")
     done
     if ((${#missing[@]})); then

@@ -1,4 +1,5 @@
-//! `/health/live` and `/health/ready`, for load balancers and Kubernetes, and `/health/backup` for monitors.
+//! `/health/live`, `/health/ready` and `/health/leader`, for load balancers and Kubernetes, and `/health/backup`
+//! for monitors.
 
 use holdfast_cluster::Role;
 use hyper::{Response, StatusCode};
@@ -29,8 +30,23 @@ pub(super) fn backup(node: &Node) -> Response<Page> {
 pub(super) fn ready(node: &Node) -> Response<Page> {
     match unready(node) {
         None => text(StatusCode::OK, "ready\n"),
-        Some(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
+        Some(reason) => not_ready(&reason),
     }
+}
+
+/// 200 if the node is ready and runs writes itself: it leads group 0, or is a single server.
+pub(super) fn leader(node: &Node) -> Response<Page> {
+    match unready(node) {
+        Some(reason) => not_ready(&reason),
+        None if node.replica.raft().is_some_and(|raft| raft.role() != Role::Leading) => {
+            text(StatusCode::SERVICE_UNAVAILABLE, "not the leader\n")
+        }
+        None => text(StatusCode::OK, "leader\n"),
+    }
+}
+
+fn not_ready(reason: &str) -> Response<Page> {
+    text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n"))
 }
 
 /// Why the node cannot serve clients now, if it cannot.

@@ -81,6 +81,7 @@ async fn respond(
         }
         "/health/live" => health::live(),
         "/health/backup" => health::backup(node),
+        "/health/leader" => health::leader(node),
         "/health/ready" => health::ready(node),
         // The users that may see the other pages are not known yet.
         _ if crate::lifecycle::is_starting(node) => health::ready(node),

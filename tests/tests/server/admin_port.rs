@@ -101,7 +101,8 @@ fn only_those_who_know_a_secret_see_data() {
         assert_eq!(admin.get(path, &["Authorization: Basic YW5uOm5v"]).0, 401, "{path}");
     }
     // These hold no data.
-    for path in ["/", "/console", "/console.js", "/console.css", "/health/live", "/health/ready"] {
+    let health = ["/health/live", "/health/ready", "/health/leader"];
+    for path in ["/", "/console", "/console.js", "/console.css"].into_iter().chain(health) {
         assert_eq!(admin.get(path, &[]).0, 200, "{path}");
     }
     assert_eq!(admin.get("/nosuch", &[BEARER]).0, 404);
