@@ -22,6 +22,7 @@ IDLE_S = 0.2
 IDLE_SAMPLES = 5
 # Beside servers that use more of a core than this without any command, the cost of one XADD cannot be told.
 IDLE_MAX = 0.25
+REST_TIMEOUT_S = 10
 COLUMNS = ("processor time of one XADD (share of a core without any)",
            *(f"{count:,} idle consumers" for count in CONSUMERS))
 
@@ -56,15 +57,19 @@ async def cost(deployment: Deployment, node: Node, count: int, seconds: float) -
 
         producer = await connect()
         await producer.call("XGROUP CREATE jobs workers $ MKSTREAM")
+        # Beforehand, because a new consumer changes the stream, which may wake all that wait.
+        names = [f"consumer{number}" for number in range(count)]
+        await asyncio.gather(*producer.pipeline([f"XGROUP CREATECONSUMER jobs workers {name}" for name in names]))
         delivered: asyncio.Queue[object] = asyncio.Queue()
-        for number in range(count):
-            stack.callback(asyncio.ensure_future(consume(await connect(), f"consumer{number}", delivered)).cancel)
+        for name in names:
+            stack.callback(asyncio.ensure_future(consume(await connect(), name, delivered)).cancel)
         await producer.wait_until_blocked(count)
         # A follower counts a client before the leader has queued it. This write follows them there.
         await producer.call("SET queued yes")
-        idle = median([await used_within(deployment, IDLE_S) for _ in range(IDLE_SAMPLES)])
-        if idle > IDLE_MAX:
-            return f"**never at rest** ({idle:.0%})"
+        until = time.monotonic() + REST_TIMEOUT_S
+        while (idle := median([await used_within(deployment, IDLE_S) for _ in range(IDLE_SAMPLES)])) > IDLE_MAX:
+            if time.monotonic() > until:
+                return f"**not at rest after {REST_TIMEOUT_S} s** ({idle:.0%})"
         began, before, added = time.monotonic(), processor_s(deployment), 0
         while not added or time.monotonic() < began + seconds:
             entry = await producer.call("XADD jobs * field value")
