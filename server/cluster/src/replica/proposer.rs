@@ -138,7 +138,7 @@ pub(crate) struct Proposer {
     pub(crate) tickets: Arc<Tickets>,
     pub(crate) log: LogStore,
     pub(crate) hold: Arc<Hold>,
-    /// Tells the network that another entry will follow the next commit.
+    /// Tells the network that another entry will probably follow the next commit.
     pub(crate) has_backlog: Arc<AtomicBool>,
     /// From the proposal of each entry to its outcome.
     pub(crate) commits: Arc<Durations>,
@@ -155,6 +155,8 @@ impl Proposer {
         let (mut group, mut under_way) = (Gathered::default(), Size::default());
         let (access, mut has_yielded) = (&self.applied.access, false);
         let mut spaced_at = Instant::now();
+        // A client that has written right after the last commit will probably do so again.
+        let (mut committed_at, mut is_streak) = (None::<Instant>, false);
         let take = |group: &mut Gathered, next: Submission| match next.items.ticket() {
             Some(ticket) if access.is_revoked(ticket) => {
                 drop(next.done.send(Err(Refusal::NotLeader)))
@@ -174,7 +176,7 @@ impl Proposer {
 
             let has_work = !group.items.is_empty() || count > 0;
             let may_begin = has_work && under_way.len < IN_FLIGHT_LEN_MAX;
-            self.has_backlog.store(count > 0, Relaxed);
+            self.has_backlog.store(count > 0 || is_streak, Relaxed);
             if may_begin && (is_full || count >= under_way.count || Instant::now() >= spaced_at) {
                 if !is_full && !std::mem::replace(&mut has_yielded, true) {
                     // The requests that have arrived meanwhile can share this entry.
@@ -182,6 +184,8 @@ impl Proposer {
                     continue;
                 }
                 (has_yielded, spaced_at) = (false, Instant::now() + ENTRY_SPACING);
+                is_streak = in_flight.is_empty()
+                    && committed_at.is_some_and(|at| at.elapsed() < ENTRY_SPACING / 2);
                 if count > 0 {
                     note_use();
                 }
@@ -202,6 +206,7 @@ impl Proposer {
                 Some(done) = in_flight.next(), if !in_flight.is_empty() => {
                     under_way.count -= done.count;
                     under_way.len -= done.len;
+                    committed_at = Some(Instant::now());
                 }
                 next = submissions.recv(), if !group.is_full() => match next {
                     Some(next) => take(&mut group, next),
