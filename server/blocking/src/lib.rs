@@ -1,14 +1,20 @@
 //! Clients that wait: for keys, for locks, or for the end of CLIENT PAUSE. One server, a cluster and its simulation
 //! use the same queues. Nothing here is replicated.
 
+mod elsewhere;
+mod line;
 mod locks;
 mod pause;
 mod queues;
+mod undo;
 mod waiter;
 
+pub use elsewhere::Elsewhere;
 pub use locks::LockQueues;
 pub use pause::{Pause, PauseScope};
-pub use queues::{Attempt, Eligible, Place, Queues, SWEEP_INTERVAL};
+pub use queues::{Attempt, Place, Queues, SWEEP_INTERVAL, Served};
+pub use undo::undoing;
 pub use waiter::{
-    BlockedClient, BlockingCommand, Key, Progress, TurnSender, Waiter, WaiterOrigin, may_block,
+    BlockedClient, BlockingCommand, Delegation, Key, Progress, TurnSender, Waiter, WaiterOrigin,
+    may_block,
 };

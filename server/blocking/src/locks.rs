@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicU64, AtomicUsize};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use foldhash::fast::RandomState;
@@ -18,7 +18,7 @@ use holdfast_os::durations::Durations;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::waiter::Key;
+use crate::waiter::{Delegation, Key};
 
 /// A client in a queue.
 #[derive(Debug, Clone)]
@@ -28,6 +28,7 @@ pub(crate) struct Queued {
     pub(crate) owner: Vec<u8>,
     /// When it began to wait, in monotonic microseconds. Earlier than its arrival by its AGE.
     pub(crate) since_us: i64,
+    pub(crate) delegation: Option<Arc<Delegation>>,
 }
 
 #[derive(Debug, Default)]
@@ -74,16 +75,17 @@ impl LockQueues {
         self.len() == 0
     }
 
-    /// Whether a client that requests this lock now must wait behind others.
+    /// Whether a client that requests this lock now must wait behind others. Those out of reach do not count.
     #[must_use]
     pub fn is_awaited(&self, db: DbIndex, key: &[u8]) -> bool {
-        !self.is_empty() && self.inner().queues.contains_key(&(db, key.to_vec()))
-    }
-
-    /// Number of clients that wait for this lock.
-    #[must_use]
-    pub fn len_of(&self, db: DbIndex, key: &[u8]) -> usize {
-        self.inner().queues.get(&(db, key.to_vec())).map_or(0, VecDeque::len)
+        let counts =
+            |queued: &Queued| queued.delegation.as_ref().is_none_or(|of| of.is_reachable());
+        !self.is_empty()
+            && self
+                .inner()
+                .queues
+                .get(&(db, key.to_vec()))
+                .is_some_and(|all| all.iter().any(counts))
     }
 
     /// The clients that wait for this lock, the next one first.
@@ -121,14 +123,12 @@ impl LockQueues {
         &self.waits
     }
 
-    /// Inserts a client by its waiting time. Returns the number of clients before it.
-    pub(crate) fn join(&self, key: &Key, queued: Queued) -> usize {
+    /// Inserts a client by its waiting time.
+    pub(crate) fn join(&self, key: &Key, queued: Queued) {
         let mut inner = self.inner();
         let queue = inner.queues.entry(key.clone()).or_default();
-        let at = queue.partition_point(|other| other.since_us <= queued.since_us);
-        queue.insert(at, queued);
+        queue.insert(queue.partition_point(|other| other.since_us <= queued.since_us), queued);
         self.count.fetch_add(1, SeqCst);
-        at
     }
 
     /// Removes a client.
@@ -216,17 +216,18 @@ mod tests {
     use super::*;
 
     fn queued(arrival: u64, since_us: i64) -> Queued {
-        Queued { arrival, client_id: arrival, owner: vec![b'a' + arrival as u8], since_us }
+        let owner = vec![b'a' + arrival as u8];
+        Queued { arrival, client_id: arrival, owner, since_us, delegation: None }
     }
 
     #[tokio::test(start_paused = true)]
     async fn who_waits_longest_is_next() {
         let queues = LockQueues::default();
         let key: Key = (DbIndex(0), b"k".to_vec());
-        assert_eq!(queues.join(&key, queued(1, 100)), 0);
-        assert_eq!(queues.join(&key, queued(2, 100)), 1);
+        queues.join(&key, queued(1, 100));
+        queues.join(&key, queued(2, 100));
         // It has waited on another node before.
-        assert_eq!(queues.join(&key, queued(3, -5_000)), 0);
+        queues.join(&key, queued(3, -5_000));
         let order: Vec<u64> =
             queues.waiters(DbIndex(0), b"k").iter().map(|one| one.client_id).collect();
         assert_eq!(order, [3, 1, 2]);

@@ -1,15 +1,18 @@
 //! The commands that wait for keys, in their order of arrival.
 //!
-//! One server runs them within the command that makes a key ready ([`Queues::serve`]), under one lock, so that the
-//! order holds between threads. A leader first claims one, because its reply must wait for the commit. While no
-//! client is blocked, nothing takes that lock.
+//! They run within the command that makes a key ready ([`Queues::serve`]), on one server and at a leader. One thread at
+//! a time serves a key, so that the order holds. Invariant: no command runs under the lock of the queues, because it may
+//! wait for a shard. A waiter is *claimed* instead, and cannot leave meanwhile. While no client is blocked, nothing
+//! takes a lock here.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use foldhash::fast::FixedState;
 use holdfast_commands::lock::acquire::patience;
 use holdfast_commands::table;
 use holdfast_engine::Reply;
@@ -20,77 +23,119 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::Alone;
 use holdfast_engine::time::{DbIndex, UnixMillis};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, Interval, sleep};
+use tokio::time::{Instant, Interval, sleep, timeout};
 
+use crate::elsewhere::Elsewhere;
+use crate::line::{Lane, Line, Rank};
 use crate::locks::{LockQueues, Queued};
 use crate::waiter::{BlockingCommand, Key, Progress, Waiter};
 
 /// The queues of locks are checked this often without a reason: if some unforeseen change has shortened a plain key's
 /// TTL, its waiters must not stay blocked.
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// Keys share so many locks for their service.
+const SERVICE_LOCKS: usize = 32;
+/// A thread that waits longer for the service of a key counts as stalled.
+const SERVICE_WAIT: Duration = Duration::from_millis(1);
+/// How often a waiter that wants to leave looks whether it is still claimed.
+const LEAVE_RETRY: Duration = Duration::from_millis(1);
+
+/// Why a waiter can neither run nor leave.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Claim {
+    /// A thread runs it. If it finds nothing, and has missed a change of another key meanwhile, it runs again.
+    Runs { has_missed: bool },
+    /// It has its turn, or has run and waits for the commit.
+    Held,
+}
 
 struct Entry {
     waiter: Arc<Waiter>,
+    /// Empty once it has run.
     keys: Vec<Key>,
+    lane: Lane,
+    rank: Rank,
     arrived: Instant,
-    /// Whether its command is running in a cluster. Then it cannot leave.
-    is_claimed: bool,
-    reply: oneshot::Sender<Reply>,
+    claim: Option<Claim>,
+    reply: oneshot::Sender<Served>,
 }
 
 /// Ordered maps, so that a simulation repeats itself.
 #[derive(Default)]
 struct State {
-    by_key: BTreeMap<Key, VecDeque<u64>>,
+    by_key: BTreeMap<Key, Line>,
     by_arrival: BTreeMap<u64, Entry>,
     arrivals: u64,
 }
 
 impl State {
     fn arrivals_of(&self, key: &Key) -> Vec<u64> {
-        self.by_key.get(key).into_iter().flatten().copied().collect()
+        self.by_key.get(key).map(Line::arrivals).unwrap_or_default()
     }
 }
 
-/// Which waiters of a key may run.
-#[derive(Debug, Clone, Copy)]
-pub enum Eligible {
-    /// Those that wait for a lock, whatever the key holds.
-    ForLock,
-    /// The others, for a value of this type or an absent key.
-    ForValue(Option<Group>),
+/// The end of a wait.
+#[derive(Debug)]
+pub struct Served {
+    /// The reply of its command.
+    pub reply: Reply,
+    /// How long that has run.
+    pub took_us: u64,
 }
 
-/// The result of running a waiting command.
+/// What has come of a waiter in [`Queues::serve`].
 #[derive(Debug)]
 pub enum Attempt {
     /// It is over.
-    Served {
-        /// Its reply.
-        reply: Reply,
-        /// How long it has run.
-        took_us: u64,
-    },
+    Served(Served),
     /// It has found nothing.
     Waits(Wait),
+    /// It has run at a leader, and gives way to the next waiter. [`Queues::complete`] or [`Queues::dismiss`] must follow.
+    Commits,
+    /// It has not run, and must queue anew.
+    Dismissed,
+    /// It has not run, because only its own node can send it. Nobody passes it.
+    NeedsTurn,
+}
+
+/// Tries the waiter with this number of arrival, and appends the keys that become ready.
+type Run<'a> = dyn FnMut(u64, &Waiter, &mut VecDeque<Key>) -> Attempt + 'a;
+
+/// What the attempt at a waiter means for those behind it.
+enum Step {
+    Next,
+    FoundNothing,
+    NeedsTurn,
 }
 
 /// A waiter's place in the queues, which it leaves on drop.
 pub struct Place<'a> {
     queues: &'a Queues,
     arrival: u64,
-    /// Closed without a reply if the command has not run, and must wait at another leader.
-    pub reply: oneshot::Receiver<Reply>,
+    /// Closed without a reply if the command has not run, and must queue anew.
+    pub reply: oneshot::Receiver<Served>,
 }
 
 impl Place<'_> {
-    /// Leaves the queues, unless the command is running. Returns whether it has left. It may have been served before.
-    #[must_use]
-    pub fn try_leave(&self) -> bool {
+    /// Leaves the queues, once the command is not running. `None` if it has not run, and now never will.
+    ///
+    /// # Cancel safety
+    /// Nothing is lost when the future is dropped.
+    pub async fn leave(&mut self) -> Option<Served> {
+        while !self.try_leave() {
+            if let Ok(served) = timeout(LEAVE_RETRY, &mut self.reply).await {
+                return served.ok();
+            }
+        }
+        self.reply.try_recv().ok()
+    }
+
+    fn try_leave(&self) -> bool {
         let mut state = self.queues.state.lock();
-        let is_claimed = state.by_arrival.get(&self.arrival).is_some_and(|entry| entry.is_claimed);
+        let is_claimed =
+            state.by_arrival.get(&self.arrival).is_some_and(|entry| entry.claim.is_some());
         if !is_claimed {
             self.queues.remove(&mut state, self.arrival);
         }
@@ -110,9 +155,10 @@ pub struct Queues {
     empty: Engine,
     count: AtomicUsize,
     state: Mutex<State>,
+    /// Held while a key is served.
+    services: [Mutex<()>; SERVICE_LOCKS],
     locks: LockQueues,
-    /// The commands of this node's clients that wait at a leader, by client.
-    forwarded: Mutex<BTreeMap<u64, BlockingCommand>>,
+    elsewhere: Elsewhere,
 }
 
 impl std::fmt::Debug for Queues {
@@ -123,8 +169,8 @@ impl std::fmt::Debug for Queues {
 
 impl Default for Queues {
     fn default() -> Self {
-        let (count, state, locks, forwarded) = Default::default();
-        Self { empty: Engine::new(table(), 1, 0), count, state, locks, forwarded }
+        let (count, state, services, locks, elsewhere) = Default::default();
+        Self { empty: Engine::new(table(), 1, 0), count, state, services, locks, elsewhere }
     }
 }
 
@@ -141,6 +187,12 @@ impl Queues {
     #[must_use]
     pub fn locks(&self) -> &LockQueues {
         &self.locks
+    }
+
+    /// The clients of this node that wait at a leader.
+    #[must_use]
+    pub fn elsewhere(&self) -> &Elsewhere {
+        &self.elsewhere
     }
 
     /// The wait of a blocking command that must queue behind other clients; `None` if it may run at once.
@@ -184,93 +236,92 @@ impl Queues {
             command.args = args;
         }
         let (mut keys, wakes_on_any_change) = (command.keys(), command.wakes_on_any_change());
+        let lane = Lane::of(command);
         waiter.notify(Progress::Queued);
 
         let (mut state, (sender, reply)) = (self.state.lock(), oneshot::channel());
-        state.arrivals += 1;
-        let arrival = state.arrivals;
-        keys.iter().for_each(|key| self.enqueue(&mut state, key, &waiter, arrival));
+        let rank = self.enqueue(&mut state, &keys, &lane, &waiter);
         let entry = Entry {
             waiter: Arc::new(waiter),
             keys: keys.clone(),
+            lane,
+            rank,
             arrived: Instant::now(),
-            is_claimed: false,
+            claim: None,
             reply: sender,
         };
-        state.by_arrival.insert(arrival, entry);
+        state.by_arrival.insert(rank.arrival, entry);
         self.count.fetch_add(1, SeqCst);
         drop(state);
 
-        // Serving a key visits all its waiters, which thousands of arrivals cannot afford. A key that
-        // is still absent has nothing for this one, and the command that creates it serves it.
+        // A key that is still absent has nothing for this waiter, and the command that creates it serves it.
         keys.retain(|(db, key)| {
             wakes_on_any_change
                 || engine.group_of(*db, key, now).is_some()
                 || !engine.keyspace().owns(key)
         });
-        (Place { queues: self, arrival, reply }, keys)
+        (Place { queues: self, arrival: rank.arrival, reply }, keys)
     }
 
-    /// Adds an arrival at the end of a key's queue. Waiters for a lock are ordered by the time that they have waited.
-    fn enqueue(&self, state: &mut State, key: &Key, waiter: &Waiter, arrival: u64) {
-        let (queue, args) =
-            (state.by_key.entry(key.clone()).or_default(), waiter.command.arg_slices());
-        let Some(patience) = waiter.command.is_lock().then(|| patience(&args)).flatten() else {
-            return queue.push_back(arrival);
-        };
-        let age_us = i64::try_from(patience.age_ms.saturating_mul(1000)).unwrap_or(i64::MAX);
-        let (since_us, owner) =
-            (self.locks.now_us().saturating_sub(age_us), patience.owner.to_vec());
-        let before =
-            self.locks.join(key, Queued { arrival, client_id: waiter.client_id, owner, since_us });
-        if before + 1 == self.locks.len_of(key.0, &key.1) {
-            return queue.push_back(arrival);
+    /// Adds a waiter at the end of the lines of its keys. Those for a lock are ordered by the time that they have waited.
+    fn enqueue(&self, state: &mut State, keys: &[Key], lane: &Lane, waiter: &Waiter) -> Rank {
+        state.arrivals += 1;
+        let (arrival, mut since_us) = (state.arrivals, self.locks.now_us());
+        if *lane == Lane::Lock
+            && let Some(patience) = patience(&waiter.command.arg_slices())
+        {
+            let age_us = i64::try_from(patience.age_ms.saturating_mul(1000)).unwrap_or(i64::MAX);
+            since_us = since_us.saturating_sub(age_us);
+            let (owner, delegation) = (patience.owner.to_vec(), waiter.delegation().cloned());
+            let queued =
+                Queued { arrival, client_id: waiter.client_id, owner, since_us, delegation };
+            self.locks.join(&keys[0], queued);
         }
-        let mut of_locks =
-            (0..queue.len()).filter(|at| state.by_arrival[&queue[*at]].waiter.command.is_lock());
-        let at = of_locks.nth(before).unwrap_or(queue.len());
-        queue.insert(at, arrival);
+        let rank = Rank { since_us, arrival };
+        keys.iter().for_each(|key| state.by_key.entry(key.clone()).or_default().join(lane, rank));
+        rank
+    }
+
+    /// Takes a waiter out of the lines of its keys.
+    fn dequeue(&self, state: &mut State, arrival: u64) {
+        let Some(entry) = state.by_arrival.get_mut(&arrival) else { return };
+        for key in std::mem::take(&mut entry.keys) {
+            if entry.lane == Lane::Lock {
+                self.locks.leave(&key, arrival);
+            }
+            let line = state.by_key.get_mut(&key);
+            let line = line.expect("Invariant: a waiter is in the line of each of its keys");
+            line.leave(&entry.lane, entry.rank);
+            if line.is_empty() {
+                state.by_key.remove(&key);
+            }
+        }
     }
 
     fn remove(&self, state: &mut State, arrival: u64) -> Option<Entry> {
+        self.dequeue(state, arrival);
         let entry = state.by_arrival.remove(&arrival)?;
-        for key in &entry.keys {
-            if entry.waiter.command.is_lock() {
-                self.locks.leave(key, arrival);
-            }
-            let queue = state
-                .by_key
-                .get_mut(key)
-                .expect("Invariant: a waiter is in the queue of each of its keys");
-            queue.retain(|other| *other != arrival);
-            if queue.is_empty() {
-                state.by_key.remove(key);
-            }
-        }
         self.count.fetch_sub(1, SeqCst);
         Some(entry)
     }
 
-    /// A waiter, if it may run now. One that has lost its permissions gets its error instead.
-    fn runnable(&self, state: &mut State, arrival: u64, eligible: Eligible) -> Option<Arc<Waiter>> {
-        let waiter = &state.by_arrival.get(&arrival).filter(|entry| !entry.is_claimed)?.waiter;
-        let command = &waiter.command;
-        let is_eligible = match eligible {
-            Eligible::ForLock => command.is_lock(),
-            Eligible::ForValue(group) => {
-                !command.is_lock()
-                    && (group == Some(command.row.group) || command.wakes_on_any_change())
-            }
-        };
-        if !is_eligible || waiter.client().is_some_and(|client| !client.is_waiting()) {
+    /// Claims a waiter, if it may run now. One that has lost its permissions gets its error instead.
+    fn try_claim(&self, state: &mut State, arrival: u64, claim: Claim) -> Option<Arc<Waiter>> {
+        let entry = state.by_arrival.get_mut(&arrival)?;
+        if let Some(Claim::Runs { has_missed }) = &mut entry.claim {
+            *has_missed = true;
+        }
+        let waiter = &entry.waiter;
+        if entry.claim.is_some() || waiter.is_absent() {
             return None;
         }
         if let Some(Err(error)) =
-            waiter.client().map(|client| client.check_permissions(&command.arg_slices()))
+            waiter.client().map(|client| client.check_permissions(&waiter.command.arg_slices()))
         {
             self.reply_to(state, arrival, Reply::error(error), None);
             return None;
         }
+        entry.claim = Some(claim);
         Some(Arc::clone(waiter))
     }
 
@@ -282,56 +333,137 @@ impl Queues {
             self.locks.count_served(entry.arrived.elapsed().as_micros() as u64);
         }
         entry.waiter.notify(Progress::Served { command, took_us });
-        let _ = entry.reply.send(reply);
+        let _ = entry.reply.send(Served { reply, took_us: took_us.unwrap_or(0) });
     }
 
-    /// Lets `run` try the commands that wait for the `ready` keys, in their order. It appends the keys that become
-    /// ready by that, and returns `None` to pass a waiter over. `type_of` tells what a key holds.
+    /// Lets `run` try the commands that wait for the `ready` keys of `engine`, in their order. It gets the number of
+    /// each arrival, and appends the keys that become ready. Returns the keys whose next waiter has or needs a turn.
     pub fn serve(
         &self,
         ready: Vec<Key>,
-        type_of: impl Fn(&Key) -> Option<Group>,
-        mut run: impl FnMut(&Waiter, &mut VecDeque<Key>) -> Option<Attempt>,
+        (engine, now): (&Engine, &dyn Fn() -> UnixMillis),
+        run: &mut Run<'_>,
+    ) -> Vec<Key> {
+        self.serve_lanes(ready, |_| true, (engine, now), run)
+    }
+
+    /// As [`Self::serve`], for the reads of this node's clients alone.
+    pub fn serve_readers(
+        &self,
+        ready: Vec<Key>,
+        (engine, now): (&Engine, &dyn Fn() -> UnixMillis),
+        read: impl Fn(&BlockingCommand) -> Attempt,
     ) {
-        let (mut ready, mut state) = (VecDeque::from(ready), self.state.lock());
+        self.serve_lanes(
+            ready,
+            |lane| *lane == Lane::Readers,
+            (engine, now),
+            &mut |_, waiter, _| {
+                waiter.client().map_or(Attempt::NeedsTurn, |_| read(&waiter.command))
+            },
+        );
+    }
+
+    fn serve_lanes(
+        &self,
+        ready: Vec<Key>,
+        is_wanted: fn(&Lane) -> bool,
+        (engine, now): (&Engine, &dyn Fn() -> UnixMillis),
+        run: &mut Run<'_>,
+    ) -> Vec<Key> {
+        let (mut ready, mut need_turns) = (VecDeque::from(ready), Vec::new());
         while let Some(key) = ready.pop_front() {
-            // If the first client in a lock's queue cannot get the lock, no client behind it can,
-            // because readers do not overtake writers. A key that does not exist stays so.
-            let (mut is_closed, mut is_absent) = (false, false);
-            for arrival in state.arrivals_of(&key) {
-                let is_lock = state.by_arrival[&arrival].waiter.command.is_lock();
-                let eligible = match is_lock {
-                    true if is_closed => continue,
-                    true => Eligible::ForLock,
-                    false => Eligible::ForValue(if is_absent { None } else { type_of(&key) }),
+            if !self.state.lock().by_key.get(&key).is_some_and(|line| line.lanes().any(is_wanted)) {
+                continue;
+            }
+            let _service = self.lock_service(&key, engine);
+            let mut heads = BTreeMap::new();
+            heads.extend(self.state.lock().by_key.get(&key).into_iter().flat_map(Line::heads));
+            while let Some((rank, lane)) = heads.pop_first() {
+                if !is_wanted(&lane) || !lane.runs_on(engine.group_of(key.0, &key.1, now())) {
+                    continue;
+                }
+                let goes_on = match self.attempt(&key, rank.arrival, &mut ready, run) {
+                    Step::Next => true,
+                    Step::FoundNothing => !lane.is_uniform(),
+                    Step::NeedsTurn => {
+                        if need_turns.last() != Some(&key) {
+                            need_turns.push(key.clone());
+                        }
+                        lane == Lane::Readers
+                    }
                 };
-                is_absent |= matches!(eligible, Eligible::ForValue(None));
-                match self
-                    .runnable(&mut state, arrival, eligible)
-                    .and_then(|waiter| run(&waiter, &mut ready))
-                {
-                    Some(Attempt::Served { reply, took_us }) => {
-                        self.reply_to(&mut state, arrival, reply, Some(took_us))
-                    }
-                    Some(Attempt::Waits(wait)) if is_lock => {
-                        is_closed = true;
-                        self.locks.look_again(&key, wait.retry_at);
-                    }
-                    Some(Attempt::Waits(Wait { retry_at: Some(at), .. })) => {
-                        self.locks.look_by(&key, at)
-                    }
-                    Some(Attempt::Waits(_)) | None => {}
+                let behind = || self.state.lock().by_key.get(&key)?.behind(&lane, rank);
+                if let Some(next) = goes_on.then(behind).flatten() {
+                    heads.insert(next, lane);
                 }
             }
         }
+        need_turns
+    }
+
+    fn lock_service(&self, key: &Key, engine: &Engine) -> MutexGuard<'_, ()> {
+        let service = &self.services[FixedState::default().hash_one(key) as usize % SERVICE_LOCKS];
+        let stall = || engine.keyspace().stalls().run(|| service.lock());
+        service.try_lock_for(SERVICE_WAIT).unwrap_or_else(stall)
+    }
+
+    /// Lets `run` try one waiter of `key`.
+    fn attempt(
+        &self,
+        key: &Key,
+        arrival: u64,
+        ready: &mut VecDeque<Key>,
+        run: &mut Run<'_>,
+    ) -> Step {
+        let mut state = self.state.lock();
+        let Some(waiter) = self.try_claim(&mut state, arrival, Claim::Runs { has_missed: false })
+        else {
+            // One that has run is in no line, and has only just left it.
+            let has_turn =
+                |entry: &Entry| entry.claim == Some(Claim::Held) && !entry.keys.is_empty();
+            let has_turn = state.by_arrival.get(&arrival).is_some_and(has_turn);
+            return if has_turn { Step::NeedsTurn } else { Step::Next };
+        };
+        let attempt = MutexGuard::unlocked(&mut state, || run(arrival, &waiter, ready));
+        let Some(entry) = state.by_arrival.get_mut(&arrival) else { return Step::Next };
+        if entry.claim.take() == Some(Claim::Runs { has_missed: true }) {
+            ready.extend(entry.keys.iter().cloned());
+        }
+        match attempt {
+            Attempt::Served(Served { reply, took_us }) => {
+                self.reply_to(&mut state, arrival, reply, Some(took_us))
+            }
+            Attempt::Commits => {
+                entry.claim = Some(Claim::Held);
+                self.dequeue(&mut state, arrival);
+            }
+            Attempt::Dismissed => drop(self.remove(&mut state, arrival)),
+            Attempt::NeedsTurn => return Step::NeedsTurn,
+            Attempt::Waits(Wait { retry_at, .. }) => {
+                match retry_at {
+                    _ if entry.lane == Lane::Lock => self.locks.look_again(key, retry_at),
+                    Some(at) => self.locks.look_by(key, at),
+                    None => {}
+                }
+                return Step::FoundNothing;
+            }
+        }
+        Step::Next
     }
 
     /// The waiters of a key in their order, each with the number of its arrival.
     #[must_use]
     pub fn waiters_of(&self, key: &Key) -> Vec<(u64, Arc<Waiter>)> {
         let state = self.state.lock();
-        let arrivals = state.by_key.get(key).into_iter().flatten();
-        arrivals.map(|arrival| (*arrival, Arc::clone(&state.by_arrival[arrival].waiter))).collect()
+        let arrivals = state.arrivals_of(key).into_iter();
+        arrivals.map(|arrival| (arrival, Arc::clone(&state.by_arrival[&arrival].waiter))).collect()
+    }
+
+    /// All keys that have waiters.
+    #[must_use]
+    pub fn keys(&self) -> Vec<Key> {
+        self.state.lock().by_key.keys().cloned().collect()
     }
 
     /// The keys of a waiter; none if it has left.
@@ -348,21 +480,18 @@ impl Queues {
     /// Whether a command waits for the value of a key, and not for a lock.
     #[must_use]
     pub fn is_value_awaited(&self, key: &Key) -> bool {
-        self.state
-            .lock()
-            .by_key
-            .get(key)
-            .is_some_and(|queue| queue.len() > self.locks.len_of(key.0, &key.1))
+        let state = self.state.lock();
+        state.by_key.get(key).is_some_and(|line| line.lanes().any(|lane| *lane != Lane::Lock))
     }
 
-    /// Marks a waiter as running, if it may run now. [`Self::complete`], [`Self::release`] or [`Self::dismiss`] must follow.
+    /// Claims a waiter for a turn, if it may run on a key of this type. [`Self::complete`], [`Self::release`] or
+    /// [`Self::dismiss`] must follow.
     #[must_use]
-    pub fn claim(&self, arrival: u64, eligible: Eligible) -> bool {
+    pub fn claim(&self, arrival: u64, held: Option<Group>) -> bool {
         let mut state = self.state.lock();
-        let Some(waiter) = self.runnable(&mut state, arrival, eligible) else { return false };
-        state.by_arrival.entry(arrival).and_modify(|entry| entry.is_claimed = true);
-        waiter.notify(Progress::Running);
-        true
+        let may_run = state.by_arrival.get(&arrival).is_some_and(|entry| entry.lane.runs_on(held));
+        let waiter = may_run.then(|| self.try_claim(&mut state, arrival, Claim::Held)).flatten();
+        waiter.inspect(|waiter| waiter.notify(Progress::Running)).is_some()
     }
 
     /// Gives a claimed waiter its reply.
@@ -373,8 +502,7 @@ impl Queues {
     /// Lets a claimed waiter go on waiting in its place.
     pub fn release(&self, arrival: u64) {
         if let Some(entry) = self.state.lock().by_arrival.get_mut(&arrival) {
-            assert!(entry.is_claimed, "Invariant: a claim ends once");
-            entry.is_claimed = false;
+            assert_eq!(entry.claim.take(), Some(Claim::Held), "Invariant: a claim ends once");
             entry.waiter.notify(Progress::StillWaiting);
         }
     }
@@ -388,7 +516,7 @@ impl Queues {
     pub fn dismiss_key(&self, key: &Key) {
         let mut state = self.state.lock();
         for arrival in state.arrivals_of(key) {
-            if !state.by_arrival[&arrival].is_claimed {
+            if state.by_arrival[&arrival].claim.is_none() {
                 self.remove(&mut state, arrival);
             }
         }
@@ -400,7 +528,7 @@ impl Queues {
         let writes = state
             .by_arrival
             .iter()
-            .filter(|(_, entry)| !entry.is_claimed && !entry.waiter.command.is_read());
+            .filter(|(_, entry)| entry.claim.is_none() && !entry.waiter.command.is_read());
         for arrival in writes.map(|(arrival, _)| *arrival).collect::<Vec<_>>() {
             self.remove(&mut state, arrival);
         }
@@ -450,25 +578,6 @@ impl Queues {
         }
     }
 
-    /// Counts a client of this node whose command waits at a leader, until the result is dropped.
-    #[must_use]
-    pub fn note_forwarded(&self, client_id: u64, command: BlockingCommand) -> impl Sized + '_ {
-        struct Forwarded<'a>(&'a Queues, u64);
-        impl Drop for Forwarded<'_> {
-            fn drop(&mut self) {
-                self.0.forwarded.lock().remove(&self.1);
-            }
-        }
-        self.forwarded.lock().insert(client_id, command);
-        Forwarded(self, client_id)
-    }
-
-    /// How many clients of this node wait for locks in the leader's queues.
-    #[must_use]
-    pub fn forwarded_lock_waiters(&self) -> usize {
-        self.forwarded.lock().values().filter(|command| command.is_lock()).count()
-    }
-
     /// How many clients of other members wait in these queues.
     #[must_use]
     pub fn remote_waiters(&self) -> usize {
@@ -489,6 +598,6 @@ impl Queues {
             }
         };
         self.state.lock().by_arrival.values().for_each(|entry| add(&entry.waiter.command));
-        self.forwarded.lock().values().for_each(add);
+        self.elsewhere.for_each(add);
     }
 }

@@ -1,16 +1,17 @@
 //! A command that waits, and the client that it waits for.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
 
-use holdfast_commands::lock::acquire::{ACQUIRE, patience};
-use holdfast_commands::lock::hold::RELEASE;
+use holdfast_commands::lock::acquire::patience;
 use holdfast_commands::would_wait;
+use holdfast_engine::CommandError;
 use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::Wait;
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::time::DbIndex;
-use holdfast_engine::{CommandError, Reply};
 use tokio::sync::{mpsc, oneshot};
 
 /// A key and its database.
@@ -66,7 +67,8 @@ impl BlockingCommand {
     }
 
     /// Its keys, each once.
-    pub(crate) fn keys(&self) -> Vec<Key> {
+    #[must_use]
+    pub fn keys(&self) -> Vec<Key> {
         let mut keys = Vec::new();
         let _ = self.row.each_key(&self.arg_slices(), |index, _| {
             let key = (self.db, self.args[index].clone());
@@ -75,30 +77,6 @@ impl BlockingCommand {
             }
         });
         keys
-    }
-
-    /// The command that releases the lock which `reply` has granted to a client that is gone.
-    /// Invariant: it does nothing if the owner has asked again on another connection, and so relies on the lock.
-    #[must_use]
-    pub fn undoing(&self, reply: &Reply) -> Option<Self> {
-        let Reply::Record(fields) = reply else { return None };
-        let (_, Reply::Integer(token)) = fields.first().filter(|_| self.row.is(&ACQUIRE))? else {
-            return None;
-        };
-        let token = token.to_string();
-        let args = [
-            RELEASE.name.as_bytes(),
-            &self.args[1],
-            &self.args[2],
-            token.as_bytes(),
-            b"UNCONFIRMED",
-        ];
-        Some(Self {
-            row: &RELEASE,
-            args: args.map(Vec::from).into(),
-            db: self.db,
-            touch: Touch::No,
-        })
     }
 }
 
@@ -138,6 +116,32 @@ pub trait BlockedClient: Send + Sync {
 /// Gives a client of another member its turn. The inner sender returns how it goes on waiting, if it does.
 pub type TurnSender = mpsc::UnboundedSender<oneshot::Sender<Option<Wait>>>;
 
+/// What a leader needs to run the command of another member's client by itself.
+#[derive(Debug)]
+pub struct Delegation {
+    /// The number by which that member finds the reply in the log.
+    pub ticket: u64,
+    /// The term in which the command may run.
+    pub term: u64,
+    /// The id of that member.
+    pub node: u64,
+    /// The id of the client there, if it uses CLIENT TRACKING.
+    pub tracking_id: Option<u64>,
+    /// The name of its user.
+    pub user: Vec<u8>,
+    /// Whether the member has a connection on which it waits for the reply.
+    pub is_awaited: AtomicBool,
+    /// Whether the member answers the leader. Shared by all its waiters.
+    pub node_answers: Arc<AtomicBool>,
+}
+
+impl Delegation {
+    /// Whether a reply would reach its client. Otherwise it is passed over, and keeps its place.
+    pub(crate) fn is_reachable(&self) -> bool {
+        self.is_awaited.load(SeqCst) && self.node_answers.load(SeqCst)
+    }
+}
+
 /// Where the client of a waiter is.
 pub enum WaiterOrigin {
     /// On this node.
@@ -147,8 +151,13 @@ pub enum WaiterOrigin {
         /// Whether it uses CLIENT TRACKING.
         is_tracking: bool,
     },
-    /// On another member, which checks its permissions and sends the command when its turn comes.
-    Remote(TurnSender),
+    /// On another member.
+    Remote {
+        /// After a turn that member checks its permissions, and sends the command.
+        turns: TurnSender,
+        /// Set if the leader may run the command without a turn.
+        delegation: Option<Arc<Delegation>>,
+    },
 }
 
 /// A command in the queues.
@@ -167,11 +176,27 @@ impl Waiter {
     pub fn client(&self) -> Option<&dyn BlockedClient> {
         match &self.origin {
             WaiterOrigin::Local { client, .. } => Some(&**client),
-            WaiterOrigin::Remote(_) => None,
+            WaiterOrigin::Remote { .. } => None,
         }
     }
 
-    pub(crate) fn notify(&self, progress: Progress<'_>) {
+    /// What the leader needs to run it, if its client is on another member.
+    #[must_use]
+    pub fn delegation(&self) -> Option<&Arc<Delegation>> {
+        match &self.origin {
+            WaiterOrigin::Local { .. } => None,
+            WaiterOrigin::Remote { delegation, .. } => delegation.as_ref(),
+        }
+    }
+
+    /// Whether its client is known to have left, or to be out of reach.
+    pub(crate) fn is_absent(&self) -> bool {
+        self.client().is_some_and(|client| !client.is_waiting())
+            || self.delegation().is_some_and(|delegation| !delegation.is_reachable())
+    }
+
+    /// Tells its client what happens to the command, if that is on this node.
+    pub fn notify(&self, progress: Progress<'_>) {
         if let Some(client) = self.client() {
             client.notify(progress);
         }

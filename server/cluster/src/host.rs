@@ -78,6 +78,8 @@ pub enum Runner<'a> {
         /// The ACL rules of its user; `None` if that may do everything.
         rules: Option<&'a [u8]>,
     },
+    /// The leader, for a waiter of another member whose user has this name.
+    Waiter(&'a [u8]),
 }
 
 /// The server, as one replica sees it.
@@ -229,6 +231,11 @@ impl Environment {
         let (mut work, mut result) = (Some(work), None);
         self.with_host(runner, &mut |host| result = work.take().map(|work| work(host)));
         result.expect("Invariant: a server lends its host once")
+    }
+
+    /// Whether the user with this name may still run the command of another member's waiter.
+    pub(crate) fn may_run(&self, user: &[u8], args: &[&[u8]]) -> bool {
+        self.ask(Runner::Waiter(user), |host| host.acl_check(args)) != Some(false)
     }
 
     /// How many clients of this node a message reaches.

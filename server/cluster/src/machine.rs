@@ -13,6 +13,7 @@ pub mod held;
 mod limits;
 mod multi;
 mod prefetch;
+pub(crate) mod readers;
 mod records;
 mod reload;
 mod run;

@@ -1,9 +1,10 @@
 //! One client's connection.
 //!
 //! [`state`] has its fields and [`serve`] its loop. `lane`, `cluster` and `starting` run commands,
-//! `waits` has the commands that wait, `feed` serves replicas, and `io` reads and writes.
+//! `waits` has the commands that wait, `departure` their clients that leave, `feed` serves replicas, and `io` reads and writes.
 
 mod cluster;
+mod departure;
 mod feed;
 mod io;
 mod lane;

@@ -1,6 +1,7 @@
 //! A client's socket: TCP, with or without TLS, or Unix.
 
 use std::io;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
@@ -8,6 +9,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use holdfast_raft::runtime::threads::SHORT_COPY_MAX;
 use holdfast_tls::common_name;
 use holdfast_tls::tokio_rustls::server::TlsStream;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
@@ -22,6 +24,16 @@ pub enum Stream {
     Unix(UnixStream),
     /// TCP with TLS. Boxed, because it is large and the others are not.
     Tls(Box<TlsStream<Socket>>),
+}
+
+/// The state of a client's end of its connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Peer {
+    Present,
+    /// It sends no more. Only a write shows whether it still reads.
+    Ended,
+    /// It has reset the connection.
+    Gone,
 }
 
 impl Stream {
@@ -110,6 +122,28 @@ impl Stream {
         match self {
             Self::Tcp(_) | Self::Unix(_) => false,
             Self::Tls(stream) => stream.get_ref().1.wants_write(),
+        }
+    }
+
+    /// What the kernel knows by now of the client's end. The runtime learns it later, and only after all input.
+    pub(crate) fn peer(&self) -> Peer {
+        #[cfg(target_os = "linux")]
+        const ENDED: PollFlags = PollFlags::RDHUP;
+        #[cfg(not(target_os = "linux"))]
+        const ENDED: PollFlags = PollFlags::HUP;
+        let socket = match self {
+            Self::Tcp(stream) => stream.as_fd(),
+            Self::Unix(stream) => stream.as_fd(),
+            Self::Tls(stream) => match stream.get_ref().0.get() {
+                Ok(stream) => stream.as_fd(),
+                Err(_) => return Peer::Gone,
+            },
+        };
+        let mut sockets = [PollFd::from_borrowed_fd(socket, ENDED)];
+        match poll(&mut sockets, Some(&Timespec::default())).map(|_| sockets[0].revents()) {
+            Ok(events) if events.contains(PollFlags::ERR) => Peer::Gone,
+            Ok(events) if events.intersects(ENDED | PollFlags::HUP) => Peer::Ended,
+            _ => Peer::Present,
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
-use holdfast_blocking::{Attempt, BlockingCommand, Key};
+use holdfast_blocking::{Attempt, BlockingCommand, Key, Served};
 use holdfast_cluster::host::Changes;
 use holdfast_cluster::protocol::message::Publication;
 use holdfast_commands::lock::acquire::ACQUIRE;
@@ -288,26 +288,29 @@ pub fn serve_waiters(node: &Arc<Node>, ready: Vec<Key>) {
     // The effects of each served client, if any client uses tracking: with NOLOOP a client gets
     // no invalidations for its own changes.
     let mut of_clients = Vec::new();
-    let type_of = |(db, key): &Key| node.replica.engine.group_of(*db, key, node.now());
-    node.replica.blocked.serve(ready, type_of, |waiter, ready| {
-        let began_us = node.clock.monotonic_us();
-        let reply = run_waiter(node, &waiter.command, &mut effects);
-        if let Some(wait) = effects.wait.take() {
-            return Some(Attempt::Waits(wait));
-        }
-        effects.notices.retain(|notice| {
-            let (Notice::Ready(db, key) | Notice::StreamExpired(db, key)) = notice else {
-                return true;
-            };
-            ready.push_back((*db, key.to_vec()));
-            false
-        });
-        if node.tracking.any() {
-            let own = std::mem::replace(&mut effects, Effects::new(wanted_events(node)));
-            of_clients.push((Tracked::new(waiter.client_id, Reads::Untracked), own));
-        }
-        Some(Attempt::Served { reply, took_us: node.clock.monotonic_us() - began_us })
-    });
+    node.replica.blocked.serve(
+        ready,
+        (&node.replica.engine, &|| node.now()),
+        &mut |_, waiter, ready| {
+            let began_us = node.clock.monotonic_us();
+            let reply = run_waiter(node, &waiter.command, &mut effects);
+            if let Some(wait) = effects.wait.take() {
+                return Attempt::Waits(wait);
+            }
+            effects.notices.retain(|notice| {
+                let (Notice::Ready(db, key) | Notice::StreamExpired(db, key)) = notice else {
+                    return true;
+                };
+                ready.push_back((*db, key.to_vec()));
+                false
+            });
+            if node.tracking.any() {
+                let own = std::mem::replace(&mut effects, Effects::new(wanted_events(node)));
+                of_clients.push((Tracked::new(waiter.client_id, Reads::Untracked), own));
+            }
+            Attempt::Served(Served { reply, took_us: node.clock.monotonic_us() - began_us })
+        },
+    );
     for (by, mut effects) in of_clients {
         deliver(node, &mut effects, Some(&by));
     }

@@ -155,6 +155,13 @@ impl holdfast_cluster::host::Host for Member {
     fn with_host(&self, runner: Runner<'_>, work: &mut dyn FnMut(&dyn Host)) {
         match runner {
             Runner::ThisNode => work(&Live::new(&self.node)),
+            Runner::Waiter(name) => {
+                // A deleted user may do nothing.
+                let users = &self.node.acl;
+                let user =
+                    users.get(name).unwrap_or_else(|| Arc::new(User::new(name, &users.reading())));
+                work(&Live::new(&self.node).on_every_member(Some(&user)))
+            }
             Runner::EveryMember { rules } => work(
                 &Live::new(&self.node)
                     .on_every_member(rules.map(|rules| self.user_of(rules)).as_deref()),

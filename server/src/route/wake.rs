@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering::Acquire;
 use holdfast_blocking::{
     BlockedClient, BlockingCommand, Place, Progress, SWEEP_INTERVAL, Waiter, WaiterOrigin,
 };
+use holdfast_engine::CommandError;
 use holdfast_engine::command::Args;
 use holdfast_engine::effects::Effects;
-use holdfast_engine::{CommandError, Reply};
 
 use super::{deliver, rights, tally};
 use crate::node::{Node, Shutdown};
@@ -67,13 +67,14 @@ pub fn park<'a>(node: &'a Arc<Node>, session: &Session, command: BlockingCommand
     place
 }
 
-/// Releases a lock that a single server has granted to a client which is gone.
-pub fn give_back(node: &Arc<Node>, command: &BlockingCommand, reply: &Reply) {
-    if let Some(release) = command.undoing(reply) {
-        let mut effects = Effects::new(deliver::wanted_events(node));
-        deliver::run_waiter(node, &release, &mut effects);
-        deliver::deliver(node, &mut effects, None);
+/// Runs `undo`, which gives back what a client that is gone has taken. See [`BlockingCommand::undoing`].
+pub fn give_back(node: &Arc<Node>, undo: BlockingCommand) {
+    if let Some(cluster) = node.groups.get() {
+        return holdfast_cluster::router::blocking::give_back(&cluster.router, undo);
     }
+    let mut effects = Effects::new(deliver::wanted_events(node));
+    deliver::run_waiter(node, &undo, &mut effects);
+    deliver::deliver(node, &mut effects, None);
 }
 
 /// Serves the waiters of a single server for which time alone has made a key ready, until it shuts down.

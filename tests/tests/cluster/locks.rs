@@ -144,15 +144,15 @@ fn a_request_behind_a_long_queue_takes_no_log_entry_of_its_own() {
     let mut cluster = Cluster::new(3, &[]);
     let at = cluster.leader();
     let (leader, follower) = (&cluster.nodes[at], &cluster.nodes[(at + 1) % 3]);
-    // A follower proposes the grant for its own client, which takes a second entry.
-    for (role, node, per_turn) in [("leader", leader, 1), ("follower", follower, 2)] {
+    // A release and the next grant share an entry.
+    for (role, node) in [("leader", leader), ("follower", follower)] {
         // A client that is slow to release makes the request behind it take an entry of its own.
         wait_until(&format!("a request at the {role} shares another entry"), || {
             let before = leader.number("raft_last_index");
             take_turns(node, CLIENTS, TURNS_EACH);
             let entries = leader.number("raft_last_index") - before;
             println!("{entries} entries for the clients of the {role}");
-            entries < TURNS * per_turn + TURNS / 4
+            entries < TURNS + TURNS / 4
         });
     }
 }

@@ -1,10 +1,11 @@
 //! Takes the commands of this node's clients to the leader of a group, which may be this node.
 //!
 //! A session stays on the node that its client connected to. `writes` forwards batches, `reader` answers reads from
-//! this node's replica, and `parked` keeps a place in the leader's queues.
+//! this node's replica, and `delegated` and `parked` keep a place in the leader's queues.
 //!
 //! Invariant: a request is sent again only if it certainly had no effect, or cannot have one.
 
+pub(crate) mod delegated;
 pub(crate) mod job;
 pub(crate) mod parked;
 pub mod reader;

@@ -1,4 +1,5 @@
-//! A blocking command of this node's client that waits in the leader's queues.
+//! A blocking command of this node's client that waits for turns in the leader's queues: with several groups, and
+//! while a member speaks protocol 2.
 //!
 //! The leader keeps the queue and tells this node when the command's turn has come. This node then
 //! proposes the command like any other, so its outcome is known, or reported as unknown, in the

@@ -23,7 +23,7 @@ use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::entry::tickets::Ticket;
 use crate::error::OperationError;
-use crate::machine::ahead::{Ahead, Ran};
+use crate::machine::ahead::{Ahead, Ran, Serve};
 use crate::replica::Replica;
 use crate::replica::proposer::stamp;
 use crate::replica::running::Running;
@@ -162,20 +162,33 @@ impl Executor {
     }
 
     /// Returns once a batch has run. Nothing of it may leave this node before [`Self::commit`].
-    pub(super) async fn run(&self, batch: &DecodedBatch<'_>) -> Result<Uncommitted, Refusal> {
+    pub(super) async fn run(
+        &self,
+        batch: &DecodedBatch<'_>,
+        serve: Serve<'_>,
+    ) -> Result<Uncommitted, Refusal> {
         if batch.len_bytes > ENTRY_LEN_MAX - 1024 {
             return Err(Refusal::TooLarge);
         }
         if self.replica.engine().keyspace().stalls().are_many() {
             Box::pin(self.wait_for_shards(batch)).await;
         }
-        match self.run_in_turn(batch, Instant::now()).await {
+        match self.run_in_turn(batch, serve, Instant::now()).await {
             Ok(batch) => Ok(batch),
             Err(BarrierError::Busy) => {
                 Ok(vec![CommandError::BUSY_SCRIPT.into(); batch.items.len()].into())
             }
             Err(BarrierError::Refused(refusal)) => Err(refusal),
         }
+    }
+
+    /// Runs the command of a waiter between two commands of a batch that runs ahead.
+    pub(super) fn run_waiter(&self, batch: &DecodedBatch<'_>) -> Result<Uncommitted, Refusal> {
+        let running = self.may_propose()?;
+        let tenure = self.replica.applied().access.tenure().ok_or(Refusal::NotLeader)?;
+        let ran =
+            self.run_ahead(running, &tenure, batch.ticket, |ahead| ahead.run_waiter(batch))?;
+        Ok(Uncommitted { ran, tenure: Some(tenure), ticket: None, count: 1, is_in_sequence: false })
     }
 
     /// Returns the outcomes of a batch once all that it has changed or seen is committed.
@@ -266,6 +279,7 @@ impl Executor {
     async fn run_in_turn(
         &self,
         batch: &DecodedBatch<'_>,
+        serve: Serve<'_>,
         since: Instant,
     ) -> Result<Uncommitted, BarrierError> {
         let (access, mode) = (&self.replica.applied().access, ExecutionMode::of(batch));
@@ -331,7 +345,8 @@ impl Executor {
                 sleep(POLL_INTERVAL).await;
                 continue;
             };
-            let ran = self.run_ahead(running, &tenure, batch.ticket, |ahead| ahead.run(batch))?;
+            let ran =
+                self.run_ahead(running, &tenure, batch.ticket, |ahead| ahead.run(batch, serve))?;
             drop(claim);
             return Ok(Uncommitted {
                 ran,

@@ -11,13 +11,16 @@
 //! such an entry could change data (`state::access`).
 
 pub mod admission;
+mod attendance;
 pub(crate) mod brake;
 mod braking;
+pub(crate) mod delegated;
 pub(crate) mod digests;
 pub(crate) mod executor;
 pub(crate) mod expiry;
 pub(crate) mod remote_waiter;
 pub(crate) mod sequence;
+mod service;
 pub mod turns;
 pub(crate) mod write_outcome;
 
@@ -30,8 +33,10 @@ use holdfast_engine::command::Group;
 use tokio::time::timeout;
 
 use self::admission::Rejections;
+use self::delegated::Delegations;
 use self::executor::{Executor, Uncommitted};
 use self::sequence::SequencePlace;
+use self::service::Service;
 use self::turns::Turns;
 use crate::REQUEST_TARGET;
 use crate::entry::batch::{DecodedBatch, Items};
@@ -48,20 +53,22 @@ pub struct Leader {
     replica: Arc<Replica>,
     executor: Arc<Executor>,
     turns: Arc<Turns>,
+    service: Arc<Service>,
+    delegations: Arc<Delegations>,
 }
 
 impl Leader {
     pub(crate) fn new(replica: &Arc<Replica>, operations: &Arc<Operations>) -> Self {
         let executor = Arc::new(Executor::new(replica, operations));
-        Self {
-            replica: Arc::clone(replica),
-            turns: Arc::new(Turns::new(replica, &executor)),
-            executor,
-        }
+        let turns = Arc::new(Turns::new(replica, &executor));
+        let service = Arc::new(Service::new(replica, &executor, &turns));
+        let delegations = Arc::new(Delegations::new(replica, &service));
+        Self { replica: Arc::clone(replica), executor, turns, service, delegations }
     }
 
     pub(crate) fn start(&self) {
-        self.replica.spawn(Arc::clone(&self.turns).run_timer());
+        self.replica.spawn(Arc::clone(&self.service).run_timer());
+        self.replica.spawn(Arc::clone(&self.delegations).watch_members());
         self.replica.spawn(braking::run(Arc::clone(&self.replica), Arc::clone(&self.executor)));
     }
 
@@ -71,6 +78,10 @@ impl Leader {
 
     pub(crate) fn executor(&self) -> &Arc<Executor> {
         &self.executor
+    }
+
+    pub(crate) fn delegations(&self) -> &Arc<Delegations> {
+        &self.delegations
     }
 
     /// The life of a write at the leader, whichever node its client is on. If this node is deposed meanwhile, or
@@ -110,11 +121,11 @@ impl Leader {
 
         let mut ran = match batch.items.is_empty() && origin != Origin::Leader {
             true => Uncommitted::from(Vec::new()),
-            false => self.executor.run(&batch).await?,
+            false => self.executor.run(&batch, &|ready| self.service.serve(ready)).await?,
         };
         tracing::debug!(target: REQUEST_TARGET, "has run");
 
-        // Waiters need not wait for the commit, because their own replies do.
+        // The waiters that are left need turns. These need not wait for the commit, because their own replies do.
         let ready = ran.take_ready_keys();
         let (has_woken, woken) = (!ready.is_empty(), self.turns.wake(ready));
         let state = batch.sequence.take();
@@ -171,19 +182,12 @@ impl Leader {
 
     /// Queues a command until its keys are ready. A read may wait at a follower, too.
     pub(crate) fn enqueue(&self, waiter: Waiter) -> Place<'_> {
-        let env = self.replica.env();
-        let (place, ready) = env.waiters.park(waiter, &env.engine, self.replica.applied().now());
-        if !self.replica.leads() {
-            // It was deposed just before, and no later event would tell this waiter.
-            env.waiters.dismiss_writes();
-        }
-        self.wake(ready);
-        place
+        self.service.enqueue(waiter)
     }
 
     /// Serves the waiters of keys that an applied entry has made ready.
     pub fn wake(&self, ready: Vec<Key>) {
-        self.turns.wake(ready);
+        self.service.wake(ready);
     }
 
     /// Lets `work` run on the data of a leader that has a tenure.

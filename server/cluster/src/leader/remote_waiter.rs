@@ -1,21 +1,16 @@
-//! Keeps the place of a command whose client is on another member.
+//! Keeps the place of a command that its own member sends when its turn comes.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use holdfast_blocking::{BlockingCommand, Waiter, WaiterOrigin};
-use holdfast_engine::command::Flags;
-use holdfast_engine::context::Touch;
+use holdfast_blocking::{Waiter, WaiterOrigin};
 use holdfast_engine::effects::Wait;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 
 use super::Leader;
+use super::turns::{TURN_TIMEOUT, blocking_command};
 use crate::entry::outcome::Refusal;
 use crate::protocol::message::{Park, Response};
-
-/// A member that was told of a turn must answer within this time. Otherwise its client loses its place.
-const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Queues a command until its wait is over. `send` tells its member of its place and its turns. `reports` brings the
 /// result of each turn: how the command goes on waiting, or `None` at any time if it is over.
@@ -25,21 +20,15 @@ pub(crate) async fn keep_place(
     send: impl Fn(Response),
     mut reports: mpsc::UnboundedReceiver<Option<Wait>>,
 ) {
-    let (replica, slices) = (leader.replica(), args.iter().map(Vec::as_slice).collect::<Vec<_>>());
-    let row = replica
-        .engine()
-        .table()
-        .row_of(&slices)
-        .filter(|row| row.accepts(args.len()) && row.flags.has(Flags::BLOCKING));
-    let Some(row) = row.filter(|_| replica.leads()) else {
+    let replica = leader.replica();
+    let Some(command) = blocking_command(replica, db, args).filter(|_| replica.leads()) else {
         return send(Response::Refused(Refusal::NotLeader));
     };
-    let (command, (sender, mut turns)) =
-        (BlockingCommand { row, args, db, touch: Touch::Counts }, mpsc::unbounded_channel());
+    let (sender, mut turns) = mpsc::unbounded_channel();
     let mut place = leader.enqueue(Waiter {
         command,
         client_id: replica.env().new_client_id(),
-        origin: WaiterOrigin::Remote(sender),
+        origin: WaiterOrigin::Remote { turns: sender, delegation: None },
     });
     send(Response::Placed);
     let mut turn = None::<oneshot::Sender<_>>;

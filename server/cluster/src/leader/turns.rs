@@ -1,4 +1,5 @@
-//! Serves the waiters of a leader: each command runs again when its turn comes.
+//! Serves the waiters that `service` cannot: with several groups, of members of protocol 2, and while every member runs
+//! the commands. Each command runs again when its turn comes.
 //!
 //! Lists, sorted sets and streams are served one key at a time, which keeps the order between them. Each lock is served
 //! separately. The command of another member's client is sent by that member, once it is told of its turn. None of this is
@@ -12,15 +13,13 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
-use holdfast_blocking::{
-    Attempt, BlockingCommand, Eligible, Key, Queues, SWEEP_INTERVAL, Waiter, WaiterOrigin,
-};
+use holdfast_blocking::{BlockingCommand, Key, Queues, Waiter, WaiterOrigin};
 use holdfast_commands::lock;
 use holdfast_engine::Reply;
-use holdfast_engine::command::Group;
-use holdfast_engine::context::Context;
-use holdfast_engine::effects::{Effects, EventClass, Wait};
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::command::{Flags, Group};
+use holdfast_engine::context::Touch;
+use holdfast_engine::effects::Wait;
+use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::NodeId;
 use tokio::sync::{Notify, oneshot, watch};
@@ -29,7 +28,7 @@ use tokio::time::{sleep, timeout};
 use super::executor::Executor;
 use crate::entry::batch::{DecodedBatch, Items, Sender};
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
-use crate::host::Runner;
+use crate::machine::readers::serve_readers;
 use crate::replica::Replica;
 use crate::sync::locked;
 
@@ -37,6 +36,20 @@ use crate::sync::locked;
 const SERVED_TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before the keys of a waiter are served again that a round may have passed by.
 const RETRY: Duration = Duration::from_millis(10);
+/// A member that was told of a turn must answer within this time. Otherwise its client loses its place.
+pub(super) const TURN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// `None` unless these are the arguments of a blocking command.
+pub(super) fn blocking_command(
+    replica: &Replica,
+    db: DbIndex,
+    args: Vec<Vec<u8>>,
+) -> Option<BlockingCommand> {
+    let slices: Vec<_> = args.iter().map(Vec::as_slice).collect();
+    let row = replica.engine().table().row_of(slices.first().and(Some(&slices))?)?;
+    let may_wait = row.accepts(args.len()) && row.flags.has(Flags::BLOCKING);
+    may_wait.then_some(BlockingCommand { row, args, db, touch: Touch::Counts })
+}
 
 type TurnResult = Result<Outcome, Refusal>;
 
@@ -66,11 +79,28 @@ pub(crate) fn wait_for_slot(now: UnixMillis) -> Wait {
     Wait { timeout_ms: None, retry_at: now.checked_add_ms(DELAY_MS) }
 }
 
-/// The command of a waiter on `node` as a batch. The keys that a tracking client reads were entered when it blocked.
-pub(crate) fn items_of(Waiter { command, client_id, origin }: &Waiter, node: NodeId) -> Items {
-    let (mut items, is_tracking) =
-        (Items::default(), matches!(origin, WaiterOrigin::Local { is_tracking: true, .. }));
-    items.sent_by(is_tracking.then_some(Sender { node, client: *client_id, reads_tracked: false }));
+/// Until when a lock is certainly not available, see [`lock::closed_until`]. Usually it is still held, and looking at it
+/// costs less than running a waiter.
+pub(super) fn closed_until(
+    replica: &Replica,
+    db: DbIndex,
+    key: &[u8],
+) -> Option<Option<UnixMillis>> {
+    let now = replica.clock();
+    replica.engine().look_at(db, key, now, |record| lock::closed_until(record, now)).flatten()
+}
+
+/// The command of a waiter in the queues of `node` as a batch. The keys that a tracking client reads were entered when it
+/// blocked.
+pub(crate) fn items_of(waiter: &Waiter, node: NodeId) -> Items {
+    let tracking = match &waiter.origin {
+        WaiterOrigin::Local { is_tracking, .. } => is_tracking.then_some((node, waiter.client_id)),
+        WaiterOrigin::Remote { .. } => {
+            waiter.delegation().and_then(|of| Some((of.node, of.tracking_id?)))
+        }
+    };
+    let (mut items, command) = (Items::default(), &waiter.command);
+    items.sent_by(tracking.map(|(node, client)| Sender { node, client, reads_tracked: false }));
     items.command(command.db, command.touch, &command.arg_slices());
     items
 }
@@ -143,15 +173,6 @@ impl Turns {
         Woken(is_awaited.then_some(round))
     }
 
-    /// Wakes the waiters for which time alone has made a key ready, until the replica ends.
-    pub(super) async fn run_timer(self: Arc<Self>) {
-        let (replica, mut sweeps) = (&self.replica, self.replica.peers().ticks(SWEEP_INTERVAL));
-        let now = || if replica.leads() { replica.clock() } else { replica.applied().now() };
-        loop {
-            self.wake(self.queues().next_due(&mut sweeps, now).await);
-        }
-    }
-
     /// Lets the next waiter of a round run, because that of another member has.
     pub(super) fn note_turn_used(&self) {
         self.turn_used.notify_waiters();
@@ -192,7 +213,8 @@ impl Turns {
             self.serve_reads(&key);
             for (arrival, waiter) in self.queues().waiters_of(&key) {
                 if waiter.command.is_read()
-                    || !self.queues().claim(arrival, Eligible::ForValue(self.type_of(&key)))
+                    || waiter.command.is_lock()
+                    || !self.queues().claim(arrival, self.type_of(&key))
                 {
                     continue;
                 }
@@ -220,9 +242,8 @@ impl Turns {
         self.rounds_ended.send_modify(|ended| *ended += 1);
     }
 
-    /// Serves the reads that wait for a stream. A follower uses its own data. That is linearizable, because the write
-    /// that made the key ready was committed and applied after the read began to wait. A leader's data may have
-    /// more, so there the read runs like a write, whose reply waits for the commit.
+    /// Serves the reads that wait for a stream. A leader's data may have more than is committed, so there the read runs
+    /// like a write, whose reply waits for the commit.
     fn serve_reads(self: &Arc<Self>, key: &Key) {
         if !self.queues().is_value_awaited(key) || self.type_of(key) != Some(Group::Stream) {
             return;
@@ -231,17 +252,13 @@ impl Turns {
         let is_direct =
             |waiter: &Waiter| !runs_ahead && waiter.command.is_read() && waiter.client().is_some();
         if !runs_ahead {
-            self.queues().serve(
-                vec![key.clone()],
-                |key| self.type_of(key),
-                |waiter, _| is_direct(waiter).then(|| self.read(&waiter.command)),
-            );
+            serve_readers(self.replica.env(), self.replica.applied(), vec![key.clone()]);
         }
         for (arrival, waiter) in self.queues().waiters_of(key) {
             if !waiter.command.is_read() || is_direct(&waiter) {
                 continue;
             }
-            if self.queues().claim(arrival, Eligible::ForValue(Some(Group::Stream))) {
+            if self.queues().claim(arrival, Some(Group::Stream)) {
                 let turns = Arc::clone(self);
                 tasks::spawn(async move { _ = turns.serve(arrival, &waiter).await });
             } else {
@@ -249,25 +266,6 @@ impl Turns {
                 self.wake_later(arrival);
             }
         }
-    }
-
-    fn read(&self, command: &BlockingCommand) -> Attempt {
-        let (env, effects) = (self.replica.env(), &mut Effects::new(EventClass::NONE));
-        let context = Context {
-            touch: command.touch,
-            ..Context::in_db(command.db, self.replica.applied().settled_time())
-        };
-        let began_us = env.monotonic_us();
-        let read = env.ask(Runner::ThisNode, |host| {
-            env.engine.run(command.row, &command.arg_slices(), context, host, effects)
-        });
-        effects.wait.map_or(
-            Attempt::Served {
-                reply: read.reply,
-                took_us: env.monotonic_us().saturating_sub(began_us),
-            },
-            Attempt::Waits,
-        )
     }
 
     /// Serves the queue of a lock, again and again while the lock is touched meanwhile.
@@ -285,17 +283,11 @@ impl Turns {
     /// If the head of the queue cannot get the lock, no waiter behind it can, because readers do not overtake writers.
     async fn grant_in_order(self: &Arc<Self>, key: &Key) {
         for (arrival, waiter) in self.queues().waiters_of(key) {
-            // Usually the lock is still held. Checking that first saves a log entry.
-            let now = self.replica.clock();
-            if let Some(until) = self
-                .replica
-                .engine()
-                .look_at(key.0, &key.1, now, |record| lock::closed_until(record, now))
-                .flatten()
-            {
+            if let Some(until) = closed_until(&self.replica, key.0, &key.1) {
                 return self.queues().locks().look_again(key, until);
             }
-            if self.queues().claim(arrival, Eligible::ForLock)
+            if waiter.command.is_lock()
+                && self.queues().claim(arrival, None)
                 && let Some(wait) = self.serve(arrival, &waiter).await
             {
                 return self.queues().locks().look_again(key, wait.retry_at);
@@ -311,7 +303,9 @@ impl Turns {
 
     /// Runs the command of a claimed waiter, or lets its member send it.
     async fn give_turn(self: &Arc<Self>, waiter: &Waiter) -> Turn {
-        let WaiterOrigin::Remote(member) = &waiter.origin else { return self.run(waiter).await };
+        let WaiterOrigin::Remote { turns: member, .. } = &waiter.origin else {
+            return self.run(waiter).await;
+        };
         if waiter.command.is_read() {
             // The member reads only what is committed. With an earlier turn it would find nothing, and get no other.
             let result = self.run(waiter).await.result().await;
@@ -338,7 +332,7 @@ impl Turns {
         let items = items_of(waiter, self.replica.peers().id());
         let batch = DecodedBatch::new(items.bytes(), None)
             .expect("Invariant: what is encoded here can be decoded");
-        let mut ran = match Box::pin(self.executor.run(&batch)).await {
+        let mut ran = match Box::pin(self.executor.run(&batch, &|ready| ready)).await {
             Ok(ran) => ran,
             Err(refusal) => return Turn::Ended(Err(refusal)),
         };

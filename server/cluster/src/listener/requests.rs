@@ -5,7 +5,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_engine::effects::Wait;
 use holdfast_engine::slots::SlotRange;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::transport::frame::{Connection, FrameReader};
@@ -17,6 +16,7 @@ use super::numbered;
 use crate::cluster::Cluster;
 use crate::entry::outcome::Refusal;
 use crate::groups::local::LocalGroup;
+use crate::leader::delegated::Reporter;
 use crate::leader::remote_waiter::keep_place;
 use crate::leader::sequence::Sequences;
 use crate::peers::link::{request_of, write_answers};
@@ -52,8 +52,8 @@ async fn read(
     mut reader: FrameReader,
     answers: mpsc::UnboundedSender<(u64, Response)>,
 ) -> io::Result<()> {
-    // Parked commands by request id. When the connection ends, dropping the channels ends them.
-    let mut parked: BTreeMap<u64, mpsc::UnboundedSender<Option<Wait>>> = BTreeMap::new();
+    // Parked commands by request id. Dropping them tells that the connection has ended.
+    let mut parked: BTreeMap<u64, Reporter> = BTreeMap::new();
     let mut sequences = Sequences::new();
     while let Some((kind, bytes)) = reader.next().await? {
         if kind != msg::REQUEST {
@@ -65,16 +65,22 @@ async fn read(
         let (id, request) = request_of(bytes.freeze())?;
         match request {
             Request::Parked(report) => {
-                if let Some(tell) = parked.get(&id) {
-                    let _ = tell.send(report);
+                if let Some(reporter) = parked.get(&id) {
+                    reporter.report(report);
                 }
                 if report.is_none() {
                     parked.remove(&id);
                 }
             }
+            Request::Delegate(delegate) => {
+                parked.insert(id, group.leader.delegations().begin(*delegate, id, &answers));
+            }
+            Request::Resume(ticket) => {
+                parked.insert(id, group.leader.delegations().resume(ticket, id, &answers));
+            }
             Request::Park(park) => {
                 let (tell, reports) = mpsc::unbounded_channel();
-                parked.insert(id, tell);
+                parked.insert(id, tell.into());
                 let answers = answers.clone();
                 tasks::spawn(keep_place(
                     Arc::clone(&group.leader),
@@ -171,6 +177,8 @@ async fn answer_rare(group: &LocalGroup, request: Request) -> Result<Response, R
         | Request::ReadAt
         | Request::Groups(_)
         | Request::Park(_)
+        | Request::Delegate(_)
+        | Request::Resume(_)
         | Request::Parked(_) => unreachable!("Invariant: the callers answer these"),
     })
 }

@@ -42,6 +42,9 @@ const CRASHED: CommandError = CommandError::known(
     "ERR the command has met a bug at the leader, see its log; nothing was done",
 );
 
+/// Serves the waiters of keys that a command has made ready. Returns the keys that it leaves for later.
+pub(crate) type Serve<'a> = &'a (dyn Fn(Vec<Key>) -> Vec<Key> + Sync);
+
 /// A batch that has run. Nothing of it may leave this node yet.
 #[derive(Debug, Default)]
 pub(crate) struct Ran {
@@ -53,7 +56,7 @@ pub(crate) struct Ran {
     pub(crate) seen: u64,
     /// A proposal whose change cannot be logged, and its error.
     pub(crate) fatal: Option<(usize, CommandError)>,
-    /// The keys that it has made ready for waiters.
+    /// The keys that it has made ready, and whose waiters are not served yet.
     pub(crate) ready: Vec<Key>,
 }
 
@@ -156,6 +159,8 @@ pub(crate) struct Ahead<'a> {
     ran: Ran,
     /// How many outcomes are in records.
     answered: usize,
+    /// Whether it is the command of a waiter, and runs within another batch.
+    is_waiter: bool,
 }
 
 impl<'a> Ahead<'a> {
@@ -166,14 +171,29 @@ impl<'a> Ahead<'a> {
     ) -> Self {
         let log = Recorder { applied, tenure, batch, pending: Mutex::default() };
         let effects = Effects::new(node.wanted_events());
-        Self { node, snapshots, log, ticket, effects, ran: Ran::default(), answered: 0 }
+        Self {
+            node,
+            snapshots,
+            log,
+            ticket,
+            effects,
+            ran: Ran::default(),
+            answered: 0,
+            is_waiter: false,
+        }
     }
 
-    /// Runs proposals in order, up to the first one that must be sent again.
-    pub(crate) fn run(&mut self, batch: &DecodedBatch<'_>) {
+    /// Runs the command of a waiter.
+    pub(crate) fn run_waiter(&mut self, batch: &DecodedBatch<'_>) {
+        self.is_waiter = true;
+        self.run(batch, &|ready| ready);
+    }
+
+    /// Runs proposals in order, up to the first one that must be sent again. After each, `serve` gets its ready keys.
+    pub(crate) fn run(&mut self, batch: &DecodedBatch<'_>, serve: Serve<'_>) {
         self.ran.outcomes.reserve(batch.items.len());
         let ran = catch_unwind(AssertUnwindSafe(|| {
-            run_copy(batch.len_bytes, || self.run_all(batch));
+            run_copy(batch.len_bytes, || self.run_all(batch, serve));
         }));
         if ran.is_err() {
             tracing::error!(
@@ -190,7 +210,7 @@ impl<'a> Ahead<'a> {
         self.ran.fatal = Some((self.ran.outcomes.len().max(last), error));
     }
 
-    fn run_all(&mut self, batch: &DecodedBatch<'_>) {
+    fn run_all(&mut self, batch: &DecodedBatch<'_>, serve: Serve<'_>) {
         let (node, applied, tenure) = (self.node, self.log.applied, self.log.tenure);
         let mut now_us = node.monotonic_us();
         let (seed, protocol) = (tasks::random(), applied.protocol());
@@ -216,8 +236,13 @@ impl<'a> Ahead<'a> {
                 None => self.run_one(item, (header, &mut now_us), &mut notes),
             };
             let is_last = matches!(outcome, Outcome::Bounced(_)) || tenure.is_closed();
+            let ready = self.take_ready_keys();
             if !self.complete(outcome, notes, batch) {
                 return self.give_up(TOO_LARGE);
+            }
+            if !ready.is_empty() {
+                self.ran.ready.extend(serve(ready));
+                now_us = node.monotonic_us();
             }
             if is_last {
                 let last = self.ran.outcomes.last().cloned();
@@ -228,6 +253,18 @@ impl<'a> Ahead<'a> {
                 return;
             }
         }
+    }
+
+    /// The keys that the last command has made ready. With several groups they wait for the end of the batch.
+    fn take_ready_keys(&mut self) -> Vec<Key> {
+        let (mut ready, waiters) = (Vec::new(), &self.node.waiters);
+        if waiters.any() && !self.node.engine().keyspace().is_partial() {
+            self.effects.notices.retain(|notice| {
+                waiters.add_ready_keys(notice, &mut ready);
+                !matches!(notice, Notice::Ready(..) | Notice::ReadyDb(_))
+            });
+        }
+        ready
     }
 
     /// The outcome of a proposal that must not run: it lacks its script, or memory.
@@ -447,8 +484,12 @@ impl<'a> Ahead<'a> {
             return true;
         }
         let (outcomes, logged) = (&self.ran.outcomes, self.answered);
-        notes.answers =
-            self.ticket.map(|ticket| answers::of_record(ticket, batch, outcomes, logged));
+        // A waiter that goes on waiting keeps its ticket for its reply.
+        let waits_on = self.is_waiter && matches!(outcomes[..], [Outcome::Wait(_)]);
+        notes.answers = self
+            .ticket
+            .filter(|_| !waits_on)
+            .map(|ticket| answers::of_record(ticket, batch, outcomes, logged));
         self.answered = self.ran.outcomes.len();
         let held = Held { tracked: notes.tracked.clone(), ..self.held() };
         let Some(number) = self.log.fill(&notes, held) else {
@@ -475,7 +516,8 @@ impl<'a> Ahead<'a> {
         let Recorder { applied, tenure, batch, .. } = self.log;
         self.ran.seen = tenure.appended();
         tenure.finish(batch);
-        if tenure.ready().count > 0 {
+        // A waiter's record shares the entry of the batch that has served it.
+        if !self.is_waiter && tenure.ready().count > 0 {
             applied.access.filled.notify_one();
         }
         applied.is_proposer.store(true, Relaxed);

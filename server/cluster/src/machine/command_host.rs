@@ -99,8 +99,10 @@ impl Host for CommandHost<'_> {
         self.lease_floor
     }
 
-    fn is_lock_awaited(&self, _db: DbIndex, _key: &[u8]) -> bool {
+    fn is_lock_awaited(&self, db: DbIndex, key: &[u8]) -> bool {
+        // An earlier command of the batch may have served the last waiter.
         self.seen.must_queue
+            && (self.leading.is_none() || self.node.waiters.locks().is_awaited(db, key))
     }
 
     fn is_out_of_memory(&self) -> bool {

@@ -13,6 +13,7 @@ use holdfast_raft::runtime::threads::LongWork;
 use holdfast_raft::types::LogId;
 
 use super::digest::Digest;
+use super::readers::serve_readers;
 use super::run::{GroupState, Run};
 use crate::entry::batch::{Decoder, Header, Proposal, Sender};
 use crate::entry::record::{Kind, Record, Records, Tracked};
@@ -120,6 +121,9 @@ impl RecordApplier<'_> {
         record: &Record<'_>,
     ) -> io::Result<()> {
         let notes = record.notes()?;
+        if let Some(answers) = &notes.answers {
+            self.node.waiters.elsewhere().note_change(answers.ticket);
+        }
         match record.kind {
             Kind::Calls => self.deliver_for(notes.tracked.as_ref(), |machine| {
                 machine.apply_calls(header, record)
@@ -151,9 +155,19 @@ impl RecordApplier<'_> {
         }
         let context =
             Context { protocol: header.protocol, ..Context::at(header.stamp, record.sequence) };
+        let known = self.effects.notices.len();
         let run = Run::new(self.node, header, self.effects);
         let applied = self.node.engine().apply(record.body, context, &run.host(false), run.effects);
-        applied.map_err(|why| io::Error::other(why.to_string()))
+        drop(run);
+        applied.map_err(|why| io::Error::other(why.to_string()))?;
+        let (waiters, mut ready) = (&self.node.waiters, Vec::new());
+        if waiters.any() && !self.is_replay && !self.node.engine().keyspace().is_partial() {
+            // The next record may remove what this one has added.
+            let notices = self.effects.notices.iter().skip(known);
+            notices.for_each(|notice| waiters.add_ready_keys(notice, &mut ready));
+            serve_readers(self.node, self.applied, ready);
+        }
+        Ok(())
     }
 
     fn apply_phase(&mut self, record: &Record<'_>) -> io::Result<()> {

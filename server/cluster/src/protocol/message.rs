@@ -8,14 +8,16 @@ use bytes::Bytes;
 use holdfast_engine::Reply;
 use holdfast_engine::effects::{Audience, Wait};
 use holdfast_engine::time::{DbIndex, UnixMillis};
-use holdfast_engine::transaction::Replies;
 use holdfast_raft::peers::contacts::{Lag, Own, Report};
 use holdfast_raft::types::NodeId;
 use holdfast_raft::wire::{self, Malformed, Reader};
 
+use super::delegate::Delegate;
 use super::held_lock::HeldLock;
+use super::outcomes::{bool, put_bool, put_refusal, put_wait, refusal, wait};
+pub(crate) use super::outcomes::{outcome, put_outcome};
 use crate::entry::codec::{Wire, wire_enum, wire_struct};
-use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::reply::{put_reply, reply};
 use crate::entry::tickets::Ticket;
 
@@ -84,6 +86,11 @@ pub enum Request {
     /// Let this command wait for its keys. Answered by [`Response::Placed`], by [`Response::Turn`]
     /// each time its turn comes, and by a refusal when the leader can no longer decide that.
     Park(Park),
+    /// As `Park`, but the leader runs the command where it can. The last answer is [`Response::Done`], with a bounce if
+    /// the command has not run and never will, or a refusal if only the log can tell.
+    Delegate(Box<Delegate>),
+    /// Takes the place of the `Delegate` with this ticket, whose connection has broken.
+    Resume(u64),
     /// The result of a parked command's turn: `Some` if it continues to wait, `None` if it is over.
     /// `None` also cancels the wait at any other time. Has the id of the [`Request::Park`].
     Parked(Option<Wait>),
@@ -169,6 +176,8 @@ const HOLDERS: u8 = 15;
 const RUNS: u8 = 24;
 const SNAPSHOT: u8 = 25;
 const SUBMIT_NEXT: u8 = 26;
+const DELEGATE: u8 = 27;
+const RESUME: u8 = 28;
 const GROUPS: u8 = 32;
 
 const REFUSED: u8 = 1;
@@ -182,18 +191,6 @@ const NAMES: u8 = 8;
 const REPORTS: u8 = 9;
 const PLACED: u8 = 10;
 const HELD: u8 = 11;
-
-fn put_bool(out: &mut Vec<u8>, yes: bool) {
-    out.push(u8::from(yes));
-}
-
-fn bool(from: &mut Reader<'_>) -> Result<bool, Malformed> {
-    match from.u8("yes or no")? {
-        0 => Ok(false),
-        1 => Ok(true),
-        _ => Err(Malformed("yes or no")),
-    }
-}
 
 fn put_audience(out: &mut Vec<u8>, audience: Audience) {
     put_bool(out, audience == Audience::Shard);
@@ -231,22 +228,6 @@ fn args(from: &mut Reader<'_>) -> Result<Vec<Vec<u8>>, Malformed> {
         return Err(Malformed("command"));
     }
     (0..count).map(|_| Ok(from.bytes("argument")?.to_vec())).collect()
-}
-
-fn put_wait(out: &mut Vec<u8>, wait: Wait) {
-    put_bool(out, wait.timeout_ms.is_some());
-    wire::put_u64(out, wait.timeout_ms.unwrap_or(0));
-    put_bool(out, wait.retry_at.is_some());
-    wire::put_u64(out, wait.retry_at.map_or(0, |at| at.0 as u64));
-}
-
-fn wait(from: &mut Reader<'_>) -> Result<Wait, Malformed> {
-    let (ends, timeout_ms) = (bool(from)?, from.u64("timeout")?);
-    let (again, retry_at) = (bool(from)?, from.u64("time")?);
-    Ok(Wait {
-        timeout_ms: ends.then_some(timeout_ms),
-        retry_at: again.then_some(UnixMillis(retry_at as i64)),
-    })
 }
 
 impl Request {
@@ -294,6 +275,14 @@ impl Request {
                 out.extend_from_slice(&park.db.0.to_le_bytes());
                 wire::put_bytes(out, park.addr.as_bytes());
                 put_all(out, &park.args);
+            }
+            Self::Delegate(delegate) => {
+                out.push(DELEGATE);
+                delegate.put(out);
+            }
+            Self::Resume(ticket) => {
+                out.push(RESUME);
+                wire::put_u64(out, *ticket);
             }
             Self::Parked(standing) => {
                 out.push(PARKED);
@@ -391,6 +380,8 @@ impl Request {
                 addr: from.text("address")?,
                 args: args(&mut from)?,
             }),
+            DELEGATE => Self::Delegate(Box::new(Wire::read(&mut from)?)),
+            RESUME => Self::Resume(from.u64("ticket")?),
             PARKED => Self::Parked(match bool(&mut from)? {
                 true => Some(wait(&mut from)?),
                 false => None,
@@ -434,101 +425,6 @@ impl Request {
         };
         if from.is_empty() { Ok(request) } else { Err(Malformed("request")) }
     }
-}
-
-pub(crate) const NOT_LEADER: u8 = 1;
-const NO_QUORUM: u8 = 2;
-const UNKNOWN: u8 = 3;
-const TOO_LARGE: u8 = 4;
-const FAILED: u8 = 5;
-const PAUSED: u8 = 6;
-
-fn put_refusal(out: &mut Vec<u8>, refusal: &Refusal) {
-    out.push(match refusal {
-        Refusal::NotLeader => NOT_LEADER,
-        Refusal::NoQuorum => NO_QUORUM,
-        Refusal::Unknown => UNKNOWN,
-        Refusal::TooLarge => TOO_LARGE,
-        Refusal::Failed(_) => FAILED,
-        Refusal::Paused => PAUSED,
-    });
-    if let Refusal::Failed(text) = refusal {
-        wire::put_bytes(out, text.as_bytes());
-    }
-}
-
-fn refusal(from: &mut Reader<'_>) -> Result<Refusal, Malformed> {
-    Ok(match from.u8("refusal")? {
-        NOT_LEADER => Refusal::NotLeader,
-        NO_QUORUM => Refusal::NoQuorum,
-        UNKNOWN => Refusal::Unknown,
-        TOO_LARGE => Refusal::TooLarge,
-        FAILED => Refusal::Failed(from.text("text")?),
-        PAUSED => Refusal::Paused,
-        _ => return Err(Malformed("refusal")),
-    })
-}
-
-const OUTCOME_REPLY: u8 = 1;
-const OUTCOME_WAIT: u8 = 2;
-const OUTCOME_TRANSACTION: u8 = 3;
-const OUTCOME_CHANGED: u8 = 4;
-const OUTCOME_MOVED: u8 = 5;
-const OUTCOME_LOCKED: u8 = 6;
-const OUTCOME_STRAYED: u8 = 7;
-const OUTCOME_LACKS: u8 = 8;
-
-pub(crate) fn put_outcome(out: &mut Vec<u8>, outcome: &Outcome) {
-    match outcome {
-        Outcome::Reply { reply, hits, misses, took_us } => {
-            out.push(OUTCOME_REPLY);
-            wire::put_u32(out, *hits);
-            wire::put_u32(out, *misses);
-            wire::put_u64(out, *took_us);
-            put_reply(out, reply);
-        }
-        Outcome::Wait(wait) => {
-            out.push(OUTCOME_WAIT);
-            put_wait(out, *wait);
-        }
-        Outcome::Transaction(Some((replies, took_us))) => {
-            out.push(OUTCOME_TRANSACTION);
-            wire::put_u64(out, *took_us);
-            wire::put_u32(out, replies.hits);
-            wire::put_u32(out, replies.misses);
-            wire::put_u32(out, replies.replies.len() as u32);
-            replies.replies.iter().for_each(|reply| put_reply(out, reply));
-        }
-        Outcome::Transaction(None) => out.push(OUTCOME_CHANGED),
-        Outcome::Bounced(Bounce::Moved) => out.push(OUTCOME_MOVED),
-        Outcome::Bounced(Bounce::Locked) => out.push(OUTCOME_LOCKED),
-        Outcome::Bounced(Bounce::Strayed) => out.push(OUTCOME_STRAYED),
-        Outcome::Bounced(Bounce::Lacks) => out.push(OUTCOME_LACKS),
-    }
-}
-
-pub(crate) fn outcome(from: &mut Reader<'_>) -> Result<Outcome, Malformed> {
-    Ok(match from.u8("outcome")? {
-        OUTCOME_REPLY => {
-            let (hits, misses) = (from.u32("hits")?, from.u32("misses")?);
-            let took_us = from.u64("time")?;
-            Outcome::Reply { reply: reply(from, 0)?, hits, misses, took_us }
-        }
-        OUTCOME_WAIT => Outcome::Wait(wait(from)?),
-        OUTCOME_TRANSACTION => {
-            let took_us = from.u64("time")?;
-            let (hits, misses) = (from.u32("hits")?, from.u32("misses")?);
-            let count = from.count(1, "replies")?;
-            let replies = (0..count).map(|_| reply(from, 0)).collect::<Result<_, _>>()?;
-            Outcome::Transaction(Some((Replies { replies, hits, misses }, took_us)))
-        }
-        OUTCOME_CHANGED => Outcome::Transaction(None),
-        OUTCOME_MOVED => Outcome::Bounced(Bounce::Moved),
-        OUTCOME_LOCKED => Outcome::Bounced(Bounce::Locked),
-        OUTCOME_LACKS => Outcome::Bounced(Bounce::Lacks),
-        OUTCOME_STRAYED => Outcome::Bounced(Bounce::Strayed),
-        _ => return Err(Malformed("outcome")),
-    })
 }
 
 impl Response {

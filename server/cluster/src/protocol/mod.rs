@@ -1,7 +1,9 @@
 //! Requests between members. `message` has their bytes, `rpc` gives each a type of reply, and `requests` has those
 //! that concern one group. The others stand beside the parts that answer them.
 
+pub mod delegate;
 pub mod held_lock;
 pub mod message;
+mod outcomes;
 pub mod requests;
 pub mod rpc;

@@ -6,17 +6,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, select_all, try_join_all};
-use holdfast_blocking::{Attempt, BlockedClient, BlockingCommand, Progress, Waiter, WaiterOrigin};
+use holdfast_blocking::{BlockedClient, BlockingCommand, Progress, Served, Waiter, WaiterOrigin};
 use holdfast_commands::lock::acquire::aged;
+use holdfast_engine::effects::Wait;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::peers::versions::SERVED_WAITERS_SINCE;
 use holdfast_raft::runtime::tasks;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::Router;
 use crate::REQUEST_TARGET;
+use crate::client::delegated::{Delegated, News};
 use crate::client::parked::QueueEvent;
 use crate::client::session::{Access, Position};
 use crate::entry::batch::encode::Items;
@@ -25,13 +29,57 @@ use crate::groups::local::Group;
 use crate::leader::Leader;
 use crate::leader::turns::{items_of, wait_for_slot};
 use crate::multi::queues::{Queue, queues_of};
+use crate::protocol::delegate::Delegate;
 use crate::protocol::message::Park;
 use crate::protocol::requests::{Executed, Origin};
 
 /// Delay before a command queues again after a change of leader.
 const REQUEUE_DELAY: Duration = Duration::from_millis(20);
-/// How often a command that should stop looks whether it is still running.
-const LEAVE_RETRY: Duration = Duration::from_millis(1);
+/// How long a node tries to find out what a client that is gone has taken, and then to give that back.
+const GIVE_BACK_TIMEOUT: Duration = Duration::from_secs(600);
+/// A command that the leader has dismissed waits at most this long until this node has the leader's users.
+const USERS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Whether a wait should end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stop {
+    No,
+    /// Its client waits for the reply.
+    Now,
+    Abandoned,
+}
+
+/// The result of sending a waiting command.
+enum Attempt {
+    Served(Served),
+    Waits(Wait),
+}
+
+/// Runs `undo`, which gives back what a client that is gone has taken. See [`BlockingCommand::undoing`].
+pub fn give_back(router: &Arc<Router>, undo: BlockingCommand) {
+    let (router, began) = (Arc::clone(router), Instant::now());
+    tasks::spawn(async move {
+        let why = loop {
+            let mut items = Items::default();
+            items.command(undo.db, undo.touch, &undo.arg_slices());
+            let error = match router.run_one(Access::Write, items).await {
+                Ok(Outcome::Reply { reply: Reply::Error(error), .. }) => *error,
+                Ok(_) => return,
+                Err(refusal) => refusal.into(),
+            };
+            // After these nothing was done.
+            let may_retry = ["CLUSTERDOWN", "TRYAGAIN", "OOM", "BUSY"].contains(&error.code());
+            if !may_retry || began.elapsed() > GIVE_BACK_TIMEOUT {
+                break error;
+            }
+            sleep(began.elapsed().clamp(REQUEUE_DELAY, Duration::from_secs(1))).await;
+        };
+        tracing::warn!(
+            "{} could not give back what a client took as it left: {why}",
+            undo.row.name
+        );
+    });
+}
 
 /// A client's command, and what its wait needs of the session.
 pub struct BlockedCommand {
@@ -43,6 +91,8 @@ pub struct BlockedCommand {
     pub client_id: u64,
     /// Its address.
     pub addr: String,
+    /// The name of its user.
+    pub user: Arc<[u8]>,
     /// Whether it uses CLIENT TRACKING.
     pub is_tracking: bool,
     /// What it has written.
@@ -63,14 +113,14 @@ pub struct WaitEnd {
 pub struct KeyWait {
     router: Arc<Router>,
     work: BoxFuture<'static, WaitEnd>,
-    stop: watch::Sender<bool>,
+    stop: watch::Sender<Stop>,
 }
 
 impl KeyWait {
     /// Begins when it is first awaited.
     #[must_use]
     pub fn new(router: &Arc<Router>, blocked: BlockedCommand) -> Self {
-        let (stop, stopped) = watch::channel(false);
+        let (stop, stopped) = watch::channel(Stop::No);
         let work = WaitLoop { router: Arc::clone(router), blocked, stopped, was_remote: false }
             .run()
             .boxed();
@@ -84,12 +134,12 @@ impl KeyWait {
 
     /// Lets it end at once, or with the outcome of the command if that is running.
     pub fn stop(&self) {
-        self.stop.send_replace(true);
+        self.stop.send_replace(Stop::Now);
     }
 
-    /// Stops it for a client that has gone. A lock that it gets nevertheless is released.
+    /// Stops it for a client that has gone. What it gets nevertheless is given back.
     pub fn abandon(mut self) {
-        self.stop();
+        self.stop.send_replace(Stop::Abandoned);
         // Not in the task, or it might be served until that begins.
         let end = tokio::task::unconstrained(self.end()).now_or_never();
         tasks::spawn(async move {
@@ -97,11 +147,8 @@ impl KeyWait {
                 Some(end) => end,
                 None => self.end().await,
             };
-            if let Some(release) = reply.and_then(|reply| blocked.command.undoing(&reply)) {
-                let mut items = Items::default();
-                items.command(release.db, release.touch, &release.arg_slices());
-                // If this fails, the lock expires.
-                let _ = self.router.run_one(Access::Write, items).await;
+            if let Some(undo) = reply.and_then(|reply| blocked.command.undoing(&reply)) {
+                give_back(&self.router, undo);
             }
         });
     }
@@ -110,7 +157,7 @@ impl KeyWait {
 struct WaitLoop {
     router: Arc<Router>,
     blocked: BlockedCommand,
-    stopped: watch::Receiver<bool>,
+    stopped: watch::Receiver<Stop>,
     was_remote: bool,
 }
 
@@ -151,7 +198,7 @@ impl WaitLoop {
             // A key may have appeared while it was in no queue. A value of another type wakes no waiter: if another of
             // its keys is ready, its turn there brings the error.
             match self.try_command(&command, None).await {
-                Some(Attempt::Served { reply, took_us })
+                Some(Attempt::Served(Served { reply, took_us }))
                     if command.wakes_on_any_change()
                         || reply != Reply::error(CommandError::WRONG_TYPE) =>
                 {
@@ -172,7 +219,7 @@ impl WaitLoop {
     async fn unless_stopped<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
-            _ = self.stopped.wait_for(|is_stopped| *is_stopped) => None,
+            _ = self.stopped.wait_for(|stop| *stop != Stop::No) => None,
             result = work => Some(result),
         }
     }
@@ -193,6 +240,14 @@ impl WaitLoop {
             Some(Group::Local(local)) if local.leads() || command.is_read() => {
                 return self.queue_here(&local.leader, command).await;
             }
+            Some(Group::Local(local))
+                if !local.is_partial() && local.applied().protocol() >= SERVED_WAITERS_SINCE =>
+            {
+                self.was_remote = true;
+                let _counted =
+                    local.env().waiters.elsewhere().note(self.blocked.client_id, command.clone());
+                return self.delegate(&Group::Local(Arc::clone(&local)), command).await;
+            }
             Some(group) => Some(vec![(group, command.args.clone())]),
             None => queues_of(&groups, command.row, &args),
         };
@@ -200,19 +255,91 @@ impl WaitLoop {
         // Leaders of protocol 1 park no reads, so those are repeated until they find something.
         let queues = queues.filter(|_| !command.is_read() || groups.home().logs_records())?;
         let _counted =
-            groups.home().env().waiters.note_forwarded(self.blocked.client_id, command.clone());
+            groups.home().env().waiters.elsewhere().note(self.blocked.client_id, command.clone());
         self.queue_at_leaders(&queues, command).await
     }
 
     async fn queue_here(&mut self, leader: &Leader, command: &BlockingCommand) -> Option<Reply> {
         let mut place = leader.enqueue(self.waiter(command));
-        if let Some(reply) = self.unless_stopped(&mut place.reply).await {
-            return reply.ok();
+        let served = match self.unless_stopped(&mut place.reply).await {
+            Some(served) => served.ok(),
+            None => place.leave().await,
+        };
+        served.map(|served| served.reply)
+    }
+
+    /// Leaves it to the leader of the only group to run the command.
+    async fn delegate(&mut self, group: &Group, command: &BlockingCommand) -> Option<Reply> {
+        let (home, client) =
+            (Arc::clone(self.router.groups.home()), Arc::clone(&self.blocked.client));
+        let (user, tracking_id) = (
+            Bytes::copy_from_slice(&self.blocked.user),
+            self.blocked.is_tracking.then_some(self.blocked.client_id),
+        );
+        let sending = Delegated::send(group.client(), |ticket| Delegate {
+            ticket: ticket.number,
+            term: ticket.term,
+            node: home.peers().id(),
+            tracking_id,
+            user,
+            db: command.db,
+            touch: command.touch,
+            args: command.args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
+        });
+        let mut delegated = self.unless_stopped(sending).await??;
+        let (ticket, note_record) = delegated.record_listener();
+        // The record may arrive before the reply, which its messages must not overtake.
+        let on_change = move || {
+            client.notify(Progress::Running);
+            note_record();
+        };
+        let _followed = home.env().waiters.elsewhere().follow(ticket, Box::new(on_change));
+        let answer = loop {
+            match self.unless_stopped(delegated.next()).await {
+                Some(News::Placed) => self.blocked.client.notify(Progress::Queued),
+                Some(News::Turn) => match self.try_command(command, Some(group)).await? {
+                    Attempt::Served(Served { reply, took_us }) => {
+                        return self.served(reply, took_us);
+                    }
+                    Attempt::Waits(wait) => {
+                        delegated.waits_on(wait);
+                        self.blocked.client.notify(Progress::StillWaiting);
+                    }
+                },
+                Some(News::Ended(executed)) => break Some(executed),
+                Some(News::Lost) => break None,
+                None => break delegated.cancel().await,
+            }
+        };
+        let executed = match answer {
+            Some(executed) => Ok(executed),
+            None => tokio::select! {
+                biased;
+                recovered = delegated.recover() => recovered,
+                () = self.gives_up() => Err(Refusal::Unknown),
+            },
+        };
+        let Executed { next, mut outcomes } = match executed {
+            Ok(executed) => executed,
+            Err(refusal) => return self.served(Reply::error(refusal.into()), 0),
+        };
+        let Some(Outcome::Reply { reply, took_us, .. }) = outcomes.pop() else {
+            // It may have lost its permissions.
+            self.unless_stopped(timeout(USERS_TIMEOUT, home.applied().reaches(next))).await;
+            return None;
+        };
+        home.known().note_answered(next);
+        self.blocked.position.raise(home.group(), next);
+        self.served(reply, took_us)
+    }
+
+    /// Ends once a wait that was stopped has waited long enough to learn whether its command has run.
+    async fn gives_up(&mut self) {
+        self.unless_stopped(std::future::pending::<()>()).await;
+        sleep(self.router.groups.peers().wait_timeout()).await;
+        if *self.stopped.borrow() == Stop::Abandoned {
+            sleep(GIVE_BACK_TIMEOUT).await;
         }
-        while !place.try_leave() {
-            sleep(LEAVE_RETRY).await;
-        }
-        place.reply.try_recv().ok()
     }
 
     /// Runs the command whenever its turn comes in one of these queues.
@@ -246,7 +373,7 @@ impl WaitLoop {
                 )
                 .await?
             {
-                Attempt::Served { reply, took_us } => return self.served(reply, took_us),
+                Attempt::Served(Served { reply, took_us }) => return self.served(reply, took_us),
                 Attempt::Waits(wait) => places[nth].waits_on(wait),
             }
             self.blocked.client.notify(Progress::StillWaiting);
@@ -259,7 +386,8 @@ impl WaitLoop {
         command: &BlockingCommand,
         turn: Option<&Group>,
     ) -> Option<Attempt> {
-        let failed = |error| Some(Attempt::Served { reply: Reply::error(error), took_us: 0 });
+        let failed =
+            |error| Some(Attempt::Served(Served { reply: Reply::error(error), took_us: 0 }));
         if let Err(error) = self.blocked.client.check_permissions(&command.arg_slices()) {
             return failed(error);
         }
@@ -277,7 +405,9 @@ impl WaitLoop {
             ),
         };
         match outcome {
-            Ok(Outcome::Reply { reply, took_us, .. }) => Some(Attempt::Served { reply, took_us }),
+            Ok(Outcome::Reply { reply, took_us, .. }) => {
+                Some(Attempt::Served(Served { reply, took_us }))
+            }
             Ok(Outcome::Wait(wait)) => Some(Attempt::Waits(wait)),
             Ok(Outcome::Bounced(Bounce::Locked)) => {
                 Some(Attempt::Waits(wait_for_slot(self.router.groups.home().clock())))

@@ -11,8 +11,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 
-use futures_util::future::BoxFuture;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use holdfast_raft::peers::versions::SEQUENCES_SINCE;
 use holdfast_raft::runtime::tasks;
 use tokio::time::Instant;

@@ -14,7 +14,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 
 use super::io::bound_output;
-use super::state::{Connection, End, Event, OwnedCommand};
+use super::state::{Connection, End, Event, OwnedCommand, READ_AHEAD_MAX};
 use crate::net::workers::RELAY;
 use crate::route::{self, CommandEntry, Waiting, deliver, measure, table, wake};
 use crate::session::Kill;
@@ -99,15 +99,15 @@ impl Connection {
                 };
                 let (node, db, touch) =
                     (Arc::clone(&self.node), self.session.db, self.session.touch);
-                let blocking =
-                    || BlockingCommand { row: entry.row, args: command.clone(), db, touch };
-                let mut place = wake::park(&node, &self.session, blocking());
+                let blocking = BlockingCommand { row: entry.row, args: command.clone(), db, touch };
+                let mut place = wake::park(&node, &self.session, blocking);
                 let outcome = self.wait_until(deadline(timeout)).await;
-                assert!(place.try_leave(), "Invariant: one server claims no waiter");
-                let (served, ended) =
-                    (place.reply.try_recv().ok(), self.session.client.end_block());
-                if let (Err(_), Some(reply)) = (&outcome, &served) {
-                    wake::give_back(&node, &blocking(), reply);
+                let served = place.leave().await.map(|served| served.reply);
+                let ended = self.session.client.end_block();
+                if let Some(reply) = served.as_ref().filter(|_| outcome.is_err() || self.has_left())
+                {
+                    self.give_back((entry.row, &args), db, reply);
+                    return outcome.and(Err(End::Gone));
                 }
                 outcome?;
                 if ended.is_none() && self.is_ending() {
@@ -273,9 +273,6 @@ impl Connection {
 
     /// Waits for `work`, reading and writing meanwhile.
     pub(super) async fn waiting_for<T>(&mut self, work: impl Future<Output = T>) -> Result<T, End> {
-        /// A bulk load arrives faster than it commits. The rest stays in the socket, which slows the
-        /// client down before it reaches `client-query-buffer-limit`, 1 MB at least.
-        const READ_AHEAD_MAX: usize = 256 << 10;
         let mut work = pin!(work);
         loop {
             let read = self.input.len() < READ_AHEAD_MAX;

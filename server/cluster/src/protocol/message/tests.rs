@@ -1,7 +1,9 @@
 //! Every message is read as it was written, and nothing else is.
 
 use holdfast_engine::CommandError;
+use holdfast_engine::context::Touch;
 use holdfast_engine::host::LockHolder;
+use holdfast_engine::transaction::Replies;
 
 use super::*;
 
@@ -176,4 +178,32 @@ fn a_batch_of_a_sequence_is_frozen() {
 
 fn crc(bytes: &[u8]) -> u32 {
     crc32fast::hash(bytes)
+}
+
+#[test]
+fn the_bytes_of_a_delegated_command_are_frozen() {
+    let delegate = Delegate {
+        ticket: 7,
+        term: 3,
+        node: 2,
+        tracking_id: Some(9),
+        user: Bytes::from_static(b"u"),
+        db: DbIndex(1),
+        touch: Touch::Counts,
+        args: vec![Bytes::from_static(b"a")],
+    };
+    let whole = "1b 0700000000000000 0300000000000000 0200000000000000 01 0900000000000000 \
+                 01000000 75 0100 01 01000000 01000000 61";
+    for (request, frozen) in [
+        (Request::Delegate(Box::new(delegate)), whole),
+        (Request::Resume(7), "1c 0700000000000000"),
+    ] {
+        let mut out = Vec::new();
+        request.put(&mut out);
+        let hex: String = out.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, frozen.replace(' ', ""));
+        let bytes = Bytes::from(out);
+        assert!((0..bytes.len()).all(|len| Request::read(&bytes.slice(..len)).is_err()));
+        assert_eq!(Request::read(&bytes), Ok(request));
+    }
 }

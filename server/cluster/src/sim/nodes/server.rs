@@ -16,7 +16,7 @@ use holdfast_raft::types::{GroupId, NodeId};
 use tokio::time::Instant;
 
 use crate::LocalGroup;
-use crate::host::{Environment, Host};
+use crate::host::{Environment, Host, Runner};
 use crate::multi::placement::{BuildReplica, ReplicaFactory};
 
 /// The state of each group at each index, as its first replica there had it: its slots, a digest of its
@@ -28,6 +28,8 @@ thread_local! {
     pub(super) static MESSAGES: Cell<usize> = const { Cell::new(0) };
     /// Further arguments of all nodes, for the tests of the autopilot and of backups.
     pub(super) static ARGUMENTS: RefCell<String> = const { RefCell::new(String::new()) };
+    /// The user of each waiter of another member that a leader has tried, and when.
+    pub(super) static ATTEMPTS: RefCell<Vec<(Vec<u8>, Instant)>> = const { RefCell::new(Vec::new()) };
     /// The nodes whose data a test has changed behind the log.
     pub(super) static ALTERED: RefCell<Vec<NodeId>> = const { RefCell::new(Vec::new()) };
 }
@@ -110,6 +112,17 @@ impl Host for Around {
         let at = (raft.group(), raft.applied().next_index());
         let first = *self.process.states.lock().expect("the states").entry(at).or_insert(state);
         assert_eq!(first, state, "the replicas of group {} differ before index {}", at.0, at.1);
+    }
+
+    fn with_host(
+        &self,
+        runner: Runner<'_>,
+        work: &mut dyn FnMut(&dyn holdfast_engine::host::Host),
+    ) {
+        if let Runner::Waiter(user) = runner {
+            ATTEMPTS.with_borrow_mut(|attempts| attempts.push((user.to_vec(), Instant::now())));
+        }
+        work(&holdfast_engine::host::Alone);
     }
 
     fn monotonic_us(&self) -> u64 {

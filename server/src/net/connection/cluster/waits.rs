@@ -36,6 +36,7 @@ impl Connection {
             client: Arc::new(Blocked { node: Arc::clone(&self.node), client: Arc::clone(client) }),
             client_id: client.id,
             addr: client.addr.clone(),
+            user: client.user(),
             is_tracking: self.session.tracking.is_some(),
             position: self.session.position.clone(),
         };
@@ -54,8 +55,12 @@ impl Connection {
             None if self.is_ending() => return Ok(()),
             None => timeout_reply.clone(),
         };
-        self.scratch.tally.record(&self.node, entry.id, 0, reply.is_error());
         let args = blocked.command.arg_slices();
+        if self.has_left() {
+            self.give_back((entry.row, &args), db, &reply);
+            return Err(End::Gone);
+        }
+        self.scratch.tally.record(&self.node, entry.id, 0, reply.is_error());
         self.note_reply(entry, &args, &reply);
         self.answer_in_order(entry, &args, &reply);
         if blocked.command.is_read() && was_remote && self.session.tracking.is_some() {

@@ -14,8 +14,10 @@ pub(super) enum End {
     Waits,
     /// It has got this job, or a lock with this token.
     Served(usize),
-    /// It has timed out, left or been refused while its command was not running.
+    /// It has timed out or been refused, and its command has not run.
     Nothing,
+    /// It has hung up, after so many crashes.
+    Left { crashes: u64 },
     /// Its command may have run.
     Unknown,
 }
@@ -26,6 +28,8 @@ pub(super) struct Visit {
     pub(super) node: NodeId,
     pub(super) is_queued: bool,
     pub(super) is_running: bool,
+    /// Whether its node has got a reply for it, even after it has left.
+    pub(super) has_reply: bool,
     /// When its command was last sent.
     pub(super) sent: Option<Instant>,
     pub(super) end: End,
@@ -52,8 +56,8 @@ impl History {
         })
     }
 
-    /// Each job is taken once or is `left`, and nobody waits while one is.
-    pub(super) fn check_jobs(&self, left: &[usize]) {
+    /// Each job is taken once or is `left`, and nobody waits while one is. Each visit that `may_lose` one excuses one.
+    pub(super) fn check_jobs(&self, left: &[usize], may_lose: impl Fn(&Visit) -> bool) {
         assert!(
             left.is_empty() || self.count(End::Waits) == 0,
             "a lost wake-up: {left:?} are left in {self:?}"
@@ -66,7 +70,7 @@ impl History {
         let lost =
             (0..self.pushes.len()).filter(|job| self.pushes[*job].is_ok() && !seen.contains(job));
         assert!(
-            lost.count() <= self.count(End::Unknown),
+            lost.count() <= self.visits.iter().filter(|visit| may_lose(visit)).count(),
             "a job is lost: {left:?} are left in {self:?}"
         );
     }
@@ -91,8 +95,18 @@ impl History {
         let ranks = self.visits.iter().filter_map(|visit| match visit.end {
             End::Served(number) => Some(number),
             End::Waits => Some(usize::MAX),
-            End::Nothing | End::Unknown => None,
+            End::Nothing | End::Left { .. } | End::Unknown => None,
         });
-        assert!(ranks.is_sorted(), "a later waiter is served first: {self:?}");
+        // A job that was given back comes late. No other may, and no waiter may be passed.
+        let has_given_back =
+            |visit: &&Visit| matches!(visit.end, End::Left { .. }) && visit.has_reply;
+        let (mut late, mut last) = (self.visits.iter().filter(has_given_back).count(), 0);
+        for rank in ranks {
+            if rank < last {
+                assert!(late > 0 && last < usize::MAX, "a later waiter is served first: {self:?}");
+                late -= 1;
+            }
+            last = last.max(rank);
+        }
     }
 }

@@ -1,6 +1,8 @@
 //! Clients that wait in BLPOP, XREADGROUP and LOCK.ACQUIRE on any node, time out or leave, beside CLIENT PAUSE and
 //! faults. They pass the admission and the queues of a real server.
 
+mod batches;
+mod directed;
 mod history;
 
 use std::collections::BTreeSet;
@@ -8,25 +10,22 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use holdfast_blocking::{BlockedClient, BlockingCommand, PauseScope, Progress};
-use holdfast_commands::table;
+use holdfast_blocking::{BlockedClient, PauseScope, Progress};
 use holdfast_engine::command::Args;
-use holdfast_engine::context::Touch;
-use holdfast_engine::time::DbIndex;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::sim::executor::{self, OUTSIDE, below, on, sleep_below};
 use holdfast_raft::sim::network;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::batches::{batch, blocked, jobs};
 use self::history::{End, History, Visit};
 use super::clients::{insist, numbers, send};
 use super::cluster::{Counts, Nodes};
 use super::count_seeds;
+use super::server::ATTEMPTS;
 use crate::cluster::Cluster;
-use crate::entry::batch::Items;
 use crate::entry::outcome::{Outcome, Refusal};
-use crate::entry::reply::put_reply;
-use crate::router::blocking::{BlockedCommand, KeyWait};
+use crate::router::blocking::KeyWait;
 use crate::{Access, Position};
 
 const WAITERS: usize = 6;
@@ -41,6 +40,12 @@ enum Kind {
     List,
     Stream,
     Lock,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Weather {
+    Calm,
+    Faulty,
 }
 
 /// The waiters of one key.
@@ -71,37 +76,27 @@ impl BlockedClient for Client {
             Progress::Queued => visit.is_queued = true,
             Progress::Running => (visit.is_running, visit.sent) = (true, Some(Instant::now())),
             Progress::StillWaiting => visit.is_running = false,
-            Progress::Served { .. } => {}
+            Progress::Served { .. } => visit.has_reply = true,
         });
     }
-}
-
-fn batch(lines: &[&str]) -> Items {
-    let mut items = Items::default();
-    for line in lines {
-        items.command(
-            DbIndex(0),
-            Touch::No,
-            &line.split(' ').map(str::as_bytes).collect::<Vec<_>>(),
-        );
-    }
-    items
-}
-
-/// The jobs in a reply of any shape.
-fn jobs(reply: &Reply) -> Vec<usize> {
-    let mut bytes = Vec::new();
-    put_reply(&mut bytes, reply);
-    String::from_utf8_lossy(&bytes)
-        .split("<job")
-        .skip(1)
-        .filter_map(|rest| rest.split_once('>')?.0.parse().ok())
-        .collect()
 }
 
 impl Client {
     fn note<T>(&self, change: impl FnOnce(&mut Visit) -> T) -> T {
         change(&mut self.scene.history().visits[self.nth])
+    }
+
+    fn user(&self) -> String {
+        format!("{}/{}", self.scene.key, self.nth)
+    }
+
+    /// No later than the run of its command that has had a reply.
+    fn earliest_run(&self, visit: &Visit) -> Option<Instant> {
+        let user = self.user().into_bytes();
+        let attempt =
+            ATTEMPTS.with_borrow(|all| all.iter().rfind(|of| of.0 == user).map(|of| of.1));
+        let sent = visit.sent.filter(|_| visit.is_running || attempt.is_none());
+        attempt.into_iter().chain(sent).min()
     }
 
     /// Sends the blocking command, and waits as a connection does.
@@ -121,21 +116,7 @@ impl Client {
             Err(Refusal::NoQuorum) => return Err(End::Nothing),
             other => panic!("{line}: {other:?}"),
         }
-        let args: Vec<Vec<u8>> = line.split(' ').map(Vec::from).collect();
-        let command = BlockingCommand {
-            row: table().find(&args[0]).expect("a command"),
-            args,
-            db: DbIndex(0),
-            touch: Touch::No,
-        };
-        let blocked = BlockedCommand {
-            command,
-            client: Arc::clone(&self) as _,
-            client_id: below(u64::MAX),
-            addr: String::new(),
-            is_tracking: false,
-            position: Position::default(),
-        };
+        let blocked = blocked(&line, Arc::clone(&self) as _, &self.user());
         let mut wait = KeyWait::new(&node.router, blocked);
         let patience = if below(3) == 0 {
             Duration::from_millis(below(600))
@@ -150,10 +131,9 @@ impl Client {
             wait.stop();
             return wait.end().await.reply.ok_or(End::Nothing);
         }
-        let is_running = self.note(|visit| visit.is_running);
-        cluster.count(if is_running { "left while served" } else { "left" });
+        cluster.count("left");
         wait.abandon();
-        Err(if is_running { End::Unknown } else { End::Nothing })
+        Err(End::Left { crashes: crashes(cluster) })
     }
 
     async fn visit(self: Arc<Self>, node: Arc<Cluster>) {
@@ -176,8 +156,9 @@ impl Client {
             sleep_below(20).await;
             // The cluster's clock counts whole milliseconds, and slews.
             self.note(|visit| {
-                visit.held =
-                    visit.sent.map(|sent| granted..Instant::now().min(sent + LOCK_TTL * 99 / 100))
+                visit.held = self
+                    .earliest_run(visit)
+                    .map(|sent| granted..Instant::now().min(sent + LOCK_TTL * 99 / 100))
             });
             let _ = send(cluster, &format!("lock.release {key} c{}", self.nth)).await;
         }
@@ -257,12 +238,16 @@ impl Scene {
         );
     }
 
-    async fn judge(&self, limit: Duration) {
+    async fn judge(&self, weather: Weather) {
+        let limit = if weather == Weather::Calm { CALM_LIMIT } else { HEALED_LIMIT };
         let is_done = || {
             let history = self.history();
             history.count(End::Waits) == 0
                 || self.kind != Kind::Lock && history.served().count() == history.pushes.len()
         };
+        until(limit, is_done).await;
+        // A job that is given back may be on its way, and then serve a waiter.
+        sleep(CALM_LIMIT).await;
         until(limit, is_done).await;
         let key = &self.key;
         let rest = match self.kind {
@@ -273,13 +258,22 @@ impl Scene {
             ),
         };
         let left = BTreeSet::from_iter(jobs(&insist(&self.cluster, &rest).await));
-        self.history().check_jobs(&Vec::from_iter(left));
+        // The entry of a consumer stays pending. A job is given back by the client's node, with a write like any other.
+        let may_lose = |visit: &Visit| match visit.end {
+            End::Unknown => true,
+            End::Left { crashes: before } => {
+                crashes(&self.cluster) > before
+                    || visit.has_reply && (self.kind == Kind::Stream || weather == Weather::Faulty)
+            }
+            _ => false,
+        };
+        self.history().check_jobs(&Vec::from_iter(left), may_lose);
     }
 
     /// Without faults the order is judged, too.
     async fn play_calmly(self: Arc<Self>) {
         self.gather().await;
-        // Each reader of a group has a first turn, and whose turn it is takes what comes meanwhile.
+        // With several groups each consumer has a first turn, and whose turn it is takes what comes meanwhile.
         sleep(Duration::from_millis(200)).await;
         let paused_until = (below(2) == 0).then(|| pause_leaders(&self.cluster));
         if self.kind == Kind::Lock {
@@ -289,7 +283,7 @@ impl Scene {
         }
         assert!(paused_until <= Some(Instant::now()), "a write has passed CLIENT PAUSE");
         self.produce().await;
-        self.judge(CALM_LIMIT).await;
+        self.judge(Weather::Calm).await;
         self.history().check_order();
         self.history().served().for_each(|_| self.cluster.count("served in order"));
     }
@@ -303,6 +297,10 @@ impl Scene {
         };
         join(self.gather(), produce).await;
     }
+}
+
+fn crashes(cluster: &Nodes) -> u64 {
+    cluster.counts().get("crashes").copied().unwrap_or(0)
 }
 
 async fn until(limit: Duration, is_reached: impl Fn() -> bool) {
@@ -351,6 +349,7 @@ async fn disturb(cluster: &Nodes) {
 
 fn run(seed: u64) -> Counts {
     const KINDS: [Kind; 3] = [Kind::List, Kind::Stream, Kind::Lock];
+    ATTEMPTS.take();
     executor::run(seed, async move {
         // The fourth node has no replica of the second group.
         let cluster = if seed % 4 == 3 { Nodes::form(4, 2).await } else { Nodes::form(3, 1).await };
@@ -362,7 +361,7 @@ fn run(seed: u64) -> Counts {
             let scenes = join_all(KINDS.map(|kind| Scene::new(&cluster, kind, round))).await;
             join(join_all(scenes.iter().map(Scene::play_in_any_order)), disturb(&cluster)).await;
             cluster.settle().await;
-            join_all(scenes.iter().map(|scene| scene.judge(HEALED_LIMIT))).await;
+            join_all(scenes.iter().map(|scene| scene.judge(Weather::Faulty))).await;
             scenes.iter().for_each(|scene| {
                 scene.history().served().for_each(|_| cluster.count("served under faults"))
             });

@@ -1,0 +1,214 @@
+//! Keeps the place of a command that another member has left to the leader to run.
+//!
+//! Invariant: the leader decides the race between a cancellation and the service. Its last answer is the reply, or that
+//! the command has not run and never will. Where it cannot tell, the member looks for its ticket in the log.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex};
+
+use holdfast_blocking::{Delegation, Served, Waiter, WaiterOrigin};
+use holdfast_engine::Reply;
+use holdfast_engine::effects::Wait;
+use holdfast_raft::runtime::tasks;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::sleep;
+
+use super::attendance::Attendance;
+use super::service::Service;
+use super::turns::{TURN_TIMEOUT, blocking_command};
+use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::protocol::delegate::Delegate;
+use crate::protocol::message::Response;
+use crate::replica::Replica;
+use crate::sync::locked;
+
+/// Where the answers to the requests of one connection go.
+pub(crate) type Answers = mpsc::UnboundedSender<(u64, Response)>;
+
+/// The request on which a member waits for a command.
+struct Line {
+    id: u64,
+    answers: Answers,
+    /// The results of turns, and `None` to cancel. Closed with the connection.
+    reports: mpsc::UnboundedReceiver<Option<Wait>>,
+}
+
+impl Line {
+    fn send(&self, response: Response) {
+        let _ = self.answers.send((self.id, response));
+    }
+}
+
+/// The end of a waiter's line that its connection has.
+pub(crate) struct Reporter {
+    reports: mpsc::UnboundedSender<Option<Wait>>,
+    delegation: Option<Arc<Delegation>>,
+}
+
+impl Reporter {
+    /// Passes on what the member says of its command: how it goes on waiting, or `None` if it is over.
+    pub(crate) fn report(&self, report: Option<Wait>) {
+        if let (None, Some(delegation)) = (report, &self.delegation) {
+            // At once, because the member's next request may make the key ready.
+            delegation.is_awaited.store(false, SeqCst);
+        }
+        let _ = self.reports.send(report);
+    }
+}
+
+impl From<mpsc::UnboundedSender<Option<Wait>>> for Reporter {
+    fn from(reports: mpsc::UnboundedSender<Option<Wait>>) -> Self {
+        Self { reports, delegation: None }
+    }
+}
+
+/// A waiter, and the way to give it a new line.
+type Known = (Arc<Delegation>, mpsc::UnboundedSender<Line>);
+
+/// The commands that other members have delegated.
+pub(crate) struct Delegations {
+    replica: Arc<Replica>,
+    service: Arc<Service>,
+    attendance: Attendance,
+    by_ticket: Mutex<BTreeMap<u64, Known>>,
+}
+
+impl Delegations {
+    pub(super) fn new(replica: &Arc<Replica>, service: &Arc<Service>) -> Self {
+        let (attendance, by_ticket) = Default::default();
+        Self { replica: Arc::clone(replica), service: Arc::clone(service), attendance, by_ticket }
+    }
+
+    /// Serves the waiters that were passed over when their member answers again, until the replica ends.
+    pub(super) async fn watch_members(self: Arc<Self>) {
+        let wake = || self.service.wake(self.replica.env().waiters.keys());
+        self.attendance.run(&self.replica, wake).await;
+    }
+
+    /// Queues the command of the request `id`, until its wait is over.
+    pub(crate) fn begin(
+        self: &Arc<Self>,
+        request: Delegate,
+        id: u64,
+        answers: &Answers,
+    ) -> Reporter {
+        let delegation = Arc::new(Delegation {
+            ticket: request.ticket,
+            term: request.term,
+            node: request.node,
+            tracking_id: request.tracking_id,
+            user: request.user.to_vec(),
+            is_awaited: AtomicBool::new(true),
+            node_answers: self.attendance.of(request.node),
+        });
+        let ((sender, reports), (resume, mut resumed)) =
+            (mpsc::unbounded_channel(), mpsc::unbounded_channel());
+        locked(&self.by_ticket).insert(request.ticket, (Arc::clone(&delegation), resume));
+        let reporter = Reporter { reports: sender, delegation: Some(Arc::clone(&delegation)) };
+        let (all, mut line) = (Arc::clone(self), Line { id, answers: answers.clone(), reports });
+        tasks::spawn(async move {
+            let served = all.keep_place(request, &delegation, &mut line, &mut resumed).await;
+            locked(&all.by_ticket).remove(&delegation.ticket);
+            while let Ok(later) = resumed.try_recv() {
+                line = later;
+            }
+            line.send(all.last_answer(served));
+        });
+        reporter
+    }
+
+    /// Lets a member wait on the request `id` for a command whose connection has broken.
+    pub(crate) fn resume(&self, ticket: u64, id: u64, answers: &Answers) -> Reporter {
+        let (sender, reports) = mpsc::unbounded_channel();
+        let line = Line { id, answers: answers.clone(), reports };
+        let by_ticket = locked(&self.by_ticket);
+        let known = by_ticket.get(&ticket);
+        match known {
+            Some((_, resume)) => drop(resume.send(line)),
+            // It may have been served, or still be on its way.
+            None => line.send(Response::Refused(Refusal::Unknown)),
+        }
+        Reporter {
+            reports: sender,
+            delegation: known.map(|(delegation, _)| Arc::clone(delegation)),
+        }
+    }
+
+    fn last_answer(&self, served: Option<Served>) -> Response {
+        let outcome = match served {
+            None => Outcome::Bounced(Bounce::Moved),
+            Some(served) if served.reply == Reply::error(Refusal::Unknown.into()) => {
+                return Response::Refused(Refusal::Unknown);
+            }
+            Some(Served { reply, took_us }) => {
+                Outcome::Reply { reply, hits: 0, misses: 0, took_us }
+            }
+        };
+        Response::Done(self.replica.applied().next_index(), vec![outcome])
+    }
+
+    /// `None` if the leader has not run the command. After a turn its member has, and knows that.
+    async fn keep_place(
+        &self,
+        Delegate { db, touch, args, .. }: Delegate,
+        delegation: &Arc<Delegation>,
+        line: &mut Line,
+        resumed: &mut mpsc::UnboundedReceiver<Line>,
+    ) -> Option<Served> {
+        let (env, args) = (self.replica.env(), args.iter().map(|arg| arg.to_vec()).collect());
+        let mut command = blocking_command(&self.replica, db, args)
+            .filter(|_| self.replica.leads_in(delegation.term))?;
+        command.touch = touch;
+        let ((sender, mut turns), keys) = (mpsc::unbounded_channel(), command.keys());
+        let origin =
+            WaiterOrigin::Remote { turns: sender, delegation: Some(Arc::clone(delegation)) };
+        let mut place =
+            self.service.enqueue(Waiter { command, client_id: env.new_client_id(), origin });
+        line.send(Response::Placed);
+        let (mut turn, mut is_connected) = (None::<oneshot::Sender<_>>, true);
+        loop {
+            tokio::select! {
+                biased;
+                served = &mut place.reply => return served.ok(),
+                report = line.reports.recv(), if is_connected => match (report, turn.take()) {
+                    (Some(Some(wait)), turn) => _ = turn.map(|turn| turn.send(Some(wait))),
+                    (Some(None), None) => break,
+                    (None, None) => {
+                        delegation.is_awaited.store(false, SeqCst);
+                        is_connected = false;
+                    }
+                    (_, Some(turn)) => {
+                        let _ = turn.send(None);
+                        return None;
+                    }
+                },
+                Some(later) = resumed.recv() => {
+                    (*line, is_connected) = (later, true);
+                    if turn.is_some() {
+                        return None;
+                    }
+                    delegation.is_awaited.store(true, SeqCst);
+                    self.service.wake(keys.clone());
+                    line.send(Response::Placed);
+                }
+                Some(next) = turns.recv(), if turn.is_none() => {
+                    if !is_connected {
+                        return None;
+                    }
+                    turn = Some(next);
+                    line.send(Response::Turn);
+                }
+                () = sleep(TURN_TIMEOUT), if turn.is_some() => return None,
+                () = sleep(self.replica.peers().lost_after()), if !is_connected => break,
+            }
+        }
+        tokio::select! {
+            biased;
+            // Then it is claimed, but not running.
+            Some(_) = turns.recv() => None,
+            served = place.leave() => served,
+        }
+    }
+}
