@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use holdfast_blocking::{BlockingCommand, undoing};
 use holdfast_engine::command::{Args, Flags};
 use holdfast_engine::effects::{Effects, EventClass, Wait};
 use holdfast_engine::handler::Handler;
@@ -42,11 +43,13 @@ pub struct Scratch {
     pub effects: Effects,
     /// Counters not yet added to the node's.
     pub tally: Tally,
+    /// Gives back what the last command has taken, if that was a blocking one.
+    pub undo: Option<Box<BlockingCommand>>,
 }
 
 impl Default for Scratch {
     fn default() -> Self {
-        Self { effects: Effects::new(EventClass::NONE), tally: Tally::default() }
+        Self { effects: Effects::new(EventClass::NONE), tally: Tally::default(), undo: None }
     }
 }
 
@@ -331,7 +334,7 @@ fn run_in_engine(
     session: &Session,
     (entry, args): (&'static CommandEntry, Args<'_>),
     tracked: Option<&Tracked>,
-    Scratch { effects, tally }: &mut Scratch,
+    Scratch { effects, tally, undo }: &mut Scratch,
     answered: impl FnOnce(&mut Reply),
 ) -> Flow {
     let (began, row) = (tally.begin(node), entry.row);
@@ -370,6 +373,9 @@ fn run_in_engine(
             return Flow::Wait(Box::new(Waiting::Pause));
         }
         deliver::note_grant(node, &session.client, (row, args), session.db, reply);
+        if row.flags.has(Flags::BLOCKING) {
+            *undo = undoing((row, args), session.db, reply).map(Box::new);
+        }
         count(node, session, (entry, args), tally, (began, reply.is_error()));
         answered(reply);
         Flow::Done

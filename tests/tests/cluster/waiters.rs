@@ -171,3 +171,21 @@ fn one_server_keeps_the_job_of_a_waiter_that_has_just_left() {
         wait_until("the job is there", || pusher.line("DEL k").int() == 1);
     }
 }
+
+#[test]
+fn one_server_tells_a_client_that_is_gone_from_one_that_still_reads() {
+    let server = Server::start(Kind::Ours, &[]);
+    let mut pusher = server.client();
+    assert_eq!(pusher.line("RPUSH k a b").int(), 2);
+    let (mut gone, mut half_closed) = (server.client(), server.client());
+    assert!(gone.line("SELECT 0").is_ok());
+    server.signal("STOP");
+    send(&mut gone, "BRPOP k 0");
+    drop(gone);
+    send(&mut half_closed, "BLPOP k 0");
+    half_closed.finish_sending();
+    server.signal("CONT");
+    assert_eq!(half_closed.read().texts(), ["k", "a"]);
+    wait_until("both have ended", || pusher.info("clients", "connected_clients") == "1");
+    assert_eq!(pusher.line("LRANGE k 0 -1").texts(), ["b"]);
+}

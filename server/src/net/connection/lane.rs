@@ -101,6 +101,7 @@ impl Lane for AtOnce {
     #[inline(always)]
     fn submit(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Self::Wait> {
         let Parts { node, session, scratch, output } = parts;
+        scratch.undo = None;
         if must_park(node, session, args) {
             self.has_answered = false;
             return Submitted::Wait(None);
@@ -125,9 +126,13 @@ impl Lane for AtOnce {
         if let Some(target) = journal.target(connection.must_be_durable) {
             if let Some(reason) = connection.wait_for_disk(target).await? {
                 connection.replace_with_unknown_outcome(self.held_from, &reason);
+                connection.scratch.undo = None;
             }
         } else if self.has_answered {
             gather::let_others_run().await;
+        }
+        if let Some(undo) = connection.scratch.undo.take() {
+            connection.undo_if_gone(undo).await?;
         }
         Ok(false)
     }

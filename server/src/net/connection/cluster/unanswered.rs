@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_blocking::BlockingCommand;
-use holdfast_cluster::entry::batch::Items;
 use holdfast_cluster::entry::outcome::End as CommandEnd;
-use holdfast_cluster::{Access, Cluster, Outcome, Overlap, Pipeline, Position};
+use holdfast_cluster::{Cluster, Outcome, Overlap, Pipeline, Position};
 use holdfast_engine::context::Touch;
 use holdfast_raft::runtime::tasks;
 use tokio::time::Instant;
@@ -246,8 +245,6 @@ fn give_back(cluster: &Cluster, sent: &Sent, end: &CommandEnd) -> bool {
         touch: Touch::No,
     };
     let Some(undoing) = command.undoing(reply) else { return false };
-    let (router, mut items) = (Arc::clone(&cluster.router), Items::default());
-    items.command(undoing.db, undoing.touch, &undoing.arg_slices());
-    tasks::spawn(async move { _ = router.run_one(Access::Write, items).await });
+    holdfast_cluster::router::blocking::give_back(&cluster.router, undoing);
     true
 }
