@@ -5,22 +5,26 @@
 //!
 //! Invariant: commands take effect in the order in which they were pushed, and their ends are returned in that order.
 
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesOrdered;
+use futures_util::{FutureExt, StreamExt};
+use holdfast_engine::slots::SlotRange;
 use holdfast_raft::peers::versions::SEQUENCES_SINCE;
 use holdfast_raft::runtime::tasks;
 use tokio::time::Instant;
 
 use super::backlog::{Backlog, Batch, Overlap};
 use super::{FOLLOWS_UNKNOWN, Router, Routing, is_bounced, is_unknown};
+use crate::client::reader::ReadPoint;
 use crate::client::session::sequence::{Remains, SequenceSender};
-use crate::client::session::{Access, Attempts, Position};
+use crate::client::session::{Access, Attempts, Demand, Position};
 use crate::entry::batch::Items;
 use crate::entry::outcome::{End, Outcome, Refusal};
 use crate::groups::local::LocalGroup;
@@ -174,7 +178,8 @@ impl Driver {
                 .filter(|_| overlaps(home) && home.running().is_some() && home.held().is_none())
             {
                 Some(Access::Write) => self.run_sequence().await,
-                _ => Box::pin(self.run_alone()).await,
+                Some(_) => self.run_reads().await,
+                None => Box::pin(self.run_alone()).await,
             }
         }
     }
@@ -272,6 +277,69 @@ impl Driver {
             self.run_alone().await;
         }
         self.shared().is_stalled = false;
+    }
+
+    /// Runs reads on this node, until a write follows them. Those that have not run by then travel with it, so that
+    /// it need not wait for them.
+    async fn run_reads(&self) {
+        let (reader, mut barriers) = (&self.home().reader, FuturesOrdered::new());
+        let (mut passed, demand) = (VecDeque::new(), Demand::of(Access::Read, 0));
+        loop {
+            let has_passed = poll_fn(|context| {
+                let shared = self.shared();
+                if shared.backlog.shared_access() != Some(Access::Read) {
+                    return Poll::Ready(false);
+                }
+                while shared.backlog.has_read_at(passed.len() + barriers.len()) {
+                    barriers.push_back(reader.locate(demand));
+                }
+                drop(shared);
+                if passed.is_empty() {
+                    passed.extend(ready!(barriers.poll_next_unpin(context)));
+                }
+                while let Poll::Ready(Some(point)) = barriers.poll_next_unpin(context) {
+                    passed.push_back(point);
+                }
+                Poll::Ready(true)
+            });
+            if !has_passed.await {
+                return;
+            }
+            // The barrier of a later batch is one for the earlier batches, too.
+            let point = passed.back().cloned().expect("Invariant: a barrier was passed");
+            let items = self.shared().backlog.items(passed.len());
+            let count = items.count();
+            let read = async { reader.read_at(point?, SlotRange::ALL, demand, &items).await };
+            // Barriers go on meanwhile, because the read may wait for a commit or for the leader.
+            let mut read = std::pin::pin!(read);
+            let outcomes = poll_fn(|context| {
+                let outcomes = read.poll_unpin(context);
+                while outcomes.is_pending()
+                    && let Poll::Ready(Some(point)) = barriers.poll_next_unpin(context)
+                {
+                    passed.push_back(point);
+                }
+                outcomes
+            });
+            let (ends, has_left): (Vec<End>, _) = match outcomes.await {
+                Ok((outcomes, point)) => {
+                    let ends = outcomes.into_iter().map(Ok).take_while(|end| !is_bounced(end));
+                    (ends.collect(), point == ReadPoint::AtLeader)
+                }
+                Err(Refusal::NotLeader) => (Vec::new(), true),
+                Err(refusal) => (vec![Err(refusal); count], true),
+            };
+            if ends.is_empty() {
+                return Box::pin(self.run_alone()).await;
+            }
+            let whole = self.shared().backlog.batches_within(ends.len());
+            passed.drain(..whole);
+            self.deliver(0, ends).await;
+            if has_left {
+                // The leader's data may be newer than the barriers so far demand of this node.
+                return;
+            }
+        }
     }
 
     /// Runs the oldest batch, with those behind it that can join it, across elections.
