@@ -217,10 +217,11 @@ impl Reads {
             }
             _ => return None,
         }
-        if let Some(own) = &mut state.nodes[at].leadership {
-            if self.mode == Mode::Lease && !self.lacks(Omission::GiveUpToVote) {
-                (own.is_given_up, own.lease) = (true, None);
-            }
+        if let Some(own) = &mut state.nodes[at].leadership
+            && self.mode == Mode::Lease
+            && !self.lacks(Omission::GiveUpToVote)
+        {
+            (own.is_given_up, own.lease) = (true, None);
         }
         Some(())
     }
