@@ -182,7 +182,8 @@ async fn converse(nodes: Arc<Nodes>, id: NodeId, list: String) -> Vec<(Asked, En
             .then(|| Instant::now() + Duration::from_millis(below(4)));
         match connection.next(until).await {
             Some(ends) => {
-                if let Some((Asked::Block(number), Ok(Outcome::Wait(_)))) = ends.last() {
+                let blocked = ends.iter().find(|(_, end)| matches!(end, Ok(Outcome::Wait(_))));
+                if let Some((Asked::Block(number), _)) = blocked {
                     // Whatever was in flight behind it has had time to run.
                     if let Ok(all) = send_to(&nodes, id, &format!("lrange {list} 0 -1")).await {
                         assert!(
@@ -224,7 +225,11 @@ fn check(nodes: &Nodes, ended: &[(Asked, End)], list: &[usize]) {
     let mut counter = 0;
     for (asked, end) in ended {
         let told = match end {
-            Ok(Outcome::Reply { reply: Reply::Error(_), .. }) | Err(Refusal::NoQuorum) => None,
+            Ok(Outcome::Reply { reply: Reply::Error(error), .. }) => {
+                assert!(error.text().starts_with("TRYAGAIN"), "{asked:?}: {error}");
+                None
+            }
+            Err(Refusal::NoQuorum) => None,
             Ok(Outcome::Reply { reply, .. }) => Some(numbers(reply)[0]),
             Ok(Outcome::Wait(_)) | Err(Refusal::Unknown) => continue,
             end => panic!("{asked:?}: {end:?}"),
