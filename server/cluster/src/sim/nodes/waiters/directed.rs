@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use holdfast_blocking::{BlockedClient, Progress};
 use holdfast_engine::command::Args;
+use holdfast_engine::slots::slot_of;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::sim::executor::{self, on};
 use holdfast_raft::sim::network;
@@ -27,7 +28,7 @@ use crate::{Access, Position};
 const ONE_WAY: Duration = Duration::from_millis(20);
 /// With the millisecond that the simulated network adds on average.
 const ROUND_TRIP: Duration = Duration::from_millis(42);
-/// Longer than an election, and far shorter than a frozen node used to hold others up.
+/// Longer than an election, and far shorter than the turns of a frozen node would take.
 const SOON: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
@@ -84,12 +85,14 @@ struct Three {
 }
 
 impl Three {
-    async fn form() -> Self {
-        let nodes = Nodes::form_with_logs(3, 1, 1 << 20).await;
+    /// The leader is that of the keys with the tag `{k}`.
+    async fn form(groups: usize) -> Self {
+        let nodes = Nodes::form_with_logs(3, groups, 1 << 20).await;
         nodes.settle().await;
         network::with(|network| network.delays.extend([1, 2, 3].map(|id| (id, ONE_WAY))));
         sleep(Duration::from_secs(2)).await;
-        let leader = nodes.leader_of(0).expect("a leader");
+        let owner = nodes.node(1).groups.owner_of(&[slot_of(b"k")]).expect("a group");
+        let leader = nodes.leader_of(owner.client().group()).expect("a leader");
         let three = Self { nodes, leader, followers: [leader % 3 + 1, (leader + 1) % 3 + 1] };
         for id in [1, 2, 3] {
             three.run(id, "set connected 1").await;
@@ -144,7 +147,7 @@ impl Three {
 }
 
 fn play<F: Future<Output = ()> + Send + 'static>(case: impl FnOnce(Three) -> F + Send + 'static) {
-    executor::run(1, async { case(Three::form().await).await });
+    executor::run(1, async { case(Three::form(1).await).await });
 }
 
 #[test]
@@ -391,5 +394,18 @@ fn waiters_from_before_a_split_take_turns() {
         three.nodes.settle().await;
         three.run(leader, "rpush a <job1>;rpush b <job2>").await;
         assert_eq!(join_all(waiters.iter_mut().map(Waiter::jobs)).await, [[1], [2]]);
+    });
+}
+
+#[test]
+fn with_several_groups_a_key_that_becomes_ready_during_a_turn_is_served() {
+    executor::run(1, async {
+        let three = Three::form(2).await;
+        let mut far = three.block(three.followers[0], "blpop {k}1 0").await;
+        let mut near = three.block(three.leader, "blpop {k}2 0").await;
+        let _first = three.send(three.leader, "rpush {k}1 1");
+        sleep(ONE_WAY).await;
+        three.run(three.leader, "rpush {k}2 2").await;
+        assert_eq!((far.jobs().await, near.jobs().await), (vec![1], vec![2]));
     });
 }
