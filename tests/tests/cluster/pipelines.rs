@@ -1,9 +1,13 @@
 //! A pipeline takes a few commits. It stops only where a command blocks, or the session depends on a reply.
 #![allow(clippy::unwrap_used)]
 
+use std::io::Write;
+use std::net::TcpStream;
+use std::time::Duration;
+
 use holdfast_tests::client::{Client, encode};
 use holdfast_tests::cluster::{Cluster, Place};
-use holdfast_tests::wait::wait_until_blocked;
+use holdfast_tests::wait::{wait_until_blocked, wait_until_within};
 use holdfast_tests::wire::Reply;
 
 /// Sends commands that are separated by `;` in one write. Returns their number.
@@ -129,6 +133,27 @@ fn the_log_grows_with_a_change_and_not_with_its_reply() {
         let grown = cluster.nodes[leader].number("raft_log_cached_bytes") - before;
         assert!(grown < 20_000, "{lines} {grown} bytes");
     }
+}
+
+#[test]
+fn full_pipelines_of_many_connections_take_little_memory_without_a_majority() {
+    let mut cluster = Cluster::new(3, &[]);
+    let leader = cluster.leader();
+    let node = &cluster.nodes[leader];
+    let (mut other, commands) =
+        (node.client(), encode(&["SET", "k", &"v".repeat(100)]).repeat(5000));
+    let mut sockets: Vec<_> = (0..400).map(|_| TcpStream::connect(node.addr()).unwrap()).collect();
+    (1..3).for_each(|nth| cluster.nodes[(leader + nth) % 3].signal("STOP"));
+    for socket in &mut sockets {
+        socket.set_nonblocking(true).unwrap();
+        assert!(socket.write(&commands).unwrap() > 0);
+    }
+    let mut peak = 0;
+    wait_until_within(Duration::from_secs(30), "the last connection has an error", || {
+        peak = peak.max(other.info("memory", "used_memory").parse::<usize>().unwrap());
+        sockets[399].peek(&mut [0]).is_ok()
+    });
+    assert!(peak < 200 << 20, "{} MiB", peak >> 20);
 }
 
 fn assert_transactions_keep_their_meaning(client: &mut Client) {

@@ -36,6 +36,8 @@ use crate::protocol::requests::{
 use crate::protocol::rpc::{Rpc, RpcError, RpcReply};
 use crate::replica::Replica;
 
+/// Limit on the delay before a batch is tried again.
+const RETRY_MAX: Duration = Duration::from_millis(100);
 /// After this time a follower asks whether its proposals are still running.
 const LONG_RUN: Duration = Duration::from_millis(500);
 
@@ -157,11 +159,17 @@ impl LeaderClient {
             if self.wait_left(arrived).is_zero() {
                 return Err(self.no_leader());
             }
-            sleep(RETRY).await;
+            sleep(self.retry_delay()).await;
             if attempts.is_withdrawn() {
                 return Err(Refusal::NoQuorum);
             }
         }
+    }
+
+    /// Grows with an outage, in which thousands of clients may wait. An election leaves it at its least.
+    fn retry_delay(&self) -> Duration {
+        let reached = self.replica().and_then(Replica::majority_reached);
+        reached.map_or(RETRY, |at| (at.elapsed() / 16).clamp(RETRY, RETRY_MAX))
     }
 
     /// How long the reply to a batch of `len` bytes may take.

@@ -372,6 +372,11 @@ impl Executor {
         }
     }
 
+    /// Whether this node leads, and would refuse every batch for lack of a majority.
+    pub(super) fn lacks_quorum(&self) -> bool {
+        matches!(self.may_propose(), Err(Refusal::NoQuorum))
+    }
+
     /// Whether all members read records, and this replica could load its data again.
     pub(crate) fn may_run_ahead(&self, running: &Running) -> bool {
         self.replica.logs_records() && self.replica.can_reload(running)

@@ -105,6 +105,10 @@ impl Leader {
         if ticket.is_some_and(|ticket| !replica.leads_in(ticket.term)) {
             return Err(Refusal::NotLeader);
         }
+        // Before the batch is decoded, because all waiting clients try again and again.
+        if origin == Origin::Client && !replica.has_quorum() && self.executor.lacks_quorum() {
+            return Err(Refusal::NoQuorum);
+        }
         let mut batch = DecodedBatch::new(items, ticket).map_err(admission::malformed)?;
         let count = batch.items.len();
         batch.sequence = sequence;

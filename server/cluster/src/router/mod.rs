@@ -12,6 +12,7 @@ mod questions;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 
 use futures_util::future::{BoxFuture, join_all};
 use holdfast_engine::CommandError;
@@ -65,6 +66,8 @@ pub struct Router {
     dispatcher: Arc<Dispatcher>,
     coordinator: Arc<Coordinator>,
     home: Group,
+    /// The commands in all pipelines of this node.
+    unanswered: AtomicUsize,
 }
 
 impl Router {
@@ -77,6 +80,7 @@ impl Router {
             groups: Arc::clone(groups),
             dispatcher: Arc::clone(dispatcher),
             coordinator: Arc::clone(coordinator),
+            unanswered: AtomicUsize::new(0),
             home: Group::Local(Arc::clone(groups.home())),
         }
     }

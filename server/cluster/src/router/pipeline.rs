@@ -33,6 +33,8 @@ use crate::sync::locked;
 /// A pipeline takes no further batch while it has this many commands, or the bytes below.
 const COUNT_MAX: usize = 2048;
 const LEN_MAX: usize = 1 << 20;
+/// A node is crowded while all its pipelines together have this many commands.
+const CROWDED_COUNT: usize = 1 << 16;
 
 /// What a pipeline shares with its driver. Only one task uses it.
 #[derive(Default)]
@@ -79,16 +81,27 @@ impl Pipeline {
         overlaps(self.router.groups.home())
     }
 
+    /// Whether the node has so many commands that each connection should take only a few. Otherwise thousands of them
+    /// fill the memory during an outage, and their turns keep everybody else waiting.
+    #[must_use]
+    pub fn is_crowded(&self) -> bool {
+        self.router.unanswered.load(Relaxed) >= CROWDED_COUNT
+    }
+
     /// Whether another batch may be pushed.
     #[must_use]
     pub fn has_room(&self) -> bool {
         let Shared { backlog, is_stalled, .. } = &*locked(&self.shared);
         backlog.count() == 0
-            || !is_stalled && backlog.count() < COUNT_MAX && backlog.len_bytes() < LEN_MAX
+            || !is_stalled
+                && !self.is_crowded()
+                && backlog.count() < COUNT_MAX
+                && backlog.len_bytes() < LEN_MAX
     }
 
     /// Appends a batch that is not empty. Only its last command may block.
     pub fn push(&mut self, access: Access, items: Items, overlap: Overlap) {
+        self.router.unanswered.fetch_add(items.count(), Relaxed);
         locked(&self.shared).backlog.push(access, items, overlap);
     }
 
@@ -132,12 +145,21 @@ impl Pipeline {
         let mut shared = locked(&self.shared);
         std::mem::swap(position, &mut shared.position);
         let ends = shared.ends.take();
+        if let Some(ends) = &ends {
+            self.router.unanswered.fetch_sub(ends.len(), Relaxed);
+        }
         if shared.backlog.count() == 0 {
             shared.is_stalled = false;
             drop(shared);
             self.driver = None;
         }
         ends.map_or(Poll::Pending, |ends| Poll::Ready(Some(ends)))
+    }
+}
+
+impl Drop for Pipeline {
+    fn drop(&mut self) {
+        self.router.unanswered.fetch_sub(locked(&self.shared).backlog.count(), Relaxed);
     }
 }
 

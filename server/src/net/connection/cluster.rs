@@ -147,7 +147,7 @@ impl ThroughLog {
 
     /// Ends the batch if it must end, and says whether the connection takes another command.
     fn after(&mut self, next: Next) -> Submitted<Wait> {
-        if next == Next::Commands && !self.batch.is_full() {
+        if next == Next::Commands && !self.batch.is_full(|| self.unanswered.is_crowded()) {
             return Submitted::Done;
         }
         if next == Next::Reply || self.batch.is_alone || self.batch.way == Way::Publish {

@@ -19,6 +19,8 @@ use crate::session::Session;
 /// A batch is complete once it has this many commands, or the bytes below.
 const BATCH_COUNT_MAX: usize = 1024;
 const BATCH_LEN_AIM: usize = 1 << 20;
+/// On a crowded node it is complete with this many.
+const CROWDED_COUNT_MAX: usize = 16;
 
 /// A command that the cluster runs.
 pub(super) struct Sent {
@@ -90,8 +92,10 @@ impl Gathered {
         }
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.slots.len() >= BATCH_COUNT_MAX || self.items.len_bytes() >= BATCH_LEN_AIM
+    pub(super) fn is_full(&self, is_crowded: impl FnOnce() -> bool) -> bool {
+        self.slots.len() >= BATCH_COUNT_MAX
+            || self.slots.len() >= CROWDED_COUNT_MAX && is_crowded()
+            || self.items.len_bytes() >= BATCH_LEN_AIM
     }
 
     /// Adds a command that [`Self::admits`] has admitted.

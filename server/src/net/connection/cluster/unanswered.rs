@@ -64,6 +64,10 @@ impl Unanswered {
         self.writes_until > 0
     }
 
+    pub(super) fn is_crowded(&self) -> bool {
+        self.pipeline.is_crowded()
+    }
+
     pub(super) fn has_room(&self) -> bool {
         self.slots.len() < SLOTS_MAX && self.pipeline.has_room()
     }
@@ -136,12 +140,15 @@ impl Unanswered {
     ) -> Result<Option<Vec<CommandEnd>>, End> {
         let mut position = std::mem::take(&mut connection.session.position);
         let found = loop {
+            // Some input is read ahead, so that a client that hangs up is noticed.
+            let has_input = !connection.input.is_empty() || !connection.aside.is_empty();
+            let has_enough =
+                connection.input.len() >= READ_AHEAD_MAX || has_input && self.is_crowded();
+            let reads = self.input_ended_at.is_none() && (takes_more || !has_enough);
             let ends = poll_fn(|context| self.pipeline.poll_ends(context, &mut position));
             if connection.may_message_itself() {
                 break Ok(ends.await);
             }
-            let reads = self.input_ended_at.is_none()
-                && (takes_more || connection.input.len() < READ_AHEAD_MAX);
             let event = tokio::select! {
                 biased;
                 ends = ends => break Ok(ends),
