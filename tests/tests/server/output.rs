@@ -81,7 +81,7 @@ fn without_a_limit_commands_wait_for_a_client_that_does_not_read() {
         let server = Server::start(Kind::Ours, mode);
         let (mut client, mut other) = (server.client(), server.client());
         if !mode.is_empty() {
-            assert!(other.line("RAFT.CLUSTER INIT").is_ok());
+            assert!(!other.line("RAFT.CLUSTER INIT").is_any_error());
         }
         assert!(other.cmd(&["SET", "k", &"v".repeat(40_000)]).is_ok());
         client.send_raw(&[&b"GET k\r\n".repeat(GETS)[..], b"INCR done\r\n"].concat()).unwrap();
