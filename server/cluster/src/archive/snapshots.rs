@@ -19,7 +19,7 @@ use crate::state::applied::ERA_TERMS;
 pub struct Snapshots {
     /// They have no later write.
     pub time: UnixMillis,
-    /// For [`Cluster::collect`], and for a restore.
+    /// For `Collector::collect`, and for a restore.
     pub position: Vec<u8>,
     /// It goes with the position.
     pub fingerprint: Vec<u8>,
