@@ -118,6 +118,14 @@ impl Transaction {
         self.commands.iter().any(|queued| !queued.entry.is_of_engine())
     }
 
+    /// The commands that the engine is to run.
+    pub fn steps(&self) -> impl Iterator<Item = (&'static CommandEntry, &Vec<Vec<u8>>)> {
+        self.commands
+            .iter()
+            .filter(|queued| queued.is_step())
+            .map(|queued| (queued.entry, &queued.args))
+    }
+
     /// What its commands do to the script cache, in order.
     #[must_use]
     pub fn script_changes(&self) -> Vec<Change<'_>> {

@@ -174,7 +174,7 @@ pub fn note_failed_login(call: &Call<'_>, username: &[u8]) {
 }
 
 /// The error for a queued command that the user may no longer run at EXEC.
-pub(super) fn recheck(
+pub(crate) fn recheck(
     node: &Node,
     session: &Session,
     entry: &CommandEntry,

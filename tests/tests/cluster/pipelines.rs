@@ -156,6 +156,35 @@ fn full_pipelines_of_many_connections_take_little_memory_without_a_majority() {
     assert!(peak < 200 << 20, "{} MiB", peak >> 20);
 }
 
+#[test]
+fn a_right_that_is_revoked_during_a_block_is_gone_for_the_commands_behind_it() {
+    let cluster = Cluster::new(2, &[]);
+    for node in &cluster.nodes {
+        for (behind, revoked, value) in [
+            ("SET k v", "-set", "nil"),
+            ("MULTI; SET k v; EXEC", "-set", "nil"),
+            ("SET k v", "-del", "v"),
+        ] {
+            let (mut waiter, mut other) = (node.client(), node.client());
+            run(&mut other, "DEL k; ACL SETUSER worker on nopass ~* &* +@all");
+            assert_eq!(run(&mut waiter, "AUTH worker any"), "OK");
+            send(&mut waiter, &format!("BLPOP q 0; {behind}"));
+            wait_until_blocked(&mut other, 1);
+            assert_eq!(
+                run(&mut other, &format!("ACL SETUSER worker {revoked}; RPUSH q job")),
+                "OK 1"
+            );
+            assert_eq!(read(&mut waiter, 1), "[q job]");
+            if value == "nil" {
+                assert!(waiter.closed_within(Duration::from_secs(10)));
+            } else {
+                assert!(waiter.read().is_ok());
+            }
+            assert_eq!(run(&mut other, "GET k"), value);
+        }
+    }
+}
+
 fn assert_transactions_keep_their_meaning(client: &mut Client) {
     for (lines, replies) in [
         ("SET a 1; MULTI; INCR a; DISCARD; GET a", "OK OK QUEUED OK 1"),

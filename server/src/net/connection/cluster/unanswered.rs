@@ -13,7 +13,8 @@ use holdfast_raft::runtime::tasks;
 use tokio::time::Instant;
 
 use super::gathered::{Gathered, Sent, Slot, Way};
-use crate::net::connection::state::{Connection, End, Event, READ_AHEAD_MAX};
+use crate::net::connection::state::{Connection, End, Event, OwnedCommand, READ_AHEAD_MAX};
+use crate::route::{CommandEntry, rights};
 
 /// A client that has closed its sending side may still read, but usually it is gone. After this time it gets nothing more
 /// that it would take from other clients.
@@ -199,14 +200,31 @@ impl Unanswered {
             if !is_gone {
                 connection.answer(&self.cluster, sent, end).await?;
             }
-            // A command that has blocked is not answered then, so no later one may be.
-            if is_gone || is_wait && connection.is_ending() {
+            // A connection that is ending gives a command that has blocked no reply, so no later one may get one.
+            if is_gone || is_wait && (connection.is_ending() || self.has_lost_rights(connection)) {
                 connection.session.closing = true;
                 self.abandon_with(ends.collect());
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Whether the client may no longer run one of the commands that were admitted before it blocked.
+    fn has_lost_rights(&self, Connection { node, session, .. }: &mut Connection) -> bool {
+        session.refresh_user(&node.acl);
+        let is_refused = |(entry, command): (&'static CommandEntry, &OwnedCommand)| {
+            let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+            rights::recheck(node, session, entry, &args).is_some()
+        };
+        let has_refused = |slot: &Slot| match slot {
+            Slot::Known(_) => false,
+            Slot::Sent(Sent { transaction: Some(transaction), .. }) => {
+                transaction.steps().any(is_refused)
+            }
+            Slot::Sent(sent) => is_refused((sent.entry, &sent.command)),
+        };
+        !session.unrestricted && self.slots.iter().any(has_refused)
     }
 
     fn abandon(&mut self) {
