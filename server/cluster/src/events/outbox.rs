@@ -70,6 +70,14 @@ numbered_requests! {
     11 => ReportMissed { node: NodeId, ms: u64 } -> ();
 }
 
+/// What the other nodes have answered to messages.
+pub struct Receipts {
+    /// The receivers of each message, on the nodes that have answered in time.
+    pub counts: Vec<u64>,
+    /// Whether all nodes have. Otherwise a later message that goes through the log could overtake these.
+    pub is_complete: bool,
+}
+
 /// Sends this node's messages to the other nodes.
 pub struct Publisher {
     groups: Arc<Groups>,
@@ -89,17 +97,17 @@ impl Publisher {
     }
 
     /// Sends messages to the subscribers of all other nodes, after those of the log entries below
-    /// the indices in `behind`. Returns the number of receivers of each on the nodes that answer in
-    /// time. They are sent whether or not the result is awaited.
+    /// the indices in `behind`. They are sent whether or not the result is awaited.
     pub fn publish_elsewhere(
         self: &Arc<Self>,
         behind: &[(GroupId, u64)],
         messages: &[Publication],
-    ) -> BoxFuture<'static, Vec<u64>> {
-        let mut answers = Vec::new();
+    ) -> BoxFuture<'static, Receipts> {
+        let (mut answers, mut missing) = (Vec::new(), 0);
         for id in self.groups.nodes().into_keys().filter(|id| *id != self.groups.id()) {
             let (outbox, (tell, told)) = (self.outbox(id), oneshot::channel());
             let (behind, messages) = (behind.to_vec(), messages.to_vec());
+            missing += 1;
             if !outbox.is_late.load(Relaxed) {
                 answers.push(timeout(LATE_AFTER, told));
             }
@@ -109,8 +117,9 @@ impl Publisher {
         Box::pin(async move {
             for counts in join_all(answers).await.into_iter().flatten().flatten() {
                 sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
+                missing -= 1;
             }
-            sums
+            Receipts { counts: sums, is_complete: missing == 0 }
         })
     }
 

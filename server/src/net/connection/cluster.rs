@@ -70,6 +70,8 @@ pub(super) struct ThroughLog {
     may_overlap: bool,
     /// Whether this node has caught up as far as the next command requires.
     caught_up: bool,
+    /// Whether some node lacks the client's last message, which one in the log would then overtake.
+    has_late_message: bool,
 }
 
 /// A node that looks for its cluster must not advise founding another one.
@@ -118,6 +120,7 @@ impl ThroughLog {
             until,
             may_overlap,
             caught_up,
+            has_late_message: false,
         }
     }
 
@@ -187,6 +190,7 @@ impl ThroughLog {
         let follows_writes =
             overlaps && (self.batch.writes_until > 0 || self.unanswered.has_writes());
         let way = match way_of(node, parts.session, kind) {
+            Some(Way::Publish) if self.has_late_message => Some(Way::Publish),
             // The message is delivered at the commit of these writes, and the read sees them.
             Some(Way::Publish | Way::Run(Access::StaleRead)) if follows_writes => {
                 Some(Way::Run(Access::Write))
@@ -326,7 +330,8 @@ impl Lane for ThroughLog {
             self.unanswered.push(batch);
             self.unanswered.answer(connection, until).await?;
         } else {
-            Box::pin(connection.publish(&self.cluster, batch.publications, batch.slots)).await?;
+            let published = connection.publish(&self.cluster, batch.publications, batch.slots);
+            self.has_late_message = !Box::pin(published).await?;
         }
         connection.session.client.shown.in_flight.store(!self.is_idle(), Relaxed);
         Ok(has_commands)

@@ -128,6 +128,13 @@ pub(super) fn check_messages(steps: &[Step], heard: &[usize]) -> Result<(), Viol
         require(outcome(nth).is_some(), nth, "was heard, and is no PUBLISH")?;
         require(outcome(nth) != Some(&Outcome::Refused), nth, "was refused, and was heard")?;
     }
+    for (at, nth) in heard.iter().enumerate() {
+        let is_unknown = outcome(*nth) == Some(&Outcome::Unknown);
+        require(!is_unknown || !heard[..at].contains(nth), *nth, "was heard twice")?;
+    }
+    // Like a write, a message with an unknown outcome may come late.
+    let heard: Vec<usize> =
+        heard.iter().copied().filter(|nth| outcome(*nth) != Some(&Outcome::Unknown)).collect();
     for pair in heard.windows(2) {
         require(pair[0] < pair[1], pair[1], "was heard twice or out of order")?;
     }
@@ -242,6 +249,8 @@ mod tests {
         for (heard, expected) in [
             (&[0, 4, 5][..], "ok"),
             (&[3, 4], "ok"),
+            (&[4, 3], "ok"),
+            (&[3, 3], "3 was heard twice"),
             (&[0, 5], "4 was not heard, unlike messages before and after it"),
             (&[4, 4], "4 was heard twice or out of order"),
             (&[5, 4], "4 was heard twice or out of order"),

@@ -20,13 +20,13 @@ const OWN_WRITES_PATIENCE: Duration = Duration::from_secs(1);
 
 impl Connection {
     /// Sends messages to the subscribers on all nodes. Replies with the number of receivers of
-    /// each.
+    /// each. Returns whether all nodes have them.
     pub(super) async fn publish(
         &mut self,
         cluster: &Arc<Cluster>,
         messages: Vec<Publication>,
         slots: Vec<Slot>,
-    ) -> Result<(), End> {
+    ) -> Result<bool, End> {
         let began_ns = self.scratch.tally.now_ns(&self.node);
         let behind = self.session.position.take_news();
         let elsewhere =
@@ -34,7 +34,8 @@ impl Connection {
         // This node comes last, so that a client that receives its own message gets the reply
         // first. Its subscribers get the messages even if the publisher has gone.
         let mut counts = cluster.subscribers.publish_here(&behind, messages).await;
-        counts.iter_mut().zip(elsewhere?).for_each(|(count, more)| *count += more);
+        let elsewhere = elsewhere?;
+        counts.iter_mut().zip(elsewhere.counts).for_each(|(count, more)| *count += more);
         let took_ns = self.scratch.tally.elapsed_ns(&self.node, began_ns);
         let share_ns = took_ns / counts.len().max(1) as u64;
         let mut counts = counts.into_iter();
@@ -54,7 +55,7 @@ impl Connection {
                 }
             }
         }
-        Ok(())
+        Ok(elsewhere.is_complete)
     }
 
     /// Waits until this node has the events of what a tracking client has just written, and with them has
