@@ -15,12 +15,12 @@ from pathlib import Path
 from statistics import median
 from typing import TypeVar
 
-from apps.deployments import Cluster, Site
-from apps.loads import Command, Load
-from apps.network import Network
-from apps.processes import Failure, unwind_on_signals
-from apps.rounds import Target, turn
-from apps.table import Sample
+from harness.deployments import Cluster, Site
+from harness.loads import Command, Load
+from harness.network import Network
+from harness.processes import Failure, unwind_on_signals
+from harness.rounds import Target, turn
+from harness.table import Sample
 
 from measure import host
 

@@ -10,9 +10,9 @@ from collections.abc import Callable
 from functools import partial
 from statistics import median
 
-from apps import libraries
-from apps.deployments import Cluster
-from apps.loads import Command, Program, Set
+from harness import libraries
+from harness.deployments import Cluster
+from harness.loads import Command, Program, Set
 
 from measure.cluster_rows import Bench, compare, rate
 from measure.groups import took_ms

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
-from apps.processes import Failure
+from harness.processes import Failure
 
 from measure.servers import Conn
 

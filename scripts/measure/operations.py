@@ -10,8 +10,8 @@ from contextlib import ExitStack
 from functools import partial
 from statistics import median
 
-from apps.loads import Set
-from apps.processes import Failure, output, started, wait_until
+from harness.loads import Set
+from harness.processes import Failure, output, started, wait_until
 
 from measure.cluster_rows import Bench, compare, rate
 from measure.servers import Server
