@@ -15,8 +15,8 @@ async fn pass(ms: u64) {
 }
 
 /// Returns whether the deposed leader lets a read pass.
-async fn reads_after_late_answers() -> bool {
-    let cluster = Nodes::form(3, 1).await;
+async fn reads_after_late_answers(groups: usize) -> bool {
+    let cluster = Nodes::form(3, groups).await;
     let home = |id| Arc::clone(cluster.running()[&id].home());
     pass(500).await;
     network::with(|network| network.stalled = [(2, 1), (3, 1)].into());
@@ -54,6 +54,10 @@ async fn reads_after_late_answers() -> bool {
 #[test]
 fn they_confirm_no_read() {
     for seed in 0..10 {
-        assert!(!executor::run(seed, reads_after_late_answers()), "a stale read with seed {seed}");
+        // With several groups, openraft confirms the leader.
+        for groups in [1, 2] {
+            let has_read = executor::run(seed, reads_after_late_answers(groups));
+            assert!(!has_read, "a stale read with seed {seed} and {groups} groups");
+        }
     }
 }

@@ -401,11 +401,13 @@ fn waiters_from_before_a_split_take_turns() {
 fn with_several_groups_a_key_that_becomes_ready_during_a_turn_is_served() {
     executor::run(1, async {
         let three = Three::form(2).await;
-        let mut far = three.block(three.followers[0], "blpop {k}1 0").await;
-        let mut near = three.block(three.leader, "blpop {k}2 0").await;
-        let _first = three.send(three.leader, "rpush {k}1 <job1>");
-        sleep(ONE_WAY).await;
-        three.run(three.leader, "rpush {k}2 <job2>").await;
-        assert_eq!((far.jobs().await, near.jobs().await), (vec![1], vec![2]));
+        for step in 0..12 {
+            let mut far = three.block(three.followers[0], "blpop {k}1 0").await;
+            let mut near = three.block(three.leader, "blpop {k}2 0").await;
+            let _first = three.send(three.leader, "rpush {k}1 <job1>");
+            sleep(ONE_WAY * step / 2).await;
+            three.run(three.leader, "rpush {k}2 <job2>").await;
+            assert_eq!((far.jobs().await, near.jobs().await), (vec![1], vec![2]));
+        }
     });
 }
