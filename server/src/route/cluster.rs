@@ -99,13 +99,21 @@ pub fn only_queues(session: &Session, entry: &CommandEntry) -> bool {
 /// commands depend on, except for the database.
 #[must_use]
 pub fn needs_only_session(session: &Session, entry: &CommandEntry) -> bool {
-    const NAMES: [&str; 5] =
-        ["unwatch", "client|id", "client|getname", "client|setname", "client|setinfo"];
+    const NAMES: [&str; 6] = [
+        "unwatch",
+        "client|caching",
+        "client|id",
+        "client|getname",
+        "client|setname",
+        "client|setinfo",
+    ];
+    // The reply to their PING tells these clients that they have all messages so far.
+    let hears_messages = session.tracking.is_some() || session.is_subscriber();
     let name = entry.full_name.as_str();
     match &session.queue {
         Some(queue) => entry.at == At::Exec && queue.failed,
         None => {
-            reads_no_data(entry) && !tells_time(entry)
+            reads_no_data(entry) && !tells_time(entry) && !hears_messages
                 || matches!(entry.at, At::Select | At::Exec)
                 || NAMES.contains(&name)
                 || name.starts_with("command|")

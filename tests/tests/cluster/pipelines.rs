@@ -1,14 +1,15 @@
 //! A pipeline takes a few commits. It stops only where a command blocks, or the session depends on a reply.
 #![allow(clippy::unwrap_used)]
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;
 
-use holdfast_tests::client::{Client, encode};
+use holdfast_tests::client::{Client, Received, encode};
 use holdfast_tests::cluster::{Cluster, Place};
-use holdfast_tests::wait::{wait_until_blocked, wait_until_within};
-use holdfast_tests::wire::Reply;
+use holdfast_tests::wait::{wait_until, wait_until_blocked, wait_until_within};
+use holdfast_tests::wire::{Protocol, Reply};
 
 /// Sends commands that are separated by `;` in one write. Returns their number.
 fn send(client: &mut Client, lines: &str) -> usize {
@@ -102,6 +103,117 @@ fn messages_among_writes_keep_their_order_and_count_their_receivers() {
         let expected =
             format!("[message c first] {}[message c last]", repeated(50, "[message c #] "));
         subscribers.iter_mut().for_each(|client| assert_eq!(read(client, 52), expected));
+    }
+}
+
+#[test]
+fn tracking_clients_and_subscribers_go_on_while_replies_wait() {
+    let mut cluster = Cluster::new(2, &["--raft-wait-timeout", "60000"]);
+    for place in 0..2 {
+        for (mode, read_of_cache, replies) in [
+            (
+                "CLIENT TRACKING on OPTIN",
+                "CLIENT CACHING yes; MULTI; GET k; EXEC",
+                "OK OK QUEUED [v]",
+            ),
+            ("SUBSCRIBE c", "GET k", "v"),
+        ] {
+            cluster.settle();
+            let (mut client, mut other) =
+                (cluster.nodes[place].client(), cluster.nodes[place].client());
+            client.hello(Protocol::Resp3);
+            let listed = format!("CLIENT LIST ID {}", client.line("CLIENT ID").int());
+            client.line(mode);
+            cluster.nodes[1 - place].signal("STOP");
+            let mut count = 0;
+            for (lines, last) in
+                [("SET k v", "set"), (&format!("{read_of_cache}; STRLEN k"), "strlen")]
+            {
+                count += send(&mut client, lines);
+                wait_until("the node has taken the commands", || {
+                    other.line(&listed).text().contains(&format!("cmd={last} "))
+                });
+            }
+            cluster.nodes[1 - place].signal("CONT");
+            assert_eq!(read(&mut client, count), format!("OK {replies} 1"));
+        }
+    }
+}
+
+/// A client with tracking, and the values that it may keep.
+struct Cache {
+    client: Client,
+    values: BTreeMap<String, String>,
+}
+
+impl Cache {
+    /// Reads one reply, and follows the invalidations before it.
+    fn reply(&mut self) -> Reply {
+        loop {
+            let reply = self.client.read();
+            let Reply::Push(parts) = &reply else { return reply };
+            match &parts[1] {
+                Reply::Array(keys) => {
+                    keys.iter().for_each(|key| _ = self.values.remove(&key.text()))
+                }
+                _ => self.values.clear(),
+            }
+        }
+    }
+}
+
+#[test]
+fn no_invalidation_overtakes_a_value_in_a_pipeline() {
+    let cluster = Cluster::new(3, &[]);
+    let mut kept = 0;
+    for (place, node) in cluster.nodes.iter().enumerate() {
+        let mut cache = Cache { client: node.client(), values: BTreeMap::new() };
+        cache.client.hello(Protocol::Resp3);
+        assert_eq!(run(&mut cache.client, "CLIENT TRACKING on"), "OK");
+        for round in 0..60 {
+            let mut writer = cluster.nodes[(place + round) % 3].client();
+            let (keys, mut changes) = ((0..8).map(|nth| format!("k{nth}")), 0);
+            for (nth, key) in keys.clone().enumerate() {
+                send(&mut cache.client, &format!("INCR own; GET {key}"));
+                if (round + nth) % 4 != 0 {
+                    changes += send(&mut writer, &format!("INCR {key}"));
+                }
+            }
+            for key in keys {
+                assert!(cache.reply().int() > 0);
+                let value = flat(&cache.reply());
+                cache.values.insert(key, value);
+            }
+            read(&mut writer, changes);
+            send(&mut cache.client, "INCR own; PING");
+            assert_eq!([cache.reply(), cache.reply()][1].text(), "PONG");
+            for (key, value) in &cache.values {
+                assert_eq!(*value, flat(&writer.line(&format!("GET {key}"))), "{key} is stale");
+            }
+            kept += cache.values.len();
+        }
+    }
+    assert!(kept > 0, "nothing stays in the cache");
+}
+
+#[test]
+fn a_message_among_writes_does_not_overtake_one_that_a_slow_node_still_lacks() {
+    let mut cluster = Cluster::new(3, &[]);
+    let leader = cluster.leader();
+    let (slow, mut client) = (&cluster.nodes[(leader + 1) % 3], cluster.nodes[leader].client());
+    let mut subscriber = slow.client();
+    assert_eq!(run(&mut subscriber, "SUBSCRIBE c"), "[subscribe c 1]");
+    slow.signal("STOP");
+    for lines in ["SET k 1", "PUBLISH c first", "SET k 2; PUBLISH c second"] {
+        run(&mut client, lines);
+    }
+    slow.signal("CONT");
+    for expected in ["[message c first]", "[message c second]"] {
+        match subscriber.receive(Duration::from_secs(30)) {
+            Received::Reply(message) => assert_eq!(flat(&message), expected),
+            // A subscriber that may have missed a message is disconnected.
+            other => return assert!(matches!(other, Received::Closed), "{other:?}"),
+        }
     }
 }
 

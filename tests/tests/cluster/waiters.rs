@@ -6,6 +6,7 @@ use holdfast_tests::cluster::Cluster;
 use holdfast_tests::followers::{
     followers, insist, receive, send, until_blocked, until_parked, with_three,
 };
+use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
 use holdfast_tests::wire::Protocol;
@@ -172,20 +173,38 @@ fn one_server_keeps_the_job_of_a_waiter_that_has_just_left() {
     }
 }
 
+fn assert_tells_a_client_that_is_gone_from_one_that_still_reads(
+    server: &Process,
+    connect: impl Fn() -> Client,
+) {
+    let mut pusher = connect();
+    // A long reply is sent while it is written.
+    for job in ["b".to_owned(), "b".repeat(200_000)] {
+        assert_eq!(pusher.line(&format!("RPUSH k a {job}")).int(), 2);
+        let (mut gone, mut half_closed) = (connect(), connect());
+        assert!(gone.line("SELECT 0").is_ok());
+        server.signal("STOP");
+        send(&mut gone, "BRPOP k 0");
+        drop(gone);
+        send(&mut half_closed, "BLPOP k 0");
+        half_closed.finish_sending();
+        server.signal("CONT");
+        assert_eq!(half_closed.read().texts(), ["k", "a"]);
+        wait_until("both have ended", || pusher.info("clients", "connected_clients") == "1");
+        wait_until("the job is there", || pusher.line("LLEN k").int() == 1);
+        assert_eq!(pusher.line("LPOP k").text(), job);
+    }
+}
+
 #[test]
 fn one_server_tells_a_client_that_is_gone_from_one_that_still_reads() {
     let server = Server::start(Kind::Ours, &[]);
-    let mut pusher = server.client();
-    assert_eq!(pusher.line("RPUSH k a b").int(), 2);
-    let (mut gone, mut half_closed) = (server.client(), server.client());
-    assert!(gone.line("SELECT 0").is_ok());
-    server.signal("STOP");
-    send(&mut gone, "BRPOP k 0");
-    drop(gone);
-    send(&mut half_closed, "BLPOP k 0");
-    half_closed.finish_sending();
-    server.signal("CONT");
-    assert_eq!(half_closed.read().texts(), ["k", "a"]);
-    wait_until("both have ended", || pusher.info("clients", "connected_clients") == "1");
-    assert_eq!(pusher.line("LRANGE k 0 -1").texts(), ["b"]);
+    assert_tells_a_client_that_is_gone_from_one_that_still_reads(&server, || server.client());
+}
+
+#[test]
+fn a_member_tells_a_client_that_is_gone_from_one_that_still_reads() {
+    for node in &Cluster::new(2, &[]).nodes {
+        assert_tells_a_client_that_is_gone_from_one_that_still_reads(node, || node.client());
+    }
 }

@@ -129,14 +129,9 @@ impl ThroughLog {
         !self.batch.slots.is_empty() || !self.unanswered.is_empty()
     }
 
-    /// Whether a session may go on while replies wait. Its own messages and invalidations must come between the right
-    /// replies, and MONITOR must show commands when they run.
-    fn overlaps(&self, node: &Node, session: &Session) -> bool {
-        self.may_overlap
-            && session.tracking.is_none()
-            && !session.is_subscriber()
-            && !node.monitors.any()
-            && !node.pause.any()
+    /// Whether the connection may go on while replies wait. MONITOR must show commands when they run.
+    fn overlaps(&self, node: &Node) -> bool {
+        self.may_overlap && !node.monitors.any() && !node.pause.any()
     }
 
     /// Lets a reply that is known wait for those before it.
@@ -164,7 +159,7 @@ impl ThroughLog {
     /// Runs a command, lets it join the batch, or says what it waits for.
     fn take(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Wait> {
         let (node, is_busy) = (parts.node, self.is_busy());
-        let overlaps = self.overlaps(node, parts.session) && !self.batch.is_alone;
+        let overlaps = self.overlaps(node) && !self.batch.is_alone;
         if !overlaps && !self.unanswered.is_empty() {
             return Submitted::Later;
         }

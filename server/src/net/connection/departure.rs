@@ -43,7 +43,9 @@ impl Connection {
         if self.output.is_empty() || self.stream.peer() == Peer::Present {
             return Ok(());
         }
-        if Box::pin(timeout(RESET_TIMEOUT, self.provoke_reset())).await.is_err() {
+        let patience = if self.is_half_closed { Duration::ZERO } else { RESET_TIMEOUT };
+        if Box::pin(timeout(patience, self.provoke_reset())).await.is_err() {
+            self.is_half_closed = true;
             return Ok(());
         }
         wake::give_back(&self.node, *undo);

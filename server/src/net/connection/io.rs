@@ -305,9 +305,12 @@ fn over_hard_limit(node: &Node, session: &Session, len: usize) -> bool {
 }
 
 /// Sends what the socket accepts at once, so that the replies of a long pipeline do not pile up.
+/// The last reply stays incomplete, so that what it has taken can still be given back.
 fn write_early(stream: &mut Stream, output: &mut Output) {
-    while !output.is_empty() {
-        match stream.try_write(output.chunk()) {
+    const KEPT_LEN: usize = "\r\n".len();
+    while output.len() > KEPT_LEN {
+        let chunk = output.chunk();
+        match stream.try_write(&chunk[..chunk.len().min(output.len() - KEPT_LEN)]) {
             Ok(0) | Err(_) => return,
             Ok(sent) => output.advance(sent),
         }

@@ -84,6 +84,8 @@ pub struct Connection {
     pub(super) overflowed: bool,
     /// Whether the last read has found that the client has closed its sending side.
     pub(super) has_input_ended: bool,
+    /// Whether it has taken bytes after closing its sending side, without a reset.
+    pub(super) is_half_closed: bool,
     /// The journal's position after all changes that the replies may acknowledge.
     pub(super) must_be_durable: u64,
     /// Where in the output the replies begin that may acknowledge changes which are not on disk.
@@ -117,6 +119,7 @@ impl Connection {
             over_soft_limit: None,
             overflowed: false,
             has_input_ended: false,
+            is_half_closed: false,
             must_be_durable: 0,
             held_from: None,
             served_in: u32::MAX,

@@ -146,6 +146,10 @@ impl Gathered {
         }
         let (command, db, may_block) = (owned(args), session.db, next == Next::Batch);
         self.slots.push(Slot::Sent(Sent { entry, command, db, transaction, may_block }));
+        // The key of a later read could be invalidated during the block, and be tracked no more when that runs.
+        if may_block && session.tracking.is_some() {
+            next = Next::Reply;
+        }
         if matches!(kind, Kind::Write | Kind::Once | Kind::Script | Kind::Exec) {
             self.writes_until = self.slots.len();
         }

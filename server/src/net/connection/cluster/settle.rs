@@ -79,6 +79,11 @@ impl Connection {
         self.session.tracking.is_some() || self.session.is_subscriber()
     }
 
+    /// Whether messages wait for the replies to the client's commands in flight.
+    pub(super) fn has_held_messages(&self) -> bool {
+        self.may_message_itself() && self.session.client.pushes_len() > 0
+    }
+
     pub(super) fn reply_in_order(&mut self, reply: &Reply) {
         self.reply(reply);
         route::after_command(&mut self.session);

@@ -1,24 +1,22 @@
 //! The commands of a connection that wait for their replies, in order.
+//!
+//! Invariant: a subscriber or a tracking client gets messages only while none of its commands is in flight. Otherwise an
+//! invalidation could overtake the value that it is about. Once a message waits, the connection takes no more commands.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::time::Duration;
 
-use holdfast_blocking::BlockingCommand;
+use holdfast_blocking::{BlockingCommand, undoing};
 use holdfast_cluster::entry::outcome::End as CommandEnd;
+use holdfast_cluster::router::blocking::give_back;
 use holdfast_cluster::{Cluster, Outcome, Overlap, Pipeline, Position};
-use holdfast_engine::context::Touch;
 use holdfast_raft::runtime::tasks;
-use tokio::time::Instant;
 
 use super::gathered::{Gathered, Sent, Slot, Way};
 use crate::net::connection::state::{Connection, End, Event, OwnedCommand, READ_AHEAD_MAX};
 use crate::route::{CommandEntry, rights};
 
-/// A client that has closed its sending side may still read, but usually it is gone. After this time it gets nothing more
-/// that it would take from other clients.
-const HALF_CLOSED_GRACE: Duration = Duration::from_millis(200);
 /// Limit on the replies that wait, with those that are known already.
 const SLOTS_MAX: usize = 8192;
 
@@ -41,15 +39,15 @@ pub(super) struct Unanswered {
     slots: VecDeque<Slot>,
     /// How many slots there are up to the last command that may write.
     writes_until: usize,
-    /// When the client has closed its sending side.
-    input_ended_at: Option<Instant>,
+    /// Whether the client has closed its sending side.
+    has_input_ended: bool,
 }
 
 impl Unanswered {
     pub(super) fn new(cluster: &Arc<Cluster>) -> Self {
-        let (slots, writes_until, input_ended_at) = Default::default();
+        let (slots, writes_until, has_input_ended) = Default::default();
         let pipeline = Pipeline::new(&cluster.router);
-        Self { cluster: Arc::clone(cluster), pipeline, slots, writes_until, input_ended_at }
+        Self { cluster: Arc::clone(cluster), pipeline, slots, writes_until, has_input_ended }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -101,6 +99,7 @@ impl Unanswered {
         until: Until,
     ) -> Result<(), End> {
         let answered = self.answer_until(connection, until).await;
+        connection.session.client.hold_pushes(false);
         if answered.is_err() {
             self.abandon();
         }
@@ -117,8 +116,10 @@ impl Unanswered {
             if connection.overflowed {
                 self.abandon();
             }
-            let takes_more =
-                until != Until::Answered && connection.takes_commands() && self.has_room();
+            let takes_more = until != Until::Answered
+                && connection.takes_commands()
+                && self.has_room()
+                && !connection.has_held_messages();
             if self.is_empty() || takes_more && until == Until::Room {
                 return Ok(());
             }
@@ -139,15 +140,19 @@ impl Unanswered {
         connection: &mut Connection,
         takes_more: bool,
     ) -> Result<Option<Vec<CommandEnd>>, End> {
+        if connection.may_message_itself() {
+            connection.session.client.hold_pushes(true);
+        }
         let mut position = std::mem::take(&mut connection.session.position);
         let found = loop {
-            // Some input is read ahead, so that a client that hangs up is noticed.
+            // Without input it reads to notice a hang-up. Where batches run alone, it also gathers the next one.
             let has_input = !connection.input.is_empty() || !connection.aside.is_empty();
-            let has_enough =
-                connection.input.len() >= READ_AHEAD_MAX || has_input && self.is_crowded();
-            let reads = self.input_ended_at.is_none() && (takes_more || !has_enough);
+            let has_enough = connection.input.len() >= READ_AHEAD_MAX
+                || has_input && (self.may_overlap() || self.is_crowded());
+            let reads = !self.has_input_ended && (takes_more || !has_enough);
             let ends = poll_fn(|context| self.pipeline.poll_ends(context, &mut position));
-            if connection.may_message_itself() {
+            if connection.has_held_messages() {
+                // Nothing is sent, because the reply to a write must bring its invalidation along.
                 break Ok(ends.await);
             }
             let event = tokio::select! {
@@ -159,7 +164,7 @@ impl Unanswered {
                 Ok(Event::Read) => break Ok(None),
                 Ok(Event::Flushed | Event::Unblocked | Event::Deadline) => {}
                 Err(End::Gone) if std::mem::take(&mut connection.has_input_ended) => {
-                    self.input_ended_at = Some(Instant::now());
+                    self.has_input_ended = true;
                     self.pipeline.withdraw();
                 }
                 Err(end) => break Err(end),
@@ -194,11 +199,18 @@ impl Unanswered {
                 unreachable!("Invariant: an end is that of a command")
             };
             let is_wait = matches!(end, Ok(Outcome::Wait(_)));
-            let is_gone = self.input_ended_at.is_some_and(|at| {
-                is_wait || at.elapsed() > HALF_CLOSED_GRACE && give_back(&self.cluster, &sent, &end)
-            });
+            let (is_gone, undo) = (is_wait && self.has_input_ended, undo_of(&sent, &end));
+            if is_wait {
+                connection.session.client.hold_pushes(false);
+            }
             if !is_gone {
                 connection.answer(&self.cluster, sent, end).await?;
+            }
+            if let Some(undo) = undo
+                && let Err(gone) = connection.undo_if_gone(Box::new(undo)).await
+            {
+                self.abandon_with(ends.collect());
+                return Err(gone);
             }
             // A connection that is ending gives a command that has blocked no reply, so no later one may get one.
             if is_gone || is_wait && (connection.is_ending() || self.has_lost_rights(connection)) {
@@ -247,7 +259,9 @@ impl Unanswered {
             let mut position = Position::default();
             loop {
                 for (end, sent) in ends.iter().zip(sent.drain(..ends.len())) {
-                    give_back(&cluster, &sent, end);
+                    if let Some(undo) = undo_of(&sent, end) {
+                        give_back(&cluster.router, undo);
+                    }
                 }
                 let Some(more) =
                     poll_fn(|context| pipeline.poll_ends(context, &mut position)).await
@@ -260,16 +274,9 @@ impl Unanswered {
     }
 }
 
-/// Undoes what a command that may block has taken for a client that is gone. Returns whether there is such a thing.
-fn give_back(cluster: &Cluster, sent: &Sent, end: &CommandEnd) -> bool {
-    let (true, Ok(Outcome::Reply { reply, .. })) = (sent.may_block, end) else { return false };
-    let command = BlockingCommand {
-        row: sent.entry.row,
-        args: sent.command.clone(),
-        db: sent.db,
-        touch: Touch::No,
-    };
-    let Some(undoing) = command.undoing(reply) else { return false };
-    holdfast_cluster::router::blocking::give_back(&cluster.router, undoing);
-    true
+/// The command that gives back what a command that may block has taken.
+fn undo_of(sent: &Sent, end: &CommandEnd) -> Option<BlockingCommand> {
+    let (true, Ok(Outcome::Reply { reply, .. })) = (sent.may_block, end) else { return None };
+    let args: Vec<&[u8]> = sent.command.iter().map(Vec::as_slice).collect();
+    undoing((sent.entry.row, &args), sent.db, reply)
 }
