@@ -1,1 +1,1 @@
-"""The benchmarks of a cluster of three: real libraries beside Redis with two replicas, and the harness for them."""
+"""scripts/bench: its suites, and what they share. Tests and the demo start their clusters with it too."""

@@ -8,15 +8,14 @@ import secrets
 import subprocess
 import tempfile
 import time
-from collections.abc import Sequence
-from contextlib import ExitStack
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from measure.servers import Server
-
-from .network import Host, Network
-from .processes import ROOT, TIMEOUT_S, Failure, output, started, wait_until
+from .client import Client, as_text
+from .network import Host, Network, free_port
+from .processes import ROOT, TIMEOUT_S, Failure, output, processor_s, started, wait_until
 
 SYNCED = ["--appendonly", "yes", "--appendfsync", "always"]
 # Replicas start at once, and one that lags is not dropped and sent everything again.
@@ -39,25 +38,45 @@ class Site:
 class Node:
     """A server process with a directory of its own."""
 
-    def __init__(self, site: Site, host: Host, command: Sequence[str]) -> None:
-        self.host, self.clients = host, site.network.clients
-        self.port = str(Server.free_port())
+    def __init__(self, site: Site, host: Host, command: Sequence[str], port: str = "", directory: str = "") -> None:
+        self.stack, self.host, self.clients = site.stack, host, site.network.clients
+        self.port = port or free_port()
+        # The arguments with which redis-cli and redis-benchmark reach it.
         self.target = ["-h", host.address, "-p", self.port]
-        directory = tempfile.mkdtemp(prefix=f"{Path(command[0]).name}-", dir=site.directory)
+        self.address = f"{host.address}:{self.port}"
+        directory = directory or tempfile.mkdtemp(prefix=f"node-{self.port}-", dir=site.directory)
         self.log = Path(directory, "log")
-        with self.log.open("w") as log:
-            self.process = site.stack.enter_context(started(
-                [*host.prefix, *command, "--port", self.port, "--bind", host.address, "--dir", directory,
-                 "--save", "", "--protected-mode", "no"], stdout=log, stderr=subprocess.STDOUT))
-        wait_until(f"{command[0]} answers", lambda: self.process.poll() is not None or self.ask("PING"))
+        self.command = [*host.prefix, *command, "--port", self.port, "--bind", host.address, "--dir", directory,
+                        "--save", "", "--protected-mode", "no"]
+        self.start()
+
+    def start(self) -> None:
+        """Also starts it again, with its data, after it has ended."""
+        with self.log.open("a") as log:
+            self.process = self.stack.enter_context(started(self.command, stdout=log, stderr=subprocess.STDOUT))
+        wait_until(f"the server on port {self.port} answers", lambda: not self.is_running() or self.ask("PING"))
         self.require_running()
 
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    def is_running(self) -> bool:
+        return self.process.poll() is None
+
     def require_running(self) -> None:
-        if self.process.poll() is not None:
+        if not self.is_running():
             raise Failure(f"the server on port {self.port} has ended:\n{self.log.read_text()[-2000:]}")
 
+    def connect(self) -> Client:
+        """Returns a connection that lasts as long as the site. Only for a node on loopback."""
+        return self.stack.enter_context(Client(self.host.address, self.port))
+
     def ask(self, *command: str) -> str:
-        return output([*self.clients.prefix, "redis-cli", *self.target, "-e", *command])
+        if self.clients.prefix:
+            return output([*self.clients.prefix, "redis-cli", *self.target, "-e", *command])
+        with Client(self.host.address, self.port) as client:
+            return as_text(client.call(*command)).strip()
 
     def info(self, section: str) -> dict[str, str]:
         return dict(line.split(":", 1) for line in self.ask("INFO", section).splitlines() if ":" in line)
@@ -77,9 +96,23 @@ class Node:
         return sum(map(int, fields[11:15]))
 
     def processor_s(self) -> float:
-        """Returns its own processor time, without the steps of `ticks`."""
-        # The id that clock_getcpuclockid returns on Linux. Python lacks that function.
-        return time.clock_gettime(~self.process.pid << 3 | 2)
+        return processor_s(self.process)
+
+    def memory_bytes(self, field: str = "VmRSS") -> int:
+        """Returns its resident memory, or with `VmHWM` the peak of that."""
+        words = Path(f"/proc/{self.process.pid}/status").read_text().split()
+        return int(words[words.index(f"{field}:") + 1]) * 1024
+
+    def context_switches(self) -> tuple[int, int]:
+        """Returns how often its threads have slept, and how often they were preempted."""
+        sleeps = preemptions = 0
+        for task in Path(f"/proc/{self.process.pid}/task").iterdir():
+            # A thread may have ended.
+            with suppress(OSError):
+                status = dict(line.split(":", 1) for line in (task / "status").read_text().splitlines())
+                sleeps += int(status["voluntary_ctxt_switches"])
+                preemptions += int(status["nonvoluntary_ctxt_switches"])
+        return sleeps, preemptions
 
     def written_bytes(self) -> int:
         """Returns what it and those children have sent to the disk. Sockets do not count."""
@@ -111,6 +144,22 @@ class Deployment:
         return (sum(node.ticks() for node in self.nodes) / TICKS_PER_S,
                 sum(node.written_bytes() for node in self.nodes))
 
+    def processor_s(self) -> float:
+        return sum(node.processor_s() for node in self.nodes)
+
+    def idle_share(self, seconds: float) -> float:
+        """Waits, and returns the share of a core that each node used meanwhile, on average."""
+        before = self.processor_s()
+        time.sleep(seconds)
+        return (self.processor_s() - before) / seconds / len(self.nodes)
+
+    @contextmanager
+    def without_elections(self) -> Iterator[None]:
+        term = self.term()
+        yield
+        if self.term() != term:
+            raise Failure("there was an election: measure again on a quiet machine")
+
     def settle(self) -> None:
         """Waits for the work that a load has left behind, so that it is charged to this load and slows no other."""
         leader, mark = self.leader(), secrets.token_hex(8)
@@ -118,6 +167,9 @@ class Deployment:
         wait_until("all nodes have the last write",
                    lambda: all(node.ask("GET", "settled") == mark for node in self.nodes if node is not leader))
         leader.ask("DEL", "settled")
+        self.rest()
+
+    def rest(self) -> None:
         wait_until("the servers come to rest", self.is_at_rest)
 
     def is_at_rest(self) -> bool:
@@ -141,31 +193,38 @@ class Deployment:
 
 
 class Cluster(Deployment):
-    """Holdfast with one Raft group, or with as many as HOLDFAST_BENCH_GROUPS says. The first node leads all."""
+    """Holdfast, with a node on each host of the network. The first one leads all groups until `rebalance`."""
 
-    def __init__(self, site: Site, command: Sequence[str]) -> None:
+    def __init__(self, site: Site, command: Sequence[str], groups: int = 1) -> None:
         raft = [*command, *SYNCED, "--raft", "yes", "--raft-secret", secrets.token_hex(16)]
-        super().__init__([Node(site, host, [*raft, "--raft-port", str(Server.free_port())])
-                          for host in site.network.nodes])
+        super().__init__([Node(site, host, [*raft, "--raft-port", free_port()]) for host in site.network.nodes])
         first, *others = self.nodes
-        first.ask("RAFT.CLUSTER", "INIT", "GROUPS", os.environ.get("HOLDFAST_BENCH_GROUPS", "1"))
+        first.ask("RAFT.CLUSTER", "INIT", "GROUPS", str(groups))
         for node in others:
-            node.ask("RAFT.CLUSTER", "JOIN", f"{first.host.address}:{first.port}")
-        wait_until("one node leads and the others vote", lambda: sorted(
-            node.info("raft")["raft_role"] for node in self.nodes) == ["follower"] * len(others) + ["leader"])
+            node.ask("RAFT.CLUSTER", "JOIN", first.address)
+        self.wait_until_caught_up()
 
-    def leader(self) -> Node:
+    def wait_until_caught_up(self) -> None:
+        wait_until("all nodes have caught up",
+                   lambda: all(node.info("raft")["raft_caught_up"] == "yes" for node in self.nodes))
+
+    def rebalance(self) -> None:
+        wait_until("the cluster is balanced", lambda: not self.nodes[0].ask("RAFT.CLUSTER", "REBALANCE"))
+
+    def leader(self, but: Node | None = None) -> Node:
+        """Waits until a node leads group 0 with a majority. Does not ask `but`, which may hang."""
         found: list[Node] = []
 
         def look() -> list[Node]:
-            found.extend(node for node in self.nodes if node.info("raft")["raft_role"] == "leader")
+            states = ((node, node.info("raft")) for node in self.nodes if node is not but and node.is_running())
+            found.extend(node for node, info in states if (info["raft_role"], info["raft_quorum"]) == ("leader", "yes"))
             return found
 
         wait_until("a node leads", look)
         return found[0]
 
     def term(self) -> int:
-        return int(self.nodes[0].info("raft")["raft_term"])
+        return int(self.leader().info("raft")["raft_term"])
 
 
 def primary_with_replicas(site: Site, command: Sequence[str]) -> Deployment:
@@ -198,6 +257,6 @@ def has_lease_reads(server: str) -> bool:
         # The text begins with the command line.
         if "raft-lease-reads" not in str(failure).partition(" failed: ")[2]:
             raise
-        print("skipped: the rows with the lease, because this server refuses raft-lease-reads", flush=True)
+        print("  skipped, because this server refuses raft-lease-reads", flush=True)
         return False
     return True

@@ -1,13 +1,15 @@
-"""Installs client libraries, in the versions and the places that scripts/clients uses.
+"""Installs and builds what clients need. Libraries have the versions and the places that scripts/clients uses.
 
-Each function returns the command that runs a program of `clients/` with them.
+`node`, `python` and `java` return the command that runs a program of `clients/`.
 """
 
 from __future__ import annotations
 
 import filecmp
+import os
 import shutil
 import sys
+from functools import cache
 from pathlib import Path
 
 from .processes import ROOT, Failure, output
@@ -15,7 +17,9 @@ from .processes import ROOT, Failure, output
 PEERS = ROOT / ".peers"
 LISTS = ROOT / "tests/clients"
 PROGRAMS = Path(__file__).parent / "clients"
-INSTALL_TIMEOUT_S = 600
+TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
+# Enough for a release build of the server on two cores.
+INSTALL_TIMEOUT_S = 1800
 
 
 def require(program: str) -> None:
@@ -31,6 +35,25 @@ def install(what: str, *command: str) -> None:
 
 def is_copy(copy: Path, original: Path) -> bool:
     return copy.exists() and filecmp.cmp(copy, original, shallow=False)
+
+
+@cache
+def cargo(*arguments: str, manifest: str = "Cargo.toml", target: Path = TARGET) -> Path:
+    """Builds in the release profile, and returns the directory with the programs."""
+    install(" ".join(arguments) or manifest, "cargo", "build", "-q", "--release",
+            "--manifest-path", str(ROOT / manifest), "--target-dir", str(target), *arguments)
+    return target / "release"
+
+
+def environment(name: str, *packages: str) -> Path:
+    """Returns the directory with the programs of a virtual environment that has these packages."""
+    place, wanted = PEERS / name, "\n".join(packages)
+    installed = place / "installed"
+    if not (installed.exists() and installed.read_text() == wanted):
+        install("a virtual environment", sys.executable, "-m", "venv", "--clear", str(place))
+        install(name, str(place / "bin/pip"), "-q", "install", *packages)
+        installed.write_text(wanted)
+    return place / "bin"
 
 
 def node(program: str, *arguments: str) -> list[str]:

@@ -1,18 +1,17 @@
-"""The loads. A turn of one is `prepare`, `run` and `check`, and only `run` is measured."""
+"""The loads whose results are checked. A turn of one is `prepare`, `run` and `check`, and only `run` is measured."""
 
 from __future__ import annotations
 
 import copy
 import math
-import select
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from .deployments import Deployment, Node
 from .network import Host
-from .processes import TIMEOUT_S, Failure, started
+from .processes import TIMEOUT_S, Failure, next_line, started
 
 CLIENTS = 50
 # Writes every key that redis-benchmark can ask for.
@@ -49,14 +48,10 @@ class Program:
         return other
 
     def ask(self, line: str, timeout_s: float = TIMEOUT_S) -> str:
-        assert self.process.stdin and self.process.stdout
+        assert self.process.stdin
         with suppress(BrokenPipeError):
             print(line, file=self.process.stdin, flush=True)
-        if not select.select([self.process.stdout], [], [], timeout_s)[0]:
-            raise Failure(f"the client did not finish '{line}' within {timeout_s:g} s")
-        if not (answer := self.process.stdout.readline().strip()):
-            raise Failure(f"the client failed at '{line}'; its message is above")
-        return answer
+        return next_line(self.process, line, timeout_s)
 
     def confirm(self, line: str) -> None:
         if (answer := self.ask(line)) != "ok":
@@ -133,3 +128,37 @@ class Get(Command):
             raise Failure(f"only {hits} of {self.requests} GETs found their key")
         if self.node.ask("GET", self.node.ask("RANDOMKEY")) != self.value:
             raise Failure("GET does not return the value that was written")
+
+
+class Sample(NamedTuple):
+    """One turn. Processor time and bytes are per operation, over all nodes."""
+
+    rate: float
+    processor_us: float
+    disk_bytes: float
+    elections: int
+
+
+def turn(load: Load, deployment: Deployment, entry: Callable[[], Node], seconds: float) -> Sample:
+    """Runs a load through the node that `entry` chooses, and empties the deployment."""
+    try:
+        term, node = deployment.term(), entry()
+        load.prepare(deployment, node)
+        deployment.settle()
+        before = deployment.usage()
+        operations, rate = load.run(seconds)
+        deployment.settle()
+        processor_s, disk_bytes = (now - then for now, then in zip(deployment.usage(), before))
+        load.check()
+        elections = deployment.term() - term
+        node.ask("FLUSHALL", "SYNC")
+    except Failure:
+        for each in deployment.nodes:
+            each.require_running()
+        raise
+    return Sample(rate, processor_s * 1e6 / operations, disk_bytes / operations, elections)
+
+
+def noting_elections(name: str, samples: Sequence[Sample]) -> str:
+    elections = sum(sample.elections for sample in samples)
+    return f"{name} (elections: {elections})" if elections else name

@@ -5,15 +5,21 @@ The clients have a namespace too, so the machine's own addresses and routes neve
 
 from __future__ import annotations
 
+import itertools
 import os
+import random
+import socket
 import subprocess
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from .processes import ROOT, Failure, output, started
 
 NODES = 3
+# Below the ports that Linux gives to outgoing connections. Other runs on the machine begin elsewhere.
+PORTS = range(25_000, 32_000)
+port_numbers = itertools.count(random.randrange(len(PORTS)))
 
 
 @dataclass(frozen=True)
@@ -27,6 +33,18 @@ class Host:
 class Network:
     clients: Host = Host()
     nodes: tuple[Host, ...] = (Host(),) * NODES
+
+
+def loopback(nodes: int = NODES) -> Network:
+    return Network(nodes=(Host(),) * nodes)
+
+
+def free_port() -> str:
+    for number in itertools.islice(port_numbers, len(PORTS)):
+        with socket.socket() as probe, suppress(OSError):
+            probe.bind((Host.address, PORTS[number % len(PORTS)]))
+            return str(probe.getsockname()[1])
+    raise Failure(f"no port from {PORTS.start} to {PORTS.stop} is free")
 
 
 def ip(namespace: str, *lines: str) -> None:

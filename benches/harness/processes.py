@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import select
 import signal
 import subprocess
 import sys
@@ -55,6 +56,22 @@ def started(command: Sequence[str], **options: Any) -> Iterator[subprocess.Popen
                 pipe.close()
 
 
+def next_line(process: subprocess.Popen[str], what: str, timeout_s: float = TIMEOUT_S) -> str:
+    """Returns the line that a client prints when it has done `what`. It must not have printed a further one."""
+    assert process.stdout
+    if not select.select([process.stdout], [], [], timeout_s)[0]:
+        raise Failure(f"the client did not finish '{what}' within {timeout_s:g} s")
+    if not (line := process.stdout.readline().strip()):
+        raise Failure(f"the client failed at '{what}'; its message is above")
+    return line
+
+
+def processor_s(process: subprocess.Popen[str]) -> float:
+    """Returns its own processor time, without the steps of 10 ms that /proc has."""
+    # The id that clock_getcpuclockid returns on Linux. Python lacks that function.
+    return time.clock_gettime(~process.pid << 3 | 2)
+
+
 def output(command: Sequence[str], stdin: str = "", timeout_s: float = TIMEOUT_S) -> str:
     """Runs a command that must succeed, and returns what it prints."""
     pipe, shown = subprocess.PIPE, " ".join(command)[:200]
@@ -68,9 +85,9 @@ def output(command: Sequence[str], stdin: str = "", timeout_s: float = TIMEOUT_S
     return said.strip()
 
 
-def wait_until(what: str, holds: Callable[[], object]) -> None:
+def wait_until(what: str, holds: Callable[[], object], timeout_s: float = TIMEOUT_S) -> None:
     """Polls `holds` until it is true. A `Failure` of it counts as not yet."""
-    deadline, why = time.monotonic() + TIMEOUT_S, ""
+    deadline, why = time.monotonic() + timeout_s, ""
     while time.monotonic() < deadline:
         try:
             if holds():
@@ -78,4 +95,4 @@ def wait_until(what: str, holds: Callable[[], object]) -> None:
         except Failure as failure:
             why = f" ({failure})"
         time.sleep(0.02)
-    raise Failure(f"not within {TIMEOUT_S} s: {what}{why}")
+    raise Failure(f"not within {timeout_s:g} s: {what}{why}")

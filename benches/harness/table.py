@@ -1,55 +1,61 @@
-"""The results as a Markdown table."""
+"""Results as Markdown tables, and the cells in them."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from math import inf
 from statistics import median
 
-COLUMNS = ("", "through", "Redis", "µs", "Holdfast", "µs", "ratio", "spread", "processor ratio",
-           "bytes to disk, Redis", "bytes to disk, Holdfast")
+from .processes import Failure
+
+# The lines of each table, by its columns.
+Tables = dict[tuple[str, ...], list[list[str]]]
 
 
 @dataclass(frozen=True)
-class Sample:
-    """One turn. Processor time and bytes are per operation, over all nodes."""
-
-    rate: float
-    processor_us: float
-    disk_bytes: float
-    elections: int
+class Goal:
+    least: float = -inf
+    most: float = inf
 
     def __str__(self) -> str:
-        remark = f" (elections: {self.elections})" if self.elections else ""
-        return f"{self.rate:,.0f}/s {self.processor_us:,.1f} µs {self.disk_bytes:,.0f} B{remark}"
+        return f"≥ {self.least:g}" if self.least > -inf else f"≤ {self.most:g}" if self.most < inf else ""
+
+    def is_met(self, value: float) -> bool:
+        # A figure is judged as it is shown.
+        return self.least <= round(value, 2) <= self.most
 
 
-@dataclass(frozen=True)
-class Comparison:
-    """The samples of the peer and of Holdfast, by round."""
-
-    row: str
-    title: str
-    through: str
-    peer: Sequence[Sample]
-    ours: Sequence[Sample]
-
-    def cells(self) -> list[str]:
-        rounds, sides = list(zip(self.ours, self.peer)), (self.peer, self.ours)
-        ratios = [ours.rate / peer.rate for ours, peer in rounds]
-        # A very short turn can take less than one tick.
-        costs = [ours.processor_us / peer.processor_us for ours, peer in rounds if peer.processor_us]
-        elections = sum(sample.elections for sample in self.ours)
-        cells = [self.title, self.through + (f" (elections: {elections})" if elections else "")]
-        for side in sides:
-            cells += [f"{median(s.rate for s in side):,.0f}/s", f"{median(s.processor_us for s in side):,.1f}"]
-        cells += [f"{median(ratios):.2f}", f"{min(ratios):.2f}–{max(ratios):.2f}", f"{median(costs):.2f}" if costs else ""]
-        return cells + [f"{median(s.disk_bytes for s in side):,.0f}" for side in sides]
+NO_GOAL = Goal()
 
 
-def grid(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    return "\n".join(f"| {' | '.join(cells)} |" for cells in (columns, ["---"] * len(columns), *rows))
+def number(value: float) -> str:
+    return f"{value:,.{0 if abs(value) >= 100 or value == 0 else 1 if abs(value) >= 10 else 2}f}"
 
 
-def markdown(comparisons: Iterable[Comparison]) -> str:
-    return grid(COLUMNS, (comparison.cells() for comparison in comparisons))
+def middle(values: Iterable[float], unit: str = "") -> str:
+    return number(median(values)) + unit
+
+
+def ratios(ours: Iterable[float], baseline: Iterable[float]) -> list[float]:
+    """Returns the ratio of each round."""
+    try:
+        return [mine / theirs for mine, theirs in zip(ours, baseline)]
+    except ZeroDivisionError:
+        raise Failure("a turn is too short to measure; raise --seconds") from None
+
+
+def spread(values: Sequence[float]) -> str:
+    return f"{number(min(values))}–{number(max(values))}" if len(values) > 1 else ""
+
+
+def grid(columns: Sequence[str], lines: Sequence[Sequence[str]]) -> str:
+    """Leaves out the columns in which no line has a value."""
+    filled = [[*line, *[""] * (len(columns) - len(line))] for line in lines]
+    kept = [nth for nth in range(len(columns)) if any(line[nth] for line in filled)]
+    return "\n".join(f"| {' | '.join(cells[nth] for nth in kept)} |"
+                     for cells in (columns, ["---"] * len(columns), *filled))
+
+
+def markdown(tables: Mapping[tuple[str, ...], Sequence[Sequence[str]]]) -> str:
+    return "\n\n".join(grid(columns, lines) for columns, lines in tables.items())

@@ -70,6 +70,7 @@ prepare_clients() {
 
 integration() {
     part installing install_peers
+    part "benchmark harness" python3 -B -m unittest discover --quiet -s benches/harness/tests -t benches
     build || return
     part "documentation tests" cargo test "${workspace[@]}" --doc
     if have_nextest; then

@@ -1,7 +1,6 @@
 """The cluster and its disturbances. Each returns only once the list of groups shows its effect."""
 import itertools
 import random
-import shutil
 import sys
 import time
 from types import SimpleNamespace
@@ -9,7 +8,7 @@ from types import SimpleNamespace
 from redis import RedisError
 
 from groups import GROUPS, NODES, operate
-from workers import Node, wait_until
+from nodes import Cluster, wait_until
 
 DISTURBANCES = ("split", "move", "merge", "kill")
 TIMEOUT_S = 60
@@ -18,29 +17,15 @@ RETRY_S = 1
 DOWNTIME_S = 2
 
 
-def kill(node):
-    node.process.kill()
-    node.process.wait()
-
-
-def start_node(binary, directory, cleanup, *options):
-    """Starts a node whose log and data end up in `directory`."""
-    node = Node(binary, ("--bind", "127.0.0.1", *options))
-    cleanup.callback(shutil.move, node.dir, directory / f"node-{node.port}")
-    cleanup.callback(kill, node)
-    return node
-
-
-class Cluster:
+class Disturber:
     """The applications connect to `gateway`. It is never killed, and hands over group 0 if it is elected there."""
 
     def __init__(self, binary, directory, cleanup):
-        first, *others = nodes = [start_node(binary, directory, cleanup) for _ in range(NODES)]
-        operate(first, "RAFT.CLUSTER", "INIT", "GROUPS", GROUPS)
-        for node in others:
-            operate(node, "RAFT.CLUSTER", "JOIN", f"127.0.0.1:{first.port}")
-        wait_until("the cluster is balanced", lambda: not operate(first, "RAFT.CLUSTER", "REBALANCE"))
-        self.nodes = {node.info()["raft_node_id"]: node for node in nodes}
+        cluster = Cluster(binary, groups=GROUPS, nodes=NODES, directory=directory)
+        cleanup.callback(cluster.stop)
+        self.servers = cluster.servers
+        self.servers.rebalance()
+        self.nodes = {node.info()["raft_node_id"]: node for node in cluster.nodes}
         self.gateway_id, self.gateway = max(self.nodes.items())
         self.kills = itertools.count()
         self.settle()
@@ -63,8 +48,7 @@ class Cluster:
                 for id, node in self.nodes.items() if node.process.poll() is not None]
 
     def settle(self):
-        wait_until("all nodes have caught up", lambda: all(
-            node.info()["raft_caught_up"] == "yes" for node in self.nodes.values()))
+        self.servers.wait_until_caught_up()
         self.wait_for_leaders(set(self.nodes))
 
     def change(self, command, has_effect):
@@ -109,7 +93,7 @@ class Cluster:
         """Kills and restarts the leader of group 0, and every other time that of any group."""
         led = [group for group in self.groups().values() if group.leader_id not in (0, self.gateway_id)]
         victim = (random.choice(led) if next(self.kills) % 2 else led[0]).leader_id
-        kill(self.nodes[victim])
+        self.nodes[victim].kill()
         self.wait_for_leaders(set(self.nodes) - {victim})
         time.sleep(DOWNTIME_S)
         self.nodes[victim].start()

@@ -12,8 +12,9 @@ from pathlib import Path
 from redis import RedisError
 
 from catalog import environment, recipes
-from cluster import DISTURBANCES, Cluster, start_node
+from cluster import DISTURBANCES, Disturber
 from judge import Application
+from nodes import deployments, network, processes
 
 # BullMQ takes up to 60 s to recover a stalled job, and an abandoned lock of Spring expires after 60 s.
 TIMEOUT_S = 90
@@ -77,8 +78,9 @@ def disturb(cluster, applications, options, counts):
 
 def run(chosen, peers, options, directory, cleanup):
     """Returns what has failed."""
-    cluster = None if options.single else Cluster(options.binary, directory, cleanup)
-    gateway = cluster.gateway if cluster else start_node(options.binary, directory, cleanup, "--raft", "no")
+    cluster = None if options.single else Disturber(options.binary, directory, cleanup)
+    site = deployments.Site(cleanup, directory, network.Network())
+    gateway = cluster.gateway if cluster else deployments.one_server(site, [options.binary]).leader()
     applications = [Application(name, recipe, directory, environment(peers, gateway.port), cleanup)
                     for name, recipe in chosen.items()]
     print(f"{', '.join(chosen)} connect to port {gateway.port}")
@@ -86,7 +88,7 @@ def run(chosen, peers, options, directory, cleanup):
     failed, counts = [], Counter()
     try:
         disturb(cluster, applications, options, counts)
-    except (SystemExit, RedisError) as failure:
+    except (SystemExit, RedisError, processes.Failure) as failure:
         print(f"FAILED: {failure}")
         failed.append("a disturbance")
     for application in applications:

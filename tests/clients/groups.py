@@ -20,7 +20,7 @@ from contextlib import ExitStack
 from redis import Redis
 from redis.crc import key_slot
 
-from workers import HERE, Node, wait_until
+from nodes import HERE, Cluster, wait_until
 
 NODES, GROUPS = 6, 8
 PATIENCE_S = 60
@@ -98,15 +98,9 @@ def operate(node, *words):
 
 
 def form(binary, cleanup):
-    nodes = []
-    for _ in range(NODES):
-        nodes.append(node := Node(binary, ()))
-        cleanup.callback(shutil.rmtree, node.dir, ignore_errors=True)
-        cleanup.callback(node.process.wait)
-        cleanup.callback(node.process.kill)
-    operate(nodes[0], "RAFT.CLUSTER", "INIT", "GROUPS", GROUPS)
-    for node in nodes[1:]:
-        operate(node, "RAFT.CLUSTER", "JOIN", f"127.0.0.1:{nodes[0].port}")
+    cluster = Cluster(binary, groups=GROUPS, nodes=NODES)
+    cleanup.callback(cluster.stop)
+    nodes = cluster.nodes
     wait_until("all groups serve", lambda: all(node.client.dbsize() == 0 for node in nodes))
     return nodes
 

@@ -6,7 +6,7 @@ import time
 
 import redis
 
-from workers import wait_until
+from nodes import wait_until
 
 ports = [int(port) for port in sys.argv[1:]]
 urls = [f"redis://127.0.0.1:{port}/0" for port in ports]

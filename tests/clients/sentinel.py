@@ -18,7 +18,7 @@ from contextlib import ExitStack
 import redis
 from redis.sentinel import Sentinel
 
-from workers import HERE, Cluster, wait_until
+from nodes import HERE, Cluster, wait_until
 
 PATIENCE_S = 90
 

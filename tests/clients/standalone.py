@@ -10,7 +10,7 @@ import subprocess
 import sys
 from contextlib import ExitStack
 
-from workers import Cluster
+from nodes import Cluster
 
 
 def check_glide(port):

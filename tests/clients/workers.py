@@ -7,91 +7,15 @@ import importlib.util
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import sys
-import tempfile
 import time
 
 import redis
 
+from nodes import HERE, Cluster, wait_until
+
 JOBS = 10
-HERE = os.path.dirname(os.path.abspath(__file__))
-
-
-def free_port(start=[24000 + os.getpid() % 3000]):
-    while True:
-        start[0] += 1
-        with socket.socket() as s:
-            if s.connect_ex(("127.0.0.1", start[0])) != 0:
-                return start[0]
-
-
-def wait_until(what, check, limit=60):
-    end = time.monotonic() + limit
-    while time.monotonic() < end:
-        try:
-            if check():
-                return
-        except redis.RedisError:
-            pass
-        time.sleep(0.05)
-    sys.exit(f"not within {limit} s: {what}")
-
-
-class Node:
-    def __init__(self, binary, options):
-        self.options = options
-        self.binary, self.port, self.raft_port = binary, free_port(), free_port()
-        self.dir = tempfile.mkdtemp(prefix="holdfast-workers-")
-        self.client = redis.Redis(port=self.port, socket_timeout=30)
-        self.start()
-
-    def start(self):
-        with open(os.path.join(self.dir, "log"), "ab") as log:
-            self.process = subprocess.Popen(
-                [self.binary, "--port", str(self.port), "--raft", "yes", "--raft-port",
-                 str(self.raft_port), "--raft-secret", "workers", "--dir", self.dir, *self.options],
-                stdout=log, stderr=log)
-        wait_until("a node starts", self.client.ping)
-
-    def info(self):
-        return self.client.info("raft")
-
-
-class Cluster:
-    def __init__(self, binary, *options, groups="1"):
-        self.nodes = [Node(binary, options) for _ in range(3)]
-        self.nodes[0].client.execute_command("RAFT.CLUSTER", "INIT", "GROUPS", groups)
-        for node in self.nodes[1:]:
-            node.client.execute_command("RAFT.CLUSTER", "JOIN", f"127.0.0.1:{self.nodes[0].port}")
-
-    def leader(self, but=None):
-        found = []
-
-        def look():
-            for node in self.nodes:
-                if node is not but and node.process.poll() is None:
-                    seen = node.info()
-                    if seen["raft_role"] == "leader" and seen["raft_quorum"] == "yes":
-                        found.append(node)
-            return found
-
-        wait_until("a node leads", look)
-        return found[-1]
-
-    def leader_other_than(self, node):
-        """Returns the leader. If that is `node`, it hands over first."""
-        while (leader := self.leader()) is node:
-            wait_until("the leader hands over",
-                       lambda: node.client.execute_command("RAFT.TRANSFER_LEADER"))
-        return leader
-
-    def stop(self):
-        for node in self.nodes:
-            node.process.kill()
-            node.process.wait()
-            shutil.rmtree(node.dir, ignore_errors=True)
 
 
 def rq(port):
@@ -166,7 +90,7 @@ def main(binary, groups="1"):
                 worker.add(range(done, done + JOBS))
             done += JOBS
             for name, worker in workers.items():
-                def ran():
+                def ran(name=name, worker=worker):
                     worker.check(f"{name} {after}")
                     return follower.client.scard(f"done:{name}") == done
                 wait_until(f"the jobs of {name} run {after}", ran)
@@ -174,8 +98,7 @@ def main(binary, groups="1"):
         work("at first")
         # The workers wait for jobs.
         time.sleep(1)
-        leader.process.kill()
-        leader.process.wait()
+        leader.kill()
         cluster.leader()
         leader.start()
         wait_until("the killed node catches up", lambda: leader.info()["raft_caught_up"] == "yes")

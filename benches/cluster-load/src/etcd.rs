@@ -1,14 +1,16 @@
-//! A client of etcd's gRPC API, with hand-written definitions of the few messages that it needs.
+//! A client of etcd's gRPC API, with its own definitions of the few messages that it needs.
 
 use std::str::FromStr as _;
 
 use tonic::client::Grpc;
 use tonic::codec::ProstCodec;
 use tonic::codegen::http::uri::PathAndQuery;
+use tonic::codegen::tokio_stream::{self, StreamExt as _};
 use tonic::transport::{Channel, Endpoint};
-use tonic::{IntoRequest as _, Request};
+use tonic::{Request, Streaming};
 
-use crate::{Client, Failure, Op, VALUE_LEN};
+use crate::watch::{PREFIX, Watcher};
+use crate::{Client, Failure};
 
 /// More connections do not make etcd faster.
 const CONNECTIONS_MAX: usize = 64;
@@ -76,6 +78,40 @@ struct StatusResponse {
     leader: u64,
 }
 
+#[derive(Clone, PartialEq, prost::Message)]
+struct WatchRequest {
+    #[prost(message, optional, tag = "1")]
+    create: Option<KeyRange>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct KeyRange {
+    #[prost(bytes = "vec", tag = "1")]
+    first: Vec<u8>,
+    #[prost(bytes = "vec", tag = "2")]
+    end: Vec<u8>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WatchResponse {
+    #[prost(bool, tag = "4")]
+    is_canceled: bool,
+    #[prost(message, repeated, tag = "11")]
+    events: Vec<Event>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Event {
+    #[prost(message, optional, tag = "2")]
+    written: Option<KeyValue>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct KeyValue {
+    #[prost(bytes = "vec", tag = "5")]
+    value: Vec<u8>,
+}
+
 /// A reply whose content is not needed.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 struct Anything {}
@@ -83,36 +119,12 @@ struct Anything {}
 /// One client. Several clients share a connection.
 pub(crate) struct Etcd {
     grpc: Grpc<Channel>,
-    number: usize,
     lease: i64,
 }
 
 async fn open(addr: &str) -> Result<Grpc<Channel>, Failure> {
     let endpoint = Endpoint::from_str(&format!("http://{addr}"))?.tcp_nodelay(true);
     Ok(Grpc::new(endpoint.connect().await?))
-}
-
-/// Connects clients to the leader among `addrs`.
-pub(crate) async fn connect(addrs: &[String], clients: usize) -> Result<Vec<Etcd>, Failure> {
-    let mut leader = addrs.first().ok_or("no address")?;
-    for addr in addrs {
-        let mut asked = Etcd { grpc: open(addr).await?, number: 0, lease: 0 };
-        let path = "/etcdserverpb.Maintenance/Status";
-        let status: StatusResponse = asked.call(Anything {}, path).await?;
-        if status.header.is_some_and(|header| header.member_id == status.leader) {
-            leader = addr;
-        }
-    }
-    let mut channels = Vec::new();
-    for _ in 0..clients.min(CONNECTIONS_MAX) {
-        channels.push(open(leader).await?);
-    }
-    let mut all = Vec::with_capacity(clients);
-    for number in 0..clients {
-        let grpc = channels[number % channels.len()].clone();
-        all.push(Etcd { grpc, number, lease: 0 });
-    }
-    Ok(all)
 }
 
 impl Etcd {
@@ -122,37 +134,79 @@ impl Etcd {
         A: prost::Message + Default + Send + Sync + 'static,
     {
         self.grpc.ready().await?;
-        let request: Request<Q> = request.into_request();
         let path = PathAndQuery::from_static(path);
         let codec = ProstCodec::<Q, A>::default();
-        Ok(self.grpc.unary(request, path, codec).await?.into_inner())
+        Ok(self.grpc.unary(Request::new(request), path, codec).await?.into_inner())
     }
 }
 
 impl Client for Etcd {
-    async fn act(&mut self, op: Op, key: u64) -> Result<(), Failure> {
-        let name = format!("key:{key}").into_bytes();
-        match op {
-            Op::Put => {
-                let put = PutRequest { key: name, value: vec![b'x'; VALUE_LEN] };
-                self.call::<_, Anything>(put, "/etcdserverpb.KV/Put").await.map(drop)
-            }
-            Op::Get => {
-                let range = RangeRequest { key: name };
-                self.call::<_, Anything>(range, "/etcdserverpb.KV/Range").await.map(drop)
-            }
-            Op::Lock => {
-                if self.lease == 0 {
-                    let grant = LeaseGrantRequest { ttl_s: LEASE_S };
-                    let path = "/etcdserverpb.Lease/LeaseGrant";
-                    self.lease = self.call::<_, LeaseGrantResponse>(grant, path).await?.id;
-                }
-                let name = format!("lock:{}", self.number).into_bytes();
-                let lock = LockRequest { name, lease: self.lease };
-                let held: LockResponse = self.call(lock, "/v3lockpb.Lock/Lock").await?;
-                let unlock = UnlockRequest { key: held.key };
-                self.call::<_, Anything>(unlock, "/v3lockpb.Lock/Unlock").await.map(drop)
+    async fn connect(addrs: &[String], count: usize) -> Result<Vec<Self>, Failure> {
+        let mut leader = None;
+        for addr in addrs {
+            let mut asked = Self { grpc: open(addr).await?, lease: 0 };
+            let path = "/etcdserverpb.Maintenance/Status";
+            let status: StatusResponse = asked.call(Anything {}, path).await?;
+            if status.header.is_some_and(|header| header.member_id == status.leader) {
+                leader = Some(addr);
             }
         }
+        let mut channels = Vec::new();
+        for _ in 0..count.min(CONNECTIONS_MAX) {
+            channels.push(open(leader.ok_or("no node leads")?).await?);
+        }
+        Ok(channels.into_iter().cycle().take(count).map(|grpc| Self { grpc, lease: 0 }).collect())
+    }
+
+    async fn put(&mut self, key: &str, value: &[u8]) -> Result<(), Failure> {
+        let put = PutRequest { key: key.into(), value: value.into() };
+        self.call::<_, Anything>(put, "/etcdserverpb.KV/Put").await.map(drop)
+    }
+
+    async fn get(&mut self, key: &str) -> Result<(), Failure> {
+        let range = RangeRequest { key: key.into() };
+        self.call::<_, Anything>(range, "/etcdserverpb.KV/Range").await.map(drop)
+    }
+
+    async fn lock(&mut self, name: &str) -> Result<(), Failure> {
+        if self.lease == 0 {
+            let grant = LeaseGrantRequest { ttl_s: LEASE_S };
+            let path = "/etcdserverpb.Lease/LeaseGrant";
+            self.lease = self.call::<_, LeaseGrantResponse>(grant, path).await?.id;
+        }
+        let lock = LockRequest { name: name.into(), lease: self.lease };
+        let held: LockResponse = self.call(lock, "/v3lockpb.Lock/Lock").await?;
+        let unlock = UnlockRequest { key: held.key };
+        self.call::<_, Anything>(unlock, "/v3lockpb.Lock/Unlock").await.map(drop)
+    }
+}
+
+/// A watch on a connection of its own.
+pub(crate) struct Watch {
+    responses: Streaming<WatchResponse>,
+    _connection: Grpc<Channel>,
+}
+
+impl Watcher for Watch {
+    async fn open(addr: &str) -> Result<Self, Failure> {
+        let first = PREFIX.as_bytes().to_vec();
+        let end = [&first[..], &[u8::MAX]].concat();
+        let request = WatchRequest { create: Some(KeyRange { first, end }) };
+        // The watch lasts as long as the stream of requests.
+        let requests = tokio_stream::once(request).chain(tokio_stream::pending());
+        let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
+        let mut grpc = open(addr).await?;
+        grpc.ready().await?;
+        let call = grpc.streaming(Request::new(requests), path, ProstCodec::default());
+        let mut watch = Self { responses: call.await?.into_inner(), _connection: grpc };
+        // The first response has no events. It confirms the watch.
+        watch.next().await?;
+        Ok(watch)
+    }
+
+    async fn next(&mut self) -> Result<Vec<Vec<u8>>, Failure> {
+        let response = self.responses.message().await?.filter(|response| !response.is_canceled);
+        let events = response.ok_or("etcd has ended a watch")?.events;
+        Ok(events.into_iter().filter_map(|event| Some(event.written?.value)).collect())
     }
 }

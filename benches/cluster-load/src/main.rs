@@ -1,16 +1,20 @@
 //! Puts load on a cluster of Holdfast or etcd: `cluster-load TARGET OP CLIENTS SECONDS HOST:PORT…`.
 //!
-//! TARGET is `resp` or `etcd`, OP is `put`, `get` or `lock`. Each client repeats one operation: it
-//! writes 100 bytes to one of 100,000 keys, reads a key linearizably, or acquires and releases its
-//! own lock. All clients connect to the leader, which is the fastest way for both systems. Prints
-//! one line: operations per second, latency p50, p99 and maximum in microseconds, and the number of
-//! errors.
+//! TARGET is `resp` or `etcd`. With the OP `put`, `get` or `lock`, each client repeats one
+//! operation: it writes 100 bytes to one of 100,000 keys, reads a key linearizably, or acquires and
+//! releases its own lock. They connect to the leader, which is the fastest way for both systems.
+//! [`watch`] describes the fourth OP.
+//!
+//! Prints `ready` after the warm-up, and at the end the number of operations and their latency p50
+//! and p99 in microseconds. The first error ends the program.
 
 mod etcd;
 mod resp;
+mod watch;
 
-use std::future::Future;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
 
 /// The operation that every client repeats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,15 +28,22 @@ enum Op {
 const VALUE_LEN: usize = 100;
 /// Number of keys.
 const KEYS: u64 = 100_000;
-/// Time that is not counted, while connections are made and caches warm up.
+/// Time that is not counted, while caches warm up.
 const WARM_UP: Duration = Duration::from_millis(500);
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// A client of either system.
-trait Client: Send + 'static {
-    /// Executes the operation once, on the key with this number.
-    fn act(&mut self, op: Op, key: u64) -> impl Future<Output = Result<(), Failure>> + Send;
+trait Client: Sized + Send + 'static {
+    /// Connects that many clients to the leader among `addrs`.
+    async fn connect(addrs: &[String], count: usize) -> Result<Vec<Self>, Failure>;
+
+    fn put(&mut self, key: &str, value: &[u8]) -> impl Future<Output = Result<(), Failure>> + Send;
+
+    fn get(&mut self, key: &str) -> impl Future<Output = Result<(), Failure>> + Send;
+
+    /// Acquires and releases a lock that nobody else wants.
+    fn lock(&mut self, name: &str) -> impl Future<Output = Result<(), Failure>> + Send;
 }
 
 /// A random number (splitmix64).
@@ -44,62 +55,77 @@ fn spread(state: &mut u64) -> u64 {
     z ^ (z >> 31)
 }
 
-async fn drive<C: Client>(mut clients: Vec<C>, op: Op, seconds: u64) -> Result<(), Failure> {
+/// Returns the latencies of the operations that began within `length` after the warm-up.
+async fn repeat<C: Client>(
+    clients: Vec<C>,
+    op: Op,
+    length: Duration,
+) -> Result<Vec<Duration>, Failure> {
     let began = Instant::now() + WARM_UP;
-    let until = began + Duration::from_secs(seconds);
     let mut tasks = Vec::new();
-    for (number, mut client) in clients.drain(..).enumerate() {
+    for (number, mut client) in clients.into_iter().enumerate() {
         tasks.push(tokio::spawn(async move {
-            let mut state = number as u64;
-            let (mut times, mut errors) = (Vec::new(), 0_u64);
+            let (mut state, lock) = (number as u64, format!("lock:{number}"));
+            let mut latencies = Vec::new();
             loop {
                 let start = Instant::now();
-                if start >= until {
-                    return (times, errors);
+                if start >= began + length {
+                    return Ok::<_, Failure>(latencies);
                 }
-                match client.act(op, spread(&mut state) % KEYS).await {
-                    Ok(()) if start >= began => times.push(start.elapsed().as_micros() as u64),
-                    Ok(()) => {}
-                    Err(error) => {
-                        if errors == 0 {
-                            eprintln!("cluster-load: {error}");
-                        }
-                        errors += 1;
-                        tokio::time::sleep(Duration::from_millis(10)).await;
-                    }
+                let key = format!("key:{}", spread(&mut state) % KEYS);
+                match op {
+                    Op::Put => client.put(&key, &[b'x'; VALUE_LEN]).await?,
+                    Op::Get => client.get(&key).await?,
+                    Op::Lock => client.lock(&lock).await?,
+                }
+                if start >= began {
+                    latencies.push(start.elapsed());
                 }
             }
         }));
     }
-    let (mut times, mut errors) = (Vec::new(), 0);
+    sleep_until(began).await;
+    println!("ready");
+    let mut latencies = Vec::new();
     for task in tasks {
-        let (more, failed) = task.await?;
-        times.extend(more);
-        errors += failed;
+        latencies.extend(task.await??);
     }
-    times.sort_unstable();
-    let at = |percent: usize| times.get(times.len() * percent / 100).copied().unwrap_or(0);
-    let most = times.last().copied().unwrap_or(0);
-    println!("{} {} {} {most} {errors}", times.len() as u64 / seconds, at(50), at(99));
-    Ok(())
+    Ok(latencies)
+}
+
+async fn measure<C: Client, W: watch::Watcher>(
+    op: &str,
+    count: usize,
+    length: Duration,
+    addrs: &[String],
+) -> Result<Vec<Duration>, Failure> {
+    let op = match op {
+        "put" => Op::Put,
+        "get" => Op::Get,
+        "lock" => Op::Lock,
+        "watch" => return watch::deliver::<C, W>(addrs, count, length).await,
+        other => return Err(format!("put, get, lock or watch, not {other:?}").into()),
+    };
+    repeat(C::connect(addrs, count).await?, op, length).await
 }
 
 #[tokio::main]
 async fn main() -> Result<(), Failure> {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    let [target, op, clients, seconds, addrs @ ..] = args.as_slice() else {
-        return Err("usage: cluster-load resp|etcd put|get|lock CLIENTS SECONDS HOST:PORT…".into());
+    let [target, op, count, seconds, addrs @ ..] = args.as_slice() else {
+        return Err("usage: cluster-load resp|etcd OP CLIENTS SECONDS HOST:PORT…".into());
     };
-    let op = match op.as_str() {
-        "put" => Op::Put,
-        "get" => Op::Get,
-        "lock" => Op::Lock,
-        other => return Err(format!("put, get or lock, not {other:?}").into()),
+    let (count, length) = (count.parse()?, Duration::try_from_secs_f64(seconds.parse()?)?);
+    let mut latencies = match target.as_str() {
+        "resp" => measure::<resp::Resp, resp::Reader>(op, count, length, addrs).await?,
+        "etcd" => measure::<etcd::Etcd, etcd::Watch>(op, count, length, addrs).await?,
+        other => return Err(format!("resp or etcd, not {other:?}").into()),
     };
-    let (clients, seconds) = (clients.parse::<usize>()?, seconds.parse::<u64>()?.max(1));
-    match target.as_str() {
-        "resp" => drive(resp::connect(addrs, clients).await?, op, seconds).await,
-        "etcd" => drive(etcd::connect(addrs, clients).await?, op, seconds).await,
-        other => Err(format!("resp or etcd, not {other:?}").into()),
+    if latencies.is_empty() {
+        return Err("no operation began within that time".into());
     }
+    latencies.sort_unstable();
+    let at = |percent: usize| latencies[latencies.len() * percent / 100].as_micros();
+    println!("{} {} {}", latencies.len(), at(50), at(99));
+    Ok(())
 }

@@ -1,1 +1,1 @@
-"""scripts/bench --round-trips: what an operation costs in round trips, processor time and hand-offs."""
+"""The suite round-trips: what an operation costs in round trips, processor time and hand-offs."""

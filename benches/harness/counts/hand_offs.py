@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import shutil
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import replace
-from pathlib import Path
 
-from ..deployments import Cluster, Node, Site
+from ..deployments import Node
 from ..loads import Set
 from ..processes import TIMEOUT_S, Failure, output, started
+from ..suite import Bench
 
 CALLS = {
     "system calls": "raw_syscalls:sys_enter",
@@ -49,39 +48,26 @@ def counting_calls(node: Node, counts: list[float]) -> Iterator[None]:
 
 
 def usage(node: Node) -> list[float]:
-    """Returns its processor µs, and the voluntary and the forced context switches of its threads."""
-    sleeps = preemptions = 0
-    for task in Path(f"/proc/{node.process.pid}/task").iterdir():
-        # A thread may have ended.
-        with suppress(OSError):
-            status = dict(line.split(":", 1) for line in (task / "status").read_text().splitlines())
-            sleeps += int(status["voluntary_ctxt_switches"])
-            preemptions += int(status["nonvoluntary_ctxt_switches"])
-    return [node.processor_s() * 1e6, sleeps, preemptions]
+    return [node.processor_s() * 1e6, *node.context_switches()]
 
 
-def lines(site: Site, command: Sequence[str], seconds: float) -> Iterator[list[str]]:
-    has_perf, load = can_count_calls(), Set(16, keys=100_000, clients=1)
-    with ExitStack() as stack:
-        cluster = Cluster(replace(site, stack=stack), command)
-        term, nodes = cluster.term(), {"leader": cluster.leader(), "follower": cluster.follower()}
-        for through, entry in nodes.items():
-            load.prepare(cluster, entry)
-            load.run(seconds)
-            entry.ask("FLUSHALL", "SYNC")
-            calls: dict[str, list[float]] = {role: [] for role in nodes}
-            with ExitStack() as counters:
-                for role in nodes if has_perf else ():
-                    counters.enter_context(counting_calls(nodes[role], calls[role]))
-                before = {role: usage(node) for role, node in nodes.items()}
-                writes, _ = load.run(seconds)
-                used = {role: [now - then for now, then in zip(usage(node), before[role])]
-                        for role, node in nodes.items()}
-            cluster.settle()
-            load.check()
-            if cluster.term() != term:
-                raise Failure("there was an election: measure again on a quiet machine")
-            for role, (processor_us, *switches) in used.items():
-                cells = [f"the {through}", role, f"{processor_us / writes:,.0f}",
-                         *(f"{total / writes:.1f}" for total in switches + calls[role])]
-                yield cells + [""] * (len(COLUMNS) - len(cells))
+def measure(bench: Bench) -> None:
+    """In its first minute a node makes two more `pwrite64` calls for each entry, to note what it is applying."""
+    has_perf, load, cluster = can_count_calls(), Set(16, keys=100_000, clients=1), bench.cluster()
+    nodes = {"leader": cluster.leader(), "follower": cluster.follower()}
+    for through, entry in nodes.items():
+        load.prepare(cluster, entry)
+        load.run(bench.options.seconds)
+        entry.ask("FLUSHALL", "SYNC")
+        calls: dict[str, list[float]] = {role: [] for role in nodes}
+        with cluster.without_elections(), ExitStack() as counters:
+            for role in nodes if has_perf else ():
+                counters.enter_context(counting_calls(nodes[role], calls[role]))
+            before = {role: usage(node) for role, node in nodes.items()}
+            writes, _ = load.run(bench.options.seconds)
+            used = {role: [now - then for now, then in zip(usage(node), before[role])] for role, node in nodes.items()}
+        cluster.settle()
+        load.check()
+        for role, (processor_us, *switches) in used.items():
+            bench.report(COLUMNS, f"the {through}", role, f"{processor_us / writes:,.0f}",
+                         *(f"{total / writes:.1f}" for total in switches + calls[role]))

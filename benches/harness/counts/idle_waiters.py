@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import resource
 import time
-from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
-from dataclasses import replace
 from statistics import median
 
-from ..deployments import Cluster, Deployment, Node, Site, primary_with_replicas
+from ..deployments import Deployment, Node, primary_with_replicas
 from ..processes import TIMEOUT_S, Failure
+from ..suite import Bench
 from .connection import Connection, expect
 
 CONSUMERS = (30, 300, 3000)
@@ -23,19 +21,13 @@ IDLE_SAMPLES = 5
 # Beside servers that use more of a core than this without any command, the cost of one XADD cannot be told.
 IDLE_MAX = 0.25
 REST_TIMEOUT_S = 10
-COLUMNS = ("processor time of one XADD (share of a core without any)",
-           *(f"{count:,} idle consumers" for count in CONSUMERS))
-
-
-def processor_s(deployment: Deployment) -> float:
-    return sum(node.processor_s() for node in deployment.nodes)
 
 
 async def used_within(deployment: Deployment, seconds: float) -> float:
     """Returns the share of a core that the servers use in that time."""
-    began, before = time.monotonic(), processor_s(deployment)
+    began, before = time.monotonic(), deployment.processor_s()
     await asyncio.sleep(seconds)
-    return (processor_s(deployment) - before) / (time.monotonic() - began)
+    return (deployment.processor_s() - before) / (time.monotonic() - began)
 
 
 async def consume(connection: Connection, name: str, delivered: asyncio.Queue[object]) -> None:
@@ -70,19 +62,19 @@ async def cost(deployment: Deployment, node: Node, count: int, seconds: float) -
         while (idle := median([await used_within(deployment, IDLE_S) for _ in range(IDLE_SAMPLES)])) > IDLE_MAX:
             if time.monotonic() > until:
                 return f"**not at rest after {REST_TIMEOUT_S} s** ({idle:.0%})"
-        began, before, added = time.monotonic(), processor_s(deployment), 0
+        began, before, added = time.monotonic(), deployment.processor_s(), 0
         while not added or time.monotonic() < began + seconds:
             entry = await producer.call("XADD jobs * field value")
             expect(await delivered.get(), [[entry, ["field", "value"]]])
             added += 1
             while await used_within(deployment, WINDOW_S) > 2 * idle + NOISE_S / WINDOW_S:
                 pass
-        used_s = processor_s(deployment) - before - idle * (time.monotonic() - began)
+        used_s = deployment.processor_s() - before - idle * (time.monotonic() - began)
         expect((await producer.call("XPENDING jobs workers"))[0], added)
         return f"{used_s * 1000 / added:,.1f} ms ({idle:.0%})"
 
 
-def measure(deployment: Deployment, node: Node, count: int, seconds: float) -> str:
+def cell(deployment: Deployment, node: Node, count: int, seconds: float) -> str:
     async def in_time() -> str:
         return await asyncio.wait_for(cost(deployment, node, count, seconds), seconds + TIMEOUT_S)
 
@@ -93,13 +85,13 @@ def measure(deployment: Deployment, node: Node, count: int, seconds: float) -> s
         raise Failure(f"XADD beside {count} consumers did not finish within {seconds + TIMEOUT_S:g} s") from None
 
 
-def lines(site: Site, ours: Sequence[str], peer: Sequence[str], seconds: float) -> Iterator[list[str]]:
-    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-    with ExitStack() as stack:
-        cluster = Cluster(replace(site, stack=stack), ours)
-        yield ["Holdfast, through a follower",
-               *(measure(cluster, cluster.follower(), count, seconds) for count in CONSUMERS)]
-    with ExitStack() as stack:
-        redis = primary_with_replicas(replace(site, stack=stack), peer)
-        yield ["Redis with two replicas", *(measure(redis, redis.leader(), count, seconds) for count in CONSUMERS)]
+def measure(bench: Bench) -> None:
+    counts = [bench.scaled(count) for count in CONSUMERS]
+    columns = ("processor time of one XADD (share of a core without any)", *(f"{count:,} idle consumers" for count in counts))
+    with bench.apart() as own:
+        cluster = own.cluster()
+        bench.report(columns, "Holdfast, through a follower",
+                     *(cell(cluster, cluster.follower(), count, bench.options.seconds) for count in counts))
+    redis = primary_with_replicas(bench.site, bench.peer())
+    bench.report(columns, f"{bench.peer_name} with two replicas",
+                 *(cell(redis, redis.leader(), count, bench.options.seconds) for count in counts))

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack
-from dataclasses import replace
+from collections.abc import Sequence
+from functools import partial
 from statistics import median
 
-from ..deployments import LEASE_READS, Cluster, Node, Site
+from ..deployments import LEASE_READS, Node, has_lease_reads
 from ..processes import ROOT, TIMEOUT_S, output
-from . import latencies
-from .latencies import Case
+from ..suite import Bench, Row, Suite
+from . import hand_offs, idle_waiters, latencies
+from .latencies import CASES, Case
 
 LINK_DELAY_MS = 10
 # Syncs and processor time add a little to each count. Half a round trip would be a wait for an earlier one.
@@ -38,16 +38,20 @@ def cell(counts: Sequence[float], fewest: int) -> str:
     return f"**{typical}** (off{', and growing' if is_growing else ''})"
 
 
-def lines(cases: Sequence[Case], site: Site, command: Sequence[str], seconds: float) -> Iterator[list[str]]:
-    """Yields a line for each case. Those with the lease come last, on a cluster of their own."""
-    for needs_lease in sorted({case.needs_lease for case in cases}):
-        with ExitStack() as stack:
-            cluster = Cluster(replace(site, stack=stack), [*command, *(LEASE_READS if needs_lease else [])])
-            round_trip_ms = cluster.delayed_round_trip_ms(LINK_DELAY_MS)
-            for case in (case for case in cases if case.needs_lease == needs_lease):
-                term, nodes = cluster.term(), (cluster.leader(), cluster.follower())
-                cells = [cell(count(case, node, seconds, round_trip_ms), fewest)
-                         for node, fewest in zip(nodes, case.fewest)]
-                elections = cluster.term() - term
-                yield [case.title + (f" (elections: {elections})" if elections else ""), *cells,
-                       " / ".join(map(str, case.fewest))]
+def measure(case: Case, bench: Bench) -> None:
+    if case.needs_lease and not has_lease_reads(bench.options.ours):
+        return
+    cluster = bench.delayed(LINK_DELAY_MS).cluster(*(LEASE_READS if case.needs_lease else ()))
+    round_trip_ms, term = cluster.delayed_round_trip_ms(LINK_DELAY_MS), cluster.term()
+    cells = [cell(count(case, node, bench.options.seconds, round_trip_ms), fewest)
+             for node, fewest in zip((cluster.leader(), cluster.follower()), case.fewest)]
+    elections = cluster.term() - term
+    bench.report(COLUMNS, case.title + (f" (elections: {elections})" if elections else ""), *cells,
+                 " / ".join(map(str, case.fewest)))
+
+
+SUITE = Suite("round-trips", "latencies in round trips between nodes, idle waiters, and the hand-offs of a write; needs root", [
+    *(Row(case.name, case.title, partial(measure, case)) for case in CASES),
+    Row("IDLE_WAITERS", "the processor time of one XADD beside idle consumers", idle_waiters.measure),
+    Row("HAND_OFFS", "the context switches and system calls of a lone SET", hand_offs.measure),
+], seconds=2, has_peer=True, needs_disk=True)

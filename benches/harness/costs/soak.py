@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import shlex
 import subprocess
-import sys
-import tempfile
 import time
-from argparse import Namespace
 from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, suppress
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
-from . import libraries
-from .deployments import Cluster, Node, Site
-from .network import Network
-from .processes import TIMEOUT_S, Failure, started, unwind_on_signals
+from .. import libraries
+from ..deployments import Cluster, Node
+from ..processes import TIMEOUT_S, Failure, started
+from ..suite import Bench, Row, Suite
 
 MIB = 1 << 20
 SETTINGS = ["--maxmemory", "64mb", "--maxmemory-policy", "allkeys-lru", "--evictable-keys", "cache:*",
@@ -27,8 +24,11 @@ CONSTANT = ("raft_term", "raft_reloads", "raft_differences", "total_error_replie
 GROWTH_MAX = 0.05
 SLACK = {"used": 2 * MIB, "resident": 4 * MIB, "disk": 64 * MIB}
 SAMPLES = 600
+SECONDS_MIN = 10
 
 Sample = dict[str, int]
+
+program = partial(libraries.node, "soak.js")
 
 
 def disk_bytes(directory: Path) -> int:
@@ -69,14 +69,14 @@ def watch(cluster: Cluster, load: subprocess.Popen[str], seconds: float) -> list
     return series
 
 
-def judge(series: Sequence[Sequence[Sample]]) -> Iterator[str]:
-    """Prints the peaks, and yields what is wrong."""
+def judge(bench: Bench, series: Sequence[Sequence[Sample]]) -> Iterator[str]:
+    """Reports the peaks, and yields what is wrong."""
     half, last = len(series[0]) // 2, len(series[0]) * 3 // 4
-    print("\n| node | MiB | peak of the third quarter | of the fourth |\n| --- | --- | --- | --- |")
     for number, samples in enumerate(series, 1):
         for name, slack in SLACK.items():
             before, after = (max(each[name] for each in part) for part in (samples[half:last], samples[last:]))
-            print(f"| {number} | {name} | {before / MIB:.1f} | {after / MIB:.1f} |")
+            bench.report(("node", "MiB", "peak of the third quarter", "of the fourth"),
+                         str(number), name, f"{before / MIB:.1f}", f"{after / MIB:.1f}")
             if after > before * (1 + GROWTH_MAX) + slack:
                 yield f"'{name}' of node {number} grows"
     for name in ("evicted_keys", "expired_keys"):
@@ -84,25 +84,20 @@ def judge(series: Sequence[Sequence[Sample]]) -> Iterator[str]:
             yield f"{name} did not grow in both halves: run for longer, or with --ours-args '--maxmemory 16mb'"
 
 
-def soak(args: Namespace) -> None:
-    if args.seconds < 10 or args.scale <= 0:
-        raise Failure("--seconds must be at least 10, and --scale positive")
-    program = libraries.node("soak.js", str(args.seconds), str(args.scale))
-    with ExitStack() as stack:
-        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="holdfast-soak-", dir=args.data)))
-        cluster = Cluster(Site(stack, directory, Network()), [args.ours, *SETTINGS, *shlex.split(args.ours_args)])
-        load = stack.enter_context(started([*program, *(node.port for node in cluster.nodes)], stdout=subprocess.PIPE))
-        faults = list(judge(watch(cluster, load, args.seconds)))
-        assert load.stdout
-        print(f"\n{load.stdout.read().strip()}; the servers used {cluster.usage()[0] / args.seconds:.2f} cores")
+def soak(bench: Bench) -> None:
+    if (seconds := bench.options.seconds) < SECONDS_MIN:
+        raise Failure(f"--seconds must be at least {SECONDS_MIN}")
+    cluster = bench.cluster(*SETTINGS)
+    command = [*program(str(seconds), str(bench.options.scale)), *(node.port for node in cluster.nodes)]
+    load = bench.site.stack.enter_context(started(command, stdout=subprocess.PIPE))
+    faults = list(judge(bench, watch(cluster, load, seconds)))
+    assert load.stdout
+    print(f"  {load.stdout.read().strip()}; the servers used {cluster.processor_s() / seconds:.2f} cores")
     if faults:
         raise Failure("; ".join(faults))
-    print("Memory and disk are flat. No error, election, reload or repair.")
+    print("  Memory and disk are flat. No error, election, reload or repair.")
 
 
-def run(args: Namespace) -> None:
-    unwind_on_signals()
-    try:
-        soak(args)
-    except Failure as failure:
-        sys.exit(f"bench: {failure}")
+SUITE = Suite("soak", "BullMQ, locks and a cache at maxmemory for 20 minutes; fails if memory or disk grow", [
+    Row("SOAK", "a steady load on three nodes", soak, [program]),
+], seconds=1200)

@@ -9,9 +9,8 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
-from harness.processes import Failure
-
-from measure.servers import Conn
+from ..deployments import Node
+from ..processes import Failure
 
 PERIOD_S = 10
 CONNECTIONS = 50
@@ -26,27 +25,24 @@ GRANT_TIMEOUT_S = 180
 class Holder:
     """A connection and its share of the leases."""
 
-    def __init__(self, port: int, count: int) -> None:
-        self.socket = Conn(port).sock
-        self.replies = self.socket.makefile("rb")
+    def __init__(self, node: Node, count: int) -> None:
+        self.client = node.connect()
         self.count, self.renewed = count, 0
-        ids: list[str] = []
+        ids: list[int | str] = []
         deadline = time.monotonic() + GRANT_TIMEOUT_S
         while len(ids) < count:
             if time.monotonic() > deadline:
                 raise Failure(f"only {len(ids) / count:.0%} of the leases were granted within {GRANT_TIMEOUT_S} s")
-            granted = self.ask([("LEASE.GRANT", str(TTL_MS))] * min(GRANT_PIPELINE, count - len(ids)))
+            granted = self.ask([("LEASE.GRANT", TTL_MS)] * min(GRANT_PIPELINE, count - len(ids)))
             self.ask([("SET", f"leased:{id}", "1", "LEASE", id) for id in granted])
             ids += granted
         self.ids = itertools.cycle(ids)
 
-    def ask(self, commands: Sequence[Sequence[str]]) -> list[str]:
-        self.socket.sendall(b"".join(map(Conn.encode, commands)))
-        replies = [self.replies.readline().decode().strip() for _ in commands]
-        for reply in replies:
-            if not reply.startswith(("+", ":")) or reply.startswith((":0", ":-")):
-                raise Failure(f"{commands[0][0]} answered '{reply}'")
-        return [reply[1:] for reply in replies]
+    def ask(self, commands: Sequence[Sequence[object]]) -> list[int | str]:
+        replies = self.client.pipeline(commands)
+        if failed := [reply for reply in replies if not (reply == "OK" or isinstance(reply, int) and reply > 0)]:
+            raise Failure(f"{commands[0][0]} answered '{failed[0]}'")
+        return replies
 
     def renew(self, phase: float, is_over: threading.Event) -> None:
         """Renews its leases in turn. `phase`, from 0 to 1, spreads the connections over an interval."""
@@ -59,10 +55,10 @@ class Holder:
 
 
 class Leases:
-    def __init__(self, port: int, count: int) -> None:
+    def __init__(self, node: Node, count: int) -> None:
         shares = [len(range(nth, count, CONNECTIONS)) for nth in range(min(count, CONNECTIONS))]
         with ThreadPoolExecutor(CONNECTIONS) as pool:
-            self.holders = list(pool.map(lambda share: Holder(port, share), shares))
+            self.holders = list(pool.map(lambda share: Holder(node, share), shares))
         # The acknowledged renewals per second of each `renewing`.
         self.rates: list[float] = []
 

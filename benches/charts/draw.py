@@ -1,0 +1,49 @@
+"""Draws the pictures of scripts/bench: `draw.py KIND FILE`, with that function's arguments as JSON on standard input."""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable
+
+from matplotlib.figure import Figure
+
+# Greys for the peers and blues for Holdfast. They differ in brightness too.
+COLOURS = ("#57606a", "#afb8c1", "#0550ae", "#54aeff")
+
+
+def bars(title: str, panels: dict[str, dict[str, float]], sides: list[str]) -> Figure:
+    """One panel for each load, with a scale of its own and a bar for each side that it has."""
+    lines = (len(panels) + 1) // 2
+    figure = Figure(figsize=(10, 0.5 + 1.55 * lines), layout="constrained")
+    figure.suptitle(title, x=0.01, horizontalalignment="left", fontweight="bold")
+    for nth, (name, rates) in enumerate(panels.items(), 1):
+        axes = figure.add_subplot(lines, 2, nth)
+        shown = [side for side in sides if side in rates]
+        drawn = axes.barh(shown, [rates[side] for side in shown], color=[COLOURS[sides.index(side)] for side in shown])
+        axes.bar_label(drawn, fmt="{:,.0f}", padding=3)
+        axes.set(xticks=[], xlim=(0, max(rates.values()) * 1.2), ylim=(len(sides) - 0.5, -0.5))
+        axes.set_title(name, loc="left", fontsize=11)
+        axes.tick_params(left=False)
+        axes.spines[["top", "right", "bottom", "left"]].set_visible(False)
+    return figure
+
+
+def tails(title: str, histograms: dict[str, list[tuple[float, int]]]) -> Figure:
+    """The share of replies that took at least some time. A histogram has pairs of µs and a number of replies."""
+    figure = Figure(figsize=(9, 4.2), layout="constrained")
+    axes = figure.add_subplot()
+    for name, buckets in histograms.items():
+        times_us, counts = zip(*buckets)
+        axes.ecdf(times_us, weights=counts, complementary=True, label=name)
+    axes.set(title=title, xscale="log", yscale="log", xlabel="µs", ylabel="share of replies that took longer")
+    axes.grid(alpha=0.3)
+    axes.legend()
+    return figure
+
+
+KINDS: dict[str, Callable[..., Figure]] = {"bars": bars, "tails": tails}
+
+if __name__ == "__main__":
+    kind, path = sys.argv[1:]
+    KINDS[kind](**json.load(sys.stdin)).savefig(path, dpi=110)

@@ -1,0 +1,19 @@
+"""Has benches/charts/draw.py draw a picture, in an environment with matplotlib."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from . import libraries
+from .processes import ROOT, output
+
+PLACE = ROOT / "benches/charts"
+
+
+def install() -> Path:
+    return libraries.environment("charts", *(PLACE / "requirements.txt").read_text().split())
+
+
+def draw(kind: str, path: Path, **data: object) -> None:
+    output([str(install() / "python"), "-B", str(PLACE / "draw.py"), kind, str(path)], json.dumps(data))

@@ -1,0 +1,1 @@
+"""The suites that measure Holdfast beside another system, or beside another build."""

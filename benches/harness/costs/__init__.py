@@ -1,0 +1,1 @@
+"""The suites that measure what a feature or a load costs Holdfast."""

@@ -1,0 +1,148 @@
+"""Runs what the command line asks for, and prints or writes the tables. A failure stops only its own row."""
+
+from __future__ import annotations
+
+import json
+import re
+import resource
+import shutil
+import sys
+import time
+import traceback
+from argparse import Namespace
+from collections.abc import Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+from . import libraries, machine, peers
+from .deployments import Site
+from .network import Network
+from .options import parse
+from .page import Page, caption
+from .plan import Run, plan, refuse_to_mix
+from .processes import ROOT, Failure, output, unwind_on_signals
+from .suite import Bench, Results
+from .table import markdown
+
+
+def find_server(given: str | None) -> str:
+    built = libraries.TARGET / "release/holdfast-server"
+    if not (given or built.exists()):
+        libraries.cargo("-p", "holdfast", "--bin", "holdfast-server")
+    return peers.program(given or str(built))
+
+
+def commit_of(server: str) -> str:
+    """Returns the commit that the server names. Only a release build names one."""
+    named = re.search(r"commit=(\S+)", output([server, "--version"]))
+    if named and named[1] != "unknown":
+        return named[1]
+    head = output(["git", "-C", str(ROOT), "rev-parse", "--short=8", "HEAD"]) if (ROOT / ".git").exists() else "unknown"
+    return f"{head}, a development build"
+
+
+def prepare(run: Run) -> list[str]:
+    """Installs and builds what the rows need. Returns those for which that fails."""
+    if not shutil.which("redis-benchmark"):
+        raise Failure("redis-benchmark is missing (Debian: apt-get install redis-tools)")
+    if run.suite.has_peer:
+        peers.program(run.options.against)
+    unprepared = []
+    for row in run.rows:
+        try:
+            for need in (*row.needs, *(run.suite.illustration_needs if run.block else ())):
+                need()
+        except Failure as failure:
+            print(f"{row.name} cannot run: {failure}", file=sys.stderr)
+            unprepared.append(row.name)
+    return unprepared
+
+
+def check_data(run: Run) -> None:
+    if not Path(data := run.options.data).is_dir():
+        raise Failure(f"{data} is no directory")
+    if (run.suite.needs_disk or run.block) and machine.file_system(data).startswith(("tmpfs", "ramfs")):
+        raise Failure(f"{data} is not on a disk, so nothing would be synced; give --data DIRECTORY")
+
+
+def measure(run: Run, results: Results, began: float) -> None:
+    ticks = machine.ticks()
+    for nth, row in enumerate(run.rows, 1):
+        if row.name in results.failed:
+            continue
+        print(f"{row.name}: row {nth} of {len(run.rows)}, after {time.monotonic() - began:.0f} s", flush=True)
+        try:
+            with Bench(run.options, results, row, Site(ExitStack(), Path(run.options.data), Network())).apart() as bench:
+                row.measure(bench)
+        except Exception as error:
+            # A mistake in one suite must not cost the minutes that the others take.
+            print(f"  FAILED: {error if isinstance(error, Failure) else traceback.format_exc()}", flush=True)
+            results.failed.append(row.name)
+    results.disturbance = machine.disturbance(ticks)
+
+
+def describe(run: Run, results: Results, commit: str) -> str:
+    rounds = max((each["round"] for each in results.rounds), default=1)
+    turns = f"{rounds} rounds of {run.options.seconds:g} s" if rounds > 1 else "one run"
+    beside = "".join(f"{release}; " for release in sorted(results.releases))
+    return caption(run.command, turns, commit, f"{beside}{machine.describe(run.options.data)}{results.disturbance}")
+
+
+def write(page: Page, run: Run, results: Results, commit: str) -> None:
+    assert run.block
+    picture = [run.suite.illustrate(results.tables, page.path.parent)] if run.suite.illustrate else []
+    page.write(run.block, "\n\n".join([*picture, markdown(results.tables), describe(run, results, commit)]))
+
+
+def execute(given: Namespace, runs: Sequence[Run], page: Page) -> list[str]:
+    """Returns what has gone wrong."""
+    for run in runs:
+        check_data(run)
+    server = "" if given.prepare else find_server(given.ours)
+    commit = commit_of(server) if server else ""
+    if given.write and server and not given.mix:
+        refuse_to_mix(page, runs, commit)
+    prepared = [(run, Results(failed=prepare(run))) for run in runs]
+    if given.prepare:
+        return [f"{name} cannot run" for _, results in prepared for name in results.failed]
+    began, faults, dump = time.monotonic(), [], []
+    for nth, (run, results) in enumerate(prepared, 1):
+        print(f"\n== scripts/bench {run.command}" + (f" ({nth} of {len(runs)})" if len(runs) > 1 else ""), flush=True)
+        run.options.ours = server
+        try:
+            measure(run, results, began)
+        finally:
+            # After an interruption these have the lines that were finished.
+            print(f"\n{markdown(results.tables)}\n\n{describe(run, results, commit)}", flush=True)
+            tables = [[dict(zip(columns, line)) for line in lines] for columns, lines in results.tables.items()]
+            dump.append({"command": run.command, "commit": commit, "tables": tables, "rounds": results.rounds})
+            if given.json:
+                Path(given.json).write_text(json.dumps(dump, indent=1))
+        if results.failed:
+            faults.append(f"no result for {', '.join(results.failed)}; "
+                          f"repeat with scripts/bench {run.command}{' --write' * given.write}")
+        elif given.write:
+            if not given.mix:
+                page.clear_other_commits(commit)
+            write(page, run, results, commit)
+        if results.missed and run.suite.enforces_goals and not run.block:
+            faults.append(f"missed the goal: {', '.join(dict.fromkeys(results.missed))}")
+    print(f"\ntook {time.monotonic() - began:.0f} s")
+    return faults
+
+
+def main(arguments: Sequence[str]) -> None:
+    given, page = parse(arguments), Page()
+    unwind_on_signals()
+    # Some rows open thousands of connections, and servers inherit the limit.
+    _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    try:
+        runs = plan(given, arguments, page)
+        if given.list:
+            for run in runs:
+                print(*(f"{run.suite.name + ' ' if run.block else ''}{row.name:26} {row.title}" for row in run.rows), sep="\n")
+        elif faults := execute(given, runs, page):
+            sys.exit("\n".join(f"bench: {fault}" for fault in faults))
+    except Failure as failure:
+        sys.exit(f"bench: {failure}")

@@ -1,0 +1,162 @@
+"""What a suite is, and the bench on which each of its rows starts servers, takes turns and reports."""
+
+from __future__ import annotations
+
+import shlex
+import tempfile
+from argparse import Namespace
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field, replace
+from fnmatch import fnmatchcase
+from pathlib import Path
+from statistics import median
+from typing import Any, TypeVar
+
+from . import machine, network, peers
+from .deployments import Cluster, Deployment, Site, one_server, slow_syncs
+from .table import NO_GOAL, Goal, Tables, middle, number, ratios, spread
+
+WARM_UP_S = 1.0
+
+Figure = TypeVar("Figure")
+
+
+@dataclass(frozen=True)
+class Row:
+    """One measurement. It starts servers of its own, so it does not depend on the rows before it."""
+
+    name: str
+    title: str
+    measure: Callable[[Bench], None]
+    # Each installs or builds something. They run before anything is measured.
+    needs: Sequence[Callable[[], object]] = ()
+    # Further names by which --only chooses it.
+    aliases: Sequence[str] = ()
+
+    def matches(self, only: str) -> bool:
+        return any(fnmatchcase(name, glob) for name in (self.name, *self.aliases) for glob in only.split(","))
+
+
+@dataclass(frozen=True)
+class Suite:
+    name: str
+    summary: str
+    rows: Sequence[Row]
+    rounds: int = 3
+    seconds: float = 1.5
+    # It needs the server of --against.
+    has_peer: bool = False
+    # Its figures are meaningless unless a sync reaches a disk.
+    needs_disk: bool = False
+    # A missed goal makes scripts/bench exit with 1.
+    enforces_goals: bool = False
+    # Draws a picture from its tables, and returns the Markdown that shows it on the page in that directory.
+    illustrate: Callable[[Tables, Path], str] | None = None
+    illustration_needs: Sequence[Callable[[], object]] = ()
+
+
+@dataclass
+class Results:
+    """What a run of a suite has found."""
+
+    tables: Tables = field(default_factory=dict)
+    # The figures of each turn, for --json.
+    rounds: list[dict[str, Any]] = field(default_factory=list)
+    releases: set[str] = field(default_factory=set)
+    missed: list[str] = field(default_factory=list)
+    failed: list[str] = field(default_factory=list)
+    disturbance: str = ""
+    # What one row has found out for the next.
+    remembered: dict[object, Any] = field(default_factory=dict)
+
+
+def named(figure: Any) -> dict[str, float]:
+    return figure._asdict() if hasattr(figure, "_asdict") else {"value": figure}
+
+
+@dataclass(frozen=True)
+class Bench:
+    options: Namespace
+    results: Results
+    row: Row
+    site: Site
+    # The words before each server's command.
+    disk: Sequence[str] = ()
+
+    @contextmanager
+    def apart(self) -> Iterator[Bench]:
+        """Returns a bench whose servers and files end with the block."""
+        with tempfile.TemporaryDirectory(prefix="holdfast-bench-", dir=self.site.directory) as place, ExitStack() as stack:
+            yield replace(self, site=Site(stack, Path(place), self.site.network))
+
+    def delayed(self, link_ms: int, sync_ms: int = 0) -> Bench:
+        """Returns a bench with that delay each way between its nodes, and with syncs that take longer."""
+        hosts = network.delayed(self.site.stack, self.site.directory, link_ms)
+        disk = slow_syncs(self.site.directory, sync_ms) if sync_ms else ()
+        return replace(self, site=replace(self.site, network=hosts), disk=disk)
+
+    def ours(self, *directives: str) -> list[str]:
+        return [*self.disk, self.options.ours, *directives, *shlex.split(self.options.ours_args)]
+
+    def peer(self, *directives: str) -> list[str]:
+        server = peers.program(self.options.against)
+        self.results.releases.add(peers.release(server))
+        return [*self.disk, server, *directives]
+
+    @property
+    def peer_name(self) -> str:
+        return peers.release(peers.program(self.options.against)).split()[0]
+
+    def server(self, command: Sequence[str]) -> Deployment:
+        return one_server(self.site, command)
+
+    def cluster(self, *directives: str, groups: int = 1, nodes: int = network.NODES) -> Cluster:
+        site = self.site if nodes == network.NODES else replace(self.site, network=network.loopback(nodes))
+        return Cluster(site, self.ours(*directives), groups)
+
+    def scaled(self, size: int) -> int:
+        return max(1, round(size * self.options.scale))
+
+    def rounds(self, turns: Mapping[str, Callable[[], Figure]]) -> dict[str, list[Figure]]:
+        """Takes each turn once in each round, in rotating order, because the machine's speed drifts."""
+        figures: dict[str, list[Figure]] = {name: [] for name in turns}
+        order = list(turns)
+        for nth in range(1, self.options.rounds + 1):
+            began = machine.ticks()
+            for name in order:
+                figures[name].append(turns[name]())
+            order.append(order.pop(0))
+            latest = {name: named(taken[-1]) for name, taken in figures.items()}
+            self.results.rounds.append({"row": self.row.name, "round": nth, "turns": latest})
+            shown = (f"{name} {number(next(iter(values.values())))}" for name, values in latest.items())
+            print(f"  {nth}/{self.options.rounds}: {'; '.join(shown)}{machine.disturbance(began)}", flush=True)
+        return figures
+
+    def alternate(self, turns: Mapping[str, Callable[[float], Figure]]) -> dict[str, list[Figure]]:
+        """The same after a warm-up, for turns that take their length in seconds."""
+        def timed(turn: Callable[[float], Figure]) -> Callable[[], Figure]:
+            turn(min(WARM_UP_S, self.options.seconds))
+            return lambda: turn(self.options.seconds)
+
+        return self.rounds({name: timed(turn) for name, turn in turns.items()})
+
+    def report(self, columns: Sequence[str], *cells: str) -> None:
+        """Adds a line to the table with these columns."""
+        self.results.tables.setdefault(tuple(columns), []).append(list(cells))
+        print(f"  {' | '.join(cells)}", flush=True)
+
+    def judged(self, value: float, goal: Goal) -> str:
+        """Returns the cell of a figure, which is marked if it misses its goal."""
+        if goal.is_met(value):
+            return number(value)
+        self.results.missed.append(self.row.name)
+        return f"**{number(value)}** (missed)"
+
+    def compare(self, sides: tuple[str, str], what: str, baseline: Iterable[float], ours: Iterable[float],
+                goal: Goal = NO_GOAL) -> None:
+        """Reports the figures of two sides by round, and the ratio of the second to the first."""
+        first, second = list(baseline), list(ours)
+        each = ratios(second, first)
+        self.report(("", *sides, "ratio", "spread", "goal"),
+                    what, middle(first), middle(second), self.judged(median(each), goal), spread(each), str(goal))

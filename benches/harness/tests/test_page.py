@@ -1,0 +1,132 @@
+"""Writing docs/benchmarks.md, with suites that report a fixed line instead of starting servers."""
+
+import contextlib
+import io
+import tempfile
+import unittest
+from pathlib import Path
+from unittest import mock
+
+from harness import runner
+from harness.catalog import SUITES
+from harness.options import parse
+from harness.page import Page
+from harness.plan import plan
+from harness.processes import Failure
+from harness.suite import Row, Suite
+from harness.table import Goal, grid
+
+PAGE = """# Title
+
+Before.
+
+<!-- scripts/bench first -->
+<!-- end -->
+
+Between.
+
+<!-- scripts/bench second --only A --seconds 7 -->
+<!-- end -->
+
+After.
+"""
+
+
+class Writing(unittest.TestCase):
+    def setUp(self):
+        stack = contextlib.ExitStack()
+        self.addCleanup(stack.close)
+        self.page = Page(Path(stack.enter_context(tempfile.TemporaryDirectory()), "benchmarks.md"))
+        self.page.path.write_text(PAGE)
+        self.commit, self.broken, self.measured = "aaaaaaaa", set(), []
+        suites = {name: Suite(name, "", [Row("A", "", self.measure), Row("B", "", self.measure)], enforces_goals=True)
+                  for name in ("first", "second", "third")}
+        stack.enter_context(mock.patch.dict(SUITES, suites))
+        stack.enter_context(mock.patch.multiple(runner, find_server=str, commit_of=lambda _: self.commit,
+                                                prepare=lambda _: [], check_data=lambda _: None))
+        stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
+
+    def measure(self, bench):
+        name = f"{bench.options.suite} {bench.row.name}"
+        self.measured.append(name)
+        if name in self.broken:
+            raise Failure("broken")
+        bench.compare(("peer", "ours"), rf"{name} \1 of {self.commit}", [2], [bench.options.seconds], Goal(1))
+
+    def bench(self, line):
+        given = parse(arguments := line.split())
+        return runner.execute(given, plan(given, arguments, self.page), self.page)
+
+    def commits(self):
+        return [block.commit for block in self.page.blocks()]
+
+    def test_all_fills_each_block_by_its_command_and_keeps_the_prose(self):
+        self.assertEqual(self.bench("all --write"), [])
+        self.assertEqual(self.measured, ["first A", "first B", "second A"])
+        first, second = self.page.blocks()
+        self.assertIn(r"| first A \1 of aaaaaaaa | 2.00 | 1.50 | **0.75** (missed) | ≥ 1 |", first.text)
+        self.assertIn("| 7.00 | 3.50 | ≥ 1 |", second.text)
+        self.assertIn("`scripts/bench second --only A --seconds 7`: one run; commit aaaaaaaa; ", second.text)
+        self.assertEqual(self.page.path.read_text().replace(first.text, "").replace(second.text, ""), PAGE)
+
+    def test_without_write_the_page_stays(self):
+        self.assertEqual(self.bench("all"), [])
+        self.assertEqual(self.bench("first"), ["missed the goal: A, B"])
+        self.assertEqual(self.page.path.read_text(), PAGE)
+
+    def test_a_caption_names_the_options_that_change_figures(self):
+        self.bench("second --write --quick")
+        self.assertIn("| 0.50 |", self.page.blocks()[1].text)
+        self.assertIn("--seconds 7 --quick`", self.page.blocks()[1].text)
+
+    def test_a_failed_suite_leaves_the_others_and_can_be_repeated_alone(self):
+        self.bench("all --write")
+        self.commit, self.broken = "bbbbbbbb", {"first A"}
+        self.assertEqual(self.bench("all --write"), ["no result for A; repeat with scripts/bench first --write"])
+        self.assertEqual(self.commits(), [None, "bbbbbbbb"])
+        second, self.broken = self.page.blocks()[1], set()
+        self.assertEqual(self.bench("first --write"), [])
+        self.assertEqual((self.commits(), self.page.blocks()[1]), (["bbbbbbbb"] * 2, second))
+
+    def test_a_failure_keeps_earlier_figures_of_the_same_commit(self):
+        self.bench("all --write")
+        first, self.broken = self.page.blocks()[0], {"first B"}
+        self.bench("all --write")
+        self.assertEqual(self.page.blocks()[0], first)
+
+    def test_commits_are_mixed_only_on_request(self):
+        self.bench("all --write")
+        self.commit, self.measured = "bbbbbbbb", []
+        with self.assertRaisesRegex(Failure, "is of aaaaaaaa"):
+            self.bench("second --write")
+        self.assertEqual(self.measured, [])
+        self.bench("second --write --mix")
+        self.assertEqual(self.commits(), ["aaaaaaaa", "bbbbbbbb"])
+
+    def test_only_what_has_a_block_can_be_written(self):
+        for line in "third --write", "second --only B --write":
+            with self.subTest(line), self.assertRaisesRegex(Failure, "no such table"):
+                self.bench(line)
+
+    def test_broken_markers_are_refused(self):
+        for text in PAGE.replace("<!-- end -->\n", "", 1), PAGE + PAGE:
+            self.page.path.write_text(text)
+            with self.assertRaisesRegex(Failure, "each block needs"):
+                self.bench("all --write")
+            self.assertEqual(self.page.path.read_text(), text)
+
+    def test_a_table_has_no_empty_column(self):
+        self.assertEqual(grid(("", "b", "c"), [["1", "", "2"], ["3"]]), "|  | c |\n| --- | --- |\n| 1 | 2 |\n| 3 |  |")
+
+
+class ThePage(unittest.TestCase):
+    def test_each_block_names_rows_that_exist(self):
+        runs = plan(parse(["all"]), ["all"], Page())
+        self.assertEqual(runs[0].suite.name, "zones")
+        for run in runs:
+            for glob in run.options.only.split(","):
+                self.assertTrue(any(row.matches(glob) for row in run.suite.rows), f"{run.command}: {glob}")
+
+    def test_it_names_each_suite(self):
+        text = Page().path.read_text()
+        self.assertEqual([name for name in SUITES if f"`{name}" not in text and f"scripts/bench {name}" not in text], [])
