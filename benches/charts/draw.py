@@ -15,7 +15,8 @@ COLOURS = ("#57606a", "#afb8c1", "#0550ae", "#54aeff")
 def bars(title: str, panels: dict[str, dict[str, float]], sides: list[str]) -> Figure:
     """One panel for each load, with a scale of its own and a bar for each side that it has."""
     lines = (len(panels) + 1) // 2
-    figure = Figure(figsize=(10, 0.5 + 1.55 * lines), layout="constrained")
+    figure = Figure(figsize=(10, 0.5 + 1.7 * lines))
+    figure.set_layout_engine("constrained", h_pad=0.1, w_pad=0.1)
     figure.suptitle(title, x=0.01, horizontalalignment="left", fontweight="bold")
     for nth, (name, rates) in enumerate(panels.items(), 1):
         axes = figure.add_subplot(lines, 2, nth)

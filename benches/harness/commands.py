@@ -28,6 +28,8 @@ SET = f"SET {KEY} {VALUE}"
 # Trials grow until they take this long. They warm the server up, and show how many requests fill a turn.
 TRIAL_S = 0.3
 POLL_S = 0.03
+# The turn of the slowest side takes at most this many times --seconds.
+STRETCH_MAX = 4
 
 # Fills an empty server for a case, of which that many requests will follow.
 Fill = Callable[[Node, "Case", int], object]
@@ -143,8 +145,9 @@ def side_by_side(bench: Bench, sides: Mapping[str, Side]) -> dict[str, list[Cost
     """All sides get as many requests as the fastest needs for a turn, so that their data grows alike."""
     sides = {name: replace(side, case=replace(side.case, keys=side.case.keys and bench.scaled(side.case.keys)))
              for name, side in sides.items()}
-    requests = max(max(int(side.trial_rate() * bench.options.seconds), side.case.clients * side.case.pipeline)
-                   for side in sides.values())
+    rates = [side.trial_rate() for side in sides.values()]
+    requests = max(int(min(max(rates), STRETCH_MAX * min(rates)) * bench.options.seconds),
+                   *(side.case.clients * side.case.pipeline for side in sides.values()))
     return bench.rounds({name: partial(side.turn, requests) for name, side in sides.items()})
 
 

@@ -44,7 +44,7 @@ class Node:
         # The arguments with which redis-cli and redis-benchmark reach it.
         self.target = ["-h", host.address, "-p", self.port]
         self.address = f"{host.address}:{self.port}"
-        directory = directory or tempfile.mkdtemp(prefix=f"node-{self.port}-", dir=site.directory)
+        directory = directory or tempfile.mkdtemp(prefix=f"{Path(command[0]).name}-{self.port}-", dir=site.directory)
         self.log = Path(directory, "log")
         self.command = [*host.prefix, *command, "--port", self.port, "--bind", host.address, "--dir", directory,
                         "--save", "", "--protected-mode", "no"]

@@ -40,7 +40,7 @@ def is_copy(copy: Path, original: Path) -> bool:
 @cache
 def cargo(*arguments: str, manifest: str = "Cargo.toml", target: Path = TARGET) -> Path:
     """Builds in the release profile, and returns the directory with the programs."""
-    install(" ".join(arguments) or manifest, "cargo", "build", "-q", "--release",
+    install(f"the release build of {manifest} {' '.join(arguments)}".strip(), "cargo", "build", "-q", "--release",
             "--manifest-path", str(ROOT / manifest), "--target-dir", str(target), *arguments)
     return target / "release"
 

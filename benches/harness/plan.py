@@ -34,9 +34,10 @@ class Run:
 
 
 def of_block(block: Block, given: Namespace) -> Run:
-    options = parse([*block.arguments, *given.overrides])
+    overrides = [word for word in given.overrides if word not in parse(block.arguments).overrides]
+    options = parse([*block.arguments, *overrides])
     options.data = given.data
-    return Run(options, " ".join([block.command, *map(shlex.quote, given.overrides)]), block.command)
+    return Run(options, " ".join([block.command, *map(shlex.quote, overrides)]), block.command)
 
 
 def plan(given: Namespace, arguments: Sequence[str], page: Page) -> list[Run]:

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::{Client, Failure, VALUE_LEN, WARM_UP};
 
 pub(crate) const PREFIX: &str = "watched:";
-/// Long enough for either system to deliver one write to 1,000 watchers before the next is due.
+/// With 1,000 watchers this makes 10,000 deliveries a second, which two cores can carry for etcd.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// A client that follows the keys with [`PREFIX`].

@@ -1,5 +1,5 @@
 'use strict';
-// Adds and works off empty BullMQ jobs. Usage: bullmq.js WORKERS CONCURRENCY. All other options are the defaults.
+// Adds and works off empty BullMQ jobs. Usage: bullmq.js WORKERS CONCURRENCY [BACKLOG]. All other options are the defaults.
 
 const assert = require('node:assert/strict');
 const { Queue, Worker } = require('bullmq');
@@ -7,7 +7,7 @@ const { fail, serve, waitAof } = require('./turns.js');
 
 // Jobs that are added and not yet completed: enough that no worker waits, and few enough to finish soon after the deadline.
 const BACKLOG = 200;
-const [workerCount, concurrency] = process.argv.slice(2).map(Number);
+const [workerCount, concurrency, backlog = BACKLOG] = process.argv.slice(2).map(Number);
 
 /**
  * Holds back the reply of each script until WAITAOF has confirmed it. BullMQ changes jobs only by scripts.
@@ -56,7 +56,7 @@ async function prepare(host, port, variant) {
           else if (completed === runs.length) resolve(completed);
         });
       }
-      for (let n = 0; n < BACKLOG; n++) add();
+      for (let n = 0; n < backlog; n++) add();
     }),
 
     async check() {

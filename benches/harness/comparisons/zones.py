@@ -79,7 +79,7 @@ def illustrate(tables: Tables, directory: Path) -> str:
             panels.setdefault(title.replace("`", ""), {}).update(
                 (side, float(cell.removesuffix("/s").replace(",", ""))) for side, cell in rates if cell)
     charts.draw("bars", directory / CHART, panels=panels, sides=sides,
-                title="Three nodes in three zones: operations per second")
+                title="Three nodes in three zones: operations per second, each load on its own scale")
     return f"![Operations per second in three zones. The table below has the figures.]({CHART})"
 
 

@@ -141,13 +141,17 @@ PLACEMENTS: dict[str, Callable[[Bench], Cluster]] = {
     "with scripts across groups": lambda bench: bench.cluster(groups=8),
 }
 SPREAD, COLOCATED, ACROSS = PLACEMENTS
+# Scripts across groups run one at a time, so BullMQ's usual backlog would add no speed, and take minutes to finish.
+ACROSS_BACKLOG = "16"
 
 
 def jobs(name: str, title: str, program: Callable[[], list[str]], *placements: str) -> Row:
     def measure(bench: Bench) -> None:
-        load = Program(bench.site.stack, bench.site.network.clients, program())
+        def load(side: str) -> Program:
+            return Program(bench.site.stack, bench.site.network.clients, [*program(), *([ACROSS_BACKLOG] if side == ACROSS else [])])
+
         clusters = {SIDES[0]: bench.cluster(), **{placement: PLACEMENTS[placement](bench) for placement in placements}}
-        found = bench.alternate({side: partial(turn, load, cluster, cluster.leader) for side, cluster in clusters.items()})
+        found = bench.alternate({side: partial(turn, load(side), cluster, cluster.leader) for side, cluster in clusters.items()})
         for placement in placements:
             bench.compare(SIDES, f"jobs of {title} per second, 8 groups {placement}",
                           (sample.rate for sample in found[SIDES[0]]), (sample.rate for sample in found[placement]))

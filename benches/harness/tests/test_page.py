@@ -75,7 +75,7 @@ class Writing(unittest.TestCase):
         self.assertEqual(self.page.path.read_text(), PAGE)
 
     def test_a_caption_names_the_options_that_change_figures(self):
-        self.bench("second --write --quick")
+        self.bench("second --only A --seconds 7 --write --quick")
         self.assertIn("| 0.50 |", self.page.blocks()[1].text)
         self.assertIn("--seconds 7 --quick`", self.page.blocks()[1].text)
 
