@@ -2,7 +2,12 @@ module holdfast/clients/go-redis
 
 go 1.26.0
 
-require github.com/redis/go-redis/v9 v9.24.0
+require (
+	github.com/redis/go-redis/v9 v9.24.0
+	holdfast/examples/fencedlock v0.0.0
+)
+
+replace holdfast/examples/fencedlock => ../../../examples/go
 
 require (
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect

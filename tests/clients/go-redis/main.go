@@ -58,6 +58,10 @@ func main() {
 		writeToGroups(os.Args[2])
 		return
 	}
+	if os.Args[1] == "locks" {
+		holdLocks()
+		return
+	}
 	dir := ""
 	if len(os.Args) > 2 {
 		dir = os.Args[2]
