@@ -110,6 +110,35 @@ fn every_page_with_commands_is_run_and_the_readme_links_to_all() {
 }
 
 #[test]
+fn every_guarantee_names_tests_that_run() {
+    let guarantees = page("docs/guarantees.md");
+    let (_, promises) = guarantees.split_once("\n## Promises\n").unwrap();
+    let rows: Vec<&str> = promises.lines().filter(|line| line.starts_with('|')).skip(2).collect();
+    assert!(!rows.is_empty(), "the table of promises is not recognised");
+    for row in rows {
+        let tests: Vec<_> = row.split('`').filter_map(|code| code.rsplit_once("::")).collect();
+        assert!(!tests.is_empty(), "no test is named in: {row}");
+        for (module, name) in tests {
+            let source = page(&format!("tests/tests/{}.rs", module.replace("::", "/")));
+            let is_run = source.contains(&format!("\n#[test]\nfn {name}()"));
+            assert!(is_run, "{module}::{name} is no test, or is ignored");
+        }
+    }
+}
+
+#[test]
+fn only_the_upgrade_page_names_releases_by_hash() {
+    let commits = page("tests/releases/commits.txt");
+    let hashes = commits.lines().filter(|line| !line.starts_with('#'));
+    for hash in hashes.filter_map(|line| line.get(..8)) {
+        let pages = PAGES.iter().chain([&GROUPS_PAGE]).filter(|name| **name != "docs/upgrade.md");
+        for name in pages {
+            assert!(!page(name).contains(hash), "{name} names {hash}: move that to upgrade.md");
+        }
+    }
+}
+
+#[test]
 fn every_error_code_in_the_transcripts_is_documented() {
     let reference = page("docs/reference/errors.md");
     let codes: Vec<&str> = reference
