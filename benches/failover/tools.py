@@ -1,0 +1,98 @@
+"""Finds or installs what the demo needs, or says what is missing. Nothing here needs root."""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+from harness import libraries
+from harness.processes import ROOT, Failure, output
+from measure import peers
+
+HERE = Path(__file__).parent
+# Programs, and the Debian packages that have them.
+PROGRAMS = {"node": "nodejs", "npm": "npm", "cc": "gcc", "ip": "iproute2", "unshare": "util-linux", "mount": "mount"}
+
+
+def add_to_path(*directories: str) -> None:
+    os.environ["PATH"] = os.pathsep.join([os.environ.get("PATH", os.defpath), *directories])
+
+
+def require_programs() -> None:
+    if sys.platform != "linux":
+        raise Failure("cutting links needs the network namespaces of Linux")
+    add_to_path("/usr/sbin", "/sbin")
+    if missing := [name for name in PROGRAMS if not shutil.which(name)]:
+        packages = " ".join(PROGRAMS[name] for name in missing)
+        raise Failure(f"missing: {', '.join(missing)}. On Debian and Ubuntu: apt-get install {packages}")
+
+
+def isolation() -> list[str]:
+    """Returns the words before a command that give it a network and mounts of its own, and end its processes with it."""
+    as_root = [] if os.geteuid() == 0 else ["--map-root-user"]
+    words = ["unshare", *as_root, "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
+    try:
+        output([*words, "ip", "link", "set", "lo", "up"])
+    except Failure as failure:
+        raise Failure(f"cutting links needs namespaces. Run as root, or allow unprivileged user namespaces; a container "
+                      f"must be privileged. {failure}") from None
+    if not os.access("/dev/net/tun", os.R_OK | os.W_OK):
+        raise Failure("delaying links needs access to /dev/net/tun")
+    return words
+
+
+def existing(program: str) -> str:
+    # Symbolic links stay: redis-server behaves according to the name that it is started by.
+    if found := shutil.which(program):
+        return os.path.abspath(found)
+    raise Failure(f"there is no program {program}")
+
+
+def redis(program: str | None) -> str:
+    """Returns the path of redis-server, and makes redis-cli available."""
+    try:
+        server = existing(program) if program else peers.program(peers.REDIS)
+    except SystemExit:
+        raise Failure(f"{peers.REDIS} cannot be installed from conda-forge. Install micromamba, or install Redis "
+                      "yourself and give --redis redis-server") from None
+    add_to_path(os.path.dirname(server))
+    if not shutil.which("redis-cli"):
+        raise Failure("missing: redis-cli. On Debian and Ubuntu: apt-get install redis-tools")
+    return server
+
+
+def redis_title(server: str) -> str:
+    found = re.match(r"(\w+) server v=(\S+)", output([server, "--version"]))
+    if not found:
+        raise Failure(f"{server} is no redis-server")
+    return f"{found[1]} {found[2]} with Sentinel"
+
+
+def holdfast(program: str | None) -> str:
+    if program:
+        return existing(program)
+    if not shutil.which("cargo"):
+        raise Failure("missing: cargo. Install Rust, or give --server-bin PATH")
+    print("building holdfast-server, which takes some minutes the first time", flush=True)
+    build = ["cargo", "build", "--locked", "--release", "-p", "holdfast", "--bin", "holdfast-server"]
+    if subprocess.run(build, cwd=ROOT, check=False).returncode:
+        raise Failure("holdfast-server does not build")
+    return existing(str(ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "release/holdfast-server"))
+
+
+def clients() -> list[str]:
+    return libraries.node(str(HERE / "clients.js"))
+
+
+def plotter() -> list[str]:
+    """Returns the command that runs `picture.py`."""
+    place, listed = libraries.PEERS / "failover", HERE / "requirements.txt"
+    if not libraries.is_copy(place / listed.name, listed):
+        libraries.install("a virtual environment", sys.executable, "-m", "venv", "--clear", str(place))
+        libraries.install("matplotlib", str(place / "bin/pip"), "-q", "install", "-r", str(listed))
+        shutil.copy(listed, place)
+    return [str(place / "bin/python"), "-B", "-m", "failover.picture"]
