@@ -68,6 +68,16 @@ prepare_clients() {
     scripts/clients prepare
 }
 
+# The judge of `scripts/demo failover`, and the model for Porcupine. Neither starts a server.
+test_judges() {
+    PYTHONPATH=benches python3 -B -m unittest discover -q -s benches/failover/tests || return
+    if go mod download -C tests/porcupine 2>/dev/null; then
+        go test -C tests/porcupine .
+    else
+        skip "the model for Porcupine" "go is missing, or cannot fetch the module"
+    fi
+}
+
 integration() {
     part installing install_peers
     build || return
@@ -85,4 +95,5 @@ integration() {
     fi
     TMPDIR=$HOLDFAST_MEMORY_DIR part "Python and Node.js" scripts/languages
     part clients scripts/clients
+    part judges test_judges
 }

@@ -2,7 +2,7 @@
 # The third tier of scripts/test. HOLDFAST_SOAK_MINUTES is the length of each torture and fuzz run, and
 # scales the number of seeds.
 
-soak_parts=(mutants torture locks seeds compat fuzz packages kubernetes large)
+soak_parts=(mutants torture porcupine locks seeds compat fuzz packages kubernetes large)
 minutes=${HOLDFAST_SOAK_MINUTES:-10}
 seed=${HOLDFAST_SOAK_SEED:-$((RANDOM * 32768 + RANDOM))}
 
@@ -11,6 +11,38 @@ soak_mutants() { scripts/mutants; }
 soak_torture() {
     scripts/torture --minutes "$minutes" --seed "$seed" --runs 4 --nodes 3,5 &&
         scripts/torture --minutes "$minutes" --seed "$seed" --runs 4 --nodes 4,5 --groups 8
+}
+
+# export_histories DIR: leaves those of the demo and the torture in DIR. Fails if their own judges do.
+export_histories() {
+    local status=0
+    scripts/demo failover --only holdfast --seed "$seed" --output "$1/demo" || status=1
+    scripts/torture --minutes "$minutes" --seed "$seed" --runs 2 --nodes 3,5 --export "$1/torture" || status=1
+    return $status
+}
+
+# porcupine_says STATUS HISTORY…: any other exit status fails, so a timeout or a missing file is no rejection.
+porcupine_says() {
+    "$target/porcupine" "${@:2}"
+    local status=$?
+    ((status == $1)) || { echo "porcupine exited with $status instead of $1" >&2; return 1; }
+}
+
+soak_porcupine() {
+    local histories=$target/histories mutant status=0
+    if ! command -v go >/dev/null; then
+        skip Porcupine "go is missing"
+        return
+    fi
+    rm -rf "$histories"
+    go build -C tests/porcupine -o "$target/porcupine" . && mutant=$(scripts/mutants --build early-acknowledgement) || return
+    export_histories "$histories/unbroken" || status=1
+    porcupine_says 0 "$histories"/unbroken/{demo/holdfast/history.jsonl,torture/*.jsonl} || status=1
+    echo "The next runs are those of a leader that answers before it commits. They must fail."
+    HOLDFAST_SERVER_BIN=$mutant export_histories "$histories/mutant"
+    porcupine_says 1 "$histories/mutant/demo/holdfast/history.jsonl" || status=1
+    porcupine_says 1 "$histories"/mutant/torture/*.jsonl || status=1
+    return $status
 }
 
 soak_locks() {

@@ -4,8 +4,12 @@
 //! real time, and never tries the same set of operations with the same resulting state twice. An
 //! operation with an unknown outcome may have taken effect at any time after its call, or never.
 
+mod export;
+
 use std::collections::{BTreeMap, HashSet};
 use std::hash::Hash;
+
+pub use export::History;
 
 /// An operation and its result. The outer `None` means that the result is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -38,6 +38,7 @@ use timeline::Timeline;
 
 use crate::appends::{Appends, Counts};
 use crate::cluster::Node;
+use crate::history::History;
 use crate::progress::Stop;
 
 /// The default of [`Plan::grace`]: several times what an election needs, because the nodes share their
@@ -119,6 +120,8 @@ pub struct Report {
     pub failures: Vec<String>,
     /// If there are failures, the directory with the timeline and the logs.
     pub evidence: Option<PathBuf>,
+    /// What the clients of registers, counters, lists and locks have seen.
+    pub history: History,
     /// Number of faults by kind.
     pub faults: BTreeMap<&'static str, usize>,
     /// Number of operations with a reply.

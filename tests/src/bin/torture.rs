@@ -2,6 +2,9 @@
 #![allow(clippy::print_stdout)]
 
 use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, BufWriter};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -46,6 +49,15 @@ struct Options {
     /// Start the nodes with `raft-lease-reads yes`
     #[arg(long)]
     lease_reads: bool,
+    /// Write the history of each run to `DIR/seed-N.jsonl`, for `tests/porcupine`
+    #[arg(long, value_name = "DIR", value_parser = directory)]
+    export: Option<PathBuf>,
+}
+
+/// Creates the directory at once, so that a wrong path does not cost a whole run.
+fn directory(text: &str) -> io::Result<PathBuf> {
+    fs::create_dir_all(text)?;
+    fs::canonicalize(text)
 }
 
 fn minutes(text: &str) -> Result<Duration, String> {
@@ -74,8 +86,9 @@ impl Options {
 }
 
 fn main() -> ExitCode {
-    let plans = Options::parse().plans();
-    let reports: Vec<Report> = std::thread::scope(|scope| {
+    let options = Options::parse();
+    let plans = options.plans();
+    let mut reports: Vec<Report> = std::thread::scope(|scope| {
         let mut threads = Vec::new();
         for (plan, earlier) in plans.iter().zip(0..) {
             let Plan { seed, nodes, groups, time, pause, grace, .. } = plan;
@@ -91,6 +104,9 @@ fn main() -> ExitCode {
             |_| Report { failures: vec!["no cluster was formed".into()], ..Report::default() };
         threads.into_iter().map(|thread| thread.join().unwrap_or_else(unformed)).collect()
     });
+    if let Some(dir) = &options.export {
+        plans.iter().zip(&mut reports).for_each(|(plan, report)| export(dir, plan, report));
+    }
     print_counts(&reports);
     for (plan, report) in plans.iter().zip(&reports) {
         let verdict = if report.failures.is_empty() { "passed" } else { "FAILED" };
@@ -111,6 +127,15 @@ fn main() -> ExitCode {
     }
     println!("\nlinearizable; every connected majority served; no time was lost");
     ExitCode::SUCCESS
+}
+
+/// Writes the history of a run. The run fails if that does.
+fn export(dir: &Path, plan: &Plan, report: &mut Report) {
+    let path = dir.join(format!("seed-{}.jsonl", plan.seed));
+    match File::create(&path).and_then(|file| report.history.write(BufWriter::new(file))) {
+        Ok(()) => println!("wrote {}", path.display()),
+        Err(error) => report.failures.push(format!("cannot write {}: {error}", path.display())),
+    }
 }
 
 /// Prints the sums of all runs.

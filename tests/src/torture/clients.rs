@@ -148,6 +148,7 @@ impl Shared {
         report.unknown = seen.events.iter().filter(|event| event.returned.is_none()).count();
         report.answered = seen.events.len() - report.unknown;
         report.refused = seen.refused;
+        (report.history.events, report.history.held) = (seen.events.clone(), seen.held.clone());
         report.keys = seen.events.iter().map(|event| &event.key).collect::<BTreeSet<_>>().len();
         report.locks = seen.held.values().map(Vec::len).sum();
         report.tokens = seen.tokens.values().map(Vec::len).sum();
