@@ -12,6 +12,7 @@ from __future__ import annotations
 import argparse
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -90,8 +91,11 @@ def run(options: argparse.Namespace) -> int:
     with redirect_stdout(sys.stderr):
         tools.require_programs()
         isolation = tools.isolation()
-        servers = {"redis": tools.redis(options.redis)}
-        titles = {"redis": tools.redis_title(servers["redis"]), "holdfast": "Holdfast"}
+        servers, titles = {}, dict(NAMES)
+        # The harness talks to both systems with redis-cli.
+        if "redis" in systems or not shutil.which("redis-cli"):
+            servers["redis"] = tools.redis(options.redis)
+            titles["redis"] = tools.redis_title(servers["redis"])
         clients, plotter = tools.clients(), tools.plotter()
         if "holdfast" in systems:
             servers["holdfast"] = tools.holdfast(options.server_bin)
