@@ -48,8 +48,8 @@ def draw_timeline(axes: Axes, title: str, record: Record, peak: float) -> None:
 
 
 def draw(records: dict[str, Record], path: Path) -> None:
-    # Text stays text in an SVG file, which keeps it small.
-    matplotlib.rcParams.update({"svg.fonttype": "none", "svg.hashsalt": "failover"})
+    # The same records give the same file.
+    matplotlib.rcParams["svg.hashsalt"] = "failover"
     figure = Figure(figsize=(10, 0.8 + 2.2 * len(records)), layout="constrained")
     panels = figure.subplots(len(records), sharex=True, squeeze=False)[:, 0]
     peak = max(max(write_rates(record)) for record in records.values())
