@@ -23,6 +23,7 @@ from contextlib import ExitStack, redirect_stdout, suppress
 from dataclasses import asdict
 from pathlib import Path
 
+from harness import peers
 from harness.processes import ROOT, Failure, output, started, unwind_on_signals
 
 from . import history, judge, record, report, schedule, tools
@@ -95,7 +96,7 @@ def run(options: argparse.Namespace) -> int:
         # The harness talks to both systems with redis-cli.
         if "redis" in systems or not shutil.which("redis-cli"):
             servers["redis"] = tools.redis(options.redis)
-            titles["redis"] = tools.redis_title(servers["redis"])
+            titles["redis"] = f"{peers.release(servers['redis'])} with Sentinel"
         clients, plotter = tools.clients(), tools.plotter()
         if "holdfast" in systems:
             servers["holdfast"] = tools.holdfast(options.server_bin)

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import signal
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 from harness.deployments import Node, Site
 from harness.network import Host
-from harness.processes import output, started
+from harness.processes import output
 
 from .systems import System
 
@@ -18,13 +17,10 @@ NOWHERE = "02:00:00:00:00:01"
 
 
 @contextmanager
-def kill(site: Site, system: System, node: Node) -> Iterator[None]:
-    node.process.kill()
-    node.process.wait()
+def kill(_site: Site, system: System, node: Node) -> Iterator[None]:
+    node.kill()
     yield
-    with node.log.open("a") as log:
-        node.process = site.stack.enter_context(
-            started(system.restart_command(node), stdout=log, stderr=subprocess.STDOUT))
+    system.restart(node)
 
 
 @contextmanager

@@ -22,13 +22,8 @@ class System(Protocol):
     def healthy_primary(self) -> Node | None:
         """Returns the primary if all other nodes follow it, so that the system can survive a fault."""
 
-    def restart_command(self, node: Node) -> list[str]:
-        """Returns the command that starts a killed node on its old directory."""
-
-
-def command_of(node: Node) -> list[str]:
-    assert isinstance(node.process.args, list)
-    return list(node.process.args)
+    def restart(self, node: Node) -> None:
+        """Starts a killed node on its old directory."""
 
 
 class Holdfast:
@@ -44,8 +39,8 @@ class Holdfast:
         is_healthy = sorted(roles) == ["follower"] * (len(roles) - 1) + ["leader"]
         return self.nodes[roles.index("leader")] if is_healthy else None
 
-    def restart_command(self, node: Node) -> list[str]:
-        return command_of(node)
+    def restart(self, node: Node) -> None:
+        node.start()
 
 
 class RedisWithSentinel:
@@ -83,8 +78,9 @@ class RedisWithSentinel:
             and all(self.primary_of(each) is primary and self.sees_all(each) for each in self.sentinels))
         return primary if is_healthy else None
 
-    def restart_command(self, node: Node) -> list[str]:
+    def restart(self, node: Node) -> None:
         # Asks a Sentinel first, as a careful start script does, so that a node never returns as a second primary.
         primary = self.primary_of(self.sentinels[0])
         source = ["no", "one"] if primary is node else [primary.host.address, primary.port]
-        return [*command_of(node), "--replicaof", *source]
+        node.command += ["--replicaof", *source]
+        node.start()

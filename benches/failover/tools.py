@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 
-from harness import libraries
-from harness.processes import ROOT, Failure, output
-from measure import peers
+from harness import charts, libraries, peers
+from harness.processes import Failure, output
 
 HERE = Path(__file__).parent
 # Programs, and the Debian packages that have them.
@@ -56,20 +53,15 @@ def redis(program: str | None) -> str:
     """Returns the path of redis-server, and makes redis-cli available."""
     try:
         server = existing(program) if program else peers.program(peers.REDIS)
-    except SystemExit:
-        raise Failure(f"{peers.REDIS} cannot be installed from conda-forge. Install micromamba, or install Redis "
-                      "yourself and give --redis redis-server") from None
+    except Failure:
+        if program or shutil.which("micromamba"):
+            raise
+        raise Failure("missing: micromamba, which installs Redis. Or install Redis yourself, and give "
+                      "--redis redis-server") from None
     add_to_path(os.path.dirname(server))
     if not shutil.which("redis-cli"):
         raise Failure("missing: redis-cli. On Debian and Ubuntu: apt-get install redis-tools")
     return server
-
-
-def redis_title(server: str) -> str:
-    found = re.match(r"(\w+) server v=(\S+)", output([server, "--version"]))
-    if not found:
-        raise Failure(f"{server} is no redis-server")
-    return f"{found[1]} {found[2]} with Sentinel"
 
 
 def holdfast(program: str | None) -> str:
@@ -77,11 +69,7 @@ def holdfast(program: str | None) -> str:
         return existing(program)
     if not shutil.which("cargo"):
         raise Failure("missing: cargo. Install Rust, or give --server-bin PATH")
-    print("building holdfast-server, which takes some minutes the first time", flush=True)
-    build = ["cargo", "build", "--locked", "--release", "-p", "holdfast", "--bin", "holdfast-server"]
-    if subprocess.run(build, cwd=ROOT, check=False).returncode:
-        raise Failure("holdfast-server does not build")
-    return existing(str(ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "release/holdfast-server"))
+    return str(libraries.cargo("--locked", "-p", "holdfast", "--bin", "holdfast-server") / "holdfast-server")
 
 
 def clients() -> list[str]:
@@ -90,9 +78,4 @@ def clients() -> list[str]:
 
 def plotter() -> list[str]:
     """Returns the command that runs `picture.py`."""
-    place, listed = libraries.PEERS / "failover", HERE / "requirements.txt"
-    if not libraries.is_copy(place / listed.name, listed):
-        libraries.install("a virtual environment", sys.executable, "-m", "venv", "--clear", str(place))
-        libraries.install("matplotlib", str(place / "bin/pip"), "-q", "install", "-r", str(listed))
-        shutil.copy(listed, place)
-    return [str(place / "bin/python"), "-B", "-m", "failover.picture"]
+    return [str(charts.install() / "python"), "-B", "-m", "failover.picture"]

@@ -107,7 +107,7 @@ def run(trial: Trial, stack: ExitStack) -> None:
                       else RedisWithSentinel(site, trial.server, trial.down_after_ms))
     await_primary(system)
 
-    sentinels = [f"{node.host.address}:{node.port}" for node in system.sentinels]
+    sentinels = [node.address for node in system.sentinels]
     clients = stack.enter_context(started(
         [*site.network.clients.prefix, *trial.clients, str(results / CLIENTS_FILE), SERVICE, *sentinels],
         stdin=subprocess.PIPE, stdout=subprocess.PIPE,
