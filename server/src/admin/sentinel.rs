@@ -186,6 +186,10 @@ fn service_of_one(call: &Call<'_>, entrance: Entrance) -> Service {
 /// `SENTINEL GET-MASTER-ADDR-BY-NAME name`: host and port, or nil.
 fn get_master_addr_by_name(call: &mut Call<'_>) -> Answer {
     match service(call) {
+        // The others may have a new leader. Nil makes the client ask them, instead of returning here.
+        Ok(Service { master, has_quorum: false, .. }) if master.id == own_id(call.node) => {
+            Reply::NilArray.into()
+        }
         Ok(Service { master, .. }) => {
             let fields = [master.host, master.port].map(|field| Reply::bulk(field.as_bytes()));
             Reply::Array(fields.into()).into()

@@ -37,6 +37,21 @@ fn every_node_names_the_leader_and_announces_the_next_one() {
     });
 }
 
+#[test]
+fn a_leader_without_a_majority_stops_naming_itself() {
+    let mut cluster = Cluster::new(3, &["--sentinel", "yes"]);
+    let leader = cluster.leader();
+    let mut client = cluster.nodes[leader].client();
+    let own = cluster.nodes[leader].addr().port().to_string();
+    for other in [1, 2] {
+        cluster.nodes[(leader + other) % 3].kill();
+    }
+    wait_until("it does not name itself", || {
+        let named = client.line("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster");
+        named.is_nil() || named.texts()[1] != own
+    });
+}
+
 /// Increments `n` until `is_switched`, and then disconnects without waiting for a reply, as clients
 /// of Sentinel do. Returns the number of replies.
 fn write_until_switched(mut client: Client, is_switched: &AtomicBool) -> i64 {
