@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use foldhash::fast::FixedState;
 use holdfast_commands::lock::acquire::patience;
+use holdfast_commands::stream::read::may_find;
 use holdfast_commands::table;
 use holdfast_engine::Reply;
 use holdfast_engine::command::{Args, Flags, Group};
@@ -22,6 +23,7 @@ use holdfast_engine::effects::{Effects, EventClass, Notice, Wait};
 use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::Command;
 use holdfast_engine::host::Alone;
+use holdfast_engine::record::Record;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
@@ -240,9 +242,11 @@ impl Queues {
         waiter.notify(Progress::Queued);
 
         let (mut state, (sender, reply)) = (self.state.lock(), oneshot::channel());
-        let rank = self.enqueue(&mut state, &keys, &lane, &waiter);
+        let (rank, is_reader) =
+            (self.enqueue(&mut state, &keys, &lane, &waiter), lane == Lane::Readers);
+        let waiter = Arc::new(waiter);
         let entry = Entry {
-            waiter: Arc::new(waiter),
+            waiter: Arc::clone(&waiter),
             keys: keys.clone(),
             lane,
             rank,
@@ -255,9 +259,12 @@ impl Queues {
         drop(state);
 
         // A key that is still absent has nothing for this waiter, and the command that creates it serves it.
+        // The service of a stream runs all its readers, so each that arrives looks for itself.
+        let args = waiter.command.arg_slices();
+        let may_serve = |record: &Record, key: &[u8]| !is_reader || may_find(&args, key, record);
         keys.retain(|(db, key)| {
             wakes_on_any_change
-                || engine.group_of(*db, key, now).is_some()
+                || engine.look_at(*db, key, now, |record| may_serve(record, key)) == Some(true)
                 || !engine.keyspace().owns(key)
         });
         (Place { queues: self, arrival: rank.arrival, reply }, keys)

@@ -5,7 +5,7 @@
 //! separately. The command of another member's client is sent by that member, once it is told of its turn. None of this is
 //! replicated: the waiters of a deposed leader queue at the next one, those for locks with the AGE that they have reached.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
@@ -117,6 +117,8 @@ pub struct Turns {
     turn_used: Notify,
     /// The locks whose queues are being served, each with whether it was touched again meanwhile.
     served_locks: Mutex<BTreeMap<Key, bool>>,
+    /// The keys that will be served again shortly. Once each, or the retries of many readers would multiply.
+    retried: Mutex<BTreeSet<Key>>,
 }
 
 impl Turns {
@@ -129,6 +131,7 @@ impl Turns {
             rounds_ended: watch::Sender::default(),
             turn_used: Notify::default(),
             served_locks: Mutex::default(),
+            retried: Mutex::default(),
         }
     }
 
@@ -199,9 +202,14 @@ impl Turns {
     }
 
     fn wake_later(self: &Arc<Self>, arrival: u64) {
-        let (turns, keys) = (Arc::clone(self), self.queues().keys_of(arrival));
+        let (turns, mut keys) = (Arc::clone(self), self.queues().keys_of(arrival));
+        keys.retain(|key| locked(&self.retried).insert(key.clone()));
+        if keys.is_empty() {
+            return;
+        }
         tasks::spawn(async move {
             sleep(RETRY).await;
+            keys.iter().for_each(|key| _ = locked(&turns.retried).remove(key));
             turns.wake(keys);
         });
     }

@@ -10,6 +10,7 @@ use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{integer, is};
 use holdfast_engine::handler::{Command, Retold, Spread, Stepper};
 use holdfast_engine::keyspace::{Edit, Told, View};
+use holdfast_engine::record::Record;
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::stream::entries::Counting;
@@ -203,6 +204,21 @@ fn first_key(args: Args<'_>) -> Option<usize> {
 #[must_use]
 pub fn would_wait(args: Args<'_>) -> bool {
     block_value(args).is_some()
+}
+
+/// Whether an XREAD that waits may find something in the record of `key`, now or by time alone.
+#[must_use]
+pub fn may_find(args: Args<'_>, key: &[u8], record: &Record) -> bool {
+    let (Some(first), Ok(stream)) = (first_key(args), super::stream_of(record)) else {
+        return false;
+    };
+    let (keys, ids) = args[first..].split_at((args.len() - first) / 2);
+    let has_entry_after = |id: StreamId| {
+        id.next().is_some_and(|from| stream.entries.range(from, StreamId::MAX).next().is_some())
+    };
+    let mut positions = keys.iter().zip(ids).filter(|(named, _)| **named == key);
+    stream.first_due().is_some()
+        || positions.any(|(_, id)| strict_id(id, 0).ok().is_none_or(has_entry_after))
 }
 
 /// How long a reader waits if it finds nothing. `None` without a valid option BLOCK.

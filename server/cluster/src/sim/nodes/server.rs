@@ -30,6 +30,8 @@ thread_local! {
     pub(super) static ARGUMENTS: RefCell<String> = const { RefCell::new(String::new()) };
     /// The user of each waiter of another member that a leader has tried, and when.
     pub(super) static ATTEMPTS: RefCell<Vec<(Vec<u8>, Instant)>> = const { RefCell::new(Vec::new()) };
+    /// How often any node has run commands.
+    pub(super) static RUNS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
     /// The nodes whose data a test has changed behind the log.
     pub(super) static ALTERED: RefCell<Vec<NodeId>> = const { RefCell::new(Vec::new()) };
 }
@@ -119,6 +121,7 @@ impl Host for Around {
         runner: Runner<'_>,
         work: &mut dyn FnMut(&dyn holdfast_engine::host::Host),
     ) {
+        RUNS.set(RUNS.get() + 1);
         if let Runner::Waiter(user) = runner {
             ATTEMPTS.with_borrow_mut(|attempts| attempts.push((user.to_vec(), Instant::now())));
         }

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::super::cluster::Nodes;
-use super::super::server::ATTEMPTS;
+use super::super::server::{ATTEMPTS, RUNS};
 use super::batches::{batch, blocked, jobs};
 use crate::entry::outcome::Outcome;
 use crate::peers::links::Target;
@@ -291,6 +291,30 @@ fn an_entry_runs_one_consumer_more_than_it_serves() {
             assert_eq!((waiters.len(), ATTEMPTS.take().len()), (lines.len() - 1, 2));
         }
     });
+}
+
+#[test]
+fn the_cost_of_the_readers_of_a_stream_grows_only_with_their_number() {
+    const READERS: usize = 100;
+    for groups in [1, 2] {
+        executor::run(1, async move {
+            let three = Three::form(groups).await;
+            three.run(three.leader, "xadd {k}s 1-1 f <job1>").await;
+            RUNS.take();
+            let blocking =
+                (0..READERS).map(|_| three.block(three.leader, "xread block 0 streams {k}s 1-1"));
+            let readers = join_all(blocking).await;
+            // Each of these finds the readers running.
+            let adding = (2..6)
+                .map(|nth| three.send(three.leader, &format!("xadd {{k}}s {nth}-1 f <job{nth}>")));
+            join_all(adding).await;
+            for mut reader in readers {
+                assert_eq!(reader.jobs().await[0], 2);
+            }
+            let runs = RUNS.take();
+            assert!((READERS..4 * READERS).contains(&runs), "{runs} runs with {groups} groups");
+        });
+    }
 }
 
 #[test]
