@@ -22,7 +22,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
-from workers import HERE, Cluster, wait_until
+from nodes import HERE, Cluster, wait_until
 
 LONG_MS = 600_000
 SHORT_MS = 3_000

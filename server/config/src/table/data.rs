@@ -86,8 +86,8 @@ pub(super) const SCRIPTS: &[Directive] = &[
     ),
     // Twice the maximum value of a command, so that a script can copy one.
     Directive::size("lua-memory-limit", "1gb", 0, LONG).set_by_log().common().about(
-        "Bytes that a script's heap may take, 0 for no limit. In a cluster it counts all \
-             that one run allocates, garbage included.",
+        "Bytes that a script's heap may take, 0 for no limit. Where every member of a cluster runs \
+             the script, it counts all that one run allocates, garbage included.",
     ),
 ];
 
@@ -300,5 +300,5 @@ pub(super) const BACKUP: &[Directive] = &[
     Directive::seconds("backup-interval", "21600", 1, INT).plausible(61, 90 * DAY_S).example("6h").shared().about(
         "Seconds between two snapshots of the backup. A restore replays the records since the last one.",
     ),
-    Directive::seconds("backup-retention", "604800", 0, INT).plausible(3600, 3660 * DAY_S).example("7d").shared().about("Seconds for which every moment stays restorable, 0 for ever."),
+    Directive::seconds("backup-retention", "604800", 0, INT).plausible(3600, 3660 * DAY_S).example("7d").shared().about("Seconds for which the backed-up past stays restorable, 0 for ever."),
 ];
