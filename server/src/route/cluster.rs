@@ -75,6 +75,12 @@ fn is_publication(entry: &CommandEntry) -> bool {
     entry.row.group == Group::PubSub
 }
 
+/// Whether a command adds a subscription at once.
+#[must_use]
+pub fn subscribes(session: &Session, entry: &CommandEntry) -> bool {
+    session.queue.is_none() && matches!(entry.row.name, "subscribe" | "psubscribe" | "ssubscribe")
+}
+
 /// Whether a command of the engine changes nothing and does not wait.
 #[must_use]
 pub fn is_read(entry: &CommandEntry) -> bool {

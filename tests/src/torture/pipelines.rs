@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{Scope, sleep};
 use std::time::{Duration, Instant};
 
-use connection::{CHANNEL, Connection, End, Names, keys_of};
+use connection::{CHANNEL, Connection, End, Names, keys_of, now_us};
 use history::{Key, Outcome, Step, Values, Violation, check, check_messages};
 
 use super::caller::{connect_any, numbers, read_all};
@@ -101,13 +101,15 @@ impl<'a> Pipelines<'a> {
         let Some(mut client) = connect_any(&self.shared.addrs, random) else { return };
         let mut heard = BTreeMap::<usize, Vec<usize>>::new();
         let mut is_open = client.send(&["SUBSCRIBE", CHANNEL]).is_ok();
+        let mut confirmed_us = 0;
         while is_open && !self.shared.ends.load(Relaxed) {
             match client.receive(POLL_INTERVAL) {
-                Received::Reply(reply) if !reply.is_any_error() => {
-                    if let Some((connection, step)) = message(&reply.texts()) {
-                        heard.entry(connection).or_default().push(step);
-                    }
-                }
+                Received::Reply(reply) if !reply.is_any_error() => match message(&reply.texts()) {
+                    None => confirmed_us = now_us(),
+                    // Of these a node that lags delivers only those that are in the log.
+                    Some((_, _, sent_us)) if sent_us < confirmed_us => {}
+                    Some((connection, step, _)) => heard.entry(connection).or_default().push(step),
+                },
                 Received::Nothing => {}
                 Received::Reply(_) | Received::Closed => is_open = false,
             }
@@ -170,8 +172,8 @@ impl<'a> Pipelines<'a> {
     }
 }
 
-/// The connection and the step that have published a message; `None` for the reply to SUBSCRIBE.
-fn message(parts: &[String]) -> Option<(usize, usize)> {
-    let (connection, step) = parts.get(2)?.split_once(':')?;
-    Some((connection.parse().ok()?, step.parse().ok()?))
+/// The connection and the step that have published a message, and when; `None` for the reply to SUBSCRIBE.
+fn message(parts: &[String]) -> Option<(usize, usize, u128)> {
+    let mut fields = parts.get(2)?.split(':');
+    Some((fields.next()?.parse().ok()?, fields.next()?.parse().ok()?, fields.next()?.parse().ok()?))
 }

@@ -218,6 +218,24 @@ fn a_message_among_writes_does_not_overtake_one_that_a_slow_node_still_lacks() {
 }
 
 #[test]
+fn a_subscriber_at_a_node_that_catches_up_gets_no_old_messages() {
+    let mut cluster = Cluster::new(3, &[]);
+    let leader = cluster.leader();
+    let (slow, mut client) = (&cluster.nodes[(leader + 1) % 3], cluster.nodes[leader].client());
+    let mut subscriber = slow.client();
+    assert_eq!(run(&mut subscriber, "PING"), "PONG");
+    slow.signal("STOP");
+    for _ in 0..20 {
+        run(&mut client, "MULTI; INCR n; PUBLISH c old; EXEC");
+    }
+    send(&mut subscriber, "SUBSCRIBE c");
+    slow.signal("CONT");
+    assert_eq!(read(&mut subscriber, 1), "[subscribe c 1]");
+    run(&mut client, "MULTI; INCR n; PUBLISH c new; EXEC");
+    assert_eq!(read(&mut subscriber, 1), "[message c new]");
+}
+
+#[test]
 fn a_command_blocks_in_its_own_database_although_a_later_one_selects_another() {
     let cluster = Cluster::new(2, &[]);
     for node in &cluster.nodes {

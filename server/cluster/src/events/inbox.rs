@@ -15,6 +15,7 @@ use holdfast_raft::types::{GroupId, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::outbox::{Delivery, LATE_AFTER};
+use crate::client::reader::ReadPoint;
 use crate::groups::gossip::Gossip;
 use crate::groups::local::Group;
 use crate::groups::map::Route;
@@ -30,6 +31,11 @@ const BEHIND_TIMEOUT: Duration = Duration::from_secs(5);
 const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
 /// How often a node checks whether it was paused or cut off.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// A node that was up to date this long ago takes subscribers at once.
+const CURRENT_FOR: Duration = Duration::from_secs(1);
+/// A subscriber waits this long for a leader to answer. Pub/Sub works without one, too.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a waiting client looks whether the group still serves.
 const SERVED_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -48,6 +54,8 @@ pub struct Subscribers {
     gossip: Arc<Gossip>,
     streams: Arc<Streams>,
     inboxes: Mutex<BTreeMap<NodeId, Arc<Inbox>>>,
+    /// When [`Self::skip_old_messages`] last ended.
+    current_at: Mutex<Option<Instant>>,
 }
 
 impl Subscribers {
@@ -57,6 +65,7 @@ impl Subscribers {
             gossip: Arc::clone(gossip),
             streams: Arc::clone(streams),
             inboxes: Mutex::default(),
+            current_at: Mutex::default(),
         }
     }
 
@@ -178,6 +187,26 @@ impl Subscribers {
             .routes()
             .iter()
             .any(|route| self.is_behind_in(route) && self.gossip.is_served(route))
+    }
+
+    /// Whether a new subscriber might get messages that were committed long ago.
+    #[must_use]
+    pub fn may_have_old_messages(&self) -> bool {
+        locked(&self.current_at).is_none_or(|at| at.elapsed() > CURRENT_FOR)
+    }
+
+    /// Waits while this node catches up with the leader, and with that delivers old messages.
+    pub fn skip_old_messages(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            let (home, began) = (self.groups.home(), Instant::now());
+            while let Ok(Ok(ReadPoint::AtLeader)) =
+                timeout(LEADER_TIMEOUT, home.reader.barrier()).await
+                && began.elapsed() < BEHIND_TIMEOUT
+            {
+                sleep(SERVED_POLL_INTERVAL).await;
+            }
+            *locked(&self.current_at) = Some(Instant::now());
+        })
     }
 
     /// Waits for the events of the writes that this node's clients know of now, in the groups that serve.

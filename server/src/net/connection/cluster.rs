@@ -53,6 +53,8 @@ pub(super) enum Wait {
     /// Until this node has delivered the messages of its clients' writes. Then the command is
     /// submitted again.
     OwnWrites,
+    /// As `OwnWrites`, and until this node has delivered the messages that were committed before.
+    OldMessages,
     /// As `OwnWrites`, and until the changes of groups on other nodes arrive here.
     Changes,
     /// Until this node has heard the cluster's clock. Then the command is submitted again.
@@ -208,6 +210,12 @@ impl ThroughLog {
         if kind == Kind::Local {
             if !self.caught_up && entry.at == At::Tracking {
                 return Submitted::Wait(Wait::Changes);
+            }
+            if !self.caught_up
+                && cluster::subscribes(parts.session, entry)
+                && self.cluster.subscribers.may_have_old_messages()
+            {
+                return Submitted::Wait(Wait::OldMessages);
             }
             if !self.caught_up && must_catch_up(&self.cluster, parts.session, entry) {
                 return Submitted::Wait(Wait::OwnWrites);
@@ -366,6 +374,12 @@ impl Lane for ThroughLog {
                 connection.aside.push_front(command);
                 self.caught_up = true;
                 connection.finishing(cluster.multi.streams.prepare_tracking()).await?;
+                connection.catch_up(cluster).await
+            }
+            Wait::OldMessages => {
+                connection.aside.push_front(command);
+                self.caught_up = true;
+                connection.finishing(cluster.subscribers.skip_old_messages()).await?;
                 connection.catch_up(cluster).await
             }
             Wait::Clock => {

@@ -1,6 +1,7 @@
 //! One connection that sends without waiting for replies, and notes what each of them says.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 use std::time::Instant;
 
 use super::history::{Answer, Command, Key, Outcome, Step};
@@ -9,12 +10,18 @@ use crate::torture::Random;
 use crate::torture::caller::{REPLY_TIMEOUT, Told, words};
 use crate::wire::Reply;
 
-/// The channel of all messages. Each is the number of a connection, a colon, and that of a step.
+/// The channel of all messages. Each is the number of a connection, that of a step, and [`now_us`], with colons between.
 pub(super) const CHANNEL: &str = "pipelines";
 /// The most steps without a reply. They fit the buffers of a socket, so that sending never waits.
 const DEPTH_MAX: usize = 256;
 /// So many steps in a row use the same flag. The first SET NX among them sets it, and the others are refused.
 const STEPS_PER_FLAG: usize = 32;
+
+/// The time by which a subscriber tells the messages that were sent before it listened.
+pub(super) fn now_us() -> u128 {
+    static BEGAN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    BEGAN.elapsed().as_micros()
+}
 
 /// The names of the keys of a connection.
 #[derive(Clone, Copy)]
@@ -42,7 +49,9 @@ impl Names {
             Command::Read(key @ Key::List(_)) => format!("LINDEX {} -1", self.of(key)),
             Command::Read(key @ Key::Flag(_)) => format!("GET {}", self.of(key)),
             Command::Ping => format!("PING {step}"),
-            Command::Publish => format!("PUBLISH {CHANNEL} {}:{step}", self.connection),
+            Command::Publish => {
+                format!("PUBLISH {CHANNEL} {}:{step}:{}", self.connection, now_us())
+            }
         }
     }
 }

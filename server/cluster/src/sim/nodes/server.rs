@@ -31,7 +31,7 @@ thread_local! {
     /// The user of each waiter of another member that a leader has tried, and when.
     pub(super) static ATTEMPTS: RefCell<Vec<(Vec<u8>, Instant)>> = const { RefCell::new(Vec::new()) };
     /// How often any node has run commands.
-    pub(super) static RUNS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+    pub(super) static RUNS: Cell<usize> = const { Cell::new(0) };
     /// The nodes whose data a test has changed behind the log.
     pub(super) static ALTERED: RefCell<Vec<NodeId>> = const { RefCell::new(Vec::new()) };
 }
