@@ -228,7 +228,7 @@ impl Engine {
         if view.hooks() & hooks::LOG != 0 && !matches!(row.handler, Handler::Script(_)) {
             let result = self.call_in_view(row, args, view, effects);
             view.journal_calls();
-            view.feed();
+            view.tell_replicas();
             return result;
         }
         let result = match row.handler {
@@ -244,7 +244,7 @@ impl Engine {
                 _ => view.journal_command(args),
             }
         }
-        view.feed();
+        view.tell_replicas();
         result
     }
 
@@ -277,7 +277,7 @@ impl Engine {
         } else if view.hooks() & hooks::JOURNAL != 0 {
             view.journal_command(&[b"UNLINK", key]);
         }
-        view.feed();
+        view.tell_replicas();
         true
     }
 
@@ -296,7 +296,7 @@ impl Engine {
         };
         let result = self.call_in_view(row, args, &mut view, effects);
         view.journal_calls();
-        view.feed();
+        view.tell_replicas();
         (result, view.lookups())
     }
 
@@ -325,7 +325,7 @@ impl Engine {
         view: &mut View<'_>,
         effects: &mut Effects,
     ) -> CommandResult {
-        if view.hooks() & hooks::FEED == 0 {
+        if view.hooks() & hooks::TELL == 0 {
             return self.call(row, args, view, effects);
         }
         let repeatable = retell::is_repeatable(row, args, view);
@@ -458,7 +458,7 @@ fn evict(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> bool {
         return false;
     }
     effects.event(EventClass::EVICTED, "evicted", view.db(), key);
-    if view.hooks() & hooks::FEED != 0 {
+    if view.hooks() & hooks::TELL != 0 {
         view.retell_call(View::note_write, |view, (), told| told.value(view.db(), key, None));
     }
     true

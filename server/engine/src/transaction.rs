@@ -159,7 +159,7 @@ impl Engine {
             outcomes.push(CommandOutcome { reply, lookups: Lookups { hits, misses, ..after } });
         }
         view.journal_calls();
-        view.feed();
+        view.tell_replicas();
         outcomes
     }
 

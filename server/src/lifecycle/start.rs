@@ -28,7 +28,7 @@ pub fn node(config: Config, claims: Claims) -> Arc<Node> {
 pub fn node_with_seed(config: Config, claims: Claims, hash_seed: u64) -> Arc<Node> {
     let commands = (Catalogue::new(table().rows()), table().names().len());
     let node = Arc::new(Node::new(config, claims, hash_seed, commands));
-    node.replica.engine.keyspace().feed_to(Arc::clone(&node.backlog) as _);
+    node.replica.engine.keyspace().tell_to(Arc::clone(&node.backlog) as _);
     node.quarantine.claim_with(Arc::clone(&node.persist.claims));
     limits::keep(&node);
     node.refresh_events();

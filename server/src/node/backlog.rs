@@ -10,7 +10,7 @@ use std::sync::Arc;
 use holdfast_alloc::buffers::{Buffer, Charge};
 use holdfast_config::Settings;
 use holdfast_config::settings::ClientClass;
-use holdfast_engine::keyspace::{Feed, Told, Walk};
+use holdfast_engine::keyspace::{ReplicaSink, Told, Walk};
 use holdfast_engine::time::DbIndex;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -120,7 +120,7 @@ pub struct Backlog {
     grown: Notify,
 }
 
-impl Feed for Backlog {
+impl ReplicaSink for Backlog {
     fn append(&self, told: &Told) {
         let mut ring = self.ring.lock();
         if ring.history.is_empty() {

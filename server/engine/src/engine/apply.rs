@@ -77,7 +77,7 @@ impl Engine {
             }
         }
         effects.wait = None;
-        view.feed();
+        view.tell_replicas();
         Ok(())
     }
 

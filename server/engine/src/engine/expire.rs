@@ -59,7 +59,7 @@ impl Engine {
         };
         let count = (0..PER_LOCK).take_while(|_| view.expire_next(until, effects)).count();
         view.journal_calls();
-        view.feed();
+        view.tell_replicas();
         count
     }
 

@@ -10,13 +10,13 @@ use foldhash::SharedSeed;
 use foldhash::fast::{FixedState, FoldHasher};
 
 use super::capture::Orphan;
-use super::feed::Feed;
 use super::libraries::Libraries;
 use super::locks::Locks;
 use super::place::{SHARD_BITS, SHARDS, ShardId};
 use super::priority::PriorityFlag;
 use super::side::{Earliest, Side};
 use super::stalls::{self, Stalls};
+use super::told::ReplicaSink;
 use super::turns::Turns;
 use crate::limits::Limits;
 use crate::record::{Lines, Record, Table};
@@ -47,7 +47,7 @@ pub struct Keyspace {
     pub(super) orphans: Mutex<Vec<Orphan>>,
     pub(super) libraries: RwLock<Arc<Libraries>>,
     /// Where changes are told while replicas are fed.
-    pub(super) feed: OnceLock<Arc<dyn Feed>>,
+    pub(super) replicas: OnceLock<Arc<dyn ReplicaSink>>,
     /// The number of shifts, the first slot that it owns, and their end: 32, 16 and 16 bits.
     pub(super) slots: AtomicU64,
     pub(super) colocation: RwLock<Colocation>,
@@ -175,7 +175,7 @@ impl Keyspace {
             snapshotting: AtomicBool::new(false),
             orphans: Mutex::default(),
             libraries: RwLock::default(),
-            feed: OnceLock::new(),
+            replicas: OnceLock::new(),
             slots: AtomicU64::new(SLOTS.into()),
             colocation: RwLock::default(),
         }

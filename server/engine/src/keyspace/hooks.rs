@@ -4,8 +4,8 @@
 pub(crate) const CAPTURE: u8 = 1;
 /// Record changes for the journal.
 pub(crate) const JOURNAL: u8 = 2;
-/// Tell changes to the feed of replicas.
-pub(crate) const FEED: u8 = 8;
+/// Tell changes to replicas.
+pub(crate) const TELL: u8 = 8;
 /// Refuse changes.
 pub(crate) const REFUSE: u8 = 4;
 /// Record changes for the host's log, if it has one.

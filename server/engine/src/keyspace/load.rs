@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 use super::databases::Keyspace;
-use super::feed::{Feed, Told};
 use super::hooks;
 use super::libraries::Libraries;
 use super::place::{LockMode, Plan, SHARDS, ShardId};
 use super::snapshot::Marks;
+use super::told::{ReplicaSink, Told};
 use super::view::View;
 use crate::context::{Context, Touch};
 use crate::effects::{Effects, EventClass, Notice};
@@ -54,29 +54,29 @@ impl Keyspace {
         self.hooks.load(Acquire) & hooks::JOURNAL != 0
     }
 
-    /// Sets the feed of replicas, to which nothing is told until [`Keyspace::tell_changes`]. Only
+    /// Sets the sink of replicas, to which nothing is told until [`Keyspace::tell_changes`]. Only
     /// the first call has an effect.
-    pub fn feed_to(&self, feed: Arc<dyn Feed>) {
-        let _ = self.feed.set(feed);
+    pub fn tell_to(&self, replicas: Arc<dyn ReplicaSink>) {
+        let _ = self.replicas.set(replicas);
     }
 
-    /// Sets whether changes are told to the feed. To begin, call it at the cut of the snapshot that
+    /// Sets whether changes are told to replicas. To begin, call it at the cut of the snapshot that
     /// replicas get.
     pub fn tell_changes(&self, on: bool) {
-        self.set_hook(hooks::FEED, on);
+        self.set_hook(hooks::TELL, on);
     }
 
-    /// Appends commands to the feed. The shards that they are about must be locked.
+    /// Appends commands for replicas. The shards that they are about must be locked.
     pub(super) fn tell(&self, told: &Told) {
-        if let Some(feed) = self.feed.get() {
-            feed.append(told);
+        if let Some(replicas) = self.replicas.get() {
+            replicas.append(told);
         }
     }
 
-    /// Tells the feed, if it is used, that a key has expired. Its shard must be locked.
+    /// Tells replicas, if there are any, that a key has expired. Its shard must be locked.
     #[inline]
     pub(super) fn tell_expired(&self, db: DbIndex, record: &Record) {
-        if self.hooks.load(Relaxed) & hooks::FEED != 0 && !is_lock(record) {
+        if self.hooks.load(Relaxed) & hooks::TELL != 0 && !is_lock(record) {
             let mut told = Told::default();
             told.value(db, record.key(), None);
             self.tell(&told);
@@ -169,9 +169,9 @@ impl Keyspace {
         view.set_libraries(Libraries::clone(&staged.libraries()));
         // Cannot fail: these bytes were made by the same code.
         let _ = self.locks.restore(&staged.locks.save());
-        if let Some(feed) = self.feed.get() {
+        if let Some(replicas) = self.replicas.get() {
             self.tell_changes(false);
-            feed.replaced();
+            replicas.replaced();
         }
         Ok(effects)
     }

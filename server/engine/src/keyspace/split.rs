@@ -115,9 +115,9 @@ impl Keyspace {
         let _ = upper.locks.restore(&self.locks.save());
         upper.locks.narrow(upper.slots(), &colocation);
         self.locks.narrow(self.slots(), &colocation);
-        if let Some(feed) = self.feed.get() {
+        if let Some(replicas) = self.replicas.get() {
             self.tell_changes(false);
-            feed.replaced();
+            replicas.replaced();
         }
         Ok(())
     }

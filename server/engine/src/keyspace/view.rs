@@ -20,12 +20,12 @@ use std::sync::Arc;
 
 use super::copies::Undo;
 use super::databases::Keyspace;
-use super::feed::Told;
 use super::hooks;
 use super::libraries::Libraries;
 use super::lock::{Held, Shards};
 use super::locks::Locks;
 use super::place::{LockMode, Plan};
+use super::told::Told;
 use crate::access::{FREQUENCY, LAST_CHANGE, Rates, Uses};
 use crate::context::{Context, Touch};
 use crate::dump::journal::Changes;

@@ -1,8 +1,8 @@
 //! Goes through all keys after a snapshot for replicas, and tells what its format cannot hold.
 
 use super::databases::Keyspace;
-use super::feed::Told;
 use super::newer::Newer;
+use super::told::Told;
 use crate::record::iterate;
 use crate::time::{DbIndex, UnixMillis};
 

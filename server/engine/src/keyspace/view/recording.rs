@@ -12,8 +12,8 @@ use crate::context::Context;
 use crate::dump::journal::{Act, Call as JournalCall, Facts, write_single};
 use crate::effects::Effects;
 use crate::host::Log;
-use crate::keyspace::feed::Told;
 use crate::keyspace::hooks;
+use crate::keyspace::told::Told;
 
 impl<'k> View<'k> {
     /// The log that takes this view's changes.
@@ -116,7 +116,7 @@ impl<'k> View<'k> {
     #[inline]
     #[must_use]
     pub fn tells(&self) -> bool {
-        self.hooks() & hooks::FEED != 0
+        self.hooks() & hooks::TELL != 0
     }
 
     /// Tells replicas what the running command has done that neither its arguments nor its reply
@@ -127,12 +127,14 @@ impl<'k> View<'k> {
         }
     }
 
-    /// Hands what was told to the feed of replicas. The shards are still locked.
+    /// Hands what was told to replicas. The shards are still locked.
     #[inline]
-    pub(crate) fn feed(&mut self) {
+    pub(crate) fn tell_replicas(&mut self) {
         if let Some(told) = self.told.take().filter(|told| !told.is_empty()) {
-            match (self.log(), self.keyspace.feed.get().map(Arc::clone)) {
-                (Some(log), Some(feed)) => log.at_commit(Box::new(move || feed.append(&told))),
+            match (self.log(), self.keyspace.replicas.get().map(Arc::clone)) {
+                (Some(log), Some(replicas)) => {
+                    log.at_commit(Box::new(move || replicas.append(&told)))
+                }
                 _ => self.keyspace.tell(&told),
             }
         }
@@ -142,7 +144,7 @@ impl<'k> View<'k> {
     #[must_use]
     pub fn recorded_len(&self) -> Option<usize> {
         // Where every member runs the calls, the replicas of one must not decide anything.
-        let is_kept = self.hooks & (hooks::JOURNAL | hooks::FEED) != 0 && !self.host.is_replica();
+        let is_kept = self.hooks & (hooks::JOURNAL | hooks::TELL) != 0 && !self.host.is_replica();
         is_kept.then(|| {
             self.changes.len_bytes().max(self.told.as_ref().map_or(0, |told| told.len_bytes()))
         })

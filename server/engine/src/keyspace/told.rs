@@ -1,7 +1,7 @@
 //! Changes as commands of Redis, for replicas that speak Redis's protocol.
 //!
 //! While there is such a replica, each view collects what its commands have changed ([`Told`]) and
-//! appends it to the feed before it unlocks its shards. So the commands about a key have the order
+//! appends it to their sink before it unlocks its shards. So the commands about a key have the order
 //! of its changes.
 
 use super::newer::Newer;
@@ -12,7 +12,7 @@ use crate::time::DbIndex;
 use crate::value::Object;
 
 /// Receives the changes.
-pub trait Feed: Send + Sync {
+pub trait ReplicaSink: Send + Sync {
     /// Appends commands that replicas must run together. Shards are locked meanwhile, so this must
     /// not wait.
     fn append(&self, told: &Told);
