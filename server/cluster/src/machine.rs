@@ -338,6 +338,9 @@ impl StateMachine {
                 Proposal::RaiseTokens(by) => {
                     let locks = run.node.engine().keyspace().locks();
                     locks.raise_token(locks.token().saturating_add(by).min(TOKEN_MAX));
+                    // Only a recovery proposes this, and entries may have been lost before it.
+                    let reset = keyspace.reset_feeds(context, &run.host(false), run.effects);
+                    reset.map_err(io::Error::other)?;
                     Some(reply(Reply::Ok))
                 }
             };
@@ -379,6 +382,8 @@ impl StateMachine {
         }
         if let Some(until) = self.unrecorded_until.filter(|_| tenure.is_none())
             && keyspace.has_due(until)
+// A change feed must get each expiry, so beside one the keys wait for their records.
+&& !keyspace.has_feeds()
             && !self.applied.has_source(node)
         {
             // A prepared transaction runs at the time of its prepare, and needs the keys of then.

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use holdfast_engine::handler::{Command, CommandTable, Renamed};
 
 use crate::{
-    functions, geo, hash, hyperloglog, keys, list, lock, members, scripting, server, set,
+    feed, functions, geo, hash, hyperloglog, keys, list, lock, members, scripting, server, set,
     sorted_set, stream, string,
 };
 
@@ -78,6 +78,7 @@ pub const FAMILIES: &[&[Command]] = &[
     stream::references::ROWS,
     stream::claim::ROWS,
     stream::info::ROWS,
+    feed::ROWS,
     geo::add::ROWS,
     geo::read::ROWS,
     geo::search::ROWS,

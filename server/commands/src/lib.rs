@@ -2,6 +2,7 @@
 //! end of each file, after their handlers.
 
 mod families;
+pub mod feed;
 pub mod foreign;
 pub mod functions;
 pub mod geo;

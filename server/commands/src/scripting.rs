@@ -449,14 +449,19 @@ impl ScriptCaller<'_, '_> {
             }
             plan => plan,
         };
-        if self.view.widen(&plan) {
+        self.hold(&plan)?;
+        self.view.plan_of_feeds(row, args).map_or(Ok(()), |plan| self.hold(&plan))
+    }
+
+    fn hold(&mut self, plan: &Plan) -> Result<(), CommandError> {
+        if self.view.widen(plan) {
             return Ok(());
         }
         self.reach.note_undeclared();
         if !self.must_finish() {
             return Err(self.start_again());
         }
-        self.view.wait_to_widen(&plan);
+        self.view.wait_to_widen(plan);
         Ok(())
     }
 

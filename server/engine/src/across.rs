@@ -16,10 +16,11 @@ use crate::effects::{Effects, EventClass};
 use crate::engine::Engine;
 use crate::error::CommandError;
 use crate::host::{Alone, Host};
-use crate::keyspace::{LockMode, Plan, View};
-use crate::record::{Record, Value};
+use crate::keyspace::{Edit, LockMode, Plan, View};
+use crate::record::{Record, Value, feed_of};
 use crate::time::{DbIndex, UnixMillis};
-use crate::transaction::{Replies, Step, Watch, may_run};
+use crate::transaction::{Replies, Step, Watch, add_feed_shards, may_run};
+use crate::value::Object;
 
 /// A key that its group lends to the coordinator, or gets back from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,6 +84,9 @@ impl Engine {
         if !may_run(part.steps, part.watches, &mut view) {
             return Ok(None);
         }
+        if records.iter().flatten().any(|record| feed_of(record).is_some()) {
+            view.heed_feeds();
+        }
         let mut quiet = Effects::new(EventClass::NONE);
         let mut before = Vec::with_capacity(records.len());
         for (loan, record) in part.loans.iter().zip(records) {
@@ -120,7 +124,7 @@ impl Engine {
         let mut view = self.view_of(part, LockMode::Write)?;
         let mut wake_ups = Effects::new(EventClass::NONE);
         for (loan, record) in part.loans.iter().zip(records) {
-            store(loan, record, &mut view, &mut wake_ups);
+            view.feeding(&mut wake_ups, |view, effects| take_back(loan, record, view, effects));
         }
         effects.notices.append(&mut wake_ups.notices);
         effects.garbage.append(&mut wake_ups.garbage);
@@ -157,7 +161,12 @@ impl Engine {
             Plan::Some(places) => Plan::Some(lent.chain(places).collect()),
             Plan::One(_) | Plan::Db(_) | Plan::All => Plan::All,
         };
-        View::lock(self.keyspace(), &plan, mode, part.context, part.host)
+        let mut view = View::lock(self.keyspace(), &plan, mode, part.context, part.host)?;
+        view.hold_feeds(|feeds, places| {
+            add_feed_shards(feeds, part.steps, places);
+            part.loans.iter().for_each(|loan| feeds.add_shards(loan.db, &loan.key, places));
+        })?;
+        Ok(view)
     }
 }
 
@@ -177,5 +186,37 @@ fn store(loan: &Loan, record: Option<Record>, view: &mut View<'_>, effects: &mut
     match record {
         Some(record) => view.put(record, effects),
         None => _ = view.remove(&loan.key, effects),
+    }
+}
+
+/// Stores a key that was lent and has changed. Its events were the coordinator's, so change feeds get one that
+/// says what has become of it.
+fn take_back(loan: &Loan, mut record: Option<Record>, view: &mut View<'_>, effects: &mut Effects) {
+    view.select(loan.db);
+    if let Some(Object::Stream(lent)) = record.as_mut().and_then(Record::object_mut)
+        && lent.feed.is_some()
+    {
+        // Commands change only the consumer groups of a feed. It may have got entries here meanwhile.
+        view.edit(&loan.key, effects, |own| {
+            if let Some(Object::Stream(own)) = own.object_mut() {
+                own.groups = std::mem::take(&mut lent.groups);
+            }
+            Edit::Bookkeeping(())
+        });
+        return;
+    }
+    let (class, name) = match record.as_ref().map(Record::value) {
+        None => (EventClass::NONE, "del"),
+        Some(Value::Object(Object::List(_))) => (EventClass::LIST, "restore"),
+        Some(Value::Object(Object::Set(_))) => (EventClass::SET, "restore"),
+        Some(Value::Object(Object::Hash(_))) => (EventClass::HASH, "restore"),
+        Some(Value::Object(Object::SortedSet(_))) => (EventClass::SORTED_SET, "restore"),
+        Some(Value::Object(Object::Stream(_))) => (EventClass::STREAM, "restore"),
+        Some(_) => (EventClass::STRING, "set"),
+    };
+    let is_change = record.is_some() || view.peek(&loan.key).is_some();
+    store(loan, record, view, effects);
+    if is_change {
+        effects.event(class.with(EventClass::GENERIC), name, loan.db, &loan.key);
     }
 }

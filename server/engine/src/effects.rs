@@ -51,6 +51,30 @@ impl EventClass {
     /// No class.
     pub const NONE: Self = Self(0);
 
+    /// The classes with these letters of `notify-keyspace-events`; `None` if one stands for no change of a key.
+    #[must_use]
+    pub fn of_letters(letters: &[u8]) -> Option<Self> {
+        letters.iter().try_fold(Self::NONE, |all, letter| {
+            Some(all.with(match letter {
+                b'A' => Self::of_letters(b"g$lshzxet")?,
+                b'g' => Self::GENERIC,
+                b'$' => Self::STRING,
+                b'l' => Self::LIST,
+                b's' => Self::SET,
+                b'h' => Self::HASH,
+                b'z' => Self::SORTED_SET,
+                b'x' => Self::EXPIRED,
+                b'e' => Self::EVICTED,
+                b't' => Self::STREAM,
+                b'k' => Self::LOCK,
+                b'n' => Self::NEW,
+                b'o' => Self::OVERWRITTEN,
+                b'c' => Self::TYPE_CHANGED,
+                _ => return None,
+            }))
+        })
+    }
+
     /// Whether any class of `other` is among these.
     #[inline]
     #[must_use]
@@ -78,6 +102,17 @@ pub struct KeyEvent {
     pub key: Blob,
     /// Whether the key's content has changed.
     pub change: Change,
+}
+
+/// A keyspace event as change feeds get it.
+#[derive(Debug, Clone)]
+pub(crate) struct KeyChange {
+    pub(crate) class: EventClass,
+    pub(crate) name: &'static str,
+    pub(crate) db: DbIndex,
+    pub(crate) key: Blob,
+    /// The owner and the token, for the event of a lock.
+    pub(crate) holder: Option<(Blob, u64)>,
 }
 
 /// Whether an event means that client-side caches of its key are out of date.
@@ -177,7 +212,13 @@ pub enum Straying {
 /// The effects of the commands of one proposal, besides their replies.
 #[derive(Debug)]
 pub struct Effects {
+    /// `published` and `fed` together, so that an event that nobody wants takes one check.
     wanted: EventClass,
+    /// The classes of the events that become notices.
+    published: EventClass,
+    /// The classes of those that become `key_changes`.
+    fed: EventClass,
+    key_changes: Vec<KeyChange>,
     /// What to deliver, in order.
     pub notices: Vec<Notice>,
     /// Number of changes to the data set, as in INFO `rdb_changes_since_last_save`.
@@ -198,6 +239,9 @@ impl Effects {
     pub const fn new(wanted: EventClass) -> Self {
         Self {
             wanted,
+            published: wanted,
+            fed: EventClass::NONE,
+            key_changes: Vec::new(),
             notices: Vec::new(),
             changes: 0,
             expired_keys: 0,
@@ -210,7 +254,24 @@ impl Effects {
     /// Sets the classes of events that are recorded from now on.
     #[inline]
     pub fn want(&mut self, wanted: EventClass) {
-        self.wanted = wanted;
+        (self.wanted, self.published) = (wanted, wanted);
+    }
+
+    /// Also collects the events of these classes for change feeds, until [`Effects::take_key_changes`].
+    pub(crate) fn feed(&mut self, classes: EventClass) {
+        (self.wanted, self.fed) = (self.published.with(classes), classes);
+    }
+
+    /// Whether events are collected for change feeds.
+    #[inline]
+    pub(crate) fn is_feeding(&self) -> bool {
+        self.fed != EventClass::NONE
+    }
+
+    /// Ends the collection for change feeds, and returns its events.
+    pub(crate) fn take_key_changes(&mut self) -> impl Iterator<Item = KeyChange> {
+        self.feed(EventClass::NONE);
+        self.key_changes.drain(..)
     }
 
     /// Whether there is nothing to deliver or free.
@@ -225,6 +286,23 @@ impl Effects {
     pub fn event(&mut self, class: EventClass, name: &'static str, db: DbIndex, key: &[u8]) {
         if self.wanted.intersects(class) {
             self.push_event(class, name, (db, key), Change::Content);
+        }
+    }
+
+    /// Records an event of a lock. Change feeds also get the holder that it is about.
+    #[inline]
+    pub fn lock_event(
+        &mut self,
+        name: &'static str,
+        db: DbIndex,
+        key: &[u8],
+        (owner, token): (&[u8], u64),
+    ) {
+        self.event(EventClass::LOCK, name, db, key);
+        if self.fed.intersects(EventClass::LOCK)
+            && let Some(change) = self.key_changes.last_mut()
+        {
+            change.holder = Some((Blob::copy_from(owner), token));
         }
     }
 
@@ -266,7 +344,12 @@ impl Effects {
         change: Change,
     ) {
         let key = Blob::copy_from(key);
-        self.notices.push(Notice::Event(KeyEvent { class, name, db, key, change }));
+        if self.fed.intersects(class) {
+            self.key_changes.push(KeyChange { class, name, db, key: key.clone(), holder: None });
+        }
+        if self.published.intersects(class) {
+            self.notices.push(Notice::Event(KeyEvent { class, name, db, key, change }));
+        }
     }
 
     /// Records that `key` may now satisfy a blocked client.

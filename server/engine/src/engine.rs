@@ -6,6 +6,7 @@
 
 mod apply;
 mod expire;
+pub(crate) mod feeds;
 mod plan;
 
 pub use apply::Unappliable;
@@ -18,12 +19,13 @@ use crate::error::CommandError;
 use crate::handler::{Command, CommandTable, Handler, Runner, ScriptError, ScriptHandler};
 use crate::host::{Alone, Host};
 use crate::keyspace::{Candidate, Keyspace, LONG_STEPS, LockMode, Lookups, Plan, View, hooks};
-use crate::record::is_lock;
+use crate::record::is_pinned;
 use crate::reply::{CommandResult, Reply};
 use crate::retell;
 use crate::script::{self, Sha, Shebang};
 use crate::scripts::Scripts;
 use crate::time::DbIndex;
+use crate::value::stream::feed::History;
 
 /// The whole state of a node: its keys and its scripts. Runs commands on them.
 #[derive(Debug)]
@@ -216,7 +218,7 @@ impl Engine {
         done
     }
 
-    /// Runs a command if a hook is set: a snapshot, the journal or a refusal of changes.
+    /// Runs a command if a hook is set: a snapshot, the journal, change feeds or a refusal of changes.
     #[inline(never)]
     fn run_hooked(
         &self,
@@ -225,10 +227,14 @@ impl Engine {
         view: &mut View<'_>,
         effects: &mut Effects,
     ) -> CommandResult {
-        if view.hooks() & hooks::LOG != 0 && !matches!(row.handler, Handler::Script(_)) {
+        if view.hooks() & hooks::FEEDS != 0 {
+            feeds::hold(row, args, view)?;
+        }
+        if view.hooks() & (hooks::LOG | hooks::FEEDS) != 0
+            && !matches!(row.handler, Handler::Script(_))
+        {
             let result = self.call_in_view(row, args, view, effects);
-            view.journal_calls();
-            view.tell_replicas();
+            view.finish(effects);
             return result;
         }
         let result = match row.handler {
@@ -238,6 +244,7 @@ impl Engine {
                 None => self.call_and_tell(row, args, view, effects),
             },
         };
+        view.append_pending(History::Whole, effects);
         if view.hooks() & hooks::JOURNAL != 0 {
             match row.handler {
                 Handler::Script(_) => view.journal_calls(),
@@ -251,7 +258,7 @@ impl Engine {
     /// Evicts the key of `candidate`, unless it was used since it was drawn. Returns whether it was
     /// removed. `context.db` must be the candidate's database.
     ///
-    /// The journal records this as an UNLINK.
+    /// The journal records this as an UNLINK, unless a change feed watches the key.
     pub fn evict(
         &self,
         candidate: &Candidate,
@@ -264,16 +271,21 @@ impl Engine {
         let Ok(mut view) = View::lock(&self.keyspace, &plan, LockMode::Write, context, host) else {
             return false;
         };
+        match view.hold_feeds(|feeds, places| feeds.add_shards(context.db, key, places)) {
+            Ok(true) => {}
+            Ok(false) => view.ignore_feeds(),
+            Err(_) => return false,
+        }
         let unused = view
             .look(key)
-            .is_some_and(|record| record.access() == candidate.access && !is_lock(record));
+            .is_some_and(|record| record.access() == candidate.access && !is_pinned(record));
         let refused = view.refusal().is_some();
-        if refused || !unused || !evict(&mut view, key, effects) {
+        if refused || !unused || !view.feeding(effects, |view, effects| evict(view, key, effects)) {
             return false;
         }
-        if view.hooks() & hooks::LOG != 0 {
+        if view.hooks() & (hooks::LOG | hooks::FEEDS) != 0 {
             view.note_removal(Act::Eviction, key);
-            view.journal_calls();
+            view.finish(effects);
         } else if view.hooks() & hooks::JOURNAL != 0 {
             view.journal_command(&[b"UNLINK", key]);
         }
@@ -295,8 +307,7 @@ impl Engine {
             Err(error) => return (Err(error), Lookups::default()),
         };
         let result = self.call_in_view(row, args, &mut view, effects);
-        view.journal_calls();
-        view.tell_replicas();
+        view.finish(effects);
         (result, view.lookups())
     }
 
@@ -317,7 +328,27 @@ impl Engine {
         }
     }
 
-    /// Runs a command, and collects what it changed if replicas are fed.
+    /// Runs a command, and collects what it changed for change feeds.
+    #[inline]
+    fn call_and_feed(
+        &self,
+        row: &'static Command,
+        args: Args<'_>,
+        view: &mut View<'_>,
+        effects: &mut Effects,
+    ) -> CommandResult {
+        if view.hooks() & hooks::FEEDS == 0 {
+            return self.call_and_tell(row, args, view, effects);
+        }
+        match feeds::refusal(row, args, view) {
+            Some(error) => Err(error),
+            None => {
+                view.feeding(effects, |view, effects| self.call_and_tell(row, args, view, effects))
+            }
+        }
+    }
+
+    /// Runs a command, and collects what it changed if there are replicas.
     fn call_and_tell(
         &self,
         row: &'static Command,
@@ -376,13 +407,15 @@ impl Engine {
         view: &mut View<'_>,
         effects: &mut Effects,
     ) -> CommandResult {
+        let had_hooks = view.hooks() != 0;
         let result = run(self, view, args, effects).map_err(|error| match error {
             ScriptError::Command(error) => error,
             ScriptError::NeedsEverything => view.want_everything(),
         });
-        if view.hooks() == 0 {
-            // A script that only reads has no hooks, but a log may want to know when it has read.
-            view.journal_calls();
+        if !had_hooks {
+            // A log may want to know when a script has read. And one without keys finds its hooks only when it
+            // locks its first shard.
+            view.finish(effects);
         }
         result
     }
@@ -408,15 +441,14 @@ impl Engine {
         } else if view.hooks() & hooks::JOURNAL != 0 {
             view.note_call(args, |view| {
                 let before = effects.notices.len();
-                let result = self.call_and_tell(row, args, view, effects);
-                let is_miss = |of: &Notice| matches!(of, Notice::Event(event) if event.class == EventClass::KEY_MISS);
+                let result = self.call_and_feed(row, args, view, effects); let is_miss = |of: &Notice| matches!(of, Notice::Event(event) if event.class == EventClass::KEY_MISS);
                 if row.flags.has(Flags::PUBSUB) && result.is_ok() || effects.notices.iter().skip(before).any(is_miss) {
                     view.note_message();
                 }
                 result
             })
         } else {
-            self.call_and_tell(row, args, view, effects)
+            self.call_and_feed(row, args, view, effects)
         };
         assert!(!view.wants_everything(), "Invariant: a view of all shards needs no further shard");
         result

@@ -97,6 +97,15 @@ impl CommandError {
         Self::new(format!("ERR wrong number of arguments for '{name}' command"))
     }
 
+    /// The error for a command that would change the change feed at `key`.
+    #[must_use]
+    pub fn is_feed(key: &[u8]) -> Self {
+        Self::new(format!(
+            "ERR '{}' is a change feed, which only the server writes: FEED.DROP deletes it",
+            key.escape_ascii()
+        ))
+    }
+
     /// `ERR invalid expire time in 'name' command`
     #[must_use]
     pub fn invalid_expire(name: &str) -> Self {

@@ -4,10 +4,11 @@
 //! are points in time, ids and random choices are those that were made here.
 
 use crate::command::{Access, Args, Group};
-use crate::handler::{Command, Retold};
+use crate::handler::{Command, NamedDatabases, Retold};
 use crate::keyspace::{Told, View};
 use crate::record::Value;
 use crate::reply::CommandResult;
+use crate::time::DbIndex;
 use crate::value::Object;
 use crate::value::mortal::Perishable;
 
@@ -42,11 +43,14 @@ pub(crate) fn retell(
 ) {
     match (row.retold, result) {
         (Retold::Never, _) => {}
-        (Retold::Same, Ok(_)) if repeatable => {
+        (Retold::Same | Retold::Databases, Ok(_)) if repeatable => {
             // Not the name in the arguments, which `rename-command` may have changed.
             let mut own = args.to_vec();
             own[0] = row.parent.unwrap_or(row.name).as_bytes();
             told.push(view.db(), &own);
+            if matches!(row.retold, Retold::Databases) {
+                kept_feeds((row, args), view, told);
+            }
         }
         (Retold::With(retell), Ok(reply)) if repeatable => retell(view, args, reply, told),
         (Retold::Expiry, _) => expiry(view, args[1], told),
@@ -66,6 +70,20 @@ fn expiry(view: &View<'_>, key: &[u8], told: &mut Told) {
         Some(None) => told.push(view.db(), &[b"PERSIST", key]),
         Some(Some(at)) => {
             told.push(view.db(), &[b"PEXPIREAT", key, at.0.to_string().as_bytes()]);
+        }
+    }
+}
+
+/// Puts back what [`View::keeping_feeds`] has kept.
+fn kept_feeds((row, args): (&Command, Args<'_>), view: &View<'_>, told: &mut Told) {
+    for feed in view.keyspace().feeds().iter() {
+        let dbs = match (row.databases)(args) {
+            NamedDatabases::None => [Some(view.db()), None],
+            NamedDatabases::These(named) => named.map(|db| u16::try_from(db?).ok().map(DbIndex)),
+            NamedDatabases::All => [Some(feed.place.db), None],
+        };
+        for db in dbs.into_iter().flatten().filter(|_| dbs.contains(&Some(feed.place.db))) {
+            told.value(db, &feed.key, view.stored(db, &feed.key));
         }
     }
 }

@@ -96,6 +96,23 @@ impl Colocation {
         self.0.as_ref().map_or(&[], |rules| &rules.spread)
     }
 
+    /// The slot of all keys that begin with `prefix`; `None` if they may have different ones.
+    #[must_use]
+    pub fn slot_of_prefix(&self, prefix: &[u8]) -> Option<u16> {
+        let covers = |rules: &[Bytes]| rules.iter().any(|rule| prefix.starts_with(rule));
+        let divides = |rules: &[Bytes]| rules.iter().any(|rule| rule.starts_with(prefix));
+        let is_one = if covers(self.prefixes()) {
+            true
+        } else if divides(self.prefixes()) {
+            false
+        } else if self.spread().is_empty() || covers(self.spread()) {
+            tag(prefix).len() < prefix.len()
+        } else {
+            !divides(self.spread())
+        };
+        is_one.then(|| self.slot_of(prefix))
+    }
+
     /// The slot that decides which Raft group has a key.
     #[inline]
     #[must_use]

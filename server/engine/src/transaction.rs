@@ -6,11 +6,11 @@ use smallvec::SmallVec;
 use crate::command::{Args, Flags};
 use crate::context::Context;
 use crate::effects::{Effects, Straying};
-use crate::engine::{CommandOutcome, Engine};
+use crate::engine::{CommandOutcome, Engine, feeds};
 use crate::error::CommandError;
 use crate::handler::{Command, Handler};
 use crate::host::Host;
-use crate::keyspace::{Copies, LONG_STEPS, LockMode, Lookups, Plan, ShardId, View};
+use crate::keyspace::{Copies, Feeds, LONG_STEPS, LockMode, Lookups, Plan, ShardId, View};
 use crate::reply::{CommandResult, Reply};
 use crate::time::DbIndex;
 
@@ -84,6 +84,15 @@ fn conditions_hold(steps: &[Step<'_>], view: &mut View<'_>) -> bool {
     })
 }
 
+/// Adds the shards of the change feeds that the steps concern.
+pub(crate) fn add_feed_shards(
+    all: &Feeds,
+    steps: &[Step<'_>],
+    places: &mut SmallVec<[ShardId; 16]>,
+) {
+    steps.iter().for_each(|step| feeds::add_shards(all, (step.row, step.args), step.db, places));
+}
+
 /// Whether no watched key has changed, and every condition holds.
 pub(crate) fn may_run(steps: &[Step<'_>], watches: &[Watch], view: &mut View<'_>) -> bool {
     let is_unchanged = |watch: &Watch| {
@@ -127,6 +136,7 @@ impl Engine {
             .all(|step| matches!(step.row.handler, Handler::Read(_) | Handler::Wait(_)));
         let mode = if reads_only { LockMode::Read } else { LockMode::Write };
         let mut view = View::lock(self.keyspace(), &plan, mode, context, host)?;
+        view.hold_feeds(|all, places| add_feed_shards(all, steps, places))?;
         let mut scripts = steps.iter().filter(|of| matches!(of.row.handler, Handler::Script(_)));
         if effects.straying == Straying::Allowed && scripts.clone().next().is_some() {
             let is_trusted = scripts.all(|of| self.trusts(of.row, of.args));
@@ -149,6 +159,10 @@ impl Engine {
                 outcomes.push(outcome_of_condition(step, view));
                 continue;
             }
+            if view.covers_all() && step.row.is_write() && self.keyspace().has_feeds() {
+                // An earlier step may have created the first one.
+                view.heed_feeds();
+            }
             let before = view.lookups();
             let reply = Reply::from(self.call_in_view(step.row, step.args, view, effects));
             if effects.straying == Straying::Happened {
@@ -158,8 +172,7 @@ impl Engine {
             let (hits, misses) = (after.hits - before.hits, after.misses - before.misses);
             outcomes.push(CommandOutcome { reply, lookups: Lookups { hits, misses, ..after } });
         }
-        view.journal_calls();
-        view.tell_replicas();
+        view.finish(effects);
         outcomes
     }
 

@@ -296,6 +296,18 @@ impl Selector {
             || self.keys.iter().any(|known| known.may.read && known.glob.pattern() == b"*")
     }
 
+    /// Whether every key that begins with `prefix` may be read: one pattern matches the prefix and ends with `*`.
+    pub(super) fn reads_prefix(&self, prefix: &[u8]) -> bool {
+        // After an escape or in a class, the last `*` may stand for itself.
+        let is_open = |pattern: &[u8]| {
+            pattern.ends_with(b"*") && !pattern.iter().any(|byte| matches!(byte, b'\\' | b'['))
+        };
+        self.reads_all_keys()
+            || self.keys.iter().any(|known| {
+                known.may.read && is_open(known.glob.pattern()) && known.glob.matches(prefix)
+            })
+    }
+
     /// Whether a client may publish and subscribe to a channel.
     pub(super) fn allows_channel(&self, channel: &[u8]) -> bool {
         self.all_channels || self.channels.iter().any(|known| known.matches(channel))

@@ -349,6 +349,11 @@ fn check(
             return Err(Denied::Key(*index));
         }
     }
+    if let Some(index) = (row.reads_prefix)(args)
+        && !selector.reads_prefix(args[index])
+    {
+        return Err(Denied::Key(index));
+    }
     let channels = row.channels.places(args.len());
     let are_patterns = row.channels == Channels::Patterns;
     for index in channels {

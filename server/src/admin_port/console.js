@@ -529,6 +529,31 @@ async function readSlowLog() {
   }
 }
 
+/** A line for a feed, and one for each of its consumer groups. */
+function feedLines(feed) {
+  const name = shortened(plain(feed.name));
+  const place = `${shortened(plain(feed.prefix))}*${feed.db ? ` in database ${feed.db}` : ""}`;
+  const groups = feed.groups.map((group) =>
+    `${name}, consumer group ${shortened(plain(group.name))}: lag ${number(group.lag)}, ${number(group.pending)} pending` +
+    (group.gap ? ". It has missed entries, and reads nothing until XGROUP SETID" : ""));
+  return [`${name} watches ${place}: ${number(feed.length)} of ${number(feed.maxlen)} entries, last seq ${number(feed["last-seq"])}`, ...groups];
+}
+
+async function readFeeds() {
+  for (;;) {
+    try {
+      const [feeds] = await run(["FEED.LIST"]);
+      // A user without the command, or a cluster with an older member, has none to show.
+      const lines = feeds.error ? [] : feeds.flatMap(feedLines);
+      $("feeds-section").hidden = !lines.length;
+      showList($("feeds"), lines);
+    } catch (error) {
+      showList($("feeds"), [error.message]);
+    }
+    await sleep(PASS_PAUSE_MS);
+  }
+}
+
 // ---- Start ----
 
 async function signIn() {
@@ -567,6 +592,7 @@ async function start() {
         reading = true;
         readLocks();
         readSlowLog();
+        readFeeds();
       }
       events.length = 0;
       await follow();

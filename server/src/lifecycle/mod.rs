@@ -3,6 +3,7 @@
 pub mod bind_error;
 pub mod descriptors;
 pub mod drain;
+pub mod feeds;
 pub mod groups;
 pub mod limits;
 pub mod locks;

@@ -322,13 +322,21 @@ fn switch_journal(node: &Arc<Node>, on: bool) -> Result<(), String> {
 /// If a script holds keys for too long, and nothing has changed; or if the journal cannot be
 /// written, and the new data is only in memory.
 pub(crate) fn replace_data(node: &Arc<Node>, staged: &Keyspace) -> io::Result<()> {
+    let keyspace = node.replica.engine.keyspace();
+    let displaced = keyspace.pass_feeds_to(staged, Context::at(node.now(), next_sequence()));
+    for name in displaced.map_err(io::Error::other)? {
+        tracing::warn!(
+            "the change feed '{}' is dropped, because the source has a key of that name",
+            name.escape_ascii()
+        );
+    }
     let records = node.settings.appendonly();
     if records {
         wait_for_place(node, Job::Rewrite);
         node.persist.stop_journal(&node.replica.engine);
     }
     let context = Context::at(node.now(), next_sequence());
-    let replaced = node.replica.engine.keyspace().take_over(staged, context);
+    let replaced = keyspace.take_over(staged, context);
     let replaced = replaced
         .map(|mut effects| deliver::deliver(node, &mut effects, None))
         .map_err(|error| io::Error::other(error.text().to_owned()));

@@ -7,7 +7,7 @@ use holdfast_config::Config;
 use holdfast_store::claim::Claims;
 
 use super::restart::{Files, restart};
-use super::{groups, limits, raft, saves};
+use super::{feeds, groups, limits, raft, saves};
 use crate::acl::Catalogue;
 use crate::node::{Node, random_u64};
 use crate::route::table;
@@ -57,7 +57,9 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
         // Other files are backups, or from before the node's first membership.
         return Ok(());
     }
+    let is_member = node.replica.raft().is_some_and(|raft| raft.running().is_some());
     saves::load_at_start(node)
+        .and_then(|()| if is_member { Ok(()) } else { feeds::open(node) })
         .map_err(|error| format!("Fatal error loading the data set: {error}. Exiting."))
 }
 

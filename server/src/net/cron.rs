@@ -9,7 +9,7 @@ use std::time::Duration;
 use holdfast_commands::hash::expire::HSWEEP;
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::Effects;
-use holdfast_engine::time::UnixMillis;
+use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_raft::transport::links::traffic;
 use holdfast_store::durations::Durations;
 use tokio::runtime::Handle;
@@ -226,11 +226,9 @@ async fn expire(node: &Arc<Node>, pressure: usize) -> bool {
             return false;
         }
         let step_us = node.clock.monotonic_us();
-        let more = node.replica.engine.keyspace().expire_due(
-            node.now(),
-            EXPIRE_STEP * pressure,
-            &mut effects,
-        );
+        let (limit, context) =
+            (EXPIRE_STEP * pressure, context::new(DbIndex(0), node.now(), Touch::No));
+        let more = node.replica.engine.expire_due(limit, context, &Live::new(node), &mut effects);
         node.observe.stats.add(Counter::ExpiredKeys, std::mem::take(&mut effects.expired_keys));
         node.changes.fetch_add(std::mem::take(&mut effects.changes), Relaxed);
         if !effects.is_quiet() {

@@ -166,6 +166,9 @@ pub(super) async fn serve(config: Config, workers: Arc<Workers>, count: usize) -
     node.quarantine.refuse();
     let whole = saves::at_end(&node);
     locks::close(&node, whole && node.settings.appendonly());
+    if whole {
+        lifecycle::feeds::close(&node);
+    }
     tracing::warn!("Holdfast is now ready to exit, bye bye...");
     if whole { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -8,7 +8,7 @@ use holdfast_store::journal::{Location, Names};
 
 use super::directories::{check_raft_dir, enter_dir};
 use crate::acl::{Catalogue, Users};
-use crate::lifecycle::{raft, tls, warnings};
+use crate::lifecycle::{feeds, raft, tls, warnings};
 use crate::{backup, forming};
 
 /// `--check`: checks whether the server would start with the configuration. Opens no ports and
@@ -72,7 +72,10 @@ pub(super) fn repair_journal(dir: std::path::PathBuf) -> ExitCode {
         .filter_map(|entry| entry.file_name().into_string().ok())
         .find_map(|name| name.strip_suffix(".manifest").map(str::to_owned));
     let names = Names::new(manifest.as_deref().unwrap_or("appendonly.aof").as_bytes());
-    match holdfast_store::journal::repair(&Location { dir, names }) {
+    // What is cut off may have been read from a change feed.
+    let repaired = feeds::distrust_journal(&dir.join(".."))
+        .and_then(|()| holdfast_store::journal::repair(&Location { dir, names }));
+    match repaired {
         Ok(lines) => {
             let _ = writeln!(std::io::stdout(), "{}", lines.join("\n"));
             ExitCode::SUCCESS

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use holdfast_cluster::entry::batch::Items;
+use holdfast_commands::feed;
 use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::engine::Engine;
@@ -42,6 +43,16 @@ pub(super) fn push(
     let mut items = empty();
     items.settings(&[SETTING, state(Progress::Loading).as_bytes()]);
     propose(std::mem::replace(&mut items, empty()))?;
+    for feed in node.replica.engine.keyspace().feeds().iter() {
+        // The other change feeds stay, and get a reset.
+        if read(staged, feed.place.db, &[b"EXISTS", &feed.key])? == Reply::Integer(1) {
+            tracing::warn!(
+                "the change feed '{}' is dropped, because the source has a key of that name",
+                feed.key.escape_ascii()
+            );
+            items.command(feed.place.db, Touch::No, &[feed::DROP.name.as_bytes(), &feed.key]);
+        }
+    }
     items.command(DbIndex(0), Touch::No, &[b"FLUSHALL"]);
     let functions = read(staged, DbIndex(0), &[b"FUNCTION", b"DUMP"])?;
     if let Reply::Bulk(payload) = functions {

@@ -11,6 +11,7 @@ use holdfast_cluster::protocol::message::Publication;
 use holdfast_commands::lock::acquire::ACQUIRE;
 use holdfast_engine::Reply;
 use holdfast_engine::command::Args;
+use holdfast_engine::context::Touch;
 use holdfast_engine::effects::{Audience, Change, Effects, EventClass, Flush, KeyEvent, Notice};
 use holdfast_engine::handler::Command;
 use holdfast_engine::time::DbIndex;
@@ -252,7 +253,8 @@ pub fn expire_met(
         return;
     }
     let _ = row.each_key(args, |index, _| {
-        node.replica.engine.keyspace().expire_key(db, args[index], now, effects);
+        let context = context::new(db, now, Touch::No);
+        node.replica.engine.expire_key(args[index], context, &Live::new(node), effects);
     });
 }
 

@@ -8,7 +8,7 @@ use holdfast_engine::handler::{Command, NamedDatabases, Retold};
 use holdfast_engine::keyspace::View;
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::DbIndex;
-use holdfast_engine::value::integer_text;
+use holdfast_engine::value::{Object, integer_text};
 
 use crate::lock::spare_lock;
 use crate::overwrite::OldType;
@@ -45,7 +45,11 @@ fn copy(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandRe
         return Ok(Reply::Integer(0));
     };
     view.expects(record.free_effort())?;
-    let copied = record.copy_under(new_key);
+    let mut copied = record.copy_under(new_key);
+    if let Some(Object::Stream(stream)) = copied.object_mut() {
+        // The copy of a change feed is an ordinary stream.
+        stream.feed = None;
+    }
     spare_lock(view, key)?;
     if replace {
         in_db(view, db, |view| spare_lock(view, new_key))?;

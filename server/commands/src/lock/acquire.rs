@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use holdfast_engine::command::{Args, Flags, Group};
-use holdfast_engine::effects::{Effects, EventClass, Wait};
+use holdfast_engine::effects::{Effects, Wait};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{Options, integer, is};
 use holdfast_engine::handler::{Command, LeaseUse, Retold};
@@ -314,7 +314,7 @@ fn grant(
     }
     locks::count(&view.locks().counts.granted, 1);
     effects.changed(1);
-    effects.event(EventClass::LOCK, "lock.granted", view.db(), wish.key);
+    effects.lock_event("lock.granted", view.db(), wish.key, (wish.owner, token));
     Ok(granted(view, token, term))
 }
 

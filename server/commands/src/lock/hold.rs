@@ -1,7 +1,7 @@
 //! The commands of a holder: LOCK.RENEW, LOCK.RELEASE, LOCK.CHECK.
 
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
-use holdfast_engine::effects::{Effects, EventClass};
+use holdfast_engine::effects::Effects;
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::is;
 use holdfast_engine::handler::{Command, Retold};
@@ -89,6 +89,7 @@ fn release(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
     {
         return Ok(Reply::Integer(0));
     }
+    let token = holder.token;
     if let Some(lease) = holder.lease {
         view.locks().untie(lease, view.db(), key);
     }
@@ -104,7 +105,7 @@ fn release(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
     }
     locks::count(&view.locks().counts.released, 1);
     effects.changed(1);
-    effects.event(EventClass::LOCK, "lock.released", view.db(), key);
+    effects.lock_event("lock.released", view.db(), key, (owner, token));
     Ok(Reply::Integer(1))
 }
 

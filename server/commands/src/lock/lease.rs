@@ -137,13 +137,15 @@ fn revoke(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
             effects.event(EventClass::GENERIC, "del", db, &key);
             continue;
         };
-        let held = lock.map_or(0, |(lock, ends_at)| {
-            lock.holders(ends_at, now).filter(|one| one.lease == Some(id)).count()
-        });
+        let holders = lock.into_iter().flat_map(|(lock, ends_at)| lock.holders(ends_at, now));
+        let held: Vec<_> = holders
+            .filter(|one| one.lease == Some(id))
+            .map(|one| (one.owner.to_vec(), one.token))
+            .collect();
         super::change(view, &key, effects, |full| full.revoke(id));
-        locks::count(&view.locks().counts.released, held);
-        for _ in 0..held {
-            effects.event(EventClass::LOCK, "lock.released", db, &key);
+        locks::count(&view.locks().counts.released, held.len());
+        for (owner, token) in &held {
+            effects.lock_event("lock.released", db, &key, (owner, *token));
         }
         super::wake(view, &key, effects);
     }

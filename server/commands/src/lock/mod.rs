@@ -46,9 +46,16 @@ pub(crate) fn spare_lock(view: &View<'_>, key: &[u8]) -> Result<(), CommandError
 
 /// Reports that DEL is about to delete a lock.
 pub(crate) fn break_lock(view: &View<'_>, key: &[u8], effects: &mut Effects) {
-    if lock::count() > 0 && view.peek(key).is_some_and(is_lock) {
+    if lock::count() > 0
+        && let Ok(Some((lock, ends_at))) = find(view, key)
+    {
         locks::count(&view.locks().counts.broken, 1);
-        effects.event(EventClass::LOCK, "lock.broken", view.db(), key);
+        match lock.holders(ends_at, view.now()).next() {
+            Some(first) => {
+                effects.lock_event("lock.broken", view.db(), key, (first.owner, first.token))
+            }
+            None => effects.event(EventClass::LOCK, "lock.broken", view.db(), key),
+        }
     }
 }
 
@@ -153,23 +160,24 @@ pub(crate) fn sweep(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> C
 /// Removes the expired holders of a lock and reports them. Returns their number.
 fn purge(view: &mut View<'_>, key: &[u8], effects: &mut Effects) -> usize {
     let (now, db) = (view.now(), view.db());
-    let purged = view.edit(key, effects, |record| match record.object_mut() {
+    let mut expired = Vec::new();
+    view.edit(key, effects, |record| {
+        if let Some(holdfast_engine::value::Object::Lock(full)) = record.object_mut() {
+            let holds = full.holds().iter().filter(|hold| hold.expires_at <= now);
+            expired.extend(holds.map(|hold| (hold.owner.clone(), hold.token)));
+            full.purge(now);
+        }
         // This is no change for WATCH, because expired holders were already invisible.
-        Some(holdfast_engine::value::Object::Lock(full)) => match full.purge(now) {
-            0 => Edit::Declined(0),
-            purged => Edit::Bookkeeping(purged),
-        },
-        _ => Edit::Declined(0),
+        if expired.is_empty() { Edit::Declined(()) } else { Edit::Bookkeeping(()) }
     });
-    let purged = purged.unwrap_or(0);
-    if purged > 0 {
+    if !expired.is_empty() {
         view.note_due(key);
     }
-    locks::count(&view.locks().counts.expired, purged);
-    for _ in 0..purged {
-        effects.event(EventClass::LOCK, "lock.expired", db, key);
+    locks::count(&view.locks().counts.expired, expired.len());
+    for (owner, token) in &expired {
+        effects.lock_event("lock.expired", db, key, (owner, *token));
     }
-    purged
+    expired.len()
 }
 
 /// Wakes the clients that wait for the lock.

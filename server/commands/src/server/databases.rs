@@ -22,7 +22,7 @@ fn check_mode(args: Args<'_>) -> Result<(), CommandError> {
 /// `FLUSHDB [ASYNC | SYNC]`: OK. Removes all keys of the selected database. O(shards).
 fn flushdb(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
     check_mode(args)?;
-    let removed = view.clear_db(effects);
+    let removed = view.keeping_feeds(&[view.db()], |view| view.clear_db(effects));
     effects.changed(removed as u64);
     effects.notices.push(Notice::Flushed(Some(Flush { at: view.now(), db: Some(view.db()) })));
     Ok(Reply::Ok)
@@ -34,7 +34,7 @@ fn flushall(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comma
     let selected = view.db();
     for db in 0..view.databases() {
         view.select(DbIndex(db));
-        let removed = view.clear_db(effects);
+        let removed = view.keeping_feeds(&[view.db()], |view| view.clear_db(effects));
         effects.changed(removed as u64);
     }
     view.select(selected);
@@ -51,7 +51,7 @@ fn swapdb(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
     let first = parse(args[1], CommandError::known("ERR invalid first DB index"))?;
     let second = parse(args[2], CommandError::known("ERR invalid second DB index"))?;
     let (first, second) = (first?, second?);
-    view.swap_dbs(first, second, effects);
+    view.keeping_feeds(&[first, second], |view| view.swap_dbs(first, second, effects));
     effects.changed(1);
     Ok(Reply::Ok)
 }
@@ -60,7 +60,7 @@ const FLAGS: Flags = Flags::KEYSPACE.with(Flags::DANGEROUS);
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("flushdb", -1, Group::Server, flushdb).spread(Spread::Everywhere(Merge::Join)).retold(Retold::Same)
+    Command::write("flushdb", -1, Group::Server, flushdb).spread(Spread::Everywhere(Merge::Join)).retold(Retold::Databases)
         .scope(Scope::Db)
         .flags(FLAGS)
         .doc(
@@ -69,7 +69,7 @@ pub const ROWS: &[Command] = &[
             "[ASYNC | SYNC]",
             "Remove all keys from the current database.",
         ),
-    Command::write("flushall", -1, Group::Server, flushall).spread(Spread::Everywhere(Merge::Join)).retold(Retold::Same)
+    Command::write("flushall", -1, Group::Server, flushall).spread(Spread::Everywhere(Merge::Join)).retold(Retold::Databases)
         .scope(Scope::All)
         .databases(|_| NamedDatabases::All)
         .flags(FLAGS)
@@ -79,7 +79,7 @@ pub const ROWS: &[Command] = &[
             "[ASYNC | SYNC]",
             "Removes all keys from all databases.",
         ),
-    Command::write("swapdb", 3, Group::Server, swapdb).spread(Spread::Everywhere(Merge::Join)).retold(Retold::Same)
+    Command::write("swapdb", 3, Group::Server, swapdb).spread(Spread::Everywhere(Merge::Join)).retold(Retold::Databases)
         .scope(Scope::All)
         .databases(|args| {
             NamedDatabases::These([integer_text(args[1]), integer_text(args[2])])

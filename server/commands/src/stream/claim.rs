@@ -367,7 +367,7 @@ fn tell_auto_claimed(view: &View<'_>, args: Args<'_>, reply: &Reply, told: &mut 
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("xclaim", -6, Group::Stream, xclaim).retold(Retold::With(tell_claimed))
+    Command::write("xclaim", -6, Group::Stream, xclaim).for_feeds().retold(Retold::With(tell_claimed))
         .keys(&[KeySpec::one(1, Access::Modify)])
         .scope(Scope::KeysUnlessDeadLetters)
         .flags(Flags::FAST)
@@ -377,7 +377,7 @@ pub const ROWS: &[Command] = &[
             "key group consumer min-idle-time id [id ...] [IDLE ms] [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]",
             "Changes, or acquires, ownership of a message in a consumer group, as if the message was delivered a consumer group member.",
         ),
-    Command::write("xautoclaim", -6, Group::Stream, xautoclaim).retold(Retold::With(tell_auto_claimed))
+    Command::write("xautoclaim", -6, Group::Stream, xautoclaim).for_feeds().retold(Retold::With(tell_auto_claimed))
         .keys(&[KeySpec::one(1, Access::Take)])
         .scope(Scope::KeysUnlessDeadLetters)
         .flags(Flags::FAST)

@@ -84,6 +84,7 @@ pub(super) fn can_bury(
         return Err(CommandError::known("BUSY The group has just been created, try again"));
     }
     match view.uncounted(|view| stream_at(view, &to)) {
+        Ok(Some(stream)) if stream.feed.is_some() => Err(CommandError::is_feed(&to)),
         Ok(Some(stream)) if stream.entries.last_id == StreamId::MAX => Err(CommandError::known(
             "ERR The stream for dead letters has exhausted the last possible ID",
         )),

@@ -273,7 +273,7 @@ fn tell_created(view: &View<'_>, args: Args<'_>, _: &Reply, told: &mut Told) {
 }
 
 const SUBCOMMANDS: &[Command] = &[
-    Command::write("create", -5, Group::Stream, create)
+    Command::write("create", -5, Group::Stream, create).for_feeds()
         .retold(Retold::With(tell_created))
         .of("xgroup")
         .keys(&[
@@ -288,18 +288,18 @@ const SUBCOMMANDS: &[Command] = &[
             "Creates a consumer group.",
         )
         .differs("Has DEADLETTER: what was delivered so often goes to another stream."),
-    Command::write("createconsumer", 5, Group::Stream, createconsumer)
+    Command::write("createconsumer", 5, Group::Stream, createconsumer).for_feeds()
         .retold(Retold::Same)
         .of("xgroup")
         .keys(&[KeySpec::one(2, Access::Insert)])
         .flags(Flags::DENYOOM)
         .doc("6.2.0", "O(1)", "key group consumer", "Creates a consumer in a consumer group."),
-    Command::write("delconsumer", 5, Group::Stream, delconsumer)
+    Command::write("delconsumer", 5, Group::Stream, delconsumer).for_feeds()
         .retold(Retold::Same)
         .of("xgroup")
         .keys(&[KeySpec::one(2, Access::Remove)])
         .doc("5.0.0", "O(1)", "key group consumer", "Deletes a consumer from a consumer group."),
-    Command::write("destroy", 4, Group::Stream, destroy)
+    Command::write("destroy", 4, Group::Stream, destroy).for_feeds()
         .retold(Retold::Same)
         .of("xgroup")
         .keys(&[KeySpec::one(2, Access::Remove)])
@@ -314,7 +314,7 @@ const SUBCOMMANDS: &[Command] = &[
         .without_key_flags()
         .flags(Flags::LOADING.with(Flags::STALE))
         .doc("5.0.0", "O(1)", "", "Returns helpful text about the different subcommands."),
-    Command::write("setid", -5, Group::Stream, setid)
+    Command::write("setid", -5, Group::Stream, setid).for_feeds()
         .retold(Retold::Same)
         .of("xgroup")
         .keys(&[KeySpec::one(2, Access::Modify)])

@@ -138,7 +138,7 @@ fn xpending(view: &View<'_>, args: Args<'_>) -> CommandResult {
 
 /// The rows of this file.
 pub const ROWS: &[Command] = &[
-    Command::write("xack", -4, Group::Stream, xack).retold(Retold::Same)
+    Command::write("xack", -4, Group::Stream, xack).for_feeds().retold(Retold::Same)
         .keys(&[KeySpec::one(1, Access::Modify)])
         .flags(Flags::FAST)
         .doc(

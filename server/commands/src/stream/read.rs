@@ -13,7 +13,8 @@ use holdfast_engine::keyspace::{Edit, Told, View};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::stream::entries::Counting;
-use holdfast_engine::value::stream::{Entries, StreamId};
+use holdfast_engine::value::stream::feed::is_lost;
+use holdfast_engine::value::stream::{Entries, Stream, StreamId};
 
 use super::budget::{self, Budget};
 use super::claim::{Claims, Done};
@@ -262,7 +263,16 @@ fn xread(view: &View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResul
                      <group> <consumer> option.",
                 ));
             }
-            id => strict_id(id, 0)?,
+            id => {
+                let position = strict_id(id, 0)?;
+                check_position(
+                    stream,
+                    key,
+                    position,
+                    "go on from its last id, or from 0 for the oldest entry",
+                )?;
+                position
+            }
         });
     }
     let mut found = Vec::new();
@@ -279,6 +289,24 @@ fn xread(view: &View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResul
     }
     let wait = request.wait.map(|wait| wait_for_due(view, request.keys, wait));
     Ok(found_or_wait(found, wait, effects))
+}
+
+/// Checks that a reader of a change feed misses nothing after `position`. `advice` says how it goes on otherwise.
+fn check_position(
+    stream: Option<&Stream>,
+    key: &[u8],
+    position: StreamId,
+    advice: &str,
+) -> Result<(), CommandError> {
+    match stream {
+        Some(Stream { feed: Some(_), entries, .. }) if is_lost(entries, position) => {
+            Err(CommandError::new(format!(
+                "FEEDGAP the feed '{}' no longer has all changes after {position}: read the keys again, and {advice}",
+                key.escape_ascii()
+            )))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// A reader of streams in several Raft groups.
@@ -360,6 +388,16 @@ fn xreadgroup(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Com
             // As in Redis, the highest id means the same as `>`.
             id => Some(strict_id(id, 0)?).filter(|id| *id != StreamId::MAX),
         });
+        if after.last() == Some(&None)
+            && let Some(group) = stream.and_then(|stream| stream.groups.get(member.group))
+        {
+            check_position(
+                stream,
+                key,
+                group.last_id,
+                "move the consumer group with XGROUP SETID to $, or to 0 for the oldest entry",
+            )?;
+        }
     }
     let mut found = Vec::new();
     let mut retry_at: Option<UnixMillis> = None;
@@ -542,7 +580,7 @@ pub const ROWS: &[Command] = &[
             "Returns messages from multiple streams with IDs greater than the ones requested. Blocks until a message is available otherwise.",
         )
         .differs("Has the id +, as Redis 7.4. Has MAXCOUNT and MAXSIZE, as Redis 8.10; the size is an estimate."),
-    Command::write("xreadgroup", -7, Group::Stream, xreadgroup).spread(Spread::AnyKey).stepwise(read_stepwise).retold(Retold::With(tell_read))
+    Command::write("xreadgroup", -7, Group::Stream, xreadgroup).for_feeds().spread(Spread::AnyKey).stepwise(read_stepwise).retold(Retold::With(tell_read))
         .keys(&[keys(4)])
         .scope(Scope::KeysUnlessClaims)
         .flags(Flags::BLOCKING.with(Flags::MOVABLE_KEYS))

@@ -341,7 +341,7 @@ pub const ROWS: &[Command] = &[
             "Acknowledges and conditionally deletes one or multiple entries for a stream consumer group.",
         )
         .differs("Not in Redis 7.2; as Redis 8.2."),
-    Command::write("xnack", -7, Group::Stream, xnack)
+    Command::write("xnack", -7, Group::Stream, xnack).for_feeds()
         .retold(Retold::With(tell_given_back))
         .keys(&[KeySpec::one(1, Access::Modify)])
         .flags(Flags::FAST)

@@ -13,7 +13,7 @@ use crate::error::CommandError;
 use crate::host::Host;
 use crate::keyspace::locks::Joining;
 use crate::keyspace::{LockMode, Locks, Plan, View};
-use crate::record::{Record, is_lock};
+use crate::record::{Record, feed_of, is_lock};
 use crate::slots::SlotRange;
 use crate::time::{DbIndex, UnixMillis};
 use crate::value::Object;
@@ -96,7 +96,12 @@ impl Engine {
         }
         let mut view = View::lock(self.keyspace(), &Plan::All, LockMode::Write, context, host)?;
         let quiet = &mut Effects::new(EventClass::NONE);
-        loans.iter().zip(records).for_each(|(loan, record)| store(loan, record, &mut view, quiet));
+        for (loan, record) in loans.iter().zip(records) {
+            if let Some((_, rule)) = record.as_ref().and_then(feed_of) {
+                self.keyspace().list_feed(loan.db, &loan.key, Some(rule));
+            }
+            store(loan, record, &mut view, quiet);
+        }
         let has_originals = self.keyspace().slots().contains(0);
         let (changed, new) = view.locks().absorb(&arriving, has_originals, context.now);
         changed.into_iter().for_each(|joining| join_lease(joining, &mut view, quiet));
@@ -121,6 +126,9 @@ impl Engine {
             }
         }
         view.locks().narrow(slots, &colocation);
+        let feeds = self.keyspace().feeds();
+        self.keyspace()
+            .set_feeds(feeds.filtered(|feed| slots.contains(colocation.slot_of(&feed.key))));
         Ok(())
     }
 }

@@ -17,12 +17,14 @@ const HAS_SEED: u8 = 1;
 const LEAVES_USE: u8 = 2;
 /// The call received a fencing token.
 const HAS_TOKEN: u8 = 4;
-/// Only in the log of a cluster: see [`Act`].
+/// See [`Act`]. A journal has these only beside change feeds.
 const EXPIRES: u8 = 8;
 const EVICTS: u8 = 16;
 /// Only in the log of a cluster: the last argument is what the call has chosen.
 const HAS_CHOICE: u8 = 32;
-const ALL_FLAGS: u8 = HAS_SEED | LEAVES_USE | HAS_TOKEN | EXPIRES | EVICTS | HAS_CHOICE;
+/// See [`Act::FeedEntry`].
+const FEEDS: u8 = 64;
+const ALL_FLAGS: u8 = HAS_SEED | LEAVES_USE | HAS_TOKEN | EXPIRES | EVICTS | HAS_CHOICE | FEEDS;
 
 /// From this size on, the spare capacity of a vector matters.
 const LARGE_LEN: usize = 32 << 20;
@@ -37,6 +39,8 @@ pub enum Act {
     Expiry,
     /// The eviction of the key that is its only argument.
     Eviction,
+    /// An entry of a change feed: the key of the feed, the 16 bytes of the id, and the fields with their values.
+    FeedEntry,
 }
 
 /// One call that changed something.
@@ -86,6 +90,16 @@ impl Changes {
         let call = Call { db, seed: None, token: None, touch: Touch::No, args: &[key] };
         self.count += 1;
         write_call(&call, if act == Act::Eviction { EVICTS } else { EXPIRES }, &mut self.bytes);
+    }
+
+    /// Adds an [`Act::FeedEntry`].
+    pub(crate) fn push_entry(&mut self, db: DbIndex, args: Args<'_>) {
+        self.count += 1;
+        write_call(
+            &Call { db, seed: None, token: None, touch: Touch::No, args },
+            FEEDS,
+            &mut self.bytes,
+        );
     }
 
     pub(crate) fn len_bytes(&self) -> usize {
@@ -211,10 +225,11 @@ impl<'a> Reader<'a> {
     fn read_call(&mut self, args: &mut Vec<&'a [u8]>) -> Option<Facts> {
         let db = DbIndex(u16::try_from(read_number(&mut self.rest)?).ok()?);
         let flags = take(&mut self.rest, 1)?[0];
-        let act = match flags & (EXPIRES | EVICTS | !ALL_FLAGS) {
+        let act = match flags & (EXPIRES | EVICTS | FEEDS | !ALL_FLAGS) {
             0 => Act::Command,
             EXPIRES => Act::Expiry,
             EVICTS => Act::Eviction,
+            FEEDS if flags & HAS_CHOICE == 0 => Act::FeedEntry,
             _ => return None,
         };
         let seed = match flags & HAS_SEED {
@@ -230,6 +245,9 @@ impl<'a> Reader<'a> {
         for _ in 0..read_number(&mut self.rest)? {
             let len = usize::try_from(read_number(&mut self.rest)?).ok()?;
             args.push(take(&mut self.rest, len)?);
+        }
+        if act == Act::FeedEntry && (args.len() < 4 || args.len() % 2 == 1 || args[1].len() != 16) {
+            return None;
         }
         let has_choice = flags & HAS_CHOICE != 0;
         (args.len() > usize::from(has_choice)).then_some(Facts {

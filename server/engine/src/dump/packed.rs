@@ -3,7 +3,9 @@
 
 use super::decode::decode;
 use super::form::Fit;
-use super::record::{AUX_KEYS, AUX_LOCK, Beside, Chunk, Detail, complete, opcode, read_lock};
+use super::record::{
+    AUX_KEYS, AUX_LOCK, Beside, Chunk, Detail, complete_stored, opcode, read_lock,
+};
 use super::sink::Sink;
 use super::source::{DumpError, Source};
 use crate::record::Record;
@@ -79,7 +81,7 @@ pub(crate) fn unpack(bytes: &[u8], now: UnixMillis) -> Result<Option<Record>, Du
     let form = form.ok_or(DumpError::Damaged("a record has no form"))?;
     let mut value = decode(kind, &mut source, Fit::As(form))?;
     for (name, told) in aside {
-        complete(&mut value, (&name, &told))?;
+        complete_stored(&mut value, (&name, &told))?;
     }
     Ok(Some(value.into_record(&key, expires_at.map(shifted))))
 }

@@ -11,11 +11,12 @@ use super::form::{Decoded, Form};
 use super::sink::Sink;
 use super::source::{DumpError, Source};
 use super::stream;
-use crate::record::{Record, Value};
+use crate::record::{Record, Value, feed_of};
 use crate::time::{DbIndex, UnixMillis};
 use crate::value::Object;
 use crate::value::lock::{Lock, codec};
 use crate::value::mortal::Perishable;
+use crate::value::stream::feed::{Feed, Rule};
 
 /// RDB's opcodes, which begin everything that is not a value. Persisted: never renumber.
 pub mod opcode {
@@ -60,6 +61,9 @@ pub const AUX_ACTIVE_TIMES: &[u8] = b"holdfast-active-times";
 
 /// The AUX field before a stream with delayed messages or with groups that have dead letters.
 pub const AUX_STREAM: &[u8] = b"holdfast-stream";
+
+/// The AUX field before a change feed: its encoded [`Rule`]. For Redis, which skips it, the feed is a stream.
+pub const AUX_FEED: &[u8] = b"holdfast-feed";
 
 /// The AUX field of a lock: its version as u64, the length of its key as u32, the key, and the lock
 /// as encoded by `value::lock::codec`. Redis has no locks and skips the field.
@@ -133,6 +137,9 @@ impl Chunk {
             push_aux(AUX_ACTIVE_TIMES, &times, &mut self.keys);
         }
         push_extras(record, NotDue::Included, &mut self.keys);
+        if let Some((_, rule)) = feed_of(record) {
+            push_aux(AUX_FEED, &rule.encode(), &mut self.keys);
+        }
         if let Some(UnixMillis(ms)) = record.own_expiry() {
             self.keys.byte(opcode::EXPIRE_MS);
             self.keys.raw(&ms.to_le_bytes());
@@ -298,6 +305,23 @@ impl Beside {
     pub fn is_done(&self) -> bool {
         self.forms.len() == 0
     }
+}
+
+/// [`complete`] for a value of a snapshot, which may also have an [`AUX_FEED`]. No payload of a client may.
+///
+/// # Errors
+/// If the field is damaged or does not belong to this value.
+pub fn complete_stored(value: &mut Decoded, (name, told): (&[u8], &[u8])) -> Result<(), DumpError> {
+    if name != AUX_FEED {
+        return complete(value, (name, told));
+    }
+    let (Decoded::Object(Object::Stream(stream)), Some(rule)) = (value, Rule::decode(told)) else {
+        return Err(DumpError::Damaged(
+            "the field holdfast-feed is not valid, or of a later release",
+        ));
+    };
+    stream.feed = Some(Feed::new(rule));
+    Ok(())
 }
 
 /// Completes a value with an AUX field before it: [`AUX_FIELD_EXPIRIES`], [`AUX_ACTIVE_TIMES`] or

@@ -9,7 +9,7 @@ use crate::dump::journal::{Act, Facts, Reader};
 use crate::effects::Effects;
 use crate::error::CommandError;
 use crate::handler::{Command, Handler};
-use crate::host::Host;
+use crate::host::{Alone, Host};
 use crate::keyspace::{LockMode, Plan, ShardId, View};
 use crate::time::DbIndex;
 
@@ -34,7 +34,7 @@ impl std::fmt::Display for Unappliable {
     }
 }
 
-/// A call of a record: its row unless it is a removal, and where its arguments are.
+/// A call of a record: its row if it is a command, and where its arguments are.
 type Call = (Facts, Option<&'static Command>, std::ops::Range<usize>);
 
 impl Engine {
@@ -62,6 +62,7 @@ impl Engine {
             (self.plan_of_calls(&calls, &words), Context { now: reader.now(), ..context });
         let mut view = View::lock(&self.keyspace, &plan, LockMode::Write, context, host)
             .map_err(Unappliable::Busy)?;
+        view.ignore_feeds();
         for (facts, row, at) in calls {
             view.repeat(&facts, facts.has_choice.then(|| words[at.end]));
             let args = &words[at];
@@ -72,12 +73,36 @@ impl Engine {
                     let _ = self.call_in_view(row, args, &mut view, effects);
                     self.keyspace.locks().replay_token(None);
                 }
-                None if facts.act == Act::Eviction => _ = evict(&mut view, args[0], effects),
-                None => view.expire(args[0], effects),
+                None => repeat_act(facts.act, args, &mut view, effects),
             }
         }
         effects.wait = None;
         view.tell_replicas();
+        Ok(())
+    }
+
+    /// Repeats a call of a journal beside change feeds, whose entries are calls too. `row` is that of a command.
+    ///
+    /// # Errors
+    /// That of the command.
+    pub fn repeat_call(
+        &self,
+        act: Act,
+        row: Option<&'static Command>,
+        args: Args<'_>,
+        context: Context,
+        effects: &mut Effects,
+    ) -> Result<(), CommandError> {
+        let plan = match row {
+            Some(row) => self.plan(row, args, context.db),
+            None => Plan::One(self.place(context.db, args[0])),
+        };
+        let mut view = View::lock(&self.keyspace, &plan, LockMode::Write, context, &Alone)?;
+        view.ignore_feeds();
+        match row {
+            Some(row) => _ = self.call_in_view(row, args, &mut view, effects)?,
+            None => repeat_act(act, args, &mut view, effects),
+        }
         Ok(())
     }
 
@@ -142,5 +167,14 @@ impl Engine {
             }
             Plan::Nothing | Plan::Db(_) | Plan::All => u64::MAX,
         }
+    }
+}
+
+/// Repeats a call that is no command.
+fn repeat_act(act: Act, args: Args<'_>, view: &mut View<'_>, effects: &mut Effects) {
+    match act {
+        Act::Eviction => _ = evict(view, args[0], effects),
+        Act::FeedEntry => view.append_entry(args, effects),
+        Act::Expiry | Act::Command => view.expire(args[0], effects),
     }
 }

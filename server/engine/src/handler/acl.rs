@@ -42,10 +42,12 @@ pub fn categories(command: &Command) -> Vec<&'static str> {
     };
     let scripting = command.group == Group::Scripting;
     let collections = flags.has(Flags::COLLECTIONS);
+    // Change feeds are made and dropped by administrators, not by everybody who may write streams.
+    let manages_feeds = command.group == Group::Stream && flags.has(Flags::ADMIN);
     let generic = command.group == Group::Generic && !command.keys.is_empty() && !collections;
     when(generic || flags.has(Flags::KEYSPACE), "@keyspace");
     when(flags.has(Flags::READONLY) && !scripting, "@read");
-    when(flags.has(Flags::WRITE) && !scripting, "@write");
+    when(flags.has(Flags::WRITE) && !scripting && !manages_feeds, "@write");
     for name in ["@set", "@sortedset", "@list"] {
         when(collections, name);
     }
@@ -57,7 +59,7 @@ pub fn categories(command: &Command) -> Vec<&'static str> {
         Group::String => when(true, "@string"),
         Group::Bitmap => when(true, "@bitmap"),
         // Only the subcommands of a container have this category, not the container itself.
-        Group::Stream => when(command.subcommands.is_empty(), "@stream"),
+        Group::Stream => when(command.subcommands.is_empty() && !manages_feeds, "@stream"),
         Group::HyperLogLog => when(true, "@hyperloglog"),
         Group::Geo => when(true, "@geo"),
         Group::Lock => when(true, "@lock"),

@@ -74,6 +74,8 @@ pub enum Retold {
     Values,
     /// By the command itself: it does the same there, at any time.
     Same,
+    /// As `Same`, and then by the change feeds, which stay here while their databases are emptied or exchanged.
+    Databases,
     /// By the new expiry of its key. Nothing else changes.
     Expiry,
     /// Not at all, because Redis has nothing like it; or by the command itself, with

@@ -136,6 +136,10 @@ pub struct Command {
     /// Returns the error for users who may not read every key, if it reads keys that it does not
     /// name.
     pub reads_unnamed: ReadsUnnamed,
+    /// Returns the place of the argument that is a prefix, if its user must be allowed to read all keys with it.
+    pub reads_prefix: fn(Args<'_>) -> Option<usize>,
+    /// Whether it may run on a change feed although it writes, because it leaves the entries alone.
+    pub is_for_feeds: bool,
     /// The databases that it names.
     pub databases: fn(Args<'_>) -> NamedDatabases,
     /// Returns the arguments with which it runs again after it was blocked, if they change.
@@ -187,6 +191,8 @@ impl Command {
             passwords: |_, _| {},
             use_of_key: |_| KeyUse { reads: true, writes: true },
             reads_unnamed: |_| None,
+            reads_prefix: |_| None,
+            is_for_feeds: false,
             databases: |_| NamedDatabases::None,
             waits_with: None,
             retold: Retold::Values,
@@ -320,6 +326,20 @@ impl Command {
     #[must_use]
     pub const fn reads_unnamed(mut self, reads_unnamed: ReadsUnnamed) -> Self {
         self.reads_unnamed = reads_unnamed;
+        self
+    }
+
+    /// Sets which argument is a prefix of keys that it reads.
+    #[must_use]
+    pub const fn reads_prefix(mut self, place: fn(Args<'_>) -> Option<usize>) -> Self {
+        self.reads_prefix = place;
+        self
+    }
+
+    /// Lets it run on a change feed.
+    #[must_use]
+    pub const fn for_feeds(mut self) -> Self {
+        self.is_for_feeds = true;
         self
     }
 

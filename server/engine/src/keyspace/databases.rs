@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::hash::Hasher;
+use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, TryLockError};
 
@@ -10,6 +11,8 @@ use foldhash::SharedSeed;
 use foldhash::fast::{FixedState, FoldHasher};
 
 use super::capture::Orphan;
+use super::feeds::Feeds;
+use super::hooks;
 use super::libraries::Libraries;
 use super::locks::Locks;
 use super::place::{SHARD_BITS, SHARDS, ShardId};
@@ -23,6 +26,7 @@ use crate::record::{Lines, Record, Table};
 use crate::slots::{Colocation, SLOTS};
 use crate::time::{DbIndex, UnixMillis};
 use crate::value::search::SearchStep;
+use crate::value::stream::feed::Rule;
 
 /// All databases of a node.
 pub struct Keyspace {
@@ -46,6 +50,7 @@ pub struct Keyspace {
     pub(super) snapshotting: AtomicBool,
     pub(super) orphans: Mutex<Vec<Orphan>>,
     pub(super) libraries: RwLock<Arc<Libraries>>,
+    feeds: RwLock<Arc<Feeds>>,
     /// Where changes are told while replicas are fed.
     pub(super) replicas: OnceLock<Arc<dyn ReplicaSink>>,
     /// The number of shifts, the first slot that it owns, and their end: 32, 16 and 16 bits.
@@ -175,6 +180,7 @@ impl Keyspace {
             snapshotting: AtomicBool::new(false),
             orphans: Mutex::default(),
             libraries: RwLock::default(),
+            feeds: RwLock::default(),
             replicas: OnceLock::new(),
             slots: AtomicU64::new(SLOTS.into()),
             colocation: RwLock::default(),
@@ -377,6 +383,34 @@ impl Keyspace {
     #[must_use]
     pub fn is_held_by_caller() -> bool {
         HOLDS_SHARDS.get()
+    }
+
+    /// Whether there is any change feed.
+    #[inline]
+    #[must_use]
+    pub fn has_feeds(&self) -> bool {
+        self.hooks.load(Acquire) & hooks::FEEDS != 0
+    }
+
+    /// The change feeds.
+    #[must_use]
+    pub fn feeds(&self) -> Arc<Feeds> {
+        Arc::clone(&self.feeds.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Replaces the index of the feeds. All shards must be locked, or no client served yet.
+    pub(crate) fn set_feeds(&self, feeds: Feeds) {
+        match feeds.iter().len() {
+            0 => self.hooks.fetch_and(!hooks::FEEDS, Release),
+            _ => self.hooks.fetch_or(hooks::FEEDS, Release),
+        };
+        *self.feeds.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(feeds);
+    }
+
+    /// Notes in that index that a key now has this rule, or none.
+    pub(crate) fn list_feed(&self, db: DbIndex, key: &[u8], rule: Option<&Rule>) {
+        let place = ShardId { db, shard: Self::shard_of(self.hash(key)) };
+        self.set_feeds(self.feeds().with(place, key, rule));
     }
 
     /// The current libraries.

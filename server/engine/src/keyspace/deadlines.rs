@@ -71,15 +71,18 @@ impl Keyspace {
         }
         keys.sort_unstable();
         keys.dedup();
-        for (db, key) in keys {
-            view.select(db);
-            let Some(record) = view.get_mut(&key, effects) else { continue };
-            if let Some(Object::Lock(full)) = record.object_mut() {
-                full.lengthen(by_ms);
+        view.feeding(effects, |view, effects| {
+            for (db, key) in keys {
+                view.select(db);
+                let Some(record) = view.get_mut(&key, effects) else { continue };
+                if let Some(Object::Lock(full)) = record.object_mut() {
+                    full.lengthen(by_ms);
+                }
+                let end = record.expires_at().map(|end| UnixMillis(end.0.saturating_add(by_ms)));
+                view.set_expiry(&key, end, effects);
             }
-            let end = record.expires_at().map(|end| UnixMillis(end.0.saturating_add(by_ms)));
-            view.set_expiry(&key, end, effects);
-        }
+        });
+        view.finish(effects);
         Ok(())
     }
 

@@ -12,7 +12,7 @@ use super::side::Side;
 use crate::access::{self, Rates};
 use crate::context::ACCESS_CLOCK_MASK;
 use crate::random::next;
-use crate::record::{Record, Table, is_lock, iterate_from};
+use crate::record::{Record, Table, is_lock, is_pinned, iterate_from};
 use crate::time::{DbIndex, UnixMillis};
 
 /// Shards tried at random before a draw uses the index of evictable keys.
@@ -142,8 +142,7 @@ impl Keyspace {
                 let share = samples.div_ceil(4).min(left);
                 let mut offer = |record: &Record| {
                     left -= 1;
-                    // Locks are never evicted: their holders rely on them.
-                    if is_lock(record) {
+                    if is_pinned(record) {
                         return;
                     }
                     drawn += 1;

@@ -11,7 +11,7 @@ use std::hash::BuildHasher;
 
 use foldhash::quality::FixedState;
 
-use crate::record::{Record, Table, is_lock, iterate};
+use crate::record::{Record, Table, is_pinned, iterate};
 use crate::value::glob::Glob;
 
 /// An index may grow to twice its shard's keys and this many more. Then it is dropped, so that
@@ -63,7 +63,7 @@ impl Rule<'_> {
     fn admits(&self, record: &Record) -> bool {
         (!self.needs_expiry || record.expires_at().is_some())
             && self.keys.has(record.key())
-            && !is_lock(record)
+            && !is_pinned(record)
     }
 }
 

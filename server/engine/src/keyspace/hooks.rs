@@ -12,3 +12,5 @@ pub(crate) const REFUSE: u8 = 4;
 pub(crate) const LOG: u8 = 16;
 /// Save old records, because the changes may be taken back. Only a view has this one.
 pub(crate) const UNDO: u8 = 32;
+/// Make entries for change feeds, and keep commands from changing those.
+pub(crate) const FEEDS: u8 = 64;

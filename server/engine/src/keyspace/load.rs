@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 use super::databases::Keyspace;
+use super::feeds::Feeds;
 use super::hooks;
 use super::libraries::Libraries;
 use super::place::{LockMode, Plan, SHARDS, ShardId};
@@ -14,8 +15,9 @@ use crate::context::{Context, Touch};
 use crate::effects::{Effects, EventClass, Notice};
 use crate::error::CommandError;
 use crate::host::{Alone, Host};
-use crate::record::{Record, is_lock};
+use crate::record::{Record, feed_of, is_lock};
 use crate::time::{DbIndex, UnixMillis};
+use crate::value::stream::feed::History;
 
 impl Keyspace {
     /// The hooks for a command that has just locked its shards; 0 if it only reads.
@@ -126,7 +128,11 @@ impl Keyspace {
         else {
             return false;
         };
-        let new = view.peek(record.key()).is_none();
+        let (old, rule) = (view.peek(record.key()), feed_of(&record).map(|(_, rule)| rule));
+        if rule.is_some() || old.and_then(feed_of).is_some() {
+            self.list_feed(db, record.key(), rule);
+        }
+        let new = old.is_none();
         view.put(record, &mut effects);
         new
     }
@@ -167,6 +173,7 @@ impl Keyspace {
         }
         effects.notices.push(Notice::Flushed(None));
         view.set_libraries(Libraries::clone(&staged.libraries()));
+        self.set_feeds(Feeds::clone(&staged.feeds()));
         // Cannot fail: these bytes were made by the same code.
         let _ = self.locks.restore(&staged.locks.save());
         if let Some(replicas) = self.replicas.get() {
@@ -174,6 +181,53 @@ impl Keyspace {
             replicas.replaced();
         }
         Ok(effects)
+    }
+
+    /// Appends `reset` to every change feed, after changes may have been lost that readers have seen.
+    ///
+    /// # Errors
+    /// `BUSY …` if a script holds shards for too long.
+    pub fn reset_feeds(
+        &self,
+        context: Context,
+        host: &dyn Host,
+        effects: &mut Effects,
+    ) -> Result<(), CommandError> {
+        if self.has_feeds() {
+            let mut view = View::lock(self, &Plan::All, LockMode::Write, context, host)?;
+            self.feeds().iter().for_each(|feed| view.reset(feed));
+            view.append_pending(History::Lost, effects);
+            view.finish(effects);
+        }
+        Ok(())
+    }
+
+    /// Copies the change feeds to `staged`, which is about to replace this data, and appends `reset` to them there.
+    /// Returns the names of those that give way to a key of `staged`.
+    ///
+    /// # Errors
+    /// See [`Keyspace::reset_feeds`].
+    pub fn pass_feeds_to(
+        &self,
+        staged: &Self,
+        context: Context,
+    ) -> Result<Vec<Box<[u8]>>, CommandError> {
+        let mut displaced = Vec::new();
+        for feed in self.feeds().iter() {
+            let (plan, db) = (Plan::One(feed.place), feed.place.db);
+            // Keys that have expired count, because the source may still renew them.
+            let context = Context::in_db(db, UnixMillis(0));
+            if View::lock(staged, &plan, LockMode::Read, context, &Alone)?.peek(&feed.key).is_some()
+            {
+                displaced.push(feed.key.clone());
+            } else if let Some(record) =
+                View::lock(self, &plan, LockMode::Read, context, &Alone)?.peek(&feed.key)
+            {
+                staged.load(db, record.copy_under(&feed.key), record.version(), context.now);
+            }
+        }
+        staged.reset_feeds(context, &Alone, &mut Effects::new(EventClass::NONE))?;
+        Ok(displaced)
     }
 
     /// Whether there are no keys, leases or libraries, and no token was ever issued.

@@ -104,7 +104,11 @@ impl<'k> Shards<'k> {
     pub(super) fn insert(&mut self, at: usize, shard: HeldShard<'k>) {
         let mut shards = match std::mem::take(self) {
             Self::None => Vec::new(),
-            Self::One(only) => vec![only],
+            Self::One(only) => {
+                let mut shards = Vec::with_capacity(4);
+                shards.push(only);
+                shards
+            }
             Self::Several(shards) => shards,
         };
         shards.insert(at, shard);

@@ -110,6 +110,8 @@ impl Keyspace {
             self.split_shard(shard, at, upper, &hasher);
         }
         upper.set_libraries(Libraries::clone(&self.libraries()));
+        upper.set_feeds(self.feeds().filtered(|feed| upper.owns(&feed.key)));
+        self.set_feeds(self.feeds().filtered(|feed| self.owns(&feed.key)));
         self.locks.cover(upper.slots(), &colocation);
         // Cannot fail: these bytes were made by the same code.
         let _ = upper.locks.restore(&self.locks.save());

@@ -6,10 +6,12 @@
 
 mod change;
 mod due;
+mod feeding;
 mod garbage;
 mod hold;
 mod look;
 mod pace;
+mod pending;
 mod recording;
 mod shelf;
 mod undo;
@@ -129,6 +131,8 @@ pub struct View<'k> {
     changes: Changes,
     /// What its calls have changed, for replicas.
     told: Option<Box<Told>>,
+    /// What they have for change feeds.
+    pending: Option<Box<pending::Pending>>,
     /// The fencing token that the current call has drawn; 0 if none.
     drawn: Cell<u64>,
     /// Whether a script has stopped, and must run again with all shards.
@@ -169,6 +173,7 @@ impl<'k> View<'k> {
             hooks: 0,
             changes: Changes::default(),
             told: None,
+            pending: None,
             undo: None,
             drawn: Cell::new(0),
             shelf: OnceCell::new(),

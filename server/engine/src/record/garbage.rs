@@ -3,6 +3,8 @@
 use super::layout::{Record, Value};
 use super::table::Table;
 use crate::value::Object;
+use crate::value::stream::Entries;
+use crate::value::stream::feed::Rule;
 
 /// Something that takes long to free, and is therefore freed after the command.
 #[derive(Debug)]
@@ -41,4 +43,17 @@ pub fn is_lock(record: &Record) -> bool {
 /// Whether a record is a stream.
 pub fn is_stream(record: &Record) -> bool {
     matches!(record.value(), Value::Object(Object::Stream(_)))
+}
+
+/// The entries and the rule of a record that is a change feed.
+#[must_use]
+pub fn feed_of(record: &Record) -> Option<(&Entries, &Rule)> {
+    let Value::Object(Object::Stream(stream)) = record.value() else { return None };
+    Some((&stream.entries, &stream.feed.as_ref()?.rule))
+}
+
+/// Whether a record is never evicted, because clients rely on it: a lock or a change feed.
+#[must_use]
+pub fn is_pinned(record: &Record) -> bool {
+    is_lock(record) || feed_of(record).is_some()
 }

@@ -12,7 +12,7 @@ mod prefetch;
 mod table;
 
 pub use garbage::{Garbage, GarbageTable};
-pub use garbage::{is_lock, is_stream};
+pub use garbage::{feed_of, is_lock, is_pinned, is_stream};
 pub use layout::{INLINE_VALUE_LEN_MAX, Record, StringValue, Value};
 pub use prefetch::{Lines, extract, grow_if_full};
 pub use table::{Table, iterate, iterate_from, record_at};

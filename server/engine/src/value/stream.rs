@@ -10,6 +10,7 @@ pub mod delayed;
 mod due;
 pub mod element;
 pub mod entries;
+pub mod feed;
 pub mod group;
 mod id;
 pub mod producers;
@@ -36,6 +37,8 @@ pub struct Stream {
     pub delayed: Option<Box<Delayed>>,
     /// What producers have sent that may send it again.
     pub producers: Option<Box<Producers>>,
+    /// Set if the server appends to it.
+    pub feed: Option<Box<feed::Feed>>,
 }
 
 /// Approximate bytes of a tree with `count` pairs of `each` bytes: its nodes are 2/3 full.
@@ -57,6 +60,9 @@ impl Stream {
             id(told, hasher);
         }
         hasher.write_u64(entries.added);
+        if let Some(feed) = &self.feed {
+            text(&feed.rule.encode(), hasher);
+        }
         for (first, block) in entries.blocks() {
             hasher.write_u64(block.live());
             hasher.write_u64(block.len());

@@ -8,6 +8,7 @@ use holdfast_commands::hash::expire::HSWEEP;
 use holdfast_engine::Reply;
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::Effects;
+use holdfast_engine::keyspace::ShardId;
 
 use crate::context;
 use crate::node::Node;
@@ -26,8 +27,15 @@ pub(super) fn remove(node: &Arc<Node>, effects: &mut Effects) {
     let (engine, now) = (&node.replica.engine, node.now());
     while node.is_full() {
         let due = engine.keyspace().due_shards(now).into_iter().take(STEP);
-        let mut count: usize =
-            due.map(|place| engine.expire_shard_unlogged(place, now, effects)).sum();
+        let expire = |place: ShardId| {
+            engine.expire_shard_unlogged(
+                place,
+                context::new(place.db, now, Touch::No),
+                &Live::new(node),
+                effects,
+            )
+        };
+        let mut count: usize = due.map(expire).sum();
         for (db, key) in engine.keyspace().hashes_to_sweep(now, STEP) {
             let (args, context) =
                 ([HSWEEP.name.as_bytes(), &key], context::new(db, now, Touch::No));

@@ -271,8 +271,7 @@ impl<'e> Player<'e> {
         let mut args = Vec::new();
         let mut effects = Effects::new(EventClass::NONE);
         while let Some(facts) = reader.next_call(&mut args).map_err(|()| BAD)? {
-            let Facts { act: Act::Command, has_choice: false, db, seed, token, touch } = facts
-            else {
+            let Facts { act, has_choice: false, db, seed, token, touch } = facts else {
                 return Err(BAD.to_owned());
             };
             if now == SETTINGS_RECORD {
@@ -285,6 +284,15 @@ impl<'e> Player<'e> {
                     "it uses database {} and there are {databases}: raise 'databases'",
                     db.0
                 ));
+            }
+            if act != Act::Command {
+                self.sequence += 1;
+                let context = Context { db, touch, ..Context::at(now, self.sequence) };
+                self.engine
+                    .repeat_call(act, None, &args, context, &mut effects)
+                    .map_err(|error| error.to_string())?;
+                self.last = self.last.max(now);
+                continue;
             }
             let row = self.row(&args).ok_or_else(|| {
                 let name = String::from_utf8_lossy(args[0]);
@@ -299,9 +307,16 @@ impl<'e> Player<'e> {
             let protocol = if row.group == Group::String { 1 } else { PROTOCOL };
             let context = Context { db, seed, touch, protocol, ..Context::at(now, self.sequence) };
             self.engine.keyspace().locks().replay_token(token);
-            let outcome = self.engine.run(row, &args, context, &Alone, &mut effects);
+            let has_failed = match self.engine.keyspace().has_feeds() {
+                true => {
+                    self.engine.repeat_call(act, Some(row), &args, context, &mut effects).is_err()
+                }
+                false => {
+                    self.engine.run(row, &args, context, &Alone, &mut effects).reply.is_error()
+                }
+            };
             self.engine.keyspace().locks().replay_token(None);
-            if outcome.reply.is_error() {
+            if has_failed {
                 // The original call may have failed, too, after it had changed something.
                 let name = String::from_utf8_lossy(args[0]);
                 tracing::warn!("the command '{name}' fails when it is replayed");

@@ -4,8 +4,8 @@ use std::io::Read;
 
 use holdfast_engine::context::{Context, PROTOCOL};
 use holdfast_engine::dump::record::{
-    AUX_ACTIVE_TIMES, AUX_FIELD_EXPIRIES, AUX_KEYS, AUX_LOCK, AUX_MEMBER_EXPIRIES, AUX_STREAM,
-    Beside, complete, opcode, read_lock, skip_module_data,
+    AUX_ACTIVE_TIMES, AUX_FEED, AUX_FIELD_EXPIRIES, AUX_KEYS, AUX_LOCK, AUX_MEMBER_EXPIRIES,
+    AUX_STREAM, Beside, complete_stored, opcode, read_lock, skip_module_data,
 };
 use holdfast_engine::dump::{
     Decoded, DumpError, Fit, RDB_VERSION_VALKEY, Source, Writer, decode, kind, known,
@@ -229,7 +229,7 @@ impl<R: Read> Reader<'_, R> {
                     match &name[..] {
                         AUX_KEYS => self.beside = Beside::read(&value)?,
                         AUX_FIELD_EXPIRIES | AUX_MEMBER_EXPIRIES | AUX_ACTIVE_TIMES
-                        | AUX_STREAM => {
+                        | AUX_STREAM | AUX_FEED => {
                             aside.push((name, value));
                         }
                         AUX_LOCK => self.read_lock(&value)?,
@@ -441,11 +441,13 @@ impl<R: Read> Reader<'_, R> {
             }
         }
         for (name, told) in aside {
-            complete(&mut value, (&name, &told))?;
+            complete_stored(&mut value, (&name, &told))?;
         }
         if self.options.is_of_source
             && let Decoded::Object(Object::Stream(stream)) = &mut value
         {
+            // The source sends the entries of its change feeds, which are ordinary streams here.
+            stream.feed = None;
             self.loaded.left_at_source += stream.delayed.take().map_or(0, |all| all.len() as u64);
         }
         let record = value.into_record(key, expires_at);

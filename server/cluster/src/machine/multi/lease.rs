@@ -70,7 +70,12 @@ pub(super) fn step_lease(
                 context,
                 host,
             );
-            view.and_then(|mut view| engine.call_in_view(row, args, &mut view, run.effects)).into()
+            view.and_then(|mut view| {
+                let result = engine.call_in_view(row, args, &mut view, run.effects);
+                view.finish(run.effects);
+                result
+            })
+            .into()
         })
     };
     let terms_of =

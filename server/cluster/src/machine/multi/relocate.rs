@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use holdfast_engine::context::Context;
-use holdfast_engine::slots::{SlotRange, slot_of};
+use holdfast_engine::slots::{Colocation, SlotRange, slot_of};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::wire::Reader;
 
@@ -58,6 +58,13 @@ pub(super) fn pack(
     let (is_taker, given) = match leaving {
         Leaving::Prefix { prefix } => {
             check_prefix(prefix, colocation.prefixes())?;
+            if engine.keyspace().is_partial() {
+                let prefixes = [colocation.prefixes(), std::slice::from_ref(prefix)].concat();
+                engine
+                    .keyspace()
+                    .feeds()
+                    .check_placement(&Colocation::of(&prefixes, colocation.spread()))?;
+            }
             (slots.contains(slot_of(prefix)), SlotRange::NONE)
         }
         Leaving::Slots { count } => (*count == 0, slots.head(*count)),

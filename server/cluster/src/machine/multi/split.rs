@@ -55,6 +55,8 @@ pub(super) fn may_split(
     if applied.has_source(run.node) {
         return Err(HAS_SOURCE.into());
     }
+    let keyspace = run.node.engine().keyspace();
+    keyspace.feeds().check_placement(&keyspace.colocation())?;
     let members = applied.position().membership;
     let members = members.membership();
     // Those of group 0 are learners for good, and stay out of the new group.

@@ -100,6 +100,8 @@ fn release(run: &mut Run<'_>, applied: &Applied, number: u64) {
     let Some(hold) = applied.ledger().programs.release(number) else { return };
     if run.node.waiters.any() {
         hold.written.iter().for_each(|(db, key)| run.effects.ready(*db, key));
+        let feeds = run.node.engine().keyspace().feeds();
+        feeds.iter().for_each(|feed| run.effects.ready(feed.place.db, &feed.key));
         let is_wide = hold.all.is_some() || !hold.leaving.is_empty();
         let databases = if is_wide { run.node.engine().keyspace().databases() } else { 0 };
         run.effects.notices.extend((0..databases).map(|db| Notice::ReadyDb(DbIndex(db))));
@@ -245,7 +247,10 @@ fn do_work(
         Work::Return { loans } => {
             engine.finish_part(part(loans), run.effects).map(|_| Reply::Ok.into())
         }
-        Work::Pack { leaving } => run_long(|| pack(run, state, leaving, context)),
+        Work::Pack { leaving } => run_long(|| {
+            engine.expire_for_feeds(context, host, run.effects)?;
+            pack(run, state, leaving, context)
+        }),
         Work::Place { placement } => {
             run_long(|| place(run, state, placement, context)).map(|()| Reply::Ok.into())
         }

@@ -126,6 +126,9 @@ impl View<'_> {
         if let Some((record, _)) = removed {
             shard.db.sides[usize::from(shard.place.shard)].note_removed(hash, &record);
             self.tell_expired(&record);
+            if effects.is_feeding() {
+                self.note_old_value(&record);
+            }
             drop_expired(keyspace, record, db, effects);
             self.note_removal(Act::Expiry, key);
         }
@@ -270,6 +273,9 @@ impl View<'_> {
         side.note_removed(hash, &record);
         side.note_deletion(hash, sequence);
         self.wrote = true;
+        if effects.is_feeding() {
+            self.note_old_value(&record);
+        }
         let is_awaited = self.host.has_lock_waiters()
             // Blocked XREADGROUP clients are answered when the stream is deleted.
             || is_stream(&record) && self.host.has_blocked_clients();

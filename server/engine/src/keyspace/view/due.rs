@@ -6,6 +6,7 @@
 use super::View;
 use crate::effects::Effects;
 use crate::keyspace::locks::Lease;
+use crate::keyspace::place::ShardId;
 use crate::keyspace::side::Side;
 use crate::record::{Record, is_lock};
 use crate::time::UnixMillis;
@@ -59,14 +60,20 @@ impl View<'_> {
         }
     }
 
-    /// Removes the key that expires first in the only shard of this view, if it has by `until`.
+    /// Removes the key that expires first in a shard of the current database, if it has by `until`.
     /// Returns whether there was one.
-    pub(crate) fn expire_next(&mut self, until: UnixMillis, effects: &mut Effects) -> bool {
-        let (side, until) = (self.side(0), until.min(self.context.now));
+    pub(crate) fn expire_next(
+        &mut self,
+        place: ShardId,
+        until: UnixMillis,
+        effects: &mut Effects,
+    ) -> bool {
+        let Some(index) = self.position(place) else { return false };
+        let (side, until) = (self.side(index), until.min(self.context.now));
         let Some((at, hash)) = side.inner().first_expiry().filter(|(at, _)| *at <= until) else {
             return false;
         };
-        let found = self.held.shards[0].guard.table().get(hash, |(record, _)| {
+        let found = self.held.shards[index].guard.table().get(hash, |(record, _)| {
             record.expires_at() == Some(at) && self.keyspace.hash(record.key()) == hash
         });
         match found.map(|(record, _)| smallvec::SmallVec::<[u8; 64]>::from_slice(record.key())) {

@@ -33,10 +33,9 @@ pub(in crate::keyspace) fn drop_expired(
     {
         // Only the remaining holders: the expiry of earlier ones was reported when they were
         // removed.
-        let left = lock.holders(UnixMillis(i64::MAX), UnixMillis(i64::MIN)).count();
-        locks::count(&keyspace.locks().counts.expired, left);
-        for _ in 0..left {
-            effects.event(EventClass::LOCK, "lock.expired", db, record.key());
+        for holder in lock.holders(UnixMillis(i64::MAX), UnixMillis(i64::MIN)) {
+            locks::count(&keyspace.locks().counts.expired, 1);
+            effects.lock_event("lock.expired", db, record.key(), (holder.owner, holder.token));
         }
     }
     drop_later(record, effects);

@@ -7,6 +7,7 @@ use crate::keyspace::lock::HeldShard;
 use crate::keyspace::place::{LockMode, Plan, SHARDS, ShardId};
 use crate::keyspace::side::Side;
 use crate::record::{Record, Table, iterate};
+use crate::time::DbIndex;
 use crate::value::equal;
 
 impl<'k> View<'k> {
@@ -57,6 +58,15 @@ impl<'k> View<'k> {
     pub fn peek(&self, key: &[u8]) -> Option<&Record> {
         let hash = self.hash(key);
         let shard = self.only_shard(hash).or_else(|| self.shard(hash))?;
+        let (record, _) = shard.guard.table().get(hash, |(record, _)| equal(record.key(), key))?;
+        self.is_live(record).then_some(record)
+    }
+
+    /// [`View::peek`] in any database. `None` also if the view does not hold the key's shard.
+    #[must_use]
+    pub fn stored(&self, db: DbIndex, key: &[u8]) -> Option<&Record> {
+        let hash = self.hash(key);
+        let shard = &self.held.shards[self.position(ShardId { db, ..self.place(hash) })?];
         let (record, _) = shard.guard.table().get(hash, |(record, _)| equal(record.key(), key))?;
         self.is_live(record).then_some(record)
     }

@@ -41,9 +41,11 @@ impl<'k> View<'k> {
     }
 
     /// Records for the log that a key was removed. Otherwise a later record with an earlier time would
-    /// find the key on the other members, and not here.
+    /// find the key on the other members, and not here. A journal needs it if the removal may be in a change
+    /// feed, which would get it again after a replay.
     pub(crate) fn note_removal(&mut self, act: Act, key: &[u8]) {
-        if self.hooks & hooks::LOG != 0 {
+        const FED_JOURNAL: u8 = hooks::JOURNAL | hooks::FEEDS;
+        if self.hooks & hooks::LOG != 0 || self.hooks & FED_JOURNAL == FED_JOURNAL {
             self.changes.push_removal(act, self.context.db, key);
         }
     }
@@ -146,7 +148,9 @@ impl<'k> View<'k> {
         // Where every member runs the calls, the replicas of one must not decide anything.
         let is_kept = self.hooks & (hooks::JOURNAL | hooks::TELL) != 0 && !self.host.is_replica();
         is_kept.then(|| {
-            self.changes.len_bytes().max(self.told.as_ref().map_or(0, |told| told.len_bytes()))
+            let told_len = self.told.as_ref().map_or(0, |told| told.len_bytes());
+            self.changes.len_bytes().max(told_len)
+                + self.pending.as_ref().map_or(0, |of| of.len_bytes)
         })
     }
 

@@ -55,6 +55,7 @@ impl<'k> View<'k> {
             return assert!(!self.wrote, "Invariant: a script that starts again can be undone");
         };
         (self.changes, self.told, self.wrote) = (Default::default(), None, false);
+        self.pending = None;
         effects.notices.truncate(undo.effects.0);
         (_, effects.changes, effects.expired_keys) = undo.effects;
         if undo.before.is_none() {

@@ -235,6 +235,12 @@ impl Block {
         Items { block: self, first, from: self.names_len, to: self.bytes.len() }
     }
 
+    /// [`Self::items`] from the one at `place` on.
+    #[must_use]
+    pub fn items_from(&self, first: StreamId, place: ItemPlace) -> Items<'_> {
+        Items { from: place.0, ..self.items(first) }
+    }
+
     /// The entry that begins at offset `at`, and the offset at which it ends.
     fn item_at(&self, first: StreamId, at: usize) -> Option<(Item<'_>, usize)> {
         let mut rest = self.bytes.get(at..)?;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use holdfast_alloc::defrag::{Defrag, Mover};
 
-use super::block::{Block, Item};
+use super::block::{Block, Item, ItemPlace};
 use super::group::Group;
 use super::id::StreamId;
 use crate::limits::Limits;
@@ -256,6 +256,28 @@ impl Entries {
             self.find_first();
         }
         gone
+    }
+
+    /// Deletes the first entry. Returns the place of the next one, if it is in the same block. Given that, the
+    /// next call need not search.
+    pub(super) fn delete_oldest(&mut self, place: Option<ItemPlace>) -> Option<ItemPlace> {
+        let mut entry = self.blocks.first_entry()?;
+        let (first, block) = (*entry.key(), entry.get_mut());
+        let items =
+            place.map_or_else(|| block.items(first), |place| block.items_from(first, place));
+        let mut live = items.filter(|item| !item.deleted).map(|item| (item.id, item.place()));
+        let ((id, place), next) = (live.next()?, live.next());
+        block.delete(place);
+        self.len -= 1;
+        self.max_deleted_id = id;
+        match next {
+            Some((id, _)) => self.first_id = id,
+            None => {
+                entry.remove();
+                self.find_first();
+            }
+        }
+        next.map(|(_, place)| place)
     }
 
     /// Removes entries from the beginning. Returns their number.
