@@ -85,6 +85,14 @@ async function main() {
   await page.locator("#facts-section summary").click();
   await page.locator("#facts div", { hasText: "Last refused write" }).filter({ hasText: "OOM" }).waitFor();
 
+  // A change feed, and the lag of its consumer group.
+  await r.call("FEED.CREATE", "changes", "PREFIX", "watched:", "MAXLEN", 10);
+  await r.xgroup("CREATE", "changes", "workers", "$");
+  await r.mset("watched:1", "a", "watched:2", "b");
+  await page.locator("#feeds li", { hasText: "changes watches watched:*: 2 of 10 entries" }).waitFor();
+  await page.locator("#feeds li", { hasText: "consumer group workers: lag 2, 0 pending" }).waitFor();
+  await r.call("FEED.DROP", "changes");
+
   await page.fill("#search", "lock:9999");
   await page.locator("#locks-summary", { hasText: /^1 lock,/ }).waitFor();
   await page.fill("#search", "");

@@ -12,6 +12,7 @@ pub mod certificates;
 pub mod client;
 pub mod clock_rate;
 pub mod cluster;
+pub mod feeds;
 pub mod followers;
 pub mod groups;
 pub mod history;

@@ -4,6 +4,7 @@
 //!   tokens grow, and the replicas are equal in the end.
 //! - Pipelines: the commands of a connection run at most once and in its order, and so do its messages arrive.
 //! - Waiters: no job is doubled, or lost without a wait whose outcome is unknown.
+//! - Change feeds: folding one gives the keys, and each expiry appears once, for readers that resume at any node.
 //! - Progress: each group with a connected majority serves while the faults last.
 //! - Time: TIME never goes back at any node.
 //!
@@ -14,6 +15,7 @@ mod caller;
 mod clients;
 mod conditions;
 mod faults;
+mod feeds;
 mod jobs;
 mod judge;
 mod machines;
@@ -30,6 +32,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use clients::Shared;
+use feeds::Feeds;
 use jobs::Jobs;
 use machines::Machines;
 use nemesis::Nemesis;
@@ -112,6 +115,17 @@ pub struct JobCounts {
     pub lost: usize,
 }
 
+/// What the readers of the change feed got.
+#[derive(Debug, Default)]
+pub struct FeedCounts {
+    /// Entries.
+    pub read: usize,
+    /// Keys whose expiry has appeared once.
+    pub expiries: usize,
+    /// Errors because a position was trimmed away.
+    pub gaps: usize,
+}
+
 /// The result of a run.
 #[derive(Debug, Default)]
 pub struct Report {
@@ -139,6 +153,8 @@ pub struct Report {
     pub pipelines: PipelineCounts,
     /// Jobs of the consumers in BLPOP.
     pub jobs: JobCounts,
+    /// The change feed.
+    pub feed: FeedCounts,
     /// For each window in which progress was due and came, how long that took.
     pub waits: Vec<Duration>,
     /// Number of those windows in which a fault was in force.
@@ -166,6 +182,7 @@ impl Report {
             self.time_readings,
             self.pipelines.answered,
             self.jobs.taken,
+            self.feed.read,
         ];
         assert!(!counts.contains(&0) && !self.faults.is_empty(), "{self:?}");
     }
@@ -242,16 +259,19 @@ fn torment(plan: &Plan, machines: &mut Machines, shared: &Shared, report: &mut R
         appends.set_pause(Some(plan.pause));
     }
     let (pipelines, jobs) = (Pipelines::new(plan, shared), Jobs::new(plan, shared));
+    let feeds = Feeds::new(plan, shared);
     std::thread::scope(|scope| {
         let _stop = Stop(&shared.ends);
         let seeds = &mut Random::new(!plan.seed);
         clients::spawn(scope, plan, shared, seeds);
         pipelines.spawn(scope, seeds);
         jobs.spawn(scope, seeds);
+        feeds.spawn(scope, seeds);
         Nemesis::new(plan, machines, (shared, appends.as_ref()), report).run();
     });
     pipelines.check(report);
     jobs.check(report);
+    feeds.check(report);
     match appends {
         Some(appends) => {
             report.transactions = appends.end(shared.addrs[0]);

@@ -230,6 +230,8 @@ impl Grammar {
             };
             alone
         });
+        // The two engines expire keys at different moments, which a change feed would show.
+        let leaves = leaves.filter(|row| row.name != "feed.create");
         Self { rows: leaves.map(|row| (row, parse(row.syntax))).collect() }
     }
 

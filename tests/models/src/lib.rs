@@ -11,6 +11,7 @@
 //! [`serializable`] judges histories of real and of simulated clusters.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::print_stdout))]
 
+pub mod feed;
 #[cfg(test)]
 mod fenced;
 #[cfg(test)]

@@ -14,6 +14,7 @@ mod disk;
 mod eviction;
 mod expiry;
 mod failover;
+mod feeds;
 mod forwarding;
 mod groups;
 mod held;

@@ -30,6 +30,10 @@ fn release_in(variable: &str) -> Option<PathBuf> {
     program
 }
 
+pub(super) fn previous_release() -> Option<PathBuf> {
+    release_in("HOLDFAST_PREVIOUS_SERVER_BIN")
+}
+
 /// The last release whose log holds commands instead of records.
 pub(super) fn release_of_protocol_1() -> Option<PathBuf> {
     release_in("HOLDFAST_PROTOCOL_1_SERVER_BIN")
@@ -37,7 +41,7 @@ pub(super) fn release_of_protocol_1() -> Option<PathBuf> {
 
 /// Runs a check with each release whose protocol this one speaks.
 fn with_each_release(check: fn(PathBuf)) {
-    let releases = [release_in("HOLDFAST_PREVIOUS_SERVER_BIN"), release_of_protocol_1()];
+    let releases = [previous_release(), release_of_protocol_1()];
     for program in releases.into_iter().flatten() {
         println!("upgrading from {}", program.display());
         check(program);
@@ -62,7 +66,7 @@ fn write_everywhere(cluster: &Cluster, value: &mut i64) {
     }
 }
 
-fn upgrade(node: &mut Node) {
+pub(super) fn upgrade(node: &mut Node) {
     assert_eq!(node.stop(), Some(0), "{}", node.log());
     node.use_program(None);
     node.start();
@@ -71,7 +75,7 @@ fn upgrade(node: &mut Node) {
     });
 }
 
-fn make_leader(cluster: &mut Cluster, wanted: usize) {
+pub(super) fn make_leader(cluster: &mut Cluster, wanted: usize) {
     let transfer = format!("RAFT.TRANSFER_LEADER {}", cluster.nodes[wanted].id());
     wait_until("leadership is transferred", || {
         let leader = cluster.leader();

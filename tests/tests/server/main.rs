@@ -9,6 +9,7 @@ mod directories;
 mod eviction;
 mod expiry_storm;
 mod fairness;
+mod feeds;
 mod hostile;
 mod info;
 mod isolation;

@@ -1,6 +1,7 @@
 //! Tests of the engine that need commands.
 
 mod clock_steps;
+mod feeds;
 mod protocol;
 mod records;
 mod replaced_data;

@@ -15,6 +15,7 @@ use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::host::{Alone, Log, SimpleHost};
 use holdfast_engine::time::{DbIndex, UnixMillis};
 
+use super::feeds::entries;
 use crate::table;
 use crate::testing::{Bench, show};
 
@@ -73,6 +74,8 @@ const EXAMPLES: &[&str] = &[
     "XREADGROUP GROUP a a STREAMS stream1 >",
     "HSWEEP lock2",
     "HSWEEP stream2",
+    "FEED.CREATE feed PREFIX s MAXLEN 3 VALUES 1",
+    "FEED.DROP feed",
     "EVAL redis.call('sadd',KEYS[1],math.random(99));return(redis.call('spop',KEYS[1])) 1 set1",
     "EVAL return(redis.call('del',unpack(redis.call('keys','s*1')))) 0",
     "GEORADIUS geo1 1 1 500 km STORE geo2",
@@ -384,6 +387,57 @@ fn records_give_equal_data_whatever_the_settings_and_the_seed() {
     let names = rows.iter().map(|row| row.full_name());
     let untried: Vec<_> = names.filter(|name| !recorded.contains(name)).collect();
     assert!(untried.is_empty(), "these never changed anything, so they need EXAMPLES: {untried:?}");
+}
+
+#[test]
+fn a_feed_has_an_entry_for_every_key_that_changes_and_is_equal_on_all_members() {
+    let rows = table().rows().iter().flat_map(|row| match row.subcommands {
+        [] => std::slice::from_ref(*row),
+        subcommands => subcommands,
+    });
+    let rows: Vec<_> = rows.filter(|row| matches!(row.handler, Handler::Write(_))).collect();
+    // Renewals, deliveries to consumers and the cache of a HyperLogLog have no events.
+    let is_silent = |line: &String| {
+        ["0 lock", "0 stream", "0 feed", "0 hyperloglog"].iter().any(|of| line.starts_with(of))
+    };
+    let values = |bench: &mut Bench| -> BTreeSet<String> {
+        contents(bench)
+            .into_iter()
+            .filter(|line| line.starts_with("0 ") && !is_silent(line))
+            .collect()
+    };
+    let mut explained = 0;
+    for round in 1..=40 {
+        let mut members = Members::new(round);
+        for line in FIXTURE.iter().chain(&["FEED.CREATE feeds PREFIX  MAXLEN 20 VALUES 2"]) {
+            let words = members.words_of(line);
+            assert!(!members.run(&words).is_error(), "{line}");
+        }
+        for _ in 0..40 {
+            let words = members.draw_command(&rows);
+            let (before, known) =
+                (values(&mut members.leader), entries(&mut members.leader, "feeds"));
+            members.run(&words);
+            let mut new = entries(&mut members.leader, "feeds");
+            new.retain(|entry| !known.contains(entry));
+            for changed in before.symmetric_difference(&values(&mut members.leader)) {
+                let key = format!(" key {} ", changed.split(' ').nth(1).unwrap());
+                let has_entry =
+                    new.iter().any(|entry| entry.contains(&key) || entry.contains("event reset"));
+                assert!(
+                    has_entry,
+                    "{} has changed {changed}, with {new:?}",
+                    words.join(&b' ').escape_ascii()
+                );
+                explained += 1;
+            }
+            if members.below(10) == 0 {
+                members.leader.pass_ms(1);
+                members.expire();
+            }
+        }
+    }
+    assert!(explained > 200, "only {explained} changes");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Groups whose majority is lost for good.
 
 use holdfast_tests::client::Received;
+use holdfast_tests::feeds::events;
 use holdfast_tests::wait::TIME_LIMIT;
 use holdfast_tests::wait::wait_until;
 
@@ -14,6 +15,7 @@ fn one_group_is_revived_and_the_others_lose_nothing() {
         operate(&cluster.nodes[0], &format!("RAFT.GROUP TRANSFER 1 {}", ids[1]));
         let client = &mut cluster.nodes[4].client();
         expect(client, "MSET a 1 b 1;RAFT.GROUP RECOVER 1", "-ERR a majority of group 1 answers");
+        expect(client, "FEED.CREATE {a}feed PREFIX {a} MAXLEN 9", "OK");
         cluster.assert_groups_alike();
         // The survivor misses this grant, and these messages.
         cluster.nodes[0].kill();
@@ -30,6 +32,7 @@ fn one_group_is_revived_and_the_others_lose_nothing() {
         cluster.nodes[0].start();
         wait_until("it is revived", || cluster.nodes[4].operate("RAFT.GROUP RECOVER 1").is_ok());
         expect(client, "MULTI;INCR a;INCR b;EXEC", "2 3");
+        assert_eq!(events(client, "{a}feed"), ["reset"]);
         assert!(matches!(listener.receive(TIME_LIMIT), Received::Closed));
         let mut listener = cluster.nodes[4].client();
         expect(&mut listener, "SUBSCRIBE news", "subscribe news 1");

@@ -13,6 +13,7 @@ mod cluster;
 mod deposals;
 mod distance;
 mod faults;
+mod feeds;
 mod idle;
 mod late_answers;
 mod leases;

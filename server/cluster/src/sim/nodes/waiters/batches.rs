@@ -14,7 +14,7 @@ use crate::entry::batch::Items;
 use crate::entry::reply::put_reply;
 use crate::router::blocking::BlockedCommand;
 
-pub(super) fn batch(lines: &[&str]) -> Items {
+pub(in crate::sim::nodes) fn batch(lines: &[&str]) -> Items {
     let mut items = Items::default();
     for line in lines {
         items.command(
@@ -38,7 +38,11 @@ pub(super) fn jobs(reply: &Reply) -> Vec<usize> {
 }
 
 /// A command that has found nothing.
-pub(super) fn blocked(line: &str, client: Arc<dyn BlockedClient>, user: &str) -> BlockedCommand {
+pub(in crate::sim::nodes) fn blocked(
+    line: &str,
+    client: Arc<dyn BlockedClient>,
+    user: &str,
+) -> BlockedCommand {
     let args: Vec<Vec<u8>> = line.split(' ').map(Vec::from).collect();
     let row = table().find(&args[0]).expect("a command");
     BlockedCommand {

@@ -1,7 +1,7 @@
 //! Clients that wait in BLPOP, XREADGROUP and LOCK.ACQUIRE on any node, time out or leave, beside CLIENT PAUSE and
 //! faults. They pass the admission and the queues of a real server.
 
-mod batches;
+pub(super) mod batches;
 mod directed;
 mod history;
 
