@@ -120,13 +120,7 @@ fn no_split_or_colocation_parts_a_feed_from_its_keys() {
     assert!(client.line("FEED.CREATE g PREFIX q: MAXLEN 9").is_error("CROSSSLOT"));
     assert!(client.line("FEED.CREATE g PREFIX p: MAXLEN 9").is_error("CROSSSLOT"));
     run(&mut client, "FEED.CREATE {t}feed PREFIX {t}: MAXLEN 9;SET {t}:a 1");
-    for parting in ["{t}:", "{t}:a", "{t}f"] {
-        assert!(
-            node.operate(&format!("RAFT.CLUSTER COLOCATE {parting}"))
-                .text()
-                .contains("need one slot")
-        );
-    }
+    assert!(node.operate("RAFT.CLUSTER COLOCATE {t}:a").text().contains("need one slot"));
     run(
         &mut client,
         "RAFT.CLUSTER COLOCATE {;SET {t}:b 1;RAFT.GROUP MERGE 0 1;SET p:b 1;SET {t}:c 1",

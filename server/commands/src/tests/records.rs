@@ -395,7 +395,10 @@ fn a_feed_has_an_entry_for_every_key_that_changes_and_is_equal_on_all_members() 
         [] => std::slice::from_ref(*row),
         subcommands => subcommands,
     });
-    let rows: Vec<_> = rows.filter(|row| matches!(row.handler, Handler::Write(_))).collect();
+    // Another feed would be a key that changes and that no feed watches.
+    let rows: Vec<_> = rows
+        .filter(|row| matches!(row.handler, Handler::Write(_)) && row.name != "feed.create")
+        .collect();
     // Renewals, deliveries to consumers and the cache of a HyperLogLog have no events.
     let is_silent = |line: &String| {
         ["0 lock", "0 stream", "0 feed", "0 hyperloglog"].iter().any(|of| line.starts_with(of))

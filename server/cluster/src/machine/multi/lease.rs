@@ -126,6 +126,10 @@ fn floor_of(engine: &Engine, step: &LeaseStep, now: UnixMillis) -> Option<UnixMi
 
 /// The shards of a lease's keys. Its commands lock all shards elsewhere, but here no other write runs beside them.
 fn shards_of(engine: &Engine, step: &LeaseStep) -> Plan {
+    // A revocation comes as such a step too, and appends to the feeds that watch the keys.
+    if engine.keyspace().has_feeds() {
+        return Plan::All;
+    }
     let (LeaseStep::Copy { id, .. } | LeaseStep::Renew { id, .. }) = step else { return Plan::All };
     let row = engine.table().row_of(&[b"TYPE", b""]).expect("Invariant: every table has TYPE");
     let keys = engine
