@@ -4,18 +4,20 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
 use super::databases::Keyspace;
-use super::feed::{Feed, Told};
+use super::feeds::Feeds;
 use super::hooks;
 use super::libraries::Libraries;
 use super::place::{LockMode, Plan, SHARDS, ShardId};
 use super::snapshot::Marks;
+use super::told::{ReplicaSink, Told};
 use super::view::View;
 use crate::context::{Context, Touch};
 use crate::effects::{Effects, EventClass, Notice};
 use crate::error::CommandError;
 use crate::host::{Alone, Host};
-use crate::record::{Record, is_lock};
+use crate::record::{Record, feed_of, is_lock};
 use crate::time::{DbIndex, UnixMillis};
+use crate::value::stream::feed::History;
 
 impl Keyspace {
     /// The hooks for a command that has just locked its shards; 0 if it only reads.
@@ -54,29 +56,29 @@ impl Keyspace {
         self.hooks.load(Acquire) & hooks::JOURNAL != 0
     }
 
-    /// Sets the feed of replicas, to which nothing is told until [`Keyspace::tell_changes`]. Only
+    /// Sets the sink of replicas, to which nothing is told until [`Keyspace::tell_changes`]. Only
     /// the first call has an effect.
-    pub fn feed_to(&self, feed: Arc<dyn Feed>) {
-        let _ = self.feed.set(feed);
+    pub fn tell_to(&self, replicas: Arc<dyn ReplicaSink>) {
+        let _ = self.replicas.set(replicas);
     }
 
-    /// Sets whether changes are told to the feed. To begin, call it at the cut of the snapshot that
+    /// Sets whether changes are told to replicas. To begin, call it at the cut of the snapshot that
     /// replicas get.
     pub fn tell_changes(&self, on: bool) {
-        self.set_hook(hooks::FEED, on);
+        self.set_hook(hooks::TELL, on);
     }
 
-    /// Appends commands to the feed. The shards that they are about must be locked.
+    /// Appends commands for replicas. The shards that they are about must be locked.
     pub(super) fn tell(&self, told: &Told) {
-        if let Some(feed) = self.feed.get() {
-            feed.append(told);
+        if let Some(replicas) = self.replicas.get() {
+            replicas.append(told);
         }
     }
 
-    /// Tells the feed, if it is used, that a key has expired. Its shard must be locked.
+    /// Tells replicas, if there are any, that a key has expired. Its shard must be locked.
     #[inline]
     pub(super) fn tell_expired(&self, db: DbIndex, record: &Record) {
-        if self.hooks.load(Relaxed) & hooks::FEED != 0 && !is_lock(record) {
+        if self.hooks.load(Relaxed) & hooks::TELL != 0 && !is_lock(record) {
             let mut told = Told::default();
             told.value(db, record.key(), None);
             self.tell(&told);
@@ -126,7 +128,11 @@ impl Keyspace {
         else {
             return false;
         };
-        let new = view.peek(record.key()).is_none();
+        let (old, rule) = (view.peek(record.key()), feed_of(&record).map(|(_, rule)| rule));
+        if rule.is_some() || old.and_then(feed_of).is_some() {
+            self.list_feed(db, record.key(), rule);
+        }
+        let new = old.is_none();
         view.put(record, &mut effects);
         new
     }
@@ -167,13 +173,61 @@ impl Keyspace {
         }
         effects.notices.push(Notice::Flushed(None));
         view.set_libraries(Libraries::clone(&staged.libraries()));
+        self.set_feeds(Feeds::clone(&staged.feeds()));
         // Cannot fail: these bytes were made by the same code.
         let _ = self.locks.restore(&staged.locks.save());
-        if let Some(feed) = self.feed.get() {
+        if let Some(replicas) = self.replicas.get() {
             self.tell_changes(false);
-            feed.replaced();
+            replicas.replaced();
         }
         Ok(effects)
+    }
+
+    /// Appends `reset` to every change feed, after changes may have been lost that readers have seen.
+    ///
+    /// # Errors
+    /// `BUSY …` if a script holds shards for too long.
+    pub fn reset_feeds(
+        &self,
+        context: Context,
+        host: &dyn Host,
+        effects: &mut Effects,
+    ) -> Result<(), CommandError> {
+        if self.has_feeds() {
+            let mut view = View::lock(self, &Plan::All, LockMode::Write, context, host)?;
+            self.feeds().iter().for_each(|feed| view.reset(feed));
+            view.append_pending(History::Lost, effects);
+            view.finish(effects);
+        }
+        Ok(())
+    }
+
+    /// Copies the change feeds to `staged`, which is about to replace this data, and appends `reset` to them there.
+    /// Returns the names of those that give way to a key of `staged`.
+    ///
+    /// # Errors
+    /// See [`Keyspace::reset_feeds`].
+    pub fn pass_feeds_to(
+        &self,
+        staged: &Self,
+        context: Context,
+    ) -> Result<Vec<Box<[u8]>>, CommandError> {
+        let mut displaced = Vec::new();
+        for feed in self.feeds().iter() {
+            let (plan, db) = (Plan::One(feed.place), feed.place.db);
+            // Keys that have expired count, because the source may still renew them.
+            let context = Context::in_db(db, UnixMillis(0));
+            if View::lock(staged, &plan, LockMode::Read, context, &Alone)?.peek(&feed.key).is_some()
+            {
+                displaced.push(feed.key.clone());
+            } else if let Some(record) =
+                View::lock(self, &plan, LockMode::Read, context, &Alone)?.peek(&feed.key)
+            {
+                staged.load(db, record.copy_under(&feed.key), record.version(), context.now);
+            }
+        }
+        staged.reset_feeds(context, &Alone, &mut Effects::new(EventClass::NONE))?;
+        Ok(displaced)
     }
 
     /// Whether there are no keys, leases or libraries, and no token was ever issued.
