@@ -121,10 +121,9 @@ fn no_split_or_colocation_parts_a_feed_from_its_keys() {
     assert!(client.line("FEED.CREATE g PREFIX p: MAXLEN 9").is_error("CROSSSLOT"));
     run(&mut client, "FEED.CREATE {t}feed PREFIX {t}: MAXLEN 9;SET {t}:a 1");
     assert!(node.operate("RAFT.CLUSTER COLOCATE {t}:a").text().contains("need one slot"));
-    run(
-        &mut client,
-        "RAFT.CLUSTER COLOCATE {;SET {t}:b 1;RAFT.GROUP MERGE 0 1;SET p:b 1;SET {t}:c 1",
-    );
+    run(&mut client, "RAFT.CLUSTER COLOCATE {;SET {t}:b 1");
+    let second = cluster.groups()[1].id;
+    run(&mut client, &format!("RAFT.GROUP MERGE 0 {second};SET p:b 1;SET {{t}}:c 1"));
     assert_eq!(events(&mut client, "p:feed"), ["set p:a", "set p:b"]);
     assert_eq!(events(&mut client, "{t}feed"), ["set {t}:a", "set {t}:b", "set {t}:c"]);
     assert_eq!(client.line("FEED.LIST").elements().len(), 2);
