@@ -359,6 +359,12 @@ fn records_give_equal_data_whatever_the_settings_and_the_seed() {
     let (reads, mut asked): (Vec<_>, _) = (rows.clone().filter(reads_data).collect(), 0);
     let rows: Vec<_> = rows.filter(|row| matches!(row.handler, Handler::Write(_))).collect();
     let (mut members, mut recorded) = (Members::new(0), BTreeSet::new());
+    // A field of the fixture has a deadline so briefly that the draws may miss it.
+    for line in ["HSET h a 1", "HPEXPIRE h 9000 FIELDS 1 a", "HPERSIST h FIELDS 1 a"] {
+        let words = members.words_of(line);
+        assert!(!members.run(&words).is_error(), "{line}");
+    }
+    assert!(members.recorded.contains("hpersist"));
     for round in 1..=400 {
         recorded.append(&mut members.recorded);
         members = Members::new(round);
