@@ -12,7 +12,7 @@ use holdfast_cluster::protocol::message::Publication;
 use holdfast_commands::would_wait;
 use holdfast_engine::command::{Access, Args, Flags, Group};
 use holdfast_engine::effects::Audience;
-use holdfast_engine::handler::{Handler, ScriptName};
+use holdfast_engine::handler::{Channels, Handler, ScriptName};
 use holdfast_engine::script::Sha;
 use holdfast_engine::slots::slot_of;
 use holdfast_engine::{CommandError, Reply};
@@ -78,7 +78,7 @@ fn is_publication(entry: &CommandEntry) -> bool {
 /// Whether a command adds a subscription at once.
 #[must_use]
 pub fn subscribes(session: &Session, entry: &CommandEntry) -> bool {
-    session.queue.is_none() && matches!(entry.row.name, "subscribe" | "psubscribe" | "ssubscribe")
+    session.queue.is_none() && !entry.is_of_engine() && entry.row.channels != Channels::None
 }
 
 /// Whether a command of the engine changes nothing and does not wait.

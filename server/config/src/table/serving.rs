@@ -163,9 +163,8 @@ pub(super) const GENERAL: &[Directive] = &[
     Directive::special("shutdown-on-sigterm", Kind::FlagWords(SHUTDOWN), "default")
         .check(save_xor_nosave)
         .about("What SIGTERM does. 'default' saves if there are save rules."),
-    Directive::int("shutdown-timeout", "10", 0, INT).about(
-        "Seconds that a stopping node may take to transfer leadership and to answer its clients.",
-    ),
+    Directive::int("shutdown-timeout", "10", 0, INT)
+        .about("Seconds that a stopping node may take to transfer leadership and answer clients."),
     Directive::one_of("enable-protected-configs", EXPOSURE, "no")
         .immutable()
         .about("Who may CONFIG SET dir and dbfilename. 'local' means clients on this machine."),

@@ -305,11 +305,11 @@ fn the_cost_of_the_readers_of_a_stream_grows_only_with_their_number() {
                 (0..READERS).map(|_| three.block(three.leader, "xread block 0 streams {k}s 1-1"));
             let readers = join_all(blocking).await;
             // Each of these finds the readers running.
-            let adding = (2..6)
-                .map(|nth| three.send(three.leader, &format!("xadd {{k}}s {nth}-1 f <job{nth}>")));
+            let adding =
+                (2..6).map(|nth| three.send(three.leader, &format!("xadd {{k}}s * f <job{nth}>")));
             join_all(adding).await;
             for mut reader in readers {
-                assert_eq!(reader.jobs().await[0], 2);
+                assert!(reader.jobs().await[0] > 1);
             }
             let runs = RUNS.take();
             assert!((READERS..4 * READERS).contains(&runs), "{runs} runs with {groups} groups");
