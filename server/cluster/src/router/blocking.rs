@@ -168,8 +168,9 @@ impl WaitLoop {
     }
 
     async fn reply(&mut self) -> Option<Reply> {
-        let (began, command) = (Instant::now(), &mut self.blocked.command);
-        if command.is_read() {
+        let (began, needs_barrier) = (Instant::now(), self.needs_barrier());
+        let command = &mut self.blocked.command;
+        if needs_barrier {
             // The wait may begin anew, or on a replica that is behind, and `$` must keep its meaning.
             let fixed = self.router.arguments_of_wait(command.db, &command.arg_slices()).await;
             match fixed {
@@ -207,6 +208,17 @@ impl WaitLoop {
                 _ => self.blocked.client.notify(Progress::StillWaiting),
             }
         }
+    }
+
+    /// Whether it is a read that has a `$`, or whose replica may lack what the leader had when it found nothing.
+    fn needs_barrier(&self) -> bool {
+        let (BlockedCommand { command, position, .. }, home) =
+            (&self.blocked, self.router.groups.home());
+        let is_current = || {
+            !home.is_partial()
+                && (1..=home.applied().next_index()).contains(&position.of(home.group()))
+        };
+        command.is_read() && (command.args.iter().any(|arg| arg == b"$") || !is_current())
     }
 
     fn served(&self, reply: Reply, took_us: u64) -> Option<Reply> {
