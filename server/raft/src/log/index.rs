@@ -89,6 +89,7 @@ pub(super) struct Slot {
 /// The content of the log. Invariant: `slots` has no gaps.
 #[derive(Debug, Default)]
 pub(super) struct Index {
+    pub(super) is_discarded: bool,
     pub(super) slots: VecDeque<Slot>,
     /// Whether the segments hold other logs, too.
     pub(super) is_shared: bool,

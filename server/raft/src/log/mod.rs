@@ -394,7 +394,12 @@ impl<C: Types> RaftLogReader<C> for LogStore {
         range: RB,
     ) -> io::Result<Vec<Entry>> {
         let (from, to) = bounds(range);
-        self.entries(from, to, usize::MAX)
+        let entries = self.entries(from, to, usize::MAX)?;
+        // The state machine outlives its Raft, and must not take no entries for those that it has asked for.
+        match locked(&self.index).is_discarded {
+            true => Err(io::Error::other("the log is discarded")),
+            false => Ok(entries),
+        }
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {

@@ -46,7 +46,7 @@ impl LogStore {
 
     /// Removes this log for good. Its Raft must have ended.
     pub fn discard(&self) -> io::Result<()> {
-        *locked(&self.index) = Index::default();
+        *locked(&self.index) = Index { is_discarded: true, ..Index::default() };
         self.keep_purged_for(std::time::Duration::ZERO);
         let mut segments = locked(&self.segments);
         segments.logs.remove(&self.number);

@@ -228,7 +228,10 @@ async fn logs_share_segments_until_all_have_purged_or_left() {
 
     let mut home = LogStore::open(dir.path()).expect("opens again");
     assert_eq!(indexes(&mut home.beside(2)).await, [0, 1]);
-    home.beside(2).discard().expect("discarded");
+    let mut gone = home.beside(2);
+    gone.discard().expect("discarded");
+    assert!(RaftLogReader::<TypeConfig>::try_get_log_entries(&mut gone, 0..2).await.is_err());
+    drop(gone);
     append(&mut home, vec![entry(1, 1)]).await;
     assert_eq!(home.segments().0, 1);
     settle(home);
