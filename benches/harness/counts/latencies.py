@@ -94,6 +94,17 @@ async def single(command: str, expected: str | None, others: int, clients: Clien
     await asyncio.gather(measuring, *map(disturb, rest))
 
 
+async def stream_read(clients: Clients) -> None:
+    own = await clients.connect()
+    await own.call("XADD stream 1-1 field value")
+
+    async def step() -> None:
+        replies = await clients.exchange(own, ["XREAD BLOCK 0 STREAMS stream 0"])
+        expect(replies, [[["stream", [["1-1", ["field", "value"]]]]]])
+
+    await clients.repeat(step)
+
+
 async def transactions(clients: Clients) -> None:
     own, counts = await clients.connect(), itertools.count(1)
 
@@ -188,6 +199,7 @@ CASES = (
     Case("SET_BUSY", f"SET beside {OTHERS} other writers", partial(single, "SET key value", "OK", OTHERS)),
     Case("GET", "GET", partial(single, "GET key", "value", 0), (1, 1)),
     Case("GET_BUSY", f"GET beside {OTHERS} other readers", partial(single, "GET key", "value", OTHERS), (1, 1)),
+    Case("XREAD", "XREAD with BLOCK that finds an entry", stream_read, (1, 1)),
     Case("LEASE_GET", "GET with the lease", partial(single, "GET key", "value", 0), (0, 1), needs_lease=True),
     Case("LEASE_SET_NX", "a refused SET NX with the lease", partial(single, "SET key other NX", None, 0), (0, 1),
          needs_lease=True),

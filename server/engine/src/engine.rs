@@ -441,8 +441,14 @@ impl Engine {
         } else if view.hooks() & hooks::JOURNAL != 0 {
             view.note_call(args, |view| {
                 let before = effects.notices.len();
-                let result = self.call_and_feed(row, args, view, effects); let is_miss = |of: &Notice| matches!(of, Notice::Event(event) if event.class == EventClass::KEY_MISS);
-                if row.flags.has(Flags::PUBSUB) && result.is_ok() || effects.notices.iter().skip(before).any(is_miss) {
+                let result = self.call_and_feed(row, args, view, effects);
+                let is_miss = |notice: &Notice| match notice {
+                    Notice::Event(event) => event.class == EventClass::KEY_MISS,
+                    _ => false,
+                };
+                if row.flags.has(Flags::PUBSUB) && result.is_ok()
+                    || effects.notices.iter().skip(before).any(is_miss)
+                {
                     view.note_message();
                 }
                 result

@@ -91,6 +91,13 @@ pub fn is_read(entry: &CommandEntry) -> bool {
     }
 }
 
+/// Whether it is an XREAD with BLOCK that a pipeline may run on this node's replica. The keys of a tracking client must
+/// be entered in the order of the log, and READONLY would let the wait begin on stale data.
+#[must_use]
+pub fn blocks_as_read(session: &Session, entry: &CommandEntry) -> bool {
+    matches!(entry.row.handler, Handler::Wait(_)) && session.tracking.is_none() && !session.readonly
+}
+
 /// Whether a command only begins, fills or drops the queue of a transaction.
 #[must_use]
 pub fn only_queues(session: &Session, entry: &CommandEntry) -> bool {
@@ -168,7 +175,7 @@ pub fn classify(node: &Node, session: &Session, entry: &CommandEntry, args: Args
             {
                 Kind::ReadAtLeader
             }
-            // XREAD without BLOCK is a plain read. With BLOCK it is proposed.
+            // XREAD without BLOCK is a plain read. With BLOCK, see `blocks_as_read`.
             Handler::Wait(_) if !would_wait(args) => Kind::Read,
             _ if is_read(entry) => Kind::Read,
             _ => Kind::Write,

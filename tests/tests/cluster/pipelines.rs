@@ -356,6 +356,7 @@ fn nothing_overtakes_a_command_that_blocks() {
         for (blocks, wakes) in [
             ("LOCK.ACQUIRE k b 60000 BLOCK 0", "LOCK.RELEASE k a"),
             ("XREADGROUP GROUP g c NOACK BLOCK 0 STREAMS s >", "XADD s * f v"),
+            ("XREAD BLOCK 0 STREAMS s 0", "XADD s * f v"),
         ] {
             run(&mut other, "FLUSHALL; XGROUP CREATE s g 0 MKSTREAM; LOCK.ACQUIRE k a 60000");
             let count = send(&mut waiter, &format!("INCR n; {blocks}; MULTI; INCR n; EXEC"));
@@ -363,6 +364,23 @@ fn nothing_overtakes_a_command_that_blocks() {
             assert_eq!(other.line("GET n").text(), "1");
             other.line(wakes);
             assert!(read(&mut waiter, count).ends_with("] OK QUEUED [2]"));
+        }
+    }
+}
+
+#[test]
+fn a_reader_that_blocks_holds_back_the_reads_behind_it() {
+    let cluster = Cluster::new(2, &[]);
+    for node in &cluster.nodes {
+        let (mut reader, mut other) = (node.client(), node.client());
+        for position in ["1-1", "$"] {
+            run(&mut other, "FLUSHALL; SET k old; XADD s 1-1 f v");
+            let xread = "XREAD BLOCK 0 STREAMS s";
+            send(&mut reader, &format!("{xread} 0; GET k; {xread} {position}; GET k"));
+            assert_eq!(read(&mut reader, 2), "[[s [[1-1 [f v]]]]] old");
+            wait_until_blocked(&mut other, 1);
+            run(&mut other, "SET k new; XADD s 2-1 f v");
+            assert_eq!(read(&mut reader, 2), "[[s [[2-1 [f v]]]]] new");
         }
     }
 }

@@ -365,6 +365,13 @@ fn members_tell_how_far_apart_they_are_and_what_they_pass_on() {
     assert_eq!(metric(&page, "holdfast_raft_forwarded_commands_failed_total"), Some(0.0));
     let waits = metric(&page, "holdfast_raft_forwarding_duration_seconds_count");
     assert!(waits.is_some_and(|count| count >= 10.0), "{page}");
+    // A reader of a stream is not passed on, whether or not it has to wait.
+    assert_eq!(cluster.nodes[leader].client().line("XADD s 1-1 f v").text(), "1-1");
+    let mut reader = cluster.nodes[follower].client();
+    assert_eq!(reader.line("XREAD BLOCK 0 STREAMS s 0").elements().len(), 1);
+    assert!(!reader.line("XREAD BLOCK 1 STREAMS s 1-1").is_any_error());
+    let (_, page) = Admin::at(ports[follower]).get("/metrics", &[]);
+    assert_eq!(metric(&page, "holdfast_raft_forwarded_commands_total"), commands);
     // Without its leader, the follower has nobody to pass a command on to.
     cluster.nodes[leader].kill();
     assert!(cluster.nodes[follower].client().line("SET k v").is_any_error());

@@ -51,9 +51,10 @@ impl Service {
 
     /// Queues a command until its keys are ready.
     pub(super) fn enqueue(self: &Arc<Self>, waiter: Waiter) -> Place<'_> {
+        let needs_leader = !waiter.command.is_read();
         let (place, ready) =
             self.queues().park(waiter, self.replica.engine(), self.replica.applied().now());
-        if !self.replica.leads() {
+        if needs_leader && !self.replica.leads() {
             // It was deposed just before, and no later event would tell this waiter.
             self.queues().dismiss_writes();
         }

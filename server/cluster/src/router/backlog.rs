@@ -113,8 +113,14 @@ impl Backlog {
         self.batches.get(index).is_some_and(|batch| !batch.is_alone && batch.access == Access::Read)
     }
 
+    /// A copy of the commands of at most `count` batches, up to the first that may block.
+    pub(super) fn items_until_block(&self, count: usize) -> Items {
+        let blocking = self.batches.iter().take(count).position(|batch| batch.may_block);
+        self.items(blocking.map_or(count, |index| index + 1))
+    }
+
     /// A copy of the commands of the first `count` batches.
-    pub(super) fn items(&self, count: usize) -> Items {
+    fn items(&self, count: usize) -> Items {
         let batches = self.batches.iter().take(count);
         let mut bytes = Vec::with_capacity(batches.clone().map(|batch| batch.bytes.len()).sum());
         batches.clone().for_each(|batch| bytes.extend_from_slice(&batch.bytes));

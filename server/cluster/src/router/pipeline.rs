@@ -329,7 +329,7 @@ impl Driver {
             }
             // The barrier of a later batch is one for the earlier batches, too.
             let point = passed.back().cloned().expect("Invariant: a barrier was passed");
-            let items = self.shared().backlog.items(passed.len());
+            let items = self.shared().backlog.items_until_block(passed.len());
             let count = items.count();
             let read = async { reader.read_at(point?, SlotRange::ALL, demand, &items).await };
             // Barriers go on meanwhile, because the read may wait for a commit or for the leader.
@@ -345,14 +345,21 @@ impl Driver {
             });
             let (ends, has_left): (Vec<End>, _) = match outcomes.await {
                 Ok((outcomes, point)) => {
-                    let ends = outcomes.into_iter().map(Ok).take_while(|end| !is_bounced(end));
-                    (ends.collect(), point == ReadPoint::AtLeader)
+                    // The reply to a query lacks the index at which a wait would begin.
+                    let has_left = point == ReadPoint::AtLeader;
+                    let is_final = |end: &End| !(is_bounced(end) || has_left && is_wait(end));
+                    (outcomes.into_iter().map(Ok).take_while(is_final).collect(), has_left)
                 }
                 Err(Refusal::NotLeader) => (Vec::new(), true),
                 Err(refusal) => (vec![Err(refusal); count], true),
             };
             if ends.is_empty() {
                 return Box::pin(self.run_alone()).await;
+            }
+            if ends.last().is_some_and(is_wait) {
+                // The reads behind it take effect after the wait, so they need later barriers.
+                drop(barriers);
+                return self.deliver(self.home().applied().next_index(), ends).await;
             }
             let whole = self.shared().backlog.batches_within(ends.len());
             passed.drain(..whole);
@@ -372,6 +379,8 @@ impl Driver {
             (shared.backlog.take_joined(), shared.position.clone(), shared.progress_at)
         };
         let Batch { access, count, has_lost_leader, may_block, .. } = batch;
+        // A read that blocks needs the leader's index, which only the reply to a write has.
+        let access = if may_block { Access::Write } else { access };
         let is_abandoned = self.shared().backlog.is_abandoned();
         let is_late = since.is_some_and(|since| self.home().wait_left(since).is_zero());
         let items = Items::from_parts(batch.bytes.into(), count);

@@ -183,7 +183,10 @@ impl ThroughLog {
             let reply = route::run::reply_of(node, parts.session, entry, args, parts.scratch);
             return reply.map_or(Submitted::Later, |reply| self.defer(reply));
         }
-        let kind = cluster::classify(node, parts.session, entry, args);
+        let kind = match cluster::classify(node, parts.session, entry, args) {
+            Kind::Write if overlaps && cluster::blocks_as_read(parts.session, entry) => Kind::Read,
+            kind => kind,
+        };
         let follows_writes =
             overlaps && (self.batch.writes_until > 0 || self.unanswered.has_writes());
         let way = match way_of(node, parts.session, kind) {

@@ -241,6 +241,13 @@ impl Block {
         Items { from: place.0, ..self.items(first) }
     }
 
+    /// [`Self::items`] from the id `from` on, which is searched from the end.
+    #[must_use]
+    pub fn last_items(&self, first: StreamId, from: StreamId) -> Items<'_> {
+        let oldest = self.items(first).rev().take_while(|item| item.id >= from).last();
+        Items { from: oldest.map_or(self.bytes.len(), |item| item.at), ..self.items(first) }
+    }
+
     /// The entry that begins at offset `at`, and the offset at which it ends.
     fn item_at(&self, first: StreamId, at: usize) -> Option<(Item<'_>, usize)> {
         let mut rest = self.bytes.get(at..)?;

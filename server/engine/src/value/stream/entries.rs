@@ -195,9 +195,14 @@ impl Entries {
     /// The entries between two ids, inclusive, in order.
     pub fn range(&self, from: StreamId, to: StreamId) -> impl Iterator<Item = Item<'_>> {
         let first = self.block_of(from);
+        // Most readers follow the end of a stream, and should not decode its whole last block.
+        let is_near_end = self.last_id.ms.saturating_sub(from.ms) < from.ms - first.ms;
         self.blocks
             .range(first..=to.max(first))
-            .flat_map(|(first, block)| block.items(*first))
+            .flat_map(move |(id, block)| match is_near_end && *id == first {
+                true => block.last_items(first, from),
+                false => block.items(*id),
+            })
             .skip_while(move |item| item.id < from)
             .take_while(move |item| item.id <= to)
             .filter(|item| !item.deleted)

@@ -62,6 +62,11 @@ fn check(entries: &Entries, model: &[(StreamId, Fields)]) {
     assert_eq!(entries.len(), model.len() as u64);
     assert_eq!(entries.first_id(), model.first().map_or(least, |(id, _)| *id));
     assert_eq!(entries.last_entry_id(), model.last().map(|(id, _)| *id));
+    for (nth, (id, _)) in model.iter().enumerate() {
+        let first_from = |from| entries.range(from, greatest).next().map(|item| item.id);
+        assert_eq!(first_from(*id), Some(*id));
+        assert_eq!(first_from(id.next().unwrap()), model.get(nth + 1).map(|(id, _)| *id));
+    }
     if let [first, .., last] = model {
         let inner = entries.range(first.0.next().unwrap(), last.0.previous().unwrap());
         assert_eq!(inner.count(), model.len() - 2);
