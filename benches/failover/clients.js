@@ -229,6 +229,11 @@ async function main() {
   process.exit();
 }
 
+// After a reconnect ioredis subscribes to its Sentinels again, and awaits no reply. One that hangs must not end the run.
+process.on('unhandledRejection', (error) => {
+  if (!(error instanceof Error && error.message === 'Command timed out')) throw error;
+});
+
 main().catch((error) => {
   console.error(error);
   process.exit(1);
