@@ -117,7 +117,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: holdfast}
       containers:
         - name: holdfast
-          image: holdfast:0.2.0
+          image: holdfast:0.3.0
           args:
             - /etc/holdfast/holdfast.conf
             - --raft-announce
