@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::client::{Client, Received};
+use crate::client::{Client, Received, encode};
 use crate::cluster::{Cluster, Node};
 use crate::wait::{wait_until, wait_until_blocked};
 use crate::wire::Reply;
@@ -77,4 +77,13 @@ pub fn insist(client: &mut Client, line: &str) -> Reply {
         !reply.is_error("CLUSTERDOWN")
     });
     reply
+}
+
+/// Sends commands with one write.
+///
+/// # Panics
+/// If the connection is closed.
+pub fn in_one_packet(client: &mut Client, lines: &[&str]) {
+    let commands = lines.iter().flat_map(|line| encode(&line.split(' ').collect::<Vec<_>>()));
+    client.send_raw(&commands.collect::<Vec<_>>()).expect("sending");
 }

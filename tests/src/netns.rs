@@ -239,6 +239,12 @@ impl Net {
         }
     }
 
+    /// Makes a namespace forget its TCP connections, as a power failure does. While its links are cut, their other
+    /// ends stay open. On a kernel that cannot do this, they end late instead.
+    pub fn forget_connections(&self, place: usize) {
+        let _ = Command::new("ss").args(["--net", &self.space(place), "--kill", "--tcp"]).output();
+    }
+
     /// Restores every link.
     ///
     /// # Panics

@@ -1,8 +1,8 @@
 //! A command that waits, and the client that it waits for.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use holdfast_commands::lock::acquire::patience;
 use holdfast_commands::would_wait;
@@ -131,14 +131,15 @@ pub struct Delegation {
     pub user: Vec<u8>,
     /// Whether the member has a connection on which it waits for the reply.
     pub is_awaited: AtomicBool,
-    /// Whether the member answers the leader. Shared by all its waiters.
-    pub node_answers: Arc<AtomicBool>,
+    /// Whether the member still reads that connection. Shared by all waiters of the connection.
+    pub node_listens: Mutex<Arc<AtomicBool>>,
 }
 
 impl Delegation {
     /// Whether a reply would reach its client. Otherwise it is passed over, and keeps its place.
     pub(crate) fn is_reachable(&self) -> bool {
-        self.is_awaited.load(SeqCst) && self.node_answers.load(SeqCst)
+        let node_listens = self.node_listens.lock().unwrap_or_else(PoisonError::into_inner);
+        self.is_awaited.load(SeqCst) && node_listens.load(SeqCst)
     }
 }
 

@@ -25,6 +25,7 @@ use crate::membership::joins::Joins;
 use crate::multi::Multi;
 use crate::multi::placement::ReplicaFactory;
 use crate::router::Router;
+use crate::router::blocking::give_back;
 
 /// A cluster as one of its nodes sees it. Each part is given only some of those before it, and none is given this.
 pub struct Cluster {
@@ -100,6 +101,12 @@ impl Cluster {
             gossip,
             multi,
             captures,
+        });
+        let router = Arc::downgrade(&cluster.router);
+        cluster.home().client.given_up().give_back_by(move |undo| {
+            if let Some(router) = router.upgrade() {
+                give_back(&router, undo);
+            }
         });
         Box::pin(async move {
             tasks::spawn(probe::run(Arc::clone(&cluster.groups)));

@@ -8,8 +8,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_blocking::{BlockingCommand, undoing};
 use holdfast_engine::command::{Args, Flags};
+use holdfast_engine::context::Context;
 use holdfast_engine::effects::{Effects, EventClass, Wait};
-use holdfast_engine::handler::Handler;
+use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_resp::{Output, encode_attributes};
 use holdfast_store::Persist;
@@ -346,7 +347,7 @@ fn run_in_engine(
             .replica
             .blocked
             .queue_behind(session.db, row, args, context.now)
-            .map(waiting_for_keys)
+            .map(|wait| waiting_for_keys(node, session, (row, args), wait))
     {
         return Flow::Wait(Box::new(waiting));
     }
@@ -367,7 +368,7 @@ fn run_in_engine(
             deliver::deliver(node, effects, tracked);
         }
         if let Some(wait) = wait {
-            return Flow::Wait(Box::new(waiting_for_keys(wait)));
+            return Flow::Wait(Box::new(waiting_for_keys(node, session, (row, args), wait)));
         }
         if reply.is_error() && has_missed_last_pause(node, reply) {
             return Flow::Wait(Box::new(Waiting::Pause));
@@ -389,10 +390,18 @@ fn has_missed_last_pause(node: &Node, reply: &Reply) -> bool {
     node.pause.any() && matches!(reply, Reply::Error(error) if **error == Persist::SEALED)
 }
 
-/// What a blocking command that found nothing waits for.
-pub(crate) fn waiting_for_keys(wait: Wait) -> Waiting {
+/// What a blocking command that found nothing waits for. A `$` gets its meaning now, because the wait begins only after
+/// the journal is synced.
+#[cold]
+fn waiting_for_keys(
+    node: &Node,
+    session: &Session,
+    (row, args): (&Command, Args<'_>),
+    wait: Wait,
+) -> Waiting {
     let timeout = wait.timeout_ms.map(std::time::Duration::from_millis);
-    Waiting::Keys { timeout, reply: Reply::NilArray }
+    let context = Context { touch: session.touch, ..Context::in_db(session.db, node.now()) };
+    Waiting::Keys { timeout, fixed: node.replica.engine.arguments_of_wait(row, args, context) }
 }
 
 /// PING's reply in subscriber mode. RESP2 clients then expect every reply in the form of a message.

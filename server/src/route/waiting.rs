@@ -69,8 +69,8 @@ pub enum Waiting {
     Keys {
         /// `None` means no timeout.
         timeout: Option<Duration>,
-        /// The reply after the timeout.
-        reply: Reply,
+        /// The command with ids in the place of `$`, if it has any.
+        fixed: Option<Vec<Vec<u8>>>,
     },
     /// Until this future is done, which returns the reply.
     Later(Later),

@@ -26,6 +26,8 @@ pub(super) enum Life {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct NodeFaults {
     pub(super) life: Life,
+    /// Whether its kernel has forgotten its connections.
+    pub(super) is_powerless: bool,
     pub(super) sync_ms: u64,
     pub(super) is_stalled: bool,
     pub(super) look_up_ms: u64,
@@ -44,6 +46,7 @@ impl NodeFaults {
         self.life = self.life.max(other.life);
         self.sync_ms = self.sync_ms.max(other.sync_ms);
         self.is_stalled |= other.is_stalled;
+        self.is_powerless |= other.is_powerless;
         self.look_up_ms = self.look_up_ms.max(other.look_up_ms);
         // Invariant: at most one fault in force sets each of these.
         self.wall_offset_s += other.wall_offset_s;

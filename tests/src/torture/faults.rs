@@ -61,6 +61,7 @@ const fn kind(name: &'static str, needs: Needs, inflict: Inflict) -> Kind {
 pub(super) const KINDS: &[Kind] = &[
     kind("kill -9", Needs::Nothing, |all, at| all.nodes[at.node].life = Life::Killed),
     kind("kill -9 of several nodes", Needs::Nothing, kill_several),
+    kind("power failure", Needs::Links, cut_power),
     kind("SIGTERM", Needs::Nothing, |all, at| all.nodes[at.node].life = Life::Terminated),
     kind("SIGSTOP", Needs::Nothing, |all, at| all.nodes[at.node].life = Life::Paused),
     kind("idle period", Needs::Nothing, |all, _| all.is_idle = true),
@@ -83,6 +84,13 @@ pub(super) const KINDS: &[Kind] = &[
     kind("delay and jitter by link", Needs::Links, jitter),
     kind("loss", Needs::Links, loss),
 ];
+
+/// No FIN and no RST reaches the others.
+fn cut_power(all: &mut Conditions, at: &mut Target<'_>) {
+    all.cut(|from, to| from == at.node || to == at.node);
+    all.nodes[at.node].life = Life::Killed;
+    all.nodes[at.node].is_powerless = true;
+}
 
 /// From two nodes to all.
 fn kill_several(all: &mut Conditions, at: &mut Target<'_>) {

@@ -98,6 +98,9 @@ impl Machines {
         for (at, old) in old.nodes.into_iter().enumerate() {
             let new = self.conditions.nodes[at];
             impose_surroundings(self.cluster.nodes[at].dir(), old, new);
+            if let Some(net) = self.net.as_ref().filter(|_| new.is_powerless && !old.is_powerless) {
+                net.forget_connections(at);
+            }
             if old.life != new.life {
                 self.change_life(at, (old.life, new.life), random);
             }

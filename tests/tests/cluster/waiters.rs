@@ -1,20 +1,15 @@
 //! Blocked clients on any node.
 #![allow(clippy::unwrap_used)]
 
-use holdfast_tests::client::{Client, encode};
+use holdfast_tests::client::Client;
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::followers::{
-    followers, insist, receive, send, until_blocked, until_parked, with_three,
+    followers, in_one_packet, insist, receive, send, until_blocked, until_parked, with_three,
 };
 use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
 use holdfast_tests::wire::Protocol;
-
-fn in_one_packet(client: &mut Client, lines: &[&str]) {
-    let commands = lines.iter().flat_map(|line| encode(&line.split(' ').collect::<Vec<_>>()));
-    client.send_raw(&commands.collect::<Vec<_>>()).unwrap();
-}
 
 fn blocked(cluster: &Cluster, place: usize, mut client: Client, line: &str) -> Client {
     let count: usize = client.info("clients", "blocked_clients").parse().unwrap();

@@ -3,17 +3,17 @@
 //! It has a ticket, like a forwarded write. Invariant: it counts as not run only if the leader says so, or the log proves it.
 
 use std::sync::Arc;
-use std::time::Duration;
 
+use holdfast_blocking::BlockingCommand;
 use holdfast_engine::effects::Wait;
 use holdfast_raft::types::NodeId;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
-use super::writes::{LostWrite, outcomes_in};
+use super::lost::{IssuedTicket, Missing, RETRY_MAX};
 use super::{LeaderClient, RETRY};
-use crate::entry::outcome::{Bounce, Outcome, Refusal};
-use crate::entry::tickets::{Open, Ticket, WriteOutcome};
+use crate::entry::outcome::Refusal;
+use crate::entry::tickets::Ticket;
 use crate::peers::REPLY_TIMEOUT;
 use crate::peers::link::Link;
 use crate::peers::links::Target;
@@ -21,8 +21,7 @@ use crate::protocol::delegate::Delegate;
 use crate::protocol::message::{Request, Response};
 use crate::protocol::requests::Executed;
 
-/// Thousands of commands may wait for a leader, so each asks less and less often. The leader keeps their places longer.
-const RETRY_MAX: Duration = Duration::from_millis(400);
+const THE_COMMAND: Missing = Missing { first: None, count: 1 };
 
 /// News for a delegated command.
 #[derive(Debug)]
@@ -46,7 +45,7 @@ struct Line {
 
 impl Line {
     async fn open(client: &LeaderClient, leader: NodeId, request: Request) -> Option<Self> {
-        let link = client.peers.link(Target::Replica(leader, client.group), &request).await.ok()?;
+        let link = client.peers.link(Target::Replica(leader, client.group), 0).await.ok()?;
         let (id, answers) = link.follow(request).ok()?;
         Some(Self { link, id, answers })
     }
@@ -66,9 +65,7 @@ impl Drop for Line {
 /// A command in the leader's queues.
 pub(crate) struct Delegated<'a> {
     client: &'a LeaderClient,
-    open: Open,
-    ticket: Ticket,
-    sent_after: u64,
+    issued: IssuedTicket,
     leader: NodeId,
     line: Line,
     /// Becomes `true` when this node applies the command's record.
@@ -81,29 +78,22 @@ impl<'a> Delegated<'a> {
     /// # Cancel safety
     /// Nothing is sent if the future is dropped.
     pub(crate) async fn send(
-        client: &'a LeaderClient,
+        client: &'a Arc<LeaderClient>,
         request: impl FnOnce(Ticket) -> Delegate,
     ) -> Option<Self> {
-        let (open, term, sent_after) =
-            (client.tickets.open(), client.known.term(), client.known.answered());
-        let leader = client.reachable_leader(term).filter(|id| *id != client.peers.id())?;
-        let ticket = Ticket { number: open.number, term };
-        let line = Line::open(client, leader, Request::Delegate(Box::new(request(ticket)))).await?;
-        Some(Self {
-            client,
-            open,
-            ticket,
-            sent_after,
-            leader,
-            line,
-            has_record: Default::default(),
-        })
+        let term = client.known.term();
+        let leader = client.leader_for_writes(term)?;
+        let issued = IssuedTicket::new(client, term);
+        let line =
+            Line::open(client, leader, Request::Delegate(Box::new(request(issued.ticket()))))
+                .await?;
+        Some(Self { client, issued, leader, line, has_record: Default::default() })
     }
 
     /// The number of its ticket, and what to call when this node applies a record with that.
     pub(crate) fn record_listener(&self) -> (u64, impl Fn() + Send + use<>) {
         let has_record = self.has_record.clone();
-        (self.ticket.number, move || _ = has_record.send_replace(true))
+        (self.issued.ticket().number, move || _ = has_record.send_replace(true))
     }
 
     /// Waits for news. If the connection breaks, the command keeps its place on another one.
@@ -112,7 +102,7 @@ impl<'a> Delegated<'a> {
     /// Nothing is lost when the future is dropped.
     pub(crate) async fn next(&mut self) -> News {
         let (client, leader, ticket, line) =
-            (self.client, self.leader, self.ticket, &mut self.line);
+            (self.client, self.leader, self.issued.ticket(), &mut self.line);
         let answer = async {
             let mut delay = RETRY;
             loop {
@@ -165,40 +155,18 @@ impl<'a> Delegated<'a> {
         tokio::select! {
             biased;
             answer = timeout(REPLY_TIMEOUT, answer) => answer.ok().flatten(),
-            () = succeeded(self.client, self.ticket.term) => None,
+            () = succeeded(self.client, self.issued.ticket().term) => None,
         }
     }
 
-    /// Makes sure that the command does not run any more, and finds its outcome in the log. Waits for a leader without a limit.
-    ///
-    /// # Errors
-    /// [`Refusal::Unknown`] if a snapshot has taken the place of the entries that could tell.
+    /// Finds its outcome in the log, see [`IssuedTicket::recover`].
     pub(crate) async fn recover(&self) -> Result<Executed, Refusal> {
-        let Self { client, ticket, sent_after, ref open, .. } = *self;
-        let lost = LostWrite { open, ticket, sent_after, arrived: Instant::now() };
-        let (mut is_final, mut delay) = (false, RETRY);
-        loop {
-            match open.outcome() {
-                WriteOutcome::Recorded(next, parts) => {
-                    let outcomes = outcomes_in(&parts).ok_or(Refusal::Unknown)?;
-                    return Ok(Executed { next, outcomes });
-                }
-                WriteOutcome::Ran(..) | WriteOutcome::Lost => return Err(Refusal::Unknown),
-                WriteOutcome::Open if is_final => {
-                    return Ok(Executed {
-                        next: 0,
-                        outcomes: vec![Outcome::Bounced(Bounce::Moved)],
-                    });
-                }
-                WriteOutcome::Open => {}
-            }
-            let mut changes = client.known.follow_leader();
-            is_final = client.search_log(&lost).await?;
-            if !is_final {
-                let _ = timeout(delay, changes.changed()).await;
-                delay = RETRY_MAX.min(delay * 2);
-            }
-        }
+        self.issued.recover(THE_COMMAND).await
+    }
+
+    /// Stops waiting for its outcome. What it turns out to have taken is given back.
+    pub(crate) fn give_up(self, command: BlockingCommand) {
+        self.issued.give_up(THE_COMMAND, vec![(0, command)]);
     }
 }
 

@@ -1,14 +1,17 @@
 //! Takes the commands of this node's clients to the leader of a group, which may be this node.
 //!
-//! A session stays on the node that its client connected to. `writes` forwards batches, `reader` answers reads from
+//! A session stays on the node that its client connected to. `sender` forwards batches, `reader` answers reads from
 //! this node's replica, and `delegated` and `parked` keep a place in the leader's queues.
 //!
 //! Invariant: a request is sent again only if it certainly had no effect, or cannot have one.
 
 pub(crate) mod delegated;
+pub(crate) mod given_up;
 pub(crate) mod job;
+mod lost;
 pub(crate) mod parked;
 pub mod reader;
+pub(crate) mod sender;
 pub mod session;
 mod writes;
 
@@ -27,6 +30,7 @@ use holdfast_raft::extra_time;
 use holdfast_raft::types::{GroupId, NodeId};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use self::given_up::GivenUp;
 use self::parked::{Parked, WaiterLink};
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Outcome, Refusal};
@@ -68,6 +72,7 @@ pub struct LeaderClient {
     peers: Arc<Peers>,
     known: Arc<KnownLeader>,
     tickets: Arc<Tickets>,
+    given_up: Arc<GivenUp>,
     /// That of this node's replica, if it has one.
     local: Option<Arc<Leader>>,
     /// When the requests so far have had the time that their size needs, counted from the start of the process.
@@ -76,25 +81,29 @@ pub struct LeaderClient {
 
 impl LeaderClient {
     /// For a group of which this node has no replica.
-    pub(crate) fn remote(group: GroupId, peers: &Arc<Peers>) -> Self {
+    pub(crate) fn remote(group: GroupId, peers: &Arc<Peers>, given_up: Arc<GivenUp>) -> Self {
         let (known, tickets, sent_by_us) = Default::default();
-        Self { group, peers: Arc::clone(peers), known, tickets, local: None, sent_by_us }
+        Self { group, peers: Arc::clone(peers), known, tickets, given_up, local: None, sent_by_us }
     }
 
     /// For a group of which this node has a replica.
-    pub(crate) fn beside(leader: &Arc<Leader>) -> Self {
+    pub(crate) fn beside(leader: &Arc<Leader>, given_up: Arc<GivenUp>) -> Self {
         let replica = leader.replica();
         let (known, tickets) = (Arc::clone(replica.known()), Arc::clone(replica.tickets()));
         Self {
             known,
             tickets,
             local: Some(Arc::clone(leader)),
-            ..Self::remote(replica.group(), replica.peers())
+            ..Self::remote(replica.group(), replica.peers(), given_up)
         }
     }
 
     pub(crate) fn group(&self) -> GroupId {
         self.group
+    }
+
+    pub(crate) fn given_up(&self) -> Arc<GivenUp> {
+        Arc::clone(&self.given_up)
     }
 
     /// Who leads.
@@ -126,6 +135,36 @@ impl LeaderClient {
         let now_us = self.peers.started().elapsed().as_micros() as u64;
         let own_us = now_us + extra_time(len).as_micros() as u64;
         Duration::from_micros(self.sent_by_us.fetch_max(own_us, Relaxed).max(own_us) - now_us)
+    }
+
+    /// How long the reply to a batch of `len` bytes may take.
+    fn reply_limit(&self, len: usize) -> Duration {
+        self.peers.wait_timeout() + ANSWER_MARGIN + self.extra_wait(len)
+    }
+
+    /// The leader of this term, if it is another node that answers. Sent to one that is out of reach, a batch would
+    /// have an unknown outcome.
+    fn reachable_leader(&self, term: u64) -> Option<NodeId> {
+        let known = self.known.leadership();
+        let leader = known.leader.map(|(id, _)| id);
+        leader.filter(|id| known.term == term && !known.here && !self.peers.is_out_of_reach(*id))
+    }
+
+    /// As [`Self::reachable_leader`], unless a write that this node has given up could run after the next one.
+    fn leader_for_writes(&self, term: u64) -> Option<NodeId> {
+        self.reachable_leader(term).filter(|_| !self.given_up.may_run_in(self.group, term))
+    }
+
+    /// Waits until no write that this node has given up can take effect any more.
+    pub(crate) async fn wait_for_revocations(&self) -> Result<(), Refusal> {
+        let since = Instant::now();
+        while self.given_up.may_run_in(self.group, self.known.term()) {
+            if self.wait_left(since).is_zero() {
+                return Err(self.no_leader());
+            }
+            sleep(RETRY).await;
+        }
+        Ok(())
     }
 
     /// Waits until a leader is known, for a command that has waited since `since`.
@@ -313,7 +352,7 @@ impl LeaderClient {
             return Some(WaiterLink::local(leader, park));
         }
         let request = Request::Park(park);
-        let link = self.peers.link(Target::Replica(leader, self.group), &request).await.ok()?;
+        let link = self.peers.link(Target::Replica(leader, self.group), 0).await.ok()?;
         let (place, answers) = link.follow(request).ok()?;
         Some(WaiterLink::Remote { link, place, answers })
     }

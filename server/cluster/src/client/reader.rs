@@ -229,6 +229,9 @@ impl Reader {
     pub(crate) async fn locate(&self, demand: Demand) -> Result<Clearance, Refusal> {
         let (replica, Demand { access, written, .. }) = (&*self.replica, demand);
         let is_stale = access == Access::StaleRead && replica.may_read_stale();
+        if demand.follows_unknown && !is_stale {
+            Box::pin(self.client.wait_for_revocations()).await?;
+        }
         let at_leader = (ReadPoint::AtLeader, Lease::Unused);
         let (point, lease) = match access {
             _ if replica.running().is_none() => at_leader,

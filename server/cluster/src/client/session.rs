@@ -1,7 +1,5 @@
 //! What a client's connection tells the router besides its commands.
 
-pub(crate) mod sequence;
-
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -29,7 +27,11 @@ pub enum Access {
 
 /// What a session has written: for each group, the log index below which all its writes are.
 #[derive(Debug, Clone, Default)]
-pub struct Position(SmallVec<[Written; 1]>);
+pub struct Position {
+    written: SmallVec<[Written; 1]>,
+    /// Whether one of its writes has had an unknown outcome.
+    has_unknown: bool,
+}
 
 #[derive(Debug, Clone)]
 struct Written {
@@ -42,25 +44,40 @@ impl Position {
     /// The index for one group; 0 if the session has not written there.
     #[must_use]
     pub fn of(&self, group: GroupId) -> u64 {
-        self.0.iter().find(|of| of.group == group).map_or(0, |of| of.next)
+        self.written.iter().find(|of| of.group == group).map_or(0, |of| of.next)
     }
 
     /// The indexes of the groups in which it has written since the last call. Its next message must not
     /// overtake those of these writes.
     pub fn take_news(&mut self) -> Vec<(GroupId, u64)> {
         let news = self
-            .0
+            .written
             .iter_mut()
             .filter_map(|of| std::mem::take(&mut of.is_new).then_some((of.group, of.next)));
         news.collect()
     }
 
+    pub(crate) fn note_unknown(&mut self) {
+        self.has_unknown = true;
+    }
+
+    /// What the session's next batch needs of a group.
+    pub(crate) fn demand(&self, group: GroupId, access: Access) -> Demand {
+        let replies_len_max = if access == Access::Write { usize::MAX } else { REPLIES_LEN_AIM };
+        Demand {
+            access,
+            written: self.of(group),
+            follows_unknown: self.has_unknown,
+            replies_len_max,
+        }
+    }
+
     /// Notes a write below the index `next`.
     pub fn raise(&mut self, group: GroupId, next: u64) {
-        match self.0.iter_mut().find(|of| of.group == group) {
+        match self.written.iter_mut().find(|of| of.group == group) {
             Some(known) if next > known.next => (known.next, known.is_new) = (next, true),
             Some(_) => {}
-            None => self.0.push(Written { group, next, is_new: true }),
+            None => self.written.push(Written { group, next, is_new: true }),
         }
     }
 }
@@ -71,21 +88,15 @@ pub(crate) struct Demand {
     pub(crate) access: Access,
     /// Its earlier writes there are below this index.
     pub(crate) written: u64,
+    /// Whether one of them may still be on its way, see `given_up`.
+    pub(crate) follows_unknown: bool,
     /// Reads on this node end early once their replies hold this many bytes.
     pub(crate) replies_len_max: usize,
 }
 
-impl Demand {
-    /// That of a client's batch.
-    pub(crate) fn of(access: Access, written: u64) -> Self {
-        let replies_len_max = if access == Access::Write { usize::MAX } else { REPLIES_LEN_AIM };
-        Self { access, written, replies_len_max }
-    }
-}
-
 impl From<Access> for Demand {
     fn from(access: Access) -> Self {
-        Self { access, written: 0, replies_len_max: usize::MAX }
+        Self { access, written: 0, follows_unknown: false, replies_len_max: usize::MAX }
     }
 }
 
@@ -96,12 +107,65 @@ pub(crate) struct Attempts {
     pub(crate) since: Option<Instant>,
     /// Whether a leader was lost while it had the batch.
     pub(crate) has_lost_leader: bool,
-    /// Set once its client may be gone, if it takes something that the client would lose.
-    pub(crate) withdrawal: Option<Arc<AtomicBool>>,
+    /// Its client, if it has one.
+    pub(crate) client: Option<Arc<Presence>>,
+    /// Whether it is one command that may block.
+    pub(crate) is_blocking: bool,
 }
 
 impl Attempts {
+    pub(crate) fn note_pause(&self) {
+        self.client.iter().for_each(|client| client.is_paused.store(true, Relaxed));
+    }
+
+    /// Whether it must not be sent again. As in Redis, the end of its input ends a client that is blocked or paused.
     pub(crate) fn is_withdrawn(&self) -> bool {
-        self.withdrawal.as_ref().is_some_and(|is_withdrawn| is_withdrawn.load(Relaxed))
+        self.client.as_ref().is_some_and(|client| {
+            let is_held = self.is_blocking || client.is_paused();
+            client.is_gone() || is_held && client.has_input_ended()
+        })
+    }
+}
+
+/// Whether a client is still there for its commands in flight.
+#[derive(Debug, Default)]
+pub struct Presence {
+    has_input_ended: AtomicBool,
+    is_gone: AtomicBool,
+    is_paused: AtomicBool,
+}
+
+impl Presence {
+    /// Notes that it has closed its sending side. It may still read.
+    pub fn end_input(&self) {
+        self.has_input_ended.store(true, Relaxed);
+    }
+
+    /// Notes that no reply can reach it.
+    pub fn leave(&self) {
+        self.end_input();
+        self.is_gone.store(true, Relaxed);
+    }
+
+    /// Whether it sends nothing more.
+    #[must_use]
+    pub fn has_input_ended(&self) -> bool {
+        self.has_input_ended.load(Relaxed)
+    }
+
+    /// Whether no reply can reach it.
+    #[must_use]
+    pub fn is_gone(&self) -> bool {
+        self.is_gone.load(Relaxed)
+    }
+
+    /// Whether CLIENT PAUSE at the leader holds its commands back.
+    #[must_use]
+    pub fn is_paused(&self) -> bool {
+        self.is_paused.load(Relaxed)
+    }
+
+    pub(crate) fn end_pause(&self) {
+        self.is_paused.store(false, Relaxed);
     }
 }

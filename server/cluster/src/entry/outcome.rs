@@ -29,6 +29,13 @@ pub enum Outcome {
 /// How a command has ended.
 pub type End = Result<Outcome, Refusal>;
 
+/// The outcome of a proposal that has not run, and may be sent again.
+pub(crate) const NOT_RUN: Outcome = Outcome::Bounced(Bounce::Moved);
+
+pub(crate) fn is_bounced(end: &End) -> bool {
+    matches!(end, Ok(Outcome::Bounced(_)))
+}
+
 /// Why a Raft group did not run a proposal or a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bounce {
@@ -80,9 +87,16 @@ pub enum Refusal {
     Failed(String),
     /// CLIENT PAUSE holds up writes at the leader; nothing was proposed.
     Paused,
+    /// Its client has left while it waited; nothing was proposed.
+    Withdrawn,
 }
 
 impl Refusal {
+    /// Whether nothing was done, and a later attempt may succeed.
+    pub(crate) fn is_passing(&self) -> bool {
+        matches!(self, Self::NotLeader | Self::NoQuorum | Self::Paused)
+    }
+
     /// Raft has stopped on this node. Only a restart helps.
     pub(crate) fn stopped(error: impl std::fmt::Display) -> Self {
         Self::Failed(format!("Raft has stopped on this node: {error}"))
@@ -92,7 +106,7 @@ impl Refusal {
 impl From<Refusal> for CommandError {
     fn from(refusal: Refusal) -> Self {
         match refusal {
-            Refusal::NotLeader | Refusal::NoQuorum => Self::known(
+            Refusal::NotLeader | Refusal::NoQuorum | Refusal::Withdrawn => Self::known(
                 "CLUSTERDOWN The cluster has no leader that reaches a majority; nothing was done",
             ),
             Refusal::Unknown => Self::known(

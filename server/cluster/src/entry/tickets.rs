@@ -13,7 +13,7 @@
 //!
 //! This is no replicated state: a node remembers only its own tickets that are not answered yet.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -45,7 +45,7 @@ pub(crate) struct SequenceState {
 }
 
 /// What became of a group.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) enum WriteOutcome {
     /// This node has not run it.
     #[default]
@@ -65,7 +65,6 @@ pub(crate) enum WriteOutcome {
 struct Fates {
     next: Option<u64>,
     open: HashMap<u64, WriteOutcome>,
-    suspected: BTreeSet<u64>,
 }
 
 /// The tickets of this node that are not answered yet.
@@ -152,12 +151,6 @@ impl Tickets {
         }
     }
 
-    /// Notes that a leader was lost in the middle of a group that had run for long, as one does that fills
-    /// all memory.
-    pub(crate) fn suspect(&self, number: u64) {
-        self.fates().suspected.insert(number);
-    }
-
     /// Notes that this node's data comes from a snapshot now.
     pub(crate) fn lose(&self) {
         for fate in
@@ -169,8 +162,9 @@ impl Tickets {
 }
 
 impl Open {
-    pub(crate) fn is_suspected(&self) -> bool {
-        self.tickets.fates().suspected.contains(&self.number)
+    /// Replaces what is known by what the leader has found in its log.
+    pub(crate) fn set(&self, outcome: WriteOutcome) {
+        self.tickets.fates().open.insert(self.number, outcome);
     }
 
     /// Forgets the records of a sequence that have only outcomes below this position.
@@ -183,13 +177,7 @@ impl Open {
 
     /// What is known of the group by now.
     pub(crate) fn outcome(&self) -> WriteOutcome {
-        let mut fates = self.tickets.fates();
-        match fates.open.get_mut(&self.number) {
-            Some(WriteOutcome::Recorded(next, parts)) => {
-                WriteOutcome::Recorded(*next, parts.clone())
-            }
-            fate => fate.map(std::mem::take).unwrap_or_default(),
-        }
+        self.tickets.fates().open.get(&self.number).cloned().unwrap_or_default()
     }
 }
 
@@ -197,7 +185,6 @@ impl Drop for Open {
     fn drop(&mut self) {
         let mut fates = self.tickets.fates();
         fates.open.remove(&self.number);
-        fates.suspected.remove(&self.number);
         self.tickets.count.fetch_sub(1, AcqRel);
     }
 }

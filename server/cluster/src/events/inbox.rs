@@ -54,6 +54,9 @@ pub struct Subscribers {
     gossip: Arc<Gossip>,
     streams: Arc<Streams>,
     inboxes: Mutex<BTreeMap<NodeId, Arc<Inbox>>>,
+    /// The indexes that messages without receivers have not waited for. A client names an index only once, so the next
+    /// message must wait instead.
+    passed_over: Mutex<BTreeMap<GroupId, u64>>,
     /// When [`Self::skip_old_messages`] last ended.
     current_at: Mutex<Option<Instant>>,
 }
@@ -65,6 +68,7 @@ impl Subscribers {
             gossip: Arc::clone(gossip),
             streams: Arc::clone(streams),
             inboxes: Mutex::default(),
+            passed_over: Mutex::default(),
             current_at: Mutex::default(),
         }
     }
@@ -79,14 +83,22 @@ impl Subscribers {
         Box::pin(async move {
             let node = self.groups.home().env();
             if messages.iter().all(|one| node.local_receivers(one.audience, &one.channel) == 0) {
+                let mut passed_over = locked(&self.passed_over);
+                for &(group, next) in behind {
+                    let most = passed_over.entry(group).or_default();
+                    *most = next.max(*most);
+                }
                 return vec![0; messages.len()];
             }
+            let passed_over = Vec::from_iter(locked(&self.passed_over).clone());
             let (map, home) = (self.groups.map(), Group::Local(Arc::clone(self.groups.home())));
-            let delivered = behind.iter().filter_map(|(group, next)| {
+            let delivered = behind.iter().chain(&passed_over).filter_map(|(group, next)| {
                 let raft = if *group == 0 { &home } else { &map.group(*group)?.group };
                 Some(self.delivers(raft, *next))
             });
-            if timeout(BEHIND_TIMEOUT, join_all(delivered)).await.is_err() {
+            let delivered = timeout(BEHIND_TIMEOUT, join_all(delivered)).await;
+            locked(&self.passed_over).retain(|group, next| !passed_over.contains(&(*group, *next)));
+            if delivered.is_err() {
                 node.missed_messages(Duration::ZERO);
                 return vec![0; messages.len()];
             }

@@ -12,7 +12,7 @@ use super::map::{Map, Route};
 use super::retry::Retries;
 use super::table::Groups;
 use crate::client::job::Job;
-use crate::client::session::{Access, Demand};
+use crate::client::session::{Access, Attempts, Demand};
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
@@ -71,11 +71,12 @@ impl Dispatcher {
         route: &Route,
         demand: Demand,
         items: &Items,
+        attempts: Attempts,
     ) -> Result<Executed, Refusal> {
         let bounced = || {
             Ok(Executed { next: 0, outcomes: vec![Outcome::Bounced(Bounce::Moved); items.count()] })
         };
-        match route.group.run(route.view.slots, demand, items).await {
+        match route.group.run(route.view.slots, demand, items, attempts).await {
             Err(Refusal::NotLeader) => bounced(),
             Err(Refusal::NoQuorum) if self.groups.map().group(route.view.id) != Some(route) => {
                 bounced()
@@ -90,7 +91,7 @@ impl Dispatcher {
         route: &Route,
         items: &Items,
     ) -> Result<Vec<Outcome>, Refusal> {
-        Ok(self.send_by(route, Access::Write.into(), items).await?.outcomes)
+        Ok(self.send_by(route, Access::Write.into(), items, Attempts::default()).await?.outcomes)
     }
 
     /// Waits briefly while this node's replica shows the slots as locked. That saves log entries
@@ -147,7 +148,11 @@ impl Dispatcher {
         let access =
             if job.is_read() && !is_disturbed { Access::LeaderRead } else { Access::Write };
         let item = run_copy(job.bytes.len(), || Items::from_parts(job.bytes.to_vec(), 1));
-        self.send_by(route, access.into(), &item).await?.outcomes.pop().ok_or(Refusal::Unknown)
+        self.send_by(route, access.into(), &item, Attempts::default())
+            .await?
+            .outcomes
+            .pop()
+            .ok_or(Refusal::Unknown)
     }
 
     /// Runs a part of a command across groups at the leader that has its keys. Bounces it if they are in several by now.

@@ -10,7 +10,7 @@ use holdfast_raft::runtime::tasks;
 use crate::REQUEST_TARGET;
 use crate::client::LeaderClient;
 use crate::client::reader::Reader;
-use crate::client::session::{Access, Demand};
+use crate::client::session::{Access, Attempts, Demand};
 use crate::clock::Timekeeper;
 use crate::election::Election;
 use crate::election::hand_over::Succession;
@@ -20,7 +20,7 @@ use crate::error::StartError;
 use crate::leader::Leader;
 use crate::membership::changes::MemberChanges;
 use crate::membership::monitor::Monitor;
-use crate::protocol::requests::Executed;
+use crate::protocol::requests::{Executed, Origin};
 use crate::replica::Replica;
 use crate::replica::start::Storage;
 use crate::state::directory::Directory;
@@ -83,7 +83,8 @@ impl LocalGroup {
         let timekeeper =
             Arc::new(Timekeeper::new(&replica, home.map_or(&replica, |home| &home.replica)));
         let leader = Arc::new(Leader::new(&replica, &operations));
-        let client = Arc::new(LeaderClient::beside(&leader));
+        let given_up = home.map(|home| home.client.given_up()).unwrap_or_default();
+        let client = Arc::new(LeaderClient::beside(&leader, given_up));
         Arc::new(Self {
             succession: Arc::new(Succession::new(&replica, &peers)),
             reader: Reader::new(&leader, &client, &election),
@@ -139,7 +140,7 @@ pub enum Group {
 
 impl PartialEq for Group {
     fn eq(&self, other: &Self) -> bool {
-        std::ptr::eq(self.client(), other.client())
+        Arc::ptr_eq(self.client(), other.client())
     }
 }
 
@@ -152,7 +153,7 @@ impl Group {
 
     /// The way to its leader.
     #[must_use]
-    pub fn client(&self) -> &LeaderClient {
+    pub fn client(&self) -> &Arc<LeaderClient> {
         match self {
             Self::Local(local) => &local.client,
             Self::Remote(client) => client,
@@ -174,7 +175,12 @@ impl Group {
     ) -> Result<Vec<Outcome>, Refusal> {
         match self {
             Self::Local(local) => local.reader.query(slots, demand, reads).await,
-            Self::Remote(client) => Box::pin(client.read_at_leader(slots, reads)).await,
+            Self::Remote(client) => {
+                if demand.follows_unknown {
+                    Box::pin(client.wait_for_revocations()).await?;
+                }
+                Box::pin(client.read_at_leader(slots, reads)).await
+            }
         }
     }
 
@@ -185,12 +191,13 @@ impl Group {
         slots: SlotRange,
         demand: Demand,
         items: &Items,
+        attempts: Attempts,
     ) -> Result<Executed, Refusal> {
         if demand.access != Access::Write {
             return Ok(Executed { next: 0, outcomes: self.read(slots, demand, items).await? });
         }
         self.client()
-            .write(items)
+            .write_as(items, Origin::Client, attempts)
             .await
             .inspect(|executed| self.client().known().note_answered(executed.next))
     }

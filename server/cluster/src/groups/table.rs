@@ -92,11 +92,9 @@ impl Groups {
 
     /// The way to a group's leader that needs no replica.
     pub(crate) fn remote(&self, group: GroupId) -> Arc<LeaderClient> {
-        Arc::clone(
-            locked(&self.remotes)
-                .entry(group)
-                .or_insert_with(|| Arc::new(LeaderClient::remote(group, self.peers()))),
-        )
+        Arc::clone(locked(&self.remotes).entry(group).or_insert_with(|| {
+            Arc::new(LeaderClient::remote(group, self.peers(), self.home.client.given_up()))
+        }))
     }
 
     /// The node's replica of group 0.

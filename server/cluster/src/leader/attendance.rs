@@ -1,59 +1,93 @@
-//! Which members answer the leader, so that a job or a lock does not go to the client of one that hangs.
+//! Whether a member still listens on one of its connections, so that no job or lock goes to a client that is gone.
+//!
+//! A member that answers heartbeats again may be a new process, or may have given its waiters up. So they are served only
+//! once it has answered a roll call on their own connection, behind all its cancellations.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex};
 
 use holdfast_raft::types::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
+use tokio::time::{sleep, timeout};
 
+use crate::protocol::message::{ROLL_CALL, Response};
 use crate::replica::Replica;
-use crate::sync::locked;
 
 /// The waiters of a member are passed over once it has missed so many heartbeats.
 const MISSED_MAX: u32 = 2;
 
-/// Whether each member with waiters answers.
-#[derive(Default)]
-pub(super) struct Attendance {
-    nodes: Mutex<BTreeMap<NodeId, Arc<AtomicBool>>>,
-    added: Notify,
+/// Where the answers to the requests of one connection go.
+pub(crate) type Answers = mpsc::UnboundedSender<(u64, Response)>;
+
+/// The leader's view of one connection of another member.
+pub(crate) struct Attendance {
+    node: NodeId,
+    answers: Answers,
+    /// Shared with the waiters of the connection.
+    is_present: Arc<AtomicBool>,
+    waiter_added: Notify,
+    roll_call_answered: Notify,
 }
 
 impl Attendance {
-    /// Whether a member answers. That is kept up to date while anybody has the result.
-    pub(super) fn of(&self, node: NodeId) -> Arc<AtomicBool> {
-        let mut nodes = locked(&self.nodes);
-        Arc::clone(nodes.entry(node).or_insert_with(|| {
-            self.added.notify_one();
-            Arc::new(AtomicBool::new(true))
-        }))
+    pub(crate) fn new(node: NodeId, answers: Answers) -> Self {
+        Self {
+            node,
+            answers,
+            is_present: Arc::new(AtomicBool::new(true)),
+            waiter_added: Notify::new(),
+            roll_call_answered: Notify::new(),
+        }
     }
 
-    /// Looks at the members with each heartbeat, and calls `on_return` when one answers again.
-    pub(super) async fn run(&self, replica: &Replica, on_return: impl Fn()) {
+    pub(crate) fn answers(&self) -> &Answers {
+        &self.answers
+    }
+
+    /// Whether the member listens. That is kept up to date while anybody has the result.
+    pub(super) fn presence(&self) -> Arc<AtomicBool> {
+        let is_present = Arc::clone(&self.is_present);
+        self.waiter_added.notify_one();
+        is_present
+    }
+
+    pub(crate) fn note_roll_call_answered(&self) {
+        self.roll_call_answered.notify_one();
+    }
+
+    /// Calls `on_return` whenever the member is back. Ends if the connection must be closed: a member that still has its
+    /// waiters then resumes them on a new one.
+    pub(crate) async fn watch(&self, replica: &Replica, on_return: impl Fn()) {
         let peers = replica.peers();
+        let heartbeat = || sleep(peers.until_tick(peers.heartbeat_interval()));
+        let is_absent = || replica.leads() && has_missed_heartbeats(replica, self.node);
+        let process = || peers.reach().vitals(self.node, |vitals| vitals.mark.run);
+        let mut known_process = process();
         loop {
-            while locked(&self.nodes).is_empty() {
-                self.added.notified().await;
+            while Arc::strong_count(&self.is_present) == 1 {
+                self.waiter_added.notified().await;
             }
-            tokio::time::sleep(peers.until_tick(peers.heartbeat_interval())).await;
-            let mut has_returned = false;
-            locked(&self.nodes).retain(|node, flag| {
-                let answers = !has_missed_heartbeats(replica, *node);
-                has_returned |= !flag.swap(answers, SeqCst) && answers;
-                Arc::strong_count(flag) > 1
-            });
-            if has_returned {
+            if is_absent() || process() != known_process {
+                self.is_present.store(false, SeqCst);
+                while is_absent() {
+                    heartbeat().await;
+                }
+                known_process = process();
+                let _ = self.answers.send((ROLL_CALL, Response::Placed));
+                if timeout(peers.lost_after(), self.roll_call_answered.notified()).await.is_err() {
+                    return;
+                }
+                self.is_present.store(true, SeqCst);
                 on_return();
             }
+            heartbeat().await;
         }
     }
 }
 
-/// Only those count that a majority has answered. So a leader that has stalled blames nobody.
+/// A heartbeat counts as missed only if a majority answered it. So a leader that has stalled blames nobody.
 fn has_missed_heartbeats(replica: &Replica, node: NodeId) -> bool {
     let (peers, Some(running)) = (replica.peers(), replica.running()) else { return false };
     let allowed = MISSED_MAX * (peers.heartbeat_interval() + peers.round_trip_to(node));

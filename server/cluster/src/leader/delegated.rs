@@ -15,7 +15,7 @@ use holdfast_raft::runtime::tasks;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 
-use super::attendance::Attendance;
+use super::attendance::{Answers, Attendance};
 use super::service::Service;
 use super::turns::{TURN_TIMEOUT, blocking_command};
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
@@ -23,9 +23,6 @@ use crate::protocol::delegate::Delegate;
 use crate::protocol::message::Response;
 use crate::replica::Replica;
 use crate::sync::locked;
-
-/// Where the answers to the requests of one connection go.
-pub(crate) type Answers = mpsc::UnboundedSender<(u64, Response)>;
 
 /// The request on which a member waits for a command.
 struct Line {
@@ -71,20 +68,13 @@ type Known = (Arc<Delegation>, mpsc::UnboundedSender<Line>);
 pub(crate) struct Delegations {
     replica: Arc<Replica>,
     service: Arc<Service>,
-    attendance: Attendance,
     by_ticket: Mutex<BTreeMap<u64, Known>>,
 }
 
 impl Delegations {
     pub(super) fn new(replica: &Arc<Replica>, service: &Arc<Service>) -> Self {
-        let (attendance, by_ticket) = Default::default();
-        Self { replica: Arc::clone(replica), service: Arc::clone(service), attendance, by_ticket }
-    }
-
-    /// Serves the waiters that were passed over when their member answers again, until the replica ends.
-    pub(super) async fn watch_members(self: Arc<Self>) {
-        let wake = || self.service.wake(self.replica.env().waiters.keys());
-        self.attendance.run(&self.replica, wake).await;
+        let by_ticket = Mutex::default();
+        Self { replica: Arc::clone(replica), service: Arc::clone(service), by_ticket }
     }
 
     /// Queues the command of the request `id`, until its wait is over.
@@ -92,7 +82,7 @@ impl Delegations {
         self: &Arc<Self>,
         request: Delegate,
         id: u64,
-        answers: &Answers,
+        connection: &Attendance,
     ) -> Reporter {
         let delegation = Arc::new(Delegation {
             ticket: request.ticket,
@@ -101,13 +91,14 @@ impl Delegations {
             tracking_id: request.tracking_id,
             user: request.user.to_vec(),
             is_awaited: AtomicBool::new(true),
-            node_answers: self.attendance.of(request.node),
+            node_listens: Mutex::new(connection.presence()),
         });
         let ((sender, reports), (resume, mut resumed)) =
             (mpsc::unbounded_channel(), mpsc::unbounded_channel());
         locked(&self.by_ticket).insert(request.ticket, (Arc::clone(&delegation), resume));
         let reporter = Reporter { reports: sender, delegation: Some(Arc::clone(&delegation)) };
-        let (all, mut line) = (Arc::clone(self), Line { id, answers: answers.clone(), reports });
+        let (all, mut line) =
+            (Arc::clone(self), Line { id, answers: connection.answers().clone(), reports });
         tasks::spawn(async move {
             let served = all.keep_place(request, &delegation, &mut line, &mut resumed).await;
             locked(&all.by_ticket).remove(&delegation.ticket);
@@ -120,13 +111,16 @@ impl Delegations {
     }
 
     /// Lets a member wait on the request `id` for a command whose connection has broken.
-    pub(crate) fn resume(&self, ticket: u64, id: u64, answers: &Answers) -> Reporter {
+    pub(crate) fn resume(&self, ticket: u64, id: u64, connection: &Attendance) -> Reporter {
         let (sender, reports) = mpsc::unbounded_channel();
-        let line = Line { id, answers: answers.clone(), reports };
+        let line = Line { id, answers: connection.answers().clone(), reports };
         let by_ticket = locked(&self.by_ticket);
         let known = by_ticket.get(&ticket);
         match known {
-            Some((_, resume)) => drop(resume.send(line)),
+            Some((delegation, resume)) => {
+                *locked(&delegation.node_listens) = connection.presence();
+                let _ = resume.send(line);
+            }
             // It may have been served, or still be on its way.
             None => line.send(Response::Refused(Refusal::Unknown)),
         }

@@ -20,7 +20,7 @@ use super::brake::Brake;
 use crate::entry::action::Action;
 use crate::entry::batch::{DecodedBatch, Item, Items, Proposal};
 use crate::entry::codec::Wire;
-use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::entry::outcome::{NOT_RUN, Outcome, Refusal};
 use crate::entry::tickets::Ticket;
 use crate::error::OperationError;
 use crate::machine::ahead::{Ahead, Ran, Serve};
@@ -85,9 +85,6 @@ impl From<Refusal> for BarrierError {
         Self::Refused(refusal)
     }
 }
-
-/// The outcome of a proposal that has not run, and may be sent again.
-const NOT_RUN: Outcome = Outcome::Bounced(Bounce::Moved);
 
 /// A batch that has run at the leader.
 pub(crate) struct Uncommitted {

@@ -11,7 +11,7 @@
 //! such an entry could change data (`state::access`).
 
 pub mod admission;
-mod attendance;
+pub(crate) mod attendance;
 pub(crate) mod brake;
 mod braking;
 pub(crate) mod delegated;
@@ -68,7 +68,6 @@ impl Leader {
 
     pub(crate) fn start(&self) {
         self.replica.spawn(Arc::clone(&self.service).run_timer());
-        self.replica.spawn(Arc::clone(&self.delegations).watch_members());
         self.replica.spawn(braking::run(Arc::clone(&self.replica), Arc::clone(&self.executor)));
     }
 

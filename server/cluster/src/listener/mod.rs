@@ -5,3 +5,4 @@ mod numbered;
 mod receiving;
 mod requests;
 pub mod server;
+mod staleness;

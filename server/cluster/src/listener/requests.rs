@@ -9,24 +9,27 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::transport::frame::{Connection, FrameReader};
 use holdfast_raft::transport::message as msg;
+use holdfast_raft::types::NodeId;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::numbered;
+use super::staleness::Staleness;
 use crate::cluster::Cluster;
 use crate::entry::outcome::Refusal;
 use crate::groups::local::LocalGroup;
+use crate::leader::attendance::Attendance;
 use crate::leader::delegated::Reporter;
 use crate::leader::remote_waiter::keep_place;
 use crate::leader::sequence::Sequences;
 use crate::peers::link::{request_of, write_answers};
-use crate::protocol::message::{Request, Response};
+use crate::protocol::message::{ROLL_CALL, Request, Response};
 use crate::protocol::requests::{
     BatchState, GetBatchState, GetHolders, GetMembers, GetReadIndex, GetReplicaHealth,
     GetReplication, GetSnapshotPart, GetSubscriptions, LockHolders, Origin, PublishAfter, Query,
-    ReadIndex, Submit,
+    ReadIndex,
 };
-use crate::protocol::rpc::{RpcError, respond};
+use crate::protocol::rpc::{RpcError, RpcReply, respond};
 
 /// A forwarded message waits at most this long for earlier messages of its client. The member that
 /// forwarded it may give up sooner, and then does not count the receivers on this node.
@@ -36,13 +39,19 @@ const EARLIER_MESSAGES_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) async fn serve(
     cluster: &Arc<Cluster>,
     group: &Arc<LocalGroup>,
+    from: NodeId,
     connection: Connection,
 ) -> io::Result<()> {
     let (tell, answers) = mpsc::unbounded_channel();
+    let attendance = Attendance::new(from, tell);
+    let wake = || group.leader.wake(group.env().waiters.keys());
+    let staleness = Staleness::default();
     tokio::select! {
         biased;
+        () = staleness.watch(group.peers(), from) => Ok(()),
         written = write_answers(connection.writer, answers) => written,
-        read = read(cluster, group, connection.reader, tell) => read,
+        read = read(cluster, group, connection.reader, &attendance, &staleness) => read,
+        () = attendance.watch(group, wake) => Ok(()),
     }
 }
 
@@ -50,8 +59,10 @@ async fn read(
     cluster: &Arc<Cluster>,
     group: &Arc<LocalGroup>,
     mut reader: FrameReader,
-    answers: mpsc::UnboundedSender<(u64, Response)>,
+    attendance: &Attendance,
+    staleness: &Staleness,
 ) -> io::Result<()> {
+    let answers = attendance.answers();
     // Parked commands by request id. Dropping them tells that the connection has ended.
     let mut parked: BTreeMap<u64, Reporter> = BTreeMap::new();
     let mut sequences = Sequences::new();
@@ -64,6 +75,8 @@ async fn read(
         }
         let (id, request) = request_of(bytes.freeze())?;
         match request {
+            _ if !staleness.admits(&request) => break,
+            Request::Parked(_) if id == ROLL_CALL => attendance.note_roll_call_answered(),
             Request::Parked(report) => {
                 if let Some(reporter) = parked.get(&id) {
                     reporter.report(report);
@@ -73,10 +86,10 @@ async fn read(
                 }
             }
             Request::Delegate(delegate) => {
-                parked.insert(id, group.leader.delegations().begin(*delegate, id, &answers));
+                parked.insert(id, group.leader.delegations().begin(*delegate, id, attendance));
             }
             Request::Resume(ticket) => {
-                parked.insert(id, group.leader.delegations().resume(ticket, id, &answers));
+                parked.insert(id, group.leader.delegations().resume(ticket, id, attendance));
             }
             Request::Park(park) => {
                 let (tell, reports) = mpsc::unbounded_channel();
@@ -99,7 +112,8 @@ async fn read(
                         Origin::Client,
                         Some(place),
                     );
-                    let answer = executed.await.map_or_else(Response::Refused, respond::<Submit>);
+                    let answer =
+                        executed.await.map_or_else(Response::Refused, RpcReply::into_response);
                     let _ = answers.send((id, answer));
                 });
             }
@@ -124,7 +138,7 @@ async fn answer(cluster: &Cluster, group: &LocalGroup, request: Request) -> Resp
             .leader
             .execute(&items, Some(ticket), origin, None)
             .await
-            .map_or_else(Response::Refused, respond::<Submit>),
+            .map_or_else(Response::Refused, RpcReply::into_response),
         Request::ReadAt => match group.read_barrier().await {
             // Taken after the barrier, so that it covers everything on which the barrier relied.
             Ok(now) => {

@@ -170,7 +170,7 @@ async fn serve_replica(
             Purpose::Snapshot => {
                 Box::pin(receiving::snapshot(node, running, connection, hello.from)).await
             }
-            Purpose::Forward => requests::serve(cluster, node, connection).await,
+            Purpose::Forward => requests::serve(cluster, node, hello.from, connection).await,
             Purpose::Pulse => hear_pulses(&cluster.groups, hello.from, connection).await,
             Purpose::Join | Purpose::Trunk | Purpose::Abort => Ok(()),
         }

@@ -10,8 +10,9 @@ use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::record::Answers;
 use crate::protocol::message::put_outcome;
 
-/// Limit on the outcomes in one record. If the leader's reply is lost, a longer one is unknown.
-const ANSWERS_LEN_MAX: usize = 1 << 20;
+/// Limit on the outcomes in one record, which may be the only copy of a job. If the leader's reply is lost, a longer one
+/// is unknown.
+const ANSWERS_LEN_MAX: usize = 64 << 20;
 /// Limit on an outcome that its client can read again, so that the log grows with changes and not with reads.
 const READ_LEN_MAX: usize = 1024;
 /// Their reply is a value that stays where it is.

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::runtime::threads::run_copy;
 use holdfast_raft::transport::frame::{Connection, FrameReader, FrameWriter};
@@ -15,7 +16,8 @@ use holdfast_raft::transport::message as msg;
 use holdfast_raft::wire::Malformed;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::protocol::message::{Request, Response, put_with_id, split_id};
+use crate::entry::outcome::Outcome;
+use crate::protocol::message::{ROLL_CALL, Request, Response, put_with_id, split_id};
 use crate::protocol::rpc::RpcError;
 
 /// Frames are collected up to this many bytes before they are written.
@@ -77,11 +79,12 @@ impl Link {
         let Connection { reader, writer, .. } = connection;
         let (pending, heard) = (Arc::clone(&link.pending), Arc::clone(&link.heard));
         let alive = Arc::clone(&link.alive);
+        let sender = link.sender.downgrade();
         tasks::spawn(async move {
             let mut ended = ended;
             let result = tokio::select! {
                 biased;
-                result = read(reader, &pending, &heard) => result,
+                result = read(reader, &pending, &heard, sender) => result,
                 result = write(writer, requests) => result,
                 _ = ended.wait_for(|ended| *ended) => Ok(()),
             };
@@ -164,6 +167,7 @@ async fn read(
     mut reader: FrameReader,
     pending: &Mutex<Pending>,
     heard: &AtomicU64,
+    sender: mpsc::WeakUnboundedSender<(u64, Request)>,
 ) -> io::Result<()> {
     while let Some((kind, bytes)) = reader.next().await? {
         if kind != msg::ANSWER {
@@ -174,6 +178,11 @@ async fn read(
         }
         heard.fetch_add(1, Relaxed);
         let (id, body) = split_id(bytes.freeze())?;
+        if id == ROLL_CALL
+            && let Some(sender) = sender.upgrade()
+        {
+            let _ = sender.send((id, Request::Parked(None)));
+        }
         let mut pending = locked(pending);
         if let Some(Waiting::Often(tell)) = pending.by_id.get(&id) {
             let tell = tell.clone();
@@ -242,15 +251,48 @@ fn push_answer(writer: &mut FrameWriter, id: u64, answer: &Response) -> io::Resu
         writer.push(msg::ANSWER, |out| put_with_id(out, id, |out| answer.put(out)))
     });
     pushed.or_else(|_| {
-        // The change has been made; only its reply is too long to be sent.
-        let text = "the command was executed, but its reply is too large to send between members";
-        let told = Response::Refused(crate::entry::outcome::Refusal::Failed(text.to_owned()));
+        let told = without_long_replies(answer);
         writer.push(msg::ANSWER, |out| put_with_id(out, id, |out| told.put(out)))
     })
+}
+
+/// What is sent for an answer that fits into no frame. Its commands have run, so it must not be a refusal.
+fn without_long_replies(answer: &Response) -> Response {
+    /// A batch has about a thousand commands at most, so these always fit.
+    const KEPT_LEN_MAX: usize = 256 << 10;
+    const TOO_LONG: CommandError = CommandError::known(
+        "UNKNOWN The command was executed, but its reply is too large to send between members",
+    );
+    let Response::Done(next, outcomes) = answer else {
+        return Response::Reply(Reply::error(TOO_LONG));
+    };
+    let kept = |outcome: &Outcome| {
+        if outcome.weight() > KEPT_LEN_MAX { TOO_LONG.into() } else { outcome.clone() }
+    };
+    Response::Done(*next, outcomes.iter().map(kept).collect())
 }
 
 /// Parses the body of a request frame.
 pub(crate) fn request_of(bytes: Bytes) -> io::Result<(u64, Request)> {
     let (id, body) = split_id(bytes)?;
     Ok((id, Request::read(&body)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reply_that_is_too_long_is_unknown_and_its_neighbours_are_kept() {
+        let replies = [Reply::Integer(1), Reply::bulk(&vec![0; 1 << 20]), Reply::Ok];
+        let answer = Response::Done(7, replies.map(Outcome::from).into());
+        let Response::Done(7, told) = without_long_replies(&answer) else { panic!("a refusal") };
+        let [first, Outcome::Reply { reply: Reply::Error(error), .. }, last] = &told[..] else {
+            panic!("{} outcomes, or no error", told.len())
+        };
+        assert_eq!(
+            (first, error.code(), last),
+            (&Reply::Integer(1).into(), "UNKNOWN", &Reply::Ok.into())
+        );
+    }
 }

@@ -11,7 +11,6 @@ use holdfast_raft::types::{GroupId, NodeId};
 use tokio::time::Instant;
 
 use super::link::Link;
-use crate::protocol::message::Request;
 use crate::protocol::rpc::RpcError;
 
 /// Delay before connecting is tried again after a failure.
@@ -62,10 +61,6 @@ impl Target {
     }
 }
 
-fn lane_of(request: &Request) -> Lane {
-    if request.len_bytes() > LARGE_LEN { Lane::Large } else { Lane::Small }
-}
-
 impl Links {
     /// Records that a member did not answer. It gets no requests for 1 s.
     pub(crate) fn note_silence(&self, to: Target) {
@@ -78,19 +73,20 @@ impl Links {
         }
     }
 
-    /// Returns the connection to a member for this request, and opens it if necessary.
+    /// Returns the connection to a member for requests of `len` bytes, and opens it if necessary.
     ///
     /// # Errors
     /// When the member cannot be reached or rejects this node.
     pub(crate) async fn get<'a>(
         &self,
         to: Target,
-        request: &Request,
+        len: usize,
         open: impl FnOnce() -> BoxFuture<'a, io::Result<Connection>>,
     ) -> Result<Arc<Link>, RpcError> {
+        let lane = if len > LARGE_LEN { Lane::Large } else { Lane::Small };
         let place = {
             let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
-            Arc::clone(places.entry((to, lane_of(request))).or_default())
+            Arc::clone(places.entry((to, lane)).or_default())
         };
         let mut place = place.lock().await;
         if let Some(link) = place.link.as_ref().filter(|link| link.is_alive()) {

@@ -198,8 +198,8 @@ impl Peers {
         told.fold(0, u64::saturating_add) as usize
     }
 
-    /// The connection for a request.
-    pub(crate) async fn link(&self, to: Target, request: &Request) -> Result<Arc<Link>, RpcError> {
+    /// The connection for requests of `len` bytes.
+    pub(crate) async fn link(&self, to: Target, len: usize) -> Result<Arc<Link>, RpcError> {
         let open = || {
             async move {
                 let group = if let Target::Replica(_, group) = to { group } else { 0 };
@@ -208,7 +208,7 @@ impl Peers {
             }
             .boxed()
         };
-        self.links.get(to, request, open).await
+        self.links.get(to, len, open).await
     }
 
     /// Asks a node, once.
@@ -251,7 +251,7 @@ impl Peers {
         limit: Duration,
     ) -> BoxFuture<'_, Result<Response, RpcError>> {
         Box::pin(async move {
-            let link = self.link(to, &request).await?;
+            let link = self.link(to, request.len_bytes()).await?;
             let heard = link.heard();
             timeout(limit, link.ask(request)).await.unwrap_or_else(|_| {
                 if limit >= REPLY_TIMEOUT {

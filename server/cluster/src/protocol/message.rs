@@ -21,6 +21,10 @@ use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::reply::{put_reply, reply};
 use crate::entry::tickets::Ticket;
 
+/// No request has this id. A member that gets an answer with it sends `Parked(None)` with it, to show that it still reads
+/// this connection. A member may also ignore it, and the leader then closes the connection.
+pub(crate) const ROLL_CALL: u64 = 0;
+
 /// A blocking command that waits for its keys at the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Park {
@@ -231,6 +235,18 @@ fn args(from: &mut Reader<'_>) -> Result<Vec<Vec<u8>>, Malformed> {
 }
 
 impl Request {
+    /// Whether the leader may change data for it, now or when a key is ready.
+    pub(crate) fn may_write(&self) -> bool {
+        matches!(
+            self,
+            Self::Submit(..)
+                | Self::SubmitTurn(..)
+                | Self::SubmitNext(_)
+                | Self::Delegate(_)
+                | Self::Resume(_)
+        )
+    }
+
     /// The length of its proposals or reads in bytes; 0 for any other request.
     #[must_use]
     pub fn len_bytes(&self) -> usize {

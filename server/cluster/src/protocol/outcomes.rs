@@ -46,7 +46,7 @@ const PAUSED: u8 = 6;
 pub(super) fn put_refusal(out: &mut Vec<u8>, refusal: &Refusal) {
     out.push(match refusal {
         Refusal::NotLeader => NOT_LEADER,
-        Refusal::NoQuorum => NO_QUORUM,
+        Refusal::NoQuorum | Refusal::Withdrawn => NO_QUORUM,
         Refusal::Unknown => UNKNOWN,
         Refusal::TooLarge => TOO_LARGE,
         Refusal::Failed(_) => FAILED,

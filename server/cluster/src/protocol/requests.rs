@@ -12,7 +12,6 @@ use super::message::{Listeners, Publication, Request, Response};
 use super::rpc::{EncodedReply, Rpc, RpcError, RpcReply, numbered_requests, reply_as};
 use crate::entry::outcome::Outcome;
 use crate::entry::record::Answers;
-use crate::entry::tickets::Ticket;
 
 /// Defines requests that have a variant of [`Request`] to themselves.
 macro_rules! requests {
@@ -73,25 +72,6 @@ pub(crate) enum Origin {
     Turn,
     /// The leader itself, which needs no admission.
     Leader,
-}
-
-/// For the leader: run a batch that may write.
-pub(crate) struct Submit {
-    pub(crate) ticket: Ticket,
-    pub(crate) origin: Origin,
-    pub(crate) items: Bytes,
-}
-
-impl Rpc for Submit {
-    type Reply = Executed;
-
-    fn to_request(&self) -> Request {
-        match self.origin {
-            Origin::Client => Request::Submit(self.ticket, self.items.clone()),
-            Origin::Turn => Request::SubmitTurn(self.ticket, self.items.clone()),
-            Origin::Leader => unreachable!("Invariant: a leader does not forward its own batches"),
-        }
-    }
 }
 
 /// A batch that has run.

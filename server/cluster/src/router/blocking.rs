@@ -21,8 +21,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Router;
 use crate::REQUEST_TARGET;
 use crate::client::delegated::{Delegated, News};
+use crate::client::given_up::GIVE_BACK_TIMEOUT;
 use crate::client::parked::QueueEvent;
-use crate::client::session::{Access, Position};
+use crate::client::session::{Access, Attempts, Position};
 use crate::entry::batch::encode::Items;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::groups::local::Group;
@@ -35,19 +36,8 @@ use crate::protocol::requests::{Executed, Origin};
 
 /// Delay before a command queues again after a change of leader.
 const REQUEUE_DELAY: Duration = Duration::from_millis(20);
-/// How long a node tries to find out what a client that is gone has taken, and then to give that back.
-const GIVE_BACK_TIMEOUT: Duration = Duration::from_secs(600);
 /// A command that the leader has dismissed waits at most this long until this node has the leader's users.
 const USERS_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Whether a wait should end.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stop {
-    No,
-    /// Its client waits for the reply.
-    Now,
-    Abandoned,
-}
 
 /// The result of sending a waiting command.
 enum Attempt {
@@ -113,14 +103,14 @@ pub struct WaitEnd {
 pub struct KeyWait {
     router: Arc<Router>,
     work: BoxFuture<'static, WaitEnd>,
-    stop: watch::Sender<Stop>,
+    stop: watch::Sender<bool>,
 }
 
 impl KeyWait {
     /// Begins when it is first awaited.
     #[must_use]
     pub fn new(router: &Arc<Router>, blocked: BlockedCommand) -> Self {
-        let (stop, stopped) = watch::channel(Stop::No);
+        let (stop, stopped) = watch::channel(false);
         let work = WaitLoop { router: Arc::clone(router), blocked, stopped, was_remote: false }
             .run()
             .boxed();
@@ -134,12 +124,12 @@ impl KeyWait {
 
     /// Lets it end at once, or with the outcome of the command if that is running.
     pub fn stop(&self) {
-        self.stop.send_replace(Stop::Now);
+        self.stop.send_replace(true);
     }
 
     /// Stops it for a client that has gone. What it gets nevertheless is given back.
     pub fn abandon(mut self) {
-        self.stop.send_replace(Stop::Abandoned);
+        self.stop();
         // Not in the task, or it might be served until that begins.
         let end = tokio::task::unconstrained(self.end()).now_or_never();
         tasks::spawn(async move {
@@ -157,7 +147,7 @@ impl KeyWait {
 struct WaitLoop {
     router: Arc<Router>,
     blocked: BlockedCommand,
-    stopped: watch::Receiver<Stop>,
+    stopped: watch::Receiver<bool>,
     was_remote: bool,
 }
 
@@ -231,7 +221,7 @@ impl WaitLoop {
     async fn unless_stopped<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
-            _ = self.stopped.wait_for(|stop| *stop != Stop::No) => None,
+            _ = self.stopped.wait_for(|is_stopped| *is_stopped) => None,
             result = work => Some(result),
         }
     }
@@ -333,7 +323,11 @@ impl WaitLoop {
         };
         let Executed { next, mut outcomes } = match executed {
             Ok(executed) => executed,
-            Err(refusal) => return self.served(Reply::error(refusal.into()), 0),
+            Err(refusal) => {
+                delegated.give_up(command.clone());
+                self.blocked.position.note_unknown();
+                return self.served(Reply::error(refusal.into()), 0);
+            }
         };
         let Some(Outcome::Reply { reply, took_us, .. }) = outcomes.pop() else {
             // It may have lost its permissions.
@@ -349,9 +343,6 @@ impl WaitLoop {
     async fn gives_up(&mut self) {
         self.unless_stopped(std::future::pending::<()>()).await;
         sleep(self.router.groups.peers().wait_timeout()).await;
-        if *self.stopped.borrow() == Stop::Abandoned {
-            sleep(GIVE_BACK_TIMEOUT).await;
-        }
     }
 
     /// Runs the command whenever its turn comes in one of these queues.
@@ -408,13 +399,14 @@ impl WaitLoop {
             (items_of(&self.waiter(command), self.router.groups.id()), &mut self.blocked.position);
         let outcome = match turn.map(Group::client) {
             None => self.router.run(position, Access::Write, &items).await.pop()?,
-            Some(client) => client.write_as(&items, Origin::Turn).await.and_then(
-                |Executed { next, mut outcomes }| {
+            Some(client) => client
+                .write_as(&items, Origin::Turn, Attempts::default())
+                .await
+                .and_then(|Executed { next, mut outcomes }| {
                     client.known().note_answered(next);
                     position.raise(client.group(), next);
                     outcomes.pop().ok_or(Refusal::Unknown)
-                },
-            ),
+                }),
         };
         match outcome {
             Ok(Outcome::Reply { reply, took_us, .. }) => {
@@ -425,7 +417,10 @@ impl WaitLoop {
                 Some(Attempt::Waits(wait_for_slot(self.router.groups.home().clock())))
             }
             Ok(_) | Err(Refusal::NotLeader | Refusal::NoQuorum | Refusal::Paused) => None,
-            Err(refusal) => failed(refusal.into()),
+            Err(refusal) => {
+                self.blocked.position.note_unknown();
+                failed(refusal.into())
+            }
         }
     }
 }

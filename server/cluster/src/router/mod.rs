@@ -25,7 +25,7 @@ pub use self::backlog::Overlap;
 use crate::client::job::Job;
 use crate::client::session::{Access, Attempts, Demand, Position};
 use crate::entry::batch::Items;
-use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
+use crate::entry::outcome::{Bounce, End, Outcome, Refusal, is_bounced};
 use crate::groups::dispatch::{Dispatcher, Target, target};
 use crate::groups::local::Group;
 use crate::groups::retry::Retries;
@@ -48,12 +48,8 @@ pub(super) struct Routing<'a> {
 
 impl Routing<'_> {
     fn demand(&self, group: GroupId) -> Demand {
-        Demand::of(self.access, self.position.of(group))
+        self.position.demand(group, self.access)
     }
-}
-
-fn is_bounced(end: &End) -> bool {
-    matches!(end, Ok(Outcome::Bounced(_)))
 }
 
 fn is_unknown(end: &End) -> bool {
@@ -124,10 +120,8 @@ impl Router {
         let mut ends = Vec::with_capacity(items.count());
         // A batch for a group that owns all slots need not be decoded.
         if !self.groups.home().is_partial() && items.count() > 0 {
-            let executed = match routing.access {
-                Access::Write => self.home.client().write_after(items, &routing.attempts).await,
-                _ => self.home.run(SlotRange::ALL, routing.demand(0), items).await,
-            };
+            let attempts = routing.attempts.clone();
+            let executed = self.home.run(SlotRange::ALL, routing.demand(0), items, attempts).await;
             match executed {
                 Ok(Executed { next, outcomes }) => {
                     routing.position.raise(0, next);
@@ -249,7 +243,10 @@ impl Router {
             let bytes = jobs.map(|job| job.bytes).collect::<Vec<_>>().concat();
             let (items, demand) =
                 (Items::from_parts(bytes, batch.len()), routing.demand(route.view.id));
-            async move { self.dispatcher.send_by(route, Demand { access, ..demand }, &items).await }
+            let attempts = Attempts { since: None, ..routing.attempts.clone() };
+            async move {
+                self.dispatcher.send_by(route, Demand { access, ..demand }, &items, attempts).await
+            }
         });
         let sent = join_all(sent).await;
         let (mut bounced, mut answered) = (Vec::new(), ends.len());

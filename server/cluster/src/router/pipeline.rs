@@ -7,7 +7,6 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
@@ -21,12 +20,12 @@ use holdfast_raft::runtime::tasks;
 use tokio::time::Instant;
 
 use super::backlog::{Backlog, Batch, Overlap};
-use super::{FOLLOWS_UNKNOWN, Router, Routing, is_bounced, is_unknown};
+use super::{FOLLOWS_UNKNOWN, Router, Routing, is_unknown};
 use crate::client::reader::ReadPoint;
-use crate::client::session::sequence::{Remains, SequenceSender};
-use crate::client::session::{Access, Attempts, Demand, Position};
+use crate::client::sender::{Batches, Remains, Sender};
+use crate::client::session::{Access, Attempts, Position, Presence};
 use crate::entry::batch::Items;
-use crate::entry::outcome::{End, Outcome, Refusal};
+use crate::entry::outcome::{End, Outcome, Refusal, is_bounced};
 use crate::groups::local::LocalGroup;
 use crate::sync::locked;
 
@@ -56,7 +55,7 @@ struct Shared {
 pub struct Pipeline {
     router: Arc<Router>,
     shared: Arc<Mutex<Shared>>,
-    is_withdrawn: Arc<AtomicBool>,
+    presence: Arc<Presence>,
     id: u64,
     driver: Option<BoxFuture<'static, ()>>,
 }
@@ -69,7 +68,7 @@ impl Pipeline {
         Self {
             router: Arc::clone(router),
             shared,
-            is_withdrawn: Arc::default(),
+            presence: Arc::default(),
             id: tasks::random(),
             driver: None,
         }
@@ -105,14 +104,15 @@ impl Pipeline {
         locked(&self.shared).backlog.push(access, items, overlap);
     }
 
-    /// From now on a lone command that may block is not sent again, because its client may be gone.
-    pub fn withdraw(&self) {
-        self.is_withdrawn.store(true, Relaxed);
+    /// Whether its client is still there.
+    #[must_use]
+    pub fn presence(&self) -> &Presence {
+        &self.presence
     }
 
     /// Ends the commands that have not been sent, because their client is gone. The others still get their ends.
     pub fn abandon(&self) {
-        self.withdraw();
+        self.presence.leave();
         locked(&self.shared).backlog.abandon();
     }
 
@@ -132,13 +132,7 @@ impl Pipeline {
         let driver = self.driver.get_or_insert_with(|| {
             let (router, shared) = (Arc::clone(&self.router), Arc::clone(&self.shared));
             Box::pin(
-                Driver {
-                    router,
-                    shared,
-                    is_withdrawn: Arc::clone(&self.is_withdrawn),
-                    id: self.id,
-                }
-                .run(),
+                Driver { router, shared, presence: Arc::clone(&self.presence), id: self.id }.run(),
             )
         });
         assert!(driver.poll_unpin(context).is_pending(), "Invariant: a driver returns all ends");
@@ -175,7 +169,7 @@ fn is_wait(end: &End) -> bool {
 struct Driver {
     router: Arc<Router>,
     shared: Arc<Mutex<Shared>>,
-    is_withdrawn: Arc<AtomicBool>,
+    presence: Arc<Presence>,
     id: u64,
 }
 
@@ -215,6 +209,9 @@ impl Driver {
                 self.home().known().note_answered(next);
                 shared.position.raise(0, next);
             }
+            if ends.iter().any(is_unknown) {
+                shared.position.note_unknown();
+            }
             shared.backlog.remove(ends.len());
             shared.ends = Some(ends);
         }
@@ -227,12 +224,11 @@ impl Driver {
 
     /// The life of a write at the node of its client, if nothing goes wrong.
     async fn run_sequence(&self) {
-        let first = self.shared().backlog.batches()[0].bytes.clone();
-        let Some(mut sender) = SequenceSender::open(&self.home().client, self.id, &first).await
-        else {
+        let len = self.shared().backlog.batches()[0].bytes.len();
+        let batches = Batches::OfConnection(self.id);
+        let Some(mut sender) = Sender::open(&self.home().client, batches, len).await else {
             return Box::pin(self.run_alone()).await;
         };
-        drop(first);
         let mut sent = 0;
         loop {
             let reply = poll_fn(|context| {
@@ -241,7 +237,7 @@ impl Driver {
                     && let Some(batch) = shared.backlog.next_of_sequence(sent)
                     && sender.takes(batch.bytes.len())
                 {
-                    sender.send(batch.bytes.clone(), batch.count);
+                    sender.send(batch.bytes.clone(), batch.count, Instant::now());
                     sent += 1;
                 }
                 drop(shared);
@@ -272,22 +268,26 @@ impl Driver {
     }
 
     /// Goes on after a sequence has broken with so many batches in flight.
-    async fn resume(&self, remains: Remains, sent: usize) {
-        let Remains { mut ends, next, has_lost_leader, is_suspected } = remains;
-        let (ended, in_flight) =
-            (ends.iter().take_while(|end| !is_bounced(end)).count(), ends.len());
-        ends.truncate(ended);
+    async fn resume(&self, mut remains: Remains, sent: usize) {
+        let lose = |was: bool, batch: &mut Batch| {
+            was | std::mem::replace(&mut batch.has_lost_leader, true)
+        };
+        if remains.has_lost_leader
+            && (self.shared().backlog.batches_mut().take(sent).fold(false, lose)
+                || remains.is_suspected)
+        {
+            remains.refuse_rest();
+        }
+        let Remains { mut ends, next, .. } = remains;
+        let in_flight = ends.len();
+        ends.truncate(ends.iter().rposition(|end| !is_bounced(end)).map_or(0, |last| last + 1));
+        // Invariant: a command is sent again only if no command after it has had an effect.
+        ends.iter_mut().filter(|end| is_bounced(end)).for_each(|end| *end = Err(Refusal::NoQuorum));
         let must_retry = {
             let mut shared = self.shared();
             shared.window = 1;
             let count = shared.backlog.count();
-            let mut batches = shared.backlog.batches_mut().take(sent);
-            let lose = |was: bool, batch: &mut Batch| {
-                was | std::mem::replace(&mut batch.has_lost_leader, true)
-            };
-            if has_lost_leader && (batches.by_ref().fold(false, lose) || is_suspected) {
-                ends.resize(in_flight, Ok(Remains::SUSPECTED.into()));
-            } else if ends.iter().any(is_unknown) {
+            if ends.iter().any(is_unknown) {
                 ends.resize(count, Ok(FOLLOWS_UNKNOWN.into()));
             }
             ends.len() < in_flight && !ends.last().is_some_and(is_wait)
@@ -305,7 +305,8 @@ impl Driver {
     /// it need not wait for them.
     async fn run_reads(&self) {
         let (reader, mut barriers) = (&self.home().reader, FuturesOrdered::new());
-        let (mut passed, demand) = (VecDeque::new(), Demand::of(Access::Read, 0));
+        let demand = self.shared().position.demand(0, Access::Read);
+        let mut passed = VecDeque::new();
         loop {
             let has_passed = poll_fn(|context| {
                 let shared = self.shared();
@@ -386,11 +387,13 @@ impl Driver {
         let items = Items::from_parts(batch.bytes.into(), count);
         let mut ends = vec![Err(Refusal::NoQuorum); count];
         if !is_abandoned && !is_late {
-            let withdrawal = (may_block && count == 1).then(|| Arc::clone(&self.is_withdrawn));
-            let attempts = Attempts { since, has_lost_leader, withdrawal };
+            let client = Some(Arc::clone(&self.presence));
+            let is_blocking = may_block && count == 1;
+            let attempts = Attempts { since, has_lost_leader, client, is_blocking };
             let order = self.router.groups.settings().pipeline_order();
             let routing = Routing { order, access, position: &mut position, attempts };
             ends = self.router.run_in(routing, &items).boxed().await;
+            self.presence.end_pause();
         }
         {
             let mut shared = self.shared();

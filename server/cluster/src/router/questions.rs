@@ -45,7 +45,7 @@ impl Router {
     ///
     /// # Errors
     /// When the group of its keys cannot be read.
-    pub(super) fn arguments_of_wait<'a>(
+    pub fn arguments_of_wait<'a>(
         self: &'a Arc<Self>,
         db: DbIndex,
         args: Args<'a>,

@@ -39,6 +39,8 @@ struct Peer {
     /// Its wall time, and when that arrived.
     wall: Option<(i64, Instant)>,
     vitals: Option<Vitals>,
+    /// When those arrived.
+    heard: Option<Instant>,
     /// The mark of its previous process, kept until the current one knows it.
     earlier: Option<Mark>,
     breakers: Vec<Weak<Breaker>>,
@@ -196,6 +198,7 @@ impl Reach {
                 peer.earlier = peer.earlier.into_iter().chain([before]).max_by_key(|of| of.frame);
             }
             peer.vitals = Some(vitals);
+            peer.heard = Some(Instant::now());
             peer.backoff = Backoff::Answered;
         });
     }
@@ -220,6 +223,11 @@ impl Reach {
     /// Whether a node has answered a probe within this time.
     pub fn answers(&self, id: NodeId, within: Duration) -> bool {
         self.peers().get(&id).is_some_and(|peer| peer.answers(within))
+    }
+
+    /// When a probe of a node, or its answer to one, last arrived.
+    pub fn heard(&self, id: NodeId) -> Option<Instant> {
+        self.peers().get(&id)?.heard
     }
 
     /// When a node last answered a probe.

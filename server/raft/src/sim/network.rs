@@ -38,6 +38,12 @@ pub struct Network {
     pub is_lossy: bool,
     /// Whether a connection breaks now and then.
     pub is_flaky: bool,
+    /// Whether a connection falls silent for some seconds now and then, while the others work.
+    pub is_late: bool,
+    /// The next packet with these bytes, and all behind it, arrive so much later.
+    pub held_back: Option<(&'static [u8], Duration)>,
+    /// How often each node has lost power. It then forgets its connections, and their other ends stay open.
+    pub power_failures: BTreeMap<NodeId, u32>,
     /// The packets that each node has sent, and their bytes.
     pub sent: BTreeMap<NodeId, (u64, u64)>,
 }
@@ -76,6 +82,35 @@ fn delay((from, to): (NodeId, NodeId)) -> Duration {
     }
 }
 
+/// How long a packet holds up its connection.
+fn lateness(packet: &[u8]) -> Option<Duration> {
+    const LATE_MS_MAX: u64 = 10_000;
+    let has = |part: &[u8]| packet.windows(part.len()).any(|window| window == part);
+    if let Some((_, time)) = with(|network| network.held_back.take_if(|(part, _)| has(part))) {
+        return Some(time);
+    }
+    (with(|network| network.is_late) && below(300) == 0)
+        .then(|| Duration::from_millis(below(LATE_MS_MAX)))
+}
+
+/// Tells whether a node has lost power since this call.
+fn power_watch(node: NodeId) -> impl Fn() -> bool + Copy {
+    let failures = move || with(|network| network.power_failures.get(&node).copied());
+    let before = failures();
+    move || failures() != before
+}
+
+/// A node that has forgotten a connection resets it at the first packet after its start.
+async fn reset_after_start((from, to): (NodeId, NodeId)) -> io::Error {
+    let mut retry_ms = 200;
+    while with(|network| network.listeners.get(&to).is_none_or(|listener| listener.is_closed())) {
+        sleep_below(retry_ms).await;
+        retry_ms *= 2;
+    }
+    travel((to, from)).await;
+    io::ErrorKind::ConnectionReset.into()
+}
+
 /// Connects the node whose task runs to an address.
 pub async fn connect(addr: &str) -> io::Result<Socket> {
     let from = executor::current();
@@ -102,6 +137,8 @@ async fn carry(
     way: (NodeId, NodeId),
 ) -> io::Result<()> {
     let (send, mut under_way) = mpsc::channel(PACKETS_MAX);
+    let has_sender_failed = power_watch(way.0);
+    let has_receiver_failed = power_watch(way.1);
     let read = async move {
         loop {
             let mut packet = Vec::with_capacity(BUFFER_LEN / 8);
@@ -114,6 +151,12 @@ async fn carry(
             travel(way).await;
             if let Some(backoff) = backoff.filter(|backoff| !backoff.is_zero()) {
                 sleep(backoff).await;
+            }
+            if let Some(time) = lateness(&packet) {
+                sleep(time).await;
+            }
+            if has_sender_failed() {
+                return std::future::pending().await;
             }
             if len == 0 {
                 return Ok(());
@@ -128,6 +171,9 @@ async fn carry(
         while let Some((due, packet)) = under_way.recv().await {
             if due > Instant::now() {
                 sleep_until(due).await;
+            }
+            if has_receiver_failed() {
+                return Err(reset_after_start(way).await);
             }
             to.write_all(&packet).await?;
         }

@@ -7,6 +7,7 @@
 
 mod elsewhere;
 mod gathered;
+mod last_ids;
 mod scripts;
 mod settle;
 mod unanswered;
@@ -74,6 +75,8 @@ pub(super) struct ThroughLog {
     caught_up: bool,
     /// Whether some node lacks the client's last message, which one in the log would then overtake.
     has_late_message: bool,
+    /// Whether the `$` of the next command must be looked up before the batch is sent.
+    needs_last_ids: bool,
 }
 
 /// A node that looks for its cluster must not advise founding another one.
@@ -123,6 +126,7 @@ impl ThroughLog {
             may_overlap,
             caught_up,
             has_late_message: false,
+            needs_last_ids: false,
         }
     }
 
@@ -197,6 +201,12 @@ impl ThroughLog {
             }
             way => way,
         };
+        let last_ids =
+            if is_busy && way.is_some() { last_ids::of(entry, args) } else { Vec::new() };
+        if !last_ids.is_empty() && last_ids::come_before(&self.batch, &last_ids) {
+            self.needs_last_ids = true;
+            return Submitted::Later;
+        }
         let is_alone = way.is_none() || kind == Kind::Script || node.pause.any();
         if is_busy && is_alone
             || way == Some(Way::Publish) && !self.unanswered.is_empty()
@@ -286,6 +296,7 @@ impl ThroughLog {
         if kind != Kind::Exec && node.monitors.any() {
             node.monitors.show_client(node.now(), parts.session, entry.row, args);
         }
+        last_ids::look_up_in(&mut self.batch, entry, parts.session.db, &last_ids);
         let sender = cluster::track(node, parts.session, (kind, entry), args);
         self.batch.items.sent_by(sender);
         self.batch.is_alone |= !overlaps;
@@ -332,6 +343,9 @@ impl Lane for ThroughLog {
             Until::Input if !connection.aside.is_empty() => Until::Room,
             until => until,
         };
+        if std::mem::take(&mut self.needs_last_ids) {
+            Box::pin(last_ids::look_up_now(connection, &self.cluster)).await?;
+        }
         if batch.publications.is_empty() {
             self.unanswered.push(batch);
             self.unanswered.answer(connection, until).await?;

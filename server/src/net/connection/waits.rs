@@ -40,7 +40,7 @@ impl Connection {
                 return ended;
             }
             Waiting::Later(later) => {
-                let reply = self.waiting_for(later.0).await?;
+                let reply = self.finishing(later.0).await?;
                 self.reply(&reply);
             }
             Waiting::Counted(counted, confirmations) => {
@@ -92,14 +92,19 @@ impl Connection {
                 let counts = [i64::from(durable), 0];
                 self.reply(&Reply::Array(counts.map(Reply::Integer).into()));
             }
-            Waiting::Keys { timeout, reply } => {
+            Waiting::Keys { timeout, fixed } => {
                 let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
                 let Ok(entry) = table().resolve(&args) else {
                     return Ok(());
                 };
                 let (node, db, touch) =
                     (Arc::clone(&self.node), self.session.db, self.session.touch);
-                let blocking = BlockingCommand { row: entry.row, args: command.clone(), db, touch };
+                let blocking = BlockingCommand {
+                    row: entry.row,
+                    args: fixed.unwrap_or_else(|| command.clone()),
+                    db,
+                    touch,
+                };
                 let mut place = wake::park(&node, &self.session, blocking);
                 let outcome = self.wait_until(deadline(timeout)).await;
                 let served = place.leave().await.map(|served| served.reply);
@@ -117,7 +122,7 @@ impl Connection {
                 self.must_be_durable = self.node.persist.journal.appended();
                 let reply = served
                     .or_else(|| matches!(ended, Some(Unblock::Error)).then(unblocked_error))
-                    .unwrap_or(reply);
+                    .unwrap_or(Reply::NilArray);
                 self.scratch.tally.record(&self.node, entry.id, 0, reply.is_error());
                 self.scratch.tally.expect_requests(holdfast_resp::request_len(&args));
                 deliver::note_grant(&node, &self.session.client, (entry.row, &args), db, &reply);
@@ -262,11 +267,12 @@ impl Connection {
     }
 
     /// As [`Self::waiting_for`], for work that ends by itself. A client that has closed only its sending side
-    /// still gets its replies.
+    /// still gets its replies, and the later commands of one that is gone still run, as in Redis.
     pub(super) async fn finishing<T>(&mut self, work: impl Future<Output = T>) -> Result<T, End> {
         let mut work = pin!(work);
         match self.waiting_for(&mut work).await {
             Err(End::Gone) if std::mem::take(&mut self.has_input_ended) => Ok(work.await),
+            Err(End::Failed(_)) => Ok(work.await),
             done => done,
         }
     }

@@ -43,7 +43,7 @@ pub(super) enum Outcome {
     /// With an answer for each command.
     Done(Vec<Answer>),
     Refused,
-    /// It may have run, even after later steps, as a command on a connection that was lost may.
+    /// It may have run, but not after a later step.
     Unknown,
 }
 
@@ -112,6 +112,7 @@ pub(super) fn check(steps: &[Step], values: &Values) -> Result<(), Violation> {
             let is_own = |it: usize| it == nth && matches!(answer, Answer::Wrote(_));
             let is_in_order = value[before..len].iter().all(|it| *it < nth || is_own(*it));
             require(is_in_order, nth, "was overtaken by a later write")?;
+            require(value[len..].iter().all(|it| *it >= nth), nth, "has missed an earlier write")?;
             let is_true = !matches!(*answer, Answer::Wrote(told) if told != len);
             require(is_true, nth, "was told a wrong length")?;
         }
@@ -198,12 +199,12 @@ mod tests {
     }
 
     #[test]
-    fn only_a_write_with_an_unknown_outcome_may_be_overtaken() {
+    fn no_write_is_overtaken_even_if_its_outcome_is_unknown() {
         let (unknown, swapped) = (ended(&[Write(A)], Unknown), [(A, &[1, 0][..])]);
         let overtaken = "0 was overtaken by a later write";
         assert_eq!(verdict(&[push(2), push(1)], &swapped), overtaken);
         assert_eq!(verdict(&[push(2), unknown.clone()], &swapped), overtaken);
-        assert_eq!(verdict(&[unknown, push(1)], &swapped), "ok");
+        assert_eq!(verdict(&[unknown, push(1)], &swapped), "1 has missed an earlier write");
     }
 
     #[test]

@@ -131,6 +131,12 @@ impl Nodes {
         self.count("crashes");
     }
 
+    /// A crash that closes no connection.
+    pub(super) fn cut_power(&self, id: NodeId) {
+        network::with(|network| *network.power_failures.entry(id).or_default() += 1);
+        self.crash(id);
+    }
+
     pub(super) fn running(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<Cluster>>> {
         self.running.lock().expect("the nodes")
     }
@@ -195,6 +201,7 @@ impl Nodes {
     pub(super) async fn heal(&self) {
         network::with(|network| {
             (network.cut, network.is_flaky, network.delays, network.is_lossy) = Default::default();
+            network.is_late = false;
         });
         for id in self.ids() {
             executor::resume(id);

@@ -106,7 +106,7 @@ pub(super) fn strike_leader(nodes: &Nodes) {
         on(id, async move { raft.snapshots.begin_snapshot().await });
     }
     let cut = |ways: &[_]| network::with(|network| network.cut.extend(ways));
-    match below(8) {
+    match below(9) {
         0 => nodes.crash(id),
         1 => executor::hang(id),
         2 => drop(on(id, async move { raft.succession.hand_over(None).await })),
@@ -114,6 +114,7 @@ pub(super) fn strike_leader(nodes: &Nodes) {
         3 => raft.applied().access.tenure().iter().for_each(|tenure| tenure.spoil()),
         4 => cut(&others.map(|other| (other, id))),
         5 => cut(&others.map(|other| (id, other))),
+        6 => nodes.cut_power(id),
         _ => cut(&others.map(|other| [(id, other), (other, id)]).concat()),
     }
 }

@@ -49,8 +49,9 @@ pub(super) async fn strike(cluster: &Nodes) {
         network::with(|network| network.cut.extend(cluster.ids().into_iter().flat_map(ways)));
         cluster.count("partitions");
     };
-    match below(13) {
-        0 | 1 => cluster.crash(id),
+    match below(14) {
+        0 => cluster.crash(id),
+        1 => cluster.cut_power(id),
         2 => cluster.ids().into_iter().for_each(|id| cluster.crash(id)),
         3 | 4 => crash_coordinator(cluster).await,
         5 => executor::hang(id),
@@ -59,6 +60,7 @@ pub(super) async fn strike(cluster: &Nodes) {
         8 => cut(&|other| vec![(other, cluster.any_id())]),
         9 => network::with(|network| network.is_flaky = true),
         10 | 11 => crash_driver(cluster).await,
+        12 => network::with(|network| network.is_late = true),
         _ => cluster.set_clock(id, if below(2) == 0 { HOUR_MS } else { -HOUR_MS }),
     }
 }

@@ -13,6 +13,7 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::time::DbIndex;
 use holdfast_raft::sim::executor::{self, OUTSIDE, below, on, sleep_below};
 use holdfast_raft::sim::network;
+use holdfast_raft::transport::message::REVOKE;
 use holdfast_raft::types::NodeId;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -302,4 +303,43 @@ fn a_hand_over_fails_no_command_in_flight() {
     };
     let (_, counts) = super::count_seeds(SEEDS / 4, |seed| executor::run(seed, play(hand_over)));
     assert_eq!(counts.get("errors"), None);
+}
+
+#[test]
+fn a_write_of_unknown_outcome_does_not_run_after_the_next_command() {
+    for (access, line, last) in [(Access::Write, "incr k", 2), (Access::Read, "strlen k", 1)] {
+        executor::run(1, async move {
+            let nodes = Nodes::form_with_logs(3, 1, 1 << 30).await;
+            nodes.settle().await;
+            let follower = nodes.leader_of(0).expect("a leader") % 3 + 1;
+            let node = nodes.node(follower);
+            let ended = on(follower, async move {
+                let mut connection = Connection::new(&node);
+                connection.push(Access::Write, [("set k 1".to_owned(), ())]);
+                connection.next(None).await;
+                network::with(|network| {
+                    network.held_back = Some((b"777777", Duration::from_secs(8)))
+                });
+                connection.push(Access::Write, [("set k 777777".to_owned(), ())]);
+                assert_eq!(connection.next(None).await, Some(vec![((), Err(Refusal::Unknown))]));
+                // The revocation is later still: a frame of 16 bytes.
+                const REVOCATION: &[u8] = &[17, 0, 0, 0, REVOKE];
+                network::with(|network| {
+                    network.held_back = Some((REVOCATION, Duration::from_secs(3)))
+                });
+                connection.push(access, [(line.to_owned(), ())]);
+                connection.next(None).await.expect("an end").remove(0).1
+            });
+            let Ok(Ok(Outcome::Reply { reply, .. })) = ended.await else {
+                panic!("{line} has failed")
+            };
+            sleep(Duration::from_secs(10)).await;
+            let value = numbers(&insist(&nodes, "incrby k 0").await)[0];
+            assert_eq!(
+                value == last,
+                numbers(&reply)[0] == last,
+                "{line}: {reply:?}, and later {value}"
+            );
+        });
+    }
 }

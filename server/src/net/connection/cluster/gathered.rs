@@ -31,6 +31,8 @@ pub(super) struct Sent {
     /// Set for EXEC.
     pub(super) transaction: Option<Box<Transaction>>,
     pub(super) may_block: bool,
+    /// Set if no client has sent it: it looks up the `$` at this place in the client's next command.
+    pub(super) last_id_for: Option<usize>,
 }
 
 /// The place of a reply.
@@ -145,7 +147,14 @@ impl Gathered {
             return Next::Commands;
         }
         let (command, db, may_block) = (owned(args), session.db, next == Next::Batch);
-        self.slots.push(Slot::Sent(Sent { entry, command, db, transaction, may_block }));
+        self.slots.push(Slot::Sent(Sent {
+            entry,
+            command,
+            db,
+            transaction,
+            may_block,
+            last_id_for: None,
+        }));
         // The key of a later read could be invalidated during the block, and be tracked no more when that runs.
         if may_block && session.tracking.is_some() {
             next = Next::Reply;

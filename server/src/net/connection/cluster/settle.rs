@@ -12,8 +12,7 @@ use holdfast_engine::{CommandError, Reply};
 use super::gathered::{Sent, Slot};
 use crate::net::connection::state::{Connection, End};
 use crate::route::exec::Transaction;
-use crate::route::run::waiting_for_keys;
-use crate::route::{self, At, CommandEntry, Waiting, admit, deliver, exec};
+use crate::route::{self, At, CommandEntry, admit, deliver, exec};
 
 /// A tracking client waits at most this long until this node has applied its writes.
 const OWN_WRITES_PATIENCE: Duration = Duration::from_secs(1);
@@ -166,9 +165,8 @@ impl Connection {
                 self.answer_in_order(entry, &args, &reply);
             }
             Outcome::Wait(wait) => {
-                if let Waiting::Keys { timeout, reply } = waiting_for_keys(wait) {
-                    Box::pin(self.park(cluster, entry, command, timeout, &reply)).await?;
-                }
+                let timeout = wait.timeout_ms.map(Duration::from_millis);
+                Box::pin(self.park(cluster, entry, command, timeout)).await?;
             }
             Outcome::Transaction(_) | Outcome::Bounced(_) => {
                 self.reply_in_order(&Reply::error(CommandError::from(Refusal::Unknown)));

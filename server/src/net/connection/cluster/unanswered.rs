@@ -6,14 +6,16 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 
 use holdfast_blocking::{BlockingCommand, undoing};
 use holdfast_cluster::entry::outcome::End as CommandEnd;
 use holdfast_cluster::router::blocking::give_back;
-use holdfast_cluster::{Cluster, Outcome, Overlap, Pipeline, Position};
+use holdfast_cluster::{Cluster, Outcome, Overlap, Pipeline, Position, Refusal};
 use holdfast_raft::runtime::tasks;
 
 use super::gathered::{Gathered, Sent, Slot, Way};
+use super::last_ids;
 use crate::net::connection::state::{Connection, End, Event, OwnedCommand, READ_AHEAD_MAX};
 use crate::route::{CommandEntry, rights};
 
@@ -39,15 +41,12 @@ pub(super) struct Unanswered {
     slots: VecDeque<Slot>,
     /// How many slots there are up to the last command that may write.
     writes_until: usize,
-    /// Whether the client has closed its sending side.
-    has_input_ended: bool,
 }
 
 impl Unanswered {
     pub(super) fn new(cluster: &Arc<Cluster>) -> Self {
-        let (slots, writes_until, has_input_ended) = Default::default();
         let pipeline = Pipeline::new(&cluster.router);
-        Self { cluster: Arc::clone(cluster), pipeline, slots, writes_until, has_input_ended }
+        Self { cluster: Arc::clone(cluster), pipeline, slots: VecDeque::new(), writes_until: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -134,7 +133,7 @@ impl Unanswered {
         }
     }
 
-    /// The ends of the oldest commands, or `None` if the client has sent something before.
+    /// The ends of the oldest commands, or `None` if the client has sent something before, or was paused.
     async fn next_ends(
         &mut self,
         connection: &mut Connection,
@@ -147,11 +146,19 @@ impl Unanswered {
         let found = loop {
             // Without input it reads to notice a hang-up. Where batches run alone, it also gathers the next one.
             let has_input = !connection.input.is_empty() || !connection.aside.is_empty();
+            let presence = self.pipeline.presence();
+            let is_paused = presence.is_paused();
+            let is_gone = presence.is_gone();
             let has_enough = connection.input.len() >= READ_AHEAD_MAX
-                || has_input && (self.may_overlap() || self.is_crowded());
-            let reads = !self.has_input_ended && (takes_more || !has_enough);
-            let ends = poll_fn(|context| self.pipeline.poll_ends(context, &mut position));
-            if connection.has_held_messages() {
+                || has_input && !is_paused && (self.may_overlap() || self.is_crowded());
+            let reads = !presence.has_input_ended() && (takes_more || !has_enough);
+            let ends = poll_fn(|context| match self.pipeline.poll_ends(context, &mut position) {
+                Poll::Pending if !is_paused && self.pipeline.presence().is_paused() => {
+                    Poll::Ready(None)
+                }
+                polled => polled,
+            });
+            if is_gone || connection.has_held_messages() {
                 // Nothing is sent, because the reply to a write must bring its invalidation along.
                 break Ok(ends.await);
             }
@@ -164,9 +171,10 @@ impl Unanswered {
                 Ok(Event::Read) => break Ok(None),
                 Ok(Event::Flushed | Event::Unblocked | Event::Deadline) => {}
                 Err(End::Gone) if std::mem::take(&mut connection.has_input_ended) => {
-                    self.has_input_ended = true;
-                    self.pipeline.withdraw();
+                    self.pipeline.presence().end_input();
                 }
+                // As in Redis, what it has sent still runs, unless that has to wait.
+                Err(End::Failed(_)) => self.pipeline.presence().leave(),
                 Err(end) => break Err(end),
             }
         };
@@ -198,8 +206,17 @@ impl Unanswered {
             let Some(Slot::Sent(sent)) = self.pop() else {
                 unreachable!("Invariant: an end is that of a command")
             };
+            if let Some(place) = sent.last_id_for {
+                self.note_last_id(place, &end);
+                continue;
+            }
             let is_wait = matches!(end, Ok(Outcome::Wait(_)));
-            let (is_gone, undo) = (is_wait && self.has_input_ended, undo_of(&sent, &end));
+            let presence = self.pipeline.presence();
+            let is_gone = match &end {
+                Ok(_) => is_wait && presence.has_input_ended(),
+                Err(refusal) => *refusal == Refusal::Withdrawn || presence.is_gone(),
+            };
+            let undo = undo_of(&sent, &end);
             if is_wait {
                 connection.session.client.hold_pushes(false);
             }
@@ -222,6 +239,17 @@ impl Unanswered {
         Ok(())
     }
 
+    /// Gives the next command of the client the id for which its `$` at this place stands.
+    fn note_last_id(&mut self, place: usize, end: &CommandEnd) {
+        let reader = self.slots.iter_mut().find_map(|slot| match slot {
+            Slot::Sent(sent) if sent.last_id_for.is_none() => Some(sent),
+            _ => None,
+        });
+        if let (Some(reader), Some(id)) = (reader, last_ids::id_in(end)) {
+            reader.command[place] = id;
+        }
+    }
+
     /// Whether the client may no longer run one of the commands that were admitted before it blocked.
     fn has_lost_rights(&self, Connection { node, session, .. }: &mut Connection) -> bool {
         session.refresh_user(&node.acl);
@@ -230,7 +258,7 @@ impl Unanswered {
             rights::recheck(node, session, entry, &args).is_some()
         };
         let has_refused = |slot: &Slot| match slot {
-            Slot::Known(_) => false,
+            Slot::Known(_) | Slot::Sent(Sent { last_id_for: Some(_), .. }) => false,
             Slot::Sent(Sent { transaction: Some(transaction), .. }) => {
                 transaction.steps().any(is_refused)
             }

@@ -26,7 +26,6 @@ impl Connection {
         entry: &'static CommandEntry,
         command: &OwnedCommand,
         timeout: Option<Duration>,
-        timeout_reply: &Reply,
     ) -> Result<(), End> {
         let until = deadline(timeout);
         self.session.client.shown.timed.store(until.is_some(), Relaxed);
@@ -53,7 +52,7 @@ impl Connection {
             Some(reply) => reply,
             // It has not run, and its time may not be up.
             None if self.is_ending() => return Ok(()),
-            None => timeout_reply.clone(),
+            None => Reply::NilArray,
         };
         let args = blocked.command.arg_slices();
         if self.has_left() {

@@ -19,9 +19,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::super::cluster::Nodes;
 use super::super::server::{ATTEMPTS, RUNS};
 use super::batches::{batch, blocked, jobs};
-use crate::entry::outcome::Outcome;
+use crate::entry::outcome::{Outcome, Refusal};
 use crate::peers::links::Target;
-use crate::protocol::message::Request;
 use crate::router::blocking::KeyWait;
 use crate::{Access, Position};
 
@@ -116,6 +115,18 @@ impl Three {
     /// Returns the last reply.
     async fn run(&self, id: NodeId, lines: &str) -> Reply {
         self.send(id, lines).await.expect("no crash").pop().expect("a reply")
+    }
+
+    fn cut_off(&self, id: NodeId) {
+        let ways = self.nodes.ids().into_iter().flat_map(|other| [(id, other), (other, id)]);
+        network::with(|network| network.cut.extend(ways));
+    }
+
+    /// The jobs in the list `k`, once all faults are over and all old packets have arrived.
+    async fn jobs_left(&self) -> Vec<usize> {
+        self.nodes.heal().await;
+        sleep(Duration::from_secs(30)).await;
+        jobs(&self.run(self.leader, "lrange k 0 -1").await)
     }
 
     async fn block(&self, id: NodeId, line: &str) -> Waiter {
@@ -259,7 +270,7 @@ fn a_waiter_keeps_its_place_over_a_broken_connection() {
             (three.block(other, "blpop k 0").await, three.block(other, "blpop k 0").await);
         let node = three.nodes.node(broken);
         let closed = on(broken, async move {
-            let link = node.home().peers().link(Target::Replica(leader, 0), &Request::ReadAt).await;
+            let link = node.home().peers().link(Target::Replica(leader, 0), 0).await;
             link.expect("a connection").close();
         });
         closed.await.expect("no crash");
@@ -433,5 +444,52 @@ fn with_several_groups_a_key_that_becomes_ready_during_a_turn_is_served() {
             three.run(three.leader, "rpush {k}2 <job2>").await;
             assert_eq!((far.jobs().await, near.jobs().await), (vec![1], vec![2]));
         }
+    });
+}
+
+#[test]
+fn the_waiters_of_a_node_that_has_lost_power_take_nothing_after_its_start() {
+    for off_for in [Duration::from_millis(500), SOON] {
+        play(move |three| async move {
+            let _waiter = three.block(three.followers[0], "blpop k 0").await;
+            three.nodes.cut_power(three.followers[0]);
+            sleep(off_for).await;
+            three.run(three.leader, "rpush k <job1>").await;
+            assert_eq!(three.jobs_left().await, [1], "after {off_for:?}");
+        });
+    }
+}
+
+#[test]
+fn a_pop_that_outlives_its_node_in_the_network_takes_nothing() {
+    play(|three| async move {
+        network::with(|network| network.held_back = Some((b"lpop", 2 * SOON)));
+        drop(three.send(three.followers[0], "lpop k"));
+        sleep(ONE_WAY).await;
+        three.nodes.crash(three.followers[0]);
+        three.run(three.leader, "rpush k <job1>").await;
+        sleep(3 * SOON).await;
+        assert_eq!(three.jobs_left().await, [1]);
+    });
+}
+
+#[test]
+fn what_a_wait_with_an_unknown_outcome_has_taken_is_given_back() {
+    play(|three| async move {
+        let mut waiter = three.block(three.followers[0], "blpop k 0").await;
+        three.run(three.leader, "rpush k2 <job2>").await;
+        let node = three.nodes.node(three.followers[0]);
+        let pop = on(three.followers[0], async move {
+            node.router.run_one(Access::Write, batch(&["blpop k2 0"])).await
+        });
+        sleep(ONE_WAY / 2).await;
+        three.cut_off(three.followers[0]);
+        assert_eq!(three.run(three.leader, "rpush k <job1>;llen k").await, Reply::Integer(0));
+        assert_eq!(three.run(three.leader, "llen k2").await, Reply::Integer(0));
+        waiter.leave(Leave::TimesOut);
+        assert_eq!(pop.await, Ok(Err(Refusal::Unknown)));
+        assert_eq!(waiter.end().await, Some(Reply::error(Refusal::Unknown.into())));
+        assert_eq!(three.jobs_left().await, [1]);
+        assert_eq!(jobs(&three.run(three.leader, "lpop k2").await), [2]);
     });
 }

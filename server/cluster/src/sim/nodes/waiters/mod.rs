@@ -331,7 +331,7 @@ async fn disturb(cluster: &Nodes) {
         sleep_below(500).await;
         let id = cluster.leader_of(0).filter(|_| below(2) == 0).unwrap_or_else(|| cluster.any_id());
         let Some(node) = cluster.running().get(&id).map(Arc::clone) else { continue };
-        match below(5) {
+        match below(7) {
             0 => cluster.crash(id),
             1 => executor::hang(id),
             2 => network::with(|network| {
@@ -340,6 +340,8 @@ async fn disturb(cluster: &Nodes) {
                     .extend(cluster.ids().into_iter().flat_map(|other| [(id, other), (other, id)]))
             }),
             3 => drop(on(id, async move { node.home().succession.hand_over(None).await })),
+            4 => cluster.cut_power(id),
+            5 => network::with(|network| network.is_late = true),
             _ => _ = pause_leaders(cluster),
         }
     }

@@ -1,0 +1,174 @@
+//! Finds out what became of commands whose reply is lost: a lone batch, a sequence, or a waiter.
+//!
+//! Invariant: a command counts as not run only if the log proves that it has not, and never will.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_blocking::BlockingCommand;
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::transport::message as msg;
+use holdfast_raft::wire::Reader;
+use tokio::time::timeout;
+
+use super::given_up::GIVE_BACK_TIMEOUT;
+use super::{IfLost, LeaderClient, RETRY};
+use crate::entry::codec::Wire;
+use crate::entry::outcome::{Outcome, Refusal};
+use crate::entry::tickets::{Open, Ticket, WriteOutcome};
+use crate::protocol::message;
+use crate::protocol::requests::{Executed, GetReadIndex, GetWriteOutcome};
+use crate::replica::Replica;
+
+/// Thousands of commands may wait for a leader, so each asks less and less often.
+pub(super) const RETRY_MAX: Duration = Duration::from_millis(400);
+
+/// The commands of a ticket that have no outcome.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Missing {
+    /// The position of the first one, if they are part of a sequence.
+    pub(super) first: Option<u32>,
+    pub(super) count: usize,
+}
+
+/// A ticket of this node for the present term. While it exists, the state machine keeps its outcomes.
+pub(super) struct IssuedTicket {
+    client: Arc<LeaderClient>,
+    open: Open,
+    term: u64,
+    /// No entry below this index has it.
+    issued_after: u64,
+}
+
+impl IssuedTicket {
+    pub(super) fn new(client: &Arc<LeaderClient>, term: u64) -> Self {
+        let issued_after = client.known.answered();
+        Self { client: Arc::clone(client), open: client.tickets.open(), term, issued_after }
+    }
+
+    pub(super) fn ticket(&self) -> Ticket {
+        Ticket { number: self.open.number, term: self.term }
+    }
+
+    /// Forgets the outcomes of a sequence below this position.
+    pub(super) fn forget_below(&self, position: u32) {
+        self.open.forget_below(position);
+    }
+
+    /// The outcomes of the first missing commands. The others have not run. Waits for a leader without a limit.
+    ///
+    /// # Errors
+    /// [`Refusal::Unknown`] if the log cannot tell, as when a snapshot has replaced its entries.
+    pub(super) async fn recover(&self, missing: Missing) -> Result<Executed, Refusal> {
+        let logged = self.logged(missing)?;
+        if logged.outcomes.len() == missing.count {
+            return Ok(logged);
+        }
+        let next = self.revoke().await;
+        if let Some(replica) = self.client.replica() {
+            replica.applied().reaches(next).await;
+        }
+        self.logged(missing)
+    }
+
+    /// Revokes it in the background, because its client is told that the outcome is unknown. What `blocking` commands,
+    /// each with its place among the missing ones, have taken is given back.
+    pub(super) fn give_up(self, missing: Missing, blocking: Vec<(usize, BlockingCommand)>) {
+        let unrevoked = self.client.given_up.enter(self.client.group, self.ticket());
+        let settle = async move {
+            self.revoke().await;
+            drop(unrevoked);
+            if blocking.is_empty() {
+                return;
+            }
+            let Ok(Executed { outcomes, .. }) = self.recover(missing).await else { return };
+            for (nth, command) in blocking {
+                if let Some(Outcome::Reply { reply, .. }) = outcomes.get(nth)
+                    && let Some(undo) = command.undoing(reply)
+                {
+                    self.client.given_up.give_back(undo);
+                }
+            }
+        };
+        tasks::spawn(async { _ = timeout(GIVE_BACK_TIMEOUT, settle).await });
+    }
+
+    /// The outcomes that this node has from the log so far.
+    fn logged(&self, Missing { first, count }: Missing) -> Result<Executed, Refusal> {
+        let (next, parts) = match self.open.outcome() {
+            WriteOutcome::Open => (0, Vec::new()),
+            WriteOutcome::Recorded(next, parts) => (next, parts),
+            WriteOutcome::Ran(next, outcomes) if outcomes.len() == count => {
+                return Ok(Executed { next, outcomes });
+            }
+            WriteOutcome::Ran(..) | WriteOutcome::Lost => return Err(Refusal::Unknown),
+        };
+        let mut outcomes = Vec::new();
+        for part in &parts {
+            let mut from = Reader::new(&part.encoded);
+            for _ in 0..part.count {
+                outcomes.push(message::outcome(&mut from).map_err(|_| Refusal::Unknown)?);
+            }
+        }
+        match (parts.last(), first) {
+            (Some(last), Some(first)) => {
+                let wanted = last.total.saturating_sub(first) as usize;
+                outcomes.drain(..outcomes.len().checked_sub(wanted).ok_or(Refusal::Unknown)?);
+            }
+            // The leader has rejected some commands, and only its reply said which.
+            (Some(last), None) if last.total as usize != count => return Err(Refusal::Unknown),
+            _ => {}
+        }
+        Ok(Executed { next, outcomes })
+    }
+
+    /// Makes sure that nothing runs with it any more. Returns an index above all its entries.
+    async fn revoke(&self) -> u64 {
+        let mut delay = RETRY;
+        loop {
+            let mut changes = self.client.known.follow_leader();
+            let next = match self.client.replica() {
+                Some(replica) => self.try_revoke(replica).await,
+                None => self.fetch_answers().await,
+            };
+            if let Some(next) = next {
+                return next;
+            }
+            let _ = timeout(delay, changes.changed()).await;
+            delay = RETRY_MAX.min(delay * 2);
+        }
+    }
+
+    /// For a node without a replica, the leader also searches its own log.
+    async fn fetch_answers(&self) -> Option<u64> {
+        let Ticket { number, term } = self.ticket();
+        let request = GetWriteOutcome { number, term, from: self.issued_after };
+        let found = self.client.call(&request, IfLost::Retry).await.ok()?;
+        let next = found.as_ref().map_or(0, |(next, _)| *next);
+        self.open.set(
+            found.map_or(WriteOutcome::Lost, |(_, parts)| WriteOutcome::Recorded(next, parts)),
+        );
+        Some(next)
+    }
+
+    async fn try_revoke(&self, replica: &Replica) -> Option<u64> {
+        let client = &self.client;
+        let known = client.known.leadership();
+        let (id, member) = known.leader?;
+        if known.term > self.term {
+            if known.here {
+                return replica.read_barrier().await.ok().map(|_| replica.applied().next_index());
+            }
+            return Some(client.call(&GetReadIndex(), IfLost::Retry).await.ok()?.next);
+        }
+        client.reachable_leader(self.term)?;
+        let mut peer = replica.running()?.network.peer(id, Some(&member));
+        let put = |out: &mut Vec<u8>| (self.open.number, self.term).put(out);
+        let limit = client.peers.wait_timeout();
+        tokio::select! {
+            biased;
+            next = peer.ask(msg::REVOKE, msg::REVOKED, limit, put, u64::decoded) => next.ok(),
+            () = client.deposed(id, IfLost::Retry) => None,
+        }
+    }
+}

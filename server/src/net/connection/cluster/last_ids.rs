@@ -1,0 +1,85 @@
+//! Gives the `$` of a blocking read its meaning together with the commands before it. These may be a request that a
+//! worker answers in the stream, sooner than a round trip of this node.
+
+use holdfast_blocking::may_block;
+use holdfast_cluster::entry::outcome::End as CommandEnd;
+use holdfast_cluster::{Cluster, Outcome};
+use holdfast_engine::command::Args;
+use holdfast_engine::context::Touch;
+use holdfast_engine::time::DbIndex;
+use holdfast_engine::{CommandError, Reply};
+
+use super::gathered::{Gathered, Sent, Slot, Way};
+use crate::net::connection::state::{Connection, End};
+use crate::route::CommandEntry;
+
+/// A `$` among the arguments of a blocking read.
+pub(super) struct LastId<'a> {
+    place: usize,
+    stream: &'a [u8],
+}
+
+/// Those of a command.
+pub(super) fn of<'a>(entry: &CommandEntry, args: &[&'a [u8]]) -> Vec<LastId<'a>> {
+    let mut keys = Vec::new();
+    if entry.row.waits_with.is_some() && may_block(entry.row, args) {
+        let _ = entry.row.each_key(args, |index, _| keys.push(index));
+    }
+    let ids = keys.iter().map(|key| LastId { place: key + keys.len(), stream: args[*key] });
+    ids.filter(|id| args.get(id.place).is_some_and(|arg| arg == b"$")).collect()
+}
+
+/// Whether they are looked up before this batch is sent. A batch that runs in one piece at the leader looks them up itself,
+/// and so does one that may add to the streams.
+pub(super) fn come_before(batch: &Gathered, ids: &[LastId<'_>]) -> bool {
+    let is_stream = |arg: &Vec<u8>| ids.iter().any(|id| id.stream == arg);
+    let may_add = |slot: &Slot| matches!(slot, Slot::Sent(sent) if sent.transaction.is_some() || sent.command.iter().any(is_stream));
+    !batch.slots.is_empty()
+        && (batch.way == Way::Publish || batch.is_alone && !batch.slots.iter().any(may_add))
+}
+
+/// Looks up those of the next command. If that fails, they get their meaning when the command waits.
+pub(super) async fn look_up_now(connection: &mut Connection, cluster: &Cluster) -> Result<(), End> {
+    let Some(command) = connection.aside.front().cloned() else { return Ok(()) };
+    let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+    let fixed = cluster.router.arguments_of_wait(connection.session.db, &args);
+    if let Ok(fixed) = connection.finishing(fixed).await? {
+        connection.aside[0] = fixed;
+    }
+    Ok(())
+}
+
+/// Appends a look-up for each to a batch, which the read must join next.
+pub(super) fn look_up_in(
+    batch: &mut Gathered,
+    entry: &'static CommandEntry,
+    db: DbIndex,
+    ids: &[LastId<'_>],
+) {
+    batch.items.sent_by(None);
+    for id in ids {
+        let args: Args<'_> = &[b"xinfo", b"stream", id.stream];
+        batch.items.command(db, Touch::No, args);
+        batch.slots.push(Slot::Sent(Sent {
+            entry,
+            command: Vec::new(),
+            db,
+            transaction: None,
+            may_block: false,
+            last_id_for: Some(id.place),
+        }));
+    }
+}
+
+/// The id that such a look-up has found.
+pub(super) fn id_in(end: &CommandEnd) -> Option<Vec<u8>> {
+    let Ok(Outcome::Reply { reply, .. }) = end else { return None };
+    match reply {
+        Reply::Error(error) if **error == CommandError::NO_SUCH_KEY => Some(b"0-0".into()),
+        Reply::Map(fields) => fields.iter().find_map(|(name, value)| match value {
+            Reply::Bulk(id) if *name == Reply::bulk(b"last-generated-id") => Some(id.to_vec()),
+            _ => None,
+        }),
+        _ => None,
+    }
+}

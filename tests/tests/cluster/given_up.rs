@@ -1,0 +1,135 @@
+//! Nothing acts for a client that has gone, or for a command that its node has given up.
+#![allow(clippy::unwrap_used)]
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use holdfast_tests::client::Client;
+use holdfast_tests::cluster::{Cluster, Place};
+use holdfast_tests::followers::{
+    followers, in_one_packet, insist, receive, send, until_parked, with_three,
+};
+use holdfast_tests::netns::Link;
+use holdfast_tests::rig::Rig;
+use holdfast_tests::wait::{is_true_within, wait_until};
+
+/// After a cut of seven seconds, TCP sends its old packets again within this time.
+const RETRANSMISSION_MAX: Duration = Duration::from_secs(8);
+
+fn cut_off(rig: &mut Rig, node: usize) {
+    let link = |from, to| if from == node || to == node { Link::CUT } else { Link::UP };
+    rig.net().unwrap().set_links(link);
+}
+
+fn sending(cluster: &Cluster, node: usize, count: usize, line: &str) -> Vec<Client> {
+    let mut clients: Vec<_> = (0..count).map(|_| cluster.nodes[node].client()).collect();
+    clients.iter_mut().for_each(|client| send(client, line));
+    clients
+}
+
+#[test]
+fn the_waiters_of_a_follower_that_has_lost_power_take_no_jobs() {
+    let Some(mut rig) = Rig::in_namespaces(3, 1, &Place::default()) else { return };
+    for off_for in [Duration::from_secs(1), Duration::from_secs(3)] {
+        let follower = followers(&mut rig.cluster)[0];
+        let mut pusher = rig.cluster.client();
+        let _waiters = sending(&rig.cluster, follower, 20, "BRPOP jobs 0");
+        until_parked(&mut rig.cluster, 20);
+        cut_off(&mut rig, follower);
+        rig.net().unwrap().forget_connections(follower);
+        rig.cluster.nodes[follower].kill();
+        sleep(off_for);
+        assert_eq!(pusher.line(&format!("LPUSH jobs{}", " job".repeat(30))).int(), 30);
+        rig.net().unwrap().heal();
+        rig.cluster.nodes[follower].start();
+        rig.wait_served(follower);
+        until_parked(&mut rig.cluster, 0);
+        assert_eq!(pusher.line("RPOP jobs 99").elements().len(), 30, "after {off_for:?}");
+    }
+}
+
+#[test]
+fn what_has_ended_as_unknown_behind_a_cut_link_does_not_run_later() {
+    let Some(mut rig) = Rig::in_namespaces(3, 1, &Place::default()) else { return };
+    let follower = followers(&mut rig.cluster)[0];
+    let mut pusher = rig.cluster.client();
+    let mut clients = sending(&rig.cluster, follower, 10, "BRPOP jobs 2");
+    until_parked(&mut rig.cluster, 10);
+    cut_off(&mut rig, follower);
+    for line in ["BRPOP jobs 2", "RPOP jobs", "SET k old"] {
+        clients.extend(sending(&rig.cluster, follower, 1, line));
+    }
+    for client in &mut clients {
+        let reply = receive(client, "a command without a leader");
+        assert!(
+            reply.is_error("UNKNOWN") || reply.is_error("CLUSTERDOWN") || reply.is_nil(),
+            "{reply:?}"
+        );
+    }
+    assert_eq!(pusher.line(&format!("LPUSH jobs{}", " job".repeat(10))).int(), 10);
+    rig.net().unwrap().heal();
+    assert!(insist(clients.last_mut().unwrap(), "SET k new").is_ok());
+    let mut state = || (pusher.line("GET k").text(), pusher.line("LLEN jobs").int());
+    let has_changed = is_true_within(RETRANSMISSION_MAX, || state() != ("new".to_owned(), 10));
+    assert!(!has_changed, "{:?}", state());
+}
+
+#[test]
+fn a_client_that_hangs_up_during_a_pause_of_the_leader_takes_nothing() {
+    with_three(|cluster| {
+        let follower = followers(cluster)[0];
+        let mut operator = cluster.client();
+        let mut observer = cluster.nodes[follower].client();
+        assert_eq!(operator.line("RPUSH jobs 1 2 3 4 5").int(), 5);
+        assert!(operator.line("CLIENT PAUSE 600000 WRITE").is_ok());
+        let mut patient = sending(cluster, follower, 1, "LPOP jobs").remove(0);
+        for lines in [
+            &["LPOP jobs"][..],
+            &["MULTI", "LPOP jobs", "EXEC"],
+            &["LPOP jobs", "WATCH jobs", "LPOP jobs"],
+        ] {
+            let mut gone = cluster.nodes[follower].client();
+            let list = format!("CLIENT LIST ID {}", gone.line("CLIENT ID").int());
+            in_one_packet(&mut gone, lines);
+            drop(gone);
+            wait_until(&format!("{lines:?} is dropped"), || observer.line(&list).text().is_empty());
+        }
+        assert!(operator.line("CLIENT UNPAUSE").is_ok());
+        assert_eq!(receive(&mut patient, "LPOP").text(), "1");
+        assert_eq!(observer.line("LLEN jobs").int(), 4);
+    });
+}
+
+#[test]
+fn all_that_a_client_has_sent_before_it_closed_runs() {
+    with_three(|cluster| {
+        for node in [cluster.leader(), followers(cluster)[0]] {
+            let mut observer = cluster.nodes[node].client();
+            assert!(observer.line("SET n 0").is_ok());
+            let lines = ["WATCH n", "MULTI", "INCR n", "EXEC", "PUBLISH news 1"].repeat(3);
+            in_one_packet(&mut cluster.nodes[node].client(), &lines);
+            wait_until("three transactions have run", || observer.line("GET n").text() == "3");
+        }
+    });
+}
+
+#[test]
+fn a_large_job_reaches_its_worker_although_the_leader_dies_after_the_commit() {
+    let Some(mut rig) = Rig::in_namespaces(3, 1, &Place::default()) else { return };
+    let (leader, follower) = (rig.cluster.leader(), followers(&mut rig.cluster)[0]);
+    let job = "j".repeat(2 << 20);
+    let mut pusher = rig.cluster.client();
+    let mut worker = rig.cluster.nodes[follower].client();
+    assert_eq!(worker.cmd(&["LPUSH", "jobs", &job]).int(), 1);
+    rig.wait_served(follower);
+    rig.net().unwrap().set_links(|_, to| if to == follower { Link::CUT } else { Link::UP });
+    send(&mut worker, "BRPOP jobs 0");
+    // On a busy machine the follower may notice the cut first, and send the command to the next leader.
+    let _ = is_true_within(Duration::from_secs(1), || pusher.line("LLEN jobs").int() == 0);
+    rig.net().unwrap().forget_connections(leader);
+    rig.cluster.nodes[leader].kill();
+    rig.net().unwrap().heal();
+    let reply = receive(&mut worker, "BRPOP");
+    assert!(!reply.is_any_error(), "{reply:?}");
+    assert!(reply.texts() == ["jobs", &job]);
+}
