@@ -18,7 +18,7 @@ mod choices;
 
 pub use choices::{
     BusyScope, ClientClass, ClientMode, EvictionPolicy, Exposure, FsyncPolicy, LogFormat, LogLevel,
-    Origin, ShutdownFlags, Supervisor, TlsMode,
+    Origin, Outage, ShutdownFlags, Supervisor, TlsMode,
 };
 
 /// Converts the bits of an atomic to the getter's type.
@@ -89,6 +89,10 @@ from_bits! {
     ClientMode: |bits| match bits {
         1 => Self::Standalone,
         _ => Self::Cluster,
+    };
+    Outage: |bits| match bits {
+        1 => Self::Disconnect,
+        _ => Self::Error,
     };
     BusyScope: |bits| match bits {
         1 => Self::All,
@@ -181,6 +185,8 @@ settings! {
         raft: bool = "raft",
         /// What a member of a cluster tells its clients that it is.
         raft_client_mode: ClientMode = "raft-client-mode",
+        /// What a client gets if the cluster cannot serve its command.
+        raft_outage: Outage = "raft-outage",
         /// Port for the other members; 0 means the client port plus 10,000.
         raft_port: u16 = "raft-port",
         /// A follower that hears nothing from a leader for this long starts an election.

@@ -137,6 +137,7 @@ complete --command holdfast-server --long-option raft-port --require-parameter -
 complete --command holdfast-server --long-option raft-secret --require-parameter --description 'Secret with which members authenticate each other'
 complete --command holdfast-server --long-option raft-secret-alternate --require-parameter --description 'A second secret that other members may have while raft-secret is replaced'
 complete --command holdfast-server --long-option raft-client-mode --exclusive --arguments 'cluster standalone' --description 'What a member tells its clients that it is'
+complete --command holdfast-server --long-option raft-outage --exclusive --arguments 'error disconnect' --description 'What a client gets if the cluster cannot serve its command'
 complete --command holdfast-server --long-option raft-tls --exclusive --arguments 'no yes optional' --description 'Use TLS between members'
 complete --command holdfast-server --long-option raft-announce --require-parameter --description 'Host that other members are told to connect to'
 complete --command holdfast-server --long-option raft-election-timeout --require-parameter --description 'Base of the timers between members, in milliseconds'

@@ -34,7 +34,7 @@ _holdfast_server_options() {
         --min-replicas-to-write --raft --raft-peers --raft-expect --raft-join --raft-groups \
         --raft-replace-after --raft-spread-keys --raft-split-size --raft-autopilot-paused \
         --availability-zone --raft-port --raft-secret --raft-secret-alternate --raft-client-mode \
-        --raft-tls --raft-announce --raft-election-timeout --raft-wait-timeout \
+        --raft-outage --raft-tls --raft-announce --raft-election-timeout --raft-wait-timeout \
         --raft-compare-interval --raft-snapshot-log-size --raft-stale-reads --raft-lease-reads \
         --raft-replicas --raft-ordered-pipelines --cross-slot --sentinel --sentinel-port \
         --sentinel-master-name --tls-port --tls-replication --tls-cluster --tls-auth-clients \
@@ -77,6 +77,7 @@ _holdfast_server_values() {
         --raft) echo yes no ;;
         --raft-autopilot-paused) echo yes no ;;
         --raft-client-mode) echo cluster standalone ;;
+        --raft-outage) echo error disconnect ;;
         --raft-tls) echo no yes optional ;;
         --raft-stale-reads) echo yes no ;;
         --raft-lease-reads) echo yes no ;;

@@ -22,6 +22,7 @@ data:
     raft-port 16379
     # Clients reach any member through the service, so each says that it is one writable Redis.
     raft-client-mode standalone
+    raft-outage disconnect
     # Below the container's limit: what is above it for snapshots and buffers.
     maxmemory 1536mb
     activedefrag yes

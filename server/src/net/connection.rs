@@ -8,6 +8,7 @@ mod departure;
 mod feed;
 mod io;
 mod lane;
+mod outage;
 mod prefetch;
 pub mod serve;
 mod starting;

@@ -226,12 +226,15 @@ pub(super) fn is_paused(
         || session.queue.as_ref().is_some_and(|queue| is_queue_paused(node, queue))
 }
 
+/// What precedes the reason in [`discarded`].
+pub const DISCARDED: &str = "EXECABORT Transaction discarded because of: ";
+
 /// The error of an EXEC that ran nothing, with the reason.
 #[must_use]
 pub fn discarded(reason: &CommandError) -> CommandError {
     let text = reason.text();
     let text = text.strip_prefix("ERR ").unwrap_or(text);
-    CommandError::new(format!("EXECABORT Transaction discarded because of: {text}"))
+    CommandError::new(format!("{DISCARDED}{text}"))
 }
 
 /// Whether CLIENT PAUSE holds back any of the commands that EXEC is to run.

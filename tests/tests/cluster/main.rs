@@ -28,6 +28,7 @@ mod memory;
 mod messages;
 mod notices;
 mod order;
+mod outage;
 mod peers;
 mod pipelines;
 mod power;

@@ -20,6 +20,15 @@ pub enum ClientMode {
     Standalone,
 }
 
+/// What a client gets if the cluster cannot serve its command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outage {
+    /// An error that says whether the command may have run.
+    Error,
+    /// Its connection is closed.
+    Disconnect,
+}
+
 /// What to evict when `maxmemory` is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EvictionPolicy {

@@ -6,6 +6,7 @@ use crate::directive::{Directive, Kind, Words};
 const NO_BUS: &str = "there is no Redis Cluster bus here";
 
 const CLIENT_MODES: Words = &[("cluster", 0), ("standalone", 1)];
+const OUTAGES: Words = &[("error", 0), ("disconnect", 1)];
 const DISKLESS_LOAD: Words = &[("disabled", 0), ("on-empty-db", 1), ("swapdb", 2)];
 const ENDPOINTS: Words = &[("ip", 0), ("hostname", 1), ("unknown-endpoint", 2)];
 const ON_ERROR: Words = &[("ignore", 0), ("panic", 1), ("panic-on-replicas", 2)];
@@ -131,6 +132,11 @@ pub(super) const RAFT: &[Directive] = &[
         "What a member tells its clients that it is. With 'standalone' it is one writable Redis, \
              which suits ordinary clients and load balancers. With 'cluster' it is a node of a \
              Redis Cluster, whose clients go straight to the leader.",
+    ),
+    Directive::one_of("raft-outage", OUTAGES, "error").example("disconnect").about(
+        "What a client gets if the cluster cannot serve its command. With 'error' it is CLUSTERDOWN, \
+             TRYAGAIN or UNKNOWN. With 'disconnect' the node closes the connection, so that ordinary \
+             clients retry as they do while a Redis is down.",
     ),
     Directive::one_of("raft-tls", TLS_MODES, "no").immutable().about(
         "Use TLS between members. 'optional' accepts both, for a cluster that is changing \

@@ -23,6 +23,7 @@ use holdfast_engine::{CommandError, Reply};
 use self::gathered::{Gathered, Next, Slot, Way};
 use self::unanswered::{Unanswered, Until};
 use super::lane::{Lane, Parts, Submitted};
+use super::outage::SEEKS_CLUSTER;
 use super::state::{Connection, End, OwnedCommand};
 use crate::node::Node;
 use crate::route::cluster::{self, Kind};
@@ -87,9 +88,7 @@ fn no_cluster(node: &Node) -> CommandError {
         return NO_CLUSTER;
     }
     let what = node.presence.waits_for().unwrap_or_else(|| peers.join(", "));
-    CommandError::new(format!(
-        "CLUSTERDOWN This node belongs to no cluster yet: it waits for {what}"
-    ))
+    CommandError::new(format!("{SEEKS_CLUSTER} {what}"))
 }
 
 /// Runs a command on this node at once.
@@ -305,12 +304,12 @@ impl ThroughLog {
     }
 
     /// Refuses a command once all before it are answered.
-    fn refuse(&self, parts: Parts<'_>, kind: Kind, error: CommandError) -> Submitted<Wait> {
+    fn refuse(&mut self, parts: Parts<'_>, kind: Kind, error: CommandError) -> Submitted<Wait> {
         if self.is_busy() {
             return Submitted::Later;
         }
-        refuse_and_keep_transaction_state(parts, kind, error);
-        Submitted::Done
+        self.defer(refuse_and_keep_transaction_state(parts.session, kind, error));
+        self.after(Next::Reply)
     }
 }
 
@@ -376,9 +375,10 @@ impl Lane for ThroughLog {
                 match connection.learn_scripts(raft).await? {
                     // The other commands of the transaction must not run without its scripts.
                     Some(refusal) if connection.session.queue.is_some() => {
-                        let Connection { node, session, scratch, output, .. } = connection;
-                        let parts = Parts { node, session, scratch, output };
-                        refuse_and_keep_transaction_state(parts, Kind::Exec, refusal.into());
+                        let session = &mut connection.session;
+                        let reply =
+                            refuse_and_keep_transaction_state(session, Kind::Exec, refusal.into());
+                        connection.reply_in_order(&reply);
                     }
                     _ => {
                         connection.aside.push_front(command);
@@ -458,9 +458,12 @@ fn is_paused(
 }
 
 /// Refuses a command so that the commands after it keep their meaning: a refused WATCH makes the
-/// next EXEC fail, and a refused EXEC ends its transaction.
-fn refuse_and_keep_transaction_state(parts: Parts<'_>, kind: Kind, error: CommandError) {
-    let Parts { node, session, output, .. } = parts;
+/// next EXEC fail, and a refused EXEC ends its transaction. Returns the reply.
+fn refuse_and_keep_transaction_state(
+    session: &mut Session,
+    kind: Kind,
+    error: CommandError,
+) -> Reply {
     let error = match kind {
         Kind::Watch => {
             session.lose_watches();
@@ -472,6 +475,5 @@ fn refuse_and_keep_transaction_state(parts: Parts<'_>, kind: Kind, error: Comman
         }
         _ => error,
     };
-    route::send(node, session, &Reply::error(error), output);
-    route::after_command(session);
+    Reply::error(error)
 }

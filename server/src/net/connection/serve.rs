@@ -64,6 +64,7 @@ impl Connection {
         match end {
             Ok(Next::Worker(worker)) => return Some((self, worker)),
             Ok(_) if *self.node.shutdown_signal().borrow() != Shutdown::No => self.linger().await,
+            Ok(_) if self.has_dropped_reply => self.linger().await,
             Err(End::Failed(error)) => {
                 tracing::debug!(client = self.session.client.id, %error, "connection failed");
             }

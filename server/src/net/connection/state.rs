@@ -80,8 +80,10 @@ pub struct Connection {
     pub(super) missing: usize,
     /// Since when the soft output limit has been exceeded.
     pub(super) over_soft_limit: Option<Instant>,
-    /// Its output exceeded the limit and was partly dropped, so no reply may follow.
-    pub(super) overflowed: bool,
+    /// Whether its client is the admin port.
+    pub(super) is_console: bool,
+    /// A reply was dropped, at the output limit or in an outage, so no reply may follow.
+    pub(super) has_dropped_reply: bool,
     /// Whether the last read has found that the client has closed its sending side.
     pub(super) has_input_ended: bool,
     /// Whether it has taken bytes after closing its sending side, without a reset.
@@ -117,7 +119,8 @@ impl Connection {
             failed: None,
             missing: 0,
             over_soft_limit: None,
-            overflowed: false,
+            is_console: false,
+            has_dropped_reply: false,
             has_input_ended: false,
             is_half_closed: false,
             must_be_durable: 0,
@@ -138,6 +141,7 @@ impl Connection {
     /// Logs the client in before it sends anything, and lets it speak RESP3.
     #[must_use]
     pub fn logged_in(mut self, user: Arc<User>) -> Self {
+        self.is_console = true;
         self.session.log_in(user, &self.node.acl);
         self.session.protocol = Protocol::Resp3;
         self.session.client.set_protocol(Protocol::Resp3);

@@ -167,14 +167,14 @@ impl Connection {
 
     /// Returns the number of bytes written.
     fn write_reply(&mut self, reply: &Reply) -> usize {
-        if self.overflowed {
+        if self.has_dropped_reply {
             return 0;
         }
         let len_before = self.output.len();
         self.held_from.get_or_insert(len_before);
         route::send(&self.node, &self.session, reply, &mut self.output);
         let reply_len = self.output.len() - len_before;
-        self.overflowed =
+        self.has_dropped_reply =
             bound_output(&self.node, &mut self.stream, &mut self.session, &mut self.output);
         reply_len
     }

@@ -19,6 +19,7 @@ const ENABLED: &[&str] = &[
     "port",
     "protected-mode",
     "raft-client-mode",
+    "raft-outage",
 ];
 
 /// Lines of a configuration file that hold no single value, and so have no row: an example and a

@@ -20,6 +20,7 @@ raft-expect 1
 {{- end }}
 raft-port 16379
 raft-client-mode standalone
+raft-outage disconnect
 admin-bind 0.0.0.0
 admin-port 9121
 activedefrag yes

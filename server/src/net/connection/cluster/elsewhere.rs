@@ -112,7 +112,9 @@ impl Connection {
             Ok(reply) => self.reply_in_order(&reply),
             Err(Refusal::NotLeader) => self.aside.push_front(command),
             Err(refusal) => {
-                self.reply_in_order(&Reply::error(CommandError::from(refusal)));
+                // An operator needs the reason, whatever `raft-outage` says.
+                self.reply(&Reply::error(CommandError::from(refusal)));
+                route::after_command(&mut self.session);
             }
         }
         Ok(())

@@ -84,12 +84,14 @@ impl Connection {
     }
 
     pub(super) fn reply_in_order(&mut self, reply: &Reply) {
+        self.close_at_outage(reply);
         self.reply(reply);
         route::after_command(&mut self.session);
     }
 
     /// Like [`Self::reply_in_order`], for a command that has run and was counted last.
     pub(super) fn answer_in_order(&mut self, entry: &CommandEntry, args: &[&[u8]], reply: &Reply) {
+        self.close_at_outage(reply);
         self.reply_to(entry, args, reply);
         route::after_command(&mut self.session);
     }

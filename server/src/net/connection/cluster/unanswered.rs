@@ -112,7 +112,7 @@ impl Unanswered {
     ) -> Result<(), End> {
         loop {
             self.answer_known(connection);
-            if connection.overflowed {
+            if connection.has_dropped_reply {
                 self.abandon();
             }
             let takes_more = until != Until::Answered
@@ -230,7 +230,10 @@ impl Unanswered {
                 return Err(gone);
             }
             // A connection that is ending gives a command that has blocked no reply, so no later one may get one.
-            if is_gone || is_wait && (connection.is_ending() || self.has_lost_rights(connection)) {
+            if is_gone
+                || connection.has_dropped_reply
+                || is_wait && (connection.is_ending() || self.has_lost_rights(connection))
+            {
                 connection.session.closing = true;
                 self.abandon_with(ends.collect());
                 break;

@@ -1,0 +1,48 @@
+//! What the clients of a node get while it reaches no majority.
+#![allow(clippy::unwrap_used)]
+
+use holdfast_tests::client::Received;
+use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::wait::TIME_LIMIT;
+
+/// Kills all nodes but one, and returns that.
+fn leave_alone(cluster: &mut Cluster, survivor: usize) -> &Node {
+    cluster.nodes[(survivor + 1) % 3].kill();
+    cluster.nodes[(survivor + 2) % 3].kill();
+    &cluster.nodes[survivor]
+}
+
+#[test]
+fn with_disconnect_a_closed_connection_replaces_the_errors_of_an_outage() {
+    for after_leader in [0, 1] {
+        let mut cluster = Cluster::new(3, &["--raft-outage", "disconnect"]);
+        let survivor = (cluster.leader() + after_leader) % 3;
+        let mut operator = cluster.nodes[survivor].client();
+        for text in ["UNKNOWN job", "TRYAGAIN later"] {
+            let reply = operator.cmd(&["EVAL", "return redis.error_reply(ARGV[1])", "0", text]);
+            assert!(reply.is_error(text), "a script's error is no outage: {reply:?}");
+        }
+        assert!(operator.line("CONFIG SET raft-wait-timeout 500").is_ok());
+        let node = leave_alone(&mut cluster, survivor);
+        let cases: [(&str, &[&str]); 6] = [
+            ("SET a 1", &[]),
+            ("ECHO before\r\nGET a", &["before"]),
+            ("BRPOP jobs 1", &[]),
+            ("WATCH a", &[]),
+            ("SCRIPT LOAD return", &[]),
+            ("MULTI\r\nINCR a\r\nEXEC", &["OK", "QUEUED"]),
+        ];
+        for (lines, replies) in cases {
+            let mut client = node.client();
+            client.send_raw(format!("{lines}\r\nECHO after\r\n").as_bytes()).unwrap();
+            for reply in replies {
+                assert_eq!(client.read().text(), *reply);
+            }
+            assert_eq!(client.receive(TIME_LIMIT), Received::Closed, "{lines}");
+        }
+        assert_ne!(operator.info("errorstats", "errorstat_CLUSTERDOWN"), "");
+        assert!(operator.line("RAFT.NODE REMOVE 9").is_any_error());
+        assert!(operator.line("CONFIG SET raft-outage error").is_ok());
+        assert!(operator.line("GET a").is_error("CLUSTERDOWN"));
+    }
+}
