@@ -1,9 +1,12 @@
 //! How a load balancer finds the leader: `/health/leader`, and a real HAProxy with the packaged configuration.
 #![allow(clippy::unwrap_used)]
 
+mod name_server;
+
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::{Cluster, Node, Place};
@@ -12,6 +15,7 @@ use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server, free_port};
 use holdfast_tests::skip_loudly;
 use holdfast_tests::wait::{TIME_LIMIT, wait_until};
+use name_server::NameServer;
 
 const CONFIGURATION: &str = include_str!("../../../server/packaging/haproxy/haproxy.cfg");
 /// The nodes in that file.
@@ -73,7 +77,7 @@ fn haproxy() -> Option<&'static str> {
     found
 }
 
-/// HAProxy with the packaged configuration, in which only addresses and ports differ.
+/// HAProxy with the packaged configuration, in which only addresses, ports and the name server differ.
 struct Balancer {
     addr: SocketAddr,
     process: Process,
@@ -81,22 +85,27 @@ struct Balancer {
 
 impl Balancer {
     fn start(program: &str, endpoints: &[Endpoint]) -> Self {
+        let mut text = CONFIGURATION.to_owned();
+        for (name, Endpoint { clients, admin_port }) in NAMES.iter().zip(endpoints) {
+            let packaged = format!("{name}.example.com:6379 port 9121");
+            text = text.replace(&packaged, &format!("{clients} port {admin_port}"));
+        }
+        assert!(!text.contains("example.com"), "the test cannot replace an address in {text}");
+        // Makes each warning about the configuration an error.
+        Self::run(Command::new(program).arg("-dW"), &text, &NameServer::start())
+    }
+
+    fn run(haproxy: &mut Command, text: &str, names: &NameServer) -> Self {
         let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()));
-        let adapt = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
-            ["bind", ..] => format!("    bind {addr}\n"),
-            ["server", name, _, "port", _] => {
-                let at = NAMES.iter().position(|known| *known == name).unwrap();
-                let Endpoint { clients, admin_port } = endpoints[at];
-                format!("    server {name} {clients} port {admin_port}\n")
-            }
-            ["server", ..] => panic!("the test cannot replace the address in '{line}'"),
-            _ => format!("{line}\n"),
-        };
+        // The name servers of this machine are never asked.
+        let text = text
+            .replace("bind :6379", &format!("bind {addr}"))
+            .replace("parse-resolv-conf", &format!("nameserver own {}", names.addr))
+            .replace("init-addr libc,", "init-addr ");
         let mut process = Process::new("haproxy");
         let file = process.dir().join("haproxy.cfg");
-        std::fs::write(&file, CONFIGURATION.lines().map(adapt).collect::<String>()).unwrap();
-        // -dW makes each warning about the configuration an error.
-        process.spawn(Command::new(program).args(["-db", "-dW", "-f"]).arg(file));
+        std::fs::write(&file, text).unwrap();
+        process.spawn(haproxy.args(["-db", "-f"]).arg(file));
         wait_until("HAProxy listens", || TcpStream::connect(addr).is_ok());
         Self { addr, process }
     }
@@ -242,4 +251,52 @@ fn haproxy_moves_the_clients_of_a_leader_that_is_cut_off_to_the_majority() {
     net.heal();
     hand_over(&mut cluster, old);
     assert_eq!(balancer.wait_until_it_prefers(&cluster.nodes[old]).line("INCR n").int(), 3);
+}
+
+#[test]
+fn haproxy_frees_the_clients_of_a_leader_that_hangs() {
+    /// The manual says about 2 s. The rest is for a slow machine.
+    const LIMIT: Duration = Duration::from_millis(4500);
+    let Some(program) = haproxy() else { return };
+    let (mut cluster, endpoints) = form_on_loopback();
+    let balancer = Balancer::start(program, &endpoints);
+    // Until a node has passed a check, one failure is enough. A new leader has passed some.
+    let first = cluster.leader();
+    let mut survivor = balancer.wait_until_it_prefers(&cluster.nodes[first]);
+    let leader = (first + 1) % 3;
+    hand_over(&mut cluster, leader);
+    let mut client = balancer.wait_until_it_prefers(&cluster.nodes[leader]);
+
+    cluster.nodes[leader].signal("STOP");
+    let began = Instant::now();
+    assert!(client.closed_within(TIME_LIMIT));
+    assert!(began.elapsed() < LIMIT, "its clients have waited for {:?}", began.elapsed());
+    assert!(survivor.line("SET k v").is_ok());
+}
+
+#[test]
+fn haproxy_starts_without_names_and_follows_a_replaced_machine() {
+    let Some(program) = haproxy() else { return };
+    let names = NameServer::start();
+    let [port, admin_port] = [free_port(), free_port()].map(|port| port.to_string());
+    let text = CONFIGURATION.replace(":6379 port 9121", &format!(":{port} port {admin_port}"));
+    let balancer = Balancer::run(&mut Command::new(program), &text, &names);
+    for host in ["127.0.0.2", "127.0.0.3"] {
+        let mut machine = Process::new(host);
+        let mut server = Command::new(Kind::Ours.binary().unwrap());
+        server.args([
+            "--bind",
+            host,
+            "--port",
+            &port,
+            "--admin-bind",
+            host,
+            "--admin-port",
+            &admin_port,
+        ]);
+        machine.spawn(server.current_dir(machine.dir()));
+        machine.wait_logged("Ready to accept");
+        names.set(host.parse().unwrap());
+        wait_until("a connection reaches the new machine", || balancer.connect().is_some());
+    }
 }
