@@ -87,11 +87,8 @@ impl Configured {
         }
         let added = self.added(node);
         if !added.is_empty() {
-            tracing::warn!(
-                "the cluster has {}, which this node's configuration does not name. ACL DELUSER NAME \
-                 removes a user on all members",
-                names(&added)
-            );
+            // This is how a cluster usually gets its users.
+            tracing::info!("ACL commands have given the cluster {}", names(&added));
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Problems between members are logged with a remedy, and not again at every attempt.
 #![allow(clippy::unwrap_used)]
 
-use std::io::Write;
-use std::net::TcpStream;
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpStream};
 use std::time::Duration;
 
 use holdfast_tests::cluster::{Cluster, Node};
@@ -30,7 +30,7 @@ fn a_wrong_secret_is_logged_on_both_sides() {
     logged_once(&cluster.nodes[place], "does not know this node's raft-secret");
     let text = "it must be the same on all members";
     assert!(cluster.nodes[place].log().contains(text));
-    logged_once(&cluster.nodes[leader], "left when this node proved its raft-secret");
+    logged_once(&cluster.nodes[leader], "does not know this node's raft-secret");
     cluster.nodes[place].stop();
     cluster.nodes[place].set_args(&[]);
     cluster.nodes[place].start();
@@ -63,4 +63,22 @@ fn unknown_clients_of_the_raft_port_are_logged() {
     logged_once(&node, "127.0.0.1 connects to the Raft port");
     let log = node.log();
     assert!(log.contains(&format!("clients connect to port {}", node.port)), "{log}");
+}
+
+#[test]
+fn an_ordinary_restart_raises_no_alarm() {
+    let mut cluster = Cluster::new(1, &[]);
+    assert!(cluster.client().line("ACL SETUSER worker on >secret").is_ok());
+    let node = &mut cluster.nodes[0];
+    assert_eq!(node.stop(), Some(0));
+    node.start();
+    // A member that has greeted, and has given up while this one was starting.
+    let mut member = TcpStream::connect(("127.0.0.1", node.raft_port)).unwrap();
+    member.write_all(&[&b"HFR\x02"[..], &[0; 63]].concat()).unwrap();
+    member.shutdown(Shutdown::Write).unwrap();
+    assert!(member.read_to_end(&mut Vec::new()).unwrap() > 0);
+    node.wait_logged("the user 'worker'");
+    assert_eq!(node.stop(), Some(0));
+    let log = node.log();
+    assert_eq!(["raft-secret", "DELUSER"].map(|alarm| log.contains(alarm)), [false; 2], "{log}");
 }

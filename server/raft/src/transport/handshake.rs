@@ -312,17 +312,9 @@ pub async fn accept(
         stream.write_all(&secret.prove(&[b"server", &bytes, &greeting])).await?;
         stream.flush().await?;
         let mut proof = [0; PROOF_LEN];
-        if let Err(error) = stream.read_exact(&mut proof).await {
-            return Err(match error.kind() {
-                // A peer that finds our proof wrong disconnects.
-                io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => refused(format!(
-                    "node {} left when this node proved its raft-secret: it must be the same on \
-                     all members. If it is, this node has answered too late",
-                    hello.from
-                )),
-                _ => error,
-            });
-        }
+        // A peer that leaves here may just have tired of waiting for this node's start. If its secret
+        // differs, each side finds that out for certain when it connects.
+        stream.read_exact(&mut proof).await?;
         if !secret.holds(&[b"client", &bytes, &greeting], &proof) {
             return Err(refused("it does not know this node's raft-secret".to_owned()));
         }

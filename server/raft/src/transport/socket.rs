@@ -132,7 +132,13 @@ impl Encryption {
         let config =
             config.ok_or_else(|| refused("this node has no TLS certificate".to_owned()))?;
         let shaken = in_time(TlsAcceptor::from(config).accept(stream)).await;
-        let stream = shaken.map_err(|error| refused(format!("TLS handshake failed: {error}")))?;
+        let stream = shaken.map_err(|error| match error.kind() {
+            // A peer that objects to a certificate sends an alert before it leaves.
+            io::ErrorKind::UnexpectedEof
+            | io::ErrorKind::ConnectionReset
+            | io::ErrorKind::BrokenPipe => error,
+            _ => refused(format!("TLS handshake failed: {error}")),
+        })?;
         Ok(Socket::Tls(Box::new(stream.into())))
     }
 }
