@@ -184,7 +184,9 @@ impl Net {
         format!("hf{}{suffix}", self.subnet)
     }
 
-    fn space(&self, place: usize) -> String {
+    /// The name of a namespace.
+    #[must_use]
+    pub fn space(&self, place: usize) -> String {
         self.device(&format!("n{place}"))
     }
 

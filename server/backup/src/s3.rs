@@ -10,7 +10,9 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Setting,
 use object_store::client::{HttpClient, HttpConnector, HttpRequest, HttpRequestBody};
 use object_store::path::Path;
 use object_store::signer::Signer;
-use object_store::{BackoffConfig, ClientOptions, ObjectStore, PutMode, PutResult, RetryConfig};
+use object_store::{
+    BackoffConfig, Certificate, ClientOptions, ObjectStore, PutMode, PutResult, RetryConfig,
+};
 use url::Url;
 
 use crate::error::{Error, refused};
@@ -33,6 +35,39 @@ pub struct Location {
     pub endpoint: String,
     /// Its region; empty for that of the environment.
     pub region: String,
+}
+
+impl Location {
+    /// Checks what does not depend on this machine and its environment.
+    ///
+    /// # Errors
+    /// If a part is malformed.
+    pub fn check_syntax(&self) -> Result<(), Error> {
+        if let Some(dir) = self.url.strip_prefix("file://").filter(|dir| dir.starts_with('/')) {
+            return Path::from_absolute_path(dir).map(drop).map_err(refused);
+        }
+        self.bucket_and_prefix()?;
+        if !self.endpoint.is_empty() {
+            check(Setting::S3Endpoint, "backup-endpoint", &self.endpoint)?;
+        }
+        check(Setting::Region, "backup-region", &self.region)
+    }
+
+    fn bucket_and_prefix(&self) -> Result<(&str, Path), Error> {
+        let rest = self.url.strip_prefix("s3://").unwrap_or_default();
+        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        if bucket.is_empty()
+            || prefix.contains('?')
+            || !bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
+        {
+            // The text is not repeated, because it may hold a password.
+            return Err(refused(
+                "a backup's URL is s3://bucket/prefix or file:///absolute/path. The address of an S3 server goes \
+                 into backup-endpoint, and its keys into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+            ));
+        }
+        Ok((bucket, Path::parse(prefix).map_err(refused)?))
+    }
 }
 
 pub(crate) struct Bucket {
@@ -115,24 +150,28 @@ fn check(setting: Setting, name: &str, value: &str) -> Result<(), Error> {
     Err(refused(format!("{name} {why}")))
 }
 
+/// The authorities in `AWS_CA_BUNDLE`, which are trusted beside those of the system.
+fn authorities() -> Result<Vec<Certificate>, Error> {
+    let file = std::env::var("AWS_CA_BUNDLE").unwrap_or_default();
+    let file = file.trim();
+    if file.is_empty() {
+        return Ok(Vec::new());
+    }
+    let unusable = |why: &dyn std::fmt::Display| {
+        refused(format!("AWS_CA_BUNDLE {file} cannot be used: {why}"))
+    };
+    let pem = std::fs::read(file).map_err(|error| unusable(&error))?;
+    let found = Certificate::from_pem_bundle(&pem).ok().filter(|found| !found.is_empty());
+    found.ok_or_else(|| unusable(&"it must hold certificates in PEM"))
+}
+
 impl Bucket {
     /// The bucket and the prefix of a location. With `on_retry`, requests are repeated for minutes.
     pub(crate) fn at(
         location: &Location,
         on_retry: Option<OnRetry>,
     ) -> Result<(Self, Path), Error> {
-        let rest = location.url.strip_prefix("s3://").unwrap_or_default();
-        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-        if bucket.is_empty()
-            || prefix.contains('?')
-            || !bucket.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
-        {
-            // The text is not repeated, because it may hold a password.
-            return Err(refused(
-                "a backup's URL is s3://bucket/prefix or file:///absolute/path. The address of an S3 server goes \
-                 into backup-endpoint, and its keys into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
-            ));
-        }
+        let (bucket, prefix) = location.bucket_and_prefix()?;
         let (mut s3, mut options) = (AmazonS3Builder::new(), ClientOptions::new());
         for (setting, name, value) in settings(location) {
             check(setting, &name, &value)?;
@@ -141,6 +180,7 @@ impl Bucket {
                 _ => s3 = s3.with_config(setting, value),
             }
         }
+        options = authorities()?.into_iter().fold(options, ClientOptions::with_root_certificate);
         let get = |setting| s3.get_config_value(&setting);
         if let Some(endpoint) = get(Setting::S3Endpoint).or(get(Setting::Endpoint)) {
             // Otherwise the library would ask Amazon's metadata service for keys.
@@ -175,7 +215,7 @@ impl Bucket {
         let with_checksums =
             s3.with_checksum_algorithm(Checksum::SHA256).build().map_err(refused)?;
         let bucket = Self { objects, with_checksums, needs_checksums: false.into(), client };
-        Ok((bucket, Path::parse(prefix).map_err(refused)?))
+        Ok((bucket, prefix))
     }
 
     pub(crate) async fn put(

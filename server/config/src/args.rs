@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use super::config::Config;
 use super::error::{ConfigError, Origin};
 use super::load::Draft;
+use super::plan::{self, Plan};
 use super::words;
 
 /// What the command line asks for.
@@ -30,6 +31,8 @@ pub enum Request {
     RepairJournal(PathBuf),
     /// Look at the Redis server at this address, say what would not work here, and exit.
     CheckMigration(String),
+    /// Write the folders of machines, and exit.
+    WriteFolders(Box<Plan>),
 }
 
 /// What to do with a continuous backup.
@@ -77,6 +80,13 @@ fn read(argv: &[Vec<u8>]) -> Result<Request, ConfigError> {
         Some(b"-v" | b"--version") => return Ok(Request::Version),
         Some(b"-h" | b"--help") => return Ok(Request::Print(super::help::usage())),
         _ => {}
+    }
+    let named = directives(options).unwrap_or_default();
+    if named.iter().filter_map(|words| words.first()).any(|name| plan::is_asked_by(name)) {
+        if options.iter().any(|option| option == b"--help") {
+            return Ok(Request::Print(super::help::usage()));
+        }
+        return Ok(Request::WriteFolders(plan::read(options).map_err(ConfigError::Usage)?.into()));
     }
     if let [first, dir] = options
         && first == b"--repair-journal"

@@ -35,6 +35,8 @@ pub enum ConfigError {
         /// What is wrong, and what to do.
         reason: String,
     },
+    /// Options that cannot be used, and why.
+    Usage(String),
     /// A file that cannot be read.
     Open {
         /// Its path.
@@ -52,6 +54,7 @@ impl std::fmt::Display for ConfigError {
                 "\n*** FATAL CONFIG FILE ERROR (Holdfast {}) ***\n{place}\n>>> '{text}'\n{reason}",
                 env!("CARGO_PKG_VERSION"),
             ),
+            Self::Usage(reason) => f.write_str(reason),
             Self::Open { path, reason } => {
                 write!(f, "Fatal error, can't open config file '{}': {reason}", path.display())
             }

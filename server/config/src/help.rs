@@ -37,7 +37,34 @@ impl Flag {
 
 /// All options that are not directives. With each, the program exits instead of serving.
 pub const FLAGS: &[Flag] = &[
-    Flag::new("check", "", "Check the configuration. Nothing is started."),
+    Flag::new(
+        "new-cluster",
+        "HOST...",
+        "Write a folder for each machine of a production cluster. Each has a configuration, a certificate \
+         and secrets. It needs --out, and takes --zones, --client-names, --maxmemory (1gb), --backup-url, \
+         --backup-endpoint and --backup-region.",
+    ),
+    Flag::new(
+        "add-machine",
+        "HOST...",
+        "Write the folders of further machines. It needs --out, and takes --zones.",
+    ),
+    Flag::new(
+        "out",
+        "DIR",
+        "Name the directory of the machines' folders. Nothing in it is overwritten.",
+    ),
+    Flag::new("zones", "ZONE...", "Give each machine its zone, in the same order."),
+    Flag::new(
+        "client-names",
+        "HOST...",
+        "Put further names into the certificates, such as a load balancer's.",
+    ),
+    Flag::new(
+        "check",
+        "",
+        "Check the configuration, and name what is unsafe or cannot work. Nothing is started.",
+    ),
     Flag::new(
         "check-migration",
         "HOST[:PORT]",
@@ -130,6 +157,7 @@ Examples:
        holdfast-server /etc/holdfast.conf
        holdfast-server --port 7777 --requirepass secret
        holdfast-server /etc/redis/redis.conf --daemonize no --port 7777
+       holdfast-server --new-cluster a b c --out cluster
        echo 'maxmemory 128mb' | holdfast-server -
 
 A file holds one directive per line, and '#' begins a comment; files of Redis 7.2 work.

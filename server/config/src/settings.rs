@@ -171,6 +171,8 @@ settings! {
         raft_tls: TlsMode = "raft-tls",
         /// Port for metrics, health checks and the console; 0 for none.
         admin_port: u16 = "admin-port",
+        /// Whether the admin port answers only health checks without TLS.
+        admin_tls_only: bool = "admin-tls-only",
         /// Whether the server goes to the background.
         daemonize: bool = "daemonize",
         /// The form of a log line.
@@ -396,8 +398,6 @@ settings! {
     texts {
         /// The password of the default user, empty for none.
         requirepass = "requirepass",
-        /// The address at which the admin port listens; `*` and `::*` mean all interfaces.
-        admin_bind = "admin-bind",
         /// What requests to the admin port prove themselves with, empty for none.
         admin_token = "admin-token",
         /// A secret for the admin port that only reads the metrics, empty for none.
@@ -470,6 +470,7 @@ settings! {
 #[derive(Debug, Default)]
 struct Lists {
     bind: RwLock<Arc<[String]>>,
+    admin_bind: RwLock<Arc<[String]>>,
     peers: RwLock<Arc<[String]>>,
     join: RwLock<Arc<[String]>>,
     spread: RwLock<Vec<Vec<u8>>>,
@@ -484,6 +485,9 @@ impl Lists {
     fn store(&self, name: &str, value: &Value) {
         match (name, value) {
             ("bind", Value::Addresses(list)) => *self.bind.write() = list.as_slice().into(),
+            ("admin-bind", Value::Addresses(list)) => {
+                *self.admin_bind.write() = list.as_slice().into()
+            }
             ("raft-join", Value::Addresses(list)) => *self.join.write() = list.as_slice().into(),
             ("raft-peers", Value::Addresses(list)) => *self.peers.write() = list.as_slice().into(),
             ("raft-spread-keys", Value::Patterns(list)) => self.spread.write().clone_from(list),
@@ -519,6 +523,12 @@ impl Settings {
     #[must_use]
     pub fn bind(&self) -> Arc<[String]> {
         Arc::clone(&self.lists.bind.read())
+    }
+
+    /// The addresses of the admin port, in the form of [`Settings::bind`].
+    #[must_use]
+    pub fn admin_bind(&self) -> Arc<[String]> {
+        Arc::clone(&self.lists.admin_bind.read())
     }
 
     /// `raft-peers`

@@ -95,10 +95,11 @@ pub(super) fn addresses(words: &[&[u8]]) -> Result<Value, Reason> {
     list.map(Value::Addresses).ok_or("a bind address is not valid UTF-8".into())
 }
 
+/// Each node asks all its peers several times a second while it waits.
+pub const PEERS_MAX: usize = 100;
+
 /// Commas may separate them too, as in the lists of other servers.
 pub(super) fn peers(words: &[&[u8]], before: &Value, lines: Lines) -> Result<Value, Reason> {
-    /// Each node asks all of them several times a second while it waits.
-    const PEERS_MAX: usize = 100;
     let mut list = match (lines, before) {
         (Lines::AddUp, Value::Addresses(list)) if words != [b""] => list.clone(),
         _ => Vec::new(),

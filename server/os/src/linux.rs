@@ -2,6 +2,7 @@
 
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::SocketAddr;
+use std::path::Path;
 use std::{fs, io};
 
 use rustix::time::{ClockId, clock_gettime};
@@ -37,17 +38,22 @@ pub fn resident_memory() -> Option<u64> {
     Some(pages * rustix::param::page_size() as u64)
 }
 
-/// How many bytes of memory this process's control group may use. `None` without a limit.
+/// How many bytes of memory this process's control group and all above it allow. `None` without a limit.
 #[must_use]
 pub fn memory_limit() -> Option<u64> {
     let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let own = groups.lines().find_map(|line| line.strip_prefix("0::")).unwrap_or("/");
-    // In a container, the group's own directory is usually mounted as the root.
-    let files = [
-        format!("/sys/fs/cgroup{own}/memory.max"),
-        "/sys/fs/cgroup/memory.max".to_owned(),
-        "/sys/fs/cgroup/memory/memory.limit_in_bytes".to_owned(),
-    ];
+    let mut files = Vec::new();
+    // Version 2, whose line names no controller, and version 1.
+    for (controller, file) in [("", "memory.max"), ("memory", "memory.limit_in_bytes")] {
+        let own = groups.lines().find_map(|line| {
+            let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
+            controllers.split(',').any(|name| name == controller).then_some(path)
+        });
+        let root = Path::new("/sys/fs/cgroup").join(controller);
+        // The last one is the root, where a container usually has its own group.
+        let groups = Path::new(own.unwrap_or_default()).ancestors();
+        files.extend(groups.map(|group| root.join(group).join(file)));
+    }
     // Without a limit, version 2 says `max`, and version 1 a number beyond any machine's memory.
     let limits = files.iter().filter_map(|file| fs::read_to_string(file).ok());
     limits.filter_map(|text| text.trim().parse().ok()).min()

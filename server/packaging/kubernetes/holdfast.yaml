@@ -16,7 +16,7 @@ data:
   holdfast.conf: |
     port 6379
     # For probes and Prometheus, which come from other machines. Metrics need a token.
-    admin-bind 0.0.0.0
+    admin-bind * -::*
     admin-port 9121
     raft yes
     raft-port 16379

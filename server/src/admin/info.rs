@@ -147,10 +147,7 @@ fn server_in_mode(node: &Node, mode: &str, out: &mut String) {
         "process_id": std::process::id(),
         "process_supervised": supervise::manager(&node.settings),
         "run_id": node.run_id,
-        "tcp_port": match node.settings.port() {
-            0 => node.settings.tls_port(),
-            port => port,
-        },
+        "tcp_port": node.settings.client_port(),
         "server_time_usec": now_us,
         "uptime_in_seconds": uptime_s,
         "uptime_in_days": uptime_s / 86_400,

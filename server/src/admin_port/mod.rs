@@ -32,13 +32,12 @@ use tokio::time::timeout;
 pub(crate) use self::health::unready;
 pub use self::peer::Peer;
 pub use self::serve::serve;
-use crate::lifecycle::bind_error::advice;
-use crate::net::bind::bind_tcp;
+use crate::net::bind::bind_each;
 use crate::net::workers::Workers;
 use crate::node::{Node, Shutdown};
 use crate::task;
 
-/// Most connections at a time.
+/// Most connections at a time, for each address.
 const CONNECTIONS_MAX: usize = 64;
 /// Length of the kernel's queue of pending connections.
 const BACKLOG: u32 = 128;
@@ -56,15 +55,12 @@ pub fn start(node: &Arc<Node>, workers: &Arc<Workers>) -> io::Result<()> {
     if port == 0 {
         return Ok(());
     }
-    let host = node.settings.admin_bind();
-    let host = String::from_utf8_lossy(&host).into_owned();
-    let listener = bind_tcp(&host, port, BACKLOG).map_err(|error| {
-        let advice = advice(&error, "--admin-port");
-        let text = format!("the admin port could not listen on {host}:{port}: {advice}");
-        io::Error::new(error.kind(), text)
-    })?;
-    tracing::info!("The admin port listens on {host}:{port}");
-    task::spawn(accept(Arc::clone(node), Arc::clone(workers), listener));
+    let listeners = bind_each(&node.settings.admin_bind(), port, BACKLOG, "--admin-port")
+        .map_err(|error| io::Error::new(error.kind(), format!("the admin port {error}")))?;
+    for listener in listeners {
+        tracing::info!("The admin port listens on {}", listener.local_addr()?);
+        task::spawn(accept(Arc::clone(node), Arc::clone(workers), listener));
+    }
     Ok(())
 }
 
@@ -123,7 +119,10 @@ async fn shake(server: (Arc<Node>, Arc<Workers>), stream: TcpStream, peer: Arc<P
     }
     let acceptor = TlsAcceptor::from(Arc::clone(&loaded.open));
     match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
-        Ok(Ok(stream)) => serve(server, stream, peer).await,
+        Ok(Ok(stream)) => {
+            peer.has_tls.store(true, Relaxed);
+            serve(server, stream, peer).await;
+        }
         Ok(Err(error)) => {
             tracing::debug!("TLS handshake with {} at the admin port failed: {error}", peer.addr);
         }

@@ -13,12 +13,14 @@ pub struct Peer {
     /// Whether it has shown that it may use the port. Until then it is a stranger, who may be
     /// disconnected to make room.
     pub is_known: AtomicBool,
+    /// Whether it has finished a TLS handshake.
+    pub has_tls: AtomicBool,
 }
 
 impl Peer {
     /// A stranger.
     #[must_use]
     pub fn new(addr: SocketAddr, local: String) -> Self {
-        Self { addr, local, is_known: AtomicBool::new(false) }
+        Self { addr, local, is_known: AtomicBool::new(false), has_tls: AtomicBool::new(false) }
     }
 }

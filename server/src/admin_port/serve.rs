@@ -65,6 +65,13 @@ async fn respond(
     request: Request<Incoming>,
 ) -> Response<Page> {
     let path = request.uri().path().to_owned();
+    // The console is refused too, so that nobody types a secret into it.
+    if node.settings.admin_tls_only()
+        && !peer.has_tls.load(Relaxed)
+        && !path.starts_with("/health/")
+    {
+        return text(StatusCode::FORBIDDEN, "use https://: this node has 'admin-tls-only yes'\n");
+    }
     let needed = if path == commands::PATH { Method::POST } else { Method::GET };
     // Pages that hold no data, and those that a probe without a secret must reach.
     let open = match path.as_str() {

@@ -25,7 +25,7 @@ pub(super) fn of(node: &Node) -> Value {
     json!({
         "version": env!("CARGO_PKG_VERSION"),
         "run_id": node.run_id,
-        "port": node.settings.port(),
+        "port": node.settings.client_port(),
         "time_ms": node.clock.now_ms(),
         "uptime_s": node.clock.monotonic_us() / 1_000_000,
         "clock_offset_ms": node.clock.wall_offset_ms(),

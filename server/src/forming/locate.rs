@@ -104,9 +104,7 @@ async fn ask(node: &Node, secret: &Secret, addr: &str) -> io::Result<Told> {
 
 /// Sends commands over a new connection, and returns all that comes back.
 async fn exchange(node: &Node, addr: &str, commands: &[Vec<&[u8]>]) -> io::Result<Told> {
-    // The other node is configured like this one.
-    let has_only_tls = node.settings.port() == 0 && node.settings.tls_port() != 0;
-    let mode = if node.settings.tls_cluster() || has_only_tls { Mode::Required } else { Mode::Off };
+    let mode = if node.settings.asks_peers_by_tls() { Mode::Required } else { Mode::Off };
     let mut stream = Encryption { mode, tls: Arc::clone(&node.tls) }.open(addr).await?;
     let is_remote = !stream.is_on_one_machine();
     let mut request = BytesMut::new();
@@ -135,7 +133,12 @@ pub(super) async fn ask_for_card(node: &Node, addr: &str) -> Result<Card, String
     let secret = Secret::new(&node.settings.raft_secret())
         .with_alternate(&node.settings.raft_secret_alternate());
     let told = tokio::time::timeout(ASK_TIMEOUT, ask(node, &secret, addr)).await;
-    let told = told.map_err(|_| "it does not answer")?.map_err(|error| reason_of(&error))?;
+    let told = told.map_err(|_| "it does not answer")?.map_err(|error| match error.kind() {
+        io::ErrorKind::ConnectionRefused => {
+            format!("{} (it does not run, or its 'bind' or port differs)", reason_of(&error))
+        }
+        _ => reason_of(&error).into_owned(),
+    })?;
     let card = field(&told.text, "raft_card")
         .and_then(|text| Card::from_bytes(&BASE64_STANDARD.decode(text).ok()?));
     card.ok_or_else(|| match told.error.as_str() {

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use holdfast_config::Settings;
 use holdfast_config::commands::set;
 use holdfast_config::settings::Origin;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -19,11 +20,17 @@ const RESERVED: u64 = 32;
 const RESERVED_BY_MEMBER: u64 = 256;
 
 /// Number of descriptors reserved for other purposes than clients.
-fn reserved(node: &Node) -> u64 {
-    match node.replica.log_time() {
-        Some(_) => RESERVED_BY_MEMBER,
-        None => RESERVED,
-    }
+fn reserved(settings: &Settings) -> u64 {
+    if settings.raft() { RESERVED_BY_MEMBER } else { RESERVED }
+}
+
+/// Says so if a start would have to lower `maxclients`.
+pub(super) fn shortage(settings: &Settings) -> Option<String> {
+    let needed = u64::from(settings.maxclients()) + reserved(settings);
+    let limit = getrlimit(Resource::Nofile).maximum.filter(|limit| *limit < needed)?;
+    Some(format!(
+        "'maxclients' needs {needed} open files, and the limit here is {limit}: raise 'ulimit -n' for the server"
+    ))
 }
 
 /// Raises the limit of open files to `files`, as far as the hard limit allows. Returns the
@@ -54,7 +61,7 @@ fn raise(files: u64) -> (u64, Option<String>) {
 /// # Errors
 /// When the limit is too low for even one client.
 pub fn begin(node: &Arc<Node>) -> Result<(), String> {
-    let reserved = reserved(node);
+    let reserved = reserved(&node.settings);
     let clients = u64::from(node.settings.maxclients());
     let files = clients.saturating_add(reserved);
     let (limit, reason) = raise(files);

@@ -52,14 +52,6 @@ pub fn seed(settings: &Settings) -> std::io::Result<u64> {
     Ok(told.unwrap_or_else(|| Secret::new(&settings.raft_secret()).derive(b"hash seed")))
 }
 
-/// The port that clients are sent to: the one with TLS only if there is no other, as in Redis.
-fn client_port(settings: &Settings) -> u16 {
-    match settings.port() {
-        0 => settings.tls_port(),
-        port => port,
-    }
-}
-
 /// Checks a configuration with `raft yes` and returns its Raft port.
 ///
 /// # Errors
@@ -80,15 +72,12 @@ pub fn acceptable(config: &Config) -> Result<u16, String> {
                 .to_owned(),
         );
     }
-    match settings.raft_port() {
-        0 => client_port(settings).checked_add(10_000).ok_or_else(|| {
-            format!(
-                "port {} leaves no room for the Raft port 10,000 above it: name one with --raft-port",
-                client_port(settings)
-            )
-        }),
-        port => Ok(port),
-    }
+    settings.members_port().ok_or_else(|| {
+        format!(
+            "port {} leaves no room for the Raft port 10,000 above it: name one with --raft-port",
+            settings.client_port()
+        )
+    })
 }
 
 /// Starts the node's Raft and listens for other members.
@@ -114,7 +103,7 @@ pub async fn start(node: &Arc<Node>) -> Result<(), StartError> {
             tls: Arc::clone(&node.tls),
         },
         raft_port,
-        client_port: client_port(settings),
+        client_port: settings.client_port(),
         announce,
         seed: seed(settings)?,
         snapshot_log_len: settings.raft_snapshot_log_size(),

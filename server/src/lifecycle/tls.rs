@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use holdfast_config::Settings;
 use holdfast_config::settings::{TlsMode, path};
-use holdfast_tls::{ClientCertificates, Loaded, Options};
+use holdfast_tls::{ClientCertificates, Distrust, Loaded, Options, Tls};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::node::Node;
@@ -60,10 +60,11 @@ fn options(settings: &Settings) -> Options {
 ///
 /// # Errors
 /// A text for the operator that names the file.
-pub fn read(settings: &Settings) -> Result<Option<Loaded>, String> {
+fn read(settings: &Settings) -> Result<Option<Loaded>, String> {
     let between_servers =
         settings.tls_cluster() || settings.tls_replication() || settings.raft_tls() != TlsMode::No;
-    let at_admin_port = settings.admin_port() != 0 && !settings.tls_cert_file().is_empty();
+    let at_admin_port = settings.admin_port() != 0
+        && (settings.admin_tls_only() || !settings.tls_cert_file().is_empty());
     if settings.tls_port() == 0 && !between_servers && !at_admin_port {
         return Ok(None);
     }
@@ -73,10 +74,87 @@ pub fn read(settings: &Settings) -> Result<Option<Loaded>, String> {
                     tls-ca-cert-dir, because the servers check one another's certificates"
             .to_owned());
     }
-    if let Some(warning) = &loaded.warning {
-        tracing::warn!("TLS: no certificate of a client or a member will be accepted: {warning}");
-    }
     Ok(Some(loaded))
+}
+
+/// Whether a member with the files of `verifier` would accept one with those of `other`, as far as
+/// members use TLS.
+fn verify(settings: &Settings, verifier: &Loaded, other: &Loaded) -> Result<(), Distrust> {
+    let (Some(verifier), Some(other)) = (&verifier.trust, &other.trust) else { return Ok(()) };
+    let has_raft_tls = settings.raft_tls() != TlsMode::No;
+    if !settings.raft() || !has_raft_tls && !settings.asks_peers_by_tls() {
+        return Ok(());
+    }
+    verifier.verify_server(other)?;
+    if has_raft_tls || settings.tls_auth_clients() != TlsMode::No {
+        verifier.verify_client(other)?;
+    }
+    Ok(())
+}
+
+/// Refuses new files that would lock out whoever connects next. Open connections hide that, perhaps
+/// for months. The other members are taken to have files like the `old` ones.
+fn check_renewal(settings: &Settings, old: &Loaded, new: &Loaded) -> Result<(), String> {
+    if expires_in_s(new) <= 0 && expires_in_s(old) > 0 {
+        return Err(format!(
+            "the certificate {} has expired",
+            path(&settings.tls_cert_file()).display()
+        ));
+    }
+    if verify(settings, old, old).is_err() {
+        // They have expired, or members trust only one another: there is nothing to compare with.
+        return Ok(());
+    }
+    verify(settings, new, new).map_err(|why| why.to_string())?;
+    verify(settings, new, old).map_err(|_| {
+        "the new authorities lack the one that members use now. Trust both on all members, then replace \
+         all certificates, and only then drop the old authority"
+    })?;
+    if verify(settings, old, new).is_err() {
+        tracing::warn!(
+            "TLS: the certificate is of a new authority: members that do not trust it yet refuse this node"
+        );
+    }
+    Ok(())
+}
+
+/// What will not work with these files.
+fn warnings(settings: &Settings, loaded: &Loaded) -> Vec<String> {
+    let mut found = Vec::new();
+    if let Some(why) = &loaded.warning {
+        found.push(format!("no certificate of a client or a member will be accepted: {why}"));
+    }
+    if settings.raft() && settings.asks_peers_by_tls() && loaded.trust.is_none() {
+        found.push(
+            "this node cannot verify its peers, and so joins no cluster: set 'tls-ca-cert-file'"
+                .to_owned(),
+        );
+    }
+    found.extend(verify(settings, loaded, loaded).err().map(|why| why.to_string()));
+    found
+}
+
+/// Reads the files for `--check`, and returns the warnings about them.
+///
+/// # Errors
+/// If they cannot be used: a text for the operator.
+pub fn check(settings: &Settings) -> Result<Vec<String>, String> {
+    let Some(loaded) = read(settings)? else { return Ok(Vec::new()) };
+    Ok(warnings(settings, &loaded).into_iter().chain(expiry_warning(settings, &loaded)).collect())
+}
+
+/// Lets new connections use what the files hold now.
+fn renew(tls: &Tls, settings: &Settings) -> Result<(), String> {
+    tls.renew(|| {
+        let Some(new) = read(settings)? else { return Ok(None) };
+        if let Some(old) = tls.current() {
+            check_renewal(settings, &old, &new)?;
+        }
+        for text in warnings(settings, &new) {
+            tracing::warn!("WARNING TLS: {text}");
+        }
+        Ok(Some(new))
+    })
 }
 
 /// Reads certificates and keys, and reads them again whenever they change.
@@ -84,10 +162,10 @@ pub fn read(settings: &Settings) -> Result<Option<Loaded>, String> {
 /// # Errors
 /// If they cannot be used: a text for the operator.
 pub fn begin(node: &Arc<Node>) -> Result<(), String> {
-    node.tls.renew(|| read(&node.settings))?;
+    renew(&node.tls, &node.settings)?;
     let tls = Arc::clone(&node.tls);
     node.config.on_change(DIRECTIVES, move |settings| {
-        tls.renew(|| read(settings)).inspect_err(|error| tracing::warn!("TLS: {error}"))
+        renew(&tls, settings).inspect_err(|error| tracing::warn!("TLS: {error}"))
     });
     task::spawn(follow_files(Arc::clone(node)));
     Ok(())
@@ -106,7 +184,7 @@ fn reload(node: &Node, reload: Reload) -> Result<bool, String> {
     if reload == Reload::IfChanged && !current.is_outdated(&options(&node.settings)) {
         return Ok(false);
     }
-    node.tls.renew(|| read(&node.settings)).map(|()| true)
+    renew(&node.tls, &node.settings).map(|()| true)
 }
 
 async fn follow_files(node: Arc<Node>) {
@@ -120,6 +198,8 @@ async fn follow_files(node: Arc<Node>) {
         if warned.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
             warned = Some(tokio::time::Instant::now());
             warn_of_expiry(&node);
+            // A restart would take files that were refused, so that is repeated too.
+            last_error = None;
         }
         let when = tokio::select! {
             _ = hang_up.recv() => Reload::Always,
@@ -151,18 +231,29 @@ pub fn expires_in_s(loaded: &Loaded) -> i64 {
     loaded.expires_unix_s.saturating_sub(i64::try_from(now.as_secs()).unwrap_or(i64::MAX))
 }
 
-fn warn_of_expiry(node: &Node) {
-    let Some(loaded) = node.tls.current() else { return };
-    let left_s = expires_in_s(&loaded);
-    let file = path(&node.settings.tls_cert_file());
+fn expiry_warning(settings: &Settings, loaded: &Loaded) -> Option<String> {
+    let left_s = expires_in_s(loaded);
+    let file = path(&settings.tls_cert_file());
     if left_s <= 0 {
-        tracing::error!("the TLS certificate {} has expired: clients refuse it", file.display());
-    } else if left_s < WARN_DAYS * 86_400 {
-        tracing::warn!(
+        return Some(format!(
+            "the TLS certificate {} has expired: clients refuse it",
+            file.display()
+        ));
+    }
+    (left_s < WARN_DAYS * 86_400).then(|| {
+        format!(
             "the TLS certificate {} expires in {} days: replace the file, the server reads it \
              again by itself",
             file.display(),
             left_s / 86_400
-        );
+        )
+    })
+}
+
+fn warn_of_expiry(node: &Node) {
+    if let Some(text) =
+        node.tls.current().and_then(|loaded| expiry_warning(&node.settings, &loaded))
+    {
+        tracing::warn!("{text}");
     }
 }

@@ -194,14 +194,27 @@ fn bind_all(
         Layer::Tls => "--tls-port",
         Layer::Sentinel => "--sentinel-port",
     };
+    bind_each(addresses, *port, backlog, option)
+}
+
+/// Listens on a list of addresses as `bind` has it. `option` is the one that changes the port.
+///
+/// # Errors
+/// If one fails that is not optional, or all do.
+pub fn bind_each(
+    addresses: &[String],
+    port: u16,
+    backlog: u32,
+    option: &str,
+) -> io::Result<Vec<TcpListener>> {
     let mut bound = Vec::new();
-    let addresses: &[String] = if *port == 0 { &[] } else { addresses };
+    let addresses: &[String] = if port == 0 { &[] } else { addresses };
     for text in addresses {
         let (text, optional) = match text.strip_prefix('-') {
             Some(text) => (text, true),
             None => (text.as_str(), false),
         };
-        match bind_tcp(text, *port, backlog) {
+        match bind_tcp(text, port, backlog) {
             Ok(listener) => bound.push(listener),
             Err(error) if optional => tracing::debug!("not listening on {text}: {error}"),
             Err(error) => {
@@ -216,7 +229,7 @@ fn bind_all(
     if bound.is_empty() && !addresses.is_empty() {
         return Err(io::Error::new(
             io::ErrorKind::AddrNotAvailable,
-            "none of the addresses of 'bind' could be listened on",
+            format!("could not listen on port {port} of any of {}", addresses.join(" ")),
         ));
     }
     Ok(bound)
@@ -226,7 +239,7 @@ fn bind_all(
 ///
 /// # Errors
 /// If the address is unknown or in use.
-pub fn bind_tcp(text: &str, port: u16, backlog: u32) -> io::Result<TcpListener> {
+fn bind_tcp(text: &str, port: u16, backlog: u32) -> io::Result<TcpListener> {
     let host = match text {
         "*" => "0.0.0.0",
         "::*" => "::",

@@ -3,6 +3,7 @@
 //! It is in the library, because a binary compiles every `async fn` that it awaits once more.
 
 mod directories;
+mod new_cluster;
 mod serve;
 mod status;
 mod tools;
@@ -35,6 +36,7 @@ pub fn main() -> ExitCode {
         Ok(Request::Restore(config, file)) => return told(recovery::restore(*config, &file)),
         Ok(Request::Backup(config, url, task)) => return told(backup::run(*config, &url, &task)),
         Ok(Request::ForceNewCluster(config)) => return told(recovery::force_new_cluster(&config)),
+        Ok(Request::WriteFolders(plan)) => return told(new_cluster::write_folders(&plan)),
         Ok(Request::Print(text)) => return told(Ok(text)),
         Ok(Request::Version) => return told(Ok(help::version(env!("HOLDFAST_BUILT_FROM")))),
         Err(error) => {

@@ -26,19 +26,25 @@ pub(super) fn check(config: &Config, text: &str) -> ExitCode {
             true => raft::acceptable(config).map(drop),
             false => Ok(()),
         })
-        .and_then(|()| tls::read(settings).map(drop))
-        .and_then(|()| {
+        .and_then(|()| tls::check(settings))
+        .and_then(|of_certificates| {
             let catalogue = Catalogue::new(crate::route::table().rows());
             let users = Users::new(catalogue, Arc::clone(settings));
             crate::acl::file::begin(&users, config.users(), &settings.aclfile())?;
-            Ok(warnings::of_start(settings, &users))
+            Ok([of_certificates, warnings::of_check(config, &users)].concat())
         });
     match checked {
         Ok(warnings) => {
-            for warning in warnings {
+            for warning in &warnings {
                 let _ = writeln!(std::io::stdout(), "warning: {warning}");
             }
             let _ = write!(std::io::stdout(), "{text}");
+            if !warnings.is_empty() {
+                let _ = writeln!(
+                    std::io::stdout(),
+                    "But it may be unsafe or not work: see the warnings above."
+                );
+            }
             ExitCode::SUCCESS
         }
         Err(error) => {

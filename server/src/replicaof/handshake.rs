@@ -49,7 +49,7 @@ pub(super) fn log_in(node: &Node, wire: &mut Wire) -> Result<(), Failure> {
             return Err(Failure::Lost(format!("it refused masterauth: '{answer}'")));
         }
     }
-    let port = node.settings.port().to_string();
+    let port = node.settings.client_port().to_string();
     let about: [&[&[u8]]; 3] = [
         &[REPLCONF, b"listening-port", port.as_bytes()],
         &[REPLCONF, b"capa", b"eof", b"capa", b"psync2"],

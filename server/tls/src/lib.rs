@@ -4,6 +4,7 @@
 //! connection keeps the one that it began with, so a reload ends no connection. This package opens
 //! no sockets and knows no configuration directives.
 
+mod authority;
 mod certificate;
 mod load;
 mod outgoing;
@@ -11,18 +12,21 @@ mod peers;
 mod restated;
 #[cfg(test)]
 mod tests;
+mod trust;
 
 use std::io;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 
+pub use authority::{Authority, Credentials};
 pub use certificate::common_name;
 pub use load::{ClientCertificates, Loaded, Options};
 pub use outgoing::Outgoing;
+pub use peers::any_name;
 use tokio::net::TcpStream;
 pub use tokio_rustls;
-use tokio_rustls::rustls::pki_types::{IpAddr, Ipv4Addr, ServerName};
+pub use trust::{Distrust, Trust};
 
 /// The first byte of every TLS connection: a record of the type `handshake`.
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -65,10 +69,4 @@ pub async fn begins_handshake(stream: &TcpStream) -> io::Result<bool> {
         0 => Err(io::ErrorKind::UnexpectedEof.into()),
         _ => Ok(first == [HANDSHAKE_RECORD]),
     }
-}
-
-/// The name to give to rustls for a server whose name is not checked, see [`Loaded::client`].
-#[must_use]
-pub fn any_name() -> ServerName<'static> {
-    ServerName::IpAddress(IpAddr::V4(Ipv4Addr::from([0, 0, 0, 0])))
 }

@@ -19,6 +19,7 @@ use tokio_rustls::rustls::{
 
 use crate::certificate::{OWN_RSA_BITS, PEER_RSA_BITS, expires_unix_s, unsupported_key};
 use crate::peers::{AnyHost, Clients, readable};
+use crate::trust::{Presented, Trust};
 
 /// A certificate, followed by intermediate ones, and its key.
 type Pair = Arc<CertifiedKey>;
@@ -73,6 +74,8 @@ pub struct Loaded {
     /// For connections to other servers. Accepts any host that has a certificate of the
     /// authorities. `None` without authorities.
     pub client: Option<Arc<ClientConfig>>,
+    /// For comparing it with the files of another member. `None` without authorities.
+    pub trust: Option<Trust>,
     /// When the server's certificate expires, in Unix seconds.
     pub expires_unix_s: i64,
     /// Says that no peer can be verified, if the key of no authority is supported.
@@ -110,22 +113,21 @@ impl Loaded {
                 .to_owned());
         }
         let server = |clients| server(&own, &provider, &versions, &roots, clients);
-        let (members, client) = if roots.is_empty() {
-            (None, None)
-        } else {
-            let other = match options.client_cert.as_os_str().is_empty() {
-                true => None,
-                false => Some(read_pair(&options.client_cert, &options.client_key, &provider)?),
-            };
-            let pair = other.as_ref().unwrap_or(&own);
-            let client = client(pair, &provider, &versions, &roots)?;
-            (Some(server(ClientCertificates::Required)?), Some(client))
+        let trust =
+            (!roots.is_empty()).then(|| trust(options, &own, &provider, &roots)).transpose()?;
+        let (members, client) = match &trust {
+            None => (None, None),
+            Some(trust) => {
+                let client = client(&trust.as_client.pair, &provider, &versions, &roots)?;
+                (Some(server(ClientCertificates::Required)?), Some(client))
+            }
         };
         Ok(Self {
             server: server(options.clients)?,
             open: server(ClientCertificates::No)?,
             members,
             client,
+            trust,
             expires_unix_s,
             warning: unsupported_authorities(options),
             seen,
@@ -289,6 +291,42 @@ fn provider(text: &str) -> Result<CryptoProvider, String> {
     Ok(provider)
 }
 
+fn trust(
+    options: &Options,
+    own: &Pair,
+    provider: &Arc<CryptoProvider>,
+    roots: &Arc<RootCertStore>,
+) -> Result<Trust, String> {
+    let as_server = Presented { file: options.cert.clone(), pair: Arc::clone(own) };
+    let as_client = match options.client_cert.as_os_str().is_empty() {
+        true => as_server.clone(),
+        false => Presented {
+            file: options.client_cert.clone(),
+            pair: read_pair(&options.client_cert, &options.client_key, provider)?,
+        },
+    };
+    Ok(Trust {
+        as_server,
+        as_client,
+        servers: AnyHost { roots: Arc::clone(roots), provider: Arc::clone(provider) },
+        clients: client_verifier(provider, roots, ClientCertificates::Required)?,
+    })
+}
+
+fn client_verifier(
+    provider: &Arc<CryptoProvider>,
+    roots: &Arc<RootCertStore>,
+    clients: ClientCertificates,
+) -> Result<Clients, String> {
+    let mut verifier =
+        WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(provider));
+    if clients == ClientCertificates::Optional {
+        verifier = verifier.allow_unauthenticated();
+    }
+    let ordinary = verifier.build().map_err(|error| format!("TLS cannot be set up: {error}"))?;
+    Ok(Clients { ordinary, roots: Arc::clone(roots), provider: Arc::clone(provider) })
+}
+
 fn server(
     own: &Pair,
     provider: &Arc<CryptoProvider>,
@@ -302,15 +340,7 @@ fn server(
     let builder = if clients == ClientCertificates::No {
         builder.with_no_client_auth()
     } else {
-        let mut verifier =
-            WebPkiClientVerifier::builder_with_provider(Arc::clone(roots), Arc::clone(provider));
-        if clients == ClientCertificates::Optional {
-            verifier = verifier.allow_unauthenticated();
-        }
-        let ordinary =
-            verifier.build().map_err(|error| format!("TLS cannot be set up: {error}"))?;
-        let (roots, provider) = (Arc::clone(roots), Arc::clone(provider));
-        builder.with_client_cert_verifier(Arc::new(Clients { ordinary, roots, provider }))
+        builder.with_client_cert_verifier(Arc::new(client_verifier(provider, roots, clients)?))
     };
     Ok(Arc::new(builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))))))
 }

@@ -4,6 +4,7 @@
 
 mod acl;
 mod admin_port;
+mod checklist;
 mod container;
 mod directories;
 mod eviction;
@@ -20,6 +21,7 @@ mod locks;
 mod locks_restart;
 mod memory;
 mod migrate;
+mod new_cluster;
 mod oracle;
 mod output;
 mod persistence;

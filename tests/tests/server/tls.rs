@@ -11,11 +11,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use holdfast_tests::certificates::{Authority, FILES, Pair};
 use holdfast_tests::cluster::Cluster;
-use holdfast_tests::server::free_port;
+use holdfast_tests::server::{Kind, Server, free_port};
 use holdfast_tests::skip_loudly;
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::{Reply, decode};
-use rcgen::date_time_ymd;
+use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
 use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -175,12 +175,19 @@ fn the_log_warns_before_a_certificate_expires() {
     server.wait_logged("the TLS certificate cert.pem expires in 10 days");
 }
 
-#[test]
-fn redis_cli_connects() {
+fn has_redis_cli_with_tls() -> bool {
     let help = Command::new("redis-cli").arg("--help").output();
     let help = help.map(|told| [told.stdout, told.stderr].concat()).unwrap_or_default();
-    if !String::from_utf8_lossy(&help).contains("--tls") {
+    let has_tls = String::from_utf8_lossy(&help).contains("--tls");
+    if !has_tls {
         skip_loudly("no redis-cli with TLS");
+    }
+    has_tls
+}
+
+#[test]
+fn redis_cli_connects() {
+    if !has_redis_cli_with_tls() {
         return;
     }
     let authority = Authority::new();
@@ -280,4 +287,127 @@ fn migrate_uses_tls() {
     assert!(client.line(&format!("MIGRATE 127.0.0.1 {port} k 0 5000")).is_ok());
     assert_eq!(target.client().line("GET k").text(), "v");
     assert!(client.line("GET k").is_nil());
+}
+
+#[test]
+fn a_member_refuses_a_renewal_that_would_lock_members_out() {
+    let (old, new) = (Authority::new(), Authority::new());
+    let first = old.issue("member", 2040);
+    let raft_port = free_port().to_string();
+    let (server, _) =
+        old.server(&first, &["--raft", "yes", "--raft-tls", "yes", "--raft-port", &raft_port]);
+    let mut client = server.client();
+    let mut round = 0;
+    let mut renew = |authorities: &str, pair: &Pair| {
+        round += 1;
+        for (end, text) in [("ca", authorities), ("pem", &pair.cert), ("key", &pair.key)] {
+            fs::write(server.dir().join(format!("{round}.{end}")), text).unwrap();
+        }
+        let set = format!(
+            "CONFIG SET tls-ca-cert-file {round}.ca tls-cert-file {round}.pem tls-key-file {round}.key"
+        );
+        client.line(&set).text()
+    };
+    let only_for =
+        |usage| old.issue_with("member", |params| params.extended_key_usages = vec![usage]);
+    let early = old.issue_with("member", |params| params.not_before = date_time_ymd(2099, 1, 1));
+    let foreign = new.issue("member", 2041);
+    for (authority, pair, reason) in [
+        (&old, &only_for(ExtendedKeyUsagePurpose::ServerAuth), "lacks client authentication"),
+        (&old, &only_for(ExtendedKeyUsagePurpose::ClientAuth), "lacks server authentication"),
+        (&old, &old.issue("member", 2020), "has expired"),
+        (&old, &early, "not valid yet"),
+        (&old, &foreign, "no trusted authority"),
+        (&new, &first, "no trusted authority"),
+        (&new, &foreign, "Trust both on all members"),
+    ] {
+        let reply = renew(&authority.pem, pair);
+        assert!(reply.contains(reason), "{reason}: {reply}");
+    }
+    old.equip(server.dir(), &foreign);
+    server.signal("HUP");
+    server.wait_logged("stays in use: other members would refuse the certificate cert.pem");
+    assert_eq!(server.client().info("tls", "tls_server_cert_expire_time"), "2208988800");
+
+    // The manual's way to a new authority.
+    let both = format!("{}{}", old.pem, new.pem);
+    for (authorities, pair) in [(&both, &first), (&both, &foreign), (&new.pem, &foreign)] {
+        assert_eq!(renew(authorities, pair), "OK");
+    }
+}
+
+#[test]
+fn the_admin_port_can_demand_tls_on_several_addresses() {
+    let authority = Authority::new();
+    let port = free_port();
+    let args = format!("--admin-port {port} --admin-tls-only yes --admin-bind 127.0.0.1 -::1");
+    let args: Vec<_> = args.split(' ').collect();
+    let (_server, _) = authority.server(&authority.issue("server", 2040), &args);
+    let has_address = |host: &&str| std::net::TcpListener::bind((*host, 0)).is_ok();
+    for host in ["127.0.0.1", "::1"].into_iter().filter(has_address) {
+        for (request, status) in [
+            ("GET /health/ready", 200),
+            ("GET /", 403),
+            ("GET /metrics", 403),
+            ("POST /command", 403),
+        ] {
+            let mut plain = TcpStream::connect((host, port)).unwrap();
+            plain.write_all(format!("{request} HTTP/1.0\r\n\r\n").as_bytes()).unwrap();
+            let page = io::read_to_string(plain).unwrap();
+            assert!(page.starts_with(&format!("HTTP/1.0 {status}")), "{request}: {page}");
+        }
+    }
+    let mut client = TlsClient::connect(port, &authority, None);
+    client.0.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+    assert!(io::read_to_string(client.0).unwrap().starts_with("HTTP/1.0 200"));
+}
+
+#[test]
+fn the_migration_script_reaches_a_target_with_tls_only() {
+    if !has_redis_cli_with_tls() {
+        return;
+    }
+    let authority = Authority::new();
+    let (target, port) = authority.server(&authority.issue("server", 2040), &[]);
+    let mut client = target.client();
+    assert!(client.line("CONFIG SET port 0").is_ok());
+    let source = Server::start(Kind::Ours, &[]);
+    assert!(source.client().line("SET k v").is_ok());
+    let moved = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/migrate"))
+        .args([source.addr().to_string(), format!("127.0.0.1:{port}")])
+        .env("TARGET_OPTIONS", "--tls --cacert ca.pem --cert cert.pem --key key.pem")
+        .current_dir(target.dir())
+        .output()
+        .unwrap();
+    assert!(moved.status.success(), "{moved:?}");
+    assert_eq!(client.line("GET k").text(), "v");
+    assert!(source.client().info("replication", "slave0").contains(&format!("port={port},")));
+}
+
+#[test]
+fn a_backup_store_is_trusted_by_aws_ca_bundle() {
+    // An admin port stands in for the store. Its answer shows that the handshake has succeeded.
+    let authority = Authority::new();
+    let port = free_port().to_string();
+    let (store, _) = authority.server(&authority.issue("store", 2040), &["--admin-port", &port]);
+    for (bundle, told) in [
+        ("ca.pem", "there is no such page"),
+        ("", "UnknownIssuer"),
+        ("key.pem", "AWS_CA_BUNDLE key.pem cannot be used"),
+        ("missing.pem", "AWS_CA_BUNDLE missing.pem cannot be used"),
+    ] {
+        let listed = Command::new(Kind::Ours.binary().unwrap())
+            .args(["--list-backups", "s3://bucket/prefix", "--backup-endpoint"])
+            .arg(format!("https://localhost:{port}"))
+            .env_clear()
+            .envs([
+                ("AWS_ACCESS_KEY_ID", "id"),
+                ("AWS_SECRET_ACCESS_KEY", "secret"),
+                ("AWS_CA_BUNDLE", bundle),
+            ])
+            .current_dir(store.dir())
+            .output()
+            .unwrap();
+        assert!(String::from_utf8_lossy(&listed.stderr).contains(told), "{bundle}: {listed:?}");
+    }
 }

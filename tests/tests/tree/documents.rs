@@ -10,6 +10,8 @@
 
 mod groups;
 mod hosts;
+mod machines;
+mod production;
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -22,6 +24,7 @@ use holdfast_tests::load::Load;
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::skip_loudly;
 use hosts::{Hosts, PASSWORD, write_program};
+use machines::Machines;
 
 /// Clients write from the first block with one of these words to the first with the other. What
 /// follows makes clusters without the writes of this one.
@@ -46,6 +49,8 @@ const PAGES: [&str; 14] = [
 ];
 /// This page needs a cluster of its own.
 const GROUPS_PAGE: &str = "docs/groups.md";
+/// This one needs [`machines`].
+const PRODUCTION_PAGE: &str = "docs/production.md";
 
 /// The text of every `sh` block, in order.
 fn blocks(document: &str) -> Vec<String> {
@@ -77,7 +82,7 @@ fn write_programs(dir: &Path) {
     }
 }
 
-/// Waits for the other test, because each has six servers. `None` if a program is missing.
+/// Waits for the other tests, because each has many servers. `None` if a program is missing.
 fn turn() -> Option<MutexGuard<'static, ()>> {
     static ALONE: Mutex<()> = Mutex::new(());
     if Command::new("redis-cli").arg("--version").stdout(Stdio::null()).status().is_err() {
@@ -102,7 +107,8 @@ fn every_page_with_commands_is_run_and_the_readme_links_to_all() {
             }
             assert!(readme.contains(&format!("]({name})")), "README.md does not link to {name}");
             // The commands for contributors build and test the project.
-            let is_run = PAGES.contains(&name.as_str()) || name == GROUPS_PAGE;
+            let is_run =
+                PAGES.contains(&name.as_str()) || name == GROUPS_PAGE || name == PRODUCTION_PAGE;
             let needs_run = dir != "docs/internals" && !blocks(&page(&name)).is_empty();
             assert!(is_run || !needs_run, "no test runs the commands of {name}");
         }
@@ -207,4 +213,18 @@ fn commands_in_documents_work() {
     assert!(ran >= 30, "only {ran} blocks were found");
     assert!(written > 0, "no clients wrote while the members changed");
     println!("{written} writes, and none was lost");
+}
+
+#[test]
+fn going_to_production_works_word_for_word() {
+    let Some(_turn) = turn() else { return };
+    let Some(mut machines) = Machines::new() else { return };
+    production::go_to_production(&blocks(&page(PRODUCTION_PAGE)), &mut machines);
+}
+
+#[test]
+fn the_lines_for_the_debian_package_form_a_cluster() {
+    let Some(_turn) = turn() else { return };
+    let Some(mut machines) = Machines::new() else { return };
+    production::edit_the_packaged_file(&page("docs/install.md"), &mut machines);
 }

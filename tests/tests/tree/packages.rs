@@ -257,7 +257,7 @@ fn options(program: &str, help: &str) -> BTreeSet<String> {
         .filter(|line| line.starts_with('-') || line.starts_with(program))
         // Behind it stands another program with its own options.
         .filter_map(|line| line.split(" -- ").next())
-        .flat_map(|line| line.split([' ', ',', '[', ']', '|', '=']))
+        .flat_map(|line| line.split([' ', ',', '.', '[', ']', '|', '=']))
         .filter_map(|word| word.strip_prefix("--"))
         .filter(|name| !name.is_empty() && *name != "directive" && !is_directive(name))
         .map(str::to_owned)

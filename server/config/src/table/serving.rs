@@ -47,9 +47,12 @@ pub(super) const NETWORK: &[Directive] = &[
         .common()
         .example("9121")
         .about("HTTP port for metrics, health checks and the console, 0 for none."),
-    Directive::text("admin-bind", "127.0.0.1")
+    Directive::special("admin-bind", Kind::Addresses, "127.0.0.1")
         .immutable()
-        .about("Address of the admin port. '*' is every IPv4 interface."),
+        .about("Addresses of the admin port, written as in bind."),
+    Directive::yes_no("admin-tls-only", "no")
+        .immutable()
+        .about("Demand HTTPS at the admin port, except for health checks. It needs tls-cert-file."),
     Directive::text("admin-token", "").sensitive().common().about(
         "Secret for the admin port. Requests send it as 'Authorization: Bearer SECRET', or \
              use Basic authentication as an ACL user. It stands for the user 'default'.",

@@ -21,7 +21,7 @@ raft-expect 1
 raft-port 16379
 raft-client-mode standalone
 raft-outage disconnect
-admin-bind 0.0.0.0
+admin-bind * -::*
 admin-port 9121
 activedefrag yes
 active-defrag-cycle-max 90

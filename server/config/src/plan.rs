@@ -1,0 +1,223 @@
+//! The options of `--new-cluster` and `--add-machine`. All of them are checked before a file is written.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use super::config::Config;
+use super::error::{ConfigError, Origin};
+use super::load::Draft;
+use super::special::PEERS_MAX;
+
+/// Fewer machines survive no failure.
+pub const MACHINES_MIN: usize = 3;
+/// Anything less is most likely a size without its unit.
+const MAXMEMORY_MIN: u64 = 16 << 20;
+const NEW_CLUSTER: &str = "--new-cluster";
+const ADD_MACHINE: &str = "--add-machine";
+
+/// A machine that gets a folder.
+#[derive(Debug)]
+pub struct Machine {
+    /// Its host name in lower case, or its IP address.
+    pub host: String,
+    /// Its `availability-zone`, empty for none.
+    pub zone: String,
+}
+
+/// The folders to write.
+#[derive(Debug)]
+pub struct Folders {
+    /// `--out`
+    pub out: PathBuf,
+    /// At least one, and no two are the same.
+    pub machines: Vec<Machine>,
+}
+
+/// What all machines of a new cluster share. An empty text stands for an option that is not given.
+#[derive(Debug)]
+pub struct ClusterPlan {
+    /// `--client-names`
+    pub client_names: Vec<String>,
+    /// `--maxmemory`, with its unit.
+    pub maxmemory: String,
+    /// `--backup-url`
+    pub backup_url: String,
+    /// `--backup-endpoint`
+    pub backup_endpoint: String,
+    /// `--backup-region`
+    pub backup_region: String,
+}
+
+/// What the command line asks for.
+#[derive(Debug)]
+pub enum Plan {
+    /// `--new-cluster`
+    NewCluster(Folders, ClusterPlan),
+    /// `--add-machine`
+    AddMachines(Folders),
+}
+
+/// Whether an option asks for folders.
+pub(super) fn is_asked_by(name: &[u8]) -> bool {
+    [NEW_CLUSTER, ADD_MACHINE].iter().any(|option| &option.as_bytes()[2..] == name)
+}
+
+/// Reads the whole command line.
+pub(super) fn read(args: &[Vec<u8>]) -> Result<Plan, String> {
+    let mut options = Options::parse(args)?;
+    if !options.0.contains_key(NEW_CLUSTER) {
+        options.allow_only(ADD_MACHINE, &["--out", "--zones"])?;
+        return options.folders(ADD_MACHINE).map(Plan::AddMachines);
+    }
+    let allowed = [
+        "--out",
+        "--zones",
+        "--client-names",
+        "--maxmemory",
+        "--backup-url",
+        "--backup-endpoint",
+        "--backup-region",
+    ];
+    options.allow_only(NEW_CLUSTER, &allowed)?;
+    let folders = options.folders(NEW_CLUSTER)?;
+    if folders.machines.len() < MACHINES_MIN {
+        return Err(format!("name at least {MACHINES_MIN} machines: fewer survive no failure"));
+    }
+    let plan = ClusterPlan {
+        client_names: options.hosts("--client-names")?,
+        maxmemory: options.one("--maxmemory")?.unwrap_or_else(|| "1gb".to_owned()),
+        backup_url: options.one("--backup-url")?.unwrap_or_default(),
+        backup_endpoint: options.one("--backup-endpoint")?.unwrap_or_default(),
+        backup_region: options.one("--backup-region")?.unwrap_or_default(),
+    };
+    if !maxmemory_bytes(&plan.maxmemory).is_ok_and(|bytes| bytes >= MAXMEMORY_MIN) {
+        return Err(format!(
+            "--maxmemory takes a size of at least {}mb, such as 4gb or 1500mb",
+            MAXMEMORY_MIN >> 20
+        ));
+    }
+    let names_store = !plan.backup_endpoint.is_empty() || !plan.backup_region.is_empty();
+    if names_store && !plan.backup_url.starts_with("s3://") {
+        return Err(
+            "--backup-endpoint and --backup-region need --backup-url s3://bucket/prefix".into()
+        );
+    }
+    Ok(Plan::NewCluster(folders, plan))
+}
+
+fn maxmemory_bytes(size: &str) -> Result<u64, ConfigError> {
+    let mut draft = Draft::new();
+    draft.read_line(&["maxmemory".into(), size.into()], String::new(), Origin::CommandLine, 0)?;
+    Ok(Config::from_draft(draft, None)?.settings().maxmemory())
+}
+
+/// The values of each option.
+struct Options(BTreeMap<String, Vec<String>>);
+
+impl Options {
+    fn parse(args: &[Vec<u8>]) -> Result<Self, String> {
+        let args: Result<Vec<_>, _> = args.iter().cloned().map(String::from_utf8).collect();
+        let args = args.map_err(|_| "an argument is not valid UTF-8")?;
+        let mut options = BTreeMap::new();
+        for words in args.chunk_by(|_, next| !next.starts_with("--")) {
+            if options.insert(words[0].clone(), words[1..].to_vec()).is_some() {
+                return Err(format!("{} is given twice", words[0]));
+            }
+        }
+        Ok(Self(options))
+    }
+
+    fn allow_only(&self, command: &str, allowed: &[&str]) -> Result<(), String> {
+        for (name, values) in &self.0 {
+            if name != command && !allowed.contains(&name.as_str()) {
+                return Err(format!(
+                    "{command} does not take {name}, only {}. Put other directives into the files that it writes",
+                    allowed.join(", ")
+                ));
+            }
+            // An unset variable of the shell must not make a cluster without a backup.
+            if values.is_empty() || values.iter().any(String::is_empty) {
+                return Err(format!("{name} needs a value; see --help"));
+            }
+        }
+        Ok(())
+    }
+
+    fn one(&mut self, name: &str) -> Result<Option<String>, String> {
+        match self.0.remove(name).unwrap_or_default() {
+            values if values.len() > 1 => Err(format!("{name} takes one value")),
+            mut values => Ok(values.pop()),
+        }
+    }
+
+    /// Commas may separate the values too, as in `raft-peers`.
+    fn list(&mut self, name: &str) -> Vec<String> {
+        let values = self.0.remove(name).unwrap_or_default();
+        values.iter().flat_map(|value| value.split(',')).map(str::to_owned).collect()
+    }
+
+    fn hosts(&mut self, name: &str) -> Result<Vec<String>, String> {
+        let mut hosts = Vec::new();
+        for word in self.list(name) {
+            let host = parse_host(&word)?;
+            if hosts.contains(&host) {
+                return Err(format!("{name} names {host} twice"));
+            }
+            if hosts.len() == PEERS_MAX {
+                return Err(format!("{name} takes at most {PEERS_MAX} names"));
+            }
+            hosts.push(host);
+        }
+        Ok(hosts)
+    }
+
+    fn folders(&mut self, command: &str) -> Result<Folders, String> {
+        let hosts = self.hosts(command)?;
+        let out = self
+            .one("--out")?
+            .ok_or("name the directory of the machines' folders with --out DIR")?;
+        let mut zones = self.list("--zones");
+        if let Some(zone) = zones.iter().find(|zone| !is_word(zone, b"-_.")) {
+            return Err(format!("'{}' is no zone, such as eu-west-1a", zone.escape_default()));
+        }
+        if !zones.is_empty() && zones.len() != hosts.len() {
+            return Err(format!(
+                "--zones takes one zone for each machine: {}, not {}",
+                hosts.len(),
+                zones.len()
+            ));
+        }
+        zones.resize(hosts.len(), String::new());
+        let machines = hosts.into_iter().zip(zones).map(|(host, zone)| Machine { host, zone });
+        Ok(Folders { out: out.into(), machines: machines.collect() })
+    }
+}
+
+/// Whether it is at most as long as a label in DNS, and has only letters, digits and `others`.
+fn is_word(text: &str, others: &[u8]) -> bool {
+    (1..=63).contains(&text.len())
+        && !text.starts_with('-')
+        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || others.contains(&byte))
+}
+
+fn parse_host(word: &str) -> Result<String, String> {
+    let local = || {
+        format!(
+            "other machines cannot reach {word}. For a trial on one machine, run scripts/cluster"
+        )
+    };
+    let is_name = word.len() <= 253
+        && word.split('.').all(|label| is_word(label, b"-_"))
+        && word.contains(char::is_alphabetic);
+    match word.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(ip) if ip.is_loopback() || ip.is_unspecified() => Err(local()),
+        Ok(ip) => Ok(ip.to_string()),
+        Err(_) if word.eq_ignore_ascii_case("localhost") => Err(local()),
+        Err(_) if is_name => Ok(word.to_ascii_lowercase()),
+        Err(_) => Err(format!(
+            "'{}' is no host name or IP address, such as db-1 or 10.0.0.1, without a port",
+            word.escape_default()
+        )),
+    }
+}

@@ -1,0 +1,126 @@
+//! The text of a machine's `holdfast.conf`.
+
+use holdfast_config::plan::{ClusterPlan, Machine};
+use holdfast_config::words;
+
+pub(super) const CLIENT_PORT: u16 = 6379;
+
+/// What must be the same on all machines, and known to nobody else.
+pub(super) struct Secrets {
+    pub(super) password: String,
+    pub(super) raft: String,
+    pub(super) admin_token: String,
+    pub(super) metrics_token: String,
+}
+
+/// A configuration, in which the lines that name machines are still to be set.
+pub(super) struct Template(pub(super) String);
+
+impl Template {
+    pub(super) fn recommended(plan: &ClusterPlan, secrets: &Secrets) -> Self {
+        let Secrets { password, raft, admin_token, metrics_token } = secrets;
+        let maxmemory = &plan.maxmemory;
+        let backup = backup_lines(plan);
+        Self(format!(
+            "\
+# Written by holdfast-server --new-cluster. It holds secrets, and belongs in /etc/holdfast.
+
+# Only these two lines differ between the machines.
+raft-announce
+availability-zone
+
+raft yes
+raft-peers
+dir /var/lib/holdfast
+# To clients, each node is one plain Redis. Without a majority it disconnects them, so that they retry.
+raft-client-mode standalone
+raft-outage disconnect
+# Faster reads. Assumes that the leader's clock never stops (a paused VM) or runs a tenth slow.
+raft-lease-reads yes
+
+# The process needs a third more than this. A full cluster refuses writes, and evicts nothing.
+maxmemory {maxmemory}
+activedefrag yes
+active-defrag-cycle-max 90
+
+# TLS only, for clients and between members. Clients need ca.pem and the password.
+bind * -::*
+port 0
+tls-port {CLIENT_PORT}
+tls-auth-clients no
+raft-tls yes
+tls-cert-file /etc/holdfast/server.pem
+tls-key-file /etc/holdfast/server.key
+tls-ca-cert-file /etc/holdfast/ca.pem
+
+# The console and metrics by HTTPS. Health checks also answer plain HTTP.
+admin-port 9121
+admin-bind * -::*
+admin-tls-only yes
+
+# An encrypted continuous backup. The AWS_ variables for S3 go into /etc/default/holdfast.
+{backup}backup-key-file /etc/holdfast/backup.key
+
+requirepass {password}
+raft-secret {raft}
+admin-token {admin_token}
+metrics-token {metrics_token}
+"
+        ))
+    }
+
+    /// The values on the lines of a directive.
+    pub(super) fn values(&self, name: &str) -> Vec<String> {
+        let lines = self.0.lines().filter(|line| sets(line, name));
+        let words = lines.flat_map(|line| {
+            line.split([' ', '\t', ',', '"']).filter(|word| !word.is_empty()).skip(1)
+        });
+        words.map(str::to_owned).collect()
+    }
+
+    /// The configuration of one machine.
+    pub(super) fn fill(&self, machine: &Machine, peers: &[String]) -> String {
+        let mut lines: Vec<String> = self.0.lines().map(str::to_owned).collect();
+        for (name, value) in [
+            ("raft-announce", bracketed(&machine.host)),
+            ("availability-zone", quoted(&machine.zone)),
+            ("raft-peers", peers.join(" ")),
+        ] {
+            let at = lines.iter().position(|line| sets(line, name)).unwrap_or(lines.len());
+            lines.retain(|line| !sets(line, name));
+            lines.insert(at, format!("{name} {value}"));
+        }
+        lines.join("\n") + "\n"
+    }
+}
+
+/// A machine's entry in `raft-peers`.
+pub(super) fn address(machine: &Machine) -> String {
+    format!("{}:{CLIENT_PORT}", bracketed(&machine.host))
+}
+
+/// A host in the form that a port can follow.
+fn bracketed(host: &str) -> String {
+    if host.contains(':') { format!("[{host}]") } else { host.to_owned() }
+}
+
+fn sets(line: &str, name: &str) -> bool {
+    line.split_whitespace().next().is_some_and(|word| word.eq_ignore_ascii_case(name))
+}
+
+fn quoted(value: &str) -> String {
+    String::from_utf8_lossy(&words::quoted(value.as_bytes())).into_owned()
+}
+
+fn backup_lines(plan: &ClusterPlan) -> String {
+    if plan.backup_url.is_empty() {
+        return "#backup-url s3://bucket/prefix\n".to_owned();
+    }
+    let all = [
+        ("backup-url", &plan.backup_url),
+        ("backup-endpoint", &plan.backup_endpoint),
+        ("backup-region", &plan.backup_region),
+    ];
+    let given = all.iter().filter(|(_, value)| !value.is_empty());
+    given.map(|(name, value)| format!("{name} {}\n", quoted(value))).collect()
+}

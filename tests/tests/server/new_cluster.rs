@@ -1,0 +1,102 @@
+//! What `--new-cluster` and `--add-machine` write and refuse. `tree::documents` runs their cluster.
+#![allow(clippy::unwrap_used)]
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use holdfast_tests::process::Process;
+use holdfast_tests::server::Kind;
+
+fn run(desk: &Process, line: &str) -> Result<String, String> {
+    let mut command = Command::new(Kind::Ours.binary().unwrap());
+    let output = command.args(line.split(' ')).current_dir(desk.dir()).output().unwrap();
+    match output.status.code() {
+        Some(0) => Ok(String::from_utf8(output.stdout).unwrap()),
+        Some(1) => Err(String::from_utf8(output.stderr).unwrap()),
+        _ => panic!("{line}: {output:?}"),
+    }
+}
+
+/// All files and folders below `dir`, with the texts of the files.
+fn contents(dir: &Path) -> BTreeMap<PathBuf, String> {
+    let mut found = BTreeMap::new();
+    for path in fs::read_dir(dir).into_iter().flatten().map(|entry| entry.unwrap().path()) {
+        found.extend(contents(&path));
+        found.insert(path.clone(), fs::read_to_string(path).unwrap_or_default());
+    }
+    found
+}
+
+#[test]
+fn secrets_are_fresh_private_and_not_printed() {
+    let desk = Process::new("a desk");
+    let printed = run(&desk, "--new-cluster a b c --out one").unwrap();
+    run(&desk, "--out two --new-cluster a,b,c").unwrap();
+    let files = contents(desk.dir());
+    for path in files.keys().filter(|path| path.extension().is_none_or(|end| end != "pem")) {
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o077, 0, "{path:?}");
+    }
+    for name in ["password", "admin-token", "metrics-token", "backup.key", "ca.key", "a/server.key"]
+    {
+        let secret = files[&desk.dir().join("one").join(name)].trim();
+        assert!(!printed.contains(secret), "{name}");
+        let copies = files.values().filter(|text| text.contains(secret)).count();
+        assert_eq!(copies, if secret.contains("PRIVATE KEY") { 1 } else { 4 }, "{name}");
+    }
+}
+
+#[test]
+fn a_mistake_is_named_and_changes_nothing() {
+    let desk = Process::new("a desk");
+    run(&desk, "--new-cluster a b c --out old --zones x y z").unwrap();
+    fs::create_dir_all(desk.dir().join("taken/c")).unwrap();
+    let before = contents(desk.dir());
+    for (line, told) in [
+        ("--new-cluster a b c", "--out DIR"),
+        ("--new-cluster --out new", "--new-cluster needs a value"),
+        ("--new-cluster a b --out new", "at least 3"),
+        ("--new-cluster a b A --out new", "names a twice"),
+        ("--new-cluster a b ../c --out new", "no host name"),
+        ("--new-cluster a b c:6379 --out new", "without a port"),
+        ("--new-cluster a b 10.0.0.256 --out new", "no host name"),
+        ("--new-cluster a b localhost --out new", "scripts/cluster"),
+        ("--new-cluster a b c --out new --zones x y", "3, not 2"),
+        ("--new-cluster a b c --out new --maxmemory 4", "such as 4gb"),
+        ("--new-cluster a b c --out new --memory 4gb", "--maxmemory"),
+        ("--new-cluster a b c --out new --backup-url bucket", "s3://bucket/prefix"),
+        ("--new-cluster a b c --out new --backup-url ", "--backup-url needs a value"),
+        ("--new-cluster a b c --out new --backup-region north", "need --backup-url"),
+        ("--new-cluster a b c --out taken", "taken/c cannot be created"),
+        ("--new-cluster a b c d --out old", "--add-machine"),
+        ("--add-machine d --out new", "that --new-cluster has written"),
+        ("--add-machine d --out old", "give --zones"),
+        ("--add-machine d c --out old --zones x y", "old/c exists"),
+    ] {
+        let error = run(&desk, line).unwrap_err();
+        assert!(error.contains(told), "{line}: {error}");
+        assert_eq!(contents(desk.dir()), before, "{line}");
+    }
+}
+
+#[test]
+fn an_added_machine_gets_the_edits_and_knows_all_others() {
+    let desk = Process::new("a desk");
+    run(&desk, "--new-cluster a b c --out .").unwrap();
+    let file = |host: &str| desk.dir().join(host).join("holdfast.conf");
+    let edited = fs::read_to_string(file("a")).unwrap() + "evictable-keys cache:*\n";
+    fs::write(file("a"), &edited).unwrap();
+    run(&desk, "--add-machine fd00::4 --out .").unwrap();
+    run(&desk, "--add-machine e --out .").unwrap();
+    let expected = edited
+        .replace("announce a", "announce e")
+        .replace("c:6379", "c:6379 [fd00::4]:6379 e:6379");
+    assert_eq!(fs::read_to_string(file("e")).unwrap(), expected);
+
+    fs::copy(desk.dir().join("a/server.key"), desk.dir().join("ca.key")).unwrap();
+    assert!(
+        run(&desk, "--add-machine f --out .").unwrap_err().contains("ca.key in . cannot be used")
+    );
+}
