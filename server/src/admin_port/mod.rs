@@ -23,8 +23,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use holdfast_tls::begins_handshake;
 use holdfast_tls::tokio_rustls::TlsAcceptor;
+use holdfast_tls::{begins_handshake, shake_in_turn};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
@@ -118,14 +118,13 @@ async fn shake(server: (Arc<Node>, Arc<Workers>), stream: TcpStream, peer: Arc<P
         Ok(Err(_)) | Err(_) => return,
     }
     let acceptor = TlsAcceptor::from(Arc::clone(&loaded.open));
-    match timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await {
-        Ok(Ok(stream)) => {
+    match shake_in_turn(Box::pin(acceptor.accept(stream)), HANDSHAKE_TIMEOUT).await {
+        Ok(stream) => {
             peer.has_tls.store(true, Relaxed);
             serve(server, stream, peer).await;
         }
-        Ok(Err(error)) => {
+        Err(error) => {
             tracing::debug!("TLS handshake with {} at the admin port failed: {error}", peer.addr);
         }
-        Err(_) => {}
     }
 }

@@ -1,7 +1,7 @@
 //! A client's socket: TCP, with or without TLS, or Unix.
 
 use std::io;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
@@ -34,6 +34,22 @@ pub(crate) enum Peer {
     Ended,
     /// It has reset the connection.
     Gone,
+}
+
+impl Peer {
+    /// Asks the system about the other end of a socket.
+    pub(super) fn of(socket: BorrowedFd<'_>) -> Self {
+        #[cfg(target_os = "linux")]
+        const ENDED: PollFlags = PollFlags::RDHUP;
+        #[cfg(not(target_os = "linux"))]
+        const ENDED: PollFlags = PollFlags::HUP;
+        let mut sockets = [PollFd::from_borrowed_fd(socket, ENDED)];
+        match poll(&mut sockets, Some(&Timespec::default())).map(|_| sockets[0].revents()) {
+            Ok(events) if events.contains(PollFlags::ERR) => Self::Gone,
+            Ok(events) if events.intersects(ENDED | PollFlags::HUP) => Self::Ended,
+            _ => Self::Present,
+        }
+    }
 }
 
 impl Stream {
@@ -127,10 +143,6 @@ impl Stream {
 
     /// What the kernel knows by now of the client's end. The runtime learns it later, and only after all input.
     pub(crate) fn peer(&self) -> Peer {
-        #[cfg(target_os = "linux")]
-        const ENDED: PollFlags = PollFlags::RDHUP;
-        #[cfg(not(target_os = "linux"))]
-        const ENDED: PollFlags = PollFlags::HUP;
         let socket = match self {
             Self::Tcp(stream) => stream.as_fd(),
             Self::Unix(stream) => stream.as_fd(),
@@ -139,12 +151,7 @@ impl Stream {
                 Err(_) => return Peer::Gone,
             },
         };
-        let mut sockets = [PollFd::from_borrowed_fd(socket, ENDED)];
-        match poll(&mut sockets, Some(&Timespec::default())).map(|_| sockets[0].revents()) {
-            Ok(events) if events.contains(PollFlags::ERR) => Peer::Gone,
-            Ok(events) if events.intersects(ENDED | PollFlags::HUP) => Peer::Ended,
-            _ => Peer::Present,
-        }
+        Peer::of(socket)
     }
 
     /// Tells a client that uses TLS that the connection ends, if the socket accepts it at once.

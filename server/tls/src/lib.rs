@@ -6,6 +6,7 @@
 
 mod authority;
 mod certificate;
+mod handshake;
 mod load;
 mod outgoing;
 mod peers;
@@ -21,6 +22,7 @@ use parking_lot::{Mutex, RwLock};
 
 pub use authority::{Authority, Credentials};
 pub use certificate::common_name;
+pub use handshake::shake_in_turn;
 pub use load::{ClientCertificates, Loaded, Options};
 pub use outgoing::Outgoing;
 pub use peers::any_name;

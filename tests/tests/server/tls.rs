@@ -227,7 +227,7 @@ fn the_admin_port_accepts_https() {
 #[test]
 fn strangers_that_begin_handshakes_keep_nobody_out() {
     let authority = Authority::new();
-    let args = ["--tls-auth-clients", "no"];
+    let args = ["--tls-auth-clients", "no", "--maxclients", "512"];
     let (server, port) = authority.server(&authority.issue("server", 2040), &args);
     let before = server.rss_bytes();
     let mut strangers = VecDeque::new();
@@ -245,6 +245,23 @@ fn strangers_that_begin_handshakes_keep_nobody_out() {
     assert_eq!(client.ask(b"PING\r\n").unwrap().text(), "PONG");
     let grown = server.rss_bytes().saturating_sub(before);
     assert!(grown < 64 << 20, "{grown} bytes for {} strangers", strangers.len());
+}
+
+#[test]
+fn a_crowd_of_handshakes_is_answered_in_turn() {
+    let authority = Authority::new();
+    let args = ["--tls-auth-clients", "no"];
+    let (_server, port) = authority.server(&authority.issue("server", 2040), &args);
+    let greet = |_| {
+        let mut client = TlsClient::connect(port, &authority, None);
+        client.0.conn.write_tls(&mut client.0.sock).unwrap();
+        client.0.sock.set_nodelay(true).unwrap();
+        client
+    };
+    let crowd: Vec<TlsClient> = (0..600).map(greet).collect();
+    for mut client in crowd {
+        assert_eq!(client.ask(b"PING\r\n").unwrap().text(), "PONG");
+    }
 }
 
 #[test]
