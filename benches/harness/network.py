@@ -10,7 +10,8 @@ import os
 import random
 import socket
 import subprocess
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -51,6 +52,13 @@ def ip(namespace: str, *lines: str) -> None:
     output(["ip", "-n", namespace, "-batch", "-"], "\n".join(lines) + "\n")
 
 
+def plug_in(hub: str, n: int, host: Host) -> None:
+    space = host.prefix[-1]
+    ip(hub, f"link add node{n} type veth peer name eth0 address 02:00:00:00:01:{n:02x} netns {space}",
+       f"link set node{n} master hub up")
+    ip(space, "link set lo up", f"addr add {host.address}/24 dev eth0", "link set eth0 up")
+
+
 def delayed(stack: ExitStack, scratch: Path, delay_ms: int) -> Network:
     """Makes a network whose frames take `delay_ms` from node to node, and no time to and from clients."""
     if os.geteuid() != 0:
@@ -74,9 +82,22 @@ def delayed(stack: ExitStack, scratch: Path, delay_ms: int) -> Network:
        f"addr add {clients.address}/24 dev hub", "link set hub up", "link set relay master hub txqueuelen 10000 up")
     high, low = divmod(delay_ms, 256)
     for n, space in enumerate(spaces):
-        ip(hub, f"link add node{n} type veth peer name eth0 address 02:00:00:00:01:{n:02x} netns {space}",
-           f"link set node{n} master hub up")
-        ip(space, "link set lo up", f"addr add {nodes[n].address}/24 dev eth0", "link set eth0 up",
-           *(f"neigh replace {node.address} lladdr 06:{to:02x}:{high:02x}:{low:02x}:00:00 nud permanent dev eth0"
-             for to, node in enumerate(nodes) if to != n))
+        plug_in(hub, n, nodes[n])
+        ip(space, *(f"neigh replace {node.address} lladdr 06:{to:02x}:{high:02x}:{low:02x}:00:00 nud permanent dev eth0"
+                    for to, node in enumerate(nodes) if to != n))
     return Network(clients, tuple(nodes))
+
+
+@contextmanager
+def powered_off(network: Network, host: Host) -> Iterator[None]:
+    """Takes a host of `delayed` off its network without a FIN or RST. The caller kills its processes.
+
+    It comes back as after a boot, knowing none of its connections. Its own frames are no longer delayed.
+    """
+    n = network.nodes.index(host)
+    hub, space = network.clients.prefix[-1], host.prefix[-1]
+    ip(hub, f"link delete node{n}")
+    yield
+    output(["ip", "netns", "delete", space])
+    output(["ip", "netns", "add", space])
+    plug_in(hub, n, host)

@@ -1,6 +1,6 @@
-"""The applications and their commands. None is given a setting other than the server's address."""
+"""The applications and their commands. Only in outages do they get settings other than the server's address."""
 import sys
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 QUEUES = Path(__file__).resolve().parent / "queues"
@@ -17,6 +17,11 @@ class Recipe:
     worker: tuple = ()
     # The kinds that take longer than a round, and must be done once.
     slow_kinds: tuple = ()
+    # Whether the job on its way to the worker stays undone if the worker's node dies, as docs/queues.md says.
+    loses_job_in_flight: bool = False
+
+    def behind(self, prefix: tuple[str, ...]) -> "Recipe":
+        return replace(self, driver=(*prefix, *self.driver), worker=self.worker and (*prefix, *self.worker))
 
 
 def recipes(peers):
@@ -42,10 +47,20 @@ def recipes(peers):
     }
 
 
-def environment(peers, port):
-    url = f"redis://127.0.0.1:{port}"
+def recipes_for_outages(peers: Path) -> dict[str, Recipe]:
+    python, plain = sys.executable, recipes(peers)
     return {
-        "PORT": str(port), "REDIS_URL": url, "RQ_REDIS_URL": url,
+        "bullmq": plain["bullmq"],
+        "celery": Recipe("python", ("task",), (python, "celery_tasks.py"),
+                         (python, "-m", "celery", "-A", "celery_tasks", "worker"), loses_job_in_flight=True),
+        "rq": replace(plain["rq"], worker=(python, "rq_worker.py"), loses_job_in_flight=True),
+    }
+
+
+def environment(peers, host, port):
+    url = f"redis://{host}:{port}"
+    return {
+        "HOST": host, "PORT": str(port), "REDIS_URL": url, "RQ_REDIS_URL": url,
         "NODE_PATH": f"{peers}/node/node_modules",
         "GEM_PATH": f"{peers}/ruby/usr/share/rubygems-integration/all",
         "RUBYLIB": f"{peers}/ruby/usr/lib/ruby/vendor_ruby",

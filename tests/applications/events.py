@@ -1,6 +1,6 @@
 """How an application reports to the judge: by lines in a file, so that no evidence depends on the server.
 
-Each process gets PORT, EVENTS and STOP in its environment, and appends to the file EVENTS:
+Each process gets HOST, PORT, REDIS_URL, EVENTS and STOP in its environment, and appends to the file EVENTS:
 
     acknowledged KIND ID    the library has accepted this job
     done KIND ID            the job has run, or a contender has held its lock and released it
@@ -14,7 +14,7 @@ import os
 import time
 
 PORT = int(os.environ["PORT"])
-URL = f"redis://127.0.0.1:{PORT}"
+URL = os.environ["REDIS_URL"]
 INTERVAL_S = 0.5
 
 

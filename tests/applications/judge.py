@@ -3,6 +3,7 @@ import os
 import re
 import signal
 import subprocess
+import time
 from collections import Counter
 from contextlib import suppress
 
@@ -11,6 +12,8 @@ from catalog import QUEUES
 # Errors that a library handles itself show only in its log.
 LOGGED_ERROR = re.compile(r"\b(UNKNOWN|TRYAGAIN|CLUSTERDOWN|CROSSSLOT|MOVED|ERR|ERROR|CRITICAL)\b|(Error|Exception): ")
 NUMBERS = re.compile(r"\b[0-9a-fx-]*\d[0-9a-fTZ-]*\b|\btid=\w+")
+# A worker that has reported nothing for this long has no backlog.
+QUIET_S = 20
 SHOWN_LINES, SHOWN_WIDTH = 8, 300
 
 
@@ -26,6 +29,7 @@ class Application:
         self.events, self.log, self.stop_file = (directory / f"{name}.{kind}" for kind in ("events", "log", "stop"))
         self.events.touch()
         self.stalls, self.processes = [], {}
+        self.losses_allowed = 0
         variables = {**os.environ, **environment, "EVENTS": self.events, "STOP": self.stop_file}
         with self.log.open("a") as log:
             for role, command in (("worker", recipe.worker), ("driver", recipe.driver)):
@@ -44,6 +48,11 @@ class Application:
     def outstanding(self):
         return sorted(set(self.reported("acknowledged")) - set(self.reported("done")))
 
+    def missing(self) -> list[str]:
+        """Returns the outstanding jobs, if they are more than may be lost."""
+        outstanding = self.outstanding()
+        return outstanding if len(outstanding) > self.losses_allowed else []
+
     def exits(self):
         expected = ("driver", 0) if self.stop_file.exists() else None
         return [f"its {role} exited with {process.returncode}" for role, process in self.processes.items()
@@ -58,11 +67,14 @@ class Application:
         self.stop_file.touch()
 
     def unfinished(self):
-        return ["its driver"] if self.processes["driver"].poll() is None else self.outstanding()
+        if self.processes["driver"].poll() is None:
+            return ["its driver"]
+        is_quiet = time.time() - self.events.stat().st_mtime > QUIET_S
+        return self.missing() if is_quiet else self.outstanding()
 
     def faults(self):
         found = self.exits() + self.stalls + self.reported("fault")
-        if lost := self.outstanding():
+        if lost := self.missing():
             found.append(f"{len(lost)} acknowledged jobs did not run: {', '.join(lost[:SHOWN_LINES])}")
         progress = self.progress()
         return found + [f"never done: {kind}" for kind in self.recipe.kinds + self.recipe.slow_kinds if not progress[kind]]
@@ -72,6 +84,7 @@ class Application:
         if self.recipe.worker:
             done = self.reported("done")
             counts += f"; {len(self.reported('acknowledged'))} acknowledged, {len(done) - len(set(done))} repeated"
+            counts += f", {len(self.outstanding())} not run ({self.losses_allowed} allowed)"
         errors = self.reported("error")
         logged = list(filter(LOGGED_ERROR.search, self.log.read_text(errors="replace").splitlines()))
         print(f"{self.name}: {counts}; {len(errors)} failed calls, {len(logged)} error lines in its log")

@@ -11,17 +11,18 @@ from pathlib import Path
 
 from redis import RedisError
 
-from catalog import environment, recipes
+from catalog import environment, recipes, recipes_for_outages
 from cluster import DISTURBANCES, Disturber
 from judge import Application
 from nodes import deployments, network, processes
+from outages import OUTAGES, Outages
 
 # BullMQ takes up to 60 s to recover a stalled job, and an abandoned lock of Spring expires after 60 s.
 TIMEOUT_S = 90
 PAUSE_S = 1
 
 
-def parse(names, words):
+def parse(names, disturbances, words):
     def subset_of(known):
         def subset(text):
             if not set(text.split(",")) <= set(known):
@@ -29,12 +30,14 @@ def parse(names, words):
             return [name for name in known if name in text.split(",")]
         return subset
 
-    parser = argparse.ArgumentParser(prog="scripts/applications")
+    parser = argparse.ArgumentParser(prog="scripts/applications", allow_abbrev=False)
     parser.add_argument("binary")
     parser.add_argument("seconds", nargs="?", type=float, default=60)
     parser.add_argument("--only", type=subset_of(names), default=names)
-    parser.add_argument("--disturb", type=subset_of(DISTURBANCES), default=DISTURBANCES)
-    parser.add_argument("--single", action="store_true")
+    parser.add_argument("--disturb", type=subset_of(disturbances), default=disturbances)
+    deployment = parser.add_mutually_exclusive_group()
+    deployment.add_argument("--single", action="store_true")
+    deployment.add_argument("--outages", action="store_true")
     options = parser.parse_intermixed_args(words)
     if not shutil.which(options.binary):
         parser.error(f"{options.binary} is not a program")
@@ -69,6 +72,8 @@ def disturb(cluster, applications, options, counts):
             time.sleep(PAUSE_S)
             cluster.settle()
             counts[kind] += 1
+            if options.outages:
+                wait_for_progress(applications, f"after '{kind}'")
         wait_for_progress(applications, f"after {sum(counts.values())} disturbances")
         working = [one for one in applications if one.is_working()]
         is_slow_done = all(one.progress()[kind] for one in working for kind in one.recipe.slow_kinds)
@@ -78,10 +83,12 @@ def disturb(cluster, applications, options, counts):
 
 def run(chosen, peers, options, directory, cleanup):
     """Returns what has failed."""
-    cluster = None if options.single else Disturber(options.binary, directory, cleanup)
+    cluster = None if options.single else (Outages if options.outages else Disturber)(options.binary, directory, cleanup)
     site = deployments.Site(cleanup, directory, network.Network())
     gateway = cluster.gateway if cluster else deployments.one_server(site, [options.binary]).leader()
-    applications = [Application(name, recipe, directory, environment(peers, gateway.port), cleanup)
+    host, clients = (gateway.host, gateway.clients) if options.outages else (network.Host(), network.Host())
+    variables = environment(peers, host.address, gateway.port)
+    applications = [Application(name, recipe.behind(clients.prefix), directory, variables, cleanup)
                     for name, recipe in chosen.items()]
     print(f"{', '.join(chosen)} connect to port {gateway.port}")
     wait_for_progress(applications, "at the start")
@@ -93,6 +100,8 @@ def run(chosen, peers, options, directory, cleanup):
         failed.append("a disturbance")
     for application in applications:
         application.stop()
+        if application.recipe.loses_job_in_flight:
+            application.losses_allowed = counts["power"]
     wait_for(applications, Application.unfinished, "at the end")
     print("\ndisturbances:", ", ".join(f"{counts[kind]} {kind}" for kind in options.disturb) or "none")
     for application in applications:
@@ -104,8 +113,8 @@ def main(peers, words):
     sys.stdout.reconfigure(line_buffering=True)
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
-    known = recipes(peers)
-    options = parse(list(known), words)
+    known, kinds = (recipes_for_outages(peers), OUTAGES) if "--outages" in words else (recipes(peers), DISTURBANCES)
+    options = parse(list(known), kinds, words)
     skipped = [name for name in options.only if not (peers / known[name].needs / "installed").exists()]
     for name in skipped:
         print(f"!!! SKIPPED: {name}: it cannot be installed here ({peers / known[name].needs}.log)", file=sys.stderr)

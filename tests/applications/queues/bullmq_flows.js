@@ -6,7 +6,7 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const { FlowProducer, Worker } = require('bullmq');
 
 const INTERVAL_MS = 2000;
-const connection = { host: '127.0.0.1', port: Number(process.env.PORT) };
+const connection = { host: process.env.HOST, port: Number(process.env.PORT) };
 
 const report = (...words) => fs.appendFileSync(process.env.EVENTS, `${words.join(' ').replaceAll('\n', ' ')}\n`);
 const reportError = (error) => report('error', error.message);

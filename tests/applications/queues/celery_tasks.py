@@ -1,0 +1,26 @@
+"""Tasks of Celery with the settings of docs/connect.md. As a program it adds them."""
+import socket
+
+from celery import Celery
+
+from events import URL, produce, report
+
+keepalive = {socket.TCP_KEEPIDLE: 5, socket.TCP_KEEPINTVL: 2, socket.TCP_KEEPCNT: 3}
+app = Celery("celery_tasks", broker=URL)
+app.conf.broker_transport_options = {
+    "socket_timeout": 10, "visibility_timeout": 10, "socket_keepalive": True, "socket_keepalive_options": keepalive}
+app.conf.task_acks_late = True
+
+
+@app.task
+def note(number: int) -> None:
+    report("done", "task", number)
+
+
+def submit(number: int) -> None:
+    note.delay(number)
+    report("acknowledged", "task", number)
+
+
+if __name__ == "__main__":
+    produce(submit)
