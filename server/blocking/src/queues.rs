@@ -531,12 +531,21 @@ impl Queues {
 
     /// Dismisses all that only a leader can serve, except those that are running.
     pub fn dismiss_writes(&self) {
+        self.dismiss_where(|waiter| !waiter.command.is_read());
+    }
+
+    /// Dismisses all that only read, except those that are running.
+    pub fn dismiss_reads(&self) {
+        self.dismiss_where(|waiter| waiter.command.is_read());
+    }
+
+    fn dismiss_where(&self, is_chosen: impl Fn(&Waiter) -> bool) {
         let mut state = self.state.lock();
-        let writes = state
+        let chosen = state
             .by_arrival
             .iter()
-            .filter(|(_, entry)| entry.claim.is_none() && !entry.waiter.command.is_read());
-        for arrival in writes.map(|(arrival, _)| *arrival).collect::<Vec<_>>() {
+            .filter(|(_, entry)| entry.claim.is_none() && is_chosen(&entry.waiter));
+        for arrival in chosen.map(|(arrival, _)| *arrival).collect::<Vec<_>>() {
             self.remove(&mut state, arrival);
         }
     }

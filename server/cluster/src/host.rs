@@ -68,6 +68,15 @@ pub enum EvictionGoal {
     Keys(u32),
 }
 
+/// What a node may have missed.
+#[derive(Debug, Clone, Copy)]
+pub enum Missed {
+    /// A message that was published at least this long ago. It concerns the subscribers of that time.
+    Messages(Duration),
+    /// Any news. It also concerns the clients that are blocked, or use CLIENT TRACKING.
+    Everything,
+}
+
 /// Who runs a command.
 #[derive(Debug, Clone, Copy)]
 pub enum Runner<'a> {
@@ -132,9 +141,8 @@ pub trait Host: Send + Sync {
         0
     }
 
-    /// Disconnects the subscribers that were connected `ago`, because they may have missed a message
-    /// that was published until then.
-    fn missed_messages(&self, _ago: Duration) {}
+    /// Disconnects the clients that wait for what this node may have missed.
+    fn disconnect(&self, _missed: Missed) {}
 
     /// What the clients of this node are subscribed to.
     fn subscriptions(&self, _asked: &Listeners) -> Subscriptions {

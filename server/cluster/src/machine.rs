@@ -18,6 +18,7 @@ mod records;
 mod reload;
 mod run;
 mod storage;
+pub(crate) mod survey;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -60,6 +61,10 @@ pub struct StateMachine {
     snapshots: Arc<Store>,
     /// Stands for the snapshot of a new group until it has one, because openraft needs one to start.
     first_snapshot: Option<(SnapshotMeta, SnapshotFile)>,
+    /// What openraft is told to be applied at a restart, before it is.
+    survey: Option<survey::Survey>,
+    /// The users of the entries below this index were put in force ahead of them.
+    users_below: u64,
     /// A snapshot that was begun while no command ran ahead, until openraft asks for it.
     prepared: Option<Builder>,
     /// From where the data is loaded again. `None` if this replica never runs ahead.
@@ -128,6 +133,8 @@ impl StateMachine {
             node,
             applied,
             snapshots,
+            survey: None,
+            users_below: 0,
             prepared: None,
             unrecorded_until: None,
             log: None,
@@ -313,6 +320,10 @@ impl StateMachine {
                         Err(error) => shared::warn_of_setting(decoder.args[0], error),
                     }
                     Some(reply(changed.map_or_else(Reply::error, |()| Reply::Ok)))
+                }
+                Proposal::User if id.index < self.users_below => {
+                    self.shared.note_user(&decoder.args);
+                    Some(reply(Reply::Ok))
                 }
                 Proposal::User => {
                     let changed = run.node.change_user(&decoder.args);

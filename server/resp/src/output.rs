@@ -18,6 +18,9 @@ pub const SHARED_LEN_MIN: usize = 16 * 1024;
 /// Maximum capacity that an idle connection's buffer keeps.
 const TAIL_KEPT_MAX: usize = 64 * 1024;
 
+/// See [`Output::close_long_tail`].
+const TAIL_LEN_AIM: usize = 1 << 20;
+
 /// Bytes waiting to be written, in order.
 #[derive(Debug, Default)]
 pub struct Output {
@@ -77,6 +80,14 @@ impl Output {
         self.close_tail();
         self.queue_len += bytes.len();
         self.queue.push_back(bytes);
+    }
+
+    /// Begins a new buffer if much of this one is unsent. One that holds many long replies is copied as it grows, and is
+    /// not freed as they are sent.
+    pub fn close_long_tail(&mut self) {
+        if self.tail.len() - self.written > TAIL_LEN_AIM {
+            self.close_tail();
+        }
     }
 
     /// Moves the tail to the queue as a chunk.

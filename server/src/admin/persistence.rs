@@ -295,6 +295,7 @@ pub(super) fn info(node: &Node, out: &mut String) {
     let report = node.persist.report();
     let journal = &node.persist.journal;
     let loading = node.persist.loading.is_active();
+    let is_forwarding = node.replica.log_time().is_some_and(|applied| applied.is_loading());
     let running_s = |wanted: fn(Job) -> bool| match report.running {
         Some((job, since_us)) if wanted(job) => {
             (node.clock.monotonic_us().saturating_sub(since_us) / 1_000_000) as i64
@@ -307,7 +308,7 @@ pub(super) fn info(node: &Node, out: &mut String) {
     let (saved, to_save) = node.persist.saving.progress();
     lines!(out,
         "loading": u8::from(loading),
-        "async_loading": 0,
+        "async_loading": u8::from(!loading && is_forwarding),
         "current_cow_peak": 0,
         "current_cow_size": 0,
         "current_cow_size_age": 0,

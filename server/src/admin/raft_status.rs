@@ -89,7 +89,7 @@ fn status(call: &Call<'_>) -> Result<Reply, CommandError> {
             pair("version", text(&other.own.version)),
             pair("sync_p50_ms", sync_ms(other.own.sync_us.0)),
             pair("sync_p99_ms", sync_ms(other.own.sync_us.1)),
-            pair("disk_free_bytes", number(other.own.disk_free)),
+            pair("disk_free_bytes", disk_free(other.own.disk_free)),
             pair("snapshot_received_bytes", number(other.own.receives.0)),
             pair("snapshot_bytes", number(other.own.receives.1)),
             pair("relay", other.relay.map_or(Reply::Nil, number)),
@@ -123,7 +123,7 @@ fn status(call: &Call<'_>) -> Result<Reply, CommandError> {
         pair("protocol", number(u64::from(status.protocol))),
         pair("log_bytes", number(log_len)),
         pair("snapshot_bytes", number(snapshot_len)),
-        pair("disk_free_bytes", number(own.disk_free)),
+        pair("disk_free_bytes", disk_free(own.disk_free)),
         pair("sync_p50_ms", sync_ms(own.sync_us.0)),
         pair("sync_p99_ms", sync_ms(own.sync_us.1)),
         pair("leader_changes", elections.map_or(Reply::Nil, number)),
@@ -159,3 +159,8 @@ pub const ROWS: &[ServerCommand] = &[ServerCommand::new(
     At::Here,
     |call| status(call).into(),
 )];
+
+/// 0 if the file system does not tell.
+fn disk_free(bytes: u64) -> Reply {
+    Reply::Integer(i64::try_from(bytes).unwrap_or(0))
+}

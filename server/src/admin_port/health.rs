@@ -84,8 +84,8 @@ fn obstacle(node: &Node) -> Option<&'static str> {
     if raft.failure().is_some() {
         return Some("Raft has stopped; see the log");
     }
-    // The only failure of a Raft that runs. It comes first, because it also costs the leader and the majority.
-    if raft.monitor.status().failed.is_some() {
+    // It comes first, because it also costs the leader and the majority. While its reserve lasts, a node serves.
+    if raft.disks().waits_for_room() {
         return Some("its disk is full; it goes on by itself once there is room for the log");
     }
     if raft.known().leadership().leader.is_none() {

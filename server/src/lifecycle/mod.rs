@@ -20,4 +20,4 @@ pub mod tls;
 mod users;
 pub mod warnings;
 
-pub use start::{is_starting, load, node, node_with_seed};
+pub use start::{is_starting, lacks_users, load, node, node_with_seed};

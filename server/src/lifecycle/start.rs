@@ -1,6 +1,7 @@
 //! Creates a node, and loads its data.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_cluster::state::marks;
 use holdfast_config::Config;
@@ -52,6 +53,7 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
     }
     started.map_err(|error| format!("Raft could not be started: {error}"))?;
     groups::start(node);
+    wait_for_data_or_leader(node);
     before_data();
     if has_peers && marks::is_returning(&raft::raft_dir(&node.settings)) {
         // Other files are backups, or from before the node's first membership.
@@ -63,8 +65,23 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
         .map_err(|error| format!("Fatal error loading the data set: {error}. Exiting."))
 }
 
-/// Whether Raft is still reading this node's snapshots and logs. They also hold users and settings,
-/// so until then the node knows only those of its own files.
+/// A member that has neither its data nor a leader to forward to answers `LOADING`, as Redis does.
+fn wait_for_data_or_leader(node: &Node) {
+    const POLL_INTERVAL: Duration = Duration::from_millis(5);
+    let Some(raft) = node.replica.raft() else { return };
+    while raft.applied().is_restarting() && !raft.monitor.sees_quorum() {
+        raft::end_if_stopped(node);
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Whether this member has not read the cluster's users yet, and knows only those of its own configuration.
+#[must_use]
+pub fn lacks_users(node: &Node) -> bool {
+    is_starting(node) && !node.replica.log_time().is_some_and(|applied| applied.has_users())
+}
+
+/// Whether Raft has not started on this member yet.
 #[must_use]
 pub fn is_starting(node: &Node) -> bool {
     node.replica.log_time().is_some() && node.groups.get().is_none()

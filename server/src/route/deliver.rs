@@ -131,6 +131,23 @@ pub(super) fn end_subscribers(node: &Node, ago: Duration) {
     }
 }
 
+/// Disconnects the clients that wait for a message, a key or an invalidation, so that they can go to another node.
+pub(super) fn end_waiting_clients(node: &Node) {
+    // For the connections to which invalidations are redirected.
+    node.tracking.flushed(&node.clients);
+    end_subscribers(node, Duration::ZERO);
+    let mut waiting = node.clients.all();
+    waiting
+        .retain(|client| client.shown.tracking.load(Relaxed) || client.shown.blocked.load(Relaxed));
+    waiting.iter().for_each(|client| client.kill(Kill::Now));
+    if !waiting.is_empty() {
+        tracing::warn!(
+            "disconnected {} blocked or tracking clients, because no change reaches this node",
+            waiting.len()
+        );
+    }
+}
+
 /// Sends tracking clients invalidations for the keys that changed.
 #[cold]
 fn invalidate(node: &Node, notices: &[Notice], by: Option<&Tracked>) {

@@ -3,12 +3,14 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use holdfast_cluster::entry::batch::{Decoder, Sender};
-use holdfast_cluster::host::{Changes, Environment, EvictionGoal, Memory, Runner, TrackedClient};
+use holdfast_cluster::host::{
+    Changes, Environment, EvictionGoal, Memory, Missed, Runner, TrackedClient,
+};
 use holdfast_cluster::protocol::held_lock::HeldLock;
 use holdfast_cluster::protocol::message::{Listeners, Publication, Response};
 use holdfast_cluster::protocol::requests::Subscriptions;
@@ -298,8 +300,11 @@ impl holdfast_cluster::host::Host for Member {
         super::track::replay(&self.node, changes);
     }
 
-    fn missed_messages(&self, ago: Duration) {
-        deliver::end_subscribers(&self.node, ago);
+    fn disconnect(&self, missed: Missed) {
+        match missed {
+            Missed::Messages(ago) => deliver::end_subscribers(&self.node, ago),
+            Missed::Everything => deliver::end_waiting_clients(&self.node),
+        }
     }
 
     fn change_user(&self, name_and_rules: &[&[u8]]) -> Result<(), CommandError> {

@@ -112,6 +112,14 @@ impl Mount {
         mount(&["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs"], &path)?;
         Ok(Self(path))
     }
+
+    /// Takes all free space, as another program might. Returns the file.
+    fn fill(&self) -> PathBuf {
+        let ballast = self.0.join("ballast");
+        let mut file = fs::File::create(&ballast).unwrap();
+        std::io::copy(&mut std::io::repeat(0), &mut file).unwrap_err();
+        ballast
+    }
 }
 
 impl Drop for Mount {
@@ -206,7 +214,7 @@ fn a_cluster_whose_disks_are_full_answers_and_goes_on_once_there_is_room() {
     let mut cluster = Cluster::new(1, &["--dir", &dir, "--admin-port", &admin.to_string()]);
     let acknowledged = fill_disk(&cluster.nodes[0]);
     let page = crate::autopilot::readiness(admin);
-    assert!(page.contains("not ready: its disk is full"), "{page}");
+    assert!(!page.contains("not ready"), "a load balancer must let reads through: {page}");
     let began = Instant::now();
     let told = cluster.nodes[0].client().line("SET k v").text();
     assert!(told.contains("MISCONF the Raft log cannot be written: No space left"), "{told}");
@@ -221,6 +229,72 @@ fn a_cluster_whose_disks_are_full_answers_and_goes_on_once_there_is_room() {
 }
 
 #[test]
+fn a_leader_whose_disk_fills_hands_over_without_an_error() {
+    let disk = match Mount::new("150m") {
+        Ok(disk) => disk,
+        Err(why) => return skip_loudly(&format!("a full disk: {why}")),
+    };
+    let admin = holdfast_tests::server::free_port();
+    let mut cluster =
+        Cluster::new(1, &["--dir", disk.0.to_str().unwrap(), "--admin-port", &admin.to_string()]);
+    cluster.add(&[]);
+    cluster.add(&[]);
+    disk.fill();
+    let value = "x".repeat(1 << 18);
+    let mut clients = [0, 1].map(|place| cluster.nodes[place].client());
+    let mut write = || {
+        for client in &mut clients {
+            assert_eq!(client.cmd(&["SET", "k", &value]).text(), "OK");
+        }
+    };
+    // More than its reserve.
+    (0..150).for_each(|_| write());
+    wait_until("it says so", || crate::autopilot::readiness(admin).contains("its disk is full"));
+    assert_eq!(clients[0].info("raft", "raft_role"), "follower");
+    assert_eq!(clients[0].line("STRLEN k").int(), 1 << 18);
+    drop(cluster);
+}
+
+#[test]
+fn with_all_disks_full_reads_and_the_way_out_stay_open() {
+    let disks: Vec<Mount> = match (0..3).map(|_| Mount::new("220m")).collect() {
+        Ok(disks) => disks,
+        Err(why) => return skip_loudly(&format!("a full disk: {why}")),
+    };
+    let start = |disk: &Mount| {
+        Node::new(&["--dir", disk.0.to_str().unwrap(), "--raft-snapshot-log-size", "1gb"])
+    };
+    let mut cluster = Cluster::form(disks.iter().map(start));
+    let mut client = cluster.nodes[1].client();
+    let value = "x".repeat(1 << 20);
+    let mut set = |nth: usize| client.cmd(&["SET", &format!("key:{nth}"), &value]);
+    // The log gets a second segment, and no snapshot of this fits into the reserve.
+    (0..70).for_each(|nth| assert!(set(nth).is_ok()));
+    cluster.settle();
+    for disk in &disks {
+        // What the two segments and the reserve take.
+        mount(&["-o", "remount,size=145m"], &disk.0).unwrap();
+    }
+    let refusal = (70..300).map(set).find(|reply| !reply.is_ok()).unwrap();
+    assert!(refusal.is_error("MISCONF"), "{refusal:?}");
+
+    let leader = cluster.leader();
+    cluster.nodes[leader].kill();
+    cluster.nodes[leader].start();
+    cluster.settle();
+    for (nth, node) in cluster.nodes.iter().enumerate() {
+        assert_eq!(node.client().line("STRLEN key:9").int(), 1 << 20);
+        assert_eq!(node.client().line(&format!("DEL key:{nth}")).int(), 1);
+    }
+    let mut client = cluster.client();
+    assert!(client.line("SET k v").is_error("MISCONF"));
+    assert!(client.line("FLUSHALL").is_ok());
+    wait_until("it saves", || client.line("SAVE").is_ok());
+    wait_until("the log has made room", || client.line("SET k v").is_ok());
+    drop(cluster);
+}
+
+#[test]
 fn a_split_on_a_full_disk_waits_for_room_also_after_a_start() {
     let disk = match Mount::new("300m") {
         Ok(disk) => disk,
@@ -231,10 +305,7 @@ fn a_split_on_a_full_disk_waits_for_room_also_after_a_start() {
     let node = &mut cluster.nodes[0];
     assert!(node.client().line("MSET a 1 b 2").is_ok());
     // The log has its file already, and so takes the entry of the split.
-    let ballast = disk.0.join("ballast");
-    let mut file = fs::File::create(&ballast).unwrap();
-    std::io::copy(&mut std::io::repeat(0), &mut file).unwrap_err();
-    drop(file);
+    let ballast = disk.fill();
     let mut operator = node.client();
     operator.send(&["RAFT.GROUP", "SPLIT", "0"]).unwrap();
     for _ in 0..2 {

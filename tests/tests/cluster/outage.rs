@@ -3,7 +3,8 @@
 
 use holdfast_tests::client::Received;
 use holdfast_tests::cluster::{Cluster, Node};
-use holdfast_tests::wait::TIME_LIMIT;
+use holdfast_tests::wait::{TIME_LIMIT, wait_until_blocked};
+use holdfast_tests::wire::Protocol;
 
 /// Kills all nodes but one, and returns that.
 fn leave_alone(cluster: &mut Cluster, survivor: usize) -> &Node {
@@ -45,4 +46,26 @@ fn with_disconnect_a_closed_connection_replaces_the_errors_of_an_outage() {
         assert!(operator.line("CONFIG SET raft-outage error").is_ok());
         assert!(operator.line("GET a").is_error("CLUSTERDOWN"));
     }
+}
+
+#[test]
+fn a_node_that_is_cut_off_releases_all_who_wait_for_news() {
+    let mut cluster = Cluster::new(3, &[]);
+    let follower = (cluster.leader() + 1) % 3;
+    let [mut caching, mut popping, mut reading, mut idle] =
+        [(); 4].map(|()| cluster.nodes[follower].client());
+    caching.hello(Protocol::Resp3);
+    assert!(caching.line("CLIENT TRACKING on").is_ok());
+    assert!(caching.line("GET k").is_nil());
+    popping.send(&["BRPOP", "jobs", "0"]).unwrap();
+    reading.send(&["XREAD", "BLOCK", "0", "STREAMS", "news", "$"]).unwrap();
+    wait_until_blocked(&mut idle, 2);
+    let node = leave_alone(&mut cluster, follower);
+    assert!(caching.closed_within(TIME_LIMIT));
+    assert_eq!(popping.receive(TIME_LIMIT), Received::Closed);
+    assert_eq!(reading.receive(TIME_LIMIT), Received::Closed);
+    let mut late = node.client();
+    late.send(&["SUBSCRIBE", "news"]).unwrap();
+    assert!(late.closed_within(TIME_LIMIT), "one that comes back is released again");
+    assert_eq!(idle.line("PING").text(), "PONG");
 }

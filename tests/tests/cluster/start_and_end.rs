@@ -11,6 +11,7 @@ use holdfast_tests::client::{Client, Received, encode};
 use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server, free_port};
+use holdfast_tests::slow_disk;
 use holdfast_tests::wait::{TIME_LIMIT, wait_until, wait_until_blocked};
 use holdfast_tests::wire::Reply;
 
@@ -30,8 +31,10 @@ fn a_member_that_loads_says_so_to_clients_and_health_checks() {
     for (groups, file) in [(1, "raft/skipped"), (2, "raft/groups/1/0/skipped")] {
         let mut cluster = Cluster::with_groups(&[Place::default()], groups, &[]);
         let node = &mut cluster.nodes[0];
-        assert!(node.client().line("MSET a 1 b 2").is_ok());
-        assert!(node.client().line("ACL SETUSER default resetpass >secret").is_ok());
+        let mut writer = node.client();
+        assert!(writer.line("ACL SETUSER default resetpass >secret").is_ok());
+        // This also takes the commit of the password to the disk.
+        assert!(writer.line("MSET a 1 b 2").is_ok());
         assert_eq!(node.stop(), Some(0));
         let (pipe, admin_port) = (node.dir().join(file), free_port());
         assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
@@ -39,11 +42,11 @@ fn a_member_that_loads_says_so_to_clients_and_health_checks() {
         node.spawn();
         wait_until("it listens", || Client::connect(node.addr()).is_ok());
         let mut client = node.client();
-        for line in
-            ["PING", "GET a", "SET a 2", "PUBLISH c m", "CONFIG SET cross-slot no", "AUTH secret"]
-        {
+        for line in ["PING", "GET a", "SET a 2"] {
             assert!(client.line(line).is_error("LOADING"), "{line}");
         }
+        let mut subscriber = node.client();
+        subscriber.send_raw(b"AUTH secret\r\nSUBSCRIBE news\r\n").unwrap();
         if groups == 1 {
             assert_eq!(client.info("persistence", "loading"), "1");
             assert_eq!(client.info("everything", "role"), "", "it does not know its role yet");
@@ -60,7 +63,77 @@ fn a_member_that_loads_says_so_to_clients_and_health_checks() {
         assert!(client.line("GET a").is_error("NOAUTH"), "the cluster's users hold for it, too");
         assert!(client.line("AUTH secret").is_ok());
         assert_eq!(client.line("MGET a b").texts(), ["1", "2"]);
+        assert!(subscriber.read().is_ok());
+        assert_eq!(subscriber.read().elements()[0].text(), "subscribe");
+        assert_eq!(client.line("PUBLISH news m").int(), 1);
     }
+}
+
+fn logged_in(node: &Node) -> Client {
+    let mut client = node.client();
+    assert!(client.line("AUTH app new").is_ok());
+    client
+}
+
+/// The load lasts as long as the test wants, because it ends with a sync of the snapshot.
+#[test]
+fn a_member_serves_while_it_loads_and_shows_nothing_of_the_past() {
+    let place = Place { slow_disk: true, ..Place::default() };
+    if !place.is_possible() {
+        return;
+    }
+    let mut cluster = Cluster::at(&vec![place; 3], &[]);
+    let follower = (cluster.leader() + 1) % 3;
+    let mut writer = cluster.client();
+    let publish = |text| ["EVAL", "return redis.call('PUBLISH', 'news', ARGV[1])", "0", text];
+    assert!(writer.line("SET a 1").is_ok());
+    assert!(writer.line("ACL SETUSER app on >old ~* +@all").is_ok());
+    let node = &mut cluster.nodes[follower];
+    let before = node.number("raft_snapshot_index");
+    assert!(!node.client().line("BGREWRITEAOF").is_any_error());
+    wait_until("it has a snapshot", || node.number("raft_snapshot_index") > before);
+    writer.cmd(&publish("in its log"));
+    assert_eq!(writer.line("ACL DELUSER app").int(), 1);
+    assert!(writer.line("ACL SETUSER app on >new >revoked ~* &* +@all").is_ok());
+    // This entry takes the commit index to its disk.
+    assert!(writer.line("SET a 2").is_ok());
+    assert_eq!(writer.line("WAIT 2 0").int(), 2);
+    node.kill();
+    writer.cmd(&publish("while it was down"));
+    assert!(writer.line("ACL SETUSER app <revoked").is_ok());
+    slow_disk::stall_files(node.dir(), ".snap");
+    node.spawn();
+    wait_until("it listens", || Client::connect(node.addr()).is_ok());
+
+    let [mut subscriber, mut reader, mut client] = [(); 3].map(|()| logged_in(node));
+    assert!(node.client().line("AUTH app old").is_error("WRONGPASS"));
+    assert_eq!(subscriber.line("SUBSCRIBE news").elements()[0].text(), "subscribe");
+    wait_until("it forwards", || !client.line("PING").is_error("LOADING"));
+    assert_eq!(client.line("GET a").text(), "2");
+    assert_eq!(client.line("PUBLISH news first").int(), 1);
+    assert_eq!(subscriber.read().elements()[2].text(), "first");
+    assert_eq!(client.line("INCR a").int(), 3);
+    let sha = client.cmd(&["SCRIPT", "LOAD", "return 7"]).text();
+    assert_eq!(client.cmd(&["SCRIPT", "EXISTS", &sha]).elements()[0].int(), 1);
+    assert_eq!(client.cmd(&["EVALSHA", &sha, "0"]).int(), 7);
+    for (wait, push) in [("XREAD BLOCK 0 STREAMS s $", "XADD s * f v"), ("BRPOP l 0", "LPUSH l v")]
+    {
+        reader.send_raw(format!("{wait}\r\n").as_bytes()).unwrap();
+        wait_until_blocked(&mut client, 1);
+        assert!(!writer.line(push).is_any_error());
+        assert!(!reader.read().elements().is_empty(), "{wait}");
+    }
+    wait_until("it has the latest users", || {
+        node.client().line("AUTH app revoked").is_error("WRONGPASS")
+    });
+    assert_eq!(client.info("persistence", "async_loading"), "1");
+    assert_eq!(client.info("raft", "raft_caught_up"), "no");
+
+    slow_disk::set_delay(node.dir(), 0);
+    wait_until("it has caught up", || client.info("raft", "raft_caught_up") == "yes");
+    writer.cmd(&publish("second"));
+    assert_eq!(subscriber.read().elements()[2].text(), "second");
+    cluster.assert_alike();
 }
 
 /// The file `skipped` without any entry.

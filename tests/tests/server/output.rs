@@ -5,8 +5,11 @@ use std::io::Write;
 use std::net::TcpStream;
 use std::time::Duration;
 
+use holdfast_tests::client::Client;
+use holdfast_tests::cluster::Cluster;
+use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server};
-use holdfast_tests::wait::wait_until;
+use holdfast_tests::wait::{TIME_LIMIT, wait_until};
 
 const MIB: u64 = 1 << 20;
 /// If a socket accepts nothing for this long, the buffers on both sides are full.
@@ -29,7 +32,7 @@ fn is_closed_while_sending(server: &Server, bytes: &[u8], sent_max: u64) -> bool
 }
 
 /// Peak resident memory in bytes.
-fn peak_bytes(server: &Server) -> u64 {
+fn peak_bytes(server: &Process) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", server.pid())).unwrap();
     let line = status.lines().find(|line| line.starts_with("VmHWM:")).unwrap();
     line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() * 1024
@@ -85,13 +88,7 @@ fn without_a_limit_commands_wait_for_a_client_that_does_not_read() {
         }
         assert!(other.cmd(&["SET", "k", &"v".repeat(40_000)]).is_ok());
         client.send_raw(&[&b"GET k\r\n".repeat(GETS)[..], b"INCR done\r\n"].concat()).unwrap();
-        let mut unread = || {
-            let list = other.line("CLIENT LIST").text();
-            list.split(' ')
-                .filter_map(|field| field.strip_prefix("omem=")?.parse::<u64>().ok())
-                .max()
-                .unwrap()
-        };
+        let mut unread = || unread_bytes(&mut other);
         wait_until("the output piles up", || unread() > 256 * MIB);
         for _ in 0..200 {
             assert!(unread() < 400 * MIB, "{mode:?}");
@@ -100,4 +97,51 @@ fn without_a_limit_commands_wait_for_a_client_that_does_not_read() {
         (0..GETS).for_each(|_| assert!(!client.read().is_any_error()));
         assert_eq!(client.read().int(), 1);
     }
+}
+
+/// The longest output of any client.
+fn unread_bytes(client: &mut Client) -> u64 {
+    let list = client.line("CLIENT LIST").text();
+    list.split(' ').filter_map(|field| field.strip_prefix("omem=")?.parse().ok()).max().unwrap()
+}
+
+/// Asks for 400 MB in one packet that begins with `first`, and reads only once the output has piled up.
+fn assert_bounded(connect: impl Fn() -> Client, first: &str, servers: &[&Process]) {
+    const READS: usize = 100;
+    let mut other = connect();
+    let member = "x".repeat(4_000);
+    other.line("DEL list");
+    other.cmd(&[&["RPUSH", "list"][..], &[&member[..]; 1000]].concat());
+    let mut client = connect();
+    let pipeline = format!("{first}\r\n{}ECHO end\r\n", "LRANGE list 0 -1\r\n".repeat(READS));
+    client.send_raw(pipeline.as_bytes()).unwrap();
+    wait_until("the output piles up", || unread_bytes(&mut other) > 240 * MIB);
+    assert!(!client.read().is_any_error());
+    let reply_len = "*1000\r\n".len() + 1000 * format!("$4000\r\n{member}\r\n").len();
+    for _ in 0..READS {
+        assert!(unread_bytes(&mut other) < 300 * MIB, "after {first}");
+        assert!(client.receive_raw(reply_len, TIME_LIMIT).starts_with(b"*1000"));
+    }
+    assert_eq!(client.read().text(), "end");
+    for server in servers {
+        assert!(peak_bytes(server) < 500 * MIB, "after {first}: {}", peak_bytes(server));
+    }
+}
+
+#[test]
+fn commands_wait_within_a_batch_of_long_replies() {
+    let server = Server::start(Kind::Ours, &[]);
+    assert_bounded(|| server.client(), "INCR n", &[&server]);
+}
+
+#[test]
+fn in_a_cluster_commands_wait_within_a_batch_of_long_replies() {
+    let mut cluster = Cluster::new(2, &[]);
+    let follower = 1 - cluster.leader();
+    let nodes = &cluster.nodes;
+    // Behind a write, reads run at the leader.
+    for first in ["GET n", "INCR n"] {
+        assert_bounded(|| nodes[follower].client(), first, &[&nodes[0], &nodes[1]]);
+    }
+    assert_eq!(cluster.client().line("GET n").text(), "1");
 }

@@ -178,7 +178,7 @@ impl LeaderClient {
 
     /// A node that cannot write its log cannot follow a new leader either.
     fn no_leader(&self) -> Refusal {
-        self.replica().and_then(Replica::full_disk).unwrap_or(Refusal::NoQuorum)
+        self.replica().and_then(|replica| replica.disks().refusal()).unwrap_or(Refusal::NoQuorum)
     }
 
     /// Ends once `leader` is deposed, and if only it can tell what became of a request, a moment later.

@@ -30,7 +30,7 @@ use crate::election::Election;
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::{Decoder, Items};
 use crate::entry::codec::Wire;
-use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::entry::outcome::{Bounce, Outcome, REPLIES_LEN_MAX, Refusal};
 use crate::leader::{Leader, expiry};
 use crate::protocol::read_point::{Basis, CommitPoint, GetReadPoint};
 use crate::protocol::requests::{Executed, GetReadIndex, Query, ReadIndex};
@@ -38,7 +38,6 @@ use crate::protocol::rpc::RpcError;
 use crate::replica::Replica;
 use crate::replica::rounds::SharedRounds;
 use crate::state::ledger::Ledger;
-use crate::state::role::Role;
 
 /// A read that may be stale waits at most this long for the writes of its own client.
 const OWN_WRITES_TIMEOUT: Duration = Duration::from_secs(1);
@@ -138,9 +137,7 @@ async fn catch_up(
     let reply = ask_leader(&client, &replica).await;
     let (ReadIndex { next, now }, lease) =
         reply.map_err(|error| error.refusal_or(Refusal::NoQuorum))?;
-    let is_stuck = replica.role() == Role::Reloading
-        || replica.has_stalled_disk()
-        || election.assurance().is_none();
+    let is_stuck = replica.is_stuck() || election.assurance().is_none();
     let limit = if is_stuck { Duration::ZERO } else { CATCH_UP_TIMEOUT };
     let reached = timeout(limit, replica.applied().reaches(next)).await;
     Ok((reached.map_or(ReadPoint::AtLeader, |()| ReadPoint::Here(now)), lease))
@@ -311,6 +308,7 @@ impl Reader {
             let mark = disturbances.mark_of(&job.needs);
             // A later read of a pipeline must not see older data than one that is tried again.
             let is_held_up = mark.is_none()
+                || replies_len > REPLIES_LEN_MAX && !replica.is_partial()
                 || matches!(outcomes.last(), Some(Outcome::Bounced(_)))
                 || is_locked_out(&job, &replica.applied().ledger());
             let now = now.max(if is_stale {

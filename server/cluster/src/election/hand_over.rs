@@ -1,4 +1,4 @@
-//! Handing leadership to another voter: on request, when the leader's disk stalls, and when it
+//! Handing leadership to another voter: on request, when the leader's disk stalls or is full, and when it
 //! reaches its majority only through relays.
 
 use std::sync::Arc;
@@ -29,6 +29,9 @@ const FASTER_BY: u32 = 4;
 /// does not go back and forth.
 const LED_MIN: Duration = Duration::from_secs(15);
 
+/// Within this time a new leader learns which other disks are full.
+const REPORTED_WITHIN: Duration = Duration::from_secs(1);
+
 /// Gives up the leadership of one replica.
 pub struct Succession {
     replica: Arc<Replica>,
@@ -42,7 +45,7 @@ impl Succession {
         Self { replica: Arc::clone(replica), peers: Arc::clone(peers), disk_pace: Pace::default() }
     }
 
-    /// The other voters, from the best successor to the worst: those that answer and have their data,
+    /// The other voters, from the best successor to the worst: those that answer and have room and their data,
     /// by their logs.
     fn successors(&self, running: &Running) -> Vec<NodeId> {
         let mut voters = running.voter_ids();
@@ -52,7 +55,8 @@ impl Succession {
             let is_sure = self.peers.reach().vitals(*id, |vitals| vitals.is_in_doubt) != Some(true);
             let is_fit = is_sure && self.peers.answers_probes(*id);
             let has_data = self.peers.reach().vitals(*id, |vitals| vitals.next_index) != Some(0);
-            std::cmp::Reverse((is_fit, has_data, matched.get(id).copied(), *id))
+            let has_room = !self.peers.reach().full_disks.has(*id);
+            std::cmp::Reverse((is_fit, has_room, has_data, matched.get(id).copied(), *id))
         });
         voters
     }
@@ -148,6 +152,8 @@ impl Succession {
     /// Hands leadership over if another voter is in a better position.
     pub(crate) fn give_way(self: &Arc<Self>, running: &Running) {
         let found = self.successor_with_disk(running).map(|id| (id, "its disk stalls"));
+        let found =
+            found.or_else(|| Some((self.successor_with_room(running)?, "its disk is full")));
         let found = found.or_else(|| {
             Some((self.successor_with_links(running)?, "it reaches no majority directly"))
         });
@@ -162,6 +168,13 @@ impl Succession {
         let node = Arc::clone(self);
         // If it fails, there is an election.
         tasks::spawn(async move { drop(node.hand_over(Some(id)).await) });
+    }
+
+    /// A successor if this leader's disk is full, and a majority has room.
+    fn successor_with_room(&self, running: &Running) -> Option<NodeId> {
+        let is_due = self.replica.disks().should_leave_writes_to_others()
+            && self.replica.led_for() > REPORTED_WITHIN;
+        is_due.then(|| self.successors(running).first().copied()).flatten()
     }
 
     /// A successor if this leader's disk stalls, and a majority can go on without it.
@@ -231,7 +244,12 @@ impl Succession {
         ReplicaHealth {
             id: running.id,
             held_at: running.hold.get().map_or(0, |held| held.index),
-            applied: applied.next_index().saturating_sub(1),
+            // The leader must not slow down for a replay.
+            applied: if applied.is_restarting() {
+                0
+            } else {
+                applied.next_index().saturating_sub(1)
+            },
             sync_us: self.disk_pace.average().map_or(0, |average| average.as_micros() as u64),
             divergence: (applied.protocol() >= EXPIRY_RECORDS_SINCE).then(|| Divergence {
                 fingerprint: applied.comparisons.fingerprint.load(SeqCst),
@@ -249,26 +267,23 @@ impl Succession {
         fit.find(|other| is_fit(other)).map(|other| other.id)
     }
 
-    /// Hands leadership over if this node cannot use it: it is held, its disk has no room, or its
+    /// Hands leadership over if this node cannot use it: it is held, or its
     /// disk is much slower than that of another member.
     pub(crate) async fn leave_leadership_if_unfit(&self) {
-        let Some(running) = self.replica.running().filter(|_| self.replica.leads()) else { return };
+        if !self.replica.leads() {
+            return;
+        }
         let slow = self.disk_pace.slow().filter(|_| self.replica.led_for() > LED_MIN);
         let to = if self.replica.role() == Role::Held {
             self.successor(|_| true).await
-        } else if running.log.waits_for_room().is_some() {
-            return self.leave_leadership(None).await;
         } else if let Some(slow) = slow {
             self.successor(|other| is_much_faster(other.sync_us, slow)).await
         } else {
             None
         };
-        if to.is_some() {
-            self.leave_leadership(to).await;
+        if to.is_none() {
+            return;
         }
-    }
-
-    async fn leave_leadership(&self, to: Option<NodeId>) {
         match self.hand_over(to).await {
             Ok(id) => tracing::warn!("this node cannot lead now: node {id} does"),
             Err(text) => tracing::debug!("leadership was not handed over: {text}"),

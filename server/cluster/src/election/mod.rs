@@ -142,9 +142,10 @@ impl Election {
     /// When this replica asks for votes, unless it hears something before. It has listened since
     /// `since`.
     fn election_due(&self, since: Instant, luck: u64) -> Instant {
-        // A replica that is loading its data would serve nobody for that time.
-        let is_loading = self.replica.role() == Role::Reloading;
-        let timeout = self.peers.election_timeout() * if is_loading { 12 } else { 3 } / 2;
+        // A replica that is loading its data would serve nobody for that time, and one without room would hand over.
+        let is_unfit = self.replica.role() == Role::Reloading
+            || self.replica.disks().should_leave_writes_to_others();
+        let timeout = self.peers.election_timeout() * if is_unfit { 12 } else { 3 } / 2;
         let after_pulse =
             self.replica.pulses().last().map_or(since + at_least(timeout, luck), |pulse| {
                 pulse.1.max(since)
@@ -220,8 +221,12 @@ impl Election {
         };
         // Invariant: a replica is no candidate before its log has reached its floor. Older entries may
         // name an earlier replica on this node as a voter.
-        let is_fit =
-            || is_voter && self.may_help(running.log.end().1) && !self.replica.has_stalled_disk();
+        let is_fit = || {
+            is_voter
+                && self.may_help(running.log.end().1)
+                && !self.replica.has_stalled_disk()
+                && !self.replica.applied().is_restarting()
+        };
         let ballots = self.replica.pulses().ballots();
         if is_fit()
             && self.canvass(running, members.membership()).await

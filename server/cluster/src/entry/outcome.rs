@@ -26,6 +26,10 @@ pub enum Outcome {
     Bounced(Bounce),
 }
 
+/// The leader of the only group runs no further command of a batch or sequence once the replies hold this many bytes.
+/// The client's node sends the others again, when its limits on output allow it.
+pub(crate) const REPLIES_LEN_MAX: usize = 16 << 20;
+
 /// How a command has ended.
 pub type End = Result<Outcome, Refusal>;
 

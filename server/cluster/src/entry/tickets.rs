@@ -42,6 +42,8 @@ pub(crate) struct SequenceState {
     pub(crate) position: u32,
     /// The outcomes of the last ones, which neither a record nor their node is known to have.
     pub(crate) unlogged: Vec<Outcome>,
+    /// The bytes of its replies, but for short ones, whose number the pipeline limits.
+    pub(crate) replies_len: usize,
 }
 
 /// What became of a group.

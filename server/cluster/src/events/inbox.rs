@@ -20,6 +20,7 @@ use crate::groups::gossip::Gossip;
 use crate::groups::local::Group;
 use crate::groups::map::Route;
 use crate::groups::table::Groups;
+use crate::host::{Changes, Missed};
 use crate::multi::events::Streams;
 use crate::protocol::message::Publication;
 use crate::protocol::rpc::numbered_requests;
@@ -99,7 +100,7 @@ impl Subscribers {
             let delivered = timeout(BEHIND_TIMEOUT, join_all(delivered)).await;
             locked(&self.passed_over).retain(|group, next| !passed_over.contains(&(*group, *next)));
             if delivered.is_err() {
-                node.missed_messages(Duration::ZERO);
+                node.disconnect(Missed::Messages(Duration::ZERO));
                 return vec![0; messages.len()];
             }
             messages.iter().map(|message| node.publish(message)).collect()
@@ -117,7 +118,7 @@ impl Subscribers {
         }
         *last = (run, number);
         if let Some(ms) = missed_ms {
-            self.groups.home().env().missed_messages(Duration::from_millis(ms));
+            self.groups.home().env().disconnect(Missed::Messages(Duration::from_millis(ms)));
         }
         self.publish_here(&behind, messages).await
     }
@@ -127,6 +128,8 @@ impl Subscribers {
         Box::pin(async move {
             let mut looked_at = Instant::now();
             let (mut connected_at, mut is_cut_off) = (looked_at, false);
+            let mut released_at = looked_at;
+            let mut invalidated_at = looked_at;
             loop {
                 sleep(LOOK_EVERY).await;
                 let now = Instant::now();
@@ -136,26 +139,42 @@ impl Subscribers {
                     connected_at = if is_cut_off { connected_at } else { now };
                     tasks::spawn(Arc::clone(&self).look_back(before, now));
                 }
-                if self.groups.home().running().is_none()
-                    || self.groups.home().monitor.sees_quorum()
-                {
+                self.relieve_stuck_replicas(&mut invalidated_at);
+                let home = self.groups.home();
+                if home.running().is_none() || home.monitor.sees_quorum() && home.held().is_none() {
                     if std::mem::take(&mut is_cut_off) {
                         tasks::spawn(Arc::clone(&self).look_back(connected_at, now));
                     }
                     connected_at = now;
-                } else if !is_cut_off && now - connected_at >= CUT_OFF_AFTER {
+                } else if now - connected_at.max(released_at) >= CUT_OFF_AFTER {
+                    // Again and again, because clients may come back to this node.
                     is_cut_off = true;
-                    self.groups.home().env().missed_messages(Duration::ZERO);
+                    released_at = now;
+                    home.env().disconnect(Missed::Everything);
                 }
             }
         })
+    }
+
+    /// A replica that applies nothing wakes no reader and invalidates no key. So its readers go to the leader, and
+    /// caches are dropped before they get old.
+    fn relieve_stuck_replicas(&self, invalidated_at: &mut Instant) {
+        let mut stuck = self.groups.replicas();
+        stuck.retain(|replica| replica.is_stuck() && !replica.leads());
+        stuck.iter().for_each(|replica| replica.env().waiters.dismiss_reads());
+        if stuck.is_empty() {
+            *invalidated_at = Instant::now();
+        } else if invalidated_at.elapsed() >= CUT_OFF_AFTER {
+            *invalidated_at = Instant::now();
+            self.groups.home().env().invalidate(Changes { is_flush: true, ..Changes::default() });
+        }
     }
 
     /// After a time in which other nodes may not have waited for this one: if they all still run,
     /// they deliver or report what they have published. Otherwise messages may be lost.
     async fn look_back(self: Arc<Self>, began: Instant, ended: Instant) {
         if !self.all_have_run_since(began).await {
-            self.groups.home().env().missed_messages(ended.elapsed());
+            self.groups.home().env().disconnect(Missed::Messages(ended.elapsed()));
         }
     }
 
@@ -211,6 +230,9 @@ impl Subscribers {
     pub fn skip_old_messages(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             let (home, began) = (self.groups.home(), Instant::now());
+            if home.applied().is_loading() {
+                return self.mute_old_messages().await;
+            }
             while let Ok(Ok(ReadPoint::AtLeader)) =
                 timeout(LEADER_TIMEOUT, home.reader.barrier()).await
                 && began.elapsed() < BEHIND_TIMEOUT
@@ -219,6 +241,17 @@ impl Subscribers {
             }
             *locked(&self.current_at) = Some(Instant::now());
         })
+    }
+
+    /// A load takes too long to wait for. What was committed before the first subscription is for nobody.
+    async fn mute_old_messages(&self) {
+        let home = self.groups.home();
+        let at_leader = timeout(LEADER_TIMEOUT, home.client.replication(0)).await;
+        if locked(&self.current_at).replace(Instant::now()).is_none()
+            && let Ok(Ok(at_leader)) = at_leader
+        {
+            home.applied().mute_below(at_leader.index + 1);
+        }
     }
 
     /// Waits for the events of the writes that this node's clients know of now, in the groups that serve.

@@ -273,6 +273,6 @@ impl Publisher {
         if replica.applied().is_proposer.load(Relaxed) {
             self.relay(replica, message);
         }
-        true
+        !replica.applied().is_muted()
     }
 }

@@ -5,7 +5,7 @@
 
 use holdfast_blocking::{LockQueues, PauseScope};
 use holdfast_engine::CommandError;
-use holdfast_engine::command::Flags;
+use holdfast_engine::command::{Access, Flags, Group};
 use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::transaction::Step;
 use holdfast_raft::wire::Malformed;
@@ -14,6 +14,17 @@ use crate::entry::batch::{DecodedBatch, Proposal};
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::host::{Environment, Memory, Runner};
 use crate::protocol::requests::Origin;
+
+const NO_ROOM: &str = "MISCONF the Raft log cannot be written: No space left on the disks of a majority. Reads and \
+    deletions still work, and the cluster goes on by itself once there is room";
+
+/// What the logs of a majority can take.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LogRoom {
+    Enough,
+    /// Only deletions, whose number the data limits.
+    Reserve,
+}
 
 /// The commands that were taken out of a batch, each with its place and its error.
 #[derive(Debug, Default)]
@@ -48,6 +59,7 @@ pub(super) fn admit(
     env: &Environment,
     batch: &mut DecodedBatch<'_>,
     origin: Origin,
+    room: LogRoom,
 ) -> Result<Rejections, Refusal> {
     let (table, locks, memory) = (env.engine.table(), env.waiters.locks(), env.memory());
     let is_paused = env.pause.covers(PauseScope::Writes);
@@ -76,6 +88,15 @@ pub(super) fn admit(
             && item.steps(table).any(|step| may_write(step.row))
         {
             rejected.push((nth, CommandError::READ_ONLY));
+        } else if room == LogRoom::Reserve
+            && !is_of_program
+            && item.steps(table).any(|step| needs_room(step.row))
+        {
+            let aborted = match item.proposal {
+                Proposal::Transaction { .. } => "EXECABORT Transaction discarded because of: ",
+                _ => "",
+            };
+            rejected.push((nth, CommandError::new(format!("{aborted}{NO_ROOM}"))));
         } else if memory == Memory::Closed && !is_of_program {
             rejected.extend(item.out_of_memory(table).map(|error| (nth, error)));
         }
@@ -90,6 +111,17 @@ pub(super) fn admit(
         batch.items.retain(|_| places.next().is_some_and(|nth| next.next_if_eq(&nth).is_none()));
     }
     Ok(Rejections(rejected))
+}
+
+/// Whether a command may do more than read or remove data.
+fn needs_room(row: &Command) -> bool {
+    let removes = match row.keys {
+        [] => row.group == Group::Server,
+        keys => keys
+            .iter()
+            .all(|key| matches!(key.access, Access::Delete | Access::Remove | Access::Take)),
+    };
+    may_write(row) && (!removes || row.flags.has(Flags::DENYOOM))
 }
 
 fn writes_awaited_lock(locks: &LockQueues, &Step { row, args, db }: &Step<'_>) -> bool {
@@ -146,7 +178,8 @@ mod tests {
 
     fn admitted(env: &Environment, items: &Items) -> Result<(Items, Rejections), Refusal> {
         let mut batch = DecodedBatch::new(items.bytes(), None).map_err(malformed)?;
-        admit(env, &mut batch, Origin::Client).map(|rejections| (batch.encode(), rejections))
+        admit(env, &mut batch, Origin::Client, LogRoom::Enough)
+            .map(|rejections| (batch.encode(), rejections))
     }
 
     #[test]

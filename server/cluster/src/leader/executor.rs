@@ -359,7 +359,7 @@ impl Executor {
     fn may_propose(&self) -> Result<&Running, Refusal> {
         let running =
             self.replica.running().filter(|_| self.replica.leads()).ok_or(Refusal::NotLeader)?;
-        if let Some(refusal) = self.replica.held().or_else(|| self.replica.full_disk()) {
+        if let Some(refusal) = self.replica.held().or_else(|| self.replica.disks().refusal()) {
             return Err(refusal);
         }
         if self.replica.has_quorum() && !self.replica.applied().comparisons.differs() {

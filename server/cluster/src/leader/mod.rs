@@ -32,7 +32,7 @@ use holdfast_blocking::{Key, Place, Waiter};
 use holdfast_engine::command::Group;
 use tokio::time::timeout;
 
-use self::admission::Rejections;
+use self::admission::{LogRoom, Rejections};
 use self::delegated::Delegations;
 use self::executor::{Executor, Uncommitted};
 use self::sequence::SequencePlace;
@@ -112,8 +112,10 @@ impl Leader {
         let count = batch.items.len();
         batch.sequence = sequence;
 
+        let room =
+            if replica.disks().majority_lacks_room() { LogRoom::Reserve } else { LogRoom::Enough };
         let rejections = match origin {
-            Origin::Client | Origin::Turn => admission::admit(env, &mut batch, origin)?,
+            Origin::Client | Origin::Turn => admission::admit(env, &mut batch, origin, room)?,
             Origin::Leader => Rejections::default(),
         };
         tracing::debug!(target: REQUEST_TARGET, commands = count, rejected = count - batch.items.len(), "admitted");

@@ -18,6 +18,9 @@ use crate::protocol::message::SequencedBatch;
 /// A sequence of another member is forgotten after one to two times this without a batch. Its next one is refused.
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
 
+/// Replies of this many bytes on average never end a sequence, however long it lasts.
+const SHORT_REPLY_LEN: usize = 8 << 10;
+
 /// The end of a sequence, where its next batch queues.
 pub(crate) struct Sequence(oneshot::Receiver<SequenceState>);
 
@@ -25,7 +28,8 @@ impl Sequence {
     /// One that runs only in this term.
     pub(crate) fn new(term: u64) -> Self {
         let (begin, start) = oneshot::channel();
-        let _ = begin.send(SequenceState { term, position: 0, unlogged: Vec::new() });
+        let _ =
+            begin.send(SequenceState { term, position: 0, unlogged: Vec::new(), replies_len: 0 });
         Self(start)
     }
 
@@ -83,6 +87,7 @@ pub(super) fn advance(
         return None;
     }
     state.position = state.position.checked_add(u32::try_from(count).ok()?)?;
+    state.replies_len = ran.replies_len.saturating_sub(count * SHORT_REPLY_LEN);
     if ticket.is_some() {
         let logged = ran.records.last().map_or(0, |(_, outcomes)| *outcomes);
         if !ran.records.is_empty() {

@@ -13,7 +13,7 @@ use holdfast_engine::Reply;
 use holdfast_engine::effects::Wait;
 use holdfast_raft::runtime::tasks;
 
-use super::admission::admit;
+use super::admission::{LogRoom, admit};
 use super::executor::{Executor, Uncommitted};
 use super::turns::{Turns, closed_until, items_of};
 use crate::entry::batch::DecodedBatch;
@@ -145,7 +145,7 @@ impl Service {
         let items = items_of(waiter, self.replica.peers().id());
         let mut batch = DecodedBatch::new(items.bytes(), ticket)
             .expect("Invariant: what is encoded here can be decoded");
-        let rejections = admit(env, &mut batch, Origin::Turn)
+        let rejections = admit(env, &mut batch, Origin::Turn, LogRoom::Enough)
             .map_err(|_| waits(self.replica.clock().checked_add_ms(PAUSED_RETRY_MS)))?;
         if batch.items.is_empty() {
             return Ok(rejections.merge(Vec::new()).into());

@@ -27,7 +27,7 @@ use super::run::{GroupState, Run};
 use crate::entry::action::Action;
 use crate::entry::batch::{self, DecodedBatch, Header, Item, Items, Proposal};
 use crate::entry::codec::Wire;
-use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::entry::outcome::{Bounce, Outcome, REPLIES_LEN_MAX, Refusal};
 use crate::entry::record::{Kind, Notes, Record, Tagged};
 use crate::host::{Environment, EvictionGoal};
 use crate::state::applied::Applied;
@@ -52,6 +52,8 @@ pub(crate) struct Ran {
     pub(crate) outcomes: Vec<Outcome>,
     /// The numbers of its records, each with the number of outcomes that are true if it is committed.
     pub(crate) records: SmallVec<[(u64, usize); 2]>,
+    /// The bytes of its replies, with those of its sequence so far.
+    pub(crate) replies_len: usize,
     /// The last record that it may have seen.
     pub(crate) seen: u64,
     /// A proposal whose change cannot be logged, and its error.
@@ -216,6 +218,7 @@ impl<'a> Ahead<'a> {
         let (seed, protocol) = (tasks::random(), applied.protocol());
         let mut work = LongWork::new(now_us);
         let mut ticked_us = now_us;
+        self.ran.replies_len = batch.sequence.as_ref().map_or(0, |state| state.replies_len);
         for (nth, item) in batch.items.iter().enumerate() {
             if nth.is_multiple_of(PREFETCHED) {
                 prefetch_items(node.engine().keyspace(), &batch.items[nth..]);
@@ -235,6 +238,7 @@ impl<'a> Ahead<'a> {
                 Some(outcome) => outcome,
                 None => self.run_one(item, (header, &mut now_us), &mut notes),
             };
+            self.ran.replies_len += outcome.weight();
             let is_last = matches!(outcome, Outcome::Bounced(_)) || tenure.is_closed();
             let ready = self.take_ready_keys();
             if !self.complete(outcome, notes, batch) {
@@ -267,9 +271,12 @@ impl<'a> Ahead<'a> {
         ready
     }
 
-    /// The outcome of a proposal that must not run: it lacks its script, or memory.
+    /// The outcome of a proposal that must not run: it lacks its script, memory, or room for its reply.
     fn refusal(&mut self, item: &Item<'_>) -> Option<Outcome> {
         let engine = self.node.engine();
+        if self.ran.replies_len > REPLIES_LEN_MAX && !engine.keyspace().is_partial() {
+            return Some(Outcome::Bounced(Bounce::Moved));
+        }
         // Admission could not know whether eviction would make room. Every member runs a phase, whatever its memory.
         if self.node.is_full()
             && !self.make_room()

@@ -1,4 +1,6 @@
-//! Ends the tenure of a deposed leader. There is no undo: if its data has changes that the log lacks, it
+//! Loads the data while Raft runs: at a restart (see `survey`), and after a tenure.
+//!
+//! A deposed leader has no undo: if its data has changes that the log lacks, it
 //! drops the data, and loads its snapshot and its log again.
 //!
 //! Meanwhile the node votes, stores the log and forwards its clients. Settings, users and scripts change
@@ -7,20 +9,24 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::Ordering::{Release, SeqCst};
 use std::time::Duration;
 
+use futures_util::stream;
 use holdfast_engine::context::Context;
 use holdfast_engine::effects::Notice;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_raft::log::LogStore;
 use holdfast_raft::runtime::tasks;
-use holdfast_raft::types::LeaderId;
+use holdfast_raft::types::{LeaderId, LogId};
 use openraft::EntryPayload;
+use openraft::storage::RaftStateMachine;
 use tokio::time::{Instant, sleep};
 
 use super::StateMachine;
 use super::limits::{limits_of, set_limits};
+use super::survey::{Survey, index_after, read_from};
+use crate::entry::config::TypeConfig;
 use crate::state::data;
 use crate::state::snapshot::Loaded;
 use crate::state::tenure::Rest;
@@ -180,5 +186,73 @@ impl StateMachine {
             // The data is the same, so nobody needs to know of the exchange.
             effects.map(drop).map_err(|error| io::Error::other(error.to_string()))
         })
+    }
+
+    /// `None` if nothing is committed, or if a file is damaged or an entry cannot be applied. openraft then replays the
+    /// files before it starts, and meets the fault.
+    pub(crate) fn survey(&self, log: &LogStore) -> Option<Survey> {
+        let (position, shared) = self.snapshots.checked_head().ok()?.unwrap_or_default();
+        let hold = self.guard.as_ref()?.hold();
+        if hold.get().is_some() || hold.snapshot_wanted() >= index_after(position.last).max(1) {
+            return None;
+        }
+        let survey = Survey::take(position, shared, log).ok()?;
+        (survey.last.is_some() && survey.protocol <= self.newest).then_some(survey)
+    }
+
+    /// Puts the survey in force. [`Self::finish_restart`] must come before any entry or snapshot.
+    pub(crate) fn begin_restart(&mut self, survey: Survey) {
+        let applied = &self.applied;
+        applied.disturbances.begin_replacement();
+        applied.is_restarting.store(true, Release);
+        applied.mute_below(index_after(survey.last));
+        applied.raise_protocol(survey.protocol);
+        applied.move_on(self.node.monotonic_us(), |place| {
+            place.membership = survey.membership.clone()
+        });
+        survey.shared.apply_users_to(&self.node);
+        applied.has_users.store(true, Release);
+        self.users_below = index_after(survey.last);
+        self.survey = Some(survey);
+    }
+
+    /// Loads all that the survey has promised.
+    pub(crate) async fn finish_restart(&mut self, log: &LogStore) -> io::Result<()> {
+        let mut survey = self.survey.take().expect("Invariant: a restart has begun");
+        let node = Arc::clone(&self.node);
+        let mut load = Box::pin(self.load_until(survey.last, log));
+        tokio::select! {
+            biased;
+            loaded = &mut load => loaded?,
+            () = survey.follow_users(log, &node) => load.as_mut().await?,
+        }
+        drop(load);
+        self.users_below = index_after(survey.last);
+        // A replayed `requirepass` may be one that a later change of its user has ended.
+        survey.shared.apply_users_to(&self.node);
+        self.applied.is_restarting.store(false, Release);
+        if !self.applied.comparisons.differs() {
+            self.applied.disturbances.end_replacement();
+        }
+        self.wake_all();
+        self.node.deliver(&mut self.effects);
+        Ok(())
+    }
+
+    /// Loads the snapshot, and applies the entries up to `last`.
+    async fn load_until(&mut self, last: Option<LogId>, log: &LogStore) -> io::Result<()> {
+        if let Some(current) = self.snapshots.current()? {
+            RaftStateMachine::<TypeConfig>::install_snapshot(self, &current.meta, current.snapshot)
+                .await?;
+        }
+        let mut next = self.applied.next_index();
+        while next < index_after(last) {
+            let entries = read_from(log, next, index_after(last))?;
+            next += entries.len() as u64;
+            let entries: Vec<_> = entries.into_iter().map(|entry| Ok((entry, None))).collect();
+            RaftStateMachine::<TypeConfig>::apply(self, stream::iter(entries)).await?;
+            tokio::task::yield_now().await;
+        }
+        Ok(())
     }
 }

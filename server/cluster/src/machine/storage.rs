@@ -14,8 +14,10 @@ use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend};
 
 use super::StateMachine;
+use super::survey::Survey;
 use crate::entry::batch;
 use crate::entry::outcome::Outcome;
+use crate::host::Missed;
 use crate::state::ledger::Saved;
 use crate::state::snapshot::{Builder, Loaded};
 
@@ -51,7 +53,11 @@ impl StateMachine {
     fn install(&mut self, loaded: Loaded) -> io::Result<()> {
         let Loaded { position, once, mut shared, data } = loaded;
         let ledger = shared.group.take().map(|saved| saved.restore(self.node.engine().keyspace()));
-        self.tickets.lose();
+        // The snapshot of a restart is older than all clients and than the users in force, and its log follows.
+        let is_news = !self.applied.is_restarting();
+        if is_news {
+            self.tickets.lose();
+        }
         let context = Context::at(UnixMillis(position.now_ms), position.sequence);
         let began = Instant::now();
         let replaced = self.node.engine().take_over(data, context);
@@ -61,9 +67,14 @@ impl StateMachine {
         self.limit_changes.clear();
         self.applied.comparisons.differs_before.store(0, std::sync::atomic::Ordering::SeqCst);
         *self.applied.ledger() = ledger.unwrap_or_default();
-        self.shared.apply_to(&self.node);
+        self.shared.apply_settings_to(&self.node);
+        if is_news {
+            self.shared.apply_users_to(&self.node);
+        }
         self.applied.move_on(self.node.monotonic_us(), |place| *place = position);
-        self.applied.disturbances.end_replacement();
+        if is_news {
+            self.applied.disturbances.end_replacement();
+        }
         // Any key may have changed: caches are invalidated, and blocked clients look again.
         self.node.deliver(&mut effects);
         self.applied.note_delivered();
@@ -79,7 +90,7 @@ impl<C: Types<R = Vec<Outcome>>> RaftStateMachine<C> for StateMachine {
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let position = self.applied.position();
-        Ok((position.last, position.membership))
+        Ok(self.survey.as_ref().map_or((position.last, position.membership), Survey::promise))
     }
 
     async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
@@ -149,11 +160,12 @@ impl<C: Types<R = Vec<Outcome>>> RaftStateMachine<C> for StateMachine {
         // Until this node was a voter, it got the messages from the leader. Nobody follows group 0 in that way.
         let is_of_home = loaded.shared.group.as_ref().is_none_or(Saved::has_slot_0);
         let members = loaded.position.membership.membership();
-        if self.directory.as_ref().is_some_and(|(_, id)| {
+        let is_served_by_log = self.directory.as_ref().is_some_and(|(_, id)| {
             members.voter_ids().any(|voter| voter == *id)
                 || is_of_home && members.get_node(id).is_some()
-        }) {
-            self.node.missed_messages(Duration::ZERO);
+        });
+        if is_served_by_log && !self.applied.is_restarting() {
+            self.node.disconnect(Missed::Messages(Duration::ZERO));
         }
         self.install(loaded)
     }

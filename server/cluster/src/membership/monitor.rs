@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use holdfast_raft::log::room;
 use holdfast_raft::peers::contacts::{Lag, Own, Report};
 use holdfast_raft::peers::pulses::RESTING_HEARTBEAT;
 use holdfast_raft::runtime::notices::warn;
@@ -155,9 +156,7 @@ impl Monitor {
             let sync_us = |percent| (syncs.percentile_s(percent).unwrap_or(0.0) * 1e6) as u64;
             own.sync_us = (sync_us(50.0), sync_us(99.0));
             own.receives = running.receiving.progress();
-        }
-        if let Ok(disk) = rustix::fs::statvfs(self.replica.dir()) {
-            own.disk_free = disk.f_bavail * disk.f_frsize;
+            own.disk_free = running.log.room().free_bytes();
         }
         own
     }
@@ -178,8 +177,19 @@ impl Monitor {
             self.caught_up.store(true, Release);
         }
         if self.replica.group() == 0 {
+            self.note_full_disks();
             self.log_lost_members();
         }
+    }
+
+    fn note_full_disks(&self) {
+        // A member without a version has told nothing yet.
+        let is_full = |own: &Own| !own.version.is_empty() && room::is_full(own.disk_free);
+        let mut nodes = self.peers.addresses().ids();
+        nodes.retain(|id| {
+            self.replica.contacts().report(*id).is_some_and(|report| is_full(&report.own))
+        });
+        self.peers.reach().full_disks.set(nodes.into_iter().collect());
     }
 
     /// Logs members that are lost and those that are back.
@@ -251,6 +261,7 @@ impl Monitor {
         };
         // Must come before `borrow_watched`, because the metrics must not be borrowed twice.
         let quorum = self.sees_quorum();
+        let term = self.replica.term();
         let metrics = running.raft.metrics();
         let seen = metrics.borrow_watched();
         let membership = seen.membership_config.membership();
@@ -275,6 +286,8 @@ impl Monitor {
         });
         Status {
             role: match seen.state {
+                // openraft waits for the disk before it tells of a successor.
+                ServerState::Leader if term > seen.current_term => "follower",
                 ServerState::Leader => "leader",
                 ServerState::Follower => "follower",
                 ServerState::Candidate => "candidate",
@@ -283,7 +296,7 @@ impl Monitor {
             },
             id: running.id,
             cluster: running.cluster,
-            term: seen.current_term,
+            term: seen.current_term.max(term),
             leader: self.replica.known().leadership().leader,
             last_leader: self.replica.known().last_leader().map(|(id, _)| id),
             last_index: seen.last_log_index.unwrap_or(0),
@@ -297,7 +310,13 @@ impl Monitor {
             quorum,
             held: running.hold.get(),
             failed: seen.running_state.as_ref().err().map(ToString::to_string).or_else(|| {
-                let error = running.log.waits_for_room()?;
+                let on_reserve = || {
+                    self.replica
+                        .disks()
+                        .is_own_full()
+                        .then(|| "No space left but its reserve".to_owned())
+                };
+                let error = running.log.waits_for_room().or_else(on_reserve)?;
                 Some(format!("the disk has no room for the log: {error}"))
             }),
         }

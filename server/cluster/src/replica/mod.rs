@@ -1,5 +1,6 @@
 //! A node's copy of one group: its log and its state machine. Knows no client, and no other group.
 
+pub mod disks;
 pub mod known_leader;
 pub(crate) mod proposer;
 pub(crate) mod read_index;
@@ -31,6 +32,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use self::disks::Disks;
 use self::known_leader::KnownLeader;
 use self::running::Running;
 use crate::entry::batch::Items;
@@ -62,6 +64,8 @@ pub struct Replica {
     started: Instant,
     /// Set once it has caught up with what it had before it was restarted.
     recovered: OnceLock<()>,
+    /// Why its data could not be loaded after Raft had started.
+    load_failure: OnceLock<String>,
     /// Becomes `true` when it leaves this node.
     retired: watch::Sender<bool>,
 }
@@ -88,6 +92,7 @@ impl Replica {
             contacts,
             started: Instant::now(),
             recovered,
+            load_failure: OnceLock::new(),
             retired,
         }
     }
@@ -200,13 +205,10 @@ impl Replica {
         self.running()?.hold.refusal()
     }
 
-    /// The error for clients while the disk has no room for the log.
-    pub(crate) fn full_disk(&self) -> Option<Refusal> {
-        let error = self.running()?.log.waits_for_room()?;
-        Some(Refusal::Failed(format!(
-            "the Raft log cannot be written: {error}. This node goes on by itself once its disk has \
-             room"
-        )))
+    /// How full the disks of its group are.
+    #[must_use]
+    pub fn disks(&self) -> Disks<'_> {
+        Disks { running: self.running(), peers: &self.peers }
     }
 
     /// Why Raft has stopped on this node, if it has.
@@ -215,7 +217,7 @@ impl Replica {
         let metrics = self.running()?.raft.metrics();
         let failure =
             metrics.borrow_watched().running_state.as_ref().err().map(ToString::to_string);
-        failure.filter(|_| !*self.retired.borrow())
+        failure.or_else(|| self.load_failure.get().cloned()).filter(|_| !*self.retired.borrow())
     }
 
     /// How long syncs of the log took, once this node belongs to a cluster.

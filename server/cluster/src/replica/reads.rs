@@ -100,6 +100,9 @@ impl Replica {
         if self.leads() {
             return !self.has_quorum() && self.held().is_none();
         }
+        if self.applied.is_loading() {
+            return false;
+        }
         let is_cut_off = || self.contacts.leader_silent_for(self.started) > CUT_OFF_AFTER;
         self.has_recovered() || self.held().is_none() && is_cut_off()
     }

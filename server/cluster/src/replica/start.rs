@@ -1,19 +1,22 @@
 //! Starts a replica's Raft, and follows its changes of leader.
 
+use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use holdfast_raft::log::LogStore;
 use holdfast_raft::peers::addresses::RoundTrips;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::peers::promises::Promises;
 use holdfast_raft::runtime::tasks;
+use holdfast_raft::runtime::threads::park_while;
 use holdfast_raft::transport::appends::ACK_DEADLINE;
 use holdfast_raft::transport::peer::Network;
 use holdfast_raft::types::LeaderId;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::metrics::RaftServerMetrics;
 use openraft::{Config, RaftMetrics, ServerState, SnapshotPolicy};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use super::Replica;
 use super::known_leader::Leadership;
@@ -25,8 +28,11 @@ use crate::entry::config::TypeConfig;
 use crate::error::StartError;
 use crate::machine::StateMachine;
 use crate::machine::held::Guard;
-use crate::state::directory::Directory;
+use crate::state::directory::{Directory, has_groups};
 use crate::state::snapshot::{Loaded, Store};
+
+/// A member whose data loads within this time starts with it. Otherwise it forwards its clients until it has it.
+const SHORT_LOAD: Duration = Duration::from_millis(300);
 
 /// What a replica starts from.
 pub(crate) struct Storage {
@@ -57,6 +63,16 @@ impl Replica {
         machine.log = Some(log.clone());
         machine.directory = Some((Arc::clone(&directory), identity.id));
         half.map(|half| machine.begin_with(half)).transpose()?;
+        let failed = |error: &dyn std::fmt::Display| self.unreadable(identity, &error.to_string());
+        if self.group == 0
+            && let Some(survey) = machine.survey(&log)
+        {
+            let must_load_first = survey.has_groups || has_groups(&self.dir);
+            machine.begin_restart(survey);
+            if must_load_first {
+                machine.finish_restart(&log).await.map_err(|error| failed(&error))?;
+            }
+        }
         let network = Network {
             group: self.group,
             trunks: Arc::clone(self.peers.trunks()),
@@ -79,20 +95,10 @@ impl Replica {
         let config = Arc::new(config());
         let raft =
             openraft::Raft::new(identity.id, config, network.clone(), log.clone(), machine).await;
-        let raft = raft.map_err(|fatal| {
-            // openraft keeps only the text. An error of the system says nothing against the files.
-            let kind = if fatal.to_string().contains("(os error") {
-                StartError::Refused
-            } else {
-                StartError::Damaged
-            };
-            kind(format!(
-                "{fatal}. If {} cannot be mended: remove this node on another member (RAFT.NODE \
-                 REMOVE {}), delete the directory and let it join anew",
-                self.dir.display(),
-                identity.id
-            ))
-        })?;
+        let raft = raft.map_err(|fatal| failed(&fatal))?;
+        if self.applied.is_restarting() {
+            self.load_beside(&raft, log.clone()).await.map_err(|error| failed(&error))?;
+        }
         let (proposals, submissions) = mpsc::unbounded_channel();
         let (proposals, commits) = (Proposals(proposals), Arc::default());
         let confirmation = Arc::new(Confirmation {
@@ -147,11 +153,55 @@ impl Replica {
         self.spawn(async move {
             // Needs a leader. Until there is one, no client may read this node's data.
             if raft.wait_for_recovery(None).await.is_ok() {
+                park_while(|| node.applied.is_restarting()).await;
                 let _ = node.recovered.set(());
                 tracing::info!("this node has caught up with what it had before it started");
             }
         });
         Ok(())
+    }
+
+    /// The error for files that cannot be loaded.
+    fn unreadable(&self, identity: &Identity, reason: &str) -> StartError {
+        // openraft keeps only the text. An error of the system says nothing against the files.
+        let kind =
+            if reason.contains("(os error") { StartError::Refused } else { StartError::Damaged };
+        kind(format!(
+            "{reason}. If {} cannot be mended: remove this node on another member (RAFT.NODE \
+             REMOVE {}), delete the directory and let it join anew",
+            self.dir.display(),
+            identity.id
+        ))
+    }
+
+    /// Has the state machine load its data while Raft runs, and waits a moment for that.
+    ///
+    /// Invariant: this is the state machine's first work, because no message and no timer reaches Raft yet.
+    async fn load_beside(
+        self: &Arc<Self>,
+        raft: &openraft::Raft<TypeConfig, StateMachine>,
+        log: LogStore,
+    ) -> io::Result<()> {
+        let replica = Arc::clone(self);
+        let (tell, told) = oneshot::channel();
+        let asked = raft.external_state_machine_request(move |machine| {
+            Box::pin(async move {
+                let loaded = machine.finish_restart(&log).await;
+                let failure = loaded.as_ref().err().map(ToString::to_string);
+                let _ = tell.send(loaded);
+                if let Some(failure) = failure {
+                    let _ = replica.load_failure.set(failure);
+                    // The process ends. Until then, no entry may be applied to a part of the data.
+                    std::future::pending::<()>().await;
+                }
+            })
+        });
+        asked.await.map_err(io::Error::other)?;
+        let Ok(loaded) = tokio::time::timeout(SHORT_LOAD, told).await else {
+            tracing::info!("this node forwards its clients while it loads its data");
+            return Ok(());
+        };
+        loaded.map_err(io::Error::other)?
     }
 
     /// Follows changes of leadership.

@@ -22,6 +22,12 @@ impl Replica {
         self.running().is_some_and(|of| of.log.activity().stalled_for() > STALLED_AFTER)
     }
 
+    /// Whether it will not apply the next entries soon, so that clients should not wait for them.
+    #[must_use]
+    pub fn is_stuck(&self) -> bool {
+        self.applied.is_loading() || self.has_stalled_disk()
+    }
+
     /// How long the winner of an election may take until its first pulse or heartbeat is answered: it
     /// connects, and both sides sync its vote twice. Syncs of other groups may come between.
     ///

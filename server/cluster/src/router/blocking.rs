@@ -239,6 +239,11 @@ impl WaitLoop {
     async fn queue(&mut self, command: &BlockingCommand) -> Option<Reply> {
         let (groups, args) = (Arc::clone(&self.router.groups), command.arg_slices());
         let queues = match groups.owner_of_keys(command.row, &args) {
+            Some(Group::Local(local))
+                if command.is_read() && local.is_stuck() && !local.leads() =>
+            {
+                Some(vec![(Group::Local(local), command.args.clone())])
+            }
             Some(Group::Local(local)) if local.leads() || command.is_read() => {
                 return self.queue_here(&local.leader, command).await;
             }

@@ -25,7 +25,7 @@ pub use self::backlog::Overlap;
 use crate::client::job::Job;
 use crate::client::session::{Access, Attempts, Demand, Position};
 use crate::entry::batch::Items;
-use crate::entry::outcome::{Bounce, End, Outcome, Refusal, is_bounced};
+use crate::entry::outcome::{Bounce, End, Outcome, REPLIES_LEN_MAX, Refusal, is_bounced};
 use crate::groups::dispatch::{Dispatcher, Target, target};
 use crate::groups::local::Group;
 use crate::groups::retry::Retries;
@@ -56,6 +56,16 @@ fn is_unknown(end: &End) -> bool {
     matches!(end, Err(Refusal::Unknown))
 }
 
+/// Leaves out the commands that the leader has bounced because the replies before them are long.
+fn cut_after_long_replies(ends: &mut Vec<End>) {
+    if let Some(first) = ends.iter().position(is_bounced)
+        && ends[first..].iter().all(is_bounced)
+        && ends.iter().flatten().map(Outcome::weight).sum::<usize>() > REPLIES_LEN_MAX
+    {
+        ends.truncate(first);
+    }
+}
+
 /// Runs the batches of clients. Every one passes here, with one group or several.
 pub struct Router {
     groups: Arc<Groups>,
@@ -82,7 +92,7 @@ impl Router {
     }
 
     /// Runs a batch of a session at `position`. Returns one result for each command; none is a bounce.
-    /// Of reads with long replies only the first ones are answered, and the others must be sent again.
+    /// Of commands with long replies only the first ones are answered, and the others must be sent again.
     pub fn run<'a>(
         self: &'a Arc<Self>,
         position: &'a mut Position,
@@ -126,6 +136,7 @@ impl Router {
                 Ok(Executed { next, outcomes }) => {
                     routing.position.raise(0, next);
                     ends.extend(outcomes.into_iter().map(Ok));
+                    cut_after_long_replies(&mut ends);
                 }
                 Err(Refusal::NotLeader) => {}
                 Err(refusal) => ends.resize(items.count(), Err(refusal)),

@@ -44,6 +44,8 @@ struct Shared {
     position: Position,
     /// Whether a batch runs alone. New ones would only queue behind it, one commit each.
     is_stalled: bool,
+    /// Whether batches are at the leader.
+    is_in_sequence: bool,
     /// How many batches may be in flight. It shrinks when a sequence breaks, so that a pipeline of commands that all
     /// block is not sent again for each.
     window: usize,
@@ -96,6 +98,12 @@ impl Pipeline {
                 && !self.is_crowded()
                 && backlog.count() < COUNT_MAX
                 && backlog.len_bytes() < LEN_MAX
+    }
+
+    /// Whether the next ends may be asked for much later. Batches in flight could hold up other clients meanwhile.
+    #[must_use]
+    pub fn may_pause(&self) -> bool {
+        !locked(&self.shared).is_in_sequence
     }
 
     /// Appends a batch that is not empty. Only its last command may block.
@@ -255,6 +263,7 @@ impl Driver {
                     sender.confirm();
                     sent -= 1;
                     self.shared().window += 1;
+                    self.shared().is_in_sequence = sent > 0;
                     self.deliver(executed.next, executed.outcomes.into_iter().map(Ok).collect())
                         .await;
                 }
@@ -286,6 +295,7 @@ impl Driver {
         let must_retry = {
             let mut shared = self.shared();
             shared.window = 1;
+            shared.is_in_sequence = false;
             let count = shared.backlog.count();
             if ends.iter().any(is_unknown) {
                 ends.resize(count, Ok(FOLLOWS_UNKNOWN.into()));

@@ -106,6 +106,12 @@ pub struct Applied {
     pub(crate) is_proposer: AtomicBool,
     /// The last entry of the last snapshot that was installed, and when. Its messages are unknown here.
     pub(crate) installed: Mutex<Option<(u64, Instant)>>,
+    /// Whether it is loading what it had before this process, see `machine::survey`.
+    pub(crate) is_restarting: AtomicBool,
+    /// Whether the users were taken from its files ahead of the data.
+    pub(crate) has_users: AtomicBool,
+    /// The messages of the entries below this index are older than any subscription on this node.
+    muted_below: AtomicU64,
     /// What invalidates reads that are running.
     pub disturbances: Disturbances,
 }
@@ -133,6 +139,9 @@ impl Default for Applied {
             has_older_data: AtomicBool::default(),
             is_proposer: AtomicBool::default(),
             installed: Mutex::default(),
+            is_restarting: AtomicBool::default(),
+            has_users: AtomicBool::default(),
+            muted_below: AtomicU64::default(),
             disturbances: Disturbances::default(),
         }
     }
@@ -211,6 +220,28 @@ impl Applied {
     #[must_use]
     pub fn is_loading(&self) -> bool {
         self.disturbances.mark().is_none()
+    }
+
+    /// Whether this replica is loading what it had before this process. Its settings may be outdated meanwhile.
+    #[must_use]
+    pub fn is_restarting(&self) -> bool {
+        self.is_restarting.load(Acquire)
+    }
+
+    /// Whether the users were taken from this replica's files ahead of the data.
+    #[must_use]
+    pub fn has_users(&self) -> bool {
+        self.has_users.load(Acquire)
+    }
+
+    /// Keeps the messages of the entries below `next` from this node's subscribers.
+    pub(crate) fn mute_below(&self, next: u64) {
+        self.muted_below.fetch_max(next, Release);
+    }
+
+    /// Whether that holds for the entry that is being applied.
+    pub(crate) fn is_muted(&self) -> bool {
+        self.delivered() < self.muted_below.load(Acquire)
     }
 
     pub(crate) fn records(&self) -> u64 {

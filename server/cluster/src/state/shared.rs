@@ -69,13 +69,17 @@ impl Shared {
         self.left_out.contains(&index)
     }
 
-    /// Applies all settings and users to this node.
-    pub(crate) fn apply_to(&self, node: &Environment) {
+    /// Applies all settings to this node.
+    pub(crate) fn apply_settings_to(&self, node: &Environment) {
         for (name, value) in &self.settings {
             if let Err(error) = node.change_settings(&[name, value]) {
                 warn_of_setting(name, &error);
             }
         }
+    }
+
+    /// Applies all users to this node.
+    pub(crate) fn apply_users_to(&self, node: &Environment) {
         for (name, rules) in &self.users {
             let words: Vec<&[u8]> =
                 std::iter::once(name.as_slice()).chain(rules.iter().map(Vec::as_slice)).collect();

@@ -484,6 +484,16 @@ impl Store {
         Ok(loaded)
     }
 
+    /// Checks the whole current snapshot, and returns what precedes its data.
+    pub(crate) fn checked_head(&self) -> io::Result<Option<(Position, Shared)>> {
+        let Some((mut file, path)) = self.open_newest()? else { return Ok(None) };
+        verify(&mut file, &path)?;
+        let mut from = BufReader::new(file);
+        let (version, position) = read_head(&mut from, &path)?;
+        let (_, shared) = read_tables(&mut from, &path, (version, &position))?;
+        Ok(Some((position, shared)))
+    }
+
     /// The current snapshot.
     pub(crate) fn current(
         &self,

@@ -28,6 +28,9 @@ const SNAPSHOTS_PER_LEN: u64 = 2;
 /// Additional log segments for members that lag a little. If there are more, the log is purged.
 const SPARE_SEGMENTS: u64 = 4;
 
+/// Delay between two attempts at a snapshot on a full disk.
+const ROOM_RETRY: Duration = Duration::from_secs(3);
+
 /// The periodic work of one replica.
 pub(crate) struct Upkeep {
     replica: Arc<Replica>,
@@ -60,6 +63,7 @@ impl Upkeep {
         let Some(running) = node.running() else { return };
         let mut ticks = node.peers().ticks(TICK_EVERY);
         let (mut written_at_snapshot, mut is_untried) = (0, true);
+        let mut tried_for_room = None;
         let mut digests = Rounds::new();
         let mut slow_ticks = node.peers().ticks(RESTING_HEARTBEAT);
         let (mut seen_next, mut looked, mut next_at_look) = (0, Instant::now(), 0);
@@ -113,6 +117,9 @@ impl Upkeep {
                 continue;
             }
             self.free_segments(running).await;
+            if node.disks().is_own_full() {
+                self.make_room(running, &mut tried_for_room).await;
+            }
             let written = running.log.written_len();
             let last_len = running.snapshots.current_len();
             let due = node.peers().options().snapshot_log_len.max(last_len * SNAPSHOTS_PER_LEN);
@@ -156,6 +163,25 @@ impl Upkeep {
             let _ = trigger.purge_log(snapshot).await;
         } else if node.applied().next_index() > snapshot + 1 && can_snapshot(node, running) {
             let _ = self.snapshots.begin_snapshot().await;
+        }
+    }
+
+    /// On a full disk: purges the log up to the snapshot, and tries a new one whenever the data may have shrunk. `tried`
+    /// has the time and the index of the last attempt.
+    async fn make_room(&self, running: &Running, tried: &mut Option<(Instant, u64)>) {
+        let snapshot = running.snapshot_index();
+        let next = self.replica.applied().next_index();
+        let may_gain = running.log.segments().0 > 1 || snapshot > 0;
+        let is_due = tried.is_none_or(|(at, index)| index < next && at.elapsed() > ROOM_RETRY);
+        if snapshot > 0 && running.log.holds(snapshot) {
+            // Fails only if Raft has stopped.
+            let _ = running.raft.trigger().purge_log(snapshot).await;
+        } else if may_gain
+            && is_due
+            && can_snapshot(&self.replica, running)
+            && self.snapshots.begin_snapshot().await.is_ok()
+        {
+            *tried = Some((Instant::now(), next));
         }
     }
 

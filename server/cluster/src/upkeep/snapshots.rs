@@ -61,6 +61,7 @@ impl Snapshotter {
     pub fn pause<'a>(&'a self) -> BoxFuture<'a, Result<Paused, OperationError>> {
         Box::pin(async move {
             let running = self.replica.running().ok_or(OperationError::NoCluster)?;
+            running.log.room().release_reserve();
             let (barrier, (give, given)) =
                 (self.executor.write_barrier().await?, oneshot::channel());
             let (cluster, node) = (running.cluster, running.id);
@@ -112,6 +113,7 @@ impl Snapshotter {
     pub fn begin_snapshot<'a>(&'a self) -> BoxFuture<'a, Result<(), OperationError>> {
         Box::pin(async move {
             let running = self.replica.running().ok_or(OperationError::NoCluster)?;
+            running.log.room().release_reserve();
             if self.replica.runs_ahead() {
                 let barrier = self.executor.write_barrier().await?;
                 let prepared = running.raft.with_state_machine(|machine| {

@@ -16,10 +16,12 @@ pub mod pace;
 mod queue;
 mod record;
 mod recover;
+pub mod room;
 mod segment;
 mod shared;
 #[cfg(any(test, feature = "simulation"))]
 mod sim;
+mod spares;
 #[cfg(test)]
 pub(crate) mod tests;
 mod writer;
@@ -46,6 +48,7 @@ use openraft::{OptionalSend, RaftTypeConfig};
 use queue::Queue;
 pub use record::LogNumber;
 use record::Record;
+use room::Room;
 use writer::{Order, Writer};
 
 use crate::runtime::threads::run_copy;
@@ -70,6 +73,7 @@ pub struct LogStore {
     written: Arc<AtomicU64>,
     /// The error text while the disk has no room for the log.
     no_room: Arc<Mutex<Option<String>>>,
+    room: Arc<Room>,
     syncs: Arc<Durations>,
     activity: Arc<Activity>,
 }
@@ -92,7 +96,8 @@ impl LogStore {
         if let Some(torn) = found.torn.take() {
             tracing::warn!("dropped from the Raft log: {torn}");
         }
-        let spares = segment::Spares::start(dir).map_err(io)?;
+        let room = Arc::new(Room::new(dir));
+        let spares = spares::Spares::start(dir, Arc::clone(&room)).map_err(io)?;
         let mut greatest = BTreeMap::new();
         let mut files = BTreeMap::new();
         for (number, (file, last)) in found.segments {
@@ -162,7 +167,18 @@ impl LogStore {
             writer => writer.start().map_err(io)?,
         }
         let (written, purged) = Default::default();
-        Ok(Self { number: 0, segments, index, purged, orders, written, no_room, syncs, activity })
+        Ok(Self {
+            number: 0,
+            segments,
+            index,
+            purged,
+            orders,
+            written,
+            no_room,
+            room,
+            syncs,
+            activity,
+        })
     }
 
     /// The number of entries in the log, and the bytes of those in memory.
@@ -209,7 +225,19 @@ impl LogStore {
         self.written.load(Relaxed)
     }
 
-    /// The error text while the disk has no room for the log. Appended entries wait until it has.
+    /// The room on its disk.
+    #[must_use]
+    pub fn room(&self) -> &Room {
+        &self.room
+    }
+
+    /// The last entry that it knows to be committed.
+    #[must_use]
+    pub fn committed(&self) -> Option<LogId> {
+        locked(&self.index).committed
+    }
+
+    /// The error text once the reserve is used up, too. Appended entries wait until it has.
     #[must_use]
     pub fn waits_for_room(&self) -> Option<String> {
         self.no_room.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -323,7 +351,7 @@ impl LogStore {
     /// Sets how long purged entries stay readable, and drops the older ones. A full disk keeps none.
     pub fn keep_purged_for(&self, time: Duration) {
         let mut purged = locked(&self.purged);
-        purged.kept_for = if self.waits_for_room().is_some() { Duration::ZERO } else { time };
+        purged.kept_for = if self.room.is_full() { Duration::ZERO } else { time };
         purged.trim();
     }
 

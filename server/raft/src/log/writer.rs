@@ -22,7 +22,9 @@ use super::activity::Activity;
 use super::index::{EntryPlace, Greatest, Segments, locked};
 use super::record::{self, LogNumber, Record, SEGMENT_HEADER_LEN, State};
 use super::recover;
-use super::segment::{self, Spares};
+use super::room::lacks_room;
+use super::segment;
+use super::spares::Spares;
 use crate::runtime::threads::close_deleted;
 use crate::types::LogId;
 
@@ -97,10 +99,7 @@ impl From<io::Error> for Trouble {
 
 /// Classifies an error of a step that changes nothing if the disk is full.
 fn unless_full(error: io::Error) -> Trouble {
-    match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Trouble::NoRoom(error),
-        _ => Trouble::Lost(error),
-    }
+    if lacks_room(&error) { Trouble::NoRoom(error) } else { Trouble::Lost(error) }
 }
 
 fn copy_of(error: &io::Error) -> io::Error {
@@ -251,9 +250,9 @@ impl Writer {
         self.offset += buffer.len() as u64;
         self.next_frame += 1;
         // For large frames, zeros would only double what is written.
-        if self.offset / (self.next_frame - self.segment).max(1) <= SMALL_FRAME_MAX {
-            self.spares.prepare_in_time(self.offset);
-        }
+        let frame_len = self.offset / (self.next_frame - self.segment).max(1);
+        let zeros_end = if frame_len <= SMALL_FRAME_MAX { segment::SEGMENT_LEN } else { 0 };
+        self.spares.prepare_in_time(self.offset, zeros_end);
         Ok(())
     }
 

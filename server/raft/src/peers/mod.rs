@@ -6,6 +6,7 @@ mod backoff;
 pub mod breaker;
 pub mod contacts;
 pub mod doubt;
+pub mod full_disks;
 pub mod identity;
 pub mod promises;
 pub mod pulses;

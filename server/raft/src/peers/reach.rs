@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::aborts::Aborts;
 use super::backoff::Backoff;
 use super::breaker::Breaker;
+use super::full_disks::FullDisks;
 use super::vitals::{Mark, Vitals};
 use crate::types::NodeId;
 
@@ -74,6 +75,8 @@ pub struct Reach {
     peers: Mutex<BTreeMap<NodeId, Peer>>,
     /// Which of them have aborted.
     pub aborts: Aborts,
+    /// The nodes whose disks are full.
+    pub full_disks: FullDisks,
 }
 
 impl Reach {

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use holdfast_cluster::{Access, Cluster};
-use holdfast_engine::command::{Flags, Group};
+use holdfast_engine::command::Flags;
 use holdfast_engine::{CommandError, Reply};
 
 use self::gathered::{Gathered, Next, Slot, Way};
@@ -397,6 +397,9 @@ impl Lane for ThroughLog {
                 connection.aside.push_front(command);
                 self.caught_up = true;
                 connection.finishing(cluster.subscribers.skip_old_messages()).await?;
+                if has_stuck_replica(cluster) {
+                    return Ok(());
+                }
                 connection.catch_up(cluster).await
             }
             Wait::Clock => {
@@ -423,10 +426,12 @@ fn must_catch_up(cluster: &Cluster, session: &Session, entry: &CommandEntry) -> 
         && (!entry.is_of_engine() || session.tracking.is_some())
         && !entry.row.flags.has(Flags::NOT_QUEUED)
         && cluster.subscribers.is_behind()
-// A reload takes long, so then only those wait to whom the order of messages matters.
-&& (session.tracking.is_some()
- || entry.row.group == Group::PubSub
- || !cluster.groups.replicas().iter().any(|raft| raft.applied().is_loading()))
+        && (session.tracking.is_some() || !has_stuck_replica(cluster))
+}
+
+/// Whether catching up would take long. Only a tracking client must wait for it then.
+fn has_stuck_replica(cluster: &Cluster) -> bool {
+    cluster.groups.replicas().iter().any(|replica| replica.is_stuck())
 }
 
 /// Whether CLIENT PAUSE holds a command back.

@@ -42,8 +42,7 @@ impl Connection {
     /// Whether the client must read before more of its commands run.
     #[inline]
     pub(super) fn has_unread_output(&self) -> bool {
-        self.output.len() > UNREAD_OUTPUT_MAX
-            && self.node.settings.output_buffer_limit(class(&self.session)).hard_bytes == 0
+        is_unread(&self.node, &self.session, &self.output)
     }
 
     /// Waits while [`Self::has_unread_output`]. A client may send its whole pipeline before it reads, so input is still
@@ -249,6 +248,13 @@ impl Connection {
     }
 }
 
+/// See [`Connection::has_unread_output`].
+#[inline]
+pub(super) fn is_unread(node: &Node, session: &Session, output: &Output) -> bool {
+    output.len() > UNREAD_OUTPUT_MAX
+        && node.settings.output_buffer_limit(class(session)).hard_bytes == 0
+}
+
 fn class(session: &Session) -> ClientClass {
     if session.is_subscriber() { ClientClass::PubSub } else { ClientClass::Normal }
 }
@@ -283,6 +289,7 @@ fn bound_long_output(
     if !node.persist.journal.holds_replies() {
         write_early(stream, output);
     }
+    output.close_long_tail();
     let is_over = over_hard_limit(node, session, output.len());
     if is_over {
         tracing::warn!(

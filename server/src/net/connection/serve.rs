@@ -14,7 +14,7 @@ use holdfast_raft::runtime::threads::{SHORT_COPY_MAX, run_copy};
 use holdfast_resp::{Parsed, Status, encode_protocol_error};
 
 use super::cluster::ThroughLog;
-use super::io::bound_output;
+use super::io::{bound_output, is_unread};
 use super::lane::{AtOnce, Lane, Parts, Submitted};
 use super::prefetch::prefetch;
 use super::starting::Starting;
@@ -49,11 +49,15 @@ impl Connection {
     /// connection and that worker then.
     pub async fn run(mut self) -> Option<(Self, usize)> {
         let mut end = Ok(Next::Lane);
-        if is_starting(&self.node) {
-            end = self.serve(Starting).await;
+        if self.has_come_early {
+            self.has_come_early = false;
+            end = self.serve(Starting::BeforeUsers).await;
             // It came in by the users of this node's own files, which the log may have changed.
             self.session.log_out(&self.node.acl);
             log_in_by_certificate(&self.node, &self.stream, &mut self.session);
+        }
+        if matches!(end, Ok(Next::Lane)) && is_starting(&self.node) {
+            end = self.serve(Starting::BeforeRaft).await;
         }
         if matches!(end, Ok(Next::Lane)) {
             end = match self.node.groups.get().map(Arc::clone) {
@@ -196,7 +200,10 @@ impl Connection {
             prefetch(&self.node, &self.session, &commands);
         }
         for args in commands.iter() {
-            if stop.is_some() || ran == COMMANDS_PER_TURN {
+            if stop.is_some()
+                || ran == COMMANDS_PER_TURN
+                || is_unread(&self.node, &self.session, &self.output)
+            {
                 self.aside.push_back(owned(args));
                 continue;
             }
@@ -298,7 +305,7 @@ impl Connection {
                 Submitted::Wait(wait) => return Some(Stop::Wait(wait, command)),
             }
             ran += 1;
-            if ran == COMMANDS_PER_TURN {
+            if ran == COMMANDS_PER_TURN || self.has_unread_output() {
                 return None;
             }
         }

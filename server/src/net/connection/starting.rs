@@ -1,34 +1,46 @@
-//! A client's connection while a member of a cluster reads its snapshots and logs.
+//! A client's connection until Raft runs on a member.
 //!
-//! The client is told to wait, and may ask how the node is. Nothing here depends on users or on
-//! shared settings, because those of the cluster are not known yet.
+//! Invariant: what Redis takes while it loads is never refused, because libraries do not send it again. If it needs the
+//! cluster or its users, it waits for them.
+
+use std::time::Duration;
 
 use holdfast_engine::command::{Flags, Group};
 
 use super::lane::{Lane, Parts, Submitted};
 use super::state::{Connection, End, OwnedCommand};
 use crate::admin::info;
-use crate::lifecycle::is_starting;
+use crate::lifecycle::{is_starting, lacks_users};
 use crate::route::admit::IS_LOADING;
 use crate::route::{self, At, CommandEntry, Flow, Waiting};
 
 /// The sections of INFO that are true without Raft.
 const SECTIONS: [&[u8]; 4] = [b"server", b"clients", b"memory", b"persistence"];
 
-/// Answers `LOADING` to all commands but INFO and those that only prepare the session.
-pub(super) struct Starting;
+/// How often a command that waits looks whether the node has come further.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Whether a command only changes its session. If SELECT or MULTI were refused, the commands after
-/// them could run with another meaning. No password can be checked yet.
-fn prepares_session(entry: &CommandEntry) -> bool {
-    let row = entry.row;
-    // Of the commands that need no login, only QUIT and RESET are open to subscribers.
-    let logs_in = row.flags.has(Flags::NO_AUTH) && !row.flags.has(Flags::IN_SUBSCRIBER_MODE);
-    matches!(row.group, Group::Connection | Group::Transactions)
-        && matches!(entry.at, At::Here | At::Select)
-        && row.flags.has(Flags::LOADING)
-        && !row.flags.has(Flags::ADMIN)
-        && !logs_in
+/// How far the start of the member has come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Starting {
+    /// No password can be checked.
+    BeforeUsers,
+    /// Clients can log in.
+    BeforeRaft,
+}
+
+impl Starting {
+    /// Whether a command only changes its session, and can do so now.
+    fn prepares_session(self, entry: &CommandEntry) -> bool {
+        let row = entry.row;
+        // Of the commands that need no login, only QUIT and RESET are open to subscribers.
+        let logs_in = row.flags.has(Flags::NO_AUTH) && !row.flags.has(Flags::IN_SUBSCRIBER_MODE);
+        matches!(row.group, Group::Connection | Group::Transactions)
+            && matches!(entry.at, At::Here | At::Select)
+            && row.flags.has(Flags::LOADING)
+            && !row.flags.has(Flags::ADMIN)
+            && !(logs_in && self == Self::BeforeUsers)
+    }
 }
 
 /// INFO with those of its sections that can be told.
@@ -39,10 +51,14 @@ fn narrowed<'a>(args: &[&'a [u8]]) -> Vec<&'a [u8]> {
 }
 
 impl Lane for Starting {
-    type Wait = Box<Waiting>;
+    /// `None` if it waits for the next lane.
+    type Wait = Option<Box<Waiting>>;
 
     fn has_ended(&self, connection: &Connection) -> bool {
-        !is_starting(&connection.node)
+        match self {
+            Self::BeforeUsers => !lacks_users(&connection.node),
+            Self::BeforeRaft => !is_starting(&connection.node),
+        }
     }
 
     fn begin(&mut self, _connection: &mut Connection) {}
@@ -50,14 +66,12 @@ impl Lane for Starting {
     fn submit(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Self::Wait> {
         let Parts { node, session, scratch, output } = parts;
         let args = match route::table().resolve(args) {
-            Ok(entry) if prepares_session(entry) => args.to_vec(),
+            Ok(entry) if self.prepares_session(entry) => args.to_vec(),
             Ok(entry) if entry.row.is(&info::ROWS[0].row) && session.queue.is_none() => {
                 narrowed(args)
             }
-            Ok(entry) => {
-                if entry.at == At::Watch {
-                    session.lose_watches();
-                }
+            Ok(entry) if entry.row.flags.has(Flags::LOADING) => return Submitted::Wait(None),
+            Ok(_) => {
                 route::refuse(node, session, args, IS_LOADING, output);
                 return Submitted::Done;
             }
@@ -65,7 +79,7 @@ impl Lane for Starting {
         };
         match route::dispatch(node, session, &args, scratch, output) {
             Flow::Done => Submitted::Done,
-            Flow::Wait(waiting) => Submitted::Wait(waiting),
+            Flow::Wait(waiting) => Submitted::Wait(Some(waiting)),
         }
     }
 
@@ -79,6 +93,10 @@ impl Lane for Starting {
         waiting: Self::Wait,
         command: OwnedCommand,
     ) -> Result<(), End> {
-        connection.wait(*waiting, command).await
+        if let Some(waiting) = waiting {
+            return connection.wait(*waiting, command).await;
+        }
+        connection.aside.push_front(command);
+        connection.waiting_for(tokio::time::sleep(POLL_INTERVAL)).await
     }
 }

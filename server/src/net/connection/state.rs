@@ -10,6 +10,7 @@ use holdfast_resp::{ArgRoom, Batch, Limits, Output, Protocol, ProtocolError, Req
 use tokio::time::Instant;
 
 use crate::acl::User;
+use crate::lifecycle::lacks_users;
 use crate::net::Stream;
 use crate::node::Node;
 use crate::route::Scratch;
@@ -80,6 +81,8 @@ pub struct Connection {
     pub(super) missing: usize,
     /// Since when the soft output limit has been exceeded.
     pub(super) over_soft_limit: Option<Instant>,
+    /// Whether its session began before this member knew the cluster's users.
+    pub(super) has_come_early: bool,
     /// Whether its client is the admin port.
     pub(super) is_console: bool,
     /// A reply was dropped, at the output limit or in an outage, so no reply may follow.
@@ -100,6 +103,7 @@ impl Connection {
     /// Creates the connection of a client that was admitted.
     #[must_use]
     pub fn new(node: Arc<Node>, stream: Stream, client: Arc<Client>) -> Self {
+        let has_come_early = lacks_users(&node);
         let mut session = Session::new(&node.pubsub, Arc::clone(&client), &node.acl);
         log_in_by_certificate(&node, &stream, &mut session);
         let limits = limits(&node, session.authenticated);
@@ -119,6 +123,7 @@ impl Connection {
             failed: None,
             missing: 0,
             over_soft_limit: None,
+            has_come_early,
             is_console: false,
             has_dropped_reply: false,
             has_input_ended: false,

@@ -21,6 +21,7 @@ use crate::error::{OperationError, refused};
 use crate::groups::gossip::Gossip;
 use crate::groups::map::{Map, Route};
 use crate::groups::table::Groups;
+use crate::host::Missed;
 use crate::peers::links::Target;
 use crate::protocol::message::Publication;
 use crate::protocol::rpc::{EncodedReply, numbered_requests};
@@ -211,7 +212,7 @@ impl Streams {
             let Some(route) = self.groups.map().group(group).cloned() else {
                 // The group has retired, and its last messages with it.
                 if heard.elapsed() > 2 * POLL {
-                    self.groups.home().env().missed_messages(Duration::ZERO);
+                    self.groups.home().env().disconnect(Missed::Messages(Duration::ZERO));
                 }
                 self.drop_caches();
                 break;
@@ -222,7 +223,7 @@ impl Streams {
                 (from, since, recording) = (0, Instant::now(), 0);
                 expiries = Expiries::new(0);
                 stream.awaited.send_replace(0);
-                self.groups.home().env().missed_messages(Duration::ZERO);
+                self.groups.home().env().disconnect(Missed::Messages(Duration::ZERO));
             }
             let leader = Some((route.view.leader, route.view.term));
             let is_same_source = source == leader && route.group.local().is_none();
@@ -308,7 +309,7 @@ impl Streams {
 
     fn publish_page(&self, page: &mut Page, expiries: &mut Expiries) {
         let node = self.groups.home().env();
-        page.missed_ms.inspect(|ms| node.missed_messages(Duration::from_millis(*ms)));
+        page.missed_ms.inspect(|ms| node.disconnect(Missed::Messages(Duration::from_millis(*ms))));
         expiries.news(page).iter().for_each(|one| _ = node.publish(one));
     }
 }

@@ -135,7 +135,9 @@ impl Connection {
         command: OwnedCommand,
     ) -> Result<(), End> {
         let point = self.finishing(raft.reader.barrier()).await?;
-        if !matches!(point, Ok(ReadPoint::Here(_))) {
+        // A node that loads tells which scripts it has so far. Clients then load the others.
+        let is_loading = point.is_ok() && raft.applied().is_loading();
+        if !is_loading && !matches!(point, Ok(ReadPoint::Here(_))) {
             self.reply_in_order(&Reply::error(point.err().unwrap_or(Refusal::NoQuorum).into()));
             return Ok(());
         }

@@ -93,7 +93,8 @@ impl Connection {
         if changes.contains(&Change::Flush) {
             self.finishing(route::shared::others_reach(&raft, next)).await?;
         }
-        let applied = timeout(CATCH_UP_TIMEOUT, raft.applied().reaches(next));
+        let limit = if raft.is_stuck() { Duration::ZERO } else { CATCH_UP_TIMEOUT };
+        let applied = timeout(limit, raft.applied().reaches(next));
         if self.finishing(applied).await?.is_err() {
             let engine = &self.node.replica.engine;
             for change in changes {

@@ -115,6 +115,9 @@ impl Unanswered {
             if connection.has_dropped_reply {
                 self.abandon();
             }
+            if connection.has_unread_output() && self.pipeline.may_pause() {
+                Box::pin(connection.wait_for_reader()).await?;
+            }
             let takes_more = until != Until::Answered
                 && connection.takes_commands()
                 && self.has_room()

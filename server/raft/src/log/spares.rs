@@ -1,0 +1,135 @@
+//! The thread that prepares the next segment ahead of time, and watches the room on the disk.
+
+use std::cell::Cell;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::Duration;
+
+use holdfast_os::files;
+
+use super::room::{Room, lacks_room};
+use super::segment::{SEGMENT_LEN, create, full_len, header, path, reserve, spare_path, sync_dir};
+use crate::runtime::tasks;
+
+/// Zeros are synced in steps of this many bytes.
+const FILL_STEP: usize = 1 << 20;
+/// How often the disk is measured.
+const MEASURE_EVERY: Duration = Duration::from_millis(200);
+
+/// A file of a segment's length, and up to where zeros were written in it.
+type Spare = (File, u64);
+
+/// Allocates a segment. Writes and syncs zeros up to `zeros_end`, because later syncs are cheapest if they only overwrite.
+fn prepare(path: &Path, zeros_end: u64, room: &Room) -> io::Result<Spare> {
+    let allocated = create(path).and_then(|file| reserve(&file, SEGMENT_LEN).map(|()| file));
+    room.note_allocation(&allocated);
+    let file = allocated?;
+    for at in (0..zeros_end).step_by(FILL_STEP) {
+        files::write_zeros(&file, at..at + FILL_STEP as u64)?;
+        // A sync of the log waits for what the disk is writing. Behind a whole segment it could
+        // take long enough for the leader to lose its majority.
+        file.sync_data()?;
+    }
+    file.sync_all()?;
+    Ok((file, zeros_end))
+}
+
+/// Runs until the log is dropped. An order stays open while the disk is full.
+fn run(
+    dir: &Path,
+    room: &Room,
+    orders: &mpsc::Receiver<u64>,
+    made: &mpsc::SyncSender<io::Result<Spare>>,
+) {
+    let mut order = None;
+    let mut was_full = false;
+    loop {
+        match orders.recv_timeout(MEASURE_EVERY) {
+            Ok(zeros_end) => order = Some(zeros_end),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+        if room.measure()
+            && let Some(zeros_end) = order
+        {
+            let spare = prepare(&spare_path(dir), zeros_end, room);
+            if spare.is_err() {
+                // The file would take room that others need.
+                let _ = fs::remove_file(spare_path(dir));
+            }
+            if !spare.as_ref().is_err_and(lacks_room) {
+                order = None;
+                let _ = made.send(spare);
+            }
+        }
+        match (std::mem::replace(&mut was_full, room.is_full()), was_full) {
+            (false, true) => tracing::error!(
+                "the Raft log in {} has no room on its disk: No space left for the next segment of {} MiB. It \
+                 uses its reserve until you free some space",
+                dir.display(),
+                SEGMENT_LEN >> 20
+            ),
+            (true, false) => tracing::warn!("the disk of the Raft log has room again"),
+            _ => {}
+        }
+    }
+}
+
+/// The writer's handle on the thread.
+#[derive(Debug)]
+pub(super) struct Spares {
+    dir: PathBuf,
+    orders: mpsc::SyncSender<u64>,
+    ready: mpsc::Receiver<io::Result<Spare>>,
+    is_ordered: Cell<bool>,
+}
+
+impl Spares {
+    /// Starts the thread, except in a simulation, which must not depend on the real disk.
+    pub(super) fn start(dir: &Path, room: Arc<Room>) -> io::Result<Self> {
+        let (orders, ordered) = mpsc::sync_channel(1);
+        let (made, ready) = mpsc::sync_channel(1);
+        if !tasks::is_simulated() {
+            room.measure();
+            let dir = dir.to_owned();
+            let thread = std::thread::Builder::new().name("raft-log-spare".into());
+            thread.spawn(move || run(&dir, &room, &ordered, &made))?;
+        }
+        Ok(Self { dir: dir.to_owned(), orders, ready, is_ordered: Cell::new(false) })
+    }
+
+    /// Has the next segment prepared, with zeros up to `zeros_end`, once the current one, which has `len` bytes, is a
+    /// quarter full. Not earlier, because a node that has just started needs its disk to catch up.
+    pub(super) fn prepare_in_time(&self, len: u64, zeros_end: u64) {
+        if len >= SEGMENT_LEN / 4 && !self.is_ordered.replace(true) {
+            let _ = self.orders.try_send(zeros_end);
+        }
+    }
+
+    /// Creates a segment with its header, synced. Uses the spare file if it is ready. Also returns
+    /// up to where zeros were written in it.
+    pub(super) fn open(&self, first_frame: u64) -> io::Result<(File, u64)> {
+        let path = path(&self.dir, first_frame);
+        let (file, zeros_end) = match self.ready.try_recv().inspect(|_| self.is_ordered.set(false))
+        {
+            Ok(Ok(spare)) => {
+                fs::rename(spare_path(&self.dir), &path)?;
+                spare
+            }
+            // Ignores an error of the spare: on a full disk the next lines fail too, and report it.
+            _ => {
+                let file = create(&path)?;
+                reserve(&file, full_len())?;
+                (file, 0)
+            }
+        };
+        file.write_all_at(&header(first_frame), 0)?;
+        file.sync_all()?;
+        sync_dir(&self.dir)?;
+        Ok((file, zeros_end))
+    }
+}
