@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod data;
+mod memory;
 mod surface;
 
 use std::fs;
