@@ -3,10 +3,12 @@
 //! This module keeps each piece of that state consistent. `route` runs commands on it, and
 //! `lifecycle` prepares it at the start and saves it at the end.
 
+pub mod agreement;
 pub mod backlog;
 pub mod backup;
 pub mod eviction;
 pub mod holders;
+pub mod import;
 pub mod memory_limits;
 pub mod monitors;
 pub mod replica;
@@ -130,6 +132,10 @@ pub struct Process {
     pub eviction: Eviction,
     /// The `maxmemory` of the other members.
     pub member_limits: MemberLimits,
+    /// Where the settings of the members differ.
+    pub agreement: agreement::Agreement,
+    /// Whether the cluster is still being restored.
+    pub import: import::Import,
     /// The defragmentation that is running.
     pub defrag: parking_lot::Mutex<Option<DefragRound>>,
     /// ACL users.
@@ -215,6 +221,8 @@ impl Node {
             eviction: Eviction::default(),
             defrag: parking_lot::Mutex::new(None),
             member_limits: MemberLimits::default(),
+            import: import::Import::default(),
+            agreement: agreement::Agreement::new(&config),
             acl: Users::new(catalogue, Arc::clone(&settings)),
             clients: Registry::default(),
             persist: Persist::new(Arc::clone(&settings), claims, started_unix_s),
@@ -340,12 +348,6 @@ impl Node {
                 && self.replica.raft().is_some_and(|raft| raft.leads())
         };
         self.member_limits.lowest().filter(applies).or(own)
-    }
-
-    /// The time up to which the backup is complete, in Unix milliseconds; 0 if there is none.
-    #[must_use]
-    pub fn backed_up_ms(&self) -> &AtomicI64 {
-        self.replica.raft().map_or(&self.backup.backed_up_ms, |raft| &raft.operations.backed_up_ms)
     }
 
     /// The clock of this server, or that of its cluster.

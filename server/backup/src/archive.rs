@@ -199,6 +199,19 @@ impl Archive {
         Ok(None)
     }
 
+    /// The latest moment of this owner's data that a branch can restore. Writes nothing.
+    ///
+    /// # Errors
+    /// If the store fails, or the key does not fit.
+    pub fn restorable_for(&self, owner: u64, branch: u32) -> Result<Option<Time>, Error> {
+        let archive = self.at_branch(branch);
+        match archive.latest() {
+            Ok((found, _)) if found == owner => archive.restorable_until(),
+            Ok(_) | Err(Error::Missing(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Fails unless a restore would use the chain of this snapshot, and find all objects up to `end`.
     pub(crate) fn check(&self, snapshot: SnapshotId, end: SegmentId) -> Result<(), Error> {
         if let Some(newer) = self.snapshots()?.pop().filter(|newest| newest.after.chain > end.chain)

@@ -37,4 +37,4 @@ pub use source::{Changes, Relation, Schedule, Snapshot, Source, Turn};
 pub use status::Status;
 pub use store::Store;
 pub use time::Time;
-pub use writer::back_up;
+pub use writer::{back_up, check_period};

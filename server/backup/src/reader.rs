@@ -1,7 +1,7 @@
 //! Chooses the objects for a moment, and reads them in order. Any that is missing or damaged is an error.
 
-use std::cell::Cell;
-use std::collections::VecDeque;
+use std::cell::RefCell;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, Read};
 
 use bytes::{Buf, Bytes};
@@ -39,7 +39,8 @@ pub struct Restore<'a> {
     pub last_token: u64,
     /// The time of its oldest snapshot.
     pub begins: Time,
-    read: Cell<u64>,
+    /// The names of the objects that were read. Each pass of a restore reads the segments again.
+    read: RefCell<BTreeSet<String>>,
 }
 
 impl Archive {
@@ -145,7 +146,7 @@ impl Archive {
             manifest,
             last_token,
             begins,
-            read: Cell::new(0),
+            read: RefCell::default(),
         })
     }
 }
@@ -159,7 +160,10 @@ impl Restore<'_> {
     /// The number of objects that were read, and of all.
     pub fn progress(&self) -> (u64, u64) {
         let parts: u64 = self.manifest.parts.iter().copied().map(u64::from).sum();
-        (self.read.get(), parts + u64::from(self.last.number - self.snapshot.after.number))
+        (
+            self.read.borrow().len() as u64,
+            parts + u64::from(self.last.number - self.snapshot.after.number),
+        )
     }
 
     fn objects(
@@ -171,7 +175,7 @@ impl Restore<'_> {
             let more = names.by_ref().take(count.saturating_sub(ahead.len()));
             ahead.extend(more.map(|name| (name.clone(), self.archive.fetch(name))));
             let (name, fetched) = ahead.pop_front()?;
-            self.read.set(self.read.get() + 1);
+            self.read.borrow_mut().insert(name.clone());
             Some(fetched().and_then(|(head, content)| {
                 count = (AHEAD_LEN_AIM / content.len().max(1)).clamp(2, AHEAD_MAX);
                 match head.owner == self.owner {

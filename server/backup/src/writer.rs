@@ -35,6 +35,12 @@ const RETRY: Duration = Duration::from_millis(250);
 const REQUEST_RETRY_MAX: Duration = Duration::from_secs(4);
 const SNAPSHOT_RETRY_MAX: Duration = Duration::from_secs(600);
 
+/// The time between two checks of a chain, for this `backup-lag`.
+#[must_use]
+pub fn check_period(lag: Duration) -> Duration {
+    CHECK_PERIOD_MAX.min(LAGS_PER_CHECK * lag)
+}
+
 /// Writes the backup for as long as this node's turn lasts. Returns after a moment if it has none.
 pub fn back_up(archive: &Archive, source: &dyn Source, status: &Status) {
     let Some(turn) = source.turn() else {
@@ -331,8 +337,7 @@ impl Chain<'_, '_> {
                 if let Some(snapshot) = self.snapshot {
                     if now >= check_due || has_ended_job {
                         // More often at first, when a copy and its original find out about each other.
-                        check_due =
-                            now + began.elapsed().min(LAGS_PER_CHECK * lag).min(CHECK_PERIOD_MAX);
+                        check_due = now + began.elapsed().min(check_period(lag));
                         self.check(snapshot)?;
                     } else if source.is_pressing() {
                         self.move_latest()?;

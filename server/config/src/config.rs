@@ -10,7 +10,7 @@ use super::error::ConfigError;
 use super::load::{Draft, Renaming, default_of};
 use super::settings::Settings;
 use super::table::{find, rows};
-use super::value::Value;
+use super::value::{Lines, Value};
 
 type HookFn = dyn Fn(&Settings) -> Result<(), String> + Send + Sync;
 
@@ -150,6 +150,18 @@ impl Config {
             .zip(values.iter())
             .filter(|(row, value)| is_chosen(row) && **value != default_of(row));
         changed.map(|(row, value)| (row.name, row.print(value))).collect()
+    }
+
+    /// Puts a printed value in force instead of the configured one, which CONFIG GET and REWRITE keep showing.
+    /// `None` ends that. Runs no hook.
+    pub fn overrule(&self, name: &str, printed: Option<&[u8]>) {
+        let Some(index) = find(name.as_bytes()) else { return };
+        let values = self.values.read();
+        let other = printed.and_then(|printed| {
+            let words: Vec<&[u8]> = printed.split(|byte| *byte == b' ').collect();
+            rows()[index].read(&words, &values[index], Lines::Replace).ok()
+        });
+        self.settings.store(name, other.as_ref().unwrap_or(&values[index]));
     }
 
     /// The host and port in `replicaof`.

@@ -24,7 +24,9 @@ pub enum Unit {
 }
 
 impl Unit {
-    pub(super) fn name(self) -> &'static str {
+    /// Its name in the plural.
+    #[must_use]
+    pub fn name(self) -> &'static str {
         match self {
             Self::Milliseconds => "milliseconds",
             Self::Seconds => "seconds",

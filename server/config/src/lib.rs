@@ -9,6 +9,7 @@
 //!
 //! Invariant: [`Settings`] and the values CONFIG GET prints change together, under one lock.
 
+pub mod agreement;
 mod args;
 pub mod commands;
 mod config;

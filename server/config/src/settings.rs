@@ -446,6 +446,8 @@ settings! {
         replicaof_state = "replicaof-state",
         /// Whether the leader of a cluster is connected to the source.
         replicaof_link = "replicaof-link",
+        /// How far the founder of a cluster is with the keys of its backup.
+        restore_state = "restore-state",
         /// The name of the service in SENTINEL.
         sentinel_master_name = "sentinel-master-name",
         /// Path of the Unix socket, empty for none.

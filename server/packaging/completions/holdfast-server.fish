@@ -151,7 +151,7 @@ complete --command holdfast-server --long-option raft-wait-timeout --require-par
 complete --command holdfast-server --long-option raft-compare-interval --require-parameter --description 'Seconds between two comparisons of the members'\'' data, if it has changed'
 complete --command holdfast-server --long-option raft-snapshot-log-size --require-parameter --description 'Bytes appended to the Raft log after which a snapshot is taken'
 complete --command holdfast-server --long-option raft-stale-reads --exclusive --arguments 'yes no' --description 'Let READONLY clients read a follower'\''s data without asking the leader'
-complete --command holdfast-server --long-option raft-lease-reads --exclusive --arguments 'yes no' --description 'Let this node, while it leads, answer reads without asking a majority'
+complete --command holdfast-server --long-option raft-lease-reads --exclusive --arguments 'yes no' --description 'Let the leader answer reads without asking a majority'
 complete --command holdfast-server --long-option raft-replicas --require-parameter --description 'Number of nodes that hold each Raft group'
 complete --command holdfast-server --long-option raft-ordered-pipelines --exclusive --arguments 'yes no' --description 'Let a pipeline take effect in its order across Raft groups'
 complete --command holdfast-server --long-option cross-slot --exclusive --arguments 'yes no' --description 'Allow commands and transactions on keys of several hash slots'

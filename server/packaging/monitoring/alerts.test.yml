@@ -111,3 +111,17 @@ tests:
             exp_annotations:
               summary: The autopilot of a has been paused for two hours
               description: Lost members are not replaced until RAFT.AUTOPILOT RESUME.
+  - interval: 1m
+    input_series:
+      - series: holdfast_raft_differing_settings{instance="a"}
+        values: 1x12
+      - series: holdfast_raft_differing_settings{instance="b"}
+        values: 0x8 1x3
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: HoldfastSettingsDiffer
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: The settings of the members differ, as a sees them
+              description: The console and the log name the values, and how to settle them.

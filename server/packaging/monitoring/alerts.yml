@@ -155,6 +155,14 @@ groups:
           summary: "The data of {{ $labels.instance }} has differed from the leader's"
           description: See "A member that differs" in docs/recovery.md.
 
+      - alert: HoldfastSettingsDiffer
+        expr: holdfast_raft_differing_settings > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The settings of the members differ, as {{ $labels.instance }} sees them"
+          description: The console and the log name the values, and how to settle them.
+
   - name: holdfast-locks
     rules:
       - alert: HoldfastLocksExpire

@@ -15,9 +15,8 @@ use holdfast_engine::{CommandError, Reply};
 use crate::lifecycle::profile;
 use crate::lifecycle::shared_settings;
 use crate::node::memory_limits::MemoryLimit;
-use crate::route::memory::members;
 use crate::route::waiting::Later;
-use crate::route::{Answer, At, Call, ServerCommand, Waiting, lazyfree, shared};
+use crate::route::{Answer, At, Call, ServerCommand, Waiting, agreement, lazyfree, shared};
 use holdfast_raft::runtime::threads::run_long;
 
 /// Where the client of a call connects from.
@@ -70,7 +69,7 @@ fn set(call: &mut Call<'_>) -> Answer {
         }
         let node = Arc::clone(call.node);
         return proposed(async move {
-            members::announce(&node).await;
+            agreement::announce(&node).await;
             reply
         });
     }
@@ -96,8 +95,8 @@ fn set(call: &mut Call<'_>) -> Answer {
         let pairs: Vec<&[u8]> = split.shared.iter().map(Vec::as_slice).collect();
         shared::add_settings(&node, &mut items, &pairs);
         shared::propose(&raft, items).await?;
-        if pairs.iter().step_by(2).any(|name| *name == shared::REQUIREPASS) {
-            shared::spread_users(&raft).await;
+        if let Some(password) = shared::password_in(&pairs) {
+            shared::spread_password(&node, &raft, password).await;
         }
         if let Some(cluster) = node.groups.get() {
             cluster.multi.settings.spread_settings().await;
@@ -107,7 +106,7 @@ fn set(call: &mut Call<'_>) -> Answer {
             commands::set(&node.config, &pairs, origin)?;
         }
         if MemoryLimit::of(&node.settings) != limit {
-            members::announce(&node).await;
+            agreement::announce(&node).await;
         }
         Ok(Reply::Ok)
     })

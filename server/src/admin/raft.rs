@@ -351,6 +351,9 @@ pub(super) fn info(node: &Node, raft: &LocalGroup, out: &mut String) {
         "raft_reloads:{}\r\nraft_compared_shards:{}\r\nraft_differences:{}\r\nraft_slowed_percent:{}\r\n",
         copy.reloads, copy.compared_shards, copy.differences, copy.slowed_percent
     );
+    let differing: Vec<_> =
+        crate::route::agreement::differences(node).iter().map(|one| one.name).collect();
+    lines!(out, "raft_differing_settings": differing.join(","));
     for other in &status.members {
         let lag = other.lag.map_or("?".to_owned(), |lag| lag.entries.to_string());
         let contact = other.silent_ms.map_or("?".to_owned(), |ms| ms.to_string());
@@ -370,8 +373,11 @@ pub(super) fn info(node: &Node, raft: &LocalGroup, out: &mut String) {
 /// INFO's section `replication` in a cluster. The master is the leader, or with
 /// `raft-client-mode standalone` every node.
 pub(super) fn replication(node: &Node, status: &Status, out: &mut String) {
+    let fed = node.backlog.status();
     if !node.shows_cluster() {
-        lines!(out, "role": "master", "connected_slaves": 0);
+        lines!(out, "role": "master");
+        let replicas = fed.as_ref().map_or(&[][..], |fed| &fed.replicas);
+        super::replication::replicas(replicas, node.clock.monotonic_us(), out);
     } else if status.role == "leader" {
         // Clients pass this number to WAIT, which counts the followers that every group has.
         let waitable = node.cluster().map_or(usize::MAX, |cluster| cluster.gossip.followers_min());
@@ -405,16 +411,13 @@ pub(super) fn replication(node: &Node, status: &Status, out: &mut String) {
             status.last_index, status.applied_index
         );
     }
-    let _ = write!(
-        out,
-        "master_failover_state:no-failover\r\nmaster_replid:{:016x}{}\r\n\
-         master_replid2:{:040}\r\nmaster_repl_offset:{}\r\nsecond_repl_offset:-1\r\n",
-        status.cluster,
-        &node.run_id[..24],
-        0,
-        status.applied_index
-    );
-    super::replication::backlog(node, node.backlog.status().as_ref(), out);
+    // A replica of Redis's kind counts bytes, and is compared with this offset.
+    let (history, offset) = match &fed {
+        Some(fed) => (fed.end.history.clone(), fed.end.offset),
+        None => (format!("{:016x}{}", status.cluster, &node.run_id[..24]), status.applied_index),
+    };
+    super::replication::position(&history, offset, out);
+    super::replication::backlog(node, fed.as_ref(), out);
 }
 
 pub(super) const OPERATOR: Flags = Flags::ADMIN.with(Flags::NOSCRIPT).with(Flags::NO_MULTI);

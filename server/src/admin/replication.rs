@@ -45,8 +45,8 @@ fn role(call: &mut Call<'_>) -> Answer {
         ])
         .into();
     }
-    let Some(raft) = raft else {
-        let status = call.node.backlog.status();
+    let status = call.node.backlog.status();
+    let Some(raft) = raft.filter(|_| status.is_none() || call.node.shows_cluster()) else {
         let (end, fed) = status.map_or((0, Vec::new()), |now| (now.end.offset, now.replicas));
         let replica = |replica: &Replica| {
             let Replica { named, acknowledged, .. } = replica;
@@ -186,14 +186,19 @@ pub(super) fn info(node: &Node, link: &Link, out: &mut String) {
     );
     let status = node.backlog.status();
     replicas(status.as_ref().map_or(&[], |status| &status.replicas), now_us, out);
+    position(if link.history.is_empty() { NOBODY } else { &link.history }, link.offset, out);
+    backlog(node, status.as_ref(), out);
+}
+
+/// Where the changes of this server end.
+pub(super) fn position(history: &str, offset: u64, out: &mut String) {
     lines!(out,
         "master_failover_state": "no-failover",
-        "master_replid": if link.history.is_empty() { NOBODY } else { link.history.as_str() },
+        "master_replid": history,
         "master_replid2": NOBODY,
-        "master_repl_offset": link.offset,
+        "master_repl_offset": offset,
         "second_repl_offset": -1,
     );
-    backlog(node, status.as_ref(), out);
 }
 
 /// The changes that this server keeps for its replicas.
@@ -204,10 +209,13 @@ pub(super) fn backlog(node: &Node, status: Option<&Status>, out: &mut String) {
         "repl_backlog_first_byte_offset": status.map_or(0, |now| now.end.offset - now.kept + 1),
         "repl_backlog_histlen": status.map_or(0, |now| now.kept),
     );
+    if let Some(status) = status {
+        lines!(out, "holdfast_sync_in_progress": u8::from(status.is_syncing));
+    }
 }
 
 /// The replicas that this server feeds.
-fn replicas(fed: &[Replica], now_us: u64, out: &mut String) {
+pub(super) fn replicas(fed: &[Replica], now_us: u64, out: &mut String) {
     lines!(out, "connected_slaves": fed.len());
     for (nth, Replica { named, acknowledged, heard_us, .. }) in fed.iter().enumerate() {
         let state = if heard_us.is_some() { "online" } else { "send_bulk" };
@@ -229,13 +237,7 @@ pub(super) fn info_of_master(node: &Node, out: &mut String) {
     };
     lines!(out, "role": "master");
     replicas(fed, node.clock.monotonic_us(), out);
-    lines!(out,
-        "master_failover_state": "no-failover",
-        "master_replid": history,
-        "master_replid2": NOBODY,
-        "master_repl_offset": end,
-        "second_repl_offset": -1,
-    );
+    position(history, end, out);
     backlog(node, status.as_ref(), out);
 }
 

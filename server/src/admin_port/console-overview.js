@@ -12,6 +12,7 @@
  * @property {boolean} quorum
  * @property {?string} error
  * @property {Member[]} members
+ * @property {{name: string, text: string}[]} differing_settings
  * @property {?Group[]} groups
  * @property {{state: "off" | "on" | "paused"}} autopilot
  * @property {Timings} commits
@@ -74,6 +75,7 @@ function judge({ ready, reason, raft, memory, disk, locks, backup, last_panic })
   const down = groups.filter((group) => !group.quorum);
   const stopped = groups.filter((group) => group.replica?.error || group.replica?.held_entry);
   const lost = raft?.members.filter((member) => member.lost) ?? [];
+  const differing = raft?.differing_settings.map(({ name }) => name) ?? [];
   const outages = [
     !ready && `this node is not ready: ${reason}`,
     down.length && `no leader with a majority in ${named("group", down)}`,
@@ -82,6 +84,7 @@ function judge({ ready, reason, raft, memory, disk, locks, backup, last_panic })
   ].filter(Boolean);
   const risks = [
     lost.length && `no answer from ${named("node", lost)}`,
+    differing.length && `the members differ in ${differing.join(", ")}`,
     locks.quarantine_left_ms && `locks that may be held are refused for another ${Math.ceil(locks.quarantine_left_ms / 1000)} s (quarantine)`,
     memory.max && memory.counted > (1 - FREE_MIN) * memory.max && "memory is at maxmemory",
     disk && disk.free < FREE_MIN * disk.total && "the disk is nearly full",
@@ -103,6 +106,18 @@ export function showVerdict({ level, text }) {
   place.className = level;
   // Screen readers announce every change.
   if (place.textContent !== text) place.textContent = text;
+}
+
+/**
+ * Lists the settings on which the members differ, each with its values and its remedy.
+ * @param {?Raft} raft
+ */
+function showDifferences(raft) {
+  const texts = raft?.differing_settings.map(({ text }) => `${text[0].toUpperCase()}${text.slice(1)}.`) ?? [];
+  const list = byId("differences");
+  list.hidden = !texts.length;
+  if (list.textContent === texts.join("")) return;
+  list.replaceChildren(...texts.map((textContent) => Object.assign(document.createElement("li"), { textContent })));
 }
 
 // ---- Nodes ----
@@ -222,6 +237,7 @@ function plotCommits({ raft, journal }) {
 /** @param {Status} status */
 export function showOverview(status) {
   showVerdict(judge(status));
+  showDifferences(status.raft);
   byId("nodes-section").hidden = !status.raft?.members.length;
   if (status.raft) drawNodes(status.raft);
   plot("plot-commands", status.ops_per_s);

@@ -66,6 +66,9 @@ fn obstacle(node: &Node) -> Option<&'static str> {
     if node.persist.loading.is_active() {
         return Some("it is loading its data");
     }
+    if node.import.is_active() {
+        return Some("its cluster is being restored; see the log of the node that has the file");
+    }
     if node.source.is_loading() {
         return Some("its cluster is loading the snapshot of a source");
     }

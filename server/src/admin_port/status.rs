@@ -13,7 +13,7 @@ use crate::admin::autopilot;
 use crate::backup;
 use crate::node::{Node, steady_us};
 use crate::observe::panics;
-use crate::route::groups;
+use crate::route::{agreement, groups};
 
 /// Seconds of a day: the console shows the elections of the last one.
 const DAY_S: u64 = 86_400;
@@ -162,6 +162,7 @@ fn raft(node: &Node, raft: &LocalGroup) -> Value {
         "error": status.failed,
         "protocol": status.protocol,
         "members": members,
+        "differing_settings": differing_settings(node),
         "autopilot": autopilot_of(node),
         "leader_changes": node.observe.elections.count(),
         "leader_changes_24h": elections.len(),
@@ -172,6 +173,11 @@ fn raft(node: &Node, raft: &LocalGroup) -> Value {
         "groups": node.groups.get().map(|all| raft_groups(all)),
         "crossings": node.groups.get().map(|all| all.multi.coordinator.crossings().most()),
     })
+}
+
+fn differing_settings(node: &Node) -> Value {
+    let all = agreement::differences(node).into_iter();
+    all.map(|one| json!({ "name": one.name, "text": one.to_string() })).collect()
 }
 
 fn autopilot_of(node: &Node) -> Value {

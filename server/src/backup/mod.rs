@@ -1,5 +1,6 @@
 //! Continuous backups: connects `holdfast-backup` with the cluster's logs or the server's journal.
 
+mod audit;
 mod format;
 mod history;
 mod journal;

@@ -1,15 +1,15 @@
 //! `--restore URL`, `--verify-backup`, `--list-backups` and `--retire-branch`.
 //!
-//! Invariant: nothing is written before every object has been read and applied.
+//! Invariant: the directory gets no data unless every object has been read and applied.
 
 use std::cell::Cell;
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use holdfast_backup::{Archive, Restore, Store, Time};
-use holdfast_cluster::archive::Replay;
-use holdfast_cluster::host::Environment;
+use holdfast_cluster::archive::Passes;
 use holdfast_cluster::machine::digest::Digest;
 use holdfast_cluster::membership::disaster::TOKEN_GAP;
 use holdfast_config::{BackupTask, Config, Request, Target};
@@ -17,8 +17,8 @@ use holdfast_engine::dump::Sink;
 use holdfast_engine::dump::journal::Reader;
 use holdfast_engine::dump::record::Detail;
 use holdfast_engine::host::Alone;
-use holdfast_engine::keyspace::Locks;
 use holdfast_engine::keyspace::locks::TOKEN_MAX;
+use holdfast_engine::keyspace::{Keyspace, Locks};
 use holdfast_engine::time::UnixMillis;
 use holdfast_store::claim::Claims;
 use holdfast_store::files;
@@ -123,73 +123,81 @@ fn lines_of(archive: &Archive) -> Done<Vec<String>> {
 pub fn verify(archive: &Archive, until: Option<Time>) -> Done<String> {
     let mut loader = Loader::new(archive, until)?;
     loader.compared = Some(0);
-    let groups = loader.load()?;
+    loader.load(&mut |_, _| Ok(()))?;
     let digests = match loader.compared.unwrap_or(0) {
         0 => "no digest follows its snapshot yet".to_owned(),
         count => format!("{count} digests of shards match"),
     };
     Ok(format!(
         "the backup restores {} keys as of {}: {} objects are whole, and {digests}",
-        key_count(&groups, loader.time),
+        loader.keys,
         loader.time,
         loader.restore.progress().0
     ))
 }
 
 fn restore(archive: &Archive, until: Option<Time>, node: &Node) -> Done<String> {
-    let (mut loader, dir, target) =
-        (Loader::new(archive, until)?, node.settings.dir(), node.persist.rdb_path());
-    let groups = loader.load()?;
-    let (token, since, locks) =
-        (loader.restore.last_token, loader.restore.begins, Locks::default());
-    let token =
-        groups.iter().map(|group| group.engine().keyspace().locks().token()).fold(token, u64::max);
-    // One more for each microsecond since, so that a second restore also passes the tokens after the first.
-    // Not since the end of the backup, which moves on while its source runs.
-    let passed_us = node.clock.now_ms().saturating_sub(since.0.unsigned_abs()) * 1000;
-    locks.raise_token(token.saturating_add(TOKEN_GAP + passed_us).min(TOKEN_MAX));
-    let users = profile::write(&dir, &loader.profile)?;
-    let written = files::replace(&target, |file| {
-        let (mut file, mut len) = (Joined::begin(file, &[], &locks.save())?, 0);
-        for keyspace in groups.iter().map(|group| group.engine().keyspace()) {
-            let snapshot = keyspace
-                .begin_snapshot(Detail::Plain, Sink::plain(), &Alone, || {})
-                .expect("Invariant: nothing else uses this data");
-            rdb::write_part(snapshot, keyspace.slots(), PIECE_LEN, |piece| {
-                len += piece.len();
-                loader.tell(|| format!("written {len} bytes"));
-                file.put(piece)
-            })?;
-        }
-        file.end()
-    });
-    written.map_err(|error| format!("{} cannot be written: {error}", target.display()))?;
-    let text = format!(
+    let mut loader = Loader::new(archive, until)?;
+    let dir = node.settings.dir();
+    let users = files::replace(&node.persist.rdb_path(), |file| {
+        write_rdb(&mut loader, node, file).map_err(|error| io::Error::other(error.to_string()))?;
+        profile::write(&dir, &loader.profile)
+    })?;
+    Ok(format!(
         "restored {} keys as of {}{users}{}. Give it a new backup-url",
-        key_count(&groups, loader.time),
+        loader.keys,
         loader.time,
         recovery::next_step(&dir)
-    );
-    // The process ends now, and freeing millions of keys would take seconds.
-    std::mem::forget(groups);
-    Ok(text)
+    ))
 }
 
-fn key_count(groups: &[Arc<Environment>], time: Time) -> usize {
-    groups
-        .iter()
-        .flat_map(|group| group.engine().keyspace().sizes(UnixMillis(time.0)))
-        .map(|(_, size)| size.keys)
-        .sum()
+fn write_rdb(loader: &mut Loader<'_>, node: &Node, out: &mut File) -> Done<()> {
+    let failed =
+        |error| format!("{} cannot be written: {error}", node.persist.rdb_path().display());
+    let mut file = Joined::begin(out, &[], &Locks::default().save()).map_err(failed)?;
+    let mut token = loader.restore.last_token;
+    let mut len = 0;
+    loader.load(&mut |loader, keyspace| {
+        token = token.max(keyspace.locks().token());
+        let snapshot = keyspace
+            .begin_snapshot(Detail::Plain, Sink::plain(), &Alone, || {})
+            .expect("Invariant: nothing else uses this data");
+        rdb::write_part(snapshot, keyspace.slots(), PIECE_LEN, |piece| {
+            len += piece.len();
+            loader.tell(|| format!("written {len} bytes"));
+            Ok(file.put(piece).map_err(failed)?)
+        })
+    })?;
+    // One more for each microsecond since, so that a second restore also passes the tokens after the first.
+    // Not since the end of the backup, which moves on while its source runs.
+    let passed_us =
+        node.clock.now_ms().saturating_sub(loader.restore.begins.0.unsigned_abs()) * 1000;
+    file.raise_token(token.saturating_add(TOKEN_GAP + passed_us).min(TOKEN_MAX)).map_err(failed)?;
+    file.end().map_err(failed)?;
+    Ok(())
 }
 
-/// Brings a backup into memory.
+/// A node without data, which is configured like the writer of a backup.
+fn empty_node(about: &About) -> Done<Arc<Node>> {
+    let raft = if about.origin == Origin::Cluster { "yes" } else { "no" };
+    let args = ["", "--raft", raft, "--databases", &about.databases.to_string()];
+    let Request::Serve(config) = Config::from_args(args)? else {
+        unreachable!("Invariant: these are directives")
+    };
+    Ok(node_with_seed(*config, Claims::default(), about.hash_seed))
+}
+
+/// Takes the data of each group, which is freed afterwards.
+type Visit<'v> = &'v mut dyn FnMut(&Loader<'_>, &Keyspace) -> Done<()>;
+
+/// Brings a backup into memory, one group at a time.
 struct Loader<'a> {
     restore: Restore<'a>,
     until: Time,
     /// The time of what is loaded so far, and its users and settings.
     time: Time,
     profile: Vec<u8>,
+    keys: usize,
     /// The number of digests that have matched; `None` if they are skipped.
     compared: Option<u64>,
     told: Cell<Instant>,
@@ -204,6 +212,7 @@ impl<'a> Loader<'a> {
             until: until.unwrap_or(Time(i64::MAX)),
             time,
             profile,
+            keys: 0,
             compared: None,
             told: Instant::now().into(),
         })
@@ -221,28 +230,25 @@ impl<'a> Loader<'a> {
         self.tell(|| format!("read {read} of {all} objects, at {}", self.time));
     }
 
-    /// Returns the groups in the order of their slots.
-    fn load(&mut self) -> Done<Vec<Arc<Environment>>> {
-        let About { origin, databases, hash_seed } = About::decode(&self.restore.manifest.about)?;
-        let args = [
-            "",
-            "--raft",
-            if origin == Origin::Cluster { "yes" } else { "no" },
-            "--databases",
-            &databases.to_string(),
-        ];
-        let Request::Serve(config) = Config::from_args(args)? else {
-            unreachable!("Invariant: these are directives")
-        };
-        let node = node_with_seed(*config, Claims::default(), hash_seed);
-        match origin {
-            Origin::Cluster => self.load_cluster(node),
-            Origin::Journal => self.load_journal(&node).map(|()| vec![Member::environment(&node)]),
+    fn load(&mut self, visit: Visit<'_>) -> Done<()> {
+        let about = About::decode(&self.restore.manifest.about)?;
+        if about.origin == Origin::Cluster {
+            return self.load_cluster(&about, visit);
         }
+        let node = empty_node(&about)?;
+        self.load_journal(&node)?;
+        self.hand_over(node.replica.engine.keyspace(), visit)
+    }
+
+    fn hand_over(&mut self, keyspace: &Keyspace, visit: Visit<'_>) -> Done<()> {
+        let sizes = keyspace.sizes(UnixMillis(self.time.0));
+        self.keys += sizes.iter().map(|(_, size)| size.keys).sum::<usize>();
+        visit(self, keyspace)
     }
 
     /// Gives `apply` the records of each segment that is needed.
     fn play(&mut self, mut apply: impl FnMut(&[u8]) -> Done<()>) -> Done<()> {
+        self.time = self.restore.snapshot_time();
         let mut segments = self.restore.segments();
         while self.time < self.until
             && let Some(segment) = segments.next().transpose()?
@@ -260,25 +266,33 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    fn load_cluster(&mut self, home: Arc<Node>) -> Done<Vec<Arc<Environment>>> {
-        let (factory, until) = (NodeFactory(home), UnixMillis(self.until.0));
-        let new_group = |group, applied| match group {
-            0 => Member::environment(&factory.0),
-            _ => Member::environment(&factory.empty(applied)),
-        };
-        let mut replay = Replay::begin(
-            &self.restore.manifest.position,
-            &mut self
-                .restore
-                .files(&|| self.tell_objects())
-                .map(|file| Box::new(file) as Box<dyn Read>),
-            &new_group,
-        )?;
-        replay.compares = self.compared.is_some();
-        self.play(|records| Ok(replay.take(records, until)?))?;
-        self.time = replay.left_out().map_or(self.time, |first| self.time.min(Time(first.0 - 1)));
-        self.compared = self.compared.map(|_| replay.compared());
-        Ok(replay.finish()?)
+    fn load_cluster(&mut self, about: &About, visit: Visit<'_>) -> Done<()> {
+        let until = UnixMillis(self.until.0);
+        let mut passes = Passes::new(&self.restore.manifest.position)?;
+        while !passes.is_done() {
+            let factory = NodeFactory(empty_node(about)?);
+            let new_group = |group, applied| match group {
+                0 => Member::environment(&factory.0),
+                _ => Member::environment(&factory.empty(applied)),
+            };
+            let mut replay = passes.begin(
+                &mut self
+                    .restore
+                    .files(&|| self.tell_objects())
+                    .map(|file| Box::new(file) as Box<dyn Read>),
+                &new_group,
+            )?;
+            replay.compares = self.compared.is_some();
+            self.play(|records| Ok(replay.take(records, until)?))?;
+            let group = passes.end(replay)?;
+            self.time =
+                passes.left_out().map_or(self.time, |first| self.time.min(Time(first.0 - 1)));
+            if let Some(group) = group {
+                self.hand_over(group.engine().keyspace(), visit)?;
+            }
+        }
+        self.compared = self.compared.map(|_| passes.compared());
+        Ok(())
     }
 
     fn load_journal(&mut self, node: &Node) -> Done<()> {

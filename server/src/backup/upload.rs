@@ -17,6 +17,7 @@ use holdfast_config::Settings;
 use holdfast_config::settings::path;
 use tokio::runtime::Handle;
 
+use super::audit::Audit;
 use super::format::{About, Origin};
 use super::journal::{self, Journaled};
 use super::state::{NO_JOURNAL, State, follow_leader, state};
@@ -99,8 +100,10 @@ fn write(node: &Arc<Node>, url: &str, runtime: &Handle) -> Result<std::convert::
         None => Feed::Journal(Journaled::new(node), journal::owner(node)?),
     };
     let (archive, server) = (archive(&node.settings, url)?, Server { node, feed });
+    let mut audit = Audit::default();
     loop {
         back_up(&archive, &server, &node.backup.status);
+        audit.step(node, &archive);
     }
 }
 
@@ -116,7 +119,9 @@ pub async fn finish(node: &Node) {
                 .raft()
                 .map_or(node.settings.appendonly(), |raft| raft.leads() && raft.has_quorum())
     };
-    while writes() && node.backed_up_ms().load(Relaxed) <= now.0 && began.elapsed() < FINISH_TIMEOUT
+    while writes()
+        && node.backup.restorable_ms.load(Relaxed) <= now.0
+        && began.elapsed() < FINISH_TIMEOUT
     {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -159,7 +164,10 @@ impl Source for Server<'_> {
                 let (running, known) =
                     (cluster.home().running()?, cluster.home().known().leadership());
                 // A founding may still be undone, and its id would keep the URL.
-                (known.here && cluster.home().operations.is_formed())
+                let is_formed =
+                    cluster.home().operations.is_formed() && !self.node.import.is_active();
+                // Another member may keep the past for longer.
+                (known.here && is_formed && self.node.agreement.has_compared())
                     .then_some(Turn { owner: running.cluster, number: known.term })
             }
             Feed::Journal(_, owner) => {
@@ -276,6 +284,10 @@ impl Source for Server<'_> {
     }
 
     fn note_backed_up(&self, time: Option<Time>) {
-        self.node.backed_up_ms().store(time.map_or(-1, |time| time.0), Relaxed);
+        let time_ms = time.map_or(-1, |time| time.0);
+        self.node.backup.restorable_ms.store(time_ms, Relaxed);
+        if let Some(raft) = self.node.replica.raft() {
+            raft.operations.backed_up_ms.store(time_ms, Relaxed);
+        }
     }
 }

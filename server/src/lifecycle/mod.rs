@@ -1,10 +1,12 @@
 //! The start and the end of a node, and what changes of its settings cause.
 
+mod agreement;
 pub mod bind_error;
 pub mod descriptors;
 pub mod drain;
 pub mod feeds;
 pub mod groups;
+mod import;
 pub mod limits;
 pub mod locks;
 pub mod placement;

@@ -1,6 +1,7 @@
 //! Work on the files of a server that does not run: `--restore` and `--force-new-cluster`.
 
 use std::fs::File;
+use std::io::{BufReader, Read};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,7 +12,8 @@ use holdfast_engine::keyspace::locks::TOKEN_MAX;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_store::claim::{Claims, lock_inner};
-use holdfast_store::rdb::{self, Expired, Loaded, ReadOptions};
+use holdfast_store::files;
+use holdfast_store::rdb::{self, Expired, Joined, Loaded, Pick, ReadOptions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 
 use super::profile;
@@ -34,9 +36,16 @@ pub fn restore(config: Config, file: &Path) -> Result<String, String> {
     let now = UnixMillis(node.clock.now_ms() as i64);
     let options = ReadOptions::new(now, Expired::Dropped);
     let named = |what: String| format!("{} cannot be restored: {what}", file.display());
-    let source = File::open(file).map_err(|error| named(error.to_string()))?;
-    let loaded = rdb::read(engine.keyspace(), source, options, |_, _| {})
-        .map_err(|error| named(error.to_string()))?;
+    let open = || File::open(file).map_err(|error| named(error.to_string()));
+    // Several groups may not fit this machine, so their file is only checked and copied. A pipe is read once.
+    let is_copied = file.is_file()
+        && rdb::read_picked(engine.stage().keyspace(), open()?, options, &mut |_, _| Pick::Stop)
+            .is_ok_and(|head| head.is_joined());
+    let loaded = match is_copied {
+        true => rdb::read_picked(engine.keyspace(), open()?, options, &mut |_, _| Pick::Skip),
+        false => rdb::read(engine.keyspace(), open()?, options, |_, _| {}),
+    };
+    let loaded = loaded.map_err(|error| named(error.to_string()))?;
     loaded.join_leases(engine, now).map_err(|error| named(error.to_string()))?;
     let users = match about(&loaded, profile::FIELD.as_bytes()) {
         Some(found) => {
@@ -46,10 +55,20 @@ pub fn restore(config: Config, file: &Path) -> Result<String, String> {
     };
     let locks = engine.keyspace().locks();
     locks.raise_token(locks.token().saturating_add(TOKEN_GAP).min(TOKEN_MAX));
-    let path = SnapshotPath { path: &target, checksum: Checksum::Yes, about: &[] };
-    let written = node.persist.write_snapshot(engine, &Live::new(&node), path, || {});
+    let written = if is_copied {
+        let body = BufReader::new(open()?.take(loaded.body_len));
+        files::replace(&target, |out| {
+            let mut copy = Joined::begin_with(out, body)?;
+            copy.raise_token(locks.token())?;
+            copy.end().map(drop)
+        })
+    } else {
+        let path = SnapshotPath { path: &target, checksum: Checksum::Yes, about: &[] };
+        node.persist.write_snapshot(engine, &Live::new(&node), path, || {}).map(drop)
+    };
     written.map_err(|error| format!("{} cannot be written: {error}", target.display()))?;
-    let mut text = format!("restored {} keys from {}", loaded.keys, file.display());
+    let mut text =
+        format!("restored {} keys from {}", loaded.keys + loaded.skipped, file.display());
     if let (Some(cluster), Some(index)) =
         (about(&loaded, b"raft-cluster-id"), about(&loaded, b"raft-index"))
     {

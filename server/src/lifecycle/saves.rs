@@ -19,7 +19,7 @@ use holdfast_store::rdb::Written;
 use holdfast_store::save::{Checksum, SnapshotPath};
 use holdfast_store::{Job, JobEnd, files};
 
-use super::{limits, profile, redis_aof};
+use super::{import, limits, profile, redis_aof};
 use crate::context::next_sequence;
 use crate::node::Node;
 use crate::route::deliver;
@@ -103,6 +103,10 @@ fn write(
     profile: String,
     at_cut: impl FnOnce(),
 ) -> io::Result<Written> {
+    if node.import.is_active() {
+        // The file would be incomplete, and might replace the one that has the missing keys.
+        return Err(io::Error::other("the cluster is still being restored"));
+    }
     let mut about = About::from_iter((!profile.is_empty()).then_some((profile::FIELD, profile)));
     node.persist.claim_dir()?;
     // A replica with all keys saves them by itself, which needs no majority.
@@ -360,6 +364,7 @@ pub fn load_at_start(node: &Arc<Node>) -> io::Result<()> {
         // A member's data is in its Raft log. Other files are from before it joined.
         return Ok(());
     }
+    import::forget(node);
     if node.settings.appendonly()
         && let Some(files) = redis_aof::find(node)?
     {
@@ -367,6 +372,9 @@ pub fn load_at_start(node: &Arc<Node>) -> io::Result<()> {
         let engine = &node.replica.engine;
         node.persist.start_journal(engine, &Live::new(node), on_failure(node))?;
         return files.note_imported();
+    }
+    if import::is_needed(node) {
+        return import::load_core(node);
     }
     let now = node.now();
     let loaded =

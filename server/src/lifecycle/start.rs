@@ -8,10 +8,10 @@ use holdfast_config::Config;
 use holdfast_store::claim::Claims;
 
 use super::restart::{Files, restart};
-use super::{feeds, groups, limits, raft, saves};
+use super::{feeds, groups, import, limits, raft, saves};
 use crate::acl::Catalogue;
 use crate::node::{Node, random_u64};
-use crate::route::table;
+use crate::route::{memory, table};
 
 /// Creates a node without clients. Its process has locked the directories in `claims`.
 #[must_use]
@@ -62,7 +62,12 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
     let is_member = node.replica.raft().is_some_and(|raft| raft.running().is_some());
     saves::load_at_start(node)
         .and_then(|()| if is_member { Ok(()) } else { feeds::open(node) })
-        .map_err(|error| format!("Fatal error loading the data set: {error}. Exiting."))
+        .map_err(|error| format!("Fatal error loading the data set: {error}. Exiting."))?;
+    import::start(node);
+    if !is_member {
+        memory::warn_if_data_does_not_fit(node);
+    }
+    Ok(())
 }
 
 /// A member that has neither its data nor a leader to forward to answers `LOADING`, as Redis does.

@@ -77,6 +77,8 @@ struct Ring {
     idle_since_us: Option<u64>,
     /// How far replicas were told what their snapshot lacks; `None` if they were told all.
     walk: Option<Walk>,
+    /// The number of steps of that walk that are running.
+    steps: usize,
     syncs: Syncs,
 }
 
@@ -209,13 +211,14 @@ impl Backlog {
         let mut ring = self.ring.lock();
         ring.walk?;
         let is_behind = ring.replicas.values().any(|replica| ring.end - replica.sent > BEHIND_MAX);
-        ring.walk.take_if(|_| !is_behind)
+        ring.walk.take_if(|_| !is_behind).inspect(|_| ring.steps += 1)
     }
 
     /// Notes where the walk goes on, unless a new replica has made it begin again.
     pub fn walked(&self, next: Option<Walk>) {
         let mut ring = self.ring.lock();
         ring.walk = ring.walk.or(next);
+        ring.steps = ring.steps.saturating_sub(1);
         drop(ring);
         self.grown.notify_waiters();
     }
@@ -291,6 +294,7 @@ impl Backlog {
         (!ring.history.is_empty()).then(|| Status {
             end: Place { history: ring.history.clone(), offset: ring.end },
             kept: ring.bytes.len() as u64,
+            is_syncing: ring.walk.is_some() || ring.steps > 0,
             replicas: ring.replicas.values().cloned().collect(),
         })
     }
@@ -317,6 +321,8 @@ pub struct Status {
     pub end: Place,
     /// Number of bytes that are kept.
     pub kept: u64,
+    /// Whether a part of the first copy has yet to be appended, so that equal offsets prove nothing.
+    pub is_syncing: bool,
     /// The replicas.
     pub replicas: Vec<Replica>,
 }

@@ -26,8 +26,10 @@ pub struct Backup {
     pub status: Status,
     /// Set when the process is about to end, so that the last records are due.
     pub is_ending: AtomicBool,
-    /// Of a server without Raft.
-    pub(super) backed_up_ms: AtomicI64,
+    /// The time up to which this node's own URL and key restore, in Unix milliseconds; not positive for none.
+    pub restorable_ms: AtomicI64,
+    /// Why they do not restore what the leader has uploaded.
+    audit_error: Mutex<Option<String>>,
     /// The last answer of the leader of group 0.
     pub of_leader: Mutex<Report>,
     /// Every member keeps them, because it may be the next to write the backup.
@@ -38,6 +40,21 @@ impl Backup {
     /// This node's own report.
     pub fn report(&self) -> Report {
         Report { branch: self.status.branch(), error: self.status.error() }
+    }
+
+    /// The report of a member that does not write the backup.
+    pub fn report_of_follower(&self) -> Report {
+        let Report { branch, error } = self.of_leader.lock().clone();
+        Report { branch, error: error.or_else(|| self.audit_error.lock().clone()) }
+    }
+
+    /// Notes what such a member has found wrong with its own URL or key, and logs a new failure.
+    pub fn note_audit(&self, error: Option<String>) {
+        let mut last = self.audit_error.lock();
+        if let (None, Some(error)) = (&*last, &error) {
+            tracing::warn!("backup: {error}");
+        }
+        *last = error;
     }
 
     /// Remembers a flush. `false` if it follows another one too closely, or is applied a second time.

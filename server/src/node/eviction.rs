@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 pub struct Eviction {
     /// Whether the last attempt found no key to evict.
     pub(crate) exhausted: AtomicBool,
+    /// Whether the data of the start has been compared with `maxmemory`.
+    pub(crate) is_start_checked: AtomicBool,
     /// Since when memory has been above `maxmemory`, monotonic µs; 0 while it is not.
     above_since_us: AtomicU64,
     /// The sum of earlier times above `maxmemory`, µs.

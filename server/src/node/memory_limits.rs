@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use holdfast_config::Settings;
 use holdfast_config::settings::EvictionPolicy;
@@ -54,6 +54,8 @@ pub struct MemberLimits {
     /// The lowest of them, for the hot path: 0 for none, and an index of [`EvictionPolicy::ALL`].
     bytes: AtomicU64,
     policy: AtomicUsize,
+    /// Whether this node has ever had a limit.
+    had_limit: AtomicBool,
     /// Locked while this node announces its own, so that an older one cannot arrive last.
     pub(crate) announcing: tokio::sync::Mutex<()>,
 }
@@ -66,6 +68,11 @@ impl MemberLimits {
         let bytes = self.bytes.load(Relaxed);
         (bytes != 0)
             .then(|| MemoryLimit { bytes, policy: EvictionPolicy::ALL[self.policy.load(Relaxed)] })
+    }
+
+    /// Whether this node has a limit to announce, or one to withdraw.
+    pub fn must_announce(&self, own: Option<MemoryLimit>) -> bool {
+        self.had_limit.fetch_or(own.is_some(), Relaxed) || own.is_some()
     }
 
     /// Notes an announcement.

@@ -345,8 +345,8 @@ fn each_queued(session: &Session, mut look: impl FnMut(&'static CommandEntry, Ar
     }
 }
 
-/// Why a cluster that replicates another server refuses a client's command now; `None` if it does
-/// not.
+/// Why a cluster that replicates another server, or is being restored, refuses a client's command now;
+/// `None` if it does not.
 #[must_use]
 pub fn refused_on_replica(
     node: &Node,
@@ -365,7 +365,7 @@ pub fn refused_on_replica(
             writes |= may_write(entry.row);
         });
     }
-    if needs_data && node.source.is_loading() {
+    if needs_data && (node.source.is_loading() || node.import.is_active()) {
         return Some(IS_LOADING);
     }
     (writes && node.persist.is_read_only()).then_some(CommandError::READ_ONLY)

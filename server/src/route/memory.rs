@@ -26,6 +26,7 @@ use super::deliver;
 use super::live::Live;
 use crate::context;
 use crate::node::Node;
+use crate::node::agreement::EvictionScope;
 use crate::node::memory_limits::MemoryLimit;
 use crate::observe::stats::Counter;
 
@@ -120,7 +121,14 @@ fn evict_for_a_while(node: &Arc<Node>, evict: &mut dyn FnMut(&Candidate) -> bool
         // A replica has the keys of its source, which evicts by its own limit.
         return true;
     }
+    let with_excess = limit.bytes.saturating_add(limit.bytes / EXCESS_PARTS);
+    if limit.evicts() && awaits_comparison(node) {
+        return !MemoryLimit { bytes: with_excess, ..limit }.is_exceeded();
+    }
     let Some(by) = order(node, limit.policy) else {
+        if limit.evicts() {
+            node.eviction.exhausted.store(true, Relaxed);
+        }
         return false;
     };
     let began_us = node.clock.monotonic_us();
@@ -131,7 +139,7 @@ fn evict_for_a_while(node: &Arc<Node>, evict: &mut dyn FnMut(&Candidate) -> bool
     // Several groups share the memory, see `relieve`. A leader helps only if that does not keep up.
     let is_shared = node.replica.engine.keyspace().is_partial();
     if is_shared {
-        limit.bytes = limit.bytes.saturating_add(limit.bytes / EXCESS_PARTS);
+        limit.bytes = with_excess;
     }
     let goes_on = |_| limit.is_exceeded() && node.clock.monotonic_us() - began_us <= limit_us;
     let (_, found) = evict_while(node, by, goes_on, evict);
@@ -165,7 +173,6 @@ pub fn evict_keys(node: &Node, count: u32, evict: &mut dyn FnMut(&Candidate) -> 
 
 /// Keeps a member within `maxmemory`. Runs until the process ends.
 pub async fn relieve(home: Arc<Node>, cluster: Arc<Cluster>) {
-    crate::task::spawn(members::run(Arc::clone(&home)));
     loop {
         let is_needed =
             home.memory_limit().is_some_and(MemoryLimit::evicts) && cluster.home().is_partial();
@@ -192,6 +199,7 @@ fn evict_while(
     goes_on: impl Fn(u32) -> bool,
     evict: &mut dyn FnMut(&Candidate) -> bool,
 ) -> (u32, bool) {
+    warn_if_data_does_not_fit(node);
     let (evictable, samples) = (node.settings.evictable_keys(), node.settings.maxmemory_samples());
     let mut drawn = DRAWN.take();
     if drawn.by.replace(by) != Some(by) {
@@ -236,7 +244,7 @@ fn order(node: &Node, policy: EvictionPolicy) -> Option<(Among, First)> {
     } else {
         First::LeastRecent
     };
-    Some(match policy {
+    let (among, first) = match policy {
         EvictionPolicy::VolatileLru | EvictionPolicy::VolatileLrm | EvictionPolicy::VolatileLfu => {
             (Among::Volatile, least_used)
         }
@@ -247,5 +255,36 @@ fn order(node: &Node, policy: EvictionPolicy) -> Option<(Among, First)> {
         }
         EvictionPolicy::AllKeysRandom => (Among::All, First::Any),
         EvictionPolicy::NoEviction => return None,
-    })
+    };
+    match node.agreement.eviction_scope() {
+        _ if awaits_comparison(node) => None,
+        EvictionScope::Nothing => None,
+        EvictionScope::Volatile => Some((Among::Volatile, first)),
+        EvictionScope::All => Some((among, first)),
+    }
+}
+
+/// Whether this member has just started, and does not know yet which keys the others would keep.
+fn awaits_comparison(node: &Node) -> bool {
+    node.replica.raft().is_some_and(|raft| raft.running().is_some())
+        && !node.agreement.has_compared()
+}
+
+/// Warns if the data that a start has loaded exceeds `maxmemory`. Only the first call does anything: it comes once
+/// the data is loaded, or before the first eviction.
+pub fn warn_if_data_does_not_fit(node: &Node) {
+    let is_checked = &node.eviction.is_start_checked;
+    if !is_checked.load(Relaxed)
+        && !is_checked.swap(true, Relaxed)
+        && let Some(limit) = MemoryLimit::of(&node.settings).filter(|limit| limit.is_exceeded())
+    {
+        tracing::warn!(
+            "WARNING the data does not fit: it needs {} bytes, and 'maxmemory' is {}. By '{}', {} \
+             until you raise 'maxmemory'",
+            holdfast_alloc::counted_memory(),
+            limit.bytes,
+            limit.policy.name(),
+            if limit.evicts() { "keys will be evicted" } else { "writes will be refused" }
+        );
+    }
 }

@@ -7,6 +7,7 @@
 //! waits. Nothing here knows the wire format of replies.
 
 pub mod admit;
+pub mod agreement;
 pub mod census;
 pub mod client_line;
 pub mod cluster;

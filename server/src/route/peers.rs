@@ -16,6 +16,7 @@ use holdfast_raft::types::NodeId;
 use tokio::time::{Instant, sleep};
 
 use super::memory::members;
+use super::{agreement, shared};
 use crate::node::sentinel::Ports;
 use crate::node::{Node, backup};
 use crate::pubsub::census::Report;
@@ -55,6 +56,13 @@ pub(super) async fn serve(node: &Node, args: &[Vec<u8>]) -> Option<Response> {
         members::LIMIT => Some(Response::Reply(
             members::accept(node, &args[1..]).map_or(Reply::Nil, |()| Reply::Ok),
         )),
+        agreement::SETTINGS => {
+            Some(Response::Reply(agreement::accept(node, &args[1..]).unwrap_or(Reply::Nil)))
+        }
+        shared::PASSWORD => {
+            shared::show_password(node, args.get(1)?);
+            Some(Response::Reply(Reply::Ok))
+        }
         SUBSCRIBERS => {
             let accept = |report| node.pubsub.elsewhere().accept(report, node.clock.monotonic_us());
             let is_accepted = Report::from_args(&args[1..]).is_some_and(accept);

@@ -5,19 +5,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_cluster::entry::batch::Items;
-use holdfast_cluster::protocol::requests::{Executed, PublishAfter};
+use holdfast_cluster::protocol::requests::{Executed, PublishAfter, RunCommand};
 use holdfast_cluster::{LocalGroup, Outcome, Refusal};
 use holdfast_config::commands;
 use holdfast_config::settings::Origin;
+use holdfast_config::table::is_sensitive;
 use holdfast_engine::{CommandError, Reply};
 
 use super::table::{At, CommandEntry};
 use crate::acl::User;
-use crate::node::Node;
+use crate::node::{Node, import};
 use crate::session::Kill;
 
 /// The setting that stands for the password of the user `default`.
-pub const REQUIREPASS: &[u8] = b"requirepass";
+const REQUIREPASS: &[u8] = b"requirepass";
+/// Brings a new `requirepass` for CONFIG GET, outside the log. See [`peers`](super::peers).
+pub(super) const PASSWORD: &[u8] = b"member.requirepass";
 
 /// Whether a command would propose a change of users or settings.
 pub fn proposes(node: &Node, entry: &CommandEntry, args: &[&[u8]]) -> bool {
@@ -39,14 +42,41 @@ pub fn stays_here(raft: &LocalGroup, split: &commands::Split) -> bool {
 
 /// Appends a change of shared settings. `pairs` holds names in lower case and values alternately.
 ///
-/// Invariant: only changes of users decide who can log in. So a new `requirepass` is one, too.
+/// Invariant: only changes of users decide who can log in. So a new `requirepass` is one, too, and the
+/// log gets only its hash.
 pub fn add_settings(node: &Node, items: &mut Items, pairs: &[&[u8]]) {
-    items.settings(pairs);
-    if let Some([_, password]) =
-        pairs.as_chunks::<2>().0.iter().find(|[name, _]| *name == REQUIREPASS)
-    {
+    let others = without_password(pairs);
+    if !others.is_empty() {
+        items.settings(&others);
+    }
+    if let Some(password) = password_in(pairs) {
         add_user(items, &node.acl.default_with_password(password));
     }
+}
+
+/// The value of `requirepass` among names and values.
+#[must_use]
+pub fn password_in<'a>(pairs: &[&'a [u8]]) -> Option<&'a [u8]> {
+    pairs.as_chunks::<2>().0.iter().find(|[name, _]| *name == REQUIREPASS).map(|[_, value]| *value)
+}
+
+fn without_password<'a>(pairs: &[&'a [u8]]) -> Vec<&'a [u8]> {
+    let others = pairs.as_chunks::<2>().0.iter().filter(|[name, _]| *name != REQUIREPASS);
+    others.flatten().copied().collect()
+}
+
+/// Lets CONFIG GET show a password as `requirepass`, if it works.
+pub(super) fn show_password(node: &Node, password: &[u8]) {
+    if node.acl.default_user().has_password(password) {
+        node.config.note_requirepass(password);
+    }
+}
+
+/// Waits until the other members have a new `requirepass`, and lets CONFIG GET show it until they restart.
+pub async fn spread_password(node: &Node, raft: &LocalGroup, password: &[u8]) {
+    show_password(node, password);
+    spread_users(raft).await;
+    raft.call_others(&RunCommand(vec![PASSWORD.to_vec(), password.to_vec()])).await;
 }
 
 /// Appends a change of a user: its name and all its rules, with hashed passwords.
@@ -61,20 +91,40 @@ pub fn add_user(items: &mut Items, user: &User) {
 /// # Errors
 /// As CONFIG SET.
 pub fn change_settings(node: &Node, pairs: &[&[u8]]) -> Result<(), CommandError> {
-    let (passwords, others): (Vec<[&[u8]; 2]>, Vec<_>) =
-        pairs.as_chunks::<2>().0.iter().partition(|[name, _]| *name == REQUIREPASS);
-    if passwords.is_empty() || !others.is_empty() {
+    let others = without_password(pairs);
+    if !others.is_empty() {
         // The proposing node has checked that they may be changed.
-        commands::set(&node.config, others.as_flattened(), Origin::Local)?;
+        commands::set(&node.config, &others, Origin::Local)?;
     }
-    if let Some([_, password]) = passwords.last() {
+    // Earlier releases have logged it.
+    if let Some(password) = password_in(pairs) {
         node.config.note_requirepass(password);
+    }
+    for [name, value] in others.as_chunks::<2>().0 {
+        node.agreement.note_logged(&node.config, name);
+        if *name == import::SETTING.as_bytes() {
+            node.import.note(value);
+        }
+        if is_sensitive(name) && !value.is_empty() {
+            warn_of_clear_secret(node, name);
+        }
     }
     // Not left to a hook: one runs only if the value differs from this node's own.
     if pairs.iter().step_by(2).any(|name| name.eq_ignore_ascii_case(b"lock-token-floor")) {
         node.replica.engine.keyspace().locks().raise_token(node.settings.lock_token_floor());
     }
     Ok(())
+}
+
+/// A secret with which the leader logs in elsewhere cannot be hashed, and backups copy the log.
+fn warn_of_clear_secret(node: &Node, name: &[u8]) {
+    if !node.settings.backup_url().is_empty() && node.settings.backup_key_file().is_empty() {
+        tracing::warn!(
+            "WARNING CONFIG SET has put '{}' into the Raft log, so the backup has it in clear: set \
+             backup-key-file, or keep this secret only in the configuration files",
+            name.escape_ascii()
+        );
+    }
 }
 
 /// Replaces a user's rules by these. A name without rules removes the user.
@@ -96,6 +146,7 @@ pub fn change_user(node: &Node, name_and_rules: &[&[u8]]) -> Result<(), CommandE
             if user.is_default() && !user.has_password(&node.settings.requirepass()) {
                 // CONFIG GET must not show a password that does not work.
                 node.config.note_requirepass(b"");
+                show_password(node, node.agreement.configured("requirepass").unwrap_or_default());
             }
             end_listeners(node, &user);
             Ok(())

@@ -4,8 +4,10 @@
 
 mod continuous;
 mod forks;
+mod members;
 mod mock_s3;
 mod s3;
+mod shares;
 mod stores;
 
 use std::path::Path;

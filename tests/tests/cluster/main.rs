@@ -3,6 +3,7 @@
 //! They are one program, because a program for each module would take minutes to build.
 //! `cargo test --workspace --test cluster disk::` runs one module.
 
+mod agreement;
 mod autopilot;
 mod backup;
 mod balancer;
@@ -17,6 +18,7 @@ mod failover;
 mod feeds;
 mod forwarding;
 mod given_up;
+mod going_back;
 mod groups;
 mod held;
 mod large_files;

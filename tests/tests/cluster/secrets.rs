@@ -58,7 +58,8 @@ fn the_password_is_replaced_on_all_members_while_both_work() {
     restart(&mut cluster.nodes[0], &["--requirepass", "old"], ("default", "new"));
     cluster.nodes[0].wait_logged("'requirepass' of this node's configuration is not in effect");
     everywhere(&cluster, [false, true]);
-    assert_eq!(requirepass(&mut log_in(&cluster.nodes[0], "default", "new")), "new");
+    let shown = requirepass(&mut log_in(&cluster.nodes[0], "default", "new"));
+    assert_eq!(shown, "", "the log has only the hash");
 }
 
 #[test]

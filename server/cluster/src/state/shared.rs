@@ -90,8 +90,10 @@ impl Shared {
     }
 
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
-        wire::put_u32(out, self.settings.len() as u32);
-        for (name, value) in &self.settings {
+        // Earlier releases have logged the password itself, beside the user that has its hash.
+        let settings = self.settings.iter().filter(|(name, _)| *name != b"requirepass");
+        wire::put_u32(out, settings.clone().count() as u32);
+        for (name, value) in settings {
             wire::put_bytes(out, name);
             wire::put_bytes(out, value);
         }

@@ -150,7 +150,7 @@ fn too_new(path: &Path) -> io::Error {
 }
 
 /// Reads a snapshot's version and position; its tables and data follow.
-fn read_head(file: &mut impl Read, path: &Path) -> io::Result<(u8, Position)> {
+pub(crate) fn read_head(file: &mut impl Read, path: &Path) -> io::Result<(u8, Position)> {
     let mut head = [0; 12];
     file.read_exact(&mut head)?;
     let [magic @ .., version, a, b, c, d] = head;

@@ -35,7 +35,7 @@ pub(super) const MEMORY: &[Directive] = &[
     Directive::one_of("maxmemory-policy", POLICIES, "noeviction").common().about(
         "What to evict at maxmemory. The lrm policies evict what was modified least \
              recently, whatever is read. For locks and queues keep 'noeviction', or set \
-             evictable-keys. In a cluster the leader evicts, by the policy of the member with the lowest limit.",
+             evictable-keys. Give all members of a cluster the same policy.",
     ),
     Directive::special("evictable-keys", Kind::Patterns, "")
         .shared()

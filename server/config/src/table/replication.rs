@@ -170,8 +170,8 @@ pub(super) const RAFT: &[Directive] = &[
         "Let READONLY clients read a follower's data without asking the leader. Such a read \
              may miss the latest writes of other clients.",
     ),
-    Directive::yes_no("raft-lease-reads", "no").about(
-        "Let this node, while it leads, answer reads without asking a majority. Reads can then be \
+    Directive::yes_no("raft-lease-reads", "no").shared().about(
+        "Let the leader answer reads without asking a majority. Reads can then be \
              stale if its clock stops, as in a paused virtual machine, or runs a tenth slower than \
              another member's. It has no effect with several Raft groups.",
     ),
@@ -194,6 +194,10 @@ pub(super) const RAFT: &[Directive] = &[
         .hidden()
         .shared()
         .about("State of the leader's link to that source. Only the members set it."),
+    Directive::text("restore-state", "")
+        .hidden()
+        .shared()
+        .about("How far the founder is with the keys of its backup. Only the members set it."),
     Directive::yes_no("sentinel", "no").about(
         "Answer SENTINEL, so that Sentinel clients find the leader. Give them the nodes' \
              client ports as their Sentinels.",

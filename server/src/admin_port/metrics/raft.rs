@@ -9,6 +9,7 @@ use holdfast_raft::peers::contacts::Lag;
 
 use super::family::{Families, Labels, Sample};
 use crate::node::Node;
+use crate::route::agreement;
 
 /// The codes of errors that say that a write was not committed, or may not have been.
 const FAILED: [&str; 3] = ["CLUSTERDOWN", "MISCONF", "UNKNOWN"];
@@ -90,6 +91,11 @@ pub(super) fn collect(node: &Node, raft: &LocalGroup, out: &mut Families) {
         "holdfast_raft_differences_total",
         "Times that this node's data differed from a leader's",
         counts.differences,
+    );
+    out.gauge(
+        "holdfast_raft_differing_settings",
+        "Settings on which the members must agree, and do not",
+        agreement::differences(node).len() as f64,
     );
     members(&status, out);
     if let Some(all) = node.cluster() {

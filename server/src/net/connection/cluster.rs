@@ -214,7 +214,7 @@ impl ThroughLog {
             return Submitted::Later;
         }
         let raft = &**self.cluster.home();
-        if node.source.is_set()
+        if (node.source.is_set() || node.import.is_active())
             && let Some(error) = cluster::refused_on_replica(node, parts.session, (kind, entry))
         {
             return self.refuse(parts, kind, error);

@@ -1,6 +1,5 @@
 //! Announces this node's `maxmemory` to the other members, so that whichever leads keeps to it.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -13,26 +12,15 @@ use crate::node::memory_limits::MemoryLimit;
 /// Brings the id of a member, its `maxmemory` and its policy. See [`peers`](crate::route::peers).
 pub(in crate::route) const LIMIT: &[u8] = b"member.maxmemory";
 /// A member that has just started learns the limits within this time.
-const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
-
-/// Repeats the announcement until the process ends.
-pub(super) async fn run(home: Arc<Node>) {
-    let mut had_limit = false;
-    loop {
-        let has_limit = home.settings.maxmemory() != 0;
-        if std::mem::replace(&mut had_limit, has_limit) || has_limit {
-            announce(&home).await;
-        }
-        tokio::time::sleep(ANNOUNCE_EVERY).await;
-        home.member_limits.refresh(home.clock.monotonic_us());
-    }
-}
+pub const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
 
 /// Returns once the members that answer know this node's limit.
-pub async fn announce(home: &Node) {
+pub(in crate::route) async fn announce(home: &Node) {
     let Some(raft) = home.replica.raft() else { return };
     let Some(id) = raft.running().map(|running| running.id) else { return };
-    let _in_order = home.member_limits.announcing.lock().await;
+    if !home.member_limits.must_announce(MemoryLimit::of(&home.settings)) {
+        return;
+    }
     let (bytes, policy) = (home.settings.maxmemory(), home.settings.maxmemory_policy());
     let args =
         vec![LIMIT.into(), id.to_string().into(), bytes.to_string().into(), policy.name().into()];

@@ -13,6 +13,6 @@ mod tests;
 mod verify;
 mod write;
 
-pub use read::{Expired, Loaded, RdbError, ReadOptions, read};
+pub use read::{Expired, Loaded, Pick, RdbError, ReadOptions, read, read_picked};
 pub use verify::verify;
 pub use write::{Joined, Written, write, write_part};

@@ -53,6 +53,19 @@ impl ReadOptions {
     }
 }
 
+/// What [`read_picked`] does with a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pick {
+    /// Load it.
+    Load,
+    /// Go on without it.
+    Skip,
+    /// Leave the rest of the file unread and unchecked.
+    Stop,
+}
+
+type Picker<'a> = &'a mut dyn FnMut(DbIndex, &Record) -> Pick;
+
 /// The result of reading a file.
 #[derive(Debug, Default)]
 pub struct Loaded {
@@ -60,6 +73,10 @@ pub struct Loaded {
     pub keys: u64,
     /// Number of keys omitted because they had expired.
     pub expired: u64,
+    /// Number of keys that were not picked.
+    pub skipped: u64,
+    /// Number of bytes before the end mark.
+    pub body_len: u64,
     /// Number of locks and delayed messages omitted, see [`ReadOptions::is_of_source`].
     pub left_at_source: u64,
     /// Names and values of the AUX fields about the file itself.
@@ -73,6 +90,12 @@ pub struct Loaded {
 }
 
 impl Loaded {
+    /// Whether the file was joined from the snapshots of Raft groups. That is known from its first key on.
+    #[must_use]
+    pub fn is_joined(&self) -> bool {
+        self.aux.iter().any(|(name, _)| name == AUX_GROUP_LOCKS)
+    }
+
     /// Gives the engine into which a backup of Raft groups was read their leases, as a merge of all would.
     ///
     /// # Errors
@@ -139,19 +162,34 @@ pub fn read<R: Read>(
     options: ReadOptions,
     mut progress: impl FnMut(u64, &Loaded),
 ) -> Result<Loaded, RdbError> {
-    read_any(keyspace, &mut input, options, &mut progress)
+    read_any(keyspace, &mut input, options, None, &mut progress)
+}
+
+/// As [`read`], for a file that may not fit into memory: only the picked keys stay there.
+///
+/// # Errors
+/// As [`read`].
+pub fn read_picked<'a, R: Read>(
+    keyspace: &'a Keyspace,
+    mut input: R,
+    options: ReadOptions,
+    pick: Picker<'a>,
+) -> Result<Loaded, RdbError> {
+    read_any(keyspace, &mut input, options, Some(pick), &mut |_, _| {})
 }
 
 /// Not generic, so that the decoders are compiled once. The input is buffered here.
-fn read_any(
-    keyspace: &Keyspace,
+fn read_any<'a>(
+    keyspace: &'a Keyspace,
     input: &mut dyn Read,
     options: ReadOptions,
+    pick: Option<Picker<'a>>,
     mut progress: &mut dyn FnMut(u64, &Loaded),
 ) -> Result<Loaded, RdbError> {
     let mut reader = Reader {
         keyspace,
         options,
+        pick,
         source: Source::new(Input::new(input)),
         loaded: Loaded::default(),
         beside: Beside::default(),
@@ -172,6 +210,7 @@ fn read_any(
             reason: match error {
                 Failure::Dump(error) => error.to_string(),
                 Failure::Told(reason) => reason,
+                Failure::Stopped => return Ok(reader.loaded),
             },
         }),
     }
@@ -180,6 +219,8 @@ fn read_any(
 enum Failure {
     Dump(DumpError),
     Told(String),
+    /// By [`Pick::Stop`].
+    Stopped,
 }
 
 impl From<DumpError> for Failure {
@@ -191,6 +232,7 @@ impl From<DumpError> for Failure {
 struct Reader<'a, R> {
     keyspace: &'a Keyspace,
     options: ReadOptions,
+    pick: Option<Picker<'a>>,
     source: Source<Input<R>>,
     loaded: Loaded,
     beside: Beside,
@@ -212,7 +254,10 @@ impl<R: Read> Reader<'_, R> {
                 opcode::END => break,
                 opcode::SELECT_DB => self.select()?,
                 opcode::RESIZE_DB => {
-                    self.keyspace.reserve(self.db, self.source.length()?);
+                    let keys = self.source.length()?;
+                    if self.pick.is_none() {
+                        self.keyspace.reserve(self.db, keys);
+                    }
                     self.source.length()?;
                 }
                 opcode::EXPIRE_MS => {
@@ -272,6 +317,7 @@ impl<R: Read> Reader<'_, R> {
                 }
             }
         }
+        self.loaded.body_len = self.source.inner().offset() - 1;
         if version >= 5 {
             let counted = self.source.inner().checksum();
             let told = u64::from_le_bytes(self.source.array()?);
@@ -468,6 +514,14 @@ impl<R: Read> Reader<'_, R> {
         if self.options.expired == Expired::Dropped && record.is_expired(self.options.now) {
             self.loaded.expired += 1;
             return Ok(());
+        }
+        match self.pick.as_mut().map_or(Pick::Load, |pick| pick(self.db, &record)) {
+            Pick::Load => {}
+            Pick::Skip => {
+                self.loaded.skipped += 1;
+                return Ok(());
+            }
+            Pick::Stop => return Err(Failure::Stopped),
         }
         let new = self.keyspace.load(self.db, record, version, self.options.now);
         if !new && !self.options.merge {

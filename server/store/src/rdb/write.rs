@@ -1,12 +1,12 @@
 //! Writing a snapshot as an RDB file.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write};
+use std::io::{self, BufRead, Write};
 
 use holdfast_engine::dump::payload::write_libraries;
 use holdfast_engine::dump::record::{Detail, opcode};
 use holdfast_engine::dump::{RDB_VERSION_WRITTEN, Sink, crc64};
-use holdfast_engine::keyspace::{Keyspace, Snapshot};
+use holdfast_engine::keyspace::{Keyspace, Locks, Snapshot};
 use holdfast_engine::slots::SlotRange;
 
 use super::fields::{AUX_GROUP_LOCKS, AUX_LOCKS, AUX_MARKS, AUX_PLACEMENT, MAGIC};
@@ -165,6 +165,32 @@ impl<W: Write> Joined<W> {
         let mut out = Output { inner: out, len: 0, crc: Some(0) };
         out.flush_sink(&mut head(aux, locks))?;
         Ok(Self(out))
+    }
+
+    /// Begins with all that precedes the end mark of another such file.
+    ///
+    /// # Errors
+    /// Errors of both.
+    pub fn begin_with(out: W, mut body: impl BufRead) -> io::Result<Self> {
+        let mut out = Output { inner: out, len: 0, crc: Some(0) };
+        while let piece @ [_, ..] = body.fill_buf()? {
+            let len = piece.len();
+            out.put(piece)?;
+            body.consume(len);
+        }
+        Ok(Self(out))
+    }
+
+    /// Raises the token counter of whoever loads the file.
+    ///
+    /// # Errors
+    /// Errors of the output.
+    pub fn raise_token(&mut self, token: u64) -> io::Result<()> {
+        let locks = Locks::default();
+        locks.raise_token(token);
+        let mut sink = Sink::plain();
+        push_aux(&mut sink, AUX_LOCKS, &locks.save());
+        self.0.flush_sink(&mut sink)
     }
 
     /// Appends libraries or keys in the format of the file.

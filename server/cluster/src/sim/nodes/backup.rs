@@ -19,7 +19,7 @@ use super::clients::{Clients, ELEMENTS, numbers};
 use super::cluster::{Counts, Nodes};
 use super::server::{ARGUMENTS, Process};
 use super::{count_seeds, faults};
-use crate::archive::{Collected, Halt, Replay, is_own};
+use crate::archive::{Collected, Halt, Passes, is_own};
 use crate::cluster::Cluster;
 use crate::host::Environment;
 
@@ -95,16 +95,19 @@ fn restore(chain: &Chain, segments: usize, until: UnixMillis) -> Vec<Arc<Environ
         states: Arc::default(),
         pause: Arc::default(),
     });
-    let (new_group, files) = (
-        |_, _| process.environment().0,
-        &mut chain.files.iter().map(|file| Box::new(&file[..]) as Box<dyn Read>),
-    );
-    let mut replay = Replay::begin(&chain.position, files, &new_group).expect("snapshots");
-    replay.compares = segments == chain.segments.len();
-    chain.segments[..segments]
-        .iter()
-        .for_each(|segment| replay.take(&segment.records, until).expect("entries"));
-    replay.finish().expect("all groups")
+    let new_group = |_, _| process.environment().0;
+    let mut passes = Passes::new(&chain.position).expect("a position");
+    let mut groups = Vec::new();
+    while !passes.is_done() {
+        let files = &mut chain.files.iter().map(|file| Box::new(&file[..]) as Box<dyn Read>);
+        let mut replay = passes.begin(files, &new_group).expect("snapshots");
+        replay.compares = segments == chain.segments.len();
+        for segment in &chain.segments[..segments] {
+            replay.take(&segment.records, until).expect("entries");
+        }
+        groups.extend(passes.end(replay).expect("a group"));
+    }
+    groups
 }
 
 fn assert_whole(groups: &[Arc<Environment>]) {

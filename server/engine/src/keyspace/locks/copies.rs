@@ -102,6 +102,11 @@ impl Locks {
         expires_at > now
     }
 
+    /// The keys that any lease lists.
+    pub fn leased_keys(&self) -> std::collections::BTreeSet<LeasedKey> {
+        self.leases().by_id.values().flat_map(|lease| lease.keys.iter().cloned()).collect()
+    }
+
     /// Whether a lease that has not expired lists one of these keys.
     pub(crate) fn ties_any(&self, now: UnixMillis, is_one: impl Fn(&LeasedKey) -> bool) -> bool {
         self.leases()
