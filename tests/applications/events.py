@@ -4,6 +4,7 @@ Each process gets HOST, PORT, REDIS_URL, EVENTS and STOP in its environment, and
 
     acknowledged KIND ID    the library has accepted this job
     done KIND ID            the job has run, or a contender has held its lock and released it
+    dropped KIND ID         the server has delivered the job, and the library has lost it
     error TEXT              a call has failed, which is allowed
     fault TEXT              a guarantee is broken
 
@@ -23,11 +24,11 @@ def report(*words):
         events.write(" ".join(map(str, words)).replace("\n", " ") + "\n")
 
 
-def produce(submit):
+def produce(submit, interval_s=INTERVAL_S):
     """Calls `submit` with one number after the other. A number that fails is not tried again."""
     for number in itertools.takewhile(lambda _: not os.path.exists(os.environ["STOP"]), itertools.count()):
         try:
             submit(number)
         except Exception as error:
             report("error", repr(error))
-        time.sleep(INTERVAL_S)
+        time.sleep(interval_s)

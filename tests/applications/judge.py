@@ -5,7 +5,8 @@ import signal
 import subprocess
 import time
 from collections import Counter
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 
 from catalog import QUEUES
 
@@ -29,7 +30,8 @@ class Application:
         self.events, self.log, self.stop_file = (directory / f"{name}.{kind}" for kind in ("events", "log", "stop"))
         self.events.touch()
         self.stalls, self.processes = [], {}
-        self.losses_allowed = 0
+        # For each power loss, the jobs of which one may have been on its way to the worker.
+        self.at_risk: list[set[str]] = []
         variables = {**os.environ, **environment, "EVENTS": self.events, "STOP": self.stop_file}
         with self.log.open("a") as log:
             for role, command in (("worker", recipe.worker), ("driver", recipe.driver)):
@@ -46,12 +48,23 @@ class Application:
         return Counter(work.split()[0] for work in self.reported("done"))
 
     def outstanding(self):
-        return sorted(set(self.reported("acknowledged")) - set(self.reported("done")))
+        return sorted(set(self.reported("acknowledged")) - {*self.reported("done"), *self.reported("dropped")})
 
     def missing(self) -> list[str]:
-        """Returns the outstanding jobs, if they are more than may be lost."""
-        outstanding = self.outstanding()
-        return outstanding if len(outstanding) > self.losses_allowed else []
+        """Returns the outstanding jobs that no power loss explains."""
+        left = set(self.outstanding())
+        for jobs in self.at_risk:
+            left -= set(sorted(left & jobs)[:1])
+        return sorted(left)
+
+    @contextmanager
+    def losing_power(self) -> Iterator[None]:
+        # Jobs run in order, so one that a later one has overtaken was lost before.
+        done = set(self.reported("done"))
+        first = max((nth for nth, job in enumerate(self.reported("acknowledged")) if job in done), default=0)
+        yield
+        if self.recipe.loses_job_in_flight:
+            self.at_risk.append(set(self.reported("acknowledged")[first:]))
 
     def exits(self):
         expected = ("driver", 0) if self.stop_file.exists() else None
@@ -84,7 +97,8 @@ class Application:
         if self.recipe.worker:
             done = self.reported("done")
             counts += f"; {len(self.reported('acknowledged'))} acknowledged, {len(done) - len(set(done))} repeated"
-            counts += f", {len(self.outstanding())} not run ({self.losses_allowed} allowed)"
+            counts += f", {len(self.outstanding()) - len(self.missing())} lost with their node"
+            counts += f", {len(set(self.reported('dropped')) - set(done))} dropped by the library"
         errors = self.reported("error")
         logged = list(filter(LOGGED_ERROR.search, self.log.read_text(errors="replace").splitlines()))
         print(f"{self.name}: {counts}; {len(errors)} failed calls, {len(logged)} error lines in its log")

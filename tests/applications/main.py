@@ -67,7 +67,10 @@ def disturb(cluster, applications, options, counts):
     while True:
         for kind in options.disturb:
             started, clock = time.monotonic(), time.strftime("%X")
-            what = getattr(cluster, kind)()
+            with ExitStack() as windows:
+                for application in applications if kind == "power" else ():
+                    windows.enter_context(application.losing_power())
+                what = getattr(cluster, kind)()
             print(f"{clock} {what} ({time.monotonic() - started:.1f} s)")
             time.sleep(PAUSE_S)
             cluster.settle()
@@ -100,8 +103,6 @@ def run(chosen, peers, options, directory, cleanup):
         failed.append("a disturbance")
     for application in applications:
         application.stop()
-        if application.recipe.loses_job_in_flight:
-            application.losses_allowed = counts["power"]
     wait_for(applications, Application.unfinished, "at the end")
     print("\ndisturbances:", ", ".join(f"{counts[kind]} {kind}" for kind in options.disturb) or "none")
     for application in applications:

@@ -2,6 +2,8 @@
 import socket
 
 from celery import Celery
+from kombu import Message
+from kombu.transport.redis import Channel, QoS
 
 from events import URL, produce, report
 
@@ -10,6 +12,20 @@ app = Celery("celery_tasks", broker=URL)
 app.conf.broker_transport_options = {
     "socket_timeout": 10, "visibility_timeout": 10, "socket_keepalive": True, "socket_keepalive_options": keepalive}
 app.conf.task_acks_late = True
+
+
+class ReportingQoS(QoS):
+    """Celery pops a task, and then records it with a second command. If that fails, it forgets the task."""
+
+    def append(self, message: Message, delivery_tag: str) -> None:
+        try:
+            super().append(message, delivery_tag)
+        except Exception:
+            report("dropped", "task", message.headers.get("argsrepr", "").strip("(,)"))
+            raise
+
+
+Channel.QoS = ReportingQoS
 
 
 @app.task
@@ -23,4 +39,5 @@ def submit(number: int) -> None:
 
 
 if __name__ == "__main__":
-    produce(submit)
+    # Often enough that an outage meets a task on its way.
+    produce(submit, interval_s=0.05)
