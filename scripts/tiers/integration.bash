@@ -54,11 +54,11 @@ nextest() {
     return $status
 }
 
-# Builds the releases whose protocols this one speaks, for `cluster::upgrade`.
-build_releases() {
-    local programs
-    programs=$(scripts/previous-release 9840ad2b last) || return
-    [[ -z $programs ]] || export HOLDFAST_PROTOCOL_1_SERVER_BIN=${programs%$'\n'*} HOLDFAST_PREVIOUS_SERVER_BIN=${programs#*$'\n'}
+# Builds the last release, for clusters that mix it with this one.
+build_release() {
+    local program
+    program=$(scripts/previous-release) || return
+    [[ -z $program ]] || export HOLDFAST_PREVIOUS_SERVER_BIN=$program
 }
 
 # Uses the processor time that the tests of single servers leave. Later parts report what has failed.
@@ -87,11 +87,11 @@ integration() {
         CARGO_BUILD_JOBS=1 prepare_clients >/dev/null 2>&1 </dev/null &
         part "single servers" nextest servers
         part simulation nextest simulation
-        part "earlier releases" build_releases
+        part "the last release" build_release
         part "preparing clients" wait
         part clusters nextest clusters
     else
-        part "earlier releases" build_releases
+        part "the last release" build_release
         HOLDFAST_TEST_TIMEOUT=1800 part "all tests of cargo" cargo test "${workspace[@]}" --tests --no-fail-fast
     fi
     TMPDIR=$HOLDFAST_MEMORY_DIR part "Python and Node.js" scripts/languages

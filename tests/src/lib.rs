@@ -18,6 +18,7 @@ pub mod groups;
 pub mod history;
 pub mod load;
 pub mod lossy_disk;
+pub mod mock_source;
 pub mod netns;
 pub mod power;
 pub mod preload;

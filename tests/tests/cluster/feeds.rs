@@ -1,4 +1,4 @@
-//! Change feeds in a cluster: new members and leaders, recovery, older releases, a source, and several groups.
+//! Change feeds in a cluster: new members and leaders, recovery, a source, and several groups.
 #![allow(clippy::unwrap_used)]
 
 use std::process::Command;
@@ -8,8 +8,6 @@ use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::feeds::{events, next_events, run};
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
-
-use super::upgrade::{previous_release, upgrade};
 
 const CREATE: &str = "FEED.CREATE f PREFIX p: MAXLEN 1000 VALUES 16";
 
@@ -74,25 +72,6 @@ fn a_recovery_tells_the_readers_of_lost_entries() {
     assert_eq!(events(&mut client, "f"), ["set p:a=1", "reset", "set p:a=2"]);
     let resumed = client.line(&format!("XREAD STREAMS f {position}"));
     assert!(resumed.is_error("FEEDGAP") || format!("{resumed:?}").contains("reset"), "{resumed:?}");
-}
-
-#[test]
-fn no_feed_is_created_beside_a_member_of_an_older_release() {
-    let Some(program) = previous_release() else { return };
-    let mut cluster =
-        Cluster::at(&vec![Place { program: Some(program), ..Place::default() }; 3], &[]);
-    cluster.nodes[..2].iter_mut().for_each(upgrade);
-    for leader in [2, 0] {
-        super::upgrade::make_leader(&mut cluster, leader);
-        for node in &cluster.nodes[..2] {
-            wait_until("the feed is refused", || {
-                node.operate(CREATE).text().contains("upgrade all to one release")
-            });
-        }
-    }
-    assert_eq!(cluster.client().line("EXISTS f").int(), 0);
-    upgrade(&mut cluster.nodes[2]);
-    wait_until("the feed is created", || cluster.nodes[0].operate(CREATE).is_ok());
 }
 
 #[test]

@@ -1,13 +1,16 @@
 //! A log entry that crashes every member that applies it. The members stop before it and report it,
 //! agree to skip it, and continue with equal data.
 //!
-//! A leader logs only what a command has changed, so a release of protocol 1 writes such an entry for these tests.
+//! A leader logs only what a command has changed, so these tests get such an entry from a REPLICAOF source.
 #![allow(clippy::unwrap_used)]
 
+use std::io::Write;
+use std::net::TcpListener;
 use std::time::Duration;
 
-use holdfast_tests::client::{Client, Received};
-use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::client::{Client, encode};
+use holdfast_tests::cluster::{Cluster, Node};
+use holdfast_tests::mock_source::{send_as_source, with_snapshot};
 use holdfast_tests::wait::{wait_until, wait_until_within};
 
 /// A script that crashes the process. Its entry is applied on every member and at every start.
@@ -15,21 +18,23 @@ const POISON: &str = "redis.call('SET', KEYS[1], 'half done') redis.call('DEBUG'
 /// A script that crashes the process by a panic in Rust.
 const PANIC: &str = "redis.call('SET', KEYS[1], 'half done') redis.call('DEBUG', 'PANIC')";
 
-/// Runs a check with a place for nodes of protocol 1, if their server is there.
-fn with_servers(check: impl FnOnce(&Place)) {
-    if let Some(program) = super::upgrade::release_of_protocol_1() {
-        check(&Place { program: Some(program), ..Place::default() });
-    }
+/// Lets the cluster replicate a source with the key `k`, which then sends a script that crashes members.
+fn poison(cluster: &mut Cluster, script: &str) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let mut client = cluster.client();
+    assert!(client.line(&format!("REPLICAOF 127.0.0.1 {port}")).is_ok());
+    let keys = (1..200).flat_map(|number| encode(&["SET", &format!("key:{number}"), "v"]));
+    let mut source = send_as_source(&listener, &with_snapshot(&keys.collect::<Vec<_>>()));
+    wait_until("the keys have arrived", || client.line("DBSIZE").text() == "200");
+    cluster.settle();
+    source.write_all(&encode(&["EVAL", script, "1", "poisoned"])).unwrap();
+    wait_until("a node has crashed", || cluster.nodes.iter_mut().any(|node| !node.is_alive()));
 }
 
-/// Runs a script that crashes members. Its client gets an error or is disconnected.
-fn poison(mut client: Client, script: &str) {
-    client.send(&["EVAL", script, "1", "poisoned"]).unwrap();
-    match client.receive(Duration::from_secs(10)) {
-        Received::Reply(reply) => assert!(reply.is_any_error(), "{reply:?}"),
-        Received::Closed => {}
-        Received::Nothing => panic!("no answer"),
-    }
+/// Lets the cluster take the writes of clients again.
+fn promote(client: &mut Client) {
+    wait_until("the source is given up", || client.line("REPLICAOF NO ONE").is_ok());
 }
 
 fn held_at(node: &Node) -> Option<u64> {
@@ -44,7 +49,6 @@ fn restart_until_held(nodes: &mut [Node]) -> usize {
     wait_until_within(Duration::from_secs(60), "all nodes are held", || {
         for node in &mut *nodes {
             if !node.is_alive() {
-                node.use_program(None);
                 node.spawn();
                 starts += 1;
             }
@@ -56,117 +60,105 @@ fn restart_until_held(nodes: &mut [Node]) -> usize {
 
 #[test]
 fn an_entry_that_ends_every_member_is_left_out_by_all() {
-    with_servers(|earlier| {
-        let mut cluster = Cluster::at(&vec![earlier.clone(); 3], &[]);
-        for number in 0..200 {
-            assert!(cluster.nodes[0].client().line(&format!("SET key:{number} {number}")).is_ok());
-        }
-        poison(cluster.client(), POISON);
-        // The last member runs until there is a majority again, which commits the entry.
-        let starts = restart_until_held(&mut cluster.nodes);
-        assert!(starts <= 9, "{starts} starts: an entry is applied twice more at most");
-        let index = held_at(&cluster.nodes[0]).unwrap();
-        for node in &cluster.nodes {
-            assert_eq!(held_at(node), Some(index));
-            assert!(node.info("raft_held_command").unwrap().starts_with("EVAL redis.call("));
-            let told = node.client().line("GET key:1").text();
-            assert!(told.contains("MISCONF this node stopped before entry"), "{told}");
-            assert!(
-                told.contains(&format!("RAFT.ENTRY SKIP {index} leaves the entry out")),
-                "{told}"
-            );
-            assert!(node.client().line("SET k v").is_error("MISCONF"));
-            assert!(node.client().line("CLUSTER INFO").text().contains("cluster_state:fail"));
-            assert!(node.log().contains("has ended the process 2 times"), "{}", node.log());
-        }
-        // Held nodes still vote, so there is a leader. Only the entry at which they are held can be
-        // skipped.
-        let leader = cluster.leader();
-        let mut operator = cluster.nodes[(leader + 1) % 3].client();
-        assert!(operator.line("RAFT.ENTRY SKIP 1").is_error("ERR this node stopped before entry"));
-        assert!(operator.line(&format!("RAFT.ENTRY SKIP {index}")).is_ok());
-        wait_until("no node is held", || cluster.nodes.iter().all(|node| held_at(node).is_none()));
-        let mut client = cluster.client();
-        assert!(client.line("GET poisoned").is_nil(), "nothing of it was done");
-        assert_eq!(client.line("DBSIZE").int(), 200);
-        assert!(client.line("SET after skip").is_ok());
-        cluster.assert_alike();
-        // The entry stays skipped, after a restart and on a new member.
-        for node in &mut cluster.nodes {
-            node.kill();
-        }
-        for node in &mut cluster.nodes {
-            node.start();
-        }
-        assert_eq!(cluster.client().line("GET after").text(), "skip");
-        cluster.add(&[]);
-        cluster.assert_alike();
-        assert_eq!(cluster.client().line("DBSIZE").int(), 201);
-    });
+    let mut cluster = Cluster::new(3, &[]);
+    poison(&mut cluster, POISON);
+    // The last member runs until there is a majority again, which commits the entry.
+    let starts = restart_until_held(&mut cluster.nodes);
+    assert!(starts <= 9, "{starts} starts: an entry is applied twice more at most");
+    let index = held_at(&cluster.nodes[0]).unwrap();
+    for node in &cluster.nodes {
+        assert_eq!(held_at(node), Some(index));
+        assert!(node.info("raft_held_command").unwrap().starts_with("EVAL redis.call("));
+        let told = node.client().line("GET key:1").text();
+        assert!(told.contains("MISCONF this node stopped before entry"), "{told}");
+        assert!(told.contains(&format!("RAFT.ENTRY SKIP {index} leaves the entry out")), "{told}");
+        assert!(node.client().line("SET k v").is_error("READONLY"), "it still has its source");
+        assert!(node.client().line("CLUSTER INFO").text().contains("cluster_state:fail"));
+        assert!(node.log().contains("has ended the process 2 times"), "{}", node.log());
+    }
+    // Held nodes still vote, so there is a leader. Only the entry at which they are held can be
+    // skipped.
+    let leader = cluster.leader();
+    let mut operator = cluster.nodes[(leader + 1) % 3].client();
+    assert!(operator.line("RAFT.ENTRY SKIP 1").is_error("ERR this node stopped before entry"));
+    assert!(operator.line(&format!("RAFT.ENTRY SKIP {index}")).is_ok());
+    wait_until("no node is held", || cluster.nodes.iter().all(|node| held_at(node).is_none()));
+    let mut client = cluster.client();
+    assert!(client.line("GET poisoned").is_nil(), "nothing of it was done");
+    assert_eq!(client.line("DBSIZE").int(), 200);
+    promote(&mut client);
+    assert!(client.line("SET after skip").is_ok());
+    cluster.assert_alike();
+    // The entry stays skipped, after a restart and on a new member.
+    for node in &mut cluster.nodes {
+        node.kill();
+    }
+    for node in &mut cluster.nodes {
+        node.start();
+    }
+    assert_eq!(cluster.client().line("GET after").text(), "skip");
+    cluster.add(&[]);
+    cluster.assert_alike();
+    assert_eq!(cluster.client().line("DBSIZE").int(), 201);
 }
 
 #[test]
 fn a_member_that_can_apply_the_entry_leads_and_it_is_not_left_out() {
-    with_servers(|earlier| {
-        // Scripts may not crash the third node, so the entry is harmless there.
-        let nodes = [&[][..], &[], &["--enable-debug-command", "local"]];
-        let mut cluster = Cluster::form(nodes.into_iter().map(|args| Node::at(earlier, args)));
-        assert!(cluster.client().line("SET k v").is_ok());
-        poison(cluster.client(), POISON);
-        wait_until("two nodes have crashed", || {
-            cluster.nodes[..2].iter_mut().all(|node| !node.is_alive())
-        });
-        let _ = restart_until_held(&mut cluster.nodes[..2]);
-        wait_until("the third node leads", || {
-            cluster.nodes[2].info("raft_role").as_deref() == Some("leader")
-                && cluster.nodes[2].info("raft_quorum").as_deref() == Some("yes")
-        });
-        let index = held_at(&cluster.nodes[0]).unwrap();
-        let mut client = cluster.nodes[2].client();
-        assert!(client.line("SET k w").is_ok(), "two that keep the log are a majority with it");
-        let told = client.line(&format!("RAFT.ENTRY SKIP {index}")).text();
-        assert!(told.contains("applies the log, so no entry is left out"), "{told}");
-        // Replace a held node as the error text says.
-        let mut replaced = cluster.nodes.remove(0);
-        let id = replaced.number("raft_node_id").to_string();
-        assert!(client.cmd(&["RAFT.NODE", "REMOVE", &id]).is_ok());
-        replaced.kill();
-        std::fs::remove_dir_all(replaced.dir().join("raft")).unwrap();
-        replaced.start();
-        // Unless it gets a snapshot, it applies the entry again. So do not let scripts crash it.
-        replaced.stop();
-        replaced.set_args(&["--enable-debug-command", "local"]);
-        replaced.start();
-        assert!(cluster.join(&replaced).text().starts_with("OK"));
-        assert_eq!(replaced.client().line("GET k").text(), "w");
+    // Scripts may not crash the third node, so the entry is harmless there.
+    let nodes = [&[][..], &[], &["--enable-debug-command", "local"]];
+    let mut cluster = Cluster::form(nodes.into_iter().map(Node::new));
+    poison(&mut cluster, POISON);
+    wait_until("two nodes have crashed", || {
+        cluster.nodes[..2].iter_mut().all(|node| !node.is_alive())
     });
+    let _ = restart_until_held(&mut cluster.nodes[..2]);
+    wait_until("the third node leads", || {
+        cluster.nodes[2].info("raft_role").as_deref() == Some("leader")
+            && cluster.nodes[2].info("raft_quorum").as_deref() == Some("yes")
+    });
+    let index = held_at(&cluster.nodes[0]).unwrap();
+    let mut client = cluster.nodes[2].client();
+    promote(&mut client);
+    assert!(client.line("SET k w").is_ok(), "two that keep the log are a majority with it");
+    let told = client.line(&format!("RAFT.ENTRY SKIP {index}")).text();
+    assert!(told.contains("applies the log, so no entry is left out"), "{told}");
+    // Replace a held node as the error text says.
+    let mut replaced = cluster.nodes.remove(0);
+    let id = replaced.number("raft_node_id").to_string();
+    assert!(client.cmd(&["RAFT.NODE", "REMOVE", &id]).is_ok());
+    replaced.kill();
+    std::fs::remove_dir_all(replaced.dir().join("raft")).unwrap();
+    replaced.start();
+    // Unless it gets a snapshot, it applies the entry again. So do not let scripts crash it.
+    replaced.stop();
+    replaced.set_args(&["--enable-debug-command", "local"]);
+    replaced.start();
+    assert!(cluster.join(&replaced).text().starts_with("OK"));
+    assert_eq!(replaced.client().line("GET k").text(), "w");
 }
 
 #[test]
 fn a_panic_counts_as_a_crash_and_a_repaired_node_can_retry() {
-    with_servers(|earlier| {
-        let mut cluster = Cluster::at(std::slice::from_ref(earlier), &[]);
-        assert!(cluster.client().line("SET k v").is_ok());
-        poison(cluster.client(), PANIC);
-        wait_until("the node has crashed", || !cluster.nodes[0].is_alive());
-        assert!(cluster.nodes[0].log().contains("panicked: the process ends"));
-        let starts = restart_until_held(&mut cluster.nodes);
-        assert!(starts <= 2, "{starts} starts: a panic names its entry at once");
-        let index = held_at(&cluster.nodes[0]).unwrap();
-        // Remove the cause of the crash, as an upgrade would. The node stays held until RAFT.ENTRY
-        // RETRY.
-        let node = &mut cluster.nodes[0];
-        assert_eq!(node.stop(), Some(0));
-        node.set_args(&["--enable-debug-command", "local"]);
-        node.start();
-        assert_eq!(held_at(node), Some(index));
-        assert!(node.client().line(&format!("RAFT.ENTRY RETRY {index}")).is_ok());
-        assert_eq!(held_at(node), None);
-        assert_eq!(cluster.client().line("GET poisoned").text(), "half done");
-        assert!(cluster.client().line("SET k after").is_ok());
-        let node = &mut cluster.nodes[0];
-        node.kill();
-        node.start();
-        assert_eq!(cluster.client().line("GET k").text(), "after");
-    });
+    let mut cluster = Cluster::new(1, &[]);
+    poison(&mut cluster, PANIC);
+    assert!(cluster.nodes[0].log().contains("panicked: the process ends"));
+    let starts = restart_until_held(&mut cluster.nodes);
+    assert!(starts <= 2, "{starts} starts: a panic names its entry at once");
+    let index = held_at(&cluster.nodes[0]).unwrap();
+    // Remove the cause of the crash, as an upgrade would. The node stays held until RAFT.ENTRY
+    // RETRY.
+    let node = &mut cluster.nodes[0];
+    assert_eq!(node.stop(), Some(0));
+    node.set_args(&["--enable-debug-command", "local"]);
+    node.start();
+    assert_eq!(held_at(node), Some(index));
+    assert!(node.client().line(&format!("RAFT.ENTRY RETRY {index}")).is_ok());
+    assert_eq!(held_at(node), None);
+    assert_eq!(cluster.client().line("GET poisoned").text(), "half done");
+    promote(&mut cluster.client());
+    assert!(cluster.client().line("SET k after").is_ok());
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    node.start();
+    assert_eq!(cluster.client().line("GET k").text(), "after");
 }

@@ -1,6 +1,6 @@
-//! Members of earlier releases and of this one work together while a cluster is upgraded.
+//! Members of the last release and of this one work together while a cluster is upgraded.
 //!
-//! `scripts/previous-release` builds their servers.
+//! `scripts/previous-release` builds its server.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 use std::io::Write;
@@ -9,10 +9,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use holdfast_tests::appends::Appends;
+use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::feeds::{events, next_events, run};
 use holdfast_tests::load::Load;
 use holdfast_tests::skip_loudly;
-use holdfast_tests::wait::wait_until;
+use holdfast_tests::wait::{wait_until, wait_until_blocked};
 use holdfast_tests::wire::Reply;
 
 /// What a member logs about one of the first release.
@@ -22,29 +24,57 @@ fn places(program: PathBuf) -> Vec<Place> {
     vec![Place { program: Some(program), ..Place::default() }; 3]
 }
 
-fn release_in(variable: &str) -> Option<PathBuf> {
-    let program = std::env::var_os(variable).map(PathBuf::from);
+pub(super) fn previous_release() -> Option<PathBuf> {
+    let program = std::env::var_os("HOLDFAST_PREVIOUS_SERVER_BIN").map(PathBuf::from);
     if program.is_none() {
-        skip_loudly(&format!("a cluster of two releases: {variable} is not set"));
+        skip_loudly("a cluster of two releases: HOLDFAST_PREVIOUS_SERVER_BIN is not set");
     }
     program
 }
 
-pub(super) fn previous_release() -> Option<PathBuf> {
-    release_in("HOLDFAST_PREVIOUS_SERVER_BIN")
+/// Clients of one node that wait for a job, for a lock, and for the feed `f`, alone and in a consumer group.
+struct Waiters {
+    name: String,
+    worker: Client,
+    locker: Client,
+    readers: [Client; 2],
 }
 
-/// The last release whose log holds commands instead of records.
-pub(super) fn release_of_protocol_1() -> Option<PathBuf> {
-    release_in("HOLDFAST_PROTOCOL_1_SERVER_BIN")
-}
+impl Waiters {
+    fn block(node: &Node) -> Self {
+        let name = node.id().to_string();
+        let mut client = node.client();
+        run(
+            &mut client,
+            &format!("LOCK.ACQUIRE lock:{name} holder 1000000;XGROUP CREATE f {name} $"),
+        );
+        let [worker, locker, readers @ ..] = [
+            format!("BRPOP jobs:{name} 0"),
+            format!("LOCK.ACQUIRE lock:{name} waiter 1000000 BLOCK 0"),
+            "XREAD BLOCK 0 STREAMS f $".to_owned(),
+            format!("XREADGROUP GROUP {name} consumer BLOCK 0 STREAMS f >"),
+        ]
+        .map(|line| {
+            let mut waiter = node.client();
+            waiter.send(&line.split(' ').collect::<Vec<_>>()).unwrap();
+            waiter
+        });
+        wait_until_blocked(&mut client, 4);
+        Self { name, worker, locker, readers }
+    }
 
-/// Runs a check with each release whose protocol this one speaks.
-fn with_each_release(check: fn(PathBuf)) {
-    let releases = [previous_release(), release_of_protocol_1()];
-    for program in releases.into_iter().flatten() {
-        println!("upgrading from {}", program.display());
-        check(program);
+    /// Checks that the readers have got `event`, and serves the others.
+    fn serve(mut self, client: &mut Client, event: &str) {
+        let name = self.name;
+        self.readers.iter_mut().for_each(|reader| assert_eq!(next_events(reader), [event]));
+        run(client, &format!("LPUSH jobs:{name} first second;LOCK.RELEASE lock:{name} holder"));
+        assert_eq!(self.worker.read().texts()[1], "first");
+        assert_eq!(client.line(&format!("RPOP jobs:{name} 9")).texts(), ["second"]);
+        let token = self.locker.read().elements()[0].int();
+        run(
+            client,
+            &format!("LOCK.CHECK lock:{name} {token};DEL lock:{name};XGROUP DESTROY f {name}"),
+        );
     }
 }
 
@@ -66,7 +96,7 @@ fn write_everywhere(cluster: &Cluster, value: &mut i64) {
     }
 }
 
-pub(super) fn upgrade(node: &mut Node) {
+fn upgrade(node: &mut Node) {
     assert_eq!(node.stop(), Some(0), "{}", node.log());
     node.use_program(None);
     node.start();
@@ -88,22 +118,38 @@ pub(super) fn make_leader(cluster: &mut Cluster, wanted: usize) {
 
 #[test]
 fn members_are_upgraded_one_by_one_under_writes() {
-    with_each_release(upgrade_under_writes);
-}
-
-fn upgrade_under_writes(previous: PathBuf) {
+    let Some(previous) = previous_release() else { return };
     let mut cluster = Cluster::at(&places(previous), &[]);
     let token = cluster.client().line("LOCK.ACQUIRE lock owner 1000000").elements()[0].int();
     let load = Load::begin(cluster.nodes.iter().map(Node::addr).collect(), None);
     let mut value = 0;
+    run(&mut cluster.client(), "FEED.CREATE f PREFIX watched MAXLEN 99 VALUES 9");
+    // The load keeps this one at its MAXLEN.
+    run(&mut cluster.client(), "FEED.CREATE of-load PREFIX 0: MAXLEN 50");
+    let mut changes = Vec::new();
     for upgraded in 0..cluster.nodes.len() {
+        // The clients of the other members wait through the restart.
+        let others = cluster.nodes.iter().enumerate().filter(|(nth, _)| *nth != upgraded);
+        let mut waiters: Vec<_> = others.map(|(_, node)| Waiters::block(node)).collect();
         upgrade(&mut cluster.nodes[upgraded]);
         // The new release leads the old one, and then follows it.
         for leader in [upgraded, cluster.nodes.len() - 1] {
+            if waiters.is_empty() {
+                waiters.extend(cluster.nodes.iter().map(Waiters::block));
+            }
             make_leader(&mut cluster, leader);
             write_everywhere(&cluster, &mut value);
-            assert_eq!(cluster.client().line("LOCK.RENEW lock owner 1000000").int(), token);
+            let client = &mut cluster.client();
+            assert_eq!(client.line("LOCK.RENEW lock owner 1000000").int(), token);
+            run(client, &format!("SET watched {value}"));
+            let event = format!("set watched={value}");
+            waiters.drain(..).for_each(|waiters| waiters.serve(client, &event));
+            changes.push(event);
         }
+    }
+    for node in &cluster.nodes {
+        assert_eq!(events(&mut node.client(), "f"), changes);
+        assert!(!events(&mut node.client(), "of-load").is_empty());
     }
     load.end(cluster.nodes[0].addr());
     // Every member shows the release of each.
@@ -121,10 +167,7 @@ fn upgrade_under_writes(previous: PathBuf) {
 
 #[test]
 fn members_of_eight_groups_are_upgraded_under_transactions() {
-    with_each_release(upgrade_under_transactions);
-}
-
-fn upgrade_under_transactions(previous: PathBuf) {
+    let Some(previous) = previous_release() else { return };
     let mut cluster = Cluster::with_groups(&places(previous), 8, &[]);
     cluster.groups();
     let addrs: Vec<_> = cluster.nodes.iter().map(Node::addr).collect();
@@ -148,10 +191,7 @@ fn upgrade_under_transactions(previous: PathBuf) {
 
 #[test]
 fn a_transaction_that_an_earlier_release_has_prepared_ends_whole() {
-    with_each_release(upgrade_a_prepared_transaction);
-}
-
-fn upgrade_a_prepared_transaction(previous: PathBuf) {
+    let Some(previous) = previous_release() else { return };
     let args = ["--raft-replicas", "1"];
     let mut cluster = Cluster::with_groups(&places(previous), 4, &args);
     assert!(
@@ -183,32 +223,6 @@ fn upgrade_a_prepared_transaction(previous: PathBuf) {
 }
 
 #[test]
-fn members_that_differed_under_protocol_1_become_equal() {
-    let Some(previous) = release_of_protocol_1() else { return };
-    let nodes: Vec<_> = places(previous).iter().map(|place| Node::at(place, &[])).collect();
-    // That release keeps this to the founder.
-    assert!(nodes[0].operate("CONFIG SET stream-node-max-entries 2").is_ok());
-    let mut cluster = Cluster::form(nodes.into_iter());
-    let mut client = cluster.client();
-    (0..10).for_each(|_| assert!(!client.line("XADD s * f v").is_any_error()));
-    assert_eq!(client.line("XTRIM s MAXLEN ~ 4").int(), 6);
-    // Without a snapshot, the founder would replay its log as the others do.
-    assert!(!client.line("BGREWRITEAOF").is_any_error());
-    wait_until("there is a snapshot", || cluster.nodes[0].number("raft_snapshot_index") > 10);
-    cluster.nodes.iter_mut().for_each(upgrade);
-    wait_until("the difference is found", || {
-        cluster.nodes.iter().any(|node| node.number("raft_differences") > 0)
-    });
-    wait_until("all agree", || {
-        let lens: Vec<_> = cluster.nodes.iter().map(|node| node.operate("XLEN s").int()).collect();
-        lens.iter().all(|len| *len == lens[0])
-    });
-    let differing = cluster.nodes.iter().filter(|node| node.number("raft_differences") > 0);
-    differing.for_each(|node| node.wait_logged("has loaded its data again"));
-    cluster.assert_alike();
-}
-
-#[test]
 fn a_member_of_the_first_release_is_named_in_the_log() {
     let cluster = Cluster::new(1, &[]);
     let node = &cluster.nodes[0];
@@ -221,10 +235,10 @@ fn a_member_of_the_first_release_is_named_in_the_log() {
 
 /// The procedure of `docs/upgrade.md`, after a rolling upgrade that was begun by mistake.
 #[test]
-#[ignore = "needs HOLDFAST_FIRST_SERVER_BIN=$(scripts/previous-release 8a8cce52)"]
-fn a_cluster_of_the_first_release_is_upgraded_all_at_once() {
-    let first = std::env::var_os("HOLDFAST_FIRST_SERVER_BIN").expect("HOLDFAST_FIRST_SERVER_BIN");
-    let mut nodes = places(first.into()).into_iter().map(|place| Node::at(&place, &[]));
+#[ignore = "needs HOLDFAST_OLDER_SERVER_BIN=$(scripts/previous-release COMMIT)"]
+fn a_cluster_of_an_older_release_is_upgraded_all_at_once() {
+    let older = std::env::var_os("HOLDFAST_OLDER_SERVER_BIN").expect("HOLDFAST_OLDER_SERVER_BIN");
+    let mut nodes = places(older.into()).into_iter().map(|place| Node::at(&place, &[]));
     let mut cluster = Cluster { nodes: vec![nodes.next().unwrap()] };
     assert!(!cluster.nodes[0].operate("RAFT.CLUSTER INIT").is_any_error());
     for node in nodes {
@@ -234,14 +248,15 @@ fn a_cluster_of_the_first_release_is_upgraded_all_at_once() {
     }
     let token = cluster.nodes[0].operate("LOCK.ACQUIRE lock owner 1000000").elements()[0].int();
     let garbage = "local x = string.rep('x', 500000) for i = 1, 2400 do local s = x .. i end return redis.call('set', 'k', 1)";
-    assert!(cluster.nodes[0].client().cmd(&["EVAL", garbage, "0"]).is_ok());
-    assert!(cluster.nodes[0].operate("DELEX k IFDNE 0000000000000000").is_any_error());
+    // Some releases refuse these. A replay must do what the release did.
+    cluster.nodes[0].client().cmd(&["EVAL", garbage, "0"]);
+    cluster.nodes[0].client().line("DELEX k IFDNE 0000000000000000");
 
     assert_eq!(cluster.nodes[2].stop(), Some(0));
     cluster.nodes[2].use_program(None);
     cluster.nodes[2].start();
-    cluster.nodes[2].wait_logged(FIRST_RELEASE);
     assert!(cluster.nodes[0].operate("SET among-the-old 1").is_ok());
+    let keys = cluster.nodes[0].operate("EXISTS among-the-old k").int();
 
     for node in &mut cluster.nodes {
         assert_eq!(node.stop(), Some(0));
@@ -249,7 +264,7 @@ fn a_cluster_of_the_first_release_is_upgraded_all_at_once() {
     }
     cluster.start_all();
     write_everywhere(&cluster, &mut 0);
-    assert_eq!(cluster.client().line("EXISTS among-the-old k").int(), 2);
+    assert_eq!(cluster.client().line("EXISTS among-the-old k").int(), keys);
     assert_eq!(cluster.client().line("LOCK.RENEW lock owner 1000000").int(), token);
     assert!(cluster.client().line("LOCK.ACQUIRE other owner 1000").elements()[0].int() > token);
     cluster.assert_alike();

@@ -1,8 +1,8 @@
 //! REPLICAOF: from redis-server, from ourselves, and from sources that send what they should not.
 #![allow(clippy::unwrap_used)]
 
-use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::io::Write;
+use std::net::TcpListener;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use holdfast_tests::certificates::Authority;
 use holdfast_tests::client::{Client, Received};
+use holdfast_tests::mock_source::{SNAPSHOT, greet, send_as_source, with_snapshot};
 use holdfast_tests::samples::{assert_alike, catch_up, write_all};
 use holdfast_tests::server::{Kind, Server, available};
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until};
@@ -256,35 +257,6 @@ fn keys_of_modules_are_named_and_refused_unless_they_may_be_skipped() {
     server.start_again(&["--rdb-skip-modules", "yes"]).unwrap();
     server.wait_logged("the key 'm', of the module type 'vectorset'");
     assert_eq!(server.client().line("KEYS *").texts(), ["k"]);
-}
-
-/// A snapshot with the key `k`, without a checksum.
-const SNAPSHOT: &[u8] = b"REDIS0011\x00\x01k\x03new\xff\0\0\0\0\0\0\0\0";
-
-/// Accepts a replica, and answers its log-in and its PSYNC.
-fn greet(listener: &TcpListener, answer: &str) -> (TcpStream, String) {
-    let (mut stream, _) = listener.accept().unwrap();
-    let mut asked = vec![0; 1024];
-    for answer in ["+PONG\r\n", "+OK\r\n", "+OK\r\n", "-ERR Unrecognized\r\n"] {
-        assert!(stream.read(&mut asked).unwrap() > 0);
-        stream.write_all(answer.as_bytes()).unwrap();
-    }
-    let len = stream.read(&mut asked).unwrap();
-    stream.write_all(answer.as_bytes()).unwrap();
-    (stream, String::from_utf8_lossy(&asked[..len]).into_owned())
-}
-
-/// Lets a replica begin at byte 100, and sends it `sent`.
-fn send_as_source(listener: &TcpListener, sent: &[u8]) -> TcpStream {
-    let (mut stream, _) = greet(listener, &format!("+FULLRESYNC {} 100\r\n", "a".repeat(40)));
-    // The replica may have closed the connection already.
-    let _ = stream.write_all(sent);
-    stream
-}
-
-fn with_snapshot(changes: &[u8]) -> Vec<u8> {
-    let len = format!("${}\r\n", SNAPSHOT.len());
-    [len.as_bytes(), SNAPSHOT, changes].concat()
 }
 
 #[test]
