@@ -230,13 +230,23 @@ impl Process {
     /// When the process is gone.
     #[must_use]
     pub fn rss_bytes(&self) -> u64 {
+        self.status_bytes("VmRSS:")
+    }
+
+    /// The greatest [`Self::rss_bytes`] so far.
+    #[must_use]
+    pub fn peak_rss_bytes(&self) -> u64 {
+        self.status_bytes("VmHWM:")
+    }
+
+    fn status_bytes(&self, field: &str) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid()))
             .expect("the process's status");
         status
             .lines()
-            .find_map(|line| line.strip_prefix("VmRSS:"))
+            .find_map(|line| line.strip_prefix(field))
             .and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok())
-            .expect("VmRSS")
+            .expect(field)
             * 1024
     }
 }

@@ -49,6 +49,20 @@ impl fmt::Display for Member {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Batch(pub Bytes);
 
+/// Its address marks [`Batch::unloaded`], so no stored or received bytes can pass for that.
+static UNLOADED: [u8; 1] = [0];
+
+impl Batch {
+    /// Stands for content that was left in the log, see [`LogStore::loaded`](crate::log::LogStore::loaded).
+    pub(crate) fn unloaded() -> Self {
+        Self(Bytes::from_static(&UNLOADED))
+    }
+
+    pub(crate) fn is_unloaded(&self) -> bool {
+        std::ptr::eq(&self.0[..], &UNLOADED[..])
+    }
+}
+
 impl fmt::Debug for Batch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Batch({} bytes)", self.0.len())

@@ -275,6 +275,10 @@ pub fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
     match &entry.payload {
         EntryPayload::Blank => out.push(BLANK),
         EntryPayload::Normal(batch) => {
+            assert!(
+                !batch.is_unloaded(),
+                "Invariant: only the state machine gets unloaded entries"
+            );
             out.push(NORMAL);
             put_bytes(out, &batch.0);
         }
@@ -293,6 +297,7 @@ pub(crate) fn entry_parts(entry: &Entry) -> [Bytes; 2] {
         return [head.into(), Bytes::new()];
     };
     put_log_id(&mut head, entry.log_id);
+    assert!(!batch.is_unloaded(), "Invariant: only the state machine gets unloaded entries");
     head.push(NORMAL);
     put_u32(&mut head, batch.0.len() as u32);
     [head.into(), batch.0.clone()]

@@ -65,13 +65,6 @@ fn reads_see_whole_data_while_a_snapshot_is_installed() {
     cluster.assert_alike();
 }
 
-/// The greatest resident memory of a node so far, in bytes.
-fn peak_bytes(node: &Node) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-    line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() * 1024
-}
-
 #[test]
 fn a_member_does_not_hold_its_old_data_beside_a_snapshot() {
     let mut cluster = Cluster::new(3, &[]);
@@ -97,9 +90,29 @@ fn a_member_does_not_hold_its_old_data_beside_a_snapshot() {
     lagging.signal("CONT");
     wait_until("it has the snapshot", || lagging.number("raft_snapshot_index") > 4_000);
     assert_eq!(lagging.client().line("DBSIZE").int(), 300_001);
-    let peak = peak_bytes(lagging);
+    let peak = lagging.peak_rss_bytes();
     println!("a peak of {} MiB for {} MiB of data", peak >> 20, data >> 20);
     assert!(peak * 10 <= data * 13, "a peak of {peak} bytes for {data}");
+}
+
+#[test]
+fn a_member_that_starts_does_not_hold_its_log_in_memory() {
+    const MIB: u64 = 1 << 20;
+    let mut cluster = Cluster::new(1, &["--raft-snapshot-log-size", "1gb"]);
+    let mut client = cluster.client();
+    let value = "v".repeat(3 * MIB as usize);
+    for _ in 0..45 {
+        assert!(client.cmd(&["SET", "large", &value]).is_ok());
+    }
+    // Tells the log what is committed.
+    assert!(client.line("RENAME large last").is_ok());
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    client = cluster.client();
+    assert!(client.line("GET last").text() == value);
+    // Before any data is loaded, a whole segment of 64 MiB is checked.
+    let peak: u64 = client.info("memory", "used_memory_peak").parse().unwrap();
+    assert!(peak < 90 * MIB, "{} MiB", peak / MIB);
 }
 
 /// DEBUG RELOAD on members changes nothing and loses no write that goes on meanwhile.

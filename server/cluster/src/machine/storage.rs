@@ -21,6 +21,9 @@ use crate::host::Missed;
 use crate::state::ledger::Saved;
 use crate::state::snapshot::{Builder, Loaded};
 
+/// How often to look whether a snapshot has been written.
+const BUILD_POLL: Duration = Duration::from_millis(10);
+
 impl StateMachine {
     /// Gives a new group what a split has cut off.
     pub(crate) fn begin_with(&mut self, half: Loaded) -> io::Result<()> {
@@ -99,6 +102,10 @@ impl<C: Types<R = Vec<Outcome>>> RaftStateMachine<C> for StateMachine {
     {
         self.work = LongWork::new(self.node.monotonic_us());
         while let Some((entry, responder)) = entries.try_next().await? {
+            let entry = match &self.log {
+                Some(log) => log.loaded(entry)?,
+                None => entry,
+            };
             // This node has made it as the leader, and it was removed from its log and has come back.
             let awaited = match (&responder, &entry.payload) {
                 (None, EntryPayload::Normal(batch)) => batch::seed_of(&batch.0),
@@ -147,6 +154,11 @@ impl<C: Types<R = Vec<Outcome>>> RaftStateMachine<C> for StateMachine {
     ) -> io::Result<()> {
         self.snapshots.wait_until_unpinned().await;
         self.end_tenure(None).await;
+        // A snapshot that is being written would keep the old data in memory beside the new.
+        self.prepared = None;
+        while self.snapshots.is_building() {
+            tokio::time::sleep(BUILD_POLL).await;
+        }
         let make_room = self.dropping_data();
         let loaded = self.snapshots.load(meta, snapshot, Arc::clone(&self.node), make_room).await?;
         let engine = self.node.engine();

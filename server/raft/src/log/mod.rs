@@ -44,7 +44,7 @@ use holdfast_os::files;
 pub use index::fit_cache_to;
 use index::{Greatest, Index, Segments, locked};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
-use openraft::{OptionalSend, RaftTypeConfig};
+use openraft::{EntryPayload, OptionalSend, RaftTypeConfig};
 use queue::Queue;
 pub use record::LogNumber;
 use record::Record;
@@ -52,7 +52,7 @@ use room::Room;
 use writer::{Order, Writer};
 
 use crate::runtime::threads::run_copy;
-use crate::types::{Entry, LogId, Types, Vote};
+use crate::types::{Batch, Entry, LogId, Types, Vote};
 use crate::wire;
 
 /// Approximate maximum length of one append to a follower, in bytes.
@@ -335,6 +335,19 @@ impl LogStore {
         self.entries(from, to, APPEND_LEN_MAX)
     }
 
+    /// An entry that openraft has given to the state machine, with its content.
+    ///
+    /// # Errors
+    /// If that cannot be read.
+    pub fn loaded(&self, entry: Entry) -> io::Result<Entry> {
+        if !matches!(&entry.payload, EntryPayload::Normal(batch) if batch.is_unloaded()) {
+            return Ok(entry);
+        }
+        let index = entry.log_id.index;
+        let found = self.read(index, index + 1)?.pop().filter(|found| found.log_id == entry.log_id);
+        found.ok_or_else(|| io::Error::other(format!("entry {index} is not in the Raft log")))
+    }
+
     /// As [`Self::read`], also for entries that were purged lately. None if the first one is gone.
     ///
     /// # Errors
@@ -376,6 +389,9 @@ impl LogStore {
     }
 
     /// Returns the entries of a range, at least one, until they reach `len_max` bytes.
+    ///
+    /// openraft reads any number of entries before it applies the first. So beyond [`APPEND_LEN_MAX`] bytes from the
+    /// disk they lack their content, until [`Self::loaded`] reads it again.
     fn entries(&self, from: u64, to: u64, len_max: usize) -> io::Result<Vec<Entry>> {
         let mut found = Vec::new();
         let (mut len, mut len_on_disk) = (0, 0);
@@ -398,7 +414,20 @@ impl LogStore {
                 }
             }
         }
-        run_copy(len_on_disk, || found.into_iter().map(Found::load).collect())
+        let mut loaded_len = 0;
+        let load = |found: Found| {
+            if matches!(found, Found::Here(_)) {
+                return found.load();
+            }
+            let has_room = loaded_len < APPEND_LEN_MAX;
+            loaded_len += found.len();
+            let mut entry = found.load()?;
+            if !has_room && let EntryPayload::Normal(batch) = &mut entry.payload {
+                *batch = Batch::unloaded();
+            }
+            Ok(entry)
+        };
+        run_copy(len_on_disk, || found.into_iter().map(load).collect())
     }
 }
 
