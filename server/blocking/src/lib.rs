@@ -5,6 +5,7 @@ mod elsewhere;
 mod line;
 mod locks;
 mod pause;
+mod polls;
 mod queues;
 mod undo;
 mod waiter;

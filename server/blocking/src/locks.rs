@@ -7,17 +7,18 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use foldhash::fast::RandomState;
-use holdfast_engine::host::LockWaiter;
+use holdfast_engine::host::{LockPoll, LockWaiter};
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_os::durations::Durations;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use crate::polls::{Polls, Timeouts};
 use crate::waiter::{Delegation, Key};
 
 /// A client in a queue.
@@ -29,6 +30,14 @@ pub(crate) struct Queued {
     /// When it began to wait, in monotonic microseconds. Earlier than its arrival by its AGE.
     pub(crate) since_us: i64,
     pub(crate) delegation: Option<Arc<Delegation>>,
+    /// The earlier waits of its owner.
+    pub(crate) timeouts: Option<Timeouts>,
+}
+
+impl Queued {
+    fn is_reachable(&self) -> bool {
+        self.delegation.as_ref().is_none_or(|delegation| delegation.is_reachable())
+    }
 }
 
 #[derive(Debug, Default)]
@@ -37,6 +46,7 @@ struct Inner {
     /// When to check each lock again.
     timers: BTreeSet<(UnixMillis, Key)>,
     timer_of: HashMap<Key, UnixMillis, RandomState>,
+    polls: Polls,
 }
 
 /// The queues of clients that wait for locks.
@@ -44,6 +54,8 @@ struct Inner {
 pub struct LockQueues {
     origin: OnceLock<Instant>,
     count: AtomicUsize,
+    /// Whether any lock may have pollers.
+    is_polled: AtomicBool,
     inner: Mutex<Inner>,
     pub(crate) sooner: Notify,
     served: AtomicU64,
@@ -78,14 +90,12 @@ impl LockQueues {
     /// Whether a client that requests this lock now must wait behind others. Those out of reach do not count.
     #[must_use]
     pub fn is_awaited(&self, db: DbIndex, key: &[u8]) -> bool {
-        let counts =
-            |queued: &Queued| queued.delegation.as_ref().is_none_or(|of| of.is_reachable());
         !self.is_empty()
             && self
                 .inner()
                 .queues
                 .get(&(db, key.to_vec()))
-                .is_some_and(|all| all.iter().any(counts))
+                .is_some_and(|all| all.iter().any(Queued::is_reachable))
     }
 
     /// The clients that wait for this lock, the next one first.
@@ -123,6 +133,62 @@ impl LockQueues {
         &self.waits
     }
 
+    /// Notes what a client has found that may want a lock, but does not queue for it.
+    #[inline]
+    pub fn note_poll(&self, db: DbIndex, key: &[u8], poll: LockPoll) {
+        if !self.is_polled.load(Relaxed) && (poll == LockPoll::Available || self.is_empty()) {
+            return;
+        }
+        let key = (db, key.to_vec());
+        let mut inner = self.inner();
+        if poll == LockPoll::Available {
+            inner.polls.note_success(&key);
+        } else if inner.queues.contains_key(&key) || inner.polls.has(&key) {
+            inner.polls.note_failure(key, self.now_us());
+        }
+        self.is_polled.store(inner.polls.any(), Relaxed);
+    }
+
+    /// For how many milliseconds an available lock is kept for its pollers; `None` if it is not their turn.
+    #[must_use]
+    pub fn pollers_turn_ms(&self, db: DbIndex, key: &[u8]) -> Option<i64> {
+        if !self.is_polled.load(Relaxed) {
+            return None;
+        }
+        let key = (db, key.to_vec());
+        let mut inner = self.inner();
+        let first = inner
+            .queues
+            .get(&key)
+            .and_then(|queue| queue.iter().find(|queued| queued.is_reachable()));
+        let since_us = first.map(|first| first.since_us);
+        Some(inner.polls.turn_us(&key, since_us, self.now_us())? / 1000 + 1)
+    }
+
+    /// Notes that a client is about to leave without the lock, so that its owner can keep the place.
+    pub(crate) fn note_timeout(&self, key: &Key, arrival: u64) {
+        let Inner { queues, polls, .. } = &mut *self.inner();
+        if let Some(queued) =
+            queues.get(key).into_iter().flatten().find(|queued| queued.arrival == arrival)
+        {
+            let timeouts = Timeouts::after(queued.timeouts, queued.since_us, self.now_us());
+            polls.note_timeouts(key.clone(), queued.owner.clone(), timeouts);
+        }
+    }
+
+    /// The recent waits of an owner that queues again.
+    pub(crate) fn take_timeouts(&self, key: &Key, owner: &[u8]) -> Option<Timeouts> {
+        self.inner().polls.take_timeouts(key, owner, self.now_us())
+    }
+
+    /// Forgets the pollers that have given up. Returns the locks that clients wait for.
+    pub(crate) fn sweep(&self) -> Vec<Key> {
+        let mut inner = self.inner();
+        inner.polls.sweep(self.now_us());
+        self.is_polled.store(inner.polls.any(), Relaxed);
+        inner.queues.keys().cloned().collect()
+    }
+
     /// Inserts a client by its waiting time.
     pub(crate) fn join(&self, key: &Key, queued: Queued) {
         let mut inner = self.inner();
@@ -157,7 +223,7 @@ impl LockQueues {
     /// Sets when to check the lock again, if at all.
     pub fn look_again(&self, key: &Key, at: Option<UnixMillis>) {
         let mut inner = self.inner();
-        let Inner { queues, timers, timer_of } = &mut *inner;
+        let Inner { queues, timers, timer_of, .. } = &mut *inner;
         if timer_of.get(key).copied() == at {
             return;
         }
@@ -217,7 +283,7 @@ mod tests {
 
     fn queued(arrival: u64, since_us: i64) -> Queued {
         let owner = vec![b'a' + arrival as u8];
-        Queued { arrival, client_id: arrival, owner, since_us, delegation: None }
+        Queued { arrival, client_id: arrival, owner, since_us, delegation: None, timeouts: None }
     }
 
     #[tokio::test(start_paused = true)]

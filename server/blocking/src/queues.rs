@@ -32,6 +32,7 @@ use tokio::time::{Instant, Interval, sleep, timeout};
 use crate::elsewhere::Elsewhere;
 use crate::line::{Lane, Line, Rank};
 use crate::locks::{LockQueues, Queued};
+use crate::polls::Timeouts;
 use crate::waiter::{BlockingCommand, Key, Progress, Waiter};
 
 /// The queues of locks are checked this often without a reason: if some unforeseen change has shortened a plain key's
@@ -139,6 +140,10 @@ impl Place<'_> {
         let is_claimed =
             state.by_arrival.get(&self.arrival).is_some_and(|entry| entry.claim.is_some());
         if !is_claimed {
+            if let Some(Entry { lane: Lane::Lock, keys, .. }) = state.by_arrival.get(&self.arrival)
+            {
+                self.queues.locks.note_timeout(&keys[0], self.arrival);
+            }
             self.queues.remove(&mut state, self.arrival);
         }
         !is_claimed
@@ -279,9 +284,18 @@ impl Queues {
         {
             let age_us = i64::try_from(patience.age_ms.saturating_mul(1000)).unwrap_or(i64::MAX);
             since_us = since_us.saturating_sub(age_us);
+            let timeouts = self.locks.take_timeouts(&keys[0], patience.owner);
+            since_us =
+                since_us.min(timeouts.and_then(Timeouts::waiting_since_us).unwrap_or(since_us));
             let (owner, delegation) = (patience.owner.to_vec(), waiter.delegation().cloned());
-            let queued =
-                Queued { arrival, client_id: waiter.client_id, owner, since_us, delegation };
+            let queued = Queued {
+                arrival,
+                client_id: waiter.client_id,
+                owner,
+                since_us,
+                delegation,
+                timeouts,
+            };
             self.locks.join(&keys[0], queued);
         }
         let rank = Rank { since_us, arrival };
@@ -584,7 +598,7 @@ impl Queues {
                 self.locks.next_look().map(|at| u64::try_from(at.ms_since(now())).unwrap_or(0));
             let keys = tokio::select! {
                 biased;
-                _ = sweeps.tick() => self.locks.keys(),
+                _ = sweeps.tick() => self.locks.sweep(),
                 () = sleep(Duration::from_millis(delay_ms.unwrap_or(0))), if delay_ms.is_some() => self.locks.due(now()),
                 () = self.locks.sooner.notified() => continue,
             };

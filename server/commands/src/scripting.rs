@@ -41,6 +41,11 @@ const CHANGES_LEN_MAX: usize = 1020 << 20;
 const TOO_MANY_CHANGES: CommandError = CommandError::known(
     "ERR the writes of one script may have up to 1020 MiB of arguments: divide the work among several scripts",
 );
+/// So much fits into a script's record however full memory is, beside the script's own arguments.
+const CHANGES_LEN_MIN: usize = 8 << 20;
+const NO_ROOM_FOR_CHANGES: CommandError = CommandError::known(
+    "OOM the writes of this script are too large for 'maxmemory': divide the work among several scripts, or raise the limit",
+);
 const WRONG_ARITY: CommandError =
     CommandError::known("ERR Wrong number of args calling Redis command from script");
 
@@ -211,6 +216,7 @@ impl Run<'_> {
             reach: self.reach,
             read_only,
             may_exceed_memory: flags.is_some_and(|flags| flags.allow_oom),
+            record_len_max: None,
             followed: host.follows_scripts(),
             limited: host.limits_scripts(),
             published: false,
@@ -257,6 +263,8 @@ struct ScriptCaller<'a, 'k> {
     reach: &'a Reach,
     read_only: bool,
     may_exceed_memory: bool,
+    /// The bytes of its record for which memory has room. Set on first use.
+    record_len_max: Option<usize>,
     /// Whether to report each call to the host before it runs.
     followed: bool,
     /// Whether the user's ACL rules restrict which commands the script may call.
@@ -372,13 +380,29 @@ impl ScriptCaller<'_, '_> {
         }
         self.hold_what_it_needs(row, args)?;
         if matches!(row.handler, Handler::Write(_)) || row.flags.has(Flags::PUBSUB) {
-            let len = || args.iter().map(|arg| arg.len()).sum::<usize>();
-            if self.view.recorded_len().is_some_and(|before| before + len() > CHANGES_LEN_MAX) {
-                return Err(TOO_MANY_CHANGES);
-            }
+            self.check_record_len(args)?;
             self.prepare_change(row, args)?;
         }
         Ok(Callee::Engine(row))
+    }
+
+    /// Refuses a write with which the script's record would be too large for the log or for memory.
+    fn check_record_len(&mut self, args: Args<'_>) -> Result<(), CommandError> {
+        let len_of = |args: Args<'_>| args.iter().map(|arg| arg.len()).sum::<usize>();
+        let Some(len) = self.view.recorded_len().map(|before| before + len_of(args)) else {
+            return Ok(());
+        };
+        if len > CHANGES_LEN_MAX {
+            return Err(TOO_MANY_CHANGES);
+        }
+        if len <= CHANGES_LEN_MIN || self.may_exceed_memory {
+            return Ok(());
+        }
+        let len_max = *self.record_len_max.get_or_insert_with(|| {
+            let room = self.view.host().record_len_max().unwrap_or(CHANGES_LEN_MAX);
+            room.max(CHANGES_LEN_MIN) + len_of(self.args)
+        });
+        if len > len_max { Err(NO_ROOM_FOR_CHANGES) } else { Ok(()) }
     }
 
     /// Refuses a command on other slots than those of the script's declared keys. Only these are

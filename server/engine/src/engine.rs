@@ -5,13 +5,14 @@
 //! the replay of a journal and a replicated log.
 
 mod apply;
+mod compact;
 mod expire;
 pub(crate) mod feeds;
 mod plan;
 
 pub use apply::Unappliable;
 
-use crate::command::{Args, Flags};
+use crate::command::{Args, Flags, Scope};
 use crate::context::Context;
 use crate::dump::journal::Act;
 use crate::effects::{Effects, EventClass, Notice};
@@ -19,7 +20,7 @@ use crate::error::CommandError;
 use crate::handler::{Command, CommandTable, Handler, Runner, ScriptError, ScriptHandler};
 use crate::host::{Alone, Host};
 use crate::keyspace::{Candidate, Keyspace, LONG_STEPS, LockMode, Lookups, Plan, View, hooks};
-use crate::record::is_pinned;
+use crate::record::{Garbage, is_pinned};
 use crate::reply::{CommandResult, Reply};
 use crate::retell;
 use crate::script::{self, Sha, Shebang};
@@ -66,7 +67,9 @@ impl Runner for Engine {
         view: &mut View<'_>,
         effects: &mut Effects,
     ) -> CommandResult {
-        Self::call_in_view(self, row, args, view, effects)
+        let result = Self::call_in_view(self, row, args, view, effects);
+        view.compact_calls(|changes, view| self.compact(changes, view));
+        result
     }
 }
 
@@ -230,9 +233,10 @@ impl Engine {
         if view.hooks() & hooks::FEEDS != 0 {
             feeds::hold(row, args, view)?;
         }
-        if view.hooks() & (hooks::LOG | hooks::FEEDS) != 0
-            && !matches!(row.handler, Handler::Script(_))
-        {
+        // With all shards, a command may create the first feed.
+        let may_add_calls =
+            view.hooks() & (hooks::LOG | hooks::FEEDS) != 0 || row.scope == Scope::All;
+        if may_add_calls && !matches!(row.handler, Handler::Script(_)) {
             let result = self.call_in_view(row, args, view, effects);
             view.finish(effects);
             return result;
@@ -434,6 +438,7 @@ impl Engine {
     ) -> CommandResult {
         view.begin_call();
         view.clear_shelf();
+        let known = effects.garbage.len();
         let result = if view.hooks() == 0 || matches!(row.handler, Handler::Script(_)) {
             self.call(row, args, view, effects)
         } else if let Some(error) = refusal(row, view) {
@@ -442,12 +447,13 @@ impl Engine {
             view.note_call(args, |view| {
                 let before = effects.notices.len();
                 let result = self.call_and_feed(row, args, view, effects);
-                let is_miss = |notice: &Notice| match notice {
+                let needs_no_change = |notice: &Notice| match notice {
                     Notice::Event(event) => event.class == EventClass::KEY_MISS,
+                    Notice::Flushed(_) => true,
                     _ => false,
                 };
                 if row.flags.has(Flags::PUBSUB) && result.is_ok()
-                    || effects.notices.iter().skip(before).any(is_miss)
+                    || effects.notices.iter().skip(before).any(needs_no_change)
                 {
                     view.note_message();
                 }
@@ -456,6 +462,9 @@ impl Engine {
         } else {
             self.call_and_feed(row, args, view, effects)
         };
+        if effects.garbage.len() > known {
+            free_own_garbage(view, known, effects);
+        }
         assert!(!view.wants_everything(), "Invariant: a view of all shards needs no further shard");
         result
     }
@@ -488,6 +497,18 @@ fn lock_mode(row: &Command) -> LockMode {
 /// The error for a write command while changes are refused.
 fn refusal(row: &Command, view: &View<'_>) -> Option<CommandError> {
     if row.flags.has(Flags::WRITE) { view.refusal() } else { None }
+}
+
+/// Frees the large values that a script or transaction has both changed and discarded, of which it could pile up
+/// any number. The first `known` values stay, and at least one: RENAME with UNLINK must still free lazily.
+#[cold]
+fn free_own_garbage(view: &View<'_>, known: usize, effects: &mut Effects) {
+    let sequence = view.context().sequence;
+    let is_own = |garbage: &mut Garbage| match garbage {
+        Garbage::Record(record) => record.version() == sequence,
+        Garbage::Table(_) => false,
+    };
+    effects.garbage.extract_if(known.max(1).., is_own).for_each(drop);
 }
 
 /// Removes a key as evicted. Returns whether it existed.

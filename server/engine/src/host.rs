@@ -28,6 +28,15 @@ pub trait Log: Sync {
     fn at_commit(&self, work: Box<dyn FnOnce() + Send>);
 }
 
+/// What a client has found that may want a lock, but does not queue for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LockPoll {
+    /// It can take the key.
+    Available,
+    /// Others hold the lock, or are next.
+    Taken,
+}
+
 /// The environment of the engine. [`Alone`] is the trivial one.
 pub trait Host: Sync {
     /// Number of clients that a message to `channel` would reach.
@@ -44,6 +53,14 @@ pub trait Host: Sync {
     /// decides what is granted. So in a cluster the leader looks before it proposes, and every
     /// replica answers with what the leader saw.
     fn is_lock_awaited(&self, db: DbIndex, key: &[u8]) -> bool;
+
+    /// Notes an attempt at a key by a client that does not queue. The engine holds the key's shard.
+    fn note_lock_poll(&self, _db: DbIndex, _key: &[u8], _poll: LockPoll) {}
+
+    /// For how many milliseconds an available lock is kept for such clients; `None` if it is not their turn.
+    fn pollers_turn_ms(&self, _db: DbIndex, _key: &[u8]) -> Option<i64> {
+        None
+    }
 
     /// The clients that wait for a lock, the next one first.
     fn lock_waiters(&self, db: DbIndex, key: &[u8]) -> Vec<LockWaiter>;
@@ -67,9 +84,24 @@ pub trait Host: Sync {
     /// Whether commands that may grow memory are refused now (`maxmemory`).
     fn is_out_of_memory(&self) -> bool;
 
+    /// The bytes that all change feeds of the node may keep; `None` unless memory is short.
+    fn feeds_len_max(&self) -> Option<usize> {
+        None
+    }
+
+    /// The bytes of a script's record for which memory has room; `None` without a limit.
+    fn record_len_max(&self) -> Option<usize> {
+        None
+    }
+
     /// Whether other nodes run the same commands and must reach the same state. Then nothing that
     /// differs between nodes may affect what is written.
     fn is_replica(&self) -> bool;
+
+    /// Whether a client's command runs for the first time and here alone, so that only its record tells others.
+    fn is_origin(&self) -> bool {
+        false
+    }
 
     /// Whether the limit on a script's memory counts all that it allocates, and so does not depend on when
     /// garbage is collected.

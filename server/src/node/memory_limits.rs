@@ -39,6 +39,26 @@ impl MemoryLimit {
         holdfast_alloc::counted_memory() > self.bytes
     }
 
+    /// The bytes that all change feeds may keep; `None` unless memory is short.
+    #[must_use]
+    pub fn feeds_len_max(self) -> Option<usize> {
+        /// Trimming begins this part below the limit, so that it comes before any eviction or refusal.
+        const MARGIN_PARTS: u64 = 16;
+        /// Feeds keep this part, or a full cache would leave their readers nothing.
+        const KEPT_PARTS: u64 = 8;
+        let is_short = holdfast_alloc::counted_memory() > self.bytes - self.bytes / MARGIN_PARTS;
+        is_short.then_some((self.bytes / KEPT_PARTS) as usize)
+    }
+
+    /// The largest record of a script that fits into a container, which is given a third more than the limit.
+    #[must_use]
+    pub fn record_len_max(self) -> usize {
+        /// The values themselves, and the record's copies on the way to the disk and to other members.
+        const COPIES: u64 = 6;
+        let container = self.bytes.saturating_add(self.bytes / 3);
+        (container.saturating_sub(holdfast_alloc::counted_memory()) / COPIES) as usize
+    }
+
     /// Whether keys are evicted for it.
     #[must_use]
     pub fn evicts(self) -> bool {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use holdfast_engine::effects::Audience;
 use holdfast_engine::host::{
-    CallEnd, Grant, GrantKind, Host, LockHolder, LockWaiter, RunningFunction, ScriptKind,
+    CallEnd, Grant, GrantKind, Host, LockHolder, LockPoll, LockWaiter, RunningFunction, ScriptKind,
     ScriptProgress,
 };
 use holdfast_engine::time::{DbIndex, UnixMillis};
@@ -127,6 +127,14 @@ impl Host for Live<'_> {
         !self.is_next && self.node.replica.blocked.locks().is_awaited(db, key)
     }
 
+    fn note_lock_poll(&self, db: DbIndex, key: &[u8], poll: LockPoll) {
+        self.node.replica.blocked.locks().note_poll(db, key, poll);
+    }
+
+    fn pollers_turn_ms(&self, db: DbIndex, key: &[u8]) -> Option<i64> {
+        self.node.replica.blocked.locks().pollers_turn_ms(db, key)
+    }
+
     fn lock_waiters(&self, db: DbIndex, key: &[u8]) -> Vec<LockWaiter> {
         self.node.replica.blocked.locks().waiters(db, key)
     }
@@ -144,6 +152,20 @@ impl Host for Live<'_> {
 
     fn is_out_of_memory(&self) -> bool {
         self.node.is_exhausted()
+    }
+
+    fn feeds_len_max(&self) -> Option<usize> {
+        self.node.memory_limit()?.feeds_len_max()
+    }
+
+    fn record_len_max(&self) -> Option<usize> {
+        // A replica must run whatever its source has run.
+        let limit = self.node.memory_limit().filter(|_| self.sender == Sender::Client)?;
+        Some(limit.record_len_max())
+    }
+
+    fn is_origin(&self) -> bool {
+        true
     }
 
     fn is_replica(&self) -> bool {

@@ -90,7 +90,7 @@ pub(super) fn level(node: &Node) -> Memory {
     };
     if !node.replica.raft().is_some_and(|raft| raft.logs_records()) {
         Memory::Closed
-    } else if !node.is_exhausted() || awaits_expiry(node) {
+    } else if !node.is_exhausted() || can_free_memory(node, limit) {
         Memory::Full
     } else if limit.evicts() {
         Memory::Exhausted
@@ -99,10 +99,11 @@ pub(super) fn level(node: &Node) -> Memory {
     }
 }
 
-/// Whether a member has something expired, which its leader removes before it judges a command.
-fn awaits_expiry(node: &Node) -> bool {
+/// Whether a member has something expired or an oversized feed, which its leader frees before it judges a command.
+fn can_free_memory(node: &Node, limit: MemoryLimit) -> bool {
     let (keyspace, now) = (node.replica.engine.keyspace(), node.running_time());
     !keyspace.is_partial() && (keyspace.has_due(now) || keyspace.has_due_fields(now))
+        || keyspace.oversized_feeds(limit.feeds_len_max()).iter().len() > 0
 }
 
 /// As [`has_room`], with `evict` to remove a key.

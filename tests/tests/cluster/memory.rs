@@ -24,14 +24,14 @@ fn counted(client: &mut Client) -> usize {
 }
 
 /// Leaves `room` for more data. Returns the limit.
-fn limit(client: &mut Client, room: usize, policy: &str) -> usize {
+pub(super) fn limit(client: &mut Client, room: usize, policy: &str) -> usize {
     let max = counted(client) + room;
     assert!(client.line(&format!("CONFIG SET maxmemory {max} maxmemory-policy {policy}")).is_ok());
     max
 }
 
 /// Sends `count` commands, in which `#` stands for their number and `$` for a value. Returns how many got OOM.
-fn refused(client: &mut Client, count: usize, line: &str, value_len: usize) -> usize {
+pub(super) fn refused(client: &mut Client, count: usize, line: &str, value_len: usize) -> usize {
     let (value, numbers) = ("v".repeat(value_len), (0..count).collect::<Vec<_>>());
     let command = |nth: &usize| {
         let line = line.replace('#', &nth.to_string());
@@ -197,8 +197,9 @@ fn defragmentation_returns_the_pages_between_values_of_every_type() {
 #[test]
 #[ignore = "needs 7 GB of memory, and writes 3 GB"]
 fn the_write_that_would_make_a_script_too_large_fails() {
-    const WRITES: &str =
-        "for i = 1, 1100 do redis.call('set', KEYS[1], ARGV[1]) redis.call('incr', KEYS[2]) end";
+    // SWAPDB keeps the record from being compacted.
+    const WRITES: &str = "for i = 1, 1100 do redis.call('set', KEYS[1], ARGV[1]) redis.call('incr', KEYS[2]) \
+        redis.call('swapdb', 1, 2) end";
     let prefix = ["prlimit", "--as=4294967296"].map(String::from).to_vec();
     let mut cluster = Cluster::at(&vec![Place { prefix, ..Place::default() }; 3], &[]);
     let mut client = cluster.client();

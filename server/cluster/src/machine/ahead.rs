@@ -29,7 +29,7 @@ use crate::entry::batch::{self, DecodedBatch, Header, Item, Items, Proposal};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome, REPLIES_LEN_MAX, Refusal};
 use crate::entry::record::{Kind, Notes, Record, Tagged};
-use crate::host::{Environment, EvictionGoal};
+use crate::host::{Environment, EvictionGoal, Runner};
 use crate::state::applied::Applied;
 use crate::state::ledger::Needs;
 use crate::state::snapshot::Store;
@@ -292,13 +292,13 @@ impl<'a> Ahead<'a> {
             .then_some(Outcome::Bounced(Bounce::Moved))
     }
 
-    /// While memory is full, removes what has expired, and then evicts keys.
+    /// While memory is full, removes what has expired, trims feeds, and then evicts keys.
     /// Returns whether a command that needs memory may run.
     pub(crate) fn make_room(&mut self) -> bool {
         /// Keys or values that are swept between two looks at the memory.
         const STEP: usize = 16;
         let node = self.node;
-        while node.is_full() && self.expire(STEP) + self.sweep(STEP) > 0 {
+        while node.is_full() && self.expire(STEP) + self.sweep(STEP) + self.trim_feeds() > 0 {
             self.effects.garbage.clear();
         }
         node.evict(EvictionGoal::Room, &mut |candidate| self.evict(candidate))
@@ -340,6 +340,22 @@ impl<'a> Ahead<'a> {
             })
         };
         due.iter().filter(has_swept).count()
+    }
+
+    /// Removes some entries of each oversized feed. Returns how many feeds have shrunk.
+    fn trim_feeds(&mut self) -> usize {
+        let keyspace = self.node.engine().keyspace();
+        if self.node.pause.is_active() || !keyspace.has_feeds() {
+            return 0;
+        }
+        let feeds =
+            self.node.ask(Runner::ThisNode, |host| keyspace.oversized_feeds(host.feeds_len_max()));
+        let trimmed = feeds.iter().filter(|feed| {
+            self.free_memory(feed.place.db, &feed.key, |context, host, effects| {
+                keyspace.trim_feed(feed, context, host, effects)
+            })
+        });
+        trimmed.count()
     }
 
     pub(crate) fn evict(&mut self, candidate: &Candidate) -> bool {

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use holdfast_engine::effects::Audience;
 use holdfast_engine::host::{
-    CallEnd, Grant, Host, LockHolder, LockWaiter, Log, RunningFunction, ScriptKind, ScriptProgress,
+    CallEnd, Grant, Host, LockHolder, LockPoll, LockWaiter, Log, RunningFunction, ScriptKind,
+    ScriptProgress,
 };
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, CommandResult};
@@ -105,6 +106,24 @@ impl Host for CommandHost<'_> {
             && (self.leading.is_none() || self.node.waiters.locks().is_awaited(db, key))
     }
 
+    fn note_lock_poll(&self, db: DbIndex, key: &[u8], poll: LockPoll) {
+        if let Some(server) = self.server() {
+            server.note_lock_poll(db, key, poll);
+        }
+    }
+
+    fn pollers_turn_ms(&self, db: DbIndex, key: &[u8]) -> Option<i64> {
+        self.server()?.pollers_turn_ms(db, key)
+    }
+
+    fn feeds_len_max(&self) -> Option<usize> {
+        self.server()?.feeds_len_max()
+    }
+
+    fn record_len_max(&self) -> Option<usize> {
+        self.server()?.record_len_max()
+    }
+
     fn is_out_of_memory(&self) -> bool {
         self.seen.is_full || self.server().is_some_and(Host::is_out_of_memory)
     }
@@ -154,6 +173,10 @@ impl Host for CommandHost<'_> {
 
     fn limits_script_garbage(&self) -> bool {
         self.is_replica() && !first_release::has_written(self.instruction_limit)
+    }
+
+    fn is_origin(&self) -> bool {
+        self.leading.is_some()
     }
 
     fn is_replica(&self) -> bool {

@@ -7,7 +7,7 @@ use holdfast_engine::effects::{Effects, Wait};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::{Options, integer, is};
 use holdfast_engine::handler::{Command, LeaseUse, Retold};
-use holdfast_engine::host::{Grant, GrantKind, GrantTarget};
+use holdfast_engine::host::{Grant, GrantKind, GrantTarget, LockPoll};
 use holdfast_engine::keyspace::{View, locks};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
@@ -225,15 +225,35 @@ fn acquire(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
     if lock::count() > 0 && view.host().is_replica() {
         purge(view, wish.key, effects);
     }
-    match standing(view, &wish)? {
-        Standing::Closed(until) => Ok(wish.contended(until, effects)),
-        Standing::Held(token) => again(view, &wish, &term, token, effects),
-        Standing::Free | Standing::Joins if view.host().is_lock_awaited(view.db(), wish.key) => {
-            // Clients that are already waiting come first. They will be served shortly, in order.
-            Ok(wish.contended(None, effects))
+    let standing = match standing(view, &wish)? {
+        available @ (Standing::Free | Standing::Joins) => {
+            turn_of_others(view, &wish).unwrap_or(available)
         }
-        Standing::Free => grant(view, &wish, &term, true, effects),
-        Standing::Joins => grant(view, &wish, &term, false, effects),
+        other => other,
+    };
+    let note_poll = |poll| {
+        if wish.block.is_none() {
+            view.host().note_lock_poll(view.db(), wish.key, poll);
+        }
+    };
+    match standing {
+        Standing::Closed(until) => {
+            note_poll(LockPoll::Taken);
+            Ok(wish.contended(until, effects))
+        }
+        Standing::Held(token) => again(view, &wish, &term, token, effects),
+        Standing::Free | Standing::Joins => {
+            note_poll(LockPoll::Available);
+            grant(view, &wish, &term, matches!(standing, Standing::Free), effects)
+        }
+    }
+}
+
+/// [`Standing::Closed`] if others come first at an available lock: its waiters or, at their turn, its pollers.
+fn turn_of_others(view: &View<'_>, wish: &Wish<'_>) -> Option<Standing> {
+    match view.host().pollers_turn_ms(view.db(), wish.key) {
+        Some(turn_ms) => wish.block.map(|_| Standing::Closed(view.now().checked_add_ms(turn_ms))),
+        None => view.host().is_lock_awaited(view.db(), wish.key).then_some(Standing::Closed(None)),
     }
 }
 

@@ -18,7 +18,7 @@ use super::dead::{Dead, bury, can_bury};
 use super::pending::idle_ms;
 use super::{
     bookkeeping_event, edit_group, entry_reply, id_reply, ids_in, no_key_or_group, range_start,
-    stream_at, tell_group,
+    record_poll, stream_at, tell_group,
 };
 
 /// Parses an integer, with a specific error.
@@ -270,6 +270,7 @@ fn xclaim(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         Some(at) if (0..=now.0).contains(&at) => UnixMillis(at),
         _ => now,
     };
+    record_poll(view, key, group, consumer);
     let done = edit_group(view, (key, group), effects, |entries, group| {
         let moves_on = options.last_id > group.last_id;
         if moves_on {
@@ -320,6 +321,7 @@ fn xautoclaim(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Com
         };
     }
     check_group(view, key, group, effects)?;
+    record_poll(view, key, group, consumer);
     let done = edit_group(view, (key, group), effects, |entries, group| {
         let mut claims = Claims::new(entries, group, (consumer, min_idle_ms), now);
         claims.just_id = just_id;

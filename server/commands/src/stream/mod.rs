@@ -186,6 +186,18 @@ fn edit_group<T>(
     Ok(edited.flatten())
 }
 
+/// Gives a consumer's first poll in each second a record, even if it finds nothing. Otherwise it would look
+/// idle to the next leader, or after a restart. To be called before the poll sets the consumer's time.
+fn record_poll(view: &mut View<'_>, key: &[u8], group: &[u8], consumer: &[u8]) {
+    let second = |at: UnixMillis| at.0 / 1000;
+    let seen_at = || {
+        Some(peek_stream(view, key).ok()??.groups.get(group)?.consumers().get(consumer)?.seen_at)
+    };
+    if view.is_recorded() && seen_at().is_some_and(|at| second(at) != second(view.now())) {
+        view.note_write();
+    }
+}
+
 /// Parses `ms-seq`, or `ms` alone with `missing_seq` as the sequence number.
 ///
 /// # Errors

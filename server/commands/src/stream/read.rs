@@ -22,7 +22,7 @@ use super::claim::{Claims, Done};
 use super::dead::{Dead, bury, can_bury};
 use super::{
     bookkeeping_event, due_entries, edit_group, entry_reply, ids_in, last_entry_id, last_id,
-    no_key_or_group, peek_stream, stream_at, strict_id, tell_group,
+    no_key_or_group, peek_stream, record_poll, stream_at, strict_id, tell_group,
 };
 use crate::stepwise;
 
@@ -422,6 +422,7 @@ fn xreadgroup(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Com
         if budget.is_spent() {
             break;
         }
+        record_poll(view, key, member.group, member.consumer);
         let given = edit_group(view, (key, member.group), effects, |entries, group| {
             let created = group.create_consumer(member.consumer, now);
             if let Some(consumer) = group.consumer_mut(member.consumer) {

@@ -29,6 +29,10 @@ const ALL_FLAGS: u8 = HAS_SEED | LEAVES_USE | HAS_TOKEN | EXPIRES | EVICTS | HAS
 /// From this size on, the spare capacity of a vector matters.
 const LARGE_LEN: usize = 32 << 20;
 
+/// A script's record is compacted once it has grown by this much, and by half. Smaller ones keep all their
+/// calls, and so give the same keyspace events on every member.
+const COMPACTION_LEN: usize = 4 << 20;
+
 /// What a call stands for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Act {
@@ -63,6 +67,8 @@ pub struct Call<'a> {
 pub struct Changes {
     count: u64,
     bytes: Vec<u8>,
+    /// The length of `bytes` after the last compaction.
+    compacted_len: usize,
 }
 
 impl Changes {
@@ -100,6 +106,59 @@ impl Changes {
             FEEDS,
             &mut self.bytes,
         );
+    }
+
+    /// Adds the calls of `other`.
+    pub(crate) fn append(&mut self, other: &Self) {
+        self.count += other.count;
+        self.bytes.extend_from_slice(&other.bytes);
+    }
+
+    /// Gives `visit` each call: its conditions, its arguments without its choice, and its length in bytes.
+    pub(crate) fn each<'a>(&'a self, mut visit: impl FnMut(&Facts, &[&'a [u8]], usize)) {
+        let mut reader = Reader { now: UnixMillis(0), left: self.count, rest: &self.bytes };
+        let mut args = Vec::new();
+        for _ in 0..self.count {
+            let before = reader.rest;
+            let facts = reader
+                .read_call(&mut args)
+                .expect("Invariant: what is encoded here can be decoded");
+            let count = args.len() - usize::from(facts.has_choice);
+            visit(&facts, &args[..count], before.len() - reader.rest.len());
+        }
+    }
+
+    /// Keeps only the calls whose element of `stays` is true.
+    pub(crate) fn retain(&mut self, stays: &[bool]) {
+        let mut ranges: Vec<std::ops::Range<usize>> = Vec::new();
+        let mut flags = stays.iter();
+        let mut at = 0;
+        self.each(|_, _, len| {
+            if flags.next() == Some(&true) {
+                match ranges.last_mut() {
+                    Some(last) if last.end == at => last.end += len,
+                    _ => ranges.push(at..at + len),
+                }
+            }
+            at += len;
+        });
+        // In place, because fresh pages would cost more than the copy.
+        let mut end = 0;
+        for range in ranges {
+            self.bytes.copy_within(range.clone(), end);
+            end += range.len();
+        }
+        self.bytes.truncate(end);
+        self.count = stays.iter().filter(|stays| **stays).count() as u64;
+    }
+
+    #[inline]
+    pub(crate) fn needs_compaction(&self) -> bool {
+        self.bytes.len() - self.compacted_len > COMPACTION_LEN.max(self.compacted_len / 2)
+    }
+
+    pub(crate) fn note_compacted(&mut self) {
+        self.compacted_len = self.bytes.len();
     }
 
     pub(crate) fn len_bytes(&self) -> usize {

@@ -25,7 +25,11 @@ const FOOTER_LEN: usize = 10;
 /// versions refuse that, so the expiries are never lost silently.
 #[must_use]
 pub fn dump(record: &Record) -> Vec<u8> {
-    let mut sink = Sink::compressing();
+    dump_into(record, Sink::compressing())
+}
+
+/// [`dump`] through an empty sink, which decides about compression.
+pub(crate) fn dump_into(record: &Record, mut sink: Sink) -> Vec<u8> {
     let mut version = RDB_VERSION_WRITTEN;
     if let Value::Object(Object::Hash(hash)) = record.value()
         && let Some(earliest) = hash.expiries().and_then(Expiries::first)

@@ -26,6 +26,7 @@ use crate::record::{Lines, Record, Table};
 use crate::slots::{Colocation, SLOTS};
 use crate::time::{DbIndex, UnixMillis};
 use crate::value::search::SearchStep;
+use crate::value::stream::StreamId;
 use crate::value::stream::feed::Rule;
 
 /// All databases of a node.
@@ -51,6 +52,7 @@ pub struct Keyspace {
     pub(super) orphans: Mutex<Vec<Orphan>>,
     pub(super) libraries: RwLock<Arc<Libraries>>,
     feeds: RwLock<Arc<Feeds>>,
+    last_dropped_id: Mutex<StreamId>,
     /// Where changes are told while replicas are fed.
     pub(super) replicas: OnceLock<Arc<dyn ReplicaSink>>,
     /// The number of shifts, the first slot that it owns, and their end: 32, 16 and 16 bits.
@@ -181,6 +183,7 @@ impl Keyspace {
             orphans: Mutex::default(),
             libraries: RwLock::default(),
             feeds: RwLock::default(),
+            last_dropped_id: Mutex::default(),
             replicas: OnceLock::new(),
             slots: AtomicU64::new(SLOTS.into()),
             colocation: RwLock::default(),
@@ -396,6 +399,11 @@ impl Keyspace {
     #[must_use]
     pub fn feeds(&self) -> Arc<Feeds> {
         Arc::clone(&self.feeds.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// The greatest id of the feeds that were dropped here.
+    pub(super) fn last_dropped_id(&self) -> MutexGuard<'_, StreamId> {
+        self.last_dropped_id.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Replaces the index of the feeds. All shards must be locked, or no client served yet.

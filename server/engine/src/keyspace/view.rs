@@ -14,6 +14,7 @@ mod pace;
 mod pending;
 mod recording;
 mod shelf;
+mod trimming;
 mod undo;
 mod whole;
 

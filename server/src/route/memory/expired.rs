@@ -1,4 +1,4 @@
-//! Removes what has expired, before one server evicts a key or refuses a write. The leader of a cluster
+//! Removes what has expired and trims feeds, before one server evicts a key or refuses a write. The leader of a cluster
 //! does the same by records.
 
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use holdfast_commands::hash::expire::HSWEEP;
 use holdfast_engine::Reply;
 use holdfast_engine::context::Touch;
 use holdfast_engine::effects::Effects;
+use holdfast_engine::host::Host;
 use holdfast_engine::keyspace::ShardId;
 
 use crate::context;
@@ -19,7 +20,7 @@ use crate::route::live::Live;
 /// Shards and values that are swept between two looks at the memory.
 const STEP: usize = 16;
 
-/// Returns once memory suffices, or nothing is left that has expired.
+/// Returns once memory suffices, or nothing is left to remove.
 pub(super) fn remove(node: &Arc<Node>, effects: &mut Effects) {
     if node.source.is_set() || node.pause.is_active() {
         return;
@@ -41,6 +42,11 @@ pub(super) fn remove(node: &Arc<Node>, effects: &mut Effects) {
                 ([HSWEEP.name.as_bytes(), &key], context::new(db, now, Touch::No));
             let swept = engine.run(&HSWEEP, &args, context, &Live::new(node), effects);
             count += usize::from(matches!(swept.reply, Reply::Integer(1..)));
+        }
+        let host = Live::new(node);
+        for feed in engine.keyspace().oversized_feeds(host.feeds_len_max()).iter() {
+            let context = context::new(feed.place.db, now, Touch::No);
+            count += usize::from(engine.keyspace().trim_feed(feed, context, &host, effects));
         }
         effects.garbage.clear();
         node.observe.stats.add(Counter::ExpiredKeys, std::mem::take(&mut effects.expired_keys));

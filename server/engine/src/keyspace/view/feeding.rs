@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::pending::{PendingEntry, Removed, Text};
+use super::pending::{Pending, PendingEntry, Removed, Text};
 use super::{Edit, View};
 use crate::effects::{Effects, EventClass, KeyChange};
 use crate::error::CommandError;
@@ -148,20 +148,16 @@ impl View<'_> {
     #[inline]
     pub(crate) fn append_pending(&mut self, history: History, effects: &mut Effects) {
         if let Some(mut pending) = self.pending.take() {
-            self.append_all(&mut pending.entries, history, effects);
+            self.append_all(&mut pending, history, effects);
         }
     }
 
     #[inline(never)]
-    fn append_all(
-        &mut self,
-        entries: &mut [PendingEntry],
-        history: History,
-        effects: &mut Effects,
-    ) {
+    fn append_all(&mut self, pending: &mut Pending, history: History, effects: &mut Effects) {
         // It would copy each feed, and nothing is undone from here on.
         self.end_undo();
         let selected = self.context.db;
+        let entries = &mut pending.entries;
         entries.sort_by(|one, other| {
             one.feed.key.cmp(&other.feed.key).then(one.feed.place.cmp(&other.feed.place))
         });
@@ -170,6 +166,8 @@ impl View<'_> {
             for (nth, entry) in of_feed.iter().enumerate() {
                 let last: &[u8] = if nth + 1 == of_feed.len() { LAST[1] } else { b"0" };
                 self.append_new(entry, last, history, effects);
+                // After each entry, because a feed at its MAXLEN can shrink only now and then.
+                self.trim_feed(&entry.feed.key, pending.len_bytes, effects);
             }
         }
         self.select(selected);
@@ -284,9 +282,24 @@ impl View<'_> {
         self.expire(key, effects);
         self.stop_feeding(effects);
         self.list_feed(key, Some(&rule));
-        let entries = feed::no_entries(self.context.now.0.max(0).unsigned_abs());
+        let entries = feed::no_entries(self.first_position(key));
         let stream = Stream { entries, feed: Some(Feed::new(rule)), ..Stream::default() };
         self.set_object(key, Object::Stream(Box::new(stream)), None, effects);
+    }
+
+    /// The position at which a new feed begins: after all ids of dropped feeds, whose readers must get `FEEDGAP`.
+    fn first_position(&mut self, key: &[u8]) -> StreamId {
+        let by_time = StreamId::new(self.context.now.0.max(0).unsigned_abs(), 0);
+        let dropped = *self.keyspace.last_dropped_id();
+        // No snapshot has that id, so a replay and the other members must learn it from the record.
+        if dropped < by_time || !self.host.is_origin() {
+            return by_time;
+        }
+        let position = dropped.next().unwrap_or(dropped);
+        let id = position.text();
+        let args: [&[u8]; 5] = [b"XSETID", key, &id, b"MAXDELETEDID", &id];
+        self.pending.get_or_insert_default().next_call = Some(args.map(<[u8]>::to_vec).into());
+        position
     }
 
     /// Deletes a feed with its entries. All shards must be locked.
@@ -295,6 +308,10 @@ impl View<'_> {
         let db = self.context.db;
         if let Some(pending) = &mut self.pending {
             pending.entries.retain(|entry| !entry.feed.is_at(db, key));
+        }
+        if let Some((entries, _)) = self.peek(key).and_then(feed_of) {
+            let mut dropped = self.keyspace.last_dropped_id();
+            *dropped = entries.last_id.max(*dropped);
         }
         self.list_feed(key, None);
         self.remove(key, effects);

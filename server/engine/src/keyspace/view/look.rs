@@ -2,11 +2,12 @@
 
 use super::View;
 use crate::error::CommandError;
+use crate::host::LockPoll;
 use crate::keyspace::databases::Keyspace;
 use crate::keyspace::lock::HeldShard;
 use crate::keyspace::place::{LockMode, Plan, SHARDS, ShardId};
 use crate::keyspace::side::Side;
-use crate::record::{Record, Table, iterate};
+use crate::record::{Record, Table, is_lock, iterate};
 use crate::time::DbIndex;
 use crate::value::equal;
 
@@ -16,6 +17,7 @@ impl<'k> View<'k> {
     #[must_use]
     pub fn get(&self, key: &[u8]) -> Option<&Record> {
         let record = self.peek(key);
+        self.note_poll(key, record);
         match record {
             Some(record) => {
                 self.hits.set(self.hits.get() + 1);
@@ -26,6 +28,15 @@ impl<'k> View<'k> {
             None => self.misses.set(self.misses.get() + 1),
         }
         record
+    }
+
+    /// A writer that checks whether a key exists may be polling for a lock, as SET NX or a script with EXISTS does.
+    #[inline]
+    fn note_poll(&self, key: &[u8], found: Option<&Record>) {
+        if self.mode == LockMode::Write && found.is_none_or(is_lock) {
+            let poll = if found.is_some() { LockPoll::Taken } else { LockPoll::Available };
+            self.host.note_lock_poll(self.context.db, key, poll);
+        }
     }
 
     /// Runs `look` without counting hits and misses: for a look that a write begins with. Redis does
@@ -44,6 +55,7 @@ impl<'k> View<'k> {
     #[must_use]
     pub fn look(&self, key: &[u8]) -> Option<&Record> {
         let record = self.peek(key);
+        self.note_poll(key, record);
         let count = match record {
             Some(_) => &self.hits,
             None => &self.misses,
@@ -93,6 +105,13 @@ impl<'k> View<'k> {
             }
             None => side.absent_version(hash) << 1 | 1,
         }
+    }
+
+    /// Whether this view has set the deletion mark of a key.
+    pub(crate) fn has_marked_deletion(&self, key: &[u8]) -> bool {
+        let hash = self.hash(key);
+        self.position(self.place(hash))
+            .is_some_and(|index| self.side(index).absent_version(hash) == self.context.sequence)
     }
 
     #[inline]

@@ -58,6 +58,8 @@ pub(super) struct Removed {
 pub(super) struct Pending {
     pub(super) entries: SmallVec<[PendingEntry; 2]>,
     pub(super) removed: VecDeque<Removed>,
+    /// A command that the record needs right after the current call.
+    pub(super) next_call: Option<Vec<Vec<u8>>>,
     /// About the bytes that `entries` will take in a record.
     pub(super) len_bytes: usize,
 }

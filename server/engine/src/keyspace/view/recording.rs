@@ -8,8 +8,8 @@ use holdfast_alloc::buffers::{Buffer, Charge};
 
 use super::View;
 use crate::command::Args;
-use crate::context::Context;
-use crate::dump::journal::{Act, Call as JournalCall, Facts, write_single};
+use crate::context::{Context, Touch};
+use crate::dump::journal::{Act, Call as JournalCall, Changes, Facts, write_single};
 use crate::effects::Effects;
 use crate::host::Log;
 use crate::keyspace::hooks;
@@ -93,8 +93,40 @@ impl<'k> View<'k> {
                 None => self.changes.push(&call),
             }
         }
+        if let Some(args) = self.pending.as_mut().and_then(|pending| pending.next_call.take()) {
+            self.record_call(&args.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        }
         self.wrote |= wrote;
         result
+    }
+
+    /// Whether a journal or a log takes this view's changes.
+    #[inline]
+    #[must_use]
+    pub fn is_recorded(&self) -> bool {
+        self.hooks & hooks::JOURNAL != 0
+    }
+
+    /// Records a command that repeats a change for which no client has asked.
+    pub(super) fn record_call(&mut self, args: Args<'_>) {
+        if self.is_recorded() {
+            self.changes.push(&JournalCall {
+                db: self.context.db,
+                seed: None,
+                token: None,
+                touch: Touch::No,
+                args,
+            });
+        }
+    }
+
+    /// Lets `compact` replace the calls so far, if they have grown enough.
+    #[inline]
+    pub(crate) fn compact_calls(&mut self, compact: impl FnOnce(Changes, &mut Self) -> Changes) {
+        if self.changes.needs_compaction() {
+            self.changes = compact(std::mem::take(&mut self.changes), self);
+            self.changes.note_compacted();
+        }
     }
 
     /// Runs a call. If it changed anything, `tell` says what, for replicas.

@@ -129,6 +129,11 @@ impl Block {
         FRAME_LEN + counts[0] + counts[1] + self.bytes.len()
     }
 
+    /// Bytes of its names and entries, including removed ones.
+    pub(super) fn len_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Bytes of the allocation.
     #[must_use]
     pub fn memory_len(&self) -> usize {

@@ -75,6 +75,8 @@ pub struct Entries {
     /// Blocks by first id. Invariant: each has an entry that is not removed.
     blocks: BTreeMap<StreamId, Block>,
     len: u64,
+    /// The sum of [`Block::len_bytes`].
+    len_bytes: usize,
     first_id: StreamId,
     /// The greatest id ever added. New ids must be greater.
     pub last_id: StreamId,
@@ -103,6 +105,7 @@ impl Entries {
             before = Some(block.items(first).next_back().map_or(first, |item| item.id));
             if block.live() > 0 {
                 made.len += block.live();
+                made.len_bytes += block.len_bytes();
                 made.blocks.insert(first, block);
             }
         }
@@ -116,6 +119,11 @@ impl Entries {
     #[must_use]
     pub fn len(&self) -> u64 {
         self.len
+    }
+
+    /// Bytes of its blocks.
+    pub(crate) fn len_bytes(&self) -> usize {
+        self.len_bytes
     }
 
     /// Whether there are no entries.
@@ -163,7 +171,9 @@ impl Entries {
                     && entry.get().len() < limits.entries =>
             {
                 let first = *entry.key();
+                self.len_bytes -= entry.get().len_bytes();
                 entry.get_mut().append(first, id, fields);
+                self.len_bytes += entry.get().len_bytes();
             }
             full => {
                 if let Some(mut full) = full {
@@ -171,6 +181,7 @@ impl Entries {
                 }
                 let mut block = Block::new(fields);
                 block.append(id, id, fields);
+                self.len_bytes += block.len_bytes();
                 self.blocks.insert(id, block);
             }
         }
@@ -188,7 +199,9 @@ impl Entries {
     pub fn forget_after_last_id(&mut self) {
         if let Some(mut entry) = self.blocks.last_entry() {
             let first = *entry.key();
+            self.len_bytes -= entry.get().len_bytes();
             entry.get_mut().truncate(first, self.last_id);
+            self.len_bytes += entry.get().len_bytes();
         }
     }
 
@@ -251,7 +264,7 @@ impl Entries {
             let Some(place) = place else { continue };
             block.delete(place);
             if block.live() == 0 {
-                self.blocks.remove(&first);
+                self.len_bytes -= self.blocks.remove(&first).map_or(0, |block| block.len_bytes());
             }
             self.len -= 1;
             self.max_deleted_id = self.max_deleted_id.max(*id);
@@ -278,11 +291,20 @@ impl Entries {
         match next {
             Some((id, _)) => self.first_id = id,
             None => {
-                entry.remove();
+                self.len_bytes -= entry.remove().len_bytes();
                 self.find_first();
             }
         }
         next.map(|(_, place)| place)
+    }
+
+    /// Deletes the entries of the first block.
+    pub(super) fn delete_first_block(&mut self) {
+        let Some((first, block)) = self.blocks.pop_first() else { return };
+        self.len -= block.live();
+        self.len_bytes -= block.len_bytes();
+        self.max_deleted_id = block.items(first).next_back().map_or(first, |item| item.id);
+        self.find_first();
     }
 
     /// Removes entries from the beginning. Returns their number.
@@ -303,7 +325,7 @@ impl Entries {
                 }
             };
             if whole {
-                entry.remove();
+                self.len_bytes -= entry.remove().len_bytes();
                 self.len -= live;
                 gone += live;
                 continue;
@@ -323,7 +345,7 @@ impl Entries {
                     .collect();
                 places.iter().for_each(|place| block.delete(*place));
                 if block.live() == 0 {
-                    entry.remove();
+                    self.len_bytes -= entry.remove().len_bytes();
                 }
                 self.len -= places.len() as u64;
                 gone += places.len() as u64;
@@ -378,7 +400,7 @@ impl Entries {
             }
         }
         for first in emptied {
-            self.blocks.remove(&first);
+            self.len_bytes -= self.blocks.remove(&first).map_or(0, |block| block.len_bytes());
         }
         self.find_first();
         gone

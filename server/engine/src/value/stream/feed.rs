@@ -101,11 +101,29 @@ impl Feed {
     }
 }
 
-/// The entries of a feed that is created at this time.
+/// Whether [`shrink`] would remove anything.
+///
+/// Invariant: a block that MAXLEN has begun to trim is finished by it. A member that repeats a shrink as XTRIM
+/// would be left with a stale [`Feed::oldest`] otherwise.
+pub(crate) fn can_shrink(entries: &Entries, len_max: usize) -> bool {
+    let mut blocks = entries.blocks();
+    entries.len_bytes() > len_max
+        && blocks.len() > 1
+        && blocks.next().is_some_and(|(_, block)| block.live() == block.len())
+}
+
+/// Removes the oldest blocks until at most `len_max` bytes are left, or only the newest block.
+pub(crate) fn shrink(entries: &mut Entries, len_max: usize) {
+    while can_shrink(entries, len_max) {
+        entries.delete_first_block();
+    }
+}
+
+/// The entries of a feed that begins at this position.
 #[must_use]
-pub fn no_entries(now_ms: u64) -> Entries {
+pub fn no_entries(position: StreamId) -> Entries {
     let mut entries = Entries::default();
-    entries.last_id = StreamId::new(now_ms, 0);
+    entries.last_id = position;
     entries.max_deleted_id = entries.last_id;
     entries
 }
