@@ -54,8 +54,8 @@ soak_locks() {
 play() { HOLDFAST_SIM_FIRST_SEED=$seed HOLDFAST_SIM_SEEDS=$1 cargo test "${workspace[@]}" --quiet --lib -- "${@:2}"; }
 
 soak_seeds() {
-    play $((minutes * 200)) sim::many_seeds deposals &&
-        play $((minutes * 20)) nodes::many_seeds time::many_seeds weather::many_seeds
+    play $((minutes * 200)) deposals &&
+        play $((minutes * 20)) nodes::many_seeds one_group::many_seeds time::many_seeds weather::many_seeds
 }
 
 soak_compat() { cargo build --locked --release -p holdfast --bin holdfast-server && scripts/compat && scripts/compat --cluster; }

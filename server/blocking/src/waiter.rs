@@ -152,13 +152,10 @@ pub enum WaiterOrigin {
         /// Whether it uses CLIENT TRACKING.
         is_tracking: bool,
     },
-    /// On another member.
-    Remote {
-        /// After a turn that member checks its permissions, and sends the command.
-        turns: TurnSender,
-        /// Set if the leader may run the command without a turn.
-        delegation: Option<Arc<Delegation>>,
-    },
+    /// On another member, which leaves it to the leader to run the command.
+    Delegated(Arc<Delegation>),
+    /// On another member, which sends the command when it has its turn. Only with several groups.
+    Parked(TurnSender),
 }
 
 /// A command in the queues.
@@ -177,7 +174,7 @@ impl Waiter {
     pub fn client(&self) -> Option<&dyn BlockedClient> {
         match &self.origin {
             WaiterOrigin::Local { client, .. } => Some(&**client),
-            WaiterOrigin::Remote { .. } => None,
+            _ => None,
         }
     }
 
@@ -185,8 +182,8 @@ impl Waiter {
     #[must_use]
     pub fn delegation(&self) -> Option<&Arc<Delegation>> {
         match &self.origin {
-            WaiterOrigin::Local { .. } => None,
-            WaiterOrigin::Remote { delegation, .. } => delegation.as_ref(),
+            WaiterOrigin::Delegated(delegation) => Some(delegation),
+            _ => None,
         }
     }
 

@@ -6,8 +6,6 @@ use std::sync::atomic::Ordering::AcqRel;
 use std::time::Duration;
 
 use holdfast_engine::time::UnixMillis;
-use holdfast_raft::peers::versions::PROBES_SINCE;
-use holdfast_raft::peers::vitals::Reading;
 use holdfast_raft::types::{Batch, LeaderId, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::{Instant, sleep, timeout};
@@ -15,7 +13,6 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::entry::action::Action;
 use crate::entry::batch::{self, Header};
 use crate::entry::outcome::Refusal;
-use crate::protocol::requests::{GetReadIndex, ReadIndex};
 use crate::replica::Replica;
 use crate::replica::running::Running;
 use crate::state::clock::SLEW_PARTS;
@@ -144,27 +141,6 @@ impl Timekeeper {
         clock.aim_at(self.aim_us(), self.replica.env().monotonic_us());
     }
 
-    /// Asks a leader for the time, if its release sends none with its pulses.
-    pub(crate) async fn ask_for_time(&self) {
-        let known = self.replica.known().leadership();
-        let Some((node_id, _)) = known.leader.filter(|_| !known.here) else { return };
-        let is_new = || self.replica.peers().spoken().with(node_id) >= Some(PROBES_SINCE);
-        if self.replica.reading().is_some() || is_new() {
-            return;
-        }
-        let asked =
-            self.replica.call(node_id, &GetReadIndex(), self.replica.peers().answer_timeout());
-        // A newer leader may not have set its clock forward yet. Its answer would pass for the time.
-        let is_old = || self.replica.peers().spoken().with(node_id).is_some() && !is_new();
-        if let Ok(ReadIndex { now, .. }) = asked.await
-            && is_old()
-        {
-            let leader = LeaderId { term: known.term, node_id };
-            self.replica
-                .note_hearsay(Some(Reading { leader, unix_us: now.0.saturating_mul(1000) }));
-        }
-    }
-
     /// Takes the clock over as a new leader.
     ///
     /// Invariant: this comes after the entries of all earlier leaders are applied. One of those may
@@ -220,10 +196,6 @@ impl Timekeeper {
     /// Sets the log's time forward after all members were down. Returns the time now; `None` if the
     /// entry for it was not committed.
     async fn step_clock(&self, running: &Running) -> Option<UnixMillis> {
-        if self.replica.applied().protocol() < PROBES_SINCE {
-            // A member of protocol 1 could not lengthen the locks.
-            return Some(UnixMillis(0));
-        }
         let Some((stamp, lag_ms)) = self.time_after_outage().await else {
             return Some(UnixMillis(0));
         };

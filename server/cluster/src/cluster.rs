@@ -11,13 +11,15 @@ use crate::archive::captures::Captures;
 use crate::archive::collect::Collector;
 use crate::autopilot::pilot::Pilot;
 use crate::autopilot::weight::GroupSizes;
-use crate::error::StartError;
+use crate::error::{OperationError, StartError};
 use crate::events::inbox::Subscribers;
 use crate::events::outbox::Publisher;
-use crate::groups::dispatch::Dispatcher;
 use crate::groups::enrollment::Enrollment;
 use crate::groups::gossip::{Gossip, TELL_EVERY};
 use crate::groups::local::LocalGroup;
+use crate::groups::map::GroupView;
+use crate::groups::orders::Orders;
+use crate::groups::retry::ROUTING_TIMEOUT;
 use crate::groups::rollback::RollbackRepair;
 use crate::groups::table::Groups;
 use crate::groups::{probe, pulse};
@@ -36,7 +38,9 @@ pub struct Cluster {
     pub groups: Arc<Groups>,
     /// Which of them serve.
     pub gossip: Arc<Gossip>,
-    /// All that exists only for several groups.
+    /// Changes their members and leaders.
+    pub orders: Arc<Orders>,
+    /// All that exists only for several groups. Only commands that make groups need it without [`Self::several_groups`].
     pub multi: Multi,
     /// Runs the commands of clients.
     pub router: Arc<Router>,
@@ -70,9 +74,9 @@ impl Cluster {
         let home = enrollment.home();
         let groups = Arc::new(Groups::new(home));
         let gossip = Arc::new(Gossip::new(&groups));
-        let dispatcher = Arc::new(Dispatcher::new(&groups, &gossip));
+        let orders = Arc::new(Orders::new(&groups, &gossip));
         let rollback = Arc::new(RollbackRepair::new(&groups));
-        let multi = Multi::new(&gossip, &dispatcher, &rollback, factory);
+        let multi = Multi::new(&gossip, &orders, &rollback, factory);
         let captures = Arc::new(Captures::new(&groups));
         let cluster = Arc::new(Self {
             joins: Joins::new(
@@ -83,15 +87,17 @@ impl Cluster {
                 &home.changes,
                 &home.operations,
             ),
-            router: Arc::new(Router::new(&groups, &dispatcher, &multi.coordinator)),
-            publisher: Arc::new(Publisher::new(&groups, &gossip, &multi.streams)),
-            subscribers: Arc::new(Subscribers::new(&groups, &gossip, &multi.streams)),
+            router: Arc::new(Router::new(&groups, Arc::clone(&multi.router) as _)),
+            publisher: Arc::new(Publisher::new(&groups, &gossip)),
+            subscribers: Arc::new(Subscribers::new(
+                &groups,
+                &gossip,
+                Arc::clone(&multi.streams) as _,
+            )),
             backups: Arc::new(Backups::new(
                 &groups,
                 &gossip,
-                &dispatcher,
-                &multi.transactions,
-                &multi.programs,
+                Arc::clone(&multi.freezer) as _,
                 &captures,
             )),
             collector: Collector::new(&groups),
@@ -99,6 +105,7 @@ impl Cluster {
             enrollment,
             groups,
             gossip,
+            orders,
             multi,
             captures,
         });
@@ -110,9 +117,10 @@ impl Cluster {
         });
         Box::pin(async move {
             tasks::spawn(probe::run(Arc::clone(&cluster.groups)));
-            cluster.multi.placement.open_replicas().await?;
+            if cluster.has_files_of_other_groups()? {
+                cluster.multi.placement.open_replicas().await?;
+            }
             tasks::spawn(Arc::clone(&cluster).follow_map());
-            tasks::spawn(Arc::clone(&cluster.multi.streams).track());
             tasks::spawn_urgent(pulse::run(Arc::clone(&cluster.groups)));
             tasks::spawn(rollback.repair());
             Ok(cluster)
@@ -126,6 +134,32 @@ impl Cluster {
         self.groups.home()
     }
 
+    fn has_files_of_other_groups(&self) -> Result<bool, StartError> {
+        let Some(running) = self.home().running() else { return Ok(false) };
+        Ok(!running.log.others().is_empty() || !self.home().directory.lock().all()?.is_empty())
+    }
+
+    /// The parts for several groups, if the cluster has or had several.
+    #[must_use]
+    pub fn several_groups(&self) -> Option<&Multi> {
+        self.groups.are_several().then_some(&self.multi)
+    }
+
+    /// Gives a node that has just joined a replica of each group that has too few.
+    ///
+    /// # Errors
+    /// A text for the operator.
+    pub fn fill_replicas(&self) -> BoxFuture<'_, Result<(), OperationError>> {
+        Box::pin(async {
+            // The entry that made this node a member comes after every split before its arrival.
+            let is_member =
+                || GroupView::of(self.home()).is_some_and(|view| view.has(self.groups.id()));
+            self.orders.wait_for_map(ROUTING_TIMEOUT, |_| is_member()).await;
+            let Some(multi) = self.several_groups() else { return Ok(()) };
+            multi.operator.fill().await
+        })
+    }
+
     /// Why a replica has stopped or could not start, if one has.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
@@ -133,7 +167,7 @@ impl Cluster {
             .replicas()
             .iter()
             .find_map(|replica| replica.failure())
-            .or_else(|| self.multi.placement.failure())
+            .or_else(|| self.several_groups()?.placement.failure())
     }
 
     /// Keeps the map up to date, and starts the tasks of a member once this node is one.
@@ -144,17 +178,32 @@ impl Cluster {
             groups.look();
             let _ = changes.changed().await;
         }
-        multi.start(self.home());
         tasks::spawn(Arc::clone(gossip).measure());
         if groups.settings().autopilot().is_some() {
-            tasks::spawn(Pilot::new(groups, gossip, &multi.operator, group_sizes).steer());
+            tasks::spawn(
+                Pilot::new(
+                    groups,
+                    gossip,
+                    &self.orders,
+                    Arc::clone(&multi.operator) as _,
+                    group_sizes,
+                )
+                .steer(),
+            );
             tasks::spawn(Arc::clone(group_sizes).weigh());
         }
         let (mut ticks, mut map, joined) =
             (groups.peers().ticks(TELL_EVERY), groups.look(), Instant::now());
+        let mut has_several = false;
         loop {
             gossip.note_map(&map);
-            multi.streams.follow_events(&map, joined);
+            if !has_several && groups.are_several() {
+                has_several = true;
+                multi.start(self.home());
+            }
+            if has_several {
+                multi.streams.follow_events(&map, joined);
+            }
             self.captures.drop_idle_captures();
             tokio::select! {
                 biased;

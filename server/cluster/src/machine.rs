@@ -5,6 +5,7 @@
 //! replicas must not decide anything then: time, seed and the limit on scripts come with the entry, and
 //! the host reveals nothing about its node.
 
+mod actions;
 pub(crate) mod ahead;
 pub(crate) mod answers;
 pub(crate) mod command_host;
@@ -21,7 +22,6 @@ mod storage;
 pub(crate) mod survey;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::{io, mem};
 
 use holdfast_engine::effects::Effects;
@@ -200,7 +200,6 @@ impl StateMachine {
         let now = before.max(header.stamp);
         let is_replay = self.replay.is_some();
         self.effects.want(self.node.wanted_events());
-        self.applied.is_proposer.store(answers, Relaxed);
         let tenure = self.applied.access.tenure();
         let (mut sequence, mut next_member) = self.applied.numbers();
         let (mut records, mut floor) = (self.applied.records(), now);
@@ -268,7 +267,7 @@ impl StateMachine {
                         (&*self.applied, &mut *self.applied.once(), self.directory.as_ref());
                     let (snapshots, sender) = (&self.snapshots, decoder.sender);
                     let state = GroupState { applied, once, directory, snapshots, sender };
-                    Some(run.across(state, action, (&steps, &watches), context)?)
+                    Some(run.act(state, action, (&steps, &watches), context)?)
                 }
                 // A second driver of a batch must not set the position in the source back.
                 Proposal::Settings if run.is_end_repeated && run.source.is_some() => None,

@@ -50,7 +50,6 @@ fn set_paused(call: &Call<'_>, value: &[u8]) -> Result<Answer, CommandError> {
             "ERR the autopilot is off: start the nodes with raft-peers",
         ));
     }
-    cluster.groups.check_upgraded()?;
     items.settings(&[b"raft-autopilot-paused", value]);
     Ok(proposed(async move { shared::propose(cluster.home(), items).await.map(|()| Reply::Ok) }))
 }

@@ -4,7 +4,6 @@ use holdfast_config::table::is_sensitive;
 use std::sync::Arc;
 
 use holdfast_cluster::entry::batch::Items;
-use holdfast_cluster::entry::layout::SPREAD_SINCE;
 use holdfast_config::commands;
 use holdfast_config::rewrite::rewrite;
 use holdfast_config::settings::Origin;
@@ -12,8 +11,7 @@ use holdfast_engine::command::{Args, Flags, Group};
 use holdfast_engine::handler::Command;
 use holdfast_engine::{CommandError, Reply};
 
-use crate::lifecycle::profile;
-use crate::lifecycle::shared_settings;
+use crate::lifecycle::{profile, shared_settings};
 use crate::node::memory_limits::MemoryLimit;
 use crate::route::waiting::Later;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, agreement, lazyfree, shared};
@@ -40,9 +38,6 @@ const FIXED_WHILE_LOADING: &[&[u8]] = &[b"dir", b"appendonly"];
 
 const SPREAD_IS_FIXED: CommandError = CommandError::known(
     "ERR the first split has fixed 'raft-spread-keys'. RAFT.CLUSTER COLOCATE still keeps a prefix in one group",
-);
-const SPREAD_IS_UNKNOWN: CommandError = CommandError::known(
-    "ERR not every member of the cluster knows 'raft-spread-keys': upgrade all to one release",
 );
 
 /// `CONFIG SET parameter value [parameter value ...]`
@@ -73,21 +68,10 @@ fn set(call: &mut Call<'_>) -> Answer {
             reply
         });
     }
-    // A member that misses it would evict locks once it is upgraded and leads.
-    if !raft.logs_records() && split.shared.iter().step_by(2).any(|name| name == b"evictable-keys")
+    if split.shared.iter().step_by(2).any(|name| name == b"raft-spread-keys")
+        && call.node.replica.engine.keyspace().was_divided()
     {
-        return CommandError::known(
-            "ERR not every member of the cluster knows 'evictable-keys': upgrade all to one release",
-        )
-        .into();
-    }
-    if split.shared.iter().step_by(2).any(|name| name == b"raft-spread-keys") {
-        if call.node.replica.engine.keyspace().was_divided() {
-            return SPREAD_IS_FIXED.into();
-        }
-        if raft.applied().protocol() < SPREAD_SINCE {
-            return SPREAD_IS_UNKNOWN.into();
-        }
+        return SPREAD_IS_FIXED.into();
     }
     let (node, origin) = (Arc::clone(call.node), origin(call));
     proposed(async move {
@@ -98,8 +82,8 @@ fn set(call: &mut Call<'_>) -> Answer {
         if let Some(password) = shared::password_in(&pairs) {
             shared::spread_password(&node, &raft, password).await;
         }
-        if let Some(cluster) = node.groups.get() {
-            cluster.multi.settings.spread_settings().await;
+        if let Some(multi) = node.groups.get().and_then(|cluster| cluster.several_groups()) {
+            multi.settings.spread_settings().await;
         }
         if !split.own.is_empty() {
             let pairs: Vec<&[u8]> = split.own.iter().map(Vec::as_slice).collect();

@@ -96,7 +96,7 @@ fn move_(call: &Call<'_>) -> Answered {
 /// `RAFT.GROUP TRANSFER id node`: OK once the node leads the group.
 fn transfer(call: &Call<'_>) -> Answered {
     let (cluster, id, node) = (groups_of(call)?, group_id(call.args[2])?, node_id(call.args[3])?);
-    Ok(later(async move { cluster.multi.operator.transfer(id, node).await.map(|()| Reply::Ok) }))
+    Ok(later(async move { cluster.orders.transfer(id, node).await.map(|()| Reply::Ok) }))
 }
 
 /// The lines of INFO's section `raft` about groups.
@@ -108,7 +108,7 @@ pub(super) fn info(cluster: &Cluster, out: &mut String) {
         "raft_groups": map.routes().len(),
         "raft_groups_held": replicas.len(),
         "raft_groups_led": replicas.iter().filter(|replica| replica.leads()).count(),
-        "raft_rebalancing": yes_no(cluster.multi.operator.is_balancing()),
+        "raft_rebalancing": yes_no(cluster.home().operations.is_balancing()),
         "raft_transactions_prepared": prepared,
         "raft_transactions_decided": decided,
     );
@@ -116,7 +116,8 @@ pub(super) fn info(cluster: &Cluster, out: &mut String) {
     if !spread.is_empty() {
         lines!(out, "raft_spread_keys": String::from_utf8_lossy(&spread));
     }
-    for (nth, (prefix, count)) in cluster.multi.coordinator.crossings().most().iter().enumerate() {
+    let crossings = cluster.several_groups().map(|multi| multi.coordinator.crossings().most());
+    for (nth, (prefix, count)) in crossings.iter().flatten().enumerate() {
         let _ = write!(out, "raft_crossing{nth}:prefix={prefix},commands={count}\r\n");
     }
     for route @ Route { view, group } in map.routes() {

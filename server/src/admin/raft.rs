@@ -9,8 +9,8 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_cluster::groups::map::GROUPS_MAX;
 use holdfast_cluster::membership::status::Status;
-use holdfast_cluster::multi::operator::GROUPS_MAX;
 use holdfast_cluster::upkeep::held;
 use holdfast_cluster::{Cluster, LocalGroup, OperationError, Refusal};
 use holdfast_engine::command::{Flags, Group};
@@ -203,12 +203,7 @@ fn remove(call: &mut Call<'_>) -> Answer {
         (Ok(raft), Ok(id)) => (raft, id),
         (Err(error), _) | (_, Err(error)) => return error.into(),
     };
-    match call
-        .node
-        .cluster()
-        .filter(|cluster| cluster.multi.operator.must_drain(id))
-        .map(Arc::clone)
-    {
+    match call.node.cluster().filter(|cluster| cluster.groups.must_drain(id)).map(Arc::clone) {
         Some(cluster) => {
             later(async move { cluster.multi.operator.drain(id).await.map(|()| Reply::Ok) })
         }
@@ -257,9 +252,9 @@ fn skip_entry(call: &mut Call<'_>) -> Answer {
     };
     let group = held_at(call.node, index).map_or(0, |held| held.group());
     match call.node.cluster().filter(|_| group != 0).map(Arc::clone) {
-        Some(cluster) => later(async move {
-            cluster.multi.operator.skip_entry(group, index).await.map(|()| Reply::Ok)
-        }),
+        Some(cluster) => {
+            later(async move { cluster.orders.skip_entry(group, index).await.map(|()| Reply::Ok) })
+        }
         None => {
             at_leader(call, Arc::clone(&raft), async move { held::skip_entry(&raft, index).await })
         }

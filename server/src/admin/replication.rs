@@ -13,10 +13,9 @@ use super::sentinel::is_on_own_port;
 use crate::node::Node;
 use crate::node::backlog::{Replica, Status};
 use crate::node::source::{Address, Link, Stage};
-use crate::replicaof;
 use crate::route::cluster::host_and_port;
 use crate::route::{Answer, At, Call, ServerCommand};
-use crate::task;
+use crate::{replicaof, task};
 
 const NOBODY: &str = "0000000000000000000000000000000000000000";
 
@@ -122,11 +121,6 @@ fn choose(call: &Call<'_>, address: Option<Address>) -> Answer {
     if call.node.replica.log_time().is_none() {
         replicaof::follow(call.node, address);
         return Reply::Ok.into();
-    }
-    if call.node.replica.raft().is_some_and(|raft| !raft.logs_records())
-        && let Some(error) = call.node.needs_one_group("REPLICAOF during an upgrade")
-    {
-        return error.into();
     }
     let node = Arc::clone(call.node);
     match address {

@@ -23,7 +23,11 @@ pub(super) fn tracking(call: &mut Call<'_>) -> Answer {
                 let client = &call.session.client;
                 client.shown.broken_redirect.store(false, Relaxed);
                 call.node.tracking.begin(client, &choice);
-                call.node.groups.get().inspect(|cluster| cluster.multi.streams.note_tracking());
+                call.node
+                    .groups
+                    .get()
+                    .and_then(|cluster| cluster.several_groups())
+                    .inspect(|multi| multi.streams.note_tracking());
                 call.session.tracking = Some(Box::new(choice));
             }
             Err(error) => return error.into(),

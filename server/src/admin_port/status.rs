@@ -171,7 +171,9 @@ fn raft(node: &Node, raft: &LocalGroup) -> Value {
         "commits": timings(commits),
         "forwards": timings([raft.peers().forwarded().took.counts()]),
         "groups": node.groups.get().map(|all| raft_groups(all)),
-        "crossings": node.groups.get().map(|all| all.multi.coordinator.crossings().most()),
+        "crossings": node.groups.get().map(|all| {
+            all.several_groups().map(|multi| multi.coordinator.crossings().most()).unwrap_or_default()
+        }),
     })
 }
 

@@ -49,7 +49,7 @@ pub(crate) async fn join(
 /// Gives a node that has joined its replicas.
 async fn fill(node: &Node, id: u64) -> Result<u64, String> {
     if let Some(cluster) = node.groups.get()
-        && let Err(text) = cluster.multi.operator.fill().await
+        && let Err(text) = cluster.fill_replicas().await
     {
         return Err(format!(
             "UNKNOWN this node has joined as node {id}, but may lack replicas until RAFT.CLUSTER \

@@ -89,26 +89,12 @@ fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
 async fn ask(node: &Node, secret: &Secret, addr: &str) -> io::Result<Told> {
     let proofs: Vec<String> = secret.each().map(|one| format!("{:016x}", proof_of(one))).collect();
     let words = ["RAFT.CLUSTER", "LOCATE"].into_iter().chain(proofs.iter().map(String::as_str));
-    let answer = exchange(node, addr, &[words.map(str::as_bytes).collect()]).await?;
-    if !answer.error.starts_with("-ERR unknown subcommand") {
-        return Ok(answer);
-    }
-    // Members that speak only protocol 1 lack the command, and tell only their users.
-    let password = node.settings.requirepass();
-    let mut commands: Vec<Vec<&[u8]>> = vec![vec![b"INFO", b"server", b"raft"]];
-    if !password.is_empty() {
-        commands.insert(0, vec![b"AUTH", &password]);
-    }
-    exchange(node, addr, &commands).await
-}
-
-/// Sends commands over a new connection, and returns all that comes back.
-async fn exchange(node: &Node, addr: &str, commands: &[Vec<&[u8]>]) -> io::Result<Told> {
+    let command: Vec<_> = words.map(str::as_bytes).collect();
     let mode = if node.settings.asks_peers_by_tls() { Mode::Required } else { Mode::Off };
     let mut stream = Encryption { mode, tls: Arc::clone(&node.tls) }.open(addr).await?;
     let is_remote = !stream.is_on_one_machine();
     let mut request = BytesMut::new();
-    commands.iter().for_each(|command| put_command(&mut request, command));
+    put_command(&mut request, &command);
     put_command(&mut request, &[b"QUIT"]);
     stream.write_all(&request).await?;
     stream.flush().await?;

@@ -121,6 +121,11 @@ pub(crate) fn hand_over(node: &Node, settings: &Settings) {
         debug_assert!(known, "the engine has no limit {name}");
     }
     if let Some(cluster) = node.groups.get() {
-        cluster.groups.replicas().iter().for_each(|raft| take_own_limits(cluster.home(), raft));
+        cluster
+            .groups
+            .replicas()
+            .iter()
+            .filter(|raft| raft.group() != 0)
+            .for_each(|raft| take_own_limits(cluster.home(), raft));
     }
 }

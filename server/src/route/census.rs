@@ -54,8 +54,7 @@ pub fn counted(node: &Arc<Node>) -> Option<Later<()>> {
     })))
 }
 
-/// Whether a node is worth a report. A new one gets the benefit of the doubt. One that speaks only
-/// protocol 1 refuses the first report, and answers no probes.
+/// Whether a node is worth a report. A new one gets the benefit of the doubt.
 fn answers(groups: &Cluster, id: NodeId, unsent: &Unsent) -> bool {
     !unsent.has_failed() || groups.home().peers().answers_probes(id)
 }

@@ -16,7 +16,6 @@ use holdfast_engine::handler::{Channels, Handler, ScriptName};
 use holdfast_engine::script::Sha;
 use holdfast_engine::slots::slot_of;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::peers::versions::TRACKED_READS_SINCE;
 
 use super::admit::IS_LOADING;
 use super::exec::scripts::{is_flush, manages_cache};
@@ -324,11 +323,7 @@ pub fn track(
         Kind::Read if reads_tracked => {
             remember(entry, args);
             // Only its run shows which other keys a script reads.
-            let raft = node
-                .replica
-                .raft()
-                .filter(|raft| raft.applied().protocol() >= TRACKED_READS_SINCE)?;
-            let node = raft.running()?.id;
+            let node = node.replica.raft()?.running()?.id;
             matches!(entry.run, RunBy::Script).then_some(Sender { node, client, reads_tracked })
         }
         _ => None,
@@ -503,11 +498,10 @@ pub fn propose(
     scripts: Scripts,
     items: &mut Items,
 ) -> Result<(), CommandError> {
-    let logs_records = || node.replica.raft().is_some_and(|raft| raft.logs_records());
     let (mut body, expanded);
     let mut args = args;
     if matches!(entry.row.script, ScriptName::Sha { .. })
-        && (scripts == Scripts::ByText || !logs_records() || lacks_script(node, entry, args))
+        && (scripts == Scripts::ByText || lacks_script(node, entry, args))
     {
         body = Vec::new();
         expanded = with_body(node, entry, args, &mut body)?;

@@ -103,7 +103,9 @@ fn publish(node: &Node, audience: Audience, (channel, payload): (&[u8], &[u8]), 
         };
         match origin {
             Origin::Read => cluster.publisher.relay(raft, message),
-            Origin::Change if cluster.publisher.pass_on_event(raft, message) => {}
+            Origin::Change if raft.group() == 0 && !raft.applied().is_muted() => {}
+            Origin::Change
+                if raft.group() != 0 && cluster.multi.streams.keep_event(raft, message) => {}
             Origin::Change => return,
         }
     }

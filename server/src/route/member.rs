@@ -86,7 +86,7 @@ impl Member {
     /// The cluster and this replica, if a node without a replica needs its changes.
     fn recorded(&self) -> Option<(&Cluster, &LocalGroup)> {
         let (cluster, raft) = (self.node.groups.get()?, self.node.replica.raft()?);
-        cluster.multi.streams.records_changes(raft).then_some((cluster, raft))
+        (raft.group() != 0 && cluster.multi.streams.records_changes()).then_some((cluster, raft))
     }
 
     /// Counts and sends the effects of an entry. `by` is the client that proposed them, if it is a
@@ -184,7 +184,7 @@ impl holdfast_cluster::host::Host for Member {
                 .and_then(|sha| node.groups.get()?.home().engine().scripts().find(&sha))
             {
                 Some(script) => engine.remember_script(&script.body),
-                None => return (Outcome::Bounced(Bounce::Moved), Lookups::default()),
+                None => return (Outcome::Bounced(Bounce::NeedsScript), Lookups::default()),
             }
         }
         let is_here = |id| raft.running().is_some_and(|running| running.id == id);
@@ -193,15 +193,13 @@ impl holdfast_cluster::host::Host for Member {
                 Some(Tracked::in_log(sender.client, Reads::Tracked))
             }
             // The router then runs the script as a write, whose record tells the client's node what it has read.
-            Some(_) => return (Outcome::Bounced(Bounce::Moved), Lookups::default()),
+            Some(_) => return (Outcome::Bounced(Bounce::NotRun), Lookups::default()),
             None => None,
         };
         let caller = decoder.rules.map(|rules| (self.user_of(rules), forwarded::stand_in(node)));
         let context = context::new(decoder.db, now, decoder.touch);
         let mut effects = Effects::new(deliver::wanted_events(node));
-        if raft.logs_records() {
-            effects.straying = Straying::Allowed;
-        }
+        effects.straying = Straying::Allowed;
         let began_us = node.clock.monotonic_us();
         let live = Live::new(node).by(caller).tracked(tracked.as_ref());
         let read = engine.run(entry.row, args, context, &live, &mut effects);

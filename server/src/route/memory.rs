@@ -88,7 +88,7 @@ pub(super) fn level(node: &Node) -> Memory {
     let Some(limit) = node.memory_limit().filter(|limit| limit.is_exceeded()) else {
         return Memory::Available;
     };
-    if !node.replica.raft().is_some_and(|raft| raft.logs_records()) {
+    if node.replica.raft().is_none() {
         Memory::Closed
     } else if !node.is_exhausted() || can_free_memory(node, limit) {
         Memory::Full
@@ -178,9 +178,8 @@ pub async fn relieve(home: Arc<Node>, cluster: Arc<Cluster>) {
         let is_needed =
             home.memory_limit().is_some_and(MemoryLimit::evicts) && cluster.home().is_partial();
         if is_needed {
-            let has_room = !home.is_full()
-                || cluster.home().logs_records()
-                    && holdfast_cluster::multi::evict::relieve(&cluster.gossip).await;
+            let has_room =
+                !home.is_full() || holdfast_cluster::multi::evict::relieve(&cluster.gossip).await;
             home.eviction.exhausted.store(!has_room, Relaxed);
         }
         tokio::time::sleep(if is_needed && !home.is_exhausted() {

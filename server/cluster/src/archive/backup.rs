@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all, try_join_all};
-use holdfast_engine::CommandError;
 use holdfast_engine::keyspace::Locks;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{GroupId, NodeId};
@@ -22,20 +22,11 @@ use tokio::time::{Instant, sleep, timeout};
 use super::captures::{
     CancelBackup, Capture, Captures, CopySnapshot, FetchPiece, IsSaving, NO_GROUP, STEP_MAX,
 };
-use crate::entry::action::{Action, Answer, Attempt};
-use crate::entry::outcome::{Bounce, Outcome};
+use crate::entry::batch::Items;
 use crate::error::OperationError;
-use crate::groups::dispatch::Dispatcher;
 use crate::groups::gossip::Gossip;
 use crate::groups::map::{Map, Route};
-use crate::groups::retry::pause;
 use crate::groups::table::Groups;
-use crate::multi::program::queue::ProgramQueue;
-use crate::multi::transactions::Transactions;
-use crate::protocol::requests::Executed;
-
-/// If the node that makes the backup dies, the groups go on after this time.
-const FROZEN_MAX: Duration = Duration::from_secs(3);
 
 /// How often the groups are frozen before the backup fails, and the delay between two tries. A split,
 /// an election or a member's own snapshot can spoil a try.
@@ -62,13 +53,25 @@ pub(super) enum SnapshotKind {
     Raft,
 }
 
+/// Begins the snapshots of frozen groups. It gets the backup's id, and for each group an index above its freezing.
+pub(crate) type Begin<'a> =
+    Box<dyn FnOnce(u64, Vec<u64>) -> BoxFuture<'a, io::Result<Vec<Begun>>> + Send + 'a>;
+
+/// What stops several groups at one moment.
+pub(crate) trait Freezer: Send + Sync {
+    /// Freezes all groups, runs `begin`, and lets them go on. Also returns the backup's id.
+    fn while_frozen<'a>(
+        &'a self,
+        map: &'a Map,
+        begin: Begin<'a>,
+    ) -> BoxFuture<'a, (u64, io::Result<Vec<Begun>>)>;
+}
+
 /// Makes backups of all groups at one moment.
 pub struct Backups {
     groups: Arc<Groups>,
     gossip: Arc<Gossip>,
-    dispatcher: Arc<Dispatcher>,
-    transactions: Arc<Transactions>,
-    programs: Arc<ProgramQueue>,
+    freezer: Arc<dyn Freezer>,
     captures: Arc<Captures>,
 }
 
@@ -76,17 +79,13 @@ impl Backups {
     pub(crate) fn new(
         groups: &Arc<Groups>,
         gossip: &Arc<Gossip>,
-        dispatcher: &Arc<Dispatcher>,
-        transactions: &Arc<Transactions>,
-        programs: &Arc<ProgramQueue>,
+        freezer: Arc<dyn Freezer>,
         captures: &Arc<Captures>,
     ) -> Self {
         Self {
             groups: Arc::clone(groups),
             gossip: Arc::clone(gossip),
-            dispatcher: Arc::clone(dispatcher),
-            transactions: Arc::clone(transactions),
-            programs: Arc::clone(programs),
+            freezer,
             captures: Arc::clone(captures),
         }
     }
@@ -196,69 +195,63 @@ impl Backups {
         Ok(Written { len: file.end()?, keys: snapshots.iter().map(|begun| begun.numbers.1).sum() })
     }
 
-    /// Freezes all groups, begins their snapshots, and lets them go on. Returns the backup's id.
+    /// Begins snapshots of all groups at one moment. Returns the backup's id.
     pub(super) async fn begin_snapshots(
-        self: &Arc<Self>,
+        &self,
         map: &Map,
         kind: SnapshotKind,
     ) -> io::Result<(u64, Vec<Begun>)> {
         self.check_served(map)?;
-        // A program would hold one group while it waits for another that is frozen.
-        let turn = if self.groups.home().logs_records() {
-            self.programs.hold_programs().await
-        } else {
-            None
-        };
-        let attempt = self.transactions.attempt(0, FROZEN_MAX);
-        let begun = async {
-            let mut frozen = Vec::new();
-            // Transactions give their locks up while there is a program, so then the order does not matter.
-            for routes in map.routes().chunks(if turn.is_some() { usize::MAX } else { 1 }) {
-                for next in join_all(routes.iter().map(|route| freeze(route, attempt))).await {
-                    frozen.push(next?);
-                }
-            }
-            let begun = map.routes().iter().zip(frozen).map(|(route, next)| async move {
-                let (group, node) = (route.view.id, route.nearest());
-                let (peers, captures, id) = (self.groups.peers(), &self.captures, attempt.id);
-                let numbers = match kind {
-                    SnapshotKind::Rdb => {
-                        peers
-                            .call_or(
-                                node,
-                                Capture { id, group, next },
-                                captures.capture((id, group), next),
-                            )
-                            .await
-                    }
-                    SnapshotKind::Raft => {
-                        peers
-                            .call_or(
-                                node,
-                                CopySnapshot { id, group, next },
-                                captures.copy((id, group), next),
-                            )
-                            .await
-                    }
-                };
-                Ok(Begun { group, node, numbers: numbers? })
-            });
-            join_all(begun).await.into_iter().collect::<io::Result<Vec<Begun>>>()
-        };
-        let (begun, thaw) = (begun.await, Action::Finish { id: attempt.id, commit: None });
-        join_all(map.routes().iter().map(|route| self.dispatcher.act(route.view.id, &thaw))).await;
-        if let Some(turn) = turn {
-            turn.end().await;
+        if matches!(kind, SnapshotKind::Raft) && !self.groups.are_several() {
+            return Ok(self.begin_only_snapshot().await?);
         }
+        let begin: Begin<'_> = Box::new(move |id, frozen| {
+            let begun = map.routes().iter().zip(frozen);
+            let begun =
+                join_all(begun.map(|(route, next)| self.begin_snapshot(id, route, next, kind)));
+            Box::pin(async { begun.await.into_iter().collect() })
+        });
+        let (id, begun) = self.freezer.while_frozen(map, begin).await;
         if begun.is_err() {
-            self.captures.cancel(attempt.id);
-            let (others, cancel) = (
-                self.groups.nodes().into_keys().filter(|id| *id != self.groups.id()),
-                CancelBackup { id: attempt.id },
-            );
+            self.captures.cancel(id);
+            let others = self.groups.nodes().into_keys().filter(|id| *id != self.groups.id());
+            let cancel = CancelBackup { id };
             join_all(others.map(|node| self.groups.peers().call(node, &cancel))).await;
         }
-        Ok((attempt.id, begun?))
+        Ok((id, begun?))
+    }
+
+    /// At the leader of the only group, whose data is consistent after any entry.
+    async fn begin_only_snapshot(&self) -> Result<(u64, Vec<Begun>), OperationError> {
+        let (home, id) = (self.groups.home(), tasks::random());
+        // The snapshot has the time of its last entry.
+        home.leader.submit(&Items::default()).await?;
+        let numbers = self.captures.copy((id, 0), home.applied().next_index()).await?;
+        // A restore checks the snapshot by the digests that follow it.
+        home.applied().comparisons.is_due.store(true, Relaxed);
+        Ok((id, vec![Begun { group: 0, node: self.groups.id(), numbers }]))
+    }
+
+    async fn begin_snapshot(
+        &self,
+        id: u64,
+        route: &Route,
+        next: u64,
+        kind: SnapshotKind,
+    ) -> io::Result<Begun> {
+        let (group, node) = (route.view.id, route.nearest());
+        let peers = self.groups.peers();
+        let numbers = match kind {
+            SnapshotKind::Rdb => {
+                let local = self.captures.capture((id, group), next);
+                peers.call_or(node, Capture { id, group, next }, local).await?
+            }
+            SnapshotKind::Raft => {
+                let local = self.captures.copy((id, group), next);
+                peers.call_or(node, CopySnapshot { id, group, next }, local).await?
+            }
+        };
+        Ok(Begun { group, node, numbers })
     }
 
     pub(crate) fn groups(&self) -> &Groups {
@@ -275,20 +268,5 @@ impl Backups {
             .peers()
             .call_or(node, FetchPiece { id, group }, self.captures.fetch((id, group)))
             .await
-    }
-}
-
-/// Locks all slots of a group. Returns an index below which that entry is.
-async fn freeze(route: &Route, attempt: Attempt) -> io::Result<u64> {
-    let (action, began) = (Action::Freeze { attempt, slots: route.view.slots }, Instant::now());
-    loop {
-        let end = route.group.client().write(&action.items()).await;
-        let Executed { next, outcomes } =
-            end.map_err(|refusal| io::Error::other(CommandError::from(refusal).to_string()))?;
-        match &outcomes[..] {
-            [Outcome::Bounced(Bounce::Locked)] if began.elapsed() < STEP_MAX => pause(1).await,
-            [outcome] if Answer::of(outcome).is_some() => return Ok(next),
-            _ => return Err(io::Error::other(format!("group {} is busy", route.view.id))),
-        }
     }
 }

@@ -100,9 +100,11 @@ impl Captures {
         let running = raft.running().ok_or_else(failed)?;
         timeout(STEP_MAX, raft.applied().reaches(next)).await.map_err(|_| failed())?;
         let barrier = raft.leader.executor().write_barrier().await?;
+        let groups = Arc::clone(&self.groups);
         let begun = running.raft.with_state_machine(move |machine| {
-            let is_frozen = machine.applied.ledger().prepared.contains_key(&id);
-            let at = (is_frozen && machine.prepare_snapshot())
+            let is_consistent =
+                !groups.are_several() || machine.applied.ledger().prepared.contains_key(&id);
+            let at = (is_consistent && machine.prepare_snapshot())
                 .then(|| (machine.applied.next_index(), machine.applied.now().0));
             drop(barrier);
             Box::pin(async move { at })

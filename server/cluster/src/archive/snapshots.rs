@@ -53,10 +53,6 @@ impl Snapshots {
         collector: &'a Collector,
     ) -> BoxFuture<'a, io::Result<Snapshots>> {
         Box::pin(async move {
-            backups
-                .groups()
-                .check_upgraded()
-                .map_err(|_| io::Error::other("not all members are upgraded"))?;
             let (map, mut ended) = (
                 backups.groups().look(),
                 backups.groups().home().applied().ledger().layout.retired.clone(),

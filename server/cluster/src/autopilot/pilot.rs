@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_raft::types::NodeId;
+use futures_util::future::BoxFuture;
+use holdfast_raft::types::{GroupId, NodeId};
 use tokio::time::{Instant, sleep};
 
 use super::plan::{Facts, Health, Step};
@@ -12,11 +13,10 @@ use super::setbacks::Setbacks;
 use super::weight::{GetOutgrown, GroupSizes, Outgrown};
 use crate::error::OperationError;
 use crate::groups::gossip::Gossip;
-use crate::groups::map::GroupView;
+use crate::groups::map::{GROUPS_MAX, GroupView};
+use crate::groups::orders::{Order, Orders};
 use crate::groups::table::Groups;
 use crate::membership::changes::Change;
-use crate::multi::operator::{GROUPS_MAX, Operator};
-use crate::multi::orders::Order;
 use crate::protocol::rpc::{EncodedReply, numbered_requests};
 use crate::settings::Autopilot;
 use crate::state::operations::Report;
@@ -80,11 +80,18 @@ numbered_requests! {
 
 impl EncodedReply for Report {}
 
+/// What divides a group that has outgrown its limit.
+pub(crate) trait Splitter: Send + Sync {
+    /// Gives the slots from `at` on to a new group.
+    fn split_at(&self, group: GroupId, at: u16) -> BoxFuture<'_, Result<(), OperationError>>;
+}
+
 /// The autopilot of one node. It acts while that leads group 0.
 pub(crate) struct Pilot {
     groups: Arc<Groups>,
     gossip: Arc<Gossip>,
-    operator: Arc<Operator>,
+    orders: Arc<Orders>,
+    splitter: Arc<dyn Splitter>,
     sizes: Arc<GroupSizes>,
 }
 
@@ -92,13 +99,15 @@ impl Pilot {
     pub(crate) fn new(
         groups: &Arc<Groups>,
         gossip: &Arc<Gossip>,
-        operator: &Arc<Operator>,
+        orders: &Arc<Orders>,
+        splitter: Arc<dyn Splitter>,
         sizes: &Arc<GroupSizes>,
     ) -> Self {
         Self {
             groups: Arc::clone(groups),
             gossip: Arc::clone(gossip),
-            operator: Arc::clone(operator),
+            orders: Arc::clone(orders),
+            splitter,
             sizes: Arc::clone(sizes),
         }
     }
@@ -173,7 +182,7 @@ impl Pilot {
                 && home.peers().reach().vitals(*id, |of| of.is_balancing) == Some(true)
         };
         let is_operated =
-            self.operator.is_balancing() || self.groups.nodes().keys().any(is_balancing);
+            home.operations.is_balancing() || self.groups.nodes().keys().any(is_balancing);
         home.monitor
             .autopilot_obstacle(pilot)
             .or(is_operated.then_some("an operator's REBALANCE or REMOVE to end"))
@@ -286,15 +295,15 @@ impl Pilot {
             }
             Step::Forget(node) => self.groups.home().changes.change(Change::Remove(node)).await,
             Step::Add(group, node) | Step::Spread(group, node) => {
-                self.operator.order(group, Order::Add { node }).await
+                self.orders.order(group, Order::Add { node }).await
             }
             Step::Remove(group, node, voters) => {
-                self.operator
+                self.orders
                     .order(group, Order::Remove { node, voters_min: voters as u32 - 1 })
                     .await
             }
-            Step::Lead(group, node) => self.operator.order(group, Order::Lead { node }).await,
-            Step::Split(group, at) => self.operator.split(group, Some(at)).await,
+            Step::Lead(group, node) => self.orders.order(group, Order::Lead { node }).await,
+            Step::Split(group, at) => self.splitter.split_at(group, at).await,
         }
     }
 }

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 
 use holdfast_raft::types::{GroupId, NodeId};
 
+use crate::groups::balance::{Choice, Zones};
 use crate::groups::map::GroupView;
-use crate::multi::operator::balance::{Choice, Zones};
 use crate::settings::Autopilot;
 
 /// How a node is, from worst to best.

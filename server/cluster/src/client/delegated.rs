@@ -5,7 +5,6 @@
 use std::sync::Arc;
 
 use holdfast_blocking::BlockingCommand;
-use holdfast_engine::effects::Wait;
 use holdfast_raft::types::NodeId;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
@@ -28,8 +27,8 @@ const THE_COMMAND: Missing = Missing { first: None, count: 1 };
 pub(crate) enum News {
     /// It has its place in the queues.
     Placed,
-    /// The leader cannot run it. This node must send it, and report the result.
-    Turn,
+    /// The leader cannot run it. This node must cancel it, and send it like any write.
+    Declined,
     /// It is over. A bounce means that it has not run.
     Ended(Executed),
     /// Only the log can tell whether it has run.
@@ -50,14 +49,14 @@ impl Line {
         Some(Self { link, id, answers })
     }
 
-    fn report(&self, report: Option<Wait>) {
-        self.link.say(self.id, Request::Parked(report));
+    fn cancel(&self) {
+        self.link.say(self.id, Request::Parked(None));
     }
 }
 
 impl Drop for Line {
     fn drop(&mut self) {
-        self.report(None);
+        self.cancel();
         self.link.forget(self.id);
     }
 }
@@ -126,7 +125,7 @@ impl<'a> Delegated<'a> {
             biased;
             answer = answer => match answer {
                 Response::Placed => News::Placed,
-                Response::Turn => News::Turn,
+                Response::Turn => News::Declined,
                 Response::Done(next, outcomes) => News::Ended(Executed { next, outcomes }),
                 _ => News::Lost,
             },
@@ -135,14 +134,9 @@ impl<'a> Delegated<'a> {
         }
     }
 
-    /// Tells the leader that the command has used its turn, and goes on waiting.
-    pub(crate) fn waits_on(&self, wait: Wait) {
-        self.line.report(Some(wait));
-    }
-
     /// Takes the command out of the queues. Returns the leader's last answer, or `None` if that does not come.
     pub(crate) async fn cancel(&mut self) -> Option<Executed> {
-        self.line.report(None);
+        self.line.cancel();
         let answer = async {
             loop {
                 match self.line.answers.recv().await? {

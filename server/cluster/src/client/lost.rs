@@ -16,7 +16,6 @@ use super::{IfLost, LeaderClient, RETRY};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::{Open, Ticket, WriteOutcome};
-use crate::protocol::message;
 use crate::protocol::requests::{Executed, GetReadIndex, GetWriteOutcome};
 use crate::replica::Replica;
 
@@ -107,7 +106,7 @@ impl IssuedTicket {
         for part in &parts {
             let mut from = Reader::new(&part.encoded);
             for _ in 0..part.count {
-                outcomes.push(message::outcome(&mut from).map_err(|_| Refusal::Unknown)?);
+                outcomes.push(Outcome::read(&mut from).map_err(|_| Refusal::Unknown)?);
             }
         }
         match (parts.last(), first) {
@@ -163,7 +162,7 @@ impl IssuedTicket {
         }
         client.reachable_leader(self.term)?;
         let mut peer = replica.running()?.network.peer(id, Some(&member));
-        let put = |out: &mut Vec<u8>| (self.open.number, self.term).put(out);
+        let put = |out: &mut Vec<u8>| self.ticket().put(out);
         let limit = client.peers.wait_timeout();
         tokio::select! {
             biased;

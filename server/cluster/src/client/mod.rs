@@ -1,7 +1,7 @@
 //! Takes the commands of this node's clients to the leader of a group, which may be this node.
 //!
 //! A session stays on the node that its client connected to. `sender` forwards batches, `reader` answers reads from
-//! this node's replica, and `delegated` and `parked` keep a place in the leader's queues.
+//! this node's replica, and `delegated` keeps a place in the leader's queues.
 //!
 //! Invariant: a request is sent again only if it certainly had no effect, or cannot have one.
 
@@ -9,7 +9,6 @@ pub(crate) mod delegated;
 pub(crate) mod given_up;
 pub(crate) mod job;
 mod lost;
-pub(crate) mod parked;
 pub mod reader;
 pub(crate) mod sender;
 pub mod session;
@@ -28,17 +27,16 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::extra_time;
 use holdfast_raft::types::{GroupId, NodeId};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep};
 
 use self::given_up::GivenUp;
-use self::parked::{Parked, WaiterLink};
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::Tickets;
 use crate::leader::Leader;
 use crate::peers::links::Target;
 use crate::peers::{Peers, REPLY_TIMEOUT};
-use crate::protocol::message::{Park, Request, Response};
+use crate::protocol::message::{Request, Response};
 use crate::protocol::requests::{GetReplication, Query, Replication, RunCommand};
 use crate::protocol::rpc::{Rpc, RpcError, RpcReply};
 use crate::replica::Replica;
@@ -49,7 +47,7 @@ const ANSWER_MARGIN: Duration = Duration::from_secs(1);
 /// How long to wait for the answer of a leader that has lost leadership, if nobody else can tell.
 const OLD_LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 /// Delay before retrying a request that did not reach a leader.
-const RETRY: Duration = Duration::from_millis(10);
+pub(crate) const RETRY: Duration = Duration::from_millis(10);
 /// Delay before retrying a request while CLIENT PAUSE holds up writes at the leader.
 const PAUSED_RETRY: Duration = Duration::from_millis(20);
 /// Commands that crash a leader must not be sent to one node after the other.
@@ -117,12 +115,12 @@ impl LeaderClient {
     }
 
     /// The leader, if it is on this node.
-    fn local_leader(&self) -> Option<&Arc<Leader>> {
+    pub(crate) fn local_leader(&self) -> Option<&Arc<Leader>> {
         self.local.as_ref().filter(|leader| leader.replica().leads())
     }
 
     /// How long a command that has waited since `since` goes on waiting for a leader.
-    fn wait_left(&self, since: Instant) -> Duration {
+    pub(crate) fn wait_left(&self, since: Instant) -> Duration {
         match self.replica() {
             Some(replica) => replica.wait_left(since),
             None => self.peers.wait_timeout().saturating_sub(since.elapsed()),
@@ -321,39 +319,5 @@ impl LeaderClient {
                 .await
                 .map_err(|error| error.refusal_or(Refusal::NoQuorum)),
         }
-    }
-
-    /// Lets a blocking command wait for its keys at the leader. Returns once it has its place
-    /// there.
-    ///
-    /// # Errors
-    /// When there is no leader.
-    pub(crate) async fn park(&self, park: Park) -> Result<Parked, Refusal> {
-        let until = Instant::now() + self.wait_left(Instant::now());
-        loop {
-            let left = until.saturating_duration_since(Instant::now());
-            if let Some((id, _)) = self.known.wait_for_leader(left).await.leader
-                && let Some(line) = self.link_to(id, park.clone()).await
-            {
-                let mut parked = Parked::new(line, self.known.follow_leader(), id);
-                if timeout_at(until, parked.is_placed()).await == Ok(true) {
-                    return Ok(parked);
-                }
-            }
-            if Instant::now() >= until {
-                return Err(Refusal::NoQuorum);
-            }
-            sleep(RETRY).await;
-        }
-    }
-
-    async fn link_to(&self, leader: NodeId, park: Park) -> Option<WaiterLink> {
-        if let Some(leader) = self.local_leader() {
-            return Some(WaiterLink::local(leader, park));
-        }
-        let request = Request::Park(park);
-        let link = self.peers.link(Target::Replica(leader, self.group), 0).await.ok()?;
-        let (place, answers) = link.follow(request).ok()?;
-        Some(WaiterLink::Remote { link, place, answers })
     }
 }

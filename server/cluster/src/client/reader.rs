@@ -371,7 +371,7 @@ impl Reader {
         // The lease must have outlasted the reads.
         let confirmed = match lease == Lease::Own && (checks_token || !replica.has_lease()) {
             true => Box::pin(replica.read_barrier()).await.and_then(|_| {
-                (has_all && replica.leads_in(term)).then_some(()).ok_or(Refusal::NotLeader)
+                (has_all && replica.leads_in(term)).then_some(()).ok_or(Refusal::ReadAgain)
             }),
             false => Ok(()),
         };
@@ -382,7 +382,7 @@ impl Reader {
             _ => confirmed,
         };
         match replica.settle_reads(whole, marked).await.and(timed) {
-            Err(Refusal::NotLeader) => {
+            Err(Refusal::ReadAgain | Refusal::NotLeader) => {
                 // The reads that need the leader must not overtake those that run again.
                 let rest = || 1 + std::iter::from_fn(|| decoder.next().ok()?).count();
                 let count = outcomes.len() + needs_leader.then(rest).unwrap_or(0);

@@ -164,13 +164,10 @@ impl<'a> Sender<'a> {
             Destination::Elsewhere { leader, link, .. } => {
                 let ticket = ticket.expect("Invariant: what is forwarded has a ticket");
                 let request = match self.batches {
-                    Batches::OfConnection(connection) => Request::SubmitNext(SequencedBatch {
-                        ticket,
-                        connection,
-                        first,
-                        answered,
+                    Batches::OfConnection(connection) => Request::SubmitNext(
+                        SequencedBatch { ticket, connection, first, answered },
                         items,
-                    }),
+                    ),
                     Batches::Lone(Origin::Turn) => Request::SubmitTurn(ticket, items),
                     Batches::Lone(_) => Request::Submit(ticket, items),
                 };

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use holdfast_raft::log::pace::{Pace, is_much_faster};
-use holdfast_raft::peers::versions::EXPIRY_RECORDS_SINCE;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::NodeId;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -15,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::error::{OperationError, refused};
 use crate::peers::Peers;
-use crate::protocol::requests::{Divergence, GetReplicaHealth, ReplicaHealth};
+use crate::protocol::requests::{GetReplicaHealth, ReplicaHealth};
 use crate::replica::Replica;
 use crate::replica::running::Running;
 use crate::replica::timers::STALLED_AFTER;
@@ -251,10 +250,8 @@ impl Succession {
                 applied.next_index().saturating_sub(1)
             },
             sync_us: self.disk_pace.average().map_or(0, |average| average.as_micros() as u64),
-            divergence: (applied.protocol() >= EXPIRY_RECORDS_SINCE).then(|| Divergence {
-                fingerprint: applied.comparisons.fingerprint.load(SeqCst),
-                is_repairing: applied.comparisons.is_repairing.load(SeqCst),
-            }),
+            fingerprint: applied.comparisons.fingerprint.load(SeqCst),
+            is_repairing: applied.comparisons.is_repairing.load(SeqCst),
         }
     }
 

@@ -291,11 +291,7 @@ impl Election {
             let is_cut_off = || {
                 let limit =
                     time_limit + CONNECT_ROUND_TRIPS * self.peers.longest_round_trip() + extra();
-                self.peers.all_read_records()
-                    && self
-                        .replica
-                        .majority_reached()
-                        .is_some_and(|at| at.elapsed().min(silent) > limit)
+                self.replica.majority_reached().is_some_and(|at| at.elapsed().min(silent) > limit)
             };
             state == ServerState::Leader
                 && silent > time_limit

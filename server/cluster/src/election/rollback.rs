@@ -15,10 +15,9 @@ use std::collections::BTreeSet;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use holdfast_raft::peers::versions::PROBES_SINCE;
 use holdfast_raft::transport::message as msg;
 use holdfast_raft::types::{LogId, NodeId, Vote};
-use openraft::raft::{VoteRequest, VoteResponse};
+use openraft::raft::VoteResponse;
 use tokio::time::timeout;
 
 use super::Election;
@@ -76,24 +75,9 @@ impl Election {
 
     async fn ask_to_vouch(&self, running: &Running, id: NodeId, body: &[u8]) -> Option<Answer> {
         let (mut peer, limit) = (running.network.peer(id, None), 2 * self.peers.answer_timeout());
-        if self.peers.spoken().with(id)? >= PROBES_SINCE {
-            return peer
-                .ask(
-                    msg::VOUCH,
-                    msg::VOTED,
-                    limit,
-                    |out| out.extend_from_slice(body),
-                    msg::voted::<TypeConfig>,
-                )
-                .await
-                .ok();
-        }
-        // Protocol 1 tells its vote and its last entry to any candidate.
-        let request = VoteRequest::<TypeConfig>::new(Vote::new(0, 0), running.log.end().1);
-        let put = |out: &mut Vec<u8>| msg::put_vote_request(out, &request);
-        let answer =
-            peer.ask(msg::PRE_VOTE, msg::VOTED, limit, put, msg::voted::<TypeConfig>).await.ok()?;
-        Some(VoteResponse { vote_granted: false, ..answer })
+        self.peers.spoken().with(id)?;
+        let put = |out: &mut Vec<u8>| out.extend_from_slice(body);
+        peer.ask(msg::VOUCH, msg::VOTED, limit, put, msg::voted::<TypeConfig>).await.ok()
     }
 
     /// Asks the leader and the other voters, once. `view` is the group in this node's map.

@@ -53,22 +53,27 @@ macro_rules! wire_struct {
     };
 }
 
-/// Implements [`Wire`] for an enum with these numbers, variants and fields.
+/// Implements [`Wire`] for an enum with these numbers, variants and fields. A field after `;` is the rest of the message:
+/// it has no length, and is left empty for the reader to fill without a copy.
 macro_rules! wire_enum {
-    ($name:ty: $($number:literal => $variant:ident { $($field:ident),* },)*) => {
+    ($name:ty: $($number:literal => $variant:ident $({ $($field:ident),* })? $(( $($item:ident),* $(; $rest:ident)? ))?,)*) => {
         impl Wire for $name {
             fn put(&self, out: &mut Vec<u8>) {
                 match self {
-                    $(Self::$variant { $($field),* } => {
+                    $(Self::$variant $({ $($field),* })? $(( $($item,)* $($rest)? ))? => {
                         out.push($number);
-                        $(Wire::put($field, out);)*
+                        $($(Wire::put($field, out);)*)?
+                        $($(Wire::put($item, out);)* $(out.extend_from_slice($rest);)?)?
                     })*
                 }
             }
 
             fn read(from: &mut holdfast_raft::wire::Reader<'_>) -> Result<Self, holdfast_raft::wire::Malformed> {
                 match from.u8(stringify!($name))? {
-                    $($number => Ok(Self::$variant { $($field: Wire::read(from)?),* }),)*
+                    $($number => {
+                        $($(let $item = Wire::read(from)?;)* $(let $rest = bytes::Bytes::new();)?)?
+                        Ok(Self::$variant $({ $($field: Wire::read(from)?),* })? $(( $($item,)* $($rest)? ))?)
+                    })*
                     _ => Err(holdfast_raft::wire::Malformed(stringify!($name))),
                 }
             }
@@ -148,6 +153,16 @@ impl<T: Wire> Wire for Option<T> {
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
         wire::option(from, T::read)
+    }
+}
+
+impl<T: Wire> Wire for Box<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        T::put(self, out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        T::read(from).map(Self::new)
     }
 }
 

@@ -18,9 +18,6 @@ pub(crate) const TOO_MUCH: CommandError = CommandError::known(
     "ERR more than 128 MiB of keys would have to move at once: delete or expire some first",
 );
 
-/// The version of the protocol since which members know `raft-spread-keys`.
-pub const SPREAD_SINCE: u8 = 3;
-
 /// The keys that one program moves may take this many bytes.
 pub(crate) const MOVED_LEN_MAX: usize = 128 << 20;
 

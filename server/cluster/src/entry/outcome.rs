@@ -22,7 +22,7 @@ pub enum Outcome {
     Wait(Wait),
     /// A transaction's replies and how long it ran, µs; `None` when a watched key had changed.
     Transaction(Option<(Replies, u64)>),
-    /// One of several Raft groups did not run it. It can be sent again.
+    /// It has not run, and can be sent again.
     Bounced(Bounce),
 }
 
@@ -34,7 +34,7 @@ pub(crate) const REPLIES_LEN_MAX: usize = 16 << 20;
 pub type End = Result<Outcome, Refusal>;
 
 /// The outcome of a proposal that has not run, and may be sent again.
-pub(crate) const NOT_RUN: Outcome = Outcome::Bounced(Bounce::Moved);
+pub(crate) const NOT_RUN: Outcome = Outcome::Bounced(Bounce::NotRun);
 
 pub(crate) fn is_bounced(end: &End) -> bool {
     matches!(end, Ok(Outcome::Bounced(_)))
@@ -51,6 +51,10 @@ pub enum Bounce {
     Strayed,
     /// It needs the copy of a lease, or a stream for dead letters in another slot.
     Lacks,
+    /// Its leader was lost before it, or a command before it was bounced.
+    NotRun,
+    /// It names a script by its hash, and must bring the text.
+    NeedsScript,
 }
 
 impl Outcome {
@@ -93,12 +97,22 @@ pub enum Refusal {
     Paused,
     /// Its client has left while it waited; nothing was proposed.
     Withdrawn,
+    /// The connection to the leader had ended; nothing was sent.
+    NotSent,
+    /// An earlier batch of its sequence has not run to its end; nothing was proposed.
+    SequenceBroken,
+    /// Admission rejects some of its commands, which a sequence cannot tell in the log; nothing was proposed.
+    RejectedInPart,
+    /// It cannot run ahead of the log, as a batch of a sequence must; nothing was proposed.
+    MustRunAlone,
+    /// A read has seen what may never be committed, and must run again.
+    ReadAgain,
 }
 
 impl Refusal {
     /// Whether nothing was done, and a later attempt may succeed.
     pub(crate) fn is_passing(&self) -> bool {
-        matches!(self, Self::NotLeader | Self::NoQuorum | Self::Paused)
+        !matches!(self, Self::Unknown | Self::TooLarge | Self::Failed(_) | Self::Withdrawn)
     }
 
     /// Raft has stopped on this node. Only a restart helps.
@@ -110,9 +124,6 @@ impl Refusal {
 impl From<Refusal> for CommandError {
     fn from(refusal: Refusal) -> Self {
         match refusal {
-            Refusal::NotLeader | Refusal::NoQuorum | Refusal::Withdrawn => Self::known(
-                "CLUSTERDOWN The cluster has no leader that reaches a majority; nothing was done",
-            ),
             Refusal::Unknown => Self::known(
                 "UNKNOWN The leader does not know whether this was committed: it may have been executed, or may still be",
             ),
@@ -123,6 +134,9 @@ impl From<Refusal> for CommandError {
             Refusal::Paused => {
                 Self::known("CLUSTERDOWN The leader is paused (CLIENT PAUSE); nothing was done")
             }
+            _ => Self::known(
+                "CLUSTERDOWN The cluster has no leader that reaches a majority; nothing was done",
+            ),
         }
     }
 }

@@ -21,7 +21,6 @@ use crate::groups::local::Group;
 use crate::groups::map::Route;
 use crate::groups::table::Groups;
 use crate::host::{Changes, Missed};
-use crate::multi::events::Streams;
 use crate::protocol::message::Publication;
 use crate::protocol::rpc::numbered_requests;
 use crate::sync::locked;
@@ -49,11 +48,20 @@ numbered_requests! {
     12 => GetUptime {} -> i64;
 }
 
+/// The events of groups of which this node may hold no replica. Every node holds group 0.
+pub(crate) trait RemoteEvents: Send + Sync {
+    /// The index below which they have come from the leader, if they come from there.
+    fn reached(&self, group: GroupId) -> Option<u64>;
+
+    /// Waits until that index is at least `next`.
+    fn reaches(&self, group: GroupId, next: u64) -> BoxFuture<'_, ()>;
+}
+
 /// Delivers messages to this node's subscribers, in the order of the logs.
 pub struct Subscribers {
     groups: Arc<Groups>,
     gossip: Arc<Gossip>,
-    streams: Arc<Streams>,
+    remote: Arc<dyn RemoteEvents>,
     inboxes: Mutex<BTreeMap<NodeId, Arc<Inbox>>>,
     /// The indexes that messages without receivers have not waited for. A client names an index only once, so the next
     /// message must wait instead.
@@ -63,11 +71,15 @@ pub struct Subscribers {
 }
 
 impl Subscribers {
-    pub(crate) fn new(groups: &Arc<Groups>, gossip: &Arc<Gossip>, streams: &Arc<Streams>) -> Self {
+    pub(crate) fn new(
+        groups: &Arc<Groups>,
+        gossip: &Arc<Gossip>,
+        remote: Arc<dyn RemoteEvents>,
+    ) -> Self {
         Self {
             groups: Arc::clone(groups),
             gossip: Arc::clone(gossip),
-            streams: Arc::clone(streams),
+            remote,
             inboxes: Mutex::default(),
             passed_over: Mutex::default(),
             current_at: Mutex::default(),
@@ -196,7 +208,9 @@ impl Subscribers {
 
     /// Waits for the events of the entries below `next`.
     pub async fn delivers(&self, group: &Group, next: u64) {
-        self.streams.stream(group.client().group()).reaches(next).await;
+        if let id @ 1.. = group.client().group() {
+            self.remote.reaches(id, next).await;
+        }
         if let Some(local) = group.local() {
             local.applied().delivers(next).await;
         }
@@ -205,7 +219,7 @@ impl Subscribers {
     fn is_behind_in(&self, route: &Route) -> bool {
         let reached = match route.group.local() {
             Some(local) => Some(local.applied().delivered()),
-            None => *self.streams.stream(route.view.id).reached.borrow(),
+            None => self.remote.reached(route.view.id),
         };
         reached.is_some_and(|reached| reached < route.group.client().known().answered())
     }

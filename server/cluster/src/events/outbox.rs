@@ -23,11 +23,9 @@ use super::queue::{Outbox, Waiting};
 use crate::entry::codec::{Wire, wire_struct};
 use crate::groups::gossip::Gossip;
 use crate::groups::table::Groups;
-use crate::multi::events::Streams;
 use crate::peers::links::Target;
 use crate::protocol::message::Publication;
-use crate::protocol::requests::PublishAfter;
-use crate::protocol::rpc::{RpcError, numbered_requests};
+use crate::protocol::rpc::numbered_requests;
 use crate::replica::Replica;
 use crate::sync::locked;
 
@@ -82,18 +80,12 @@ pub struct Receipts {
 pub struct Publisher {
     groups: Arc<Groups>,
     gossip: Arc<Gossip>,
-    streams: Arc<Streams>,
     outboxes: Mutex<BTreeMap<NodeId, Arc<Outbox>>>,
 }
 
 impl Publisher {
-    pub(crate) fn new(groups: &Arc<Groups>, gossip: &Arc<Gossip>, streams: &Arc<Streams>) -> Self {
-        Self {
-            groups: Arc::clone(groups),
-            gossip: Arc::clone(gossip),
-            streams: Arc::clone(streams),
-            outboxes: Mutex::default(),
-        }
+    pub(crate) fn new(groups: &Arc<Groups>, gossip: &Arc<Gossip>) -> Self {
+        Self { groups: Arc::clone(groups), gossip: Arc::clone(gossip), outboxes: Mutex::default() }
     }
 
     /// Sends messages to the subscribers of all other nodes, after those of the log entries below
@@ -218,17 +210,7 @@ impl Publisher {
             + extra_time(
                 delivery.messages.iter().map(|one| one.channel.len() + one.payload.len()).sum(),
             );
-        let request = Deliver { delivery };
-        match peers.call_within(to, &request, limit).await {
-            // A member of the first version of the protocol knows only the other request.
-            Err(RpcError::Failed(_)) => {
-                let Delivery { behind, messages, .. } = request.delivery;
-                let next =
-                    behind.iter().find(|(group, _)| *group == 0).map_or(0, |(_, next)| *next);
-                peers.call_within(to, &PublishAfter(next, messages), limit).await.ok()
-            }
-            counts => counts.ok(),
-        }
+        peers.call_within(to, &Deliver { delivery }, limit).await.ok()
     }
 
     /// Another node may reach the one that has missed messages, and may outlive this one.
@@ -257,22 +239,5 @@ impl Publisher {
                 self.gossip.others().into_iter().filter(|id| !route.view.has(*id)).collect();
             outside.into_iter().for_each(|id| self.pass_on(id, message()));
         }
-    }
-
-    /// Passes a message of the entry that a replica is applying on to the nodes that lack its group. Returns whether
-    /// the subscribers of this node get it from that replica.
-    pub fn pass_on_event(
-        self: &Arc<Self>,
-        replica: &Replica,
-        message: impl Fn() -> Publication,
-    ) -> bool {
-        if replica.group() != 0 && self.groups.home().logs_records() {
-            return self.streams.keep_event(replica, message);
-        }
-        // Members of protocol 1 do not ask.
-        if replica.applied().is_proposer.load(Relaxed) {
-            self.relay(replica, message);
-        }
-        !replica.applied().is_muted()
     }
 }

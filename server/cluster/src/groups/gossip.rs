@@ -214,7 +214,7 @@ impl Gossip {
     pub fn is_up(&self, route: &Route) -> bool {
         let (group, leader) = (route.view.id, route.view.leader);
 
-        // News lag behind Raft, and members of protocol 1 send none before the first split.
+        // News lag behind Raft.
         if route.view.slots == SlotRange::ALL {
             return self.groups.home().monitor.sees_quorum();
         }

@@ -15,6 +15,9 @@ use super::local::Group;
 use crate::entry::codec::Wire;
 use crate::replica::Replica;
 
+/// Maximum number of groups in a cluster.
+pub const GROUPS_MAX: usize = 64;
+
 /// What is known of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupView {

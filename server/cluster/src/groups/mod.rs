@@ -3,11 +3,12 @@
 //! `local` puts the parts of a replica together, and `enrollment` starts the first. `table` has all of them and the `map`,
 //! which `gossip` keeps up to date. `pulse` and `probe` run once for all groups.
 
-pub(crate) mod dispatch;
+pub(crate) mod balance;
 pub mod enrollment;
 pub mod gossip;
 pub mod local;
 pub mod map;
+pub mod orders;
 pub(crate) mod probe;
 pub(crate) mod pulse;
 pub(crate) mod retry;

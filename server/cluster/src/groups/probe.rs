@@ -8,21 +8,18 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use holdfast_raft::peers::versions::PROBES_SINCE;
 use holdfast_raft::peers::vitals::{Mark, Vitals};
 use holdfast_raft::runtime::{notices, tasks};
 use holdfast_raft::transport::frame::{Connection, open_socket};
 use holdfast_raft::transport::handshake::{HANDSHAKE_TIMEOUT, Purpose};
 use holdfast_raft::transport::{message as msg, relay};
-use holdfast_raft::types::{NodeId, Vote};
-use openraft::raft::VoteRequest;
+use holdfast_raft::types::NodeId;
 use tokio::io::AsyncReadExt;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::table::Groups;
 use crate::entry::codec::Wire;
-use crate::entry::config::TypeConfig;
 use crate::peers::Peers;
 use crate::peers::timers::RENEW_AFTER;
 
@@ -118,17 +115,11 @@ impl Prober {
     async fn probe(&self, connection: &mut Connection) -> io::Result<()> {
         let (home, began) = (self.groups.home(), Instant::now());
         let vitals = vitals_for(&self.groups, self.id);
-        if connection.version >= PROBES_SINCE {
-            let answer = connection.ask(msg::PROBE, |out| vitals.put(out)).await;
-            note_vitals(&self.groups, self.id, &msg::expect(answer, msg::PROBED)?)?;
-            // Only here the age of a reading is known. One may wait for seconds at a node that is loading.
-            if !home.knows_time() && began.elapsed() < READING_AGE_MAX {
-                home.note_hearsay(home.peers().reach().vitals(self.id, |of| of.clock).flatten());
-            }
-        } else {
-            // Protocol 1 answers this at once, and it changes nothing.
-            let request = VoteRequest::<TypeConfig>::new(Vote::new(0, 0), None);
-            connection.ask(msg::PRE_VOTE, |out| msg::put_vote_request(out, &request)).await?;
+        let answer = connection.ask(msg::PROBE, |out| vitals.put(out)).await;
+        note_vitals(&self.groups, self.id, &msg::expect(answer, msg::PROBED)?)?;
+        // Only here the age of a reading is known. One may wait for seconds at a node that is loading.
+        if !home.knows_time() && began.elapsed() < READING_AGE_MAX {
+            home.note_hearsay(home.peers().reach().vitals(self.id, |of| of.clock).flatten());
         }
         home.peers().spoken().note(self.id, connection.version);
         home.peers().reach().note_answer(self.id, began.elapsed(), vitals.remembered);
@@ -242,9 +233,7 @@ impl Prober {
     async fn listen_for_aborts(&self) {
         loop {
             self.answered.notified().await;
-            if self.peers.spoken().with(self.id) >= Some(PROBES_SINCE)
-                && let Ok(Ok(_)) = timeout(SILENT_AGE_MAX, self.hear_abort()).await
-            {
+            if let Ok(Ok(_)) = timeout(SILENT_AGE_MAX, self.hear_abort()).await {
                 self.peers.reach().aborts.note(self.id);
                 tracing::warn!("node {} has aborted: its log tells why", self.id);
             }

@@ -14,7 +14,6 @@ use std::sync::Arc;
 
 use holdfast_raft::peers::promises::boot_time_us;
 use holdfast_raft::peers::pulses::RESTING_HEARTBEAT;
-use holdfast_raft::peers::versions::{FAST_READS_SINCE, PROBES_SINCE};
 use holdfast_raft::peers::vitals::Reading;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::transport::frame::Connection;
@@ -44,25 +43,18 @@ struct Pulse {
     asked_us: Option<u64>,
 }
 
-impl Pulse {
-    fn encode(&self, version: u8) -> Vec<u8> {
-        let mut out = Vec::new();
-        self.terms.put(&mut out);
-        if version >= PROBES_SINCE {
-            self.clocks.put(&mut out);
-        }
-        if let Some(asked_us) = self.asked_us.filter(|_| version >= FAST_READS_SINCE) {
-            asked_us.put(&mut out);
-        }
-        out
+impl Wire for Pulse {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.terms.put(out);
+        self.clocks.put(out);
+        self.asked_us.iter().for_each(|asked_us| asked_us.put(out));
     }
 
-    fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let mut from = Reader::new(bytes);
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
         Ok(Self {
-            terms: Wire::read(&mut from)?,
-            clocks: if from.is_empty() { Vec::new() } else { Wire::read(&mut from)? },
-            asked_us: if from.is_empty() { None } else { Some(Wire::read(&mut from)?) },
+            terms: Wire::read(from)?,
+            clocks: Wire::read(from)?,
+            asked_us: if from.is_empty() { None } else { Some(Wire::read(from)?) },
         })
     }
 }
@@ -121,7 +113,7 @@ pub(crate) async fn hear_pulses(
     mut connection: Connection,
 ) -> io::Result<()> {
     while let Some((msg::PULSE, body)) = connection.reader.next().await? {
-        let Pulse { terms, clocks, asked_us } = Pulse::decode(&body)?;
+        let Pulse { terms, clocks, asked_us } = Pulse::decoded(&body)?;
         let now = Instant::now();
         for (nth, (group, term)) in terms.into_iter().enumerate() {
             let Some(raft) = groups.replica(group) else { continue };
@@ -198,7 +190,7 @@ async fn send_pulses(
                 if changed.is_err() {
                     return Ok(());
                 }
-                let pulse = pulses.borrow_and_update().encode(connection.version);
+                let pulse = pulses.borrow_and_update().encoded();
                 connection.writer.send(msg::PULSE, |body| body.extend_from_slice(&pulse)).await?;
             }
             frame = connection.reader.next() => {
@@ -218,13 +210,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_version_gets_only_the_parts_that_it_knows() {
+    fn the_bytes_of_a_pulse_are_frozen() {
         let pulse = Pulse { terms: vec![(0, 7)], clocks: vec![8], asked_us: Some(9) };
         let terms = [&[1, 0, 0, 0, 0, 0, 0, 0][..], &7u64.to_le_bytes()].concat();
         let clocks = [&terms[..], &[1, 0, 0, 0], &8u64.to_le_bytes()].concat();
         let whole = [&clocks[..], &9u64.to_le_bytes()].concat();
-        assert_eq!(Pulse::decode(&clocks).map(|pulse| pulse.asked_us), Ok(None));
-        assert_eq!(Pulse::decode(&whole).as_ref(), Ok(&pulse));
-        assert_eq!([1, 2, 3].map(|version| pulse.encode(version)), [terms, clocks, whole]);
+        assert_eq!(Pulse::decoded(&clocks).map(|pulse| pulse.asked_us), Ok(None));
+        assert_eq!(Pulse::decoded(&whole).as_ref(), Ok(&pulse));
+        assert_eq!(pulse.encoded(), whole);
     }
 }

@@ -9,7 +9,12 @@ use tokio::time::Instant;
 
 use super::map::Map;
 use super::table::Groups;
+use crate::client::job::Job;
+use crate::client::session::Access;
 use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
+
+/// A read across groups takes locks after its keys have changed under it this often.
+pub(crate) const UNLOCKED_READS_MAX: u32 = 2;
 
 /// Maximum time for which a command is routed again.
 pub(crate) const ROUTING_TIMEOUT: Duration = Duration::from_secs(10);
@@ -35,6 +40,12 @@ pub(crate) struct Retries {
 impl Retries {
     pub(crate) fn new() -> Self {
         Self { began: Instant::now(), count: 0 }
+    }
+
+    /// How the next try runs. Transactions could disturb a slow read for ever, but not one that runs as a write.
+    pub(crate) fn access_for(&self, job: &Job<'_>) -> Access {
+        let is_disturbed = job.is_script() && self.count >= UNLOCKED_READS_MAX;
+        if job.is_read() && !is_disturbed { Access::LeaderRead } else { Access::Write }
     }
 
     /// How the job ends after a try by `map`. `None`, after a pause or a new map, if there is another try.

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
-use holdfast_engine::CommandError;
 use holdfast_engine::command::Args;
 use holdfast_engine::handler::Command;
 use holdfast_engine::slots::SlotRange;
@@ -171,6 +170,21 @@ impl Groups {
         map.is_complete() && voting.all(|route| self.replica(route.view.id).is_some())
     }
 
+    /// Whether a node may hold other groups than 0.
+    #[must_use]
+    pub fn must_drain(&self, node: NodeId) -> bool {
+        let map = self.look();
+        !map.is_complete() || map.routes().iter().any(|of| of.view.id != 0 && of.view.has(node))
+    }
+
+    /// Whether there are or were several groups, or work across groups is open.
+    pub(crate) fn are_several(&self) -> bool {
+        self.home.engine().keyspace().was_divided()
+            || self.home.open_transactions() != (0, 0)
+            || self.replicas().len() > 1
+            || self.map().routes().iter().any(|route| route.view.slots != SlotRange::ALL)
+    }
+
     /// All nodes of the cluster.
     #[must_use]
     pub fn nodes(&self) -> BTreeMap<NodeId, Member> {
@@ -225,17 +239,6 @@ impl Groups {
         remote.known().update(&Leadership { leader, here: false, term: view.term }, |_| {});
         let replica = replica.filter(|_| view.voters.contains(&self.id()));
         Route { view: view.clone(), group: replica.map_or(Group::Remote(remote), Group::Local) }
-    }
-
-    /// For a command that members of protocol 1 lack.
-    ///
-    /// # Errors
-    /// While there is such a member.
-    pub fn check_upgraded(&self) -> Result<(), CommandError> {
-        self.home
-            .logs_records()
-            .then_some(())
-            .ok_or(CommandError::known("ERR not all nodes know this command: upgrade them first"))
     }
 
     /// Waits until the nodes that answer have the settings that this one has, `raft-wait-timeout` at most.

@@ -12,13 +12,13 @@ use holdfast_blocking::{Delegation, Served, Waiter, WaiterOrigin};
 use holdfast_engine::Reply;
 use holdfast_engine::effects::Wait;
 use holdfast_raft::runtime::tasks;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::attendance::{Answers, Attendance};
 use super::service::Service;
-use super::turns::{TURN_TIMEOUT, blocking_command};
-use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use super::waiter::blocking_command;
+use crate::entry::outcome::{NOT_RUN, Outcome, Refusal};
 use crate::protocol::delegate::Delegate;
 use crate::protocol::message::Response;
 use crate::replica::Replica;
@@ -28,7 +28,7 @@ use crate::sync::locked;
 struct Line {
     id: u64,
     answers: Answers,
-    /// The results of turns, and `None` to cancel. Closed with the connection.
+    /// Brings the cancellation. Closed with the connection.
     reports: mpsc::UnboundedReceiver<Option<Wait>>,
 }
 
@@ -130,9 +130,14 @@ impl Delegations {
         }
     }
 
+    /// Ends all waits that have not been served.
+    pub(crate) fn dismiss_all(&self) {
+        locked(&self.by_ticket).clear();
+    }
+
     fn last_answer(&self, served: Option<Served>) -> Response {
         let outcome = match served {
-            None => Outcome::Bounced(Bounce::Moved),
+            None => NOT_RUN,
             Some(served) if served.reply == Reply::error(Refusal::Unknown.into()) => {
                 return Response::Refused(Refusal::Unknown);
             }
@@ -143,7 +148,7 @@ impl Delegations {
         Response::Done(self.replica.applied().next_index(), vec![outcome])
     }
 
-    /// `None` if the leader has not run the command. After a turn its member has, and knows that.
+    /// `None` if the leader has not run the command.
     async fn keep_place(
         &self,
         Delegate { db, touch, args, .. }: Delegate,
@@ -155,54 +160,33 @@ impl Delegations {
         let mut command = blocking_command(&self.replica, db, args)
             .filter(|_| self.replica.leads_in(delegation.term))?;
         command.touch = touch;
-        let ((sender, mut turns), keys) = (mpsc::unbounded_channel(), command.keys());
-        let origin =
-            WaiterOrigin::Remote { turns: sender, delegation: Some(Arc::clone(delegation)) };
+        let keys = command.keys();
+        let origin = WaiterOrigin::Delegated(Arc::clone(delegation));
         let mut place =
             self.service.enqueue(Waiter { command, client_id: env.new_client_id(), origin });
         line.send(Response::Placed);
-        let (mut turn, mut is_connected) = (None::<oneshot::Sender<_>>, true);
+        let mut is_connected = true;
         loop {
             tokio::select! {
                 biased;
                 served = &mut place.reply => return served.ok(),
-                report = line.reports.recv(), if is_connected => match (report, turn.take()) {
-                    (Some(Some(wait)), turn) => _ = turn.map(|turn| turn.send(Some(wait))),
-                    (Some(None), None) => break,
-                    (None, None) => {
-                        delegation.is_awaited.store(false, SeqCst);
-                        is_connected = false;
+                cancellation = line.reports.recv(), if is_connected => {
+                    if cancellation.is_some() {
+                        break;
                     }
-                    (_, Some(turn)) => {
-                        let _ = turn.send(None);
-                        return None;
-                    }
-                },
-                Some(later) = resumed.recv() => {
+                    delegation.is_awaited.store(false, SeqCst);
+                    is_connected = false;
+                }
+                later = resumed.recv() => {
+                    let Some(later) = later else { break };
                     (*line, is_connected) = (later, true);
-                    if turn.is_some() {
-                        return None;
-                    }
                     delegation.is_awaited.store(true, SeqCst);
                     self.service.wake(keys.clone());
                     line.send(Response::Placed);
                 }
-                Some(next) = turns.recv(), if turn.is_none() => {
-                    if !is_connected {
-                        return None;
-                    }
-                    turn = Some(next);
-                    line.send(Response::Turn);
-                }
-                () = sleep(TURN_TIMEOUT), if turn.is_some() => return None,
                 () = sleep(self.replica.peers().lost_after()), if !is_connected => break,
             }
         }
-        tokio::select! {
-            biased;
-            // Then it is claimed, but not running.
-            Some(_) = turns.recv() => None,
-            served = place.leave() => served,
-        }
+        place.leave().await
     }
 }

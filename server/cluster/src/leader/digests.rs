@@ -32,10 +32,7 @@ impl Rounds {
         let around = leader.replica.env();
         let (interval, sequence) =
             (around.settings.compare_interval(), leader.replica.applied().numbers().0);
-        if !leader.replica.logs_records()
-            || interval == Duration::ZERO
-            || leader.replica.applied().has_source(leader.replica.env())
-        {
+        if interval == Duration::ZERO || leader.replica.applied().has_source(leader.replica.env()) {
             return;
         }
         // Members that ran all commands themselves, under protocol 1, may differ already.

@@ -20,7 +20,7 @@ use super::brake::Brake;
 use crate::entry::action::Action;
 use crate::entry::batch::{DecodedBatch, Item, Items, Proposal};
 use crate::entry::codec::Wire;
-use crate::entry::outcome::{NOT_RUN, Outcome, Refusal};
+use crate::entry::outcome::{Bounce, NOT_RUN, Outcome, Refusal};
 use crate::entry::tickets::Ticket;
 use crate::error::OperationError;
 use crate::machine::ahead::{Ahead, Ran, Serve};
@@ -102,7 +102,7 @@ impl Uncommitted {
     }
 
     /// Takes the keys that it has made ready for waiters.
-    pub(super) fn take_ready_keys(&mut self) -> Vec<Key> {
+    pub(crate) fn take_ready_keys(&mut self) -> Vec<Key> {
         std::mem::take(&mut self.ran.ready)
     }
 
@@ -159,7 +159,7 @@ impl Executor {
     }
 
     /// Returns once a batch has run. Nothing of it may leave this node before [`Self::commit`].
-    pub(super) async fn run(
+    pub(crate) async fn run(
         &self,
         batch: &DecodedBatch<'_>,
         serve: Serve<'_>,
@@ -189,7 +189,7 @@ impl Executor {
     }
 
     /// Returns the outcomes of a batch once all that it has changed or seen is committed.
-    pub(super) async fn commit(
+    pub(crate) async fn commit(
         &self,
         Uncommitted { ran, tenure, ticket, count, is_in_sequence }: Uncommitted,
     ) -> Result<Vec<Outcome>, Refusal> {
@@ -287,7 +287,7 @@ impl Executor {
         loop {
             let running = self.may_propose()?;
             if batch.sequence.is_some() && mode != ExecutionMode::Shared {
-                return Err(Refusal::NotLeader.into());
+                return Err(Refusal::MustRunAlone.into());
             }
             if mode == ExecutionMode::Aside {
                 return Ok(running.proposals.propose(encode(), None).await?.into());
@@ -307,13 +307,13 @@ impl Executor {
                 _ => (Some(self.batch_lock().read().await), None),
             };
             let Some(tenure) = access.tenure() else {
-                if mode != ExecutionMode::AtCommit && self.may_run_ahead(running) {
+                if mode != ExecutionMode::AtCommit && self.replica.can_reload(running) {
                     drop(guard);
                     Box::pin(self.open_tenure(running, since)).await?;
                     continue;
                 }
                 if batch.sequence.is_some() {
-                    return Err(Refusal::NotLeader.into());
+                    return Err(Refusal::MustRunAlone.into());
                 }
                 if batch
                     .items
@@ -321,7 +321,9 @@ impl Executor {
                     .any(|item| item.script_hash(self.replica.engine().table()).is_some())
                 {
                     // What every member runs must not depend on the scripts that it knows.
-                    return Ok(vec![NOT_RUN; batch.items.len()].into());
+                    return Ok(
+                        vec![Outcome::Bounced(Bounce::NeedsScript); batch.items.len()].into()
+                    );
                 }
                 self.has_proposed.store(true, Relaxed);
                 let answer = running.proposals.propose(encode(), None);
@@ -374,11 +376,6 @@ impl Executor {
         matches!(self.may_propose(), Err(Refusal::NoQuorum))
     }
 
-    /// Whether all members read records, and this replica could load its data again.
-    pub(crate) fn may_run_ahead(&self, running: &Running) -> bool {
-        self.replica.logs_records() && self.replica.can_reload(running)
-    }
-
     async fn open_tenure(&self, running: &Running, since: Instant) -> Result<(), Refusal> {
         let access = &self.replica.applied().access;
         let _alone = self.batch_lock().write().await;
@@ -393,7 +390,7 @@ impl Executor {
                 Ok(applied) => drop(applied?),
             }
         }
-        if !self.may_run_ahead(running) {
+        if !self.replica.can_reload(running) {
             return Ok(());
         }
         let position = self.replica.applied().position();
@@ -445,7 +442,7 @@ impl Executor {
         if let Ok(running) = self.may_propose()
             && self.replica.applied().access.tenure().is_none()
             && self.replica.applied().clock.stamp(self.replica.env().monotonic_us()).is_some()
-            && self.may_run_ahead(running)
+            && self.replica.can_reload(running)
         {
             // The next command tries again.
             let _ = self.open_tenure(running, Instant::now()).await;

@@ -35,10 +35,6 @@ async fn expire_keys(leader: &Leader, end: Instant) {
     if !leader.replica.engine().keyspace().has_due(leader.replica.clock()) {
         return;
     }
-    if !leader.replica.logs_records() {
-        // Each member removes the keys that have expired at the time of an entry.
-        return drop(leader.submit(&Items::default()).await);
-    }
     leader.executor.prepare_tenure().await;
     let mut step = STEP_MIN;
     while let Some(tenure) = leader.replica.applied().access.tenure()
@@ -76,12 +72,12 @@ async fn sweep_values(leader: &Leader, end: Instant) {
 /// leader may be earlier than this one's, but not than the log's.
 ///
 /// # Errors
-/// [`Refusal::NotLeader`] if the read must run again.
+/// [`Refusal::ReadAgain`] if that is not certain.
 pub(crate) async fn commit_time(leader: &Leader, now: UnixMillis) -> Result<(), Refusal> {
     if leader.replica.applied().now() < now {
         // Later reads of the key then need no entry.
         leader.try_run_ahead(|ahead| _ = ahead.expire(STEP_MIN));
-        leader.submit(&Items::default()).await.map_err(|_| Refusal::NotLeader)?;
+        leader.submit(&Items::default()).await.map_err(|_| Refusal::ReadAgain)?;
     }
-    if leader.replica.applied().now() < now { Err(Refusal::NotLeader) } else { Ok(()) }
+    if leader.replica.applied().now() < now { Err(Refusal::ReadAgain) } else { Ok(()) }
 }

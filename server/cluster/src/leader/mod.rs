@@ -6,7 +6,7 @@
 //! (`state::tenure`). The other members apply the records. A leader that is deposed with records that the log
 //! lacks loads its data again (`machine::reload`).
 //!
-//! Entries of commands, which every member runs, remain for a cluster with a member of protocol 1, and
+//! Entries of commands, which every member runs, are
 //! for what changes more than data: settings, users, scripts and splits. No command runs ahead while
 //! such an entry could change data (`state::access`).
 
@@ -18,16 +18,15 @@ pub(crate) mod delegated;
 pub(crate) mod digests;
 pub(crate) mod executor;
 pub(crate) mod expiry;
-pub(crate) mod remote_waiter;
 pub(crate) mod sequence;
-mod service;
-pub mod turns;
+pub(crate) mod service;
+pub(crate) mod waiter;
 pub(crate) mod write_outcome;
 
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use holdfast_blocking::{Key, Place, Waiter};
 use holdfast_engine::command::Group;
 use tokio::time::timeout;
@@ -36,8 +35,7 @@ use self::admission::{LogRoom, Rejections};
 use self::delegated::Delegations;
 use self::executor::{Executor, Uncommitted};
 use self::sequence::SequencePlace;
-use self::service::Service;
-use self::turns::Turns;
+use self::service::{Service, TurnService};
 use crate::REQUEST_TARGET;
 use crate::entry::batch::{DecodedBatch, Items};
 use crate::entry::outcome::{Outcome, Refusal};
@@ -52,7 +50,6 @@ use crate::state::operations::Operations;
 pub struct Leader {
     replica: Arc<Replica>,
     executor: Arc<Executor>,
-    turns: Arc<Turns>,
     service: Arc<Service>,
     delegations: Arc<Delegations>,
 }
@@ -60,10 +57,13 @@ pub struct Leader {
 impl Leader {
     pub(crate) fn new(replica: &Arc<Replica>, operations: &Arc<Operations>) -> Self {
         let executor = Arc::new(Executor::new(replica, operations));
-        let turns = Arc::new(Turns::new(replica, &executor));
-        let service = Arc::new(Service::new(replica, &executor, &turns));
+        let service = Arc::new(Service::new(replica, &executor));
         let delegations = Arc::new(Delegations::new(replica, &service));
-        Self { replica: Arc::clone(replica), executor, turns, service, delegations }
+        Self { replica: Arc::clone(replica), executor, service, delegations }
+    }
+
+    pub(crate) fn set_turns(&self, turns: Arc<dyn TurnService>) {
+        self.service.set_turns(turns);
     }
 
     pub(crate) fn start(&self) {
@@ -98,7 +98,7 @@ impl Leader {
     ) -> Result<Executed, Refusal> {
         let (replica, env) = (&self.replica, self.replica.env());
         let (sequence, mut successor) = match place {
-            Some(place) => Some(place.reached().await.ok_or(Refusal::NotLeader)?).unzip(),
+            Some(place) => Some(place.reached().await.ok_or(Refusal::SequenceBroken)?).unzip(),
             None => (None, None),
         };
         if ticket.is_some_and(|ticket| !replica.leads_in(ticket.term)) {
@@ -121,7 +121,7 @@ impl Leader {
         tracing::debug!(target: REQUEST_TARGET, commands = count, rejected = count - batch.items.len(), "admitted");
         if batch.sequence.is_some() && batch.items.len() < count {
             // The outcomes in the log would have wrong positions. Its node sends it again, alone.
-            return Err(Refusal::NotLeader);
+            return Err(Refusal::RejectedInPart);
         }
 
         let mut ran = match batch.items.is_empty() && origin != Origin::Leader {
@@ -131,11 +131,12 @@ impl Leader {
         tracing::debug!(target: REQUEST_TARGET, "has run");
 
         // The waiters that are left need turns. These need not wait for the commit, because their own replies do.
-        let ready = ran.take_ready_keys();
-        let (has_woken, woken) = (!ready.is_empty(), self.turns.wake(ready));
+        let woken = self.service.wake(ran.take_ready_keys());
         let state = batch.sequence.take();
         let mut state = state.and_then(|state| sequence::advance(state, ticket, ran.ran(), count));
-        if !has_woken && let Some((successor, state)) = successor.take().zip(state.take()) {
+        if woken.is_none()
+            && let Some((successor, state)) = successor.take().zip(state.take())
+        {
             successor.release(state);
         }
         if origin == Origin::Turn {
@@ -151,7 +152,7 @@ impl Leader {
                 .flat_map(|item| item.steps(env.engine.table()))
                 .all(|step| step.row.group != Group::Lock)
             {
-                self.turns.note_turn_used();
+                self.service.turns().inspect(|turns| turns.note_turn_used());
             }
         }
         // The waiters that a program has woken may need the next program.
@@ -164,9 +165,9 @@ impl Leader {
 
         // As in Redis, the client's next command finds that waiters have taken what it pushed.
         if awaits_waiters {
-            woken.served().await;
+            OptionFuture::from(woken).await;
             if origin == Origin::Client && env.waiters.any() && !replica.runs_ahead() {
-                Box::pin(self.turns.all_served()).await;
+                OptionFuture::from(self.service.turns().map(|turns| turns.all_served())).await;
             }
         }
         if let Some((successor, state)) = successor.zip(state) {

@@ -112,7 +112,7 @@ impl Sequences {
 
     /// The place of a batch that has just arrived.
     pub(crate) fn push(&mut self, batch: &SequencedBatch) -> SequencePlace {
-        let &SequencedBatch { ticket, connection, first, answered, .. } = batch;
+        let &SequencedBatch { ticket, connection, first, answered } = batch;
         if self.recent_since.elapsed() >= IDLE_LIMIT {
             (self.earlier, self.recent_since) = (std::mem::take(&mut self.recent), Instant::now());
         }
@@ -130,7 +130,6 @@ impl Sequences {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use futures_util::FutureExt;
     use holdfast_engine::Reply;
 
@@ -138,7 +137,7 @@ mod tests {
 
     fn batch(number: u64, first: u32, answered: u32) -> SequencedBatch {
         let ticket = Ticket { number, term: 3 };
-        SequencedBatch { ticket, connection: 1, first, answered, items: Bytes::new() }
+        SequencedBatch { ticket, connection: 1, first, answered }
     }
 
     /// Runs a batch of two commands without a record. Returns how many outcomes it has inherited.

@@ -1,48 +1,84 @@
 //! Serves the waiters of a leader within the command that makes their key ready, as one server does.
 //!
 //! Each runs as a batch of its own, so the command of another member's client has its ticket, and its reply is in the
-//! log. The reply waits for the commit; the next waiter does not. What cannot be served this way is left to `turns`.
+//! log. The reply waits for the commit; the next waiter does not.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use holdfast_blocking::{
     Attempt, Key, Place, Progress, Queues, SWEEP_INTERVAL, Waiter, WaiterOrigin,
 };
 use holdfast_engine::Reply;
 use holdfast_engine::effects::Wait;
 use holdfast_raft::runtime::tasks;
+use tokio::time::sleep;
 
 use super::admission::{LogRoom, admit};
 use super::executor::{Executor, Uncommitted};
-use super::turns::{Turns, closed_until, items_of};
+use super::waiter::{closed_until, items_of};
 use crate::entry::batch::DecodedBatch;
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::Ticket;
+use crate::machine::readers::serve_readers;
 use crate::protocol::requests::Origin;
 use crate::replica::Replica;
+use crate::sync::locked;
 
 /// Delay before a waiter is tried again that CLIENT PAUSE has held back.
 const PAUSED_RETRY_MS: i64 = 20;
+
+/// Delay before keys are served again while a tenure begins or ends.
+const RETRY: Duration = Duration::from_millis(10);
+
+/// Ends once the waiters that a batch has woken are served, if its reply must wait for them.
+pub(crate) type Woken = Option<BoxFuture<'static, ()>>;
+
+/// How one of several groups serves its waiters: after the command, by turns.
+pub(crate) trait TurnService: Send + Sync {
+    /// Begins to serve the waiters of these keys.
+    fn begin(self: Arc<Self>, ready: Vec<Key>) -> Woken;
+
+    /// Lets the next waiter run, because that of another member has.
+    fn note_turn_used(&self);
+
+    /// Waits for all that have begun. For commands that every member runs, which cannot tell whom they have woken.
+    fn all_served(&self) -> BoxFuture<'_, ()>;
+}
 
 /// Runs the waiters of one replica.
 pub(super) struct Service {
     replica: Arc<Replica>,
     executor: Arc<Executor>,
-    turns: Arc<Turns>,
+    turns: OnceLock<Arc<dyn TurnService>>,
+    /// The keys that will be served again shortly.
+    deferred: Mutex<BTreeSet<Key>>,
 }
 
 impl Service {
-    pub(super) fn new(
-        replica: &Arc<Replica>,
-        executor: &Arc<Executor>,
-        turns: &Arc<Turns>,
-    ) -> Self {
+    pub(super) fn new(replica: &Arc<Replica>, executor: &Arc<Executor>) -> Self {
         Self {
             replica: Arc::clone(replica),
             executor: Arc::clone(executor),
-            turns: Arc::clone(turns),
+            turns: OnceLock::new(),
+            deferred: Mutex::default(),
         }
+    }
+
+    pub(super) fn set_turns(&self, turns: Arc<dyn TurnService>) {
+        assert!(self.turns.set(turns).is_ok(), "Invariant: a replica has one service of turns");
+    }
+
+    /// The service of a group that is one of several, or that can have no tenure since its split.
+    pub(super) fn turns(&self) -> Option<&Arc<dyn TurnService>> {
+        let replica = &self.replica;
+        let lacks_tenure = || {
+            !replica.runs_ahead()
+                && replica.running().is_some_and(|running| !replica.can_reload(running))
+        };
+        self.turns.get().filter(|_| replica.is_partial() || lacks_tenure())
     }
 
     fn queues(&self) -> &Queues {
@@ -62,23 +98,38 @@ impl Service {
         place
     }
 
-    /// Begins to serve the waiters of keys that no running batch has made ready.
-    pub(super) fn wake(self: &Arc<Self>, mut ready: Vec<Key>) {
+    /// Begins to serve the waiters of keys that no running batch serves.
+    pub(super) fn wake(self: &Arc<Self>, ready: Vec<Key>) -> Woken {
         if ready.is_empty() || !self.queues().any() {
+            return None;
+        }
+        if let Some(turns) = self.turns() {
+            return Arc::clone(turns).begin(ready);
+        }
+        if self.replica.leads() || self.replica.runs_ahead() {
+            tasks::spawn(Arc::clone(self).serve_in_tenure(ready));
+        } else {
+            // Some clients may have blocked just after this node stepped down.
+            self.queues().dismiss_writes();
+            serve_readers(self.replica.env(), self.replica.applied(), ready);
+        }
+        None
+    }
+
+    async fn serve_in_tenure(self: Arc<Self>, mut ready: Vec<Key>) {
+        self.executor.prepare_tenure().await;
+        let serve = self.executor.run_own(|_| ready = self.serve(std::mem::take(&mut ready)));
+        if let Ok(Some(_)) = serve.await {
+            // What is left has waiters from before a merge.
+            if let Some(turns) = self.turns.get().filter(|_| !ready.is_empty()) {
+                Arc::clone(turns).begin(ready);
+            }
             return;
         }
-        if !self.replica.leads() || !self.replica.runs_ahead() || self.replica.is_partial() {
-            return drop(self.turns.wake(ready));
-        }
-        let service = Arc::clone(self);
-        tasks::spawn(async move {
-            // Without a tenure all are left.
-            let _ = service
-                .executor
-                .run_own(|_| ready = service.serve(std::mem::take(&mut ready)))
-                .await;
-            service.turns.wake(ready);
-        });
+        ready.retain(|key| locked(&self.deferred).insert(key.clone()));
+        sleep(RETRY).await;
+        ready.iter().for_each(|key| _ = locked(&self.deferred).remove(key));
+        self.wake(ready);
     }
 
     /// Wakes the waiters for which time alone has made a key ready, until the replica ends.
@@ -133,8 +184,8 @@ impl Service {
         }
         let ticket = match &waiter.origin {
             WaiterOrigin::Local { .. } => None,
-            WaiterOrigin::Remote { delegation: None, .. } => return Err(Attempt::NeedsTurn),
-            WaiterOrigin::Remote { delegation: Some(delegation), .. } => {
+            WaiterOrigin::Parked(_) => return Err(Attempt::NeedsTurn),
+            WaiterOrigin::Delegated(delegation) => {
                 // Its own node tells the error, and logs it.
                 if !env.may_run(&delegation.user, &command.arg_slices()) {
                     return Err(Attempt::Dismissed);

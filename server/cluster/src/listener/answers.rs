@@ -4,14 +4,12 @@ use std::collections::VecDeque;
 use std::io;
 
 use futures_util::StreamExt;
-use holdfast_raft::peers::versions::PROBES_SINCE;
 use holdfast_raft::runtime::threads::run_copy;
 use holdfast_raft::transport::frame::Connection;
 use holdfast_raft::transport::handshake::Hello;
 use holdfast_raft::transport::{message as msg, relay};
 use openraft::raft::AppendEntriesRequest;
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 
 use crate::entry::codec::Wire;
 use crate::entry::config::TypeConfig;
@@ -32,7 +30,7 @@ pub(crate) async fn appends(
     running: &Running,
     connection: Connection,
 ) -> io::Result<()> {
-    let Connection { mut reader, mut writer, version } = connection;
+    let Connection { mut reader, mut writer, .. } = connection;
     let (pass, mut passed) = mpsc::unbounded_channel();
     let requests = futures_util::stream::poll_fn(move |context| passed.poll_recv(context));
     let mut answers = std::pin::pin!(running.raft.stream_append(requests));
@@ -53,10 +51,6 @@ pub(crate) async fn appends(
             frame = reader.next(), if unanswered.len() < UNANSWERED_MAX => {
                 let Some(request) = frame?.and_then(read_append) else { return Ok(()) };
                 node.election.assurance().ok_or(io::ErrorKind::ConnectionRefused)?;
-                if version < PROBES_SINCE {
-                    // With one group, a leader of protocol 1 sends no pulses.
-                    node.pulses().note_pulse(request.vote.leader_id, Instant::now());
-                }
                 if !unanswered.is_empty() || !running.has_acknowledged(&request) {
                     unanswered.push_back(request.vote);
                     running.acknowledged.is_new_commit(request.leader_commit);
@@ -88,7 +82,7 @@ fn read_append((kind, bytes): (u8, bytes::BytesMut)) -> Option<Append> {
     let request = run_copy(bytes.len(), || msg::append::<TypeConfig>(&bytes));
     let warn = |error| tracing::warn!("closing the connection of a member that sent a {error}");
     let request = request.map_err(warn).ok()?;
-    // A leader of protocol 1 may skip entries that it has purged. It starts anew on another connection.
+    // openraft takes no entries after a gap. The leader starts anew on another connection.
     let next_index = request.prev_log_id.map_or(0, |prev| prev.index + 1);
     request.entries.first().is_none_or(|first| first.log_id.index == next_index).then_some(request)
 }
@@ -101,15 +95,13 @@ pub(crate) async fn control(
     (mut connection, hello): (Connection, &Hello),
 ) -> io::Result<()> {
     while let Some((kind, bytes)) = connection.reader.next().await? {
-        let (writer, is_current) = (&mut connection.writer, connection.version >= PROBES_SINCE);
+        let writer = &mut connection.writer;
         match kind {
             msg::PRE_VOTE => {
                 let answer = node.election.pre_vote(running, &msg::vote_request(&bytes)?);
                 let put = |out: &mut Vec<u8>| {
                     msg::put_voted(out, &answer);
-                    if is_current {
-                        node.reading().put(out);
-                    }
+                    node.reading().put(out);
                 };
                 writer.send(msg::VOTED, put).await?;
             }
@@ -141,13 +133,10 @@ pub(crate) async fn control(
                 };
                 writer.send(msg::VOTED, |out| msg::put_voted(out, &answer)).await?;
             }
-            msg::REVOKE => {
-                let (number, term) = Wire::decoded(&bytes)?;
-                match node.leader.executor().revoke(Ticket { number, term }).await {
-                    Ok(next) => writer.send(msg::REVOKED, |out| next.put(out)).await?,
-                    Err(_) => msg::fail(writer, "the ticket was not revoked").await?,
-                }
-            }
+            msg::REVOKE => match node.leader.executor().revoke(Ticket::decoded(&bytes)?).await {
+                Ok(next) => writer.send(msg::REVOKED, |out| next.put(out)).await?,
+                Err(_) => msg::fail(writer, "the ticket was not revoked").await?,
+            },
             _ => return Err(io::Error::new(io::ErrorKind::InvalidData, "an unknown request")),
         }
     }

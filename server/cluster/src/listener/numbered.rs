@@ -15,19 +15,18 @@ use crate::events::inbox::GetUptime;
 use crate::events::outbox::{Deliver, ReportMissed};
 use crate::groups::gossip::{ShareMap, ShareNews};
 use crate::groups::local::LocalGroup;
+use crate::groups::orders::{HoldReplica, StepOrder};
 use crate::groups::table::AwaitApplied;
 use crate::leader::write_outcome::recorded_answers;
 use crate::multi::events::{GetEvents, RecordChanges};
 use crate::multi::operator::recover::{GetLogEnd, Revive};
-use crate::multi::orders::{HoldReplica, StepOrder};
 use crate::multi::program::drive::IsDriving;
 use crate::protocol::message::Response;
 use crate::protocol::read_point::GetReadPoint;
 use crate::protocol::requests::{Evict, GetWriteOutcome, Query};
 use crate::protocol::rpc::{RpcError, respond};
 
-/// Answers the content of a `Request::Groups`. Protocol 1 lacks the numbers from 10 on. Its members ask for changed
-/// keys with 8, and drop their clients' caches at the error.
+/// Answers the content of a `Request::Groups`.
 pub(super) async fn answer(
     cluster: &Cluster,
     own: &LocalGroup,
@@ -73,7 +72,7 @@ pub(super) async fn answer(
 
         StepOrder { order } => {
             own.leading().map_err(|_| Refusal::NotLeader)?;
-            multi.orders.execute(own, order).await?
+            cluster.orders.execute(own, order).await?
         },
         HoldReplica { group, since } => multi.placement.hold(group, since).await?,
         IsDriving { number } => multi.programs.drivers().drives(number),
@@ -91,7 +90,7 @@ mod tests {
     use super::*;
     use crate::protocol::message::Request;
     use crate::protocol::requests::{
-        BatchState, Divergence, GetBatchState, GetSnapshotPart, ReplicaHealth, SnapshotPart,
+        BatchState, GetBatchState, GetSnapshotPart, ReplicaHealth, SnapshotPart,
     };
     use crate::protocol::rpc::{Completion, Rpc, RpcReply};
 
@@ -143,13 +142,11 @@ mod tests {
             respond::<GetSnapshotPart>(Some(SnapshotPart { next: 1, len: 2, bytes: b"ab".into() })),
             Response::Reply(part)
         );
-        let earlier = ReplicaHealth::from_response(Response::Counts(vec![1, 2, 3, 4]))
-            .expect("of protocol 2");
+        let earlier =
+            ReplicaHealth::from_response(Response::Counts(vec![1, 2, 3, 4])).expect("a health");
         assert_eq!((earlier.id, earlier.held_at, earlier.applied, earlier.sync_us), (1, 2, 3, 4));
-        assert_eq!(earlier.into_response(), Response::Counts(vec![1, 2, 3, 4]));
-        let divergence = Some(Divergence { fingerprint: 5, is_repairing: true });
         assert_eq!(
-            ReplicaHealth { divergence, ..earlier }.into_response(),
+            ReplicaHealth { fingerprint: 5, is_repairing: true, ..earlier }.into_response(),
             Response::Counts(vec![1, 2, 3, 4, 5, 1])
         );
     }

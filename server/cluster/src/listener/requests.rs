@@ -5,7 +5,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_engine::slots::SlotRange;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::transport::frame::{Connection, FrameReader};
 use holdfast_raft::transport::message as msg;
@@ -20,13 +19,13 @@ use crate::entry::outcome::Refusal;
 use crate::groups::local::LocalGroup;
 use crate::leader::attendance::Attendance;
 use crate::leader::delegated::Reporter;
-use crate::leader::remote_waiter::keep_place;
 use crate::leader::sequence::Sequences;
+use crate::multi::waiters::remote::keep_place;
 use crate::peers::link::{request_of, write_answers};
-use crate::protocol::message::{ROLL_CALL, Request, Response};
+use crate::protocol::message::{Listeners, ROLL_CALL, Request, Response};
 use crate::protocol::requests::{
     BatchState, GetBatchState, GetHolders, GetMembers, GetReadIndex, GetReplicaHealth,
-    GetReplication, GetSnapshotPart, GetSubscriptions, LockHolders, Origin, PublishAfter, Query,
+    GetReplication, GetSnapshotPart, GetSubscriptions, LockHolders, Origin, PublishAfter,
     ReadIndex,
 };
 use crate::protocol::rpc::{RpcError, RpcReply, respond};
@@ -79,7 +78,7 @@ async fn read(
             Request::Parked(_) if id == ROLL_CALL => attendance.note_roll_call_answered(),
             Request::Parked(report) => {
                 if let Some(reporter) = parked.get(&id) {
-                    reporter.report(report);
+                    reporter.report(report.map(|wait| wait.0));
                 }
                 if report.is_none() {
                     parked.remove(&id);
@@ -102,16 +101,12 @@ async fn read(
                     reports,
                 ));
             }
-            Request::SubmitNext(batch) => {
+            Request::SubmitNext(batch, items) => {
                 let place = sequences.push(&batch);
                 let (leader, answers) = (Arc::clone(&group.leader), answers.clone());
                 tasks::spawn(async move {
-                    let executed = leader.execute(
-                        &batch.items,
-                        Some(batch.ticket),
-                        Origin::Client,
-                        Some(place),
-                    );
+                    let executed =
+                        leader.execute(&items, Some(batch.ticket), Origin::Client, Some(place));
                     let answer =
                         executed.await.map_or_else(Response::Refused, RpcReply::into_response);
                     let _ = answers.send((id, answer));
@@ -156,11 +151,8 @@ async fn answer(cluster: &Cluster, group: &LocalGroup, request: Request) -> Resp
 
 async fn answer_rare(group: &LocalGroup, request: Request) -> Result<Response, Refusal> {
     let (env, running) = (group.env(), group.running().ok_or(Refusal::NotLeader)?);
+    let subscriptions = |asked| respond::<GetSubscriptions>(env.subscriptions(&asked));
     Ok(match request {
-        // Only protocol 1 sends this, for a group that it takes for the only one.
-        Request::Read(items) => {
-            respond::<Query>(group.reader.serve(Query { slots: SlotRange::ALL, items }).await?)
-        }
         Request::Acked(index) => respond::<GetReplication>(group.replication(index)?),
         Request::Members(id, own) => {
             group.contacts().note_own(id, own);
@@ -178,7 +170,11 @@ async fn answer_rare(group: &LocalGroup, request: Request) -> Result<Response, R
             let _ = timeout(EARLIER_MESSAGES_TIMEOUT, group.applied().delivers(next)).await;
             respond::<PublishAfter>(messages.iter().map(|message| env.publish(message)).collect())
         }
-        Request::Listeners(asked) => respond::<GetSubscriptions>(env.subscriptions(&asked)),
+        Request::Channels(audience, mut pattern) => {
+            subscriptions(Listeners::Channels(audience, pattern.pop()))
+        }
+        Request::Counts(audience, channels) => subscriptions(Listeners::Counts(audience, channels)),
+        Request::Patterns => subscriptions(Listeners::Patterns),
         Request::Holders(seen) => {
             let after =
                 seen.iter().find(|(id, _)| *id == running.id).map_or(0, |(_, number)| *number);
@@ -187,7 +183,7 @@ async fn answer_rare(group: &LocalGroup, request: Request) -> Result<Response, R
         }
         Request::Submit(..)
         | Request::SubmitTurn(..)
-        | Request::SubmitNext(_)
+        | Request::SubmitNext(..)
         | Request::ReadAt
         | Request::Groups(_)
         | Request::Park(_)

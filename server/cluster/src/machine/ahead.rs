@@ -1,7 +1,6 @@
 //! Runs a batch at the leader, ahead of the log, and queues a record for each change.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -275,7 +274,7 @@ impl<'a> Ahead<'a> {
     fn refusal(&mut self, item: &Item<'_>) -> Option<Outcome> {
         let engine = self.node.engine();
         if self.ran.replies_len > REPLIES_LEN_MAX && !engine.keyspace().is_partial() {
-            return Some(Outcome::Bounced(Bounce::Moved));
+            return Some(Outcome::Bounced(Bounce::NotRun));
         }
         // Admission could not know whether eviction would make room. Every member runs a phase, whatever its memory.
         if self.node.is_full()
@@ -289,7 +288,7 @@ impl<'a> Ahead<'a> {
             .scripts()
             .find(&item.script_hash(engine.table())?)
             .is_none()
-            .then_some(Outcome::Bounced(Bounce::Moved))
+            .then_some(Outcome::Bounced(Bounce::NeedsScript))
     }
 
     /// While memory is full, removes what has expired, trims feeds, and then evicts keys.
@@ -457,9 +456,9 @@ impl<'a> Ahead<'a> {
                 let (once, snapshots) = (&mut *applied.once(), self.snapshots);
                 let (directory, sender) = (None, item.sender);
                 let state = GroupState { applied, once, directory, snapshots, sender };
-                run.across(state, action, (steps, watches), context).ok()
+                run.act(state, action, (steps, watches), context).ok()
             }
-            _ => Some(Outcome::Bounced(Bounce::Moved)),
+            _ => Some(Outcome::Bounced(Bounce::NotRun)),
         };
         *now_us = run.ended_us;
         if is_tracked {
@@ -543,7 +542,6 @@ impl<'a> Ahead<'a> {
         if !self.is_waiter && tenure.ready().count > 0 {
             applied.access.filled.notify_one();
         }
-        applied.is_proposer.store(true, Relaxed);
         self.effects.notices.retain(|of| matches!(of, Notice::Ready(..) | Notice::ReadyDb(_)));
         for notice in self.effects.notices.drain(..) {
             self.node.waiters.add_ready_keys(&notice, &mut self.ran.ready);

@@ -6,9 +6,9 @@
 use holdfast_engine::CommandError;
 
 use crate::entry::batch::{DecodedBatch, Item, Proposal};
+use crate::entry::codec::Wire;
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::record::Answers;
-use crate::protocol::message::put_outcome;
 
 /// Limit on the outcomes in one record, which may be the only copy of a job. If the leader's reply is lost, a longer one
 /// is unknown.
@@ -34,9 +34,9 @@ fn put_of_changed(out: &mut Vec<u8>, item: &Item<'_>, outcome: &Outcome) {
     };
     let len = outcome.weight();
     if out.len() + len > ANSWERS_LEN_MAX || len > READ_LEN_MAX && is_read() {
-        put_outcome(out, &CommandError::from(Refusal::Unknown).into());
+        Outcome::from(CommandError::from(Refusal::Unknown)).put(out);
     } else {
-        put_outcome(out, outcome);
+        outcome.put(out);
     }
 }
 
@@ -51,8 +51,8 @@ pub(super) fn of_record(
     let (last, unchanged) = outcomes[logged..].split_last().expect("Invariant: a command has run");
     let inherited = batch.sequence.as_ref().filter(|_| logged == 0);
     let (inherited, mut encoded) = (inherited.map_or(&[][..], |state| &state.unlogged), Vec::new());
-    inherited.iter().for_each(|outcome| put_outcome(&mut encoded, outcome));
-    unchanged.iter().for_each(|outcome| put_outcome(&mut encoded, &of_unchanged(outcome)));
+    inherited.iter().for_each(|outcome| outcome.put(&mut encoded));
+    unchanged.iter().for_each(|outcome| of_unchanged(outcome).put(&mut encoded));
     put_of_changed(&mut encoded, &batch.items[outcomes.len() - 1], last);
     let total = match &batch.sequence {
         Some(state) => state.position.saturating_add(outcomes.len() as u32),

@@ -182,7 +182,7 @@ impl RecordApplier<'_> {
         let context = run.context(decoder.db, decoder.touch, record.sequence);
         let (snapshots, sender) = (self.snapshots, decoder.sender);
         let state = GroupState { applied, once, directory: None, snapshots, sender };
-        run.across(state, action, (&steps, &watches), context)?;
+        run.act(state, action, (&steps, &watches), context)?;
         if let Some(client) = run.client.take() {
             client.deliver(run.effects);
         }

@@ -122,7 +122,6 @@ impl Joins {
             let matched = (*all.get(&id)?)?;
             Some(matched.index + 1)
         });
-        // Protocol 1 does not tell what it has applied.
         let applied = self.peers.reach().vitals(id, |vitals| vitals.next_index);
         matched.unwrap_or(0).min(applied.unwrap_or(u64::MAX))
     }

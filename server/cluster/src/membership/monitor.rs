@@ -363,8 +363,7 @@ impl Monitor {
             Some("RAFT.AUTOPILOT RESUME")
         } else if !self.replica.has_quorum() {
             Some("a majority in group 0")
-        } else if !self.replica.logs_records() || self.status().members.iter().any(is_other_release)
-        {
+        } else if self.status().members.iter().any(is_other_release) {
             Some("all members to run one release")
         } else {
             None
@@ -396,7 +395,7 @@ impl Monitor {
                 _ = ticks.tick() => {}
                 changed = leader.changed() => if changed.is_err() { return },
             }
-            tokio::join!(self.look_for_members(), self.timekeeper.ask_for_time());
+            self.look_for_members().await;
         }
     }
 }

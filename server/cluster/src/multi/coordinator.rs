@@ -16,14 +16,13 @@ use super::program::shortcut::{Shortcuts, found_nothing};
 use super::reads::{read_across, read_stale};
 use super::transactions::{Transactions, has_programs};
 use crate::client::job::{Form, Job};
-use crate::client::reader::ReadPoint;
 use crate::client::session::{Access, Position};
 use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
-use crate::groups::dispatch::{Dispatcher, UNLOCKED_READS_MAX};
 use crate::groups::gossip::Gossip;
 use crate::groups::map::{Map, Route};
-use crate::groups::retry::{ROUTING_TIMEOUT, Retries, STAYS_LOCKED};
+use crate::groups::retry::{ROUTING_TIMEOUT, Retries, STAYS_LOCKED, UNLOCKED_READS_MAX};
 use crate::groups::table::Groups;
+use crate::multi::dispatch::Dispatcher;
 
 const OTHER_SLOT: CommandError = CommandError::known(
     "CROSSSLOT With 'cross-slot no' a script can access only the slots of its declared keys; nothing was done",
@@ -85,7 +84,7 @@ impl Coordinator {
             job.form == Form::Command && job.calls[0].row.lease == Some(LeaseUse::Renews)
         };
         let renewals: Vec<_> = order.iter().map(|nth| &jobs[*nth]).take_while(is_renewal).collect();
-        if renewals.is_empty() || !self.groups.home().logs_records() {
+        if renewals.is_empty() {
             return Vec::new();
         }
         self.leases
@@ -135,16 +134,7 @@ impl Coordinator {
             // A split has just divided its keys.
             return Err(Refusal::NoQuorum);
         }
-        // A node that has only just started or joined may not know the cluster's protocol yet.
-        if !self.groups.home().logs_records()
-            && matches!(self.groups.home().reader.barrier().await?, ReadPoint::AtLeader)
-        {
-            return Ok(Outcome::Bounced(Bounce::Moved));
-        }
-        if job.form == Form::Command
-            && leases::changes_lease(&job.calls[0])
-            && self.groups.home().logs_records()
-        {
+        if job.form == Form::Command && leases::changes_lease(&job.calls[0]) {
             return match self.leases.change_lease(job, map).await? {
                 Some(outcome) => Ok(outcome),
                 None => self.overtaker.run_stepwise(job, map).await,
@@ -163,7 +153,7 @@ impl Coordinator {
         let starves = tries > UNLOCKED_READS_MAX
             && has_programs(&self.groups)
             && !self.programs.are_programs_stalled();
-        let may_step = self.groups.home().logs_records() && !plan::wants_refusal(job);
+        let may_step = !plan::wants_refusal(job);
         if may_step && (parts.is_err() || starves || plan::needs_program(job, map)) {
             if let Some(outcome) = self.shortcuts.shortcut(job, map).await? {
                 return Ok(outcome);

@@ -25,11 +25,11 @@ use crate::entry::codec::Wire;
 use crate::entry::lease::LeaseStep;
 use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
 use crate::entry::program::Kept;
-use crate::groups::dispatch::Dispatcher;
 use crate::groups::gossip::Gossip;
 use crate::groups::map::{Map, Route};
 use crate::groups::retry::{ROUTING_TIMEOUT, STAYS_LOCKED, pause};
 use crate::groups::table::Groups;
+use crate::multi::dispatch::Dispatcher;
 
 /// The groups that get a step.
 #[derive(Debug, Clone, Copy)]

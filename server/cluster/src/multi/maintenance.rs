@@ -6,15 +6,15 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::events::Streams;
-use super::orders::Orders;
 use super::program::queue::ProgramQueue;
 use super::settings::{SettingsSync, take_own_limits};
 use super::transactions::Transactions;
 use crate::entry::action::Action;
-use crate::groups::dispatch::Dispatcher;
 use crate::groups::local::LocalGroup;
 use crate::groups::map::GroupView;
+use crate::groups::orders::Orders;
 use crate::groups::table::Groups;
+use crate::multi::dispatch::Dispatcher;
 
 /// How often a leader looks for work that others have left undone.
 const INTERVAL: Duration = Duration::from_millis(500);

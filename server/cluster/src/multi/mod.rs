@@ -1,25 +1,27 @@
-//! All that exists only for several groups.
+//! All that exists only for several groups. With one group, nothing of it runs but the constructors.
 //!
-//! The router hands a job that one group cannot run to the `coordinator`. `plan` divides a transaction, `transactions`
+//! `routing` hands a job that one group cannot run to the `coordinator`. `plan` divides a transaction, `transactions`
 //! commits it, and `merge` makes one reply of its parts. `program` runs scripts across groups. `operator` splits, moves
-//! and merges groups, by `orders` to their leaders, and `placement` starts and discards this node's replicas.
+//! and merges groups, by orders to their leaders, and `placement` starts and discards this node's replicas.
 
 pub mod coordinator;
 pub mod crossings;
+pub(crate) mod dispatch;
 pub mod events;
 pub mod evict;
+mod freezing;
 pub(crate) mod leases;
 mod maintenance;
 pub(crate) mod merge;
 pub mod operator;
-pub(crate) mod orders;
 pub mod placement;
 pub(crate) mod plan;
 pub mod program;
-pub(crate) mod queues;
 mod reads;
+mod routing;
 pub mod settings;
 pub(crate) mod transactions;
+pub(crate) mod waiters;
 
 use std::sync::Arc;
 
@@ -27,21 +29,25 @@ use holdfast_raft::runtime::tasks;
 
 use self::coordinator::Coordinator;
 use self::events::Streams;
+use self::freezing::GroupFreezer;
 use self::maintenance::Maintenance;
 use self::operator::Operator;
-use self::orders::Orders;
 use self::placement::{Placement, ReplicaFactory};
 use self::program::queue::ProgramQueue;
+use self::routing::GroupRouter;
 use self::settings::SettingsSync;
 use self::transactions::Transactions;
-use crate::groups::dispatch::Dispatcher;
+use self::waiters::turns::Turns;
 use crate::groups::gossip::Gossip;
 use crate::groups::local::LocalGroup;
+use crate::groups::orders::Orders;
 use crate::groups::rollback::RollbackRepair;
+use crate::multi::dispatch::Dispatcher;
 
 /// The parts that a node has for several groups.
 pub struct Multi {
-    pub(crate) transactions: Arc<Transactions>,
+    pub(crate) router: Arc<GroupRouter>,
+    pub(crate) freezer: Arc<GroupFreezer>,
     /// Runs scripts across groups.
     pub programs: Arc<ProgramQueue>,
     /// Runs commands across groups.
@@ -50,7 +56,6 @@ pub struct Multi {
     pub streams: Arc<Streams>,
     /// Brings settings to all groups.
     pub settings: Arc<SettingsSync>,
-    pub(crate) orders: Arc<Orders>,
     /// Splits, moves and merges groups.
     pub operator: Arc<Operator>,
     maintenance: Arc<Maintenance>,
@@ -60,19 +65,20 @@ pub struct Multi {
 impl Multi {
     pub(crate) fn new(
         gossip: &Arc<Gossip>,
-        dispatcher: &Arc<Dispatcher>,
+        orders: &Arc<Orders>,
         rollback: &Arc<RollbackRepair>,
         factory: Box<dyn ReplicaFactory>,
     ) -> Self {
         let groups = gossip.groups();
+        groups.home().leader.set_turns(Arc::new(Turns::new(&groups.home().leader)));
+        let dispatcher = &Arc::new(Dispatcher::new(groups, gossip));
         let transactions = Arc::new(Transactions::new(groups, dispatcher));
         let programs = Arc::new(ProgramQueue::new(groups, gossip, dispatcher));
         let coordinator =
             Arc::new(Coordinator::new(groups, gossip, dispatcher, &transactions, &programs));
         let streams = Arc::new(Streams::new(groups, gossip));
         let settings = Arc::new(SettingsSync::new(groups, gossip, dispatcher));
-        let orders = Arc::new(Orders::new(groups, gossip));
-        let operator = Arc::new(Operator::new(groups, gossip, dispatcher, &orders, &programs));
+        let operator = Arc::new(Operator::new(groups, gossip, dispatcher, orders, &programs));
         let maintenance = Arc::new(Maintenance::new(
             groups,
             dispatcher,
@@ -80,25 +86,34 @@ impl Multi {
             &programs,
             &streams,
             &settings,
-            &orders,
+            orders,
         ));
         let placement = Arc::new(Placement::new(groups, rollback, &maintenance, factory));
         Self {
-            transactions,
+            router: Arc::new(GroupRouter {
+                groups: Arc::clone(groups),
+                dispatcher: Arc::clone(dispatcher),
+                coordinator: Arc::clone(&coordinator),
+            }),
+            freezer: Arc::new(GroupFreezer {
+                dispatcher: Arc::clone(dispatcher),
+                transactions,
+                programs: Arc::clone(&programs),
+            }),
             programs,
             coordinator,
             streams,
             settings,
-            orders,
             operator,
             maintenance,
             placement,
         }
     }
 
-    /// Starts their tasks, once this node is a member.
+    /// Starts their tasks, once this node is a member and there are several groups.
     pub(crate) fn start(&self, home: &Arc<LocalGroup>) {
         tasks::spawn(Arc::clone(&self.placement).keep_replicas());
+        tasks::spawn(Arc::clone(&self.streams).track());
         tasks::spawn(Arc::clone(&self.programs).adopt_programs());
         tasks::spawn(Arc::clone(&self.maintenance).maintain(Arc::clone(home)));
     }

@@ -20,6 +20,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::Instant;
 
 use super::maintenance::Maintenance;
+use super::waiters::turns::Turns;
 use crate::error::{OperationError, StartError, refused};
 use crate::groups::local::LocalGroup;
 use crate::groups::map::{GroupView, Route};
@@ -183,6 +184,7 @@ impl Placement {
                 Some(self.groups.home()),
             )
         });
+        raft.leader.set_turns(Arc::new(Turns::new(&raft.leader)));
         raft.election.set_floor(place.floor);
         self.groups.peers().trunks().begin_use();
         // Not by its slots, because it may have been split again.

@@ -8,10 +8,10 @@ use holdfast_raft::types::GroupId;
 
 use crate::client::reader::ReadPoint;
 use crate::entry::action::Action;
-use crate::groups::dispatch::Dispatcher;
 use crate::groups::gossip::Gossip;
 use crate::groups::local::LocalGroup;
 use crate::groups::table::Groups;
+use crate::multi::dispatch::Dispatcher;
 use crate::replica::Replica;
 
 /// These follow `maxmemory-policy` and its like, which each node has for itself.
@@ -65,7 +65,7 @@ impl SettingsSync {
             let own = replica.engine().keyspace();
             replica.leads() && limits == limits_of(own) && token <= own.locks().token()
         });
-        (group != 0 && home.logs_records() && !has_all).then_some(Action::Adjust { limits, token })
+        (group != 0 && !has_all).then_some(Action::Adjust { limits, token })
     }
 
     /// Gives all groups the settings that this node has just applied. One that is down gets them later.

@@ -17,9 +17,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use holdfast_engine::across::Expiry;
 use holdfast_engine::transaction::Replies;
-use holdfast_raft::peers::versions::RECORDS_SINCE;
 use holdfast_raft::runtime::tasks::random;
 use holdfast_raft::types::GroupId;
 use tokio::time::Instant;
@@ -30,10 +28,10 @@ use crate::client::job::{Form, Job};
 use crate::entry::action::{Action, Answer, Attempt, Commit, Votes};
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
-use crate::groups::dispatch::Dispatcher;
 use crate::groups::local::LocalGroup;
 use crate::groups::retry::pause;
 use crate::groups::table::Groups;
+use crate::multi::dispatch::Dispatcher;
 use crate::sync::locked;
 
 /// A prepared group asks the coordinator after this time, and after some more for each group and key.
@@ -95,12 +93,7 @@ impl Transactions {
         // One that needs all slots reserves them when it is bounced, so a further try soon succeeds.
         let is_hopeful = tries < if job.needs.all { HOPEFUL_TRIES_OF_ALL } else { HOPEFUL_TRIES };
         let until = began + LOCKED_PATIENCE;
-        // Every node is a member of group 0, so all groups know its version.
-        let expiry = if self.groups.home().applied().protocol() >= RECORDS_SINCE {
-            expiry_for(&last.calls)
-        } else {
-            Expiry::Remaining
-        };
+        let expiry = expiry_for(&last.calls);
         let prepare = |nth: usize, until| async move {
             let part = &others[nth];
             let prepare = Action::Prepare {

@@ -17,7 +17,7 @@ use holdfast_raft::peers::addresses::Addresses;
 use holdfast_raft::peers::doubt::Doubt;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::peers::reach::Reach;
-use holdfast_raft::peers::versions::{OURS, RECORDS_SINCE, Spoken, Versions};
+use holdfast_raft::peers::versions::{OURS, Spoken, Versions};
 use holdfast_raft::transport::handshake::{Hello, Purpose, Secret};
 use holdfast_raft::transport::trunks::{Traffic, Trunks};
 use holdfast_raft::types::{Member, NodeId};
@@ -138,11 +138,6 @@ impl Peers {
     /// The version of the protocol that all nodes speak.
     pub(crate) fn protocol(&self) -> u8 {
         self.protocol.load(Relaxed)
-    }
-
-    /// Whether all nodes read records.
-    pub(crate) fn all_read_records(&self) -> bool {
-        self.protocol() >= RECORDS_SINCE
     }
 
     /// The versions that this node speaks, now that the log has entries of some version.

@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use holdfast_engine::Reply;
-use holdfast_engine::effects::{Audience, Wait};
+use holdfast_engine::effects::Audience;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_raft::peers::contacts::{Lag, Own, Report};
 use holdfast_raft::types::NodeId;
@@ -14,11 +14,9 @@ use holdfast_raft::wire::{self, Malformed, Reader};
 
 use super::delegate::Delegate;
 use super::held_lock::HeldLock;
-use super::outcomes::{bool, put_bool, put_refusal, put_wait, refusal, wait};
-pub(crate) use super::outcomes::{outcome, put_outcome};
+pub use super::outcomes::PaddedWait;
 use crate::entry::codec::{Wire, wire_enum, wire_struct};
 use crate::entry::outcome::{Outcome, Refusal};
-use crate::entry::reply::{put_reply, reply};
 use crate::entry::tickets::Ticket;
 
 /// No request has this id. A member that gets an answer with it sends `Parked(None)` with it, to show that it still reads
@@ -36,7 +34,7 @@ pub struct Park {
     pub args: Vec<Vec<u8>>,
 }
 
-/// A batch that its node has sent without waiting for the replies to earlier ones.
+/// The place of a batch that its node has sent without waiting for the replies to earlier ones.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SequencedBatch {
     /// The ticket of the whole sequence.
@@ -47,8 +45,6 @@ pub struct SequencedBatch {
     pub first: u32,
     /// How many of those the node has the outcomes of.
     pub answered: u32,
-    /// The proposals.
-    pub items: Bytes,
 }
 
 /// A message for subscribers.
@@ -81,12 +77,10 @@ pub enum Request {
     /// As `Submit`, for a parked command whose turn it is. It does not queue behind other clients.
     SubmitTurn(Ticket, Bytes),
     /// As `Submit`, right after the batch before it on this link has run.
-    SubmitNext(SequencedBatch),
+    SubmitNext(SequencedBatch, Bytes),
     /// From which index and time a read of any member's data is linearizable. Answered by
     /// [`Response::ReadAt`].
     ReadAt,
-    /// Run these reads on the leader, where they are linearizable. Answered by [`Response::Done`].
-    Read(Bytes),
     /// Let this command wait for its keys. Answered by [`Response::Placed`], by [`Response::Turn`]
     /// each time its turn comes, and by a refusal when the leader can no longer decide that.
     Park(Park),
@@ -97,7 +91,7 @@ pub enum Request {
     Resume(u64),
     /// The result of a parked command's turn: `Some` if it continues to wait, `None` if it is over.
     /// `None` also cancels the wait at any other time. Has the id of the [`Request::Park`].
-    Parked(Option<Wait>),
+    Parked(Option<PaddedWait>),
     /// How many followers have the log up to this index; 0 means the last applied one. Answered by
     /// [`Response::Acked`].
     Acked(u64),
@@ -125,8 +119,12 @@ pub enum Request {
     /// what the same client published through the log comes first. Answered by
     /// [`Response::Counts`].
     Publish(u64, Vec<Publication>),
-    /// Return subscriptions. Answered by [`Response::Names`] or [`Response::Counts`].
-    Listeners(Listeners),
+    /// [`Listeners::Channels`], with at most one pattern. Answered by [`Response::Names`].
+    Channels(Audience, Vec<Bytes>),
+    /// [`Listeners::Counts`]. Answered by [`Response::Counts`].
+    Counts(Audience, Vec<Bytes>),
+    /// [`Listeners::Patterns`]. Answered by [`Response::Names`].
+    Patterns,
     /// Which of this member's clients hold locks. Has the ids of members, and the number up to
     /// which each has answered this before. Answered by [`Response::Holders`].
     Holders(Vec<(NodeId, u64)>),
@@ -162,76 +160,58 @@ pub enum Response {
     Holders(NodeId, u64, Vec<HeldLock>),
 }
 
-const SUBMIT: u8 = 1;
-const READ_AT: u8 = 2;
-const READ: u8 = 3;
-const PARK: u8 = 4;
-const PARKED: u8 = 5;
-const ACKED: u8 = 6;
-const RUN: u8 = 7;
-const PUBLISH: u8 = 8;
-const CHANNELS: u8 = 9;
-const COUNTS: u8 = 10;
-const PATTERNS: u8 = 11;
-const SUBMIT_TURN: u8 = 12;
-const MEMBERS: u8 = 13;
-const STANDING: u8 = 14;
-const HOLDERS: u8 = 15;
-const RUNS: u8 = 24;
-const SNAPSHOT: u8 = 25;
-const SUBMIT_NEXT: u8 = 26;
-const DELEGATE: u8 = 27;
-const RESUME: u8 = 28;
-const GROUPS: u8 = 32;
+wire_enum!(Request:
+    1 => Submit(ticket; items),
+    2 => ReadAt,
+    4 => Park(park),
+    5 => Parked(report),
+    6 => Acked(index),
+    7 => Run(args),
+    8 => Publish(behind, messages),
+    9 => Channels(audience, pattern),
+    10 => Counts(audience, channels),
+    11 => Patterns,
+    12 => SubmitTurn(ticket; items),
+    13 => Members(id, own),
+    14 => Standing,
+    15 => Holders(seen),
+    24 => Runs(ticket),
+    25 => Snapshot { next_min, offset },
+    26 => SubmitNext(batch; items),
+    27 => Delegate(delegate),
+    28 => Resume(ticket),
+    32 => Groups(; request),
+);
+wire_enum!(Response:
+    1 => Refused(refusal),
+    2 => Done(next, outcomes),
+    3 => ReadAt(next, now),
+    4 => Turn,
+    5 => Acked(index, count),
+    6 => Reply(reply),
+    7 => Counts(counts),
+    8 => Names(names),
+    9 => Members(reports),
+    10 => Placed,
+    11 => Holders(id, number, locks),
+);
+wire_struct!(Ticket: number, term);
+wire_struct!(SequencedBatch: ticket, connection, first, answered);
+wire_struct!(Park: db, addr, args);
+wire_struct!(Own: version, sync_us, disk_free, receives);
+wire_struct!(Lag: entries, bytes);
+wire_struct!(Report: id, silent_ms, lag, own);
 
-const REFUSED: u8 = 1;
-const DONE: u8 = 2;
-const READ_FROM: u8 = 3;
-const TURN: u8 = 4;
-const ACKED_BY: u8 = 5;
-const REPLY: u8 = 6;
-const NUMBERS: u8 = 7;
-const NAMES: u8 = 8;
-const REPORTS: u8 = 9;
-const PLACED: u8 = 10;
-const HELD: u8 = 11;
-
-fn put_audience(out: &mut Vec<u8>, audience: Audience) {
-    put_bool(out, audience == Audience::Shard);
-}
-
-fn audience(from: &mut Reader<'_>) -> Result<Audience, Malformed> {
-    Ok(if bool(from)? { Audience::Shard } else { Audience::Channel })
-}
-
-/// Length of an encoded ticket.
-const TICKET_LEN: usize = 16;
-
-fn put_ticket(out: &mut Vec<u8>, ticket: Ticket) {
-    wire::put_u64(out, ticket.number);
-    wire::put_u64(out, ticket.term);
-}
-
-fn ticket(from: &mut Reader<'_>) -> Result<Ticket, Malformed> {
-    Ok(Ticket { number: from.u64("ticket")?, term: from.u64("term")? })
-}
-
-fn put_all<T: AsRef<[u8]>>(out: &mut Vec<u8>, all: &[T]) {
-    wire::put_u32(out, all.len() as u32);
-    all.iter().for_each(|one| wire::put_bytes(out, one.as_ref()));
-}
-
-/// Reads byte strings. Each takes at least the four bytes of its length.
-fn all(from: &mut Reader<'_>) -> Result<Vec<Bytes>, Malformed> {
-    (0..from.count(4, "list")?).map(|_| Ok(Bytes::copy_from_slice(from.bytes("item")?))).collect()
-}
-
-fn args(from: &mut Reader<'_>) -> Result<Vec<Vec<u8>>, Malformed> {
-    let count = from.count(4, "command")?;
-    if count == 0 {
-        return Err(Malformed("command"));
+impl From<Listeners> for Request {
+    fn from(asked: Listeners) -> Self {
+        match asked {
+            Listeners::Channels(audience, pattern) => {
+                Self::Channels(audience, Vec::from_iter(pattern))
+            }
+            Listeners::Counts(audience, channels) => Self::Counts(audience, channels),
+            Listeners::Patterns => Self::Patterns,
+        }
     }
-    (0..count).map(|_| Ok(from.bytes("argument")?.to_vec())).collect()
 }
 
 impl Request {
@@ -241,7 +221,7 @@ impl Request {
             self,
             Self::Submit(..)
                 | Self::SubmitTurn(..)
-                | Self::SubmitNext(_)
+                | Self::SubmitNext(..)
                 | Self::Delegate(_)
                 | Self::Resume(_)
         )
@@ -251,115 +231,17 @@ impl Request {
     #[must_use]
     pub fn len_bytes(&self) -> usize {
         match self {
-            Self::Submit(_, items) | Self::SubmitTurn(_, items) | Self::Read(items) => items.len(),
-            Self::SubmitNext(batch) => batch.items.len(),
-            Self::Groups(bytes) => bytes.len(),
+            Self::Submit(_, items)
+            | Self::SubmitTurn(_, items)
+            | Self::SubmitNext(_, items)
+            | Self::Groups(items) => items.len(),
             _ => 0,
         }
     }
 
     /// Appends kind and body.
     pub fn put(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Submit(ticket, items) => {
-                out.push(SUBMIT);
-                put_ticket(out, *ticket);
-                out.extend_from_slice(items);
-            }
-            Self::SubmitTurn(ticket, items) => {
-                out.push(SUBMIT_TURN);
-                put_ticket(out, *ticket);
-                out.extend_from_slice(items);
-            }
-            Self::SubmitNext(batch) => {
-                out.push(SUBMIT_NEXT);
-                put_ticket(out, batch.ticket);
-                (batch.connection, (batch.first, batch.answered)).put(out);
-                out.extend_from_slice(&batch.items);
-            }
-            Self::ReadAt => out.push(READ_AT),
-            Self::Groups(bytes) => {
-                out.push(GROUPS);
-                out.extend_from_slice(bytes);
-            }
-            Self::Read(items) => {
-                out.push(READ);
-                out.extend_from_slice(items);
-            }
-            Self::Park(park) => {
-                out.push(PARK);
-                out.extend_from_slice(&park.db.0.to_le_bytes());
-                wire::put_bytes(out, park.addr.as_bytes());
-                put_all(out, &park.args);
-            }
-            Self::Delegate(delegate) => {
-                out.push(DELEGATE);
-                delegate.put(out);
-            }
-            Self::Resume(ticket) => {
-                out.push(RESUME);
-                wire::put_u64(out, *ticket);
-            }
-            Self::Parked(standing) => {
-                out.push(PARKED);
-                put_bool(out, standing.is_some());
-                if let Some(wait) = standing {
-                    put_wait(out, *wait);
-                }
-            }
-            Self::Acked(index) => {
-                out.push(ACKED);
-                wire::put_u64(out, *index);
-            }
-            Self::Members(id, own) => {
-                out.push(MEMBERS);
-                wire::put_u64(out, *id);
-                own.put(out);
-            }
-            Self::Standing => out.push(STANDING),
-            Self::Snapshot { next_min, offset } => {
-                out.push(SNAPSHOT);
-                wire::put_u64(out, *next_min);
-                wire::put_u64(out, *offset);
-            }
-            Self::Runs(ticket) => {
-                out.push(RUNS);
-                wire::put_u64(out, *ticket);
-            }
-            Self::Run(args) => {
-                out.push(RUN);
-                put_all(out, args);
-            }
-            Self::Publish(behind, messages) => {
-                out.push(PUBLISH);
-                wire::put_u64(out, *behind);
-                wire::put_u32(out, messages.len() as u32);
-                for message in messages {
-                    put_audience(out, message.audience);
-                    wire::put_bytes(out, &message.channel);
-                    wire::put_bytes(out, &message.payload);
-                }
-            }
-            Self::Listeners(Listeners::Channels(audience, pattern)) => {
-                out.push(CHANNELS);
-                put_audience(out, *audience);
-                put_all(out, pattern.as_slice());
-            }
-            Self::Listeners(Listeners::Counts(audience, channels)) => {
-                out.push(COUNTS);
-                put_audience(out, *audience);
-                put_all(out, channels);
-            }
-            Self::Listeners(Listeners::Patterns) => out.push(PATTERNS),
-            Self::Holders(seen) => {
-                out.push(HOLDERS);
-                wire::put_u32(out, seen.len() as u32);
-                for (id, number) in seen {
-                    wire::put_u64(out, *id);
-                    wire::put_u64(out, *number);
-                }
-            }
-        }
+        Wire::put(self, out);
     }
 
     /// Reads kind and body.
@@ -368,78 +250,19 @@ impl Request {
     /// When they are not what [`Request::put`] writes.
     pub fn read(bytes: &Bytes) -> Result<Self, Malformed> {
         let mut from = Reader::new(bytes);
-        let kind = from.u8("request")?;
-        let rest = || bytes.slice(1..);
-        let mut ticketed = || Ok((ticket(&mut from)?, bytes.slice(1 + TICKET_LEN..)));
-        let request = match kind {
-            SUBMIT => return ticketed().map(|(ticket, items)| Self::Submit(ticket, items)),
-            SUBMIT_TURN => {
-                return ticketed().map(|(ticket, items)| Self::SubmitTurn(ticket, items));
+        let mut request = Wire::read(&mut from)?;
+        match &mut request {
+            Self::Submit(_, rest)
+            | Self::SubmitTurn(_, rest)
+            | Self::SubmitNext(_, rest)
+            | Self::Groups(rest) => *rest = bytes.slice_ref(from.rest()),
+            Self::Run(args) | Self::Park(Park { args, .. }) if args.is_empty() => {
+                return Err(Malformed("command"));
             }
-            SUBMIT_NEXT => {
-                let (ticket, (connection, (first, answered))) =
-                    (ticket(&mut from)?, Wire::read(&mut from)?);
-                let items = bytes.slice_ref(from.rest());
-                return Ok(Self::SubmitNext(SequencedBatch {
-                    ticket,
-                    connection,
-                    first,
-                    answered,
-                    items,
-                }));
-            }
-            READ => return Ok(Self::Read(rest())),
-            GROUPS => return Ok(Self::Groups(rest())),
-            READ_AT => Self::ReadAt,
-            PARK => Self::Park(Park {
-                db: DbIndex(from.u16("db")?),
-                addr: from.text("address")?,
-                args: args(&mut from)?,
-            }),
-            DELEGATE => Self::Delegate(Box::new(Wire::read(&mut from)?)),
-            RESUME => Self::Resume(from.u64("ticket")?),
-            PARKED => Self::Parked(match bool(&mut from)? {
-                true => Some(wait(&mut from)?),
-                false => None,
-            }),
-            ACKED => Self::Acked(from.u64("index")?),
-            MEMBERS => Self::Members(from.u64("member")?, Own::read(&mut from)?),
-            STANDING => Self::Standing,
-            SNAPSHOT => {
-                Self::Snapshot { next_min: from.u64("index")?, offset: from.u64("offset")? }
-            }
-            RUNS => Self::Runs(from.u64("ticket")?),
-            RUN => Self::Run(args(&mut from)?),
-            PUBLISH => {
-                let behind = from.u64("index")?;
-                let count = from.count(9, "messages")?;
-                let message = |from: &mut Reader<'_>| {
-                    Ok(Publication {
-                        audience: audience(from)?,
-                        channel: Bytes::copy_from_slice(from.bytes("channel")?),
-                        payload: Bytes::copy_from_slice(from.bytes("message")?),
-                    })
-                };
-                let messages = (0..count).map(|_| message(&mut from));
-                Self::Publish(behind, messages.collect::<Result<_, _>>()?)
-            }
-            CHANNELS => {
-                let audience = audience(&mut from)?;
-                Self::Listeners(Listeners::Channels(audience, all(&mut from)?.pop()))
-            }
-            COUNTS => {
-                let audience = audience(&mut from)?;
-                Self::Listeners(Listeners::Counts(audience, all(&mut from)?))
-            }
-            PATTERNS => Self::Listeners(Listeners::Patterns),
-            HOLDERS => {
-                let count = from.count(16, "members")?;
-                let seen = (0..count).map(|_| Ok((from.u64("member")?, from.u64("number")?)));
-                Self::Holders(seen.collect::<Result<_, _>>()?)
-            }
-            _ => return Err(Malformed("request")),
-        };
-        if from.is_empty() { Ok(request) } else { Err(Malformed("request")) }
+            _ if !from.is_empty() => return Err(Malformed("request")),
+            _ => {}
+        }
+        Ok(request)
     }
 }
 
@@ -455,60 +278,7 @@ impl Response {
 
     /// Appends kind and body.
     pub fn put(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Refused(refusal) => {
-                out.push(REFUSED);
-                put_refusal(out, refusal);
-            }
-            Self::Done(next, outcomes) => {
-                out.push(DONE);
-                wire::put_u64(out, *next);
-                wire::put_u32(out, outcomes.len() as u32);
-                outcomes.iter().for_each(|outcome| put_outcome(out, outcome));
-            }
-            Self::ReadAt(next, now) => {
-                out.push(READ_FROM);
-                wire::put_u64(out, *next);
-                wire::put_u64(out, now.0 as u64);
-            }
-            Self::Placed => out.push(PLACED),
-            Self::Turn => out.push(TURN),
-            Self::Acked(index, count) => {
-                out.push(ACKED_BY);
-                wire::put_u64(out, *index);
-                wire::put_u64(out, *count);
-            }
-            Self::Members(reports) => {
-                out.push(REPORTS);
-                wire::put_u32(out, reports.len() as u32);
-                for Report { id, silent_ms, lag, own } in reports {
-                    for number in [*id, *silent_ms, lag.entries, lag.bytes] {
-                        wire::put_u64(out, number);
-                    }
-                    own.put(out);
-                }
-            }
-            Self::Reply(reply) => {
-                out.push(REPLY);
-                put_reply(out, reply);
-            }
-            Self::Counts(counts) => {
-                out.push(NUMBERS);
-                wire::put_u32(out, counts.len() as u32);
-                counts.iter().for_each(|count| wire::put_u64(out, *count));
-            }
-            Self::Names(names) => {
-                out.push(NAMES);
-                put_all(out, names);
-            }
-            Self::Holders(id, number, locks) => {
-                out.push(HELD);
-                wire::put_u64(out, *id);
-                wire::put_u64(out, *number);
-                wire::put_u32(out, locks.len() as u32);
-                locks.iter().for_each(|lock| lock.put(out));
-            }
-        }
+        Wire::put(self, out);
     }
 
     /// Reads kind and body.
@@ -516,47 +286,7 @@ impl Response {
     /// # Errors
     /// When they are not what [`Response::put`] writes.
     pub fn read(bytes: &[u8]) -> Result<Self, Malformed> {
-        let mut from = Reader::new(bytes);
-        let answer = match from.u8("answer")? {
-            REFUSED => Self::Refused(refusal(&mut from)?),
-            DONE => {
-                let next = from.u64("index")?;
-                let count = from.count(1, "outcomes")?;
-                let outcomes = (0..count).map(|_| outcome(&mut from));
-                Self::Done(next, outcomes.collect::<Result<_, _>>()?)
-            }
-            READ_FROM => Self::ReadAt(from.u64("index")?, UnixMillis(from.u64("time")? as i64)),
-            PLACED => Self::Placed,
-            TURN => Self::Turn,
-            ACKED_BY => Self::Acked(from.u64("index")?, from.u64("count")?),
-            REPORTS => {
-                let count = from.count(36, "members")?;
-                let report = |from: &mut Reader<'_>| {
-                    Ok(Report {
-                        id: from.u64("member")?,
-                        silent_ms: from.u64("silence")?,
-                        lag: Lag { entries: from.u64("entries")?, bytes: from.u64("bytes")? },
-                        own: Own::read(from)?,
-                    })
-                };
-                let reports = (0..count).map(|_| report(&mut from));
-                Self::Members(reports.collect::<Result<_, _>>()?)
-            }
-            REPLY => Self::Reply(reply(&mut from, 0)?),
-            NUMBERS => {
-                let count = from.count(8, "numbers")?;
-                Self::Counts((0..count).map(|_| from.u64("number")).collect::<Result<_, _>>()?)
-            }
-            NAMES => Self::Names(all(&mut from)?),
-            HELD => {
-                let (id, number) = (from.u64("member")?, from.u64("number")?);
-                let count = from.count(HeldLock::LEN_MIN, "locks")?;
-                let locks = (0..count).map(|_| HeldLock::read(&mut from));
-                Self::Holders(id, number, locks.collect::<Result<_, _>>()?)
-            }
-            _ => return Err(Malformed("answer")),
-        };
-        if from.is_empty() { Ok(answer) } else { Err(Malformed("answer")) }
+        Self::decoded(bytes)
     }
 }
 

@@ -49,7 +49,7 @@ requests! {
     /// For any member: publish these once all entries below the index are applied. Returns the receivers of each.
     pub PublishAfter(next: u64, messages: Vec<Publication>) -> Vec<u64> = Request::Publish(next, messages);
     /// For any member: what its clients are subscribed to.
-    pub GetSubscriptions(asked: Listeners) -> Subscriptions = Request::Listeners(asked);
+    pub GetSubscriptions(asked: Listeners) -> Subscriptions = asked.into();
     /// For any member: which of its clients hold locks. Has the last number that each member has answered with.
     pub GetHolders(seen: Vec<(NodeId, u64)>) -> LockHolders = Request::Holders(seen);
 }
@@ -162,34 +162,23 @@ pub struct ReplicaHealth {
     pub(crate) applied: u64,
     /// The average duration of its syncs; 0 if unknown.
     pub(crate) sync_us: u64,
-    /// `None` before protocol 3.
-    pub(crate) divergence: Option<Divergence>,
-}
-
-/// What a replica has last found when it compared its data with the leader's.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Divergence {
+    /// What it has last found when it compared its data with the leader's.
     pub(crate) fingerprint: u64,
     pub(crate) is_repairing: bool,
 }
 
 impl RpcReply for ReplicaHealth {
     fn into_response(self) -> Response {
-        let mut numbers = vec![self.id, self.held_at, self.applied, self.sync_us];
-        if let Some(Divergence { fingerprint, is_repairing }) = self.divergence {
-            numbers.extend([fingerprint, is_repairing.into()]);
-        }
-        Response::Counts(numbers)
+        let Self { id, held_at, applied, sync_us, fingerprint, is_repairing } = self;
+        Response::Counts(vec![id, held_at, applied, sync_us, fingerprint, is_repairing.into()])
     }
 
     fn from_response(response: Response) -> Result<Self, RpcError> {
-        let numbers = Vec::<u64>::from_response(response)?;
-        let (&[id, held_at, applied, sync_us], rest) =
-            numbers.split_first_chunk().ok_or(RpcError::Malformed)?;
-        let divergence = rest
-            .first_chunk()
-            .map(|&[fingerprint, repairs]| Divergence { fingerprint, is_repairing: repairs == 1 });
-        Ok(Self { id, held_at, applied, sync_us, divergence })
+        // A member that is still replaying an old log may leave out the last two.
+        let numbers = [Vec::<u64>::from_response(response)?, vec![0, 0]].concat();
+        let &[id, held_at, applied, sync_us, fingerprint, repairs] =
+            numbers.first_chunk().ok_or(RpcError::Malformed)?;
+        Ok(Self { id, held_at, applied, sync_us, fingerprint, is_repairing: repairs == 1 })
     }
 }
 

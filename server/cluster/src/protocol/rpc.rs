@@ -76,7 +76,7 @@ impl RpcError {
 
     /// What a batch has ended with that may write.
     pub(crate) fn refusal_of_write(self) -> Refusal {
-        if self == Self::NotSent { Refusal::NotLeader } else { self.refusal_or(Refusal::Unknown) }
+        if self == Self::NotSent { Refusal::NotSent } else { self.refusal_or(Refusal::Unknown) }
     }
 
     /// What an operator is told of a request to this node.

@@ -23,7 +23,6 @@ use holdfast_engine::time::UnixMillis;
 use holdfast_raft::peers::contacts::Contacts;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::peers::pulses::Pulses;
-use holdfast_raft::peers::versions::RECORDS_SINCE;
 use holdfast_raft::peers::vitals::Reading;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{GroupId, NodeId};
@@ -298,12 +297,6 @@ impl Replica {
 
     pub(crate) fn knows_time(&self) -> bool {
         self.applied.clock.is_current(self.env().monotonic_us())
-    }
-
-    /// Whether all members read records.
-    #[must_use]
-    pub fn logs_records(&self) -> bool {
-        self.applied.protocol() >= RECORDS_SINCE
     }
 
     /// Whether this node's data may have changes that are not committed.

@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use holdfast_engine::time::UnixMillis;
-use holdfast_raft::peers::versions::{EXPIRY_RECORDS_SINCE, FAST_READS_SINCE};
 use holdfast_raft::peers::voters::Voters;
 use holdfast_raft::transport::confirmations::Confirmations;
 use holdfast_raft::transport::peer::Network;
@@ -61,11 +60,9 @@ pub(crate) struct Confirmation {
 }
 
 impl Confirmation {
-    /// Whether there is one group, all of whose members speak the protocol of fast reads.
+    /// Whether there is one group.
     pub(crate) fn has_fast_reads(&self) -> bool {
-        self.applied.protocol() >= FAST_READS_SINCE
-            && self.network.group == 0
-            && !self.node.engine().keyspace().is_partial()
+        self.network.group == 0 && !self.node.engine().keyspace().is_partial()
     }
 
     /// Whether this node asks for promises while it leads.
@@ -199,11 +196,12 @@ impl Confirmation {
             // No later command finds a key alive that this read has found expired.
             tenure.advance(now);
         }
-        // Without a tenure, a command with an earlier time may still be on its way through the log. And members
-        // of earlier protocols do not notice all that is due.
-        let needs_entry = tenure.is_none() || self.applied.protocol() < EXPIRY_RECORDS_SINCE;
+        // Without a tenure, a command with an earlier time may still be on its way through the log.
         let keyspace = self.node.engine().keyspace();
-        if needs_entry && now > applied && (keyspace.has_due(now) || keyspace.has_due_fields(now)) {
+        if tenure.is_none()
+            && now > applied
+            && (keyspace.has_due(now) || keyspace.has_due_fields(now))
+        {
             self.proposals.propose(Items::default(), None).await?;
             return Ok(self.applied.now());
         }

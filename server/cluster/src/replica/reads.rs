@@ -111,7 +111,7 @@ impl Replica {
     /// the last record that their shards name.
     ///
     /// # Errors
-    /// [`Refusal::NotLeader`] if they must run again, [`Refusal::NoQuorum`] if the commit takes too long.
+    /// [`Refusal::ReadAgain`] if they must run again, [`Refusal::NoQuorum`] if the commit takes too long.
     pub(crate) async fn settle_reads(
         &self,
         mark: Option<Mark>,
@@ -120,7 +120,7 @@ impl Replica {
         // Before the mark is compared, because the data is dropped before its tenure is forgotten.
         let tenure = self.applied.access.tenure();
         if mark.is_none() || self.applied.disturbances.mark() != mark {
-            return Err(Refusal::NotLeader);
+            return Err(Refusal::ReadAgain);
         }
         let Some(tenure) = tenure else { return Ok(()) };
         let (seen, mut progress) = (tenure.seen_by(marked), tenure.progress());
@@ -129,6 +129,6 @@ impl Replica {
             progress = timeout(limit, tenure.settled(seen)).await.map_err(|_| Refusal::NoQuorum)?;
         }
         let is_true = progress.committed >= seen && !tenure.is_spoiled();
-        if is_true { Ok(()) } else { Err(Refusal::NotLeader) }
+        if is_true { Ok(()) } else { Err(Refusal::ReadAgain) }
     }
 }

@@ -43,8 +43,7 @@ impl Replica {
         let sync_of = |id: NodeId| {
             let sync_us =
                 self.peers.reach().vitals(id, |of| (!of.is_in_doubt).then_some(of.sync_us));
-            // Protocol 1 tells no vitals.
-            let sync = Duration::from_micros(sync_us.unwrap_or(Some(0))?);
+            let sync = Duration::from_micros(sync_us??);
             self.peers.reach().answers(id, self.peers.measured_for()).then_some(sync)
         };
         let others = voters.iter().filter(|id| **id != running.id);

@@ -8,12 +8,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, select_all, try_join_all};
-use holdfast_blocking::{BlockedClient, BlockingCommand, Progress, Served, Waiter, WaiterOrigin};
+use futures_util::future::BoxFuture;
+use holdfast_blocking::{BlockedClient, BlockingCommand, Progress, Waiter, WaiterOrigin};
 use holdfast_commands::lock::acquire::aged;
-use holdfast_engine::effects::Wait;
 use holdfast_engine::{CommandError, Reply};
-use holdfast_raft::peers::versions::SERVED_WAITERS_SINCE;
 use holdfast_raft::runtime::tasks;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -22,28 +20,19 @@ use super::Router;
 use crate::REQUEST_TARGET;
 use crate::client::delegated::{Delegated, News};
 use crate::client::given_up::GIVE_BACK_TIMEOUT;
-use crate::client::parked::QueueEvent;
 use crate::client::session::{Access, Attempts, Position};
 use crate::entry::batch::encode::Items;
-use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::entry::outcome::{NOT_RUN, Outcome, Refusal};
 use crate::groups::local::Group;
 use crate::leader::Leader;
-use crate::leader::turns::{items_of, wait_for_slot};
-use crate::multi::queues::{Queue, queues_of};
+use crate::leader::waiter::items_of;
 use crate::protocol::delegate::Delegate;
-use crate::protocol::message::Park;
 use crate::protocol::requests::{Executed, Origin};
 
 /// Delay before a command queues again after a change of leader.
 const REQUEUE_DELAY: Duration = Duration::from_millis(20);
 /// A command that the leader has dismissed waits at most this long until this node has the leader's users.
 const USERS_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The result of sending a waiting command.
-enum Attempt {
-    Served(Served),
-    Waits(Wait),
-}
 
 /// Runs `undo`, which gives back what a client that is gone has taken. See [`BlockingCommand::undoing`].
 pub fn give_back(router: &Arc<Router>, undo: BlockingCommand) {
@@ -144,7 +133,8 @@ impl KeyWait {
     }
 }
 
-struct WaitLoop {
+/// Queues a command again and again, until it has a reply or is stopped.
+pub(crate) struct WaitLoop {
     router: Arc<Router>,
     blocked: BlockedCommand,
     stopped: watch::Receiver<bool>,
@@ -189,7 +179,7 @@ impl WaitLoop {
             // A key may have appeared while it was in no queue. A value of another type wakes no waiter: if another of
             // its keys is ready, its turn there brings the error.
             match self.try_command(&command, None).await {
-                Some(Attempt::Served(Served { reply, took_us }))
+                Outcome::Reply { reply, took_us, .. }
                     if command.wakes_on_any_change()
                         || reply != Reply::error(CommandError::WRONG_TYPE) =>
                 {
@@ -205,20 +195,24 @@ impl WaitLoop {
         let (BlockedCommand { command, position, .. }, home) =
             (&self.blocked, self.router.groups.home());
         let is_current = || {
-            !home.is_partial()
+            self.router.several().is_none()
                 && (1..=home.applied().next_index()).contains(&position.of(home.group()))
         };
         command.is_read() && (command.args.iter().any(|arg| arg == b"$") || !is_current())
     }
 
-    fn served(&self, reply: Reply, took_us: u64) -> Option<Reply> {
+    pub(crate) fn blocked(&self) -> &BlockedCommand {
+        &self.blocked
+    }
+
+    pub(crate) fn served(&self, reply: Reply, took_us: u64) -> Option<Reply> {
         self.blocked
             .client
             .notify(Progress::Served { command: &self.blocked.command, took_us: Some(took_us) });
         Some(reply)
     }
 
-    async fn unless_stopped<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn unless_stopped<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             _ = self.stopped.wait_for(|is_stopped| *is_stopped) => None,
@@ -237,33 +231,20 @@ impl WaitLoop {
 
     /// Waits in the queues of the present leaders. `None` if it was stopped, or has lost its place.
     async fn queue(&mut self, command: &BlockingCommand) -> Option<Reply> {
-        let (groups, args) = (Arc::clone(&self.router.groups), command.arg_slices());
-        let queues = match groups.owner_of_keys(command.row, &args) {
-            Some(Group::Local(local))
-                if command.is_read() && local.is_stuck() && !local.leads() =>
-            {
-                Some(vec![(Group::Local(local), command.args.clone())])
-            }
-            Some(Group::Local(local)) if local.leads() || command.is_read() => {
-                return self.queue_here(&local.leader, command).await;
-            }
-            Some(Group::Local(local))
-                if !local.is_partial() && local.applied().protocol() >= SERVED_WAITERS_SINCE =>
-            {
-                self.was_remote = true;
-                let _counted =
-                    local.env().waiters.elsewhere().note(self.blocked.client_id, command.clone());
-                return self.delegate(&Group::Local(Arc::clone(&local)), command).await;
-            }
-            Some(group) => Some(vec![(group, command.args.clone())]),
-            None => queues_of(&groups, command.row, &args),
-        };
+        let router = Arc::clone(&self.router);
+        if let Some(Group::Local(local)) =
+            router.groups.owner_of_keys(command.row, &command.arg_slices())
+            && (local.leads() || command.is_read() && !local.is_stuck())
+        {
+            return self.queue_here(&local.leader, command).await;
+        }
         self.was_remote = true;
-        // Leaders of protocol 1 park no reads, so those are repeated until they find something.
-        let queues = queues.filter(|_| !command.is_read() || groups.home().logs_records())?;
-        let _counted =
-            groups.home().env().waiters.elsewhere().note(self.blocked.client_id, command.clone());
-        self.queue_at_leaders(&queues, command).await
+        let elsewhere = router.groups.home().env().waiters.elsewhere();
+        let _counted = elsewhere.note(self.blocked.client_id, command.clone());
+        match router.several() {
+            Some(several) => several.wait(self, command).await,
+            None => self.delegate(command).await,
+        }
     }
 
     async fn queue_here(&mut self, leader: &Leader, command: &BlockingCommand) -> Option<Reply> {
@@ -276,14 +257,14 @@ impl WaitLoop {
     }
 
     /// Leaves it to the leader of the only group to run the command.
-    async fn delegate(&mut self, group: &Group, command: &BlockingCommand) -> Option<Reply> {
+    async fn delegate(&mut self, command: &BlockingCommand) -> Option<Reply> {
         let (home, client) =
             (Arc::clone(self.router.groups.home()), Arc::clone(&self.blocked.client));
         let (user, tracking_id) = (
             Bytes::copy_from_slice(&self.blocked.user),
             self.blocked.is_tracking.then_some(self.blocked.client_id),
         );
-        let sending = Delegated::send(group.client(), |ticket| Delegate {
+        let sending = Delegated::send(&home.client, |ticket| Delegate {
             ticket: ticket.number,
             term: ticket.term,
             node: home.peers().id(),
@@ -304,22 +285,14 @@ impl WaitLoop {
         let answer = loop {
             match self.unless_stopped(delegated.next()).await {
                 Some(News::Placed) => self.blocked.client.notify(Progress::Queued),
-                Some(News::Turn) => match self.try_command(command, Some(group)).await? {
-                    Attempt::Served(Served { reply, took_us }) => {
-                        return self.served(reply, took_us);
-                    }
-                    Attempt::Waits(wait) => {
-                        delegated.waits_on(wait);
-                        self.blocked.client.notify(Progress::StillWaiting);
-                    }
-                },
                 Some(News::Ended(executed)) => break Some(executed),
                 Some(News::Lost) => break None,
-                None => break delegated.cancel().await,
+                None | Some(News::Declined) => break delegated.cancel().await,
             }
         };
         let executed = match answer {
             Some(executed) => Ok(executed),
+            None if command.is_read() => return None,
             None => tokio::select! {
                 biased;
                 recovered = delegated.recover() => recovered,
@@ -350,81 +323,35 @@ impl WaitLoop {
         sleep(self.router.groups.peers().wait_timeout()).await;
     }
 
-    /// Runs the command whenever its turn comes in one of these queues.
-    async fn queue_at_leaders(
-        &mut self,
-        queues: &[Queue],
-        command: &BlockingCommand,
-    ) -> Option<Reply> {
-        let park = |args: &Vec<Vec<u8>>| Park {
-            db: command.db,
-            addr: self.blocked.addr.clone(),
-            args: args.clone(),
-        };
-        let placing: Vec<_> =
-            queues.iter().map(|(group, args)| group.client().park(park(args)).boxed()).collect();
-        let mut places = self.unless_stopped(try_join_all(placing)).await?.ok()?;
-        // CLIENT LIST shows the client as blocked from here on. A client that blocks after that must
-        // be served after it, so it needs its place in the queue first.
-        self.blocked.client.notify(Progress::Queued);
-        loop {
-            let events: Vec<_> = places.iter_mut().map(|place| place.next().boxed()).collect();
-            let (QueueEvent::Turn, nth, _) = self.unless_stopped(select_all(events)).await? else {
-                return None;
-            };
-            // For a read, and for a command on keys of several groups, a turn is only a hint.
-            let (group, queued) = &queues[nth];
-            match self
-                .try_command(
-                    command,
-                    (*queued == command.args && !command.is_read()).then_some(group),
-                )
-                .await?
-            {
-                Attempt::Served(Served { reply, took_us }) => return self.served(reply, took_us),
-                Attempt::Waits(wait) => places[nth].waits_on(wait),
-            }
-            self.blocked.client.notify(Progress::StillWaiting);
-        }
-    }
-
-    /// Runs the command once. `turn` is the group whose leader has given it its turn. `None` if it has not run.
-    async fn try_command(
+    /// Runs the command once. `turn` is the group whose leader has given it its turn.
+    pub(crate) async fn try_command(
         &mut self,
         command: &BlockingCommand,
         turn: Option<&Group>,
-    ) -> Option<Attempt> {
-        let failed =
-            |error| Some(Attempt::Served(Served { reply: Reply::error(error), took_us: 0 }));
+    ) -> Outcome {
         if let Err(error) = self.blocked.client.check_permissions(&command.arg_slices()) {
-            return failed(error);
+            return error.into();
         }
         self.blocked.client.notify(Progress::Running);
-        let (items, position) =
-            (items_of(&self.waiter(command), self.router.groups.id()), &mut self.blocked.position);
-        let outcome = match turn.map(Group::client) {
-            None => self.router.run(position, Access::Write, &items).await.pop()?,
-            Some(client) => client
-                .write_as(&items, Origin::Turn, Attempts::default())
-                .await
-                .and_then(|Executed { next, mut outcomes }| {
+        let items = items_of(&self.waiter(command), self.router.groups.id());
+        let position = &mut self.blocked.position;
+        let end = match turn.map(Group::client) {
+            None => self.router.run(position, Access::Write, &items).await.remove(0),
+            Some(client) => {
+                let executed = client.write_as(&items, Origin::Turn, Attempts::default()).await;
+                executed.map(|Executed { next, mut outcomes }| {
                     client.known().note_answered(next);
                     position.raise(client.group(), next);
-                    outcomes.pop().ok_or(Refusal::Unknown)
-                }),
+                    outcomes.remove(0)
+                })
+            }
         };
-        match outcome {
-            Ok(Outcome::Reply { reply, took_us, .. }) => {
-                Some(Attempt::Served(Served { reply, took_us }))
-            }
-            Ok(Outcome::Wait(wait)) => Some(Attempt::Waits(wait)),
-            Ok(Outcome::Bounced(Bounce::Locked)) => {
-                Some(Attempt::Waits(wait_for_slot(self.router.groups.home().clock())))
-            }
-            Ok(_) | Err(Refusal::NotLeader | Refusal::NoQuorum | Refusal::Paused) => None,
+        match end {
+            Ok(outcome) => outcome,
+            Err(refusal) if refusal.is_passing() => NOT_RUN,
             Err(refusal) => {
-                self.blocked.position.note_unknown();
-                failed(refusal.into())
+                position.note_unknown();
+                CommandError::from(refusal).into()
             }
         }
     }

@@ -1,58 +1,50 @@
-//! Sends the commands of a pipeline to the groups that own their keys.
-//!
-//! Consecutive commands of one group go together. By default the next group gets its commands only
-//! once those have run, so that a pipeline takes effect in its order; see [`PipelineOrder`]. A command on
-//! several groups runs alone, after all before it. What a group bounces has not run, and is routed
-//! again.
+//! Runs the commands of clients in the only group, or hands them to `multi`.
 
 mod backlog;
 pub mod blocking;
 pub mod pipeline;
 mod questions;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
-use futures_util::future::{BoxFuture, join_all};
-use holdfast_engine::CommandError;
+use futures_util::future::BoxFuture;
+use holdfast_blocking::BlockingCommand;
 use holdfast_engine::slots::SlotRange;
-use holdfast_raft::runtime::tasks;
+use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::types::GroupId;
-use smallvec::SmallVec;
 
 pub use self::backlog::Overlap;
+use self::blocking::WaitLoop;
 use crate::client::job::Job;
 use crate::client::session::{Access, Attempts, Demand, Position};
 use crate::entry::batch::Items;
-use crate::entry::outcome::{Bounce, End, Outcome, REPLIES_LEN_MAX, Refusal, is_bounced};
-use crate::groups::dispatch::{Dispatcher, Target, target};
+use crate::entry::outcome::{End, NOT_RUN, Outcome, REPLIES_LEN_MAX, Refusal, is_bounced};
 use crate::groups::local::Group;
 use crate::groups::retry::Retries;
 use crate::groups::table::Groups;
-use crate::multi::coordinator::Coordinator;
 use crate::protocol::requests::Executed;
 use crate::settings::PipelineOrder;
 
-const FOLLOWS_UNKNOWN: CommandError = CommandError::known(
+pub(crate) const FOLLOWS_UNKNOWN: CommandError = CommandError::known(
     "TRYAGAIN An earlier command of the pipeline may still be executed; nothing was done",
 );
 
 /// How the commands of one batch run.
-pub(super) struct Routing<'a> {
-    pub(super) order: PipelineOrder,
-    pub(super) access: Access,
-    pub(super) position: &'a mut Position,
-    pub(super) attempts: Attempts,
+pub(crate) struct Routing<'a> {
+    pub(crate) order: PipelineOrder,
+    pub(crate) access: Access,
+    pub(crate) position: &'a mut Position,
+    pub(crate) attempts: Attempts,
 }
 
 impl Routing<'_> {
-    fn demand(&self, group: GroupId) -> Demand {
+    pub(crate) fn demand(&self, group: GroupId) -> Demand {
         self.position.demand(group, self.access)
     }
 }
 
-fn is_unknown(end: &End) -> bool {
+pub(crate) fn is_unknown(end: &End) -> bool {
     matches!(end, Err(Refusal::Unknown))
 }
 
@@ -66,26 +58,38 @@ fn cut_after_long_replies(ends: &mut Vec<End>) {
     }
 }
 
+/// What runs commands while no group has all keys.
+pub(crate) trait SeveralGroups: Send + Sync {
+    /// Runs the commands in `bytes` whose end is a bounce so far.
+    fn route<'a>(
+        self: Arc<Self>,
+        routing: Routing<'a>,
+        bytes: &'a [u8],
+        ends: &'a mut Vec<End>,
+    ) -> BoxFuture<'a, ()>;
+
+    /// Lets a command wait at the leaders of its keys. `None` if it was stopped, or has lost its place.
+    fn wait<'a>(
+        &'a self,
+        wait: &'a mut WaitLoop,
+        command: &'a BlockingCommand,
+    ) -> BoxFuture<'a, Option<Reply>>;
+}
+
 /// Runs the batches of clients. Every one passes here, with one group or several.
 pub struct Router {
     groups: Arc<Groups>,
-    dispatcher: Arc<Dispatcher>,
-    coordinator: Arc<Coordinator>,
+    several: Arc<dyn SeveralGroups>,
     home: Group,
     /// The commands in all pipelines of this node.
     unanswered: AtomicUsize,
 }
 
 impl Router {
-    pub(crate) fn new(
-        groups: &Arc<Groups>,
-        dispatcher: &Arc<Dispatcher>,
-        coordinator: &Arc<Coordinator>,
-    ) -> Self {
+    pub(crate) fn new(groups: &Arc<Groups>, several: Arc<dyn SeveralGroups>) -> Self {
         Self {
             groups: Arc::clone(groups),
-            dispatcher: Arc::clone(dispatcher),
-            coordinator: Arc::clone(coordinator),
+            several,
             unanswered: AtomicUsize::new(0),
             home: Group::Local(Arc::clone(groups.home())),
         }
@@ -122,195 +126,83 @@ impl Router {
         self.run(&mut Position::default(), access, &item).await.pop().ok_or(Refusal::Unknown)?
     }
 
-    pub(super) async fn run_in(
-        self: &Arc<Self>,
-        mut routing: Routing<'_>,
-        items: &Items,
-    ) -> Vec<End> {
-        let mut ends = Vec::with_capacity(items.count());
-        // A batch for a group that owns all slots need not be decoded.
-        if !self.groups.home().is_partial() && items.count() > 0 {
-            let attempts = routing.attempts.clone();
-            let executed = self.home.run(SlotRange::ALL, routing.demand(0), items, attempts).await;
-            match executed {
-                Ok(Executed { next, outcomes }) => {
-                    routing.position.raise(0, next);
-                    ends.extend(outcomes.into_iter().map(Ok));
-                    cut_after_long_replies(&mut ends);
-                }
-                Err(Refusal::NotLeader) => {}
-                Err(refusal) => ends.resize(items.count(), Err(refusal)),
+    fn several(&self) -> Option<&Arc<dyn SeveralGroups>> {
+        self.groups.home().is_partial().then_some(&self.several)
+    }
+
+    async fn run_in(&self, mut routing: Routing<'_>, items: &Items) -> Vec<End> {
+        let access = routing.access;
+        let mut ends = self.try_batch(&mut routing, access, items).await;
+        let mut retries = Retries::new();
+        while ends.iter().any(is_bounced) {
+            if let Some(several) = self.several() {
+                Arc::clone(several).route(routing, items.bytes(), &mut ends).await;
+                break;
             }
-        }
-        if ends.is_empty() {
-            ends.resize(items.count(), Ok(Outcome::Bounced(Bounce::Moved)));
-        }
-        if ends.iter().any(is_bounced) {
-            Box::pin(self.route_all(&mut routing, items.bytes(), &mut ends)).await;
+            routing.attempts.since = None;
+            Box::pin(self.retry(&mut routing, items, &mut ends, &mut retries)).await;
         }
         ends
     }
 
-    /// Runs the jobs in `bytes` whose end is a bounce so far.
-    async fn route_all(
-        self: &Arc<Self>,
-        routing: &mut Routing<'_>,
-        bytes: &[u8],
-        ends: &mut Vec<End>,
-    ) {
-        let mut left: VecDeque<usize> =
-            (0..ends.len()).filter(|nth| is_bounced(&ends[*nth])).collect();
-        left.iter().for_each(|nth| ends[*nth] = Err(Refusal::NoQuorum));
-        let Ok(jobs) = Job::all(bytes, self.groups.home().engine()) else { return };
-        // Without this, each of their batches would wait for a leader again.
-        let mut down = BTreeSet::new();
-        // The jobs before this one have been tried at less cost.
-        let mut tried = 0;
-        while let Some(&first) = left.front() {
-            let is_held_up = self.run_batches(routing, &jobs, &mut left, ends, &mut down).await;
-            let after = left.front().copied().unwrap_or(ends.len());
-            let mut is_known = !ends[first..after].iter().any(is_unknown);
-            if is_held_up && is_known && after >= tried {
-                let outcomes = self
-                    .coordinator
-                    .run_cheaply(&jobs, &left, routing.access, routing.position)
-                    .await;
-                let run: Vec<usize> = left.drain(..outcomes.len()).collect();
-                if let Some(last) = run.last() {
-                    tried = last + 1;
-                    for (nth, outcome) in run.into_iter().zip(outcomes).rev() {
-                        outcome.map_or_else(
-                            || left.push_front(nth),
-                            |outcome| ends[nth] = Ok(outcome),
-                        );
-                    }
-                    if routing.access == Access::Write {
-                        self.note_writes(routing.position);
-                    }
-                    continue;
-                }
-            }
-            if is_held_up && let Some(nth) = left.pop_front() {
-                ends[nth] = match jobs[nth].with_script_text(self.groups.home().engine()) {
-                    // In a task, so that a transaction ends although its client disconnects.
-                    Ok(item) => tasks::detach(Arc::clone(self).run_alone(item))
-                        .await
-                        .unwrap_or(Err(Refusal::Unknown)),
-                    Err(error) => Ok(error.into()),
-                };
-                is_known &= !is_unknown(&ends[nth]);
-                if !jobs[nth].is_read() {
-                    self.note_writes(routing.position);
-                }
-            }
-            if routing.order == PipelineOrder::Total && !is_known {
-                left.drain(..).for_each(|nth| ends[nth] = Ok(FOLLOWS_UNKNOWN.into()));
-            }
-        }
-    }
-
-    /// Notes that a session may have written in any group.
-    fn note_writes(&self, position: &mut Position) {
-        self.groups.map().routes().iter().for_each(|route| {
-            position.raise(route.view.id, route.group.client().known().answered())
-        });
-    }
-
-    /// Runs the first jobs of `left` that have one group each and may run side by side. Bounced ones
-    /// stay in `left`. Returns whether its first job must now run alone.
-    async fn run_batches(
+    /// Sends a batch to the only group. With several, all its commands are bounced.
+    async fn try_batch(
         &self,
         routing: &mut Routing<'_>,
-        jobs: &[Job<'_>],
-        left: &mut VecDeque<usize>,
-        ends: &mut Vec<End>,
-        down: &mut BTreeSet<GroupId>,
-    ) -> bool {
-        // One map for all, so that two jobs on one key cannot take different ways.
-        let map = self.groups.map();
-        let mut batches: BTreeMap<usize, SmallVec<[usize; 4]>> = BTreeMap::new();
-        let mut changes_group = false;
-        while let Some(nth) = left.front()
-            && let Target::One(place) = target(&jobs[*nth].needs, &map)
-        {
-            if down.contains(&map.routes()[place].view.id) {
-                ends[*nth] = Err(Refusal::NoQuorum);
-                left.pop_front();
-            } else if routing.order == PipelineOrder::PerGroup
-                || batches.keys().all(|other| *other == place)
-            {
-                batches.entry(place).or_default().extend(left.pop_front());
-            } else {
-                changes_group = true;
-                break;
-            }
+        access: Access,
+        items: &Items,
+    ) -> Vec<End> {
+        if self.several().is_some() || items.count() == 0 {
+            return vec![Ok(NOT_RUN); items.count()];
         }
-        let sent = batches.iter().map(|(place, batch)| {
-            let (route, jobs) = (&map.routes()[*place], batch.iter().map(|nth| &jobs[*nth]));
-            let access = match routing.access {
-                Access::Write if jobs.clone().all(Job::is_read) => Access::Read,
-                access => access,
-            };
-            let bytes = jobs.map(|job| job.bytes).collect::<Vec<_>>().concat();
-            let (items, demand) =
-                (Items::from_parts(bytes, batch.len()), routing.demand(route.view.id));
-            let attempts = Attempts { since: None, ..routing.attempts.clone() };
-            async move {
-                self.dispatcher.send_by(route, Demand { access, ..demand }, &items, attempts).await
+        let demand = Demand { access, ..routing.demand(0) };
+        match self.home.run(SlotRange::ALL, demand, items, routing.attempts.clone()).await {
+            Ok(Executed { next, outcomes }) => {
+                routing.position.raise(0, next);
+                let mut ends = outcomes.into_iter().map(Ok).collect();
+                cut_after_long_replies(&mut ends);
+                ends
             }
-        });
-        let sent = join_all(sent).await;
-        let (mut bounced, mut answered) = (Vec::new(), ends.len());
-        for ((place, batch), outcomes) in batches.iter().zip(sent) {
-            match outcomes {
-                Ok(Executed { next, outcomes }) => {
-                    routing.position.raise(map.routes()[*place].view.id, next);
-                    answered = batch.get(outcomes.len()).map_or(answered, |nth| answered.min(*nth));
-                    for (nth, outcome) in batch.iter().zip(outcomes) {
-                        match outcome {
-                            Outcome::Bounced(_) => bounced.push(*nth),
-                            outcome => ends[*nth] = Ok(outcome),
-                        }
-                    }
-                }
-                Err(refusal) => {
-                    down.extend(
-                        (refusal == Refusal::NoQuorum).then(|| map.routes()[*place].view.id),
-                    );
-                    batch.iter().for_each(|nth| ends[*nth] = Err(refusal.clone()));
-                }
-            }
+            Err(Refusal::NotLeader) => vec![Ok(NOT_RUN); items.count()],
+            Err(refusal) => vec![Err(refusal); items.count()],
         }
-        bounced.sort_unstable();
-        bounced.iter().rev().for_each(|nth| left.push_front(*nth));
-        if answered < ends.len() {
-            ends.truncate(answered);
-            left.retain(|nth| *nth < answered);
-        }
-        !bounced.is_empty() || !changes_group
     }
 
-    /// Runs one job, again and again until it is not bounced.
-    async fn run_alone(self: Arc<Self>, item: Items) -> End {
-        let (mut retries, mut has_strayed) = (Retries::new(), false);
-        loop {
-            // Each time, because a prefix may have been colocated.
-            let (jobs, map) =
-                (Job::all(item.bytes(), self.groups.home().engine()), self.groups.map());
-            let Ok([job]) = jobs.as_deref() else { return Err(Refusal::NoQuorum) };
-            let mut outcome = match target(&job.needs, &map) {
-                Target::One(place) => {
-                    self.dispatcher.try_alone(&map.routes()[place], job, &retries).await?
-                }
-                Target::Several => self.coordinator.run_across(job, &map, &retries).await?,
-                Target::Unknown => Outcome::Bounced(Bounce::Moved),
+    /// Sends the first bounced command alone, with the text of its script. Once that has ended, sends the others.
+    async fn retry(
+        &self,
+        routing: &mut Routing<'_>,
+        items: &Items,
+        ends: &mut Vec<End>,
+        retries: &mut Retries,
+    ) {
+        let engine = self.groups.home().engine();
+        let jobs = Job::all(items.bytes(), engine)
+            .expect("Invariant: what is encoded here can be decoded");
+        let mut left: Vec<usize> = (0..ends.len()).filter(|nth| is_bounced(&ends[*nth])).collect();
+        let first = left.remove(0);
+        ends[first] = match jobs[first].with_script_text(engine) {
+            Ok(item) => {
+                self.try_batch(routing, retries.access_for(&jobs[first]), &item).await.remove(0)
+            }
+            Err(error) => Ok(error.into()),
+        };
+        if is_bounced(&ends[first]) {
+            let Some(end) = retries.judge(NOT_RUN, &self.groups, &self.groups.map()).await else {
+                return;
             };
-            if let Outcome::Bounced(why @ (Bounce::Strayed | Bounce::Lacks)) = outcome {
-                outcome = self.coordinator.run_strayed(job, &map, why, &mut has_strayed).await?;
-            }
-            if let Some(end) = retries.judge(outcome, &self.groups, &map).await {
-                return end;
-            }
+            ends[first] = end;
         }
+        *retries = Retries::new();
+        let rest = match &ends[first] {
+            Err(Refusal::Unknown) => vec![Ok(FOLLOWS_UNKNOWN.into()); left.len()],
+            Err(refusal) => vec![Err(refusal.clone()); left.len()],
+            Ok(_) => {
+                let bytes = left.iter().map(|nth| jobs[*nth].bytes).collect::<Vec<_>>().concat();
+                self.try_batch(routing, routing.access, &Items::from_parts(bytes, left.len())).await
+            }
+        };
+        ends.truncate(left.get(rest.len()).copied().unwrap_or(ends.len()));
+        left.into_iter().zip(rest).for_each(|(nth, end)| ends[nth] = end);
     }
 }

@@ -15,7 +15,6 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use holdfast_engine::slots::SlotRange;
-use holdfast_raft::peers::versions::SEQUENCES_SINCE;
 use holdfast_raft::runtime::tasks;
 use tokio::time::Instant;
 
@@ -76,10 +75,10 @@ impl Pipeline {
         }
     }
 
-    /// Whether batches can be in flight together now: there is one group, and all members know sequences.
+    /// Whether batches can be in flight together now: there is one group.
     #[must_use]
     pub fn overlaps(&self) -> bool {
-        overlaps(self.router.groups.home())
+        self.router.several().is_none()
     }
 
     /// Whether the node has so many commands that each connection should take only a few. Otherwise thousands of them
@@ -165,10 +164,6 @@ impl Drop for Pipeline {
     }
 }
 
-fn overlaps(home: &LocalGroup) -> bool {
-    !home.is_partial() && home.applied().protocol() >= SEQUENCES_SINCE
-}
-
 fn is_wait(end: &End) -> bool {
     matches!(end, Ok(Outcome::Wait(_)))
 }
@@ -198,9 +193,9 @@ impl Driver {
                 backlog.shared_access().filter(|_| !backlog.is_abandoned())
             };
             let home = self.home();
-            match access
-                .filter(|_| overlaps(home) && home.running().is_some() && home.held().is_none())
-            {
+            match access.filter(|_| {
+                self.router.several().is_none() && home.running().is_some() && home.held().is_none()
+            }) {
                 Some(Access::Write) => self.run_sequence().await,
                 Some(_) => self.run_reads().await,
                 None => Box::pin(self.run_alone()).await,

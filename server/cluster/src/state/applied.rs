@@ -102,8 +102,6 @@ pub struct Applied {
     pub(crate) reloads: AtomicU64,
     /// Whether this process has applied changes, or loaded a snapshot, from before there were records.
     pub(crate) has_older_data: AtomicBool,
-    /// Whether this node has proposed the entry that is being applied.
-    pub(crate) is_proposer: AtomicBool,
     /// The last entry of the last snapshot that was installed, and when. Its messages are unknown here.
     pub(crate) installed: Mutex<Option<(u64, Instant)>>,
     /// Whether it is loading what it had before this process, see `machine::survey`.
@@ -137,7 +135,6 @@ impl Default for Applied {
             comparisons: Comparisons::default(),
             reloads: AtomicU64::default(),
             has_older_data: AtomicBool::default(),
-            is_proposer: AtomicBool::default(),
             installed: Mutex::default(),
             is_restarting: AtomicBool::default(),
             has_users: AtomicBool::default(),
@@ -240,7 +237,7 @@ impl Applied {
     }
 
     /// Whether that holds for the entry that is being applied.
-    pub(crate) fn is_muted(&self) -> bool {
+    pub fn is_muted(&self) -> bool {
         self.delivered() < self.muted_below.load(Acquire)
     }
 

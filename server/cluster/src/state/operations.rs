@@ -47,7 +47,8 @@ impl Operations {
         !self.is_forming.load(Relaxed)
     }
 
-    pub(crate) fn is_balancing(&self) -> bool {
+    /// Whether this node rebalances the cluster or drains a node.
+    pub fn is_balancing(&self) -> bool {
         self.balancing.available_permits() == 0
     }
 

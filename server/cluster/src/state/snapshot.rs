@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use holdfast_engine::engine::Engine;
 use holdfast_engine::time::UnixMillis;
-use holdfast_raft::peers::versions::OURS;
+use holdfast_raft::peers::versions::{FIRST, OURS};
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::runtime::threads::close_deleted;
 use holdfast_raft::snapshot::{SnapshotFile, bad, verify};
@@ -133,7 +133,7 @@ fn position(bytes: &[u8]) -> Result<Position, Malformed> {
         next_member: from.u64("member")?,
         now_ms: from.u64("time")? as i64,
         // Snapshots of development versions end here.
-        protocol: if from.is_empty() { OURS.oldest } else { from.u8("version")? },
+        protocol: if from.is_empty() { FIRST } else { from.u8("version")? },
         records: if from.is_empty() { 0 } else { from.u64("records")? },
         lag_ms: if from.is_empty() { 0 } else { u16::read(&mut from)? },
     })

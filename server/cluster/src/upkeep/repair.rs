@@ -106,13 +106,11 @@ impl Repair {
             others = self.replica.call_others(&GetReplicaHealth()).await;
         }
         let mut repaired = Ok(());
-        if others.iter().all(|other| !other.divergence.unwrap_or_default().is_repairing) {
+        if others.iter().all(|other| !other.is_repairing) {
             let (own, voters) = (comparisons.fingerprint.load(SeqCst), running.voter_ids());
             let agrees = |id: &&NodeId| {
                 **id == running.id
-                    || others.iter().any(|other| {
-                        other.id == **id && other.divergence.unwrap_or_default().fingerprint == own
-                    })
+                    || others.iter().any(|other| other.id == **id && other.fingerprint == own)
             };
             let is_majority = voters.iter().filter(agrees).count() > voters.len() / 2;
             repaired = self

@@ -8,7 +8,6 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::types::NodeId;
-use crate::wire::{self, Malformed, Reader};
 
 /// What the leader knows of a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -34,29 +33,6 @@ pub struct Own {
     pub disk_free: u64,
     /// Of a snapshot that the leader is sending to it: the bytes it has, and all. 0 without one.
     pub receives: (u64, u64),
-}
-
-impl Own {
-    /// Encodes it.
-    pub fn put(&self, out: &mut Vec<u8>) {
-        wire::put_bytes(out, self.version.as_bytes());
-        let (sync, receives) = (self.sync_us, self.receives);
-        for number in [sync.0, sync.1, self.disk_free, receives.0, receives.1] {
-            wire::put_u64(out, number);
-        }
-    }
-
-    /// Decodes it.
-    pub fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let version = from.text("release")?;
-        let mut number = || from.u64("number");
-        Ok(Self {
-            version,
-            sync_us: (number()?, number()?),
-            disk_free: number()?,
-            receives: (number()?, number()?),
-        })
-    }
 }
 
 /// What a member lacks of the leader's log.

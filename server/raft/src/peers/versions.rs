@@ -21,29 +21,20 @@ pub struct Versions {
     pub newest: u8,
 }
 
-/// The versions that this release speaks: its own, and those of the releases before it.
-pub const OURS: Versions = Versions { oldest: 1, newest: 3 };
+/// The versions that this release speaks with other members.
+pub const OURS: Versions = Versions { oldest: 3, newest: 3 };
 
-/// From this version on, members probe one another, tell the time in pulses, and step the clock.
-pub const PROBES_SINCE: u8 = 2;
+/// The first version. Stored entries and snapshots of all versions are read.
+pub const FIRST: u8 = 1;
+
+/// From this version on, entries tell the lag of the clock.
+pub const LAG_SINCE: u8 = 2;
 
 /// From this version on, the leader runs commands, and entries hold records.
 pub const RECORDS_SINCE: u8 = 2;
 
-/// From this version on, expired keys are removed only by records, and repairs take turns.
+/// From this version on, expired keys are removed only by records.
 pub const EXPIRY_RECORDS_SINCE: u8 = 3;
-
-/// From this version on, a script that only reads may name its tracking client.
-pub const TRACKED_READS_SINCE: u8 = 3;
-
-/// From this version on, a connection may have several batches on their way to the leader.
-pub const SEQUENCES_SINCE: u8 = 3;
-
-/// From this version on, the leader runs the commands of other members' waiters.
-pub const SERVED_WAITERS_SINCE: u8 = 3;
-
-/// From this version on, a follower's question confirms the leader, and voters promise leases.
-pub const FAST_READS_SINCE: u8 = 3;
 
 impl fmt::Display for Versions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -74,7 +65,7 @@ impl Versions {
         Err(format!(
             "the connecting node speaks {connecting} of the protocol between members, and the other \
              one {self}: install a newer release on the {older}. A release works with the one before \
-             it, so upgrade all members to each release in turn"
+             it, so upgrade all members to each release in turn, or stop all members and upgrade them together"
         ))
     }
 }

@@ -40,8 +40,8 @@ pub struct Network {
     pub is_flaky: bool,
     /// Whether a connection falls silent for some seconds now and then, while the others work.
     pub is_late: bool,
-    /// The next packet with these bytes, and all behind it, arrive so much later.
-    pub held_back: Option<(&'static [u8], Duration)>,
+    /// Packets with these bytes, and all behind them, arrive no sooner than this.
+    pub held_back: Vec<(&'static [u8], Instant)>,
     /// How often each node has lost power. It then forgets its connections, and their other ends stay open.
     pub power_failures: BTreeMap<NodeId, u32>,
     /// The packets that each node has sent, and their bytes.
@@ -82,12 +82,18 @@ fn delay((from, to): (NodeId, NodeId)) -> Duration {
     }
 }
 
+/// Holds the packets with these bytes back, until so long from now.
+pub fn hold_back(part: &'static [u8], time: Duration) {
+    with(|network| network.held_back.push((part, Instant::now() + time)));
+}
+
 /// How long a packet holds up its connection.
 fn lateness(packet: &[u8]) -> Option<Duration> {
     const LATE_MS_MAX: u64 = 10_000;
     let has = |part: &[u8]| packet.windows(part.len()).any(|window| window == part);
-    if let Some((_, time)) = with(|network| network.held_back.take_if(|(part, _)| has(part))) {
-        return Some(time);
+    let held = with(|network| network.held_back.iter().copied().find(|(part, _)| has(part)));
+    if let Some((_, until)) = held {
+        return Some(until - Instant::now());
     }
     (with(|network| network.is_late) && below(300) == 0)
         .then(|| Duration::from_millis(below(LATE_MS_MAX)))

@@ -94,9 +94,7 @@ pub async fn fail(writer: &mut FrameWriter, text: &str) -> io::Result<()> {
     writer.send(FAILED, |out| out.extend_from_slice(text.as_bytes())).await
 }
 
-/// The commit index of an append, unless it is that of a later leader. A leader of protocol 1 can
-/// put one into a request of a term that has just ended. The follower would then apply entries that
-/// were replaced.
+/// The commit index of an append, unless it is that of a later leader. The follower would then apply entries that were replaced.
 fn own_commit(vote: Vote, commit: Option<LogId>) -> Option<LogId> {
     commit.filter(|commit| commit.leader_id <= vote.leader_id)
 }
@@ -186,7 +184,7 @@ pub fn vote_request<C: Types>(bytes: &[u8]) -> Result<VoteRequest<C>, Malformed>
     let mut from = Reader::new(bytes);
     let vote = wire::vote(&mut from)?;
     let request = VoteRequest::new(vote, wire::option(&mut from, wire::log_id)?);
-    // Whether a leader has sent the candidate, which only voters of protocol 1 ask.
+    // Whether a leader has sent the candidate, which no voter looks at.
     from.u8("vote")?;
     Ok(request)
 }

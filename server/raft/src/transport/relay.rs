@@ -9,7 +9,7 @@ use super::frame::{Connection, FrameReader, FrameWriter};
 use super::handshake::{HANDSHAKE_TIMEOUT, Hello, Purpose, Secret};
 use super::message as msg;
 use super::socket::Encryption;
-use crate::peers::versions::{PROBES_SINCE, Versions};
+use crate::peers::versions::Versions;
 use crate::runtime::threads::run_copy;
 use crate::types::NodeId;
 use crate::wire::{self, Reader};
@@ -25,9 +25,6 @@ pub async fn open(
 ) -> io::Result<Connection> {
     let to_relay = Hello { purpose: Purpose::Control, group: 0, to: 0, ..*hello };
     let mut connection = Connection::open(relay_addr, &to_relay, secret, encryption).await?;
-    if connection.version < PROBES_SINCE {
-        return Err(io::ErrorKind::Unsupported.into());
-    }
     let asked = connection.ask(msg::RELAY, |out| {
         out.extend_from_slice(&[hello.purpose.number(), hello.versions.oldest]);
         out.push(hello.versions.newest);

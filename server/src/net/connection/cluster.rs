@@ -390,7 +390,9 @@ impl Lane for ThroughLog {
             Wait::Changes => {
                 connection.aside.push_front(command);
                 self.caught_up = true;
-                connection.finishing(cluster.multi.streams.prepare_tracking()).await?;
+                if let Some(multi) = cluster.several_groups() {
+                    connection.finishing(multi.streams.prepare_tracking()).await?;
+                }
                 connection.catch_up(cluster).await
             }
             Wait::OldMessages => {

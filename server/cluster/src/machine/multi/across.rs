@@ -18,7 +18,7 @@ use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::{Step, Watch};
 use holdfast_engine::value::stream::group::has_dead_letters;
 use holdfast_raft::peers::versions::RECORDS_SINCE;
-use holdfast_raft::types::GroupId;
+use holdfast_raft::wire::Malformed;
 
 use super::lease::{check_leased_keys, step_lease};
 use super::split::{may_split, set_rules, split};
@@ -29,25 +29,19 @@ use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, Outcome};
 use crate::machine::command_host::CommandHost;
 use crate::machine::run::{GroupState, Run, UNKNOWN};
-use crate::settings::decides_entries;
 use crate::state::applied::Applied;
 use crate::state::ledger::{Decided, Needs, Prepared};
 use crate::state::once::{First, Seen};
 
 /// The steps and the watches of a proposal.
-type Work<'a> = (&'a [(DbIndex, Vec<&'a [u8]>)], &'a [Watch]);
+pub(in crate::machine) type Work<'a> = (&'a [(DbIndex, Vec<&'a [u8]>)], &'a [Watch]);
 
 /// The answer to an action, or the outcome of one that has changed nothing.
 type Answered = Result<Answer, Outcome>;
 
-/// Entries that were lost with a majority have used fewer sequence numbers, epochs and programs than this.
-const RECOVERY_GAP: u64 = 1 << 40;
-/// The same for the ids of groups.
-const RECOVERY_GROUP_GAP: GroupId = 100;
-
 impl Run<'_> {
     /// Why a group must not run a client's proposal; `None` if it may.
-    pub(in crate::machine) fn bounce(
+    pub(in crate::machine) fn bounce_by_slots(
         &self,
         applied: &Applied,
         item: &Proposal<'_>,
@@ -61,8 +55,8 @@ impl Run<'_> {
             {
                 // A backup of one group is consistent at any entry, but a program that outlasts a merge must keep commands
                 // out. Never those of a source: its position, which follows them in the entry, would move on.
-                let is_held = keyspace.was_divided()
-                    && applied.ledger().programs.hold.as_ref().is_some_and(|of| of.all.is_some());
+                let is_held =
+                    applied.ledger().programs.hold.as_ref().is_some_and(|of| of.all.is_some());
                 return (is_held && self.source.is_none()).then_some(Bounce::Locked);
             }
             Proposal::Command | Proposal::Once(_) => {
@@ -138,27 +132,19 @@ impl Run<'_> {
         }
     }
 
-    /// Whether one of these settings cannot change, because other groups would not follow.
-    /// `pairs` alternates names and values.
-    pub(in crate::machine) fn fixes_any(&self, pairs: Args<'_>) -> bool {
-        self.header.protocol < RECORDS_SINCE
-            && self.node.engine().keyspace().is_partial()
-            && pairs.iter().step_by(2).any(|name| decides_entries(name))
-    }
-
-    /// Applies an encoded action.
+    /// Applies an action of several groups.
     ///
     /// # Errors
-    /// When a split or a step of the clock cannot lock the shards.
+    /// When a split cannot lock the shards.
     pub(in crate::machine) fn across(
         &mut self,
         mut state: GroupState<'_>,
-        action: &[u8],
+        action: Result<Action, Malformed>,
         work: Work<'_>,
         context: Context,
     ) -> io::Result<Outcome> {
         let applied = state.applied;
-        let answered = match Action::decoded(action) {
+        let answered = match action {
             Ok(Action::Prepare { attempt, slots, lends }) => self
                 .check_staying(applied, slots)
                 .and_then(|()| self.check_part(work, &lends, &[]))
@@ -201,15 +187,6 @@ impl Run<'_> {
                     Err(outcome) => Err(outcome),
                 }
             }
-            Ok(Action::StepClock) => {
-                // The entry's time is published after it.
-                let (context, host) = (Context { now: applied.now(), ..context }, self.host(false));
-                let (keyspace, by_ms) =
-                    (self.node.engine().keyspace(), self.now.ms_since(context.now));
-                let lengthened = keyspace.lengthen_locks(by_ms, context, &host, self.effects);
-                lengthened.map_err(|error| io::Error::other(error.to_string()))?;
-                Ok(Answer::Done)
-            }
             Ok(Action::Program { step }) => match self.steps_of(work) {
                 Ok(steps) => make_move(self, &mut state, step, (&steps, work.1), context),
                 Err(error) => Err(error.into()),
@@ -249,16 +226,10 @@ impl Run<'_> {
                 });
                 Ok(Answer::Done)
             }
-            Ok(Action::Recover) => {
-                let mut ledger = applied.ledger();
-                self.last_sequence = context.sequence + RECOVERY_GAP;
-                ledger.epoch += RECOVERY_GAP;
-                ledger.programs.last += RECOVERY_GAP;
-                ledger.last_group += RECOVERY_GROUP_GAP;
-                Ok(Answer::Done)
-            }
             Ok(
-                Action::Versions
+                Action::StepClock
+                | Action::Recover
+                | Action::Versions
                 | Action::Copy { .. }
                 | Action::Arguments
                 | Action::Relocate { .. },

@@ -52,11 +52,11 @@ impl Streams {
         }
     }
 
-    /// Whether the changes of a replica must go to [`Self::keep_changes`]. Every node holds group 0.
+    /// Whether the changes of all groups but 0, which every node holds, must go to [`Self::keep_changes`].
     #[inline]
     #[must_use]
-    pub fn records_changes(&self, raft: &Replica) -> bool {
-        raft.group() != 0 && self.tracking.is_recording.load(SeqCst)
+    pub fn records_changes(&self) -> bool {
+        self.tracking.is_recording.load(SeqCst)
     }
 
     /// Keeps changes of the entry that `raft` is applying for the nodes without a replica.
@@ -74,7 +74,7 @@ impl Streams {
     /// Waits until changes arrive, before a client begins to track. That only spares it the invalidations of all keys.
     pub fn prepare_tracking(&self) -> BoxFuture<'_, ()> {
         self.note_tracking();
-        let routes = self.lacked().into_iter().filter(|_| self.groups.home().logs_records());
+        let routes = self.lacked().into_iter();
         let arriving = routes.map(|route| async move {
             let mut tracked_at = self.stream(route.view.id).tracked_at.subscribe();
             while timeout(LOOK_EVERY, tracked_at.wait_for(is_recent)).await.is_err()
@@ -99,6 +99,10 @@ impl Streams {
     pub(crate) async fn track(self: Arc<Self>) {
         let tracking = &self.tracking;
         let mut asked = tracking.asked_at.subscribe();
+        // Clients may have begun to track while there was one group.
+        if asked.borrow().is_some() || self.groups.home().env().has_tracking_clients() {
+            asked.mark_changed();
+        }
         while asked.changed().await.is_ok() {
             self.renew_recordings().await;
             tracking.is_on.send_replace(true);

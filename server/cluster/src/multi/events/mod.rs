@@ -11,6 +11,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{GroupId, NodeId};
 use tokio::sync::watch;
@@ -18,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::stream::{Expiries, Page, Recent, Stream, Subscription};
 use crate::error::{OperationError, refused};
+use crate::events::inbox::RemoteEvents;
 use crate::groups::gossip::Gossip;
 use crate::groups::map::{Map, Route};
 use crate::groups::table::Groups;
@@ -110,7 +112,7 @@ impl Streams {
 
     /// Keeps a message of the entry that `raft` is applying for the nodes without a replica. Returns whether
     /// the subscribers of this node get it from there.
-    pub(crate) fn keep_event(&self, raft: &Replica, message: impl Fn() -> Publication) -> bool {
+    pub fn keep_event(&self, raft: &Replica, message: impl Fn() -> Publication) -> bool {
         let (stream, index) = (self.stream(raft.group()), raft.applied().delivered());
         let nodes = self.gossip.others().len() + 1;
         // A group that is on every node only during a move is about to leave one.
@@ -177,10 +179,7 @@ impl Streams {
     /// Begins to follow the groups in which this node does not vote. It has been a member since `joined`.
     pub(crate) fn follow_events(self: &Arc<Self>, map: &Map, joined: Instant) {
         locked(&self.streams).retain(|group, _| !self.groups.is_retired(*group));
-        for route in map
-            .all()
-            .filter(|route| route.group.local().is_none() && self.groups.home().logs_records())
-        {
+        for route in map.all().filter(|route| route.group.local().is_none()) {
             let (group, stream) = (route.view.id, self.stream(route.view.id));
             let own = self.groups.replica(group).map_or(0, |raft| raft.applied().delivered());
             let mut kept = locked(&stream.kept);
@@ -311,5 +310,15 @@ impl Streams {
         let node = self.groups.home().env();
         page.missed_ms.inspect(|ms| node.disconnect(Missed::Messages(Duration::from_millis(*ms))));
         expiries.news(page).iter().for_each(|one| _ = node.publish(one));
+    }
+}
+
+impl RemoteEvents for Streams {
+    fn reached(&self, group: GroupId) -> Option<u64> {
+        *self.stream(group).reached.borrow()
+    }
+
+    fn reaches(&self, group: GroupId, next: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async move { self.stream(group).reaches(next).await })
     }
 }

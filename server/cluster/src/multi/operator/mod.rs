@@ -3,11 +3,9 @@
 //! They run on the node that the operator has reached. If that node dies, each group is left in a
 //! sound state, at worst with one replica too many, and the command can be given again.
 
-pub(crate) mod balance;
 pub(crate) mod recover;
 mod relocate;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,40 +17,21 @@ use holdfast_raft::types::{GroupId, NodeId};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
-use self::balance::{Choice, Zones};
-use super::orders::{Order, Orders, StepOrder};
 use super::program::queue::ProgramQueue;
-use crate::client::IfLost;
+use crate::autopilot::pilot::Splitter;
 use crate::client::reader::answer_of;
 use crate::entry::action::{Action, Answer};
-use crate::entry::layout::SPREAD_SINCE;
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::error::{OperationError, refused};
-use crate::groups::dispatch::Dispatcher;
+use crate::groups::balance;
+use crate::groups::balance::{Choice, Zones};
 use crate::groups::gossip::Gossip;
 use crate::groups::local::LocalGroup;
-use crate::groups::map::{GroupView, Map};
+use crate::groups::map::{GROUPS_MAX, GroupView, Map};
+use crate::groups::orders::{Order, Orders, STEP, check_voter};
 use crate::groups::retry::{ROUTING_TIMEOUT, STAYS_LOCKED};
 use crate::groups::table::Groups;
-use crate::protocol::rpc::{Completion, RpcError};
-
-/// Maximum number of groups in a cluster.
-pub const GROUPS_MAX: usize = 64;
-
-/// Delay between two steps of an order, and between two looks at the map.
-const STEP: Duration = Duration::from_millis(20);
-
-/// Delay before an order that has failed is given again.
-const RETRY: Duration = Duration::from_millis(250);
-
-/// An order is given up once it has failed this often. An election fails it once or twice.
-const FAILURES_MAX: u32 = 24;
-
-/// How many leaders are asked to hand over to a node. Each failed attempt stops the group for an election.
-const TRANSFERS_MAX: usize = 2;
-
-/// Maximum time for an order. A new replica may need a large snapshot.
-const ORDER_TIMEOUT: Duration = Duration::from_secs(3600);
+use crate::multi::dispatch::Dispatcher;
 
 /// Maximum time that a split waits for the end of a snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -104,13 +83,14 @@ impl Operator {
             // From the last slots down, so that each key moves once.
             for (nth, id) in ids.iter().enumerate().rev() {
                 let at = (nth + 1) * usize::from(SLOTS) / count;
-                self.cut(&self.view(0).await?, at as u16, *id).await?;
+                self.cut(&self.orders.view(0).await?, at as u16, *id).await?;
             }
             self.wait_until_served(&ids).await?;
             // Until then every member runs scripts, with the limits of that.
             let is_saved =
                 |raft: &Arc<LocalGroup>| raft.running().is_none_or(|of| raft.can_reload(of));
-            self.wait_for_map(SNAPSHOT_TIMEOUT, |_| self.groups.replicas().iter().all(is_saved))
+            self.orders
+                .wait_for_map(SNAPSHOT_TIMEOUT, |_| self.groups.replicas().iter().all(is_saved))
                 .await;
             Ok(())
         })
@@ -123,7 +103,7 @@ impl Operator {
     /// A text for the operator.
     pub fn split(&self, group: GroupId, at: Option<u16>) -> Done<'_, ()> {
         Box::pin(async move {
-            let view = self.view(group).await?;
+            let view = self.orders.view(group).await?;
             let slots = view.slots;
             let at = at.unwrap_or(slots.first.midpoint(slots.end));
             if !slots.contains(at) || at == slots.first {
@@ -137,10 +117,11 @@ impl Operator {
             // During a snapshot a split would have to visit all keys. Members make theirs at about
             // the same time.
             let is_saved = |raft: Arc<LocalGroup>| raft.engine().keyspace().is_being_saved();
-            self.wait_for_map(SNAPSHOT_TIMEOUT, |_| {
-                !self.groups.replica(group).is_some_and(is_saved)
-            })
-            .await;
+            self.orders
+                .wait_for_map(SNAPSHOT_TIMEOUT, |_| {
+                    !self.groups.replica(group).is_some_and(is_saved)
+                })
+                .await;
             let id = self.new_id().await?;
             self.cut(&view, at, id).await?;
             self.wait_until_served(&[id]).await?;
@@ -155,7 +136,7 @@ impl Operator {
     /// A text for the operator.
     pub fn move_replica(&self, group: GroupId, (from, to): (NodeId, NodeId)) -> Done<'_, ()> {
         Box::pin(async move {
-            let view = self.view(group).await?;
+            let view = self.orders.view(group).await?;
             self.check_node(to)?;
             if group == 0 {
                 return Err(refused("group 0 is on every node: split it, and move the new group"));
@@ -164,9 +145,10 @@ impl Operator {
             if view.voters.contains(&to) {
                 return Err(refused(format!("node {to} holds group {group} already")));
             }
-            self.check_answers(to).await?;
-            self.order(group, Order::Add { node: to }).await?;
+            self.orders.check_answers(to).await?;
+            self.orders.order(group, Order::Add { node: to }).await?;
             let removed = self
+                .orders
                 .order(group, Order::Remove { node: from, voters_min: view.voters.len() as u32 });
             removed.await.map_err(|text| {
                 OperationError::Incomplete(format!(
@@ -174,26 +156,6 @@ impl Operator {
                 ))
             })
         })
-    }
-
-    /// RAFT.GROUP TRANSFER: makes a node the leader of a group.
-    ///
-    /// # Errors
-    /// A text for the operator.
-    pub fn transfer(&self, group: GroupId, node: NodeId) -> Done<'_, ()> {
-        Box::pin(async move {
-            check_voter(&self.view(group).await?, node)?;
-            self.check_answers(node).await?;
-            self.order(group, Order::Lead { node }).await
-        })
-    }
-
-    /// RAFT.ENTRY SKIP in a group.
-    ///
-    /// # Errors
-    /// A text for the operator.
-    pub fn skip_entry(&self, group: GroupId, index: u64) -> Done<'_, ()> {
-        Box::pin(async move { self.step(group, Order::Skip { index }).await.map(drop) })
     }
 
     /// RAFT.CLUSTER REBALANCE DRYRUN: what a rebalance would do, one line per step.
@@ -217,7 +179,7 @@ impl Operator {
             tasks::spawn(async move {
                 let _turn = turn;
                 for step in orders {
-                    match operator.order(step.0, step.1).await {
+                    match operator.orders.order(step.0, step.1).await {
                         Ok(()) => tracing::info!("rebalanced {}", describe(&step)),
                         Err(text) => tracing::warn!("not rebalanced {}: {text}", describe(&step)),
                     }
@@ -227,38 +189,22 @@ impl Operator {
         })
     }
 
-    /// Whether this node rebalances the cluster or drains a node.
-    #[must_use]
-    pub fn is_balancing(&self) -> bool {
-        self.groups.home().operations.is_balancing()
-    }
-
     /// Gives a node that has just joined a replica of each group that has too few.
     ///
     /// # Errors
     /// A text for the operator.
     pub fn fill(&self) -> Done<'_, ()> {
         Box::pin(async move {
-            // The entry that made this node a member comes after every split before its arrival.
             let node = self.groups.id();
-            let is_member =
-                |_: &Map| GroupView::of(self.groups.home()).is_some_and(|view| view.has(node));
-            self.wait_for_map(ROUTING_TIMEOUT, is_member).await;
 
             let mut views = self.views().await?;
             views.retain(|view| {
                 view.id != 0 && view.voters.len() < self.groups.settings().replicas_per_group()
             });
-            let orders = stream::iter(views).map(|view| self.order(view.id, Order::Add { node }));
+            let orders =
+                stream::iter(views).map(|view| self.orders.order(view.id, Order::Add { node }));
             orders.buffer_unordered(FILLED_AT_ONCE).collect::<Vec<_>>().await.into_iter().collect()
         })
-    }
-
-    /// Whether a node may hold other groups than 0.
-    #[must_use]
-    pub fn must_drain(&self, node: NodeId) -> bool {
-        let map = self.groups.look();
-        !map.is_complete() || map.routes().iter().any(|of| of.view.id != 0 && of.view.has(node))
     }
 
     /// RAFT.NODE REMOVE: moves a node's replicas to other nodes, then removes it from the cluster.
@@ -274,25 +220,25 @@ impl Operator {
                 let mut others = self.joined_nodes();
                 others.remove(&node);
                 let count = others.len();
-                others.retain(|other, _| self.is_alive(*other));
+                others.retain(|other, _| self.orders.is_alive(*other));
                 if others.len() <= count / 2 {
                     return Err(refused("this would leave no majority of nodes that answer"));
                 }
                 let Some(view) = views.iter().find(|view| view.id != 0 && view.has(node)) else {
-                    return self.order(0, Order::Remove { node, voters_min: 1 }).await;
+                    return self.orders.order(0, Order::Remove { node, voters_min: 1 }).await;
                 };
                 let mut staying = view.voters.iter().filter(|voter| **voter != node).count();
                 if view.voters.contains(&node)
                     && staying < self.groups.settings().replicas_per_group()
                     && let Some(node) = (Choice { view, views: &views, nodes: &others }).to_add()
                 {
-                    self.order(view.id, Order::Add { node }).await?;
+                    self.orders.order(view.id, Order::Add { node }).await?;
                     staying += 1;
                 }
                 // A move at the same time may count on the same new replica.
                 let voters_min =
                     staying.min(self.groups.settings().replicas_per_group()).max(1) as u32;
-                self.order(view.id, Order::Remove { node, voters_min }).await?;
+                self.orders.order(view.id, Order::Remove { node, voters_min }).await?;
             }
         })
     }
@@ -305,24 +251,13 @@ impl Operator {
     async fn balancing_orders(&self) -> Result<Vec<(GroupId, Order)>, OperationError> {
         let nodes = self.joined_nodes();
         for node in nodes.keys() {
-            self.check_answers(*node).await?;
+            self.orders.check_answers(*node).await?;
         }
         Ok(balance::orders(
             &self.views().await?,
             &nodes,
             self.groups.settings().replicas_per_group(),
         ))
-    }
-
-    /// A node that has just joined answers probes before it sends news.
-    fn is_alive(&self, node: NodeId) -> bool {
-        self.gossip.answers(node) || self.groups.peers().answers_probes(node)
-    }
-
-    async fn check_answers(&self, node: NodeId) -> Result<(), OperationError> {
-        let answers = |_: &Map| self.is_alive(node);
-        let answers = self.wait_for_map(self.groups.peers().lost_after(), answers);
-        if answers.await { Ok(()) } else { Err(OperationError::NodeDown(node)) }
     }
 
     /// The nodes that have finished joining. Without the autopilot, all of them vote in group 0.
@@ -339,38 +274,15 @@ impl Operator {
         self.groups.nodes().get(&node).map(drop).ok_or(OperationError::NoSuchNode(node))
     }
 
-    /// Waits until the map is as wanted. Returns whether it is.
-    pub(super) async fn wait_for_map(
-        &self,
-        time_limit: Duration,
-        is_wanted: impl Fn(&Map) -> bool,
-    ) -> bool {
-        let began = Instant::now();
-        while !is_wanted(&self.groups.look()) {
-            if began.elapsed() > time_limit {
-                return false;
-            }
-            sleep(STEP).await;
-        }
-        true
-    }
-
     async fn views(&self) -> Result<Vec<GroupView>, OperationError> {
-        if !self.wait_for_map(ROUTING_TIMEOUT, Map::is_complete).await {
+        if !self.orders.wait_for_map(ROUTING_TIMEOUT, Map::is_complete).await {
             return Err(Refusal::NoQuorum.into());
         }
         Ok(self.groups.map().routes().iter().map(|route| route.view.clone()).collect())
     }
 
-    pub(super) async fn view(&self, group: GroupId) -> Result<GroupView, OperationError> {
-        // Another node may have made the group a moment ago.
-        self.wait_for_map(RETRY, |map| map.group(group).is_some()).await;
-        let view = self.groups.map().group(group).map(|route| route.view.clone());
-        view.ok_or_else(|| refused(format!("there is no group {group}")))
-    }
-
     async fn new_id(&self) -> Result<GroupId, OperationError> {
-        self.wait_for_map(ROUTING_TIMEOUT, |map| map.group(0).is_some()).await;
+        self.orders.wait_for_map(ROUTING_TIMEOUT, |map| map.group(0).is_some()).await;
         match self.dispatcher.act(0, &Action::NewGroup).await {
             Some(Answer::Numbers { numbers }) if numbers.len() == 1 => Ok(numbers[0] as GroupId),
             _ => Err(Refusal::NoQuorum.into()),
@@ -391,7 +303,7 @@ impl Operator {
                 // It cannot run twice, because the group has other slots afterwards.
                 Err(Refusal::Unknown) => may_have_run = true,
                 _ if may_have_run => return Ok(()),
-                Ok(Outcome::Bounced(Bounce::Moved)) => {
+                Ok(Outcome::Bounced(Bounce::Moved | Bounce::NotRun)) => {
                     return Err(refused("the group has just changed: see RAFT.GROUP LIST"));
                 }
                 end => return answer_of(end).map(drop).map_err(Into::into),
@@ -404,60 +316,11 @@ impl Operator {
         let are_up = |map: &Map| {
             ids.iter().all(|id| map.group(*id).is_some_and(|route| self.gossip.is_up(route)))
         };
-        match self.wait_for_map(SPLIT_TIMEOUT, are_up).await {
+        match self.orders.wait_for_map(SPLIT_TIMEOUT, are_up).await {
             true => Ok(()),
             false => Err(OperationError::Incomplete(
                 "the new group does not serve yet: see RAFT.GROUP LIST".into(),
             )),
-        }
-    }
-
-    /// Repeats an order until it is carried out, and this node's map shows that.
-    pub(crate) async fn order(&self, group: GroupId, order: Order) -> Result<(), OperationError> {
-        let (began, mut failures, mut terms) = (Instant::now(), 0, BTreeSet::new());
-        loop {
-            // By the map, because the answer of a leader that is deposed may not arrive.
-            if let (Order::Lead { node }, Some(route)) = (order, self.groups.look().group(group))
-                && route.view.leader != node
-                && terms.insert(route.view.term)
-                && terms.len() > TRANSFERS_MAX
-            {
-                return Err(OperationError::NotTakenOver(node));
-            }
-            match self.step(group, order).await {
-                Ok(Completion::Done) => break,
-                Ok(_) if began.elapsed() < ORDER_TIMEOUT => sleep(STEP).await,
-                Ok(_) => return Err(Refusal::Unknown.into()),
-                Err(text) if failures == FAILURES_MAX => return Err(text),
-                Err(_) => {
-                    failures += 1;
-                    sleep(RETRY).await;
-                }
-            }
-        }
-        let shows = |view: &GroupView| match order {
-            Order::Add { node } => view.voters.contains(&node),
-            Order::Remove { node, .. } => !view.has(node),
-            Order::Lead { node } => view.leader == node,
-            Order::Skip { .. } => true,
-        };
-        self.wait_for_map(self.groups.peers().lost_after(), |map| {
-            map.group(group).is_some_and(|route| shows(&route.view))
-        })
-        .await;
-        Ok(())
-    }
-
-    /// Has the leader of a group take one step of an order.
-    async fn step(&self, group: GroupId, order: Order) -> Result<Completion, OperationError> {
-        let group = self.groups.map().group(group).ok_or(Refusal::NoQuorum)?.group.clone();
-        match (group.client().call(&StepOrder { order }, IfLost::GiveUp).await, group.local()) {
-            (Ok(completion), _) => Ok(completion),
-            (Err(RpcError::Failed(error)), _) => Err(error.into()),
-            (Err(RpcError::Refused(Refusal::NotLeader)), Some(local)) => {
-                self.orders.execute(local, order).await
-            }
-            (Err(error), _) => Err(error.refusal_or(Refusal::Unknown).into()),
         }
     }
 
@@ -473,18 +336,8 @@ impl Operator {
         if prefixes == keyspace.colocation().spread() {
             return Ok(());
         }
-        if home.applied().protocol() < SPREAD_SINCE {
-            return Err(refused("not all nodes know 'raft-spread-keys': upgrade them first"));
-        }
         let answer = self.dispatcher.act(0, &Action::Spread { prefixes }).await;
         answer.map(drop).ok_or_else(|| Refusal::NoQuorum.into())
-    }
-}
-
-fn check_voter(view: &GroupView, node: NodeId) -> Result<(), OperationError> {
-    match view.voters.contains(&node) {
-        true => Ok(()),
-        false => Err(refused(format!("node {node} does not hold group {}", view.id))),
     }
 }
 
@@ -494,5 +347,11 @@ fn describe((group, order): &(GroupId, Order)) -> String {
         Order::Remove { node, .. } => format!("group {group}: remove node {node}"),
         Order::Lead { node } => format!("group {group}: transfer to node {node}"),
         Order::Skip { index } => format!("group {group}: skip entry {index}"),
+    }
+}
+
+impl Splitter for Operator {
+    fn split_at(&self, group: GroupId, at: u16) -> Done<'_, ()> {
+        self.split(group, Some(at))
     }
 }

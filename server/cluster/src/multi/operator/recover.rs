@@ -35,8 +35,7 @@ impl Operator {
     /// A text for the operator.
     pub fn recover(&self, group: GroupId) -> Done<'_, ()> {
         Box::pin(async move {
-            let view = self.view(group).await?;
-            self.groups.check_upgraded()?;
+            let view = self.orders.view(group).await?;
             let end_at = |node: NodeId| async move {
                 Some((
                     self.groups
@@ -77,7 +76,7 @@ impl Operator {
             let is_revived = |map: &Map| {
                 is_up(map) && map.group(group).is_some_and(|of| of.view.voters == voters)
             };
-            match self.wait_for_map(ROUTING_TIMEOUT, is_revived).await {
+            match self.orders.wait_for_map(ROUTING_TIMEOUT, is_revived).await {
                 true => Ok(()),
                 false => Err(OperationError::Incomplete(format!(
                     "group {group} does not serve yet: see the log of node {survivor}"

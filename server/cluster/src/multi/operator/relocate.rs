@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::{Done, Operator};
 use crate::entry::action::Action;
-use crate::entry::layout::{Goal, NO_NEIGHBOURS, SPREAD_SINCE, TOO_MUCH};
+use crate::entry::layout::{Goal, NO_NEIGHBOURS, TOO_MUCH};
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::error::{OperationError, refused};
 use crate::groups::map::Map;
@@ -30,7 +30,7 @@ impl Operator {
     /// A text for the operator.
     pub fn merge(&self, one: GroupId, other: GroupId) -> Done<'_, ()> {
         Box::pin(async move {
-            let mut views = [self.view(one).await?, self.view(other).await?];
+            let mut views = [self.orders.view(one).await?, self.orders.view(other).await?];
             views.sort_by_key(|view| view.slots.first);
             if one == other || views[0].slots.end != views[1].slots.first {
                 return Err(NO_NEIGHBOURS.into());
@@ -63,10 +63,11 @@ impl Operator {
                 }
                 // Clients have the groups for at least half of the time.
                 sleep(began.elapsed().min(ROUTING_TIMEOUT / 10)).await;
-                self.wait_for_map(ROUTING_TIMEOUT, |map| {
-                    slots_of(map) != Some(slots) && map.is_complete()
-                })
-                .await;
+                self.orders
+                    .wait_for_map(ROUTING_TIMEOUT, |map| {
+                        slots_of(map) != Some(slots) && map.is_complete()
+                    })
+                    .await;
                 let left = slots_of(&self.groups.map()).map_or(0, |slots| slots.end - slots.first);
                 tracing::info!(
                     "group {upper} is being merged into group {lower}: {left} slots are left"
@@ -104,7 +105,6 @@ impl Operator {
 
     /// Returns the number of bytes that have moved.
     async fn relocate(&self, goal: Goal, groups: &[GroupId]) -> Result<i64, CommandError> {
-        self.groups.check_upgraded()?;
         let map = self.groups.map();
         self.dispatcher.check_up(groups.iter().filter_map(|id| map.group(*id)).collect()).await?;
         match self
@@ -126,11 +126,6 @@ impl Operator {
     pub fn colocate_at_founding(&self, prefixes: Vec<Bytes>) -> Done<'_, ()> {
         Box::pin(async move {
             self.groups.home().reader.barrier().await?;
-            if self.groups.home().applied().protocol() < SPREAD_SINCE {
-                return Err(refused(
-                    "not all nodes can take colocated prefixes: upgrade them first",
-                ));
-            }
             let answer = self.dispatcher.act(0, &Action::Colocated { prefixes }).await;
             answer.map(drop).ok_or_else(|| Refusal::NoQuorum.into())
         })

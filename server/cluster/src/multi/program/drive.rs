@@ -16,10 +16,10 @@ use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
 use crate::entry::program::{Kept, Move, Program};
-use crate::groups::dispatch::Dispatcher;
 use crate::groups::gossip::Gossip;
 use crate::groups::retry::{ROUTING_TIMEOUT, STAYS_LOCKED, pause};
 use crate::groups::table::Groups;
+use crate::multi::dispatch::Dispatcher;
 use crate::protocol::rpc::numbered_requests;
 use crate::sync::locked;
 
@@ -193,7 +193,7 @@ impl<'a> Driver<'a> {
                     (_, Err(Refusal::TooLarge)) => {
                         return Err(Halt::Failed(Refusal::TooLarge.into()));
                     }
-                    (_, Ok(Outcome::Bounced(Bounce::Moved))) => {
+                    (_, Ok(Outcome::Bounced(Bounce::Moved | Bounce::NotRun))) => {
                         pause(2).await;
                         return Err(Halt::Moved(self.owners().await));
                     }

@@ -24,11 +24,11 @@ use crate::entry::action::{Action, Answer, Attempt};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
 use crate::entry::program::KEPT_LEN_MAX;
-use crate::groups::dispatch::Dispatcher;
 use crate::groups::gossip::Gossip;
 use crate::groups::map::Map;
 use crate::groups::retry::ROUTING_TIMEOUT;
 use crate::groups::table::Groups;
+use crate::multi::dispatch::Dispatcher;
 use crate::multi::transactions::Transactions;
 use crate::multi::{leases, plan};
 

@@ -17,11 +17,11 @@ use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
 use crate::entry::program::{Move, Program};
-use crate::groups::dispatch::Dispatcher;
 use crate::groups::gossip::Gossip;
 use crate::groups::local::LocalGroup;
 use crate::groups::retry::{ROUTING_TIMEOUT, STAYS_LOCKED};
 use crate::groups::table::Groups;
+use crate::multi::dispatch::Dispatcher;
 use crate::multi::transactions::has_programs;
 use crate::protocol::requests::Executed;
 use crate::state::programs::Programs;
@@ -130,9 +130,6 @@ impl ProgramQueue {
         items: Items,
     ) -> BoxFuture<'static, Result<Vec<Outcome>, Refusal>> {
         Box::pin(async move {
-            if !self.groups.home().is_partial() {
-                return self.groups.home().leader.submit(&items).await;
-            }
             // Not forwarded, because the next leader may have read the position already.
             let begun = self
                 .groups

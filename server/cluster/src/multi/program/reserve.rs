@@ -16,9 +16,9 @@ use crate::client::job::Job;
 use crate::entry::action::{Action, Answer, Attempt};
 use crate::entry::batch::Items;
 use crate::entry::codec::Wire;
-use crate::groups::dispatch::Dispatcher;
 use crate::groups::gossip::Gossip;
 use crate::groups::map::Map;
+use crate::multi::dispatch::Dispatcher;
 use crate::multi::transactions::{PREPARED_PATIENCE, Transactions};
 
 /// The locks of one job.

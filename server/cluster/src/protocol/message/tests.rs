@@ -2,6 +2,7 @@
 
 use holdfast_engine::CommandError;
 use holdfast_engine::context::Touch;
+use holdfast_engine::effects::Wait;
 use holdfast_engine::host::LockHolder;
 use holdfast_engine::transaction::Replies;
 
@@ -18,14 +19,16 @@ fn requests() -> Vec<Request> {
         Request::Submit(Ticket { number: 7, term: 3 }, text(b"items")),
         Request::SubmitTurn(Ticket { number: u64::MAX, term: 1 }, text(b"")),
         Request::ReadAt,
-        Request::Read(text(b"items")),
         Request::Park(Park {
             db: DbIndex(3),
             addr: "127.0.0.1:5".to_owned(),
             args: vec![b"blpop".to_vec(), Vec::new(), b"0".to_vec()],
         }),
         Request::Parked(None),
-        Request::Parked(Some(Wait { timeout_ms: None, retry_at: Some(UnixMillis(-5)) })),
+        Request::Parked(Some(PaddedWait(Wait {
+            timeout_ms: None,
+            retry_at: Some(UnixMillis(-5)),
+        }))),
         Request::Acked(77),
         Request::Members(3, own()),
         Request::Standing,
@@ -38,10 +41,10 @@ fn requests() -> Vec<Request> {
                 payload: text(b""),
             }],
         ),
-        Request::Listeners(Listeners::Channels(Audience::Channel, None)),
-        Request::Listeners(Listeners::Channels(Audience::Shard, Some(text(b"a*")))),
-        Request::Listeners(Listeners::Counts(Audience::Channel, vec![text(b"a"), text(b"b")])),
-        Request::Listeners(Listeners::Patterns),
+        Request::from(Listeners::Channels(Audience::Channel, None)),
+        Request::from(Listeners::Channels(Audience::Shard, Some(text(b"a*")))),
+        Request::from(Listeners::Counts(Audience::Channel, vec![text(b"a"), text(b"b")])),
+        Request::from(Listeners::Patterns),
         Request::Holders(vec![(2, 7), (3, 0)]),
     ]
 }
@@ -122,8 +125,7 @@ fn a_cut_or_longer_message_is_an_error_and_no_panic() {
         let mut bytes = Vec::new();
         request.put(&mut bytes);
         let takes_all = match request {
-            Request::Submit(..) | Request::SubmitTurn(..) => Some(TICKET_LEN),
-            Request::Read(_) => Some(0),
+            Request::Submit(..) | Request::SubmitTurn(..) => Some(size_of::<Ticket>()),
             _ => None,
         };
         for len in 0..bytes.len() {
@@ -153,6 +155,10 @@ fn the_format_is_frozen() {
     let mut bytes = Vec::new();
     for request in requests() {
         request.put(&mut bytes);
+        if request == Request::ReadAt {
+            // The sum also covers the request 3, which only protocol 1 had.
+            bytes.extend(b"\x03items");
+        }
     }
     for answer in answers() {
         answer.put(&mut bytes);
@@ -164,7 +170,7 @@ fn the_format_is_frozen() {
 fn a_batch_of_a_sequence_is_frozen() {
     let (ticket, items) = (Ticket { number: 7, term: 3 }, Bytes::from_static(b"items"));
     let request =
-        Request::SubmitNext(SequencedBatch { ticket, connection: 9, first: 5, answered: 4, items });
+        Request::SubmitNext(SequencedBatch { ticket, connection: 9, first: 5, answered: 4 }, items);
     let mut bytes = Vec::new();
     request.put(&mut bytes);
     let numbers = [7u64, 3, 9, 5 | 4 << 32].map(u64::to_le_bytes).concat();

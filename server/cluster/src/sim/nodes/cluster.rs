@@ -71,10 +71,10 @@ impl Nodes {
         let entered = on(id, async move {
             let Some((_, leader)) = leader else {
                 node.enrollment.init("").await?;
-                return node.multi.operator.divide(groups).await;
+                return if groups > 1 { node.multi.operator.divide(groups).await } else { Ok(()) };
             };
             assert_eq!(node.enrollment.join(&leader.raft_addr, None).await?, id);
-            node.multi.operator.fill().await
+            node.fill_replicas().await
         });
         entered.await.expect("no crash").expect("a member");
     }

@@ -24,7 +24,7 @@ pub(super) fn operate(cluster: &Arc<Nodes>) {
         let (event, end) = match below(13) {
             0..3 => ("splits", node.multi.operator.split(view.id, None).await),
             3..6 => ("moves", node.multi.operator.move_replica(view.id, (voter, other?)).await),
-            6 => ("transfers", node.multi.operator.transfer(view.id, voter).await),
+            6 => ("transfers", node.orders.transfer(view.id, voter).await),
             7..11 => (
                 "merges",
                 node.multi.operator.merge(view.id, map.owner(view.slots.end)?.view.id).await,

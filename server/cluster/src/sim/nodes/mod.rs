@@ -1,4 +1,4 @@
-//! Deterministic simulation of whole nodes with several groups, in virtual time.
+//! Deterministic simulation of whole nodes, in virtual time.
 //!
 //! All of this crate runs as in a server: router, admission, the queues of waiters, two-phase commit, splits, moves, pulses, trunks, the
 //! shared log and its files. Only tasks, sockets and random numbers are replaced, and the server
@@ -18,6 +18,7 @@ mod idle;
 mod late_answers;
 mod leases;
 mod moves;
+mod one_group;
 mod outages;
 mod overtaking;
 mod pipelines;

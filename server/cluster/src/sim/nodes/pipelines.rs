@@ -317,16 +317,11 @@ fn a_write_of_unknown_outcome_does_not_run_after_the_next_command() {
                 let mut connection = Connection::new(&node);
                 connection.push(Access::Write, [("set k 1".to_owned(), ())]);
                 connection.next(None).await;
-                network::with(|network| {
-                    network.held_back = Some((b"777777", Duration::from_secs(8)))
-                });
+                network::hold_back(b"777777", Duration::from_secs(8));
+                // The head of the frame that revokes its ticket.
+                network::hold_back(&[17, 0, 0, 0, REVOKE], Duration::from_secs(9));
                 connection.push(Access::Write, [("set k 777777".to_owned(), ())]);
                 assert_eq!(connection.next(None).await, Some(vec![((), Err(Refusal::Unknown))]));
-                // The revocation is later still: a frame of 16 bytes.
-                const REVOCATION: &[u8] = &[17, 0, 0, 0, REVOKE];
-                network::with(|network| {
-                    network.held_back = Some((REVOCATION, Duration::from_secs(3)))
-                });
                 connection.push(access, [(line.to_owned(), ())]);
                 connection.next(None).await.expect("an end").remove(0).1
             });

@@ -14,7 +14,7 @@ use super::cluster::Nodes;
 use super::moves::move_replica;
 use super::progress::{key_in, with_one_and_several};
 use crate::groups::map::GroupView;
-use crate::multi::orders::Order;
+use crate::groups::orders::Order;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -251,7 +251,7 @@ fn a_transfer_to_a_member_that_is_being_repaired_costs_no_election() {
         executor::slow_down_disk(forgetful, Duration::MAX);
         sleep(SECOND).await;
         let node = cluster.node(leader);
-        let end = on(leader, async move { node.multi.operator.transfer(0, forgetful).await }).await;
+        let end = on(leader, async move { node.orders.transfer(0, forgetful).await }).await;
         assert!(
             end.expect("no crash").is_err_and(|text| text.reason().contains("is being repaired"))
         );
@@ -261,7 +261,7 @@ fn a_transfer_to_a_member_that_is_being_repaired_costs_no_election() {
 
 async fn order(cluster: &Nodes, group: GroupId, order: Order) {
     let node = cluster.node(3);
-    on(3, async move { node.multi.operator.order(group, order).await })
+    on(3, async move { node.orders.order(group, order).await })
         .await
         .expect("no crash")
         .expect("done");

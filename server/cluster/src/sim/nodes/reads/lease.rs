@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use holdfast_engine::context::Touch;
 use holdfast_engine::time::DbIndex;
-use holdfast_raft::peers::versions::FAST_READS_SINCE;
 use holdfast_raft::sim::executor::{self, on, sleep_below};
 use holdfast_raft::sim::network;
 use holdfast_raft::types::{LeaderId, NodeId, Vote};
@@ -321,15 +320,12 @@ fn only_pulses_renew_the_lease() {
 }
 
 #[test]
-fn there_is_no_lease_beside_an_earlier_release_or_with_several_groups() {
+fn there_is_no_lease_with_several_groups() {
     executor::run(1, async {
         let cluster = &form(3, LEASE).await;
         let (node, leader) = (cluster.node(1), home(cluster, 1));
         let checked = on(1, async move {
             assert!(leader.has_lease());
-            let version = leader.applied().protocol.swap(FAST_READS_SINCE - 1, Relaxed);
-            assert!(!leader.has_lease());
-            leader.applied().raise_protocol(version);
             node.multi.operator.split(0, None).await.expect("a split");
             pass(500).await;
             assert!(leader.leads() && !leader.has_lease());

@@ -463,7 +463,7 @@ fn the_waiters_of_a_node_that_has_lost_power_take_nothing_after_its_start() {
 #[test]
 fn a_pop_that_outlives_its_node_in_the_network_takes_nothing() {
     play(|three| async move {
-        network::with(|network| network.held_back = Some((b"lpop", 2 * SOON)));
+        network::hold_back(b"lpop", 2 * SOON);
         drop(three.send(three.followers[0], "lpop k"));
         sleep(ONE_WAY).await;
         three.nodes.crash(three.followers[0]);

@@ -1,25 +1,44 @@
-//! What the leader of one of several groups does for operators.
+//! Changes of one group's members or leader, which an operator or the autopilot may order at any node.
 //!
 //! An order is carried out in short steps, each of which only looks at the group's members. So its
 //! sender repeats it until it is done, at whichever node leads by then.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use holdfast_raft::types::{GroupId, LogId, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
+use crate::client::IfLost;
 use crate::entry::codec::{Wire, wire_enum};
+use crate::entry::outcome::Refusal;
 use crate::error::{OperationError, refused};
 use crate::groups::gossip::Gossip;
 use crate::groups::local::LocalGroup;
-use crate::groups::map::GroupView;
+use crate::groups::map::{GroupView, Map};
 use crate::groups::table::Groups;
 use crate::membership::changes::Change;
 use crate::protocol::rpc::{Completion, RpcError, numbered_requests};
 use crate::replica::running::Running;
 use crate::upkeep::held::skip_entry;
+
+/// Delay between two steps of an order, and between two looks at the map.
+pub(crate) const STEP: Duration = Duration::from_millis(20);
+
+/// Delay before an order that has failed is given again.
+const RETRY: Duration = Duration::from_millis(250);
+
+/// An order is given up once it has failed this often. An election fails it once or twice.
+const FAILURES_MAX: u32 = 24;
+
+/// How many leaders are asked to hand over to a node. Each failed attempt stops the group for an election.
+const TRANSFERS_MAX: usize = 2;
+
+/// Maximum time for an order. A new replica may need a large snapshot.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// A learner is promoted once it lacks at most this many entries.
 const CAUGHT_UP_ENTRIES: u64 = 1000;
@@ -57,8 +76,8 @@ numbered_requests! {
     4 => HoldReplica { group: GroupId, since: LogId } -> ();
 }
 
-/// Carries out orders in the groups that this node leads.
-pub(crate) struct Orders {
+/// Gives orders, and carries them out in the groups that this node leads.
+pub struct Orders {
     groups: Arc<Groups>,
     gossip: Arc<Gossip>,
 }
@@ -66,6 +85,121 @@ pub(crate) struct Orders {
 impl Orders {
     pub(crate) fn new(groups: &Arc<Groups>, gossip: &Arc<Gossip>) -> Self {
         Self { groups: Arc::clone(groups), gossip: Arc::clone(gossip) }
+    }
+
+    /// RAFT.GROUP TRANSFER: makes a node the leader of a group.
+    ///
+    /// # Errors
+    /// A text for the operator.
+    pub fn transfer(
+        &self,
+        group: GroupId,
+        node: NodeId,
+    ) -> BoxFuture<'_, Result<(), OperationError>> {
+        Box::pin(async move {
+            check_voter(&self.view(group).await?, node)?;
+            self.check_answers(node).await?;
+            self.order(group, Order::Lead { node }).await
+        })
+    }
+
+    /// A node that has just joined answers probes before it sends news.
+    pub(crate) fn is_alive(&self, node: NodeId) -> bool {
+        self.gossip.answers(node) || self.groups.peers().answers_probes(node)
+    }
+
+    pub(crate) async fn check_answers(&self, node: NodeId) -> Result<(), OperationError> {
+        let answers = |_: &Map| self.is_alive(node);
+        let answers = self.wait_for_map(self.groups.peers().lost_after(), answers);
+        if answers.await { Ok(()) } else { Err(OperationError::NodeDown(node)) }
+    }
+
+    /// Waits until the map is as wanted. Returns whether it is.
+    pub(crate) async fn wait_for_map(
+        &self,
+        time_limit: Duration,
+        is_wanted: impl Fn(&Map) -> bool,
+    ) -> bool {
+        let began = Instant::now();
+        while !is_wanted(&self.groups.look()) {
+            if began.elapsed() > time_limit {
+                return false;
+            }
+            sleep(STEP).await;
+        }
+        true
+    }
+
+    pub(crate) async fn view(&self, group: GroupId) -> Result<GroupView, OperationError> {
+        // Another node may have made the group a moment ago.
+        self.wait_for_map(RETRY, |map| map.group(group).is_some()).await;
+        let view = self.groups.map().group(group).map(|route| route.view.clone());
+        view.ok_or_else(|| refused(format!("there is no group {group}")))
+    }
+
+    /// Repeats an order until it is carried out, and this node's map shows that.
+    pub(crate) async fn order(&self, group: GroupId, order: Order) -> Result<(), OperationError> {
+        let (began, mut failures, mut terms) = (Instant::now(), 0, BTreeSet::new());
+        loop {
+            // By the map, because the answer of a leader that is deposed may not arrive.
+            if let (Order::Lead { node }, Some(route)) = (order, self.groups.look().group(group))
+                && route.view.leader != node
+                && terms.insert(route.view.term)
+                && terms.len() > TRANSFERS_MAX
+            {
+                return Err(OperationError::NotTakenOver(node));
+            }
+            match self.step(group, order).await {
+                Ok(Completion::Done) => break,
+                Ok(_) if began.elapsed() < ORDER_TIMEOUT => sleep(STEP).await,
+                Ok(_) => return Err(Refusal::Unknown.into()),
+                Err(text) if failures == FAILURES_MAX => return Err(text),
+                Err(_) => {
+                    failures += 1;
+                    sleep(RETRY).await;
+                }
+            }
+        }
+        let shows = |view: &GroupView| match order {
+            Order::Add { node } => view.voters.contains(&node),
+            Order::Remove { node, .. } => !view.has(node),
+            Order::Lead { node } => view.leader == node,
+            Order::Skip { .. } => true,
+        };
+        self.wait_for_map(self.groups.peers().lost_after(), |map| {
+            map.group(group).is_some_and(|route| shows(&route.view))
+        })
+        .await;
+        Ok(())
+    }
+
+    /// Has the leader of a group take one step of an order.
+    pub(crate) async fn step(
+        &self,
+        group: GroupId,
+        order: Order,
+    ) -> Result<Completion, OperationError> {
+        let group = self.groups.map().group(group).ok_or(Refusal::NoQuorum)?.group.clone();
+        match (group.client().call(&StepOrder { order }, IfLost::GiveUp).await, group.local()) {
+            (Ok(completion), _) => Ok(completion),
+            (Err(RpcError::Failed(error)), _) => Err(error.into()),
+            (Err(RpcError::Refused(Refusal::NotLeader)), Some(local)) => {
+                self.execute(local, order).await
+            }
+            (Err(error), _) => Err(error.refusal_or(Refusal::Unknown).into()),
+        }
+    }
+
+    /// RAFT.ENTRY SKIP in a group.
+    ///
+    /// # Errors
+    /// A text for the operator.
+    pub fn skip_entry(
+        &self,
+        group: GroupId,
+        index: u64,
+    ) -> BoxFuture<'_, Result<(), OperationError>> {
+        Box::pin(async move { self.step(group, Order::Skip { index }).await.map(drop) })
     }
 
     /// Promotes or removes learners, in case the node that ordered them is gone.
@@ -175,5 +309,12 @@ impl Orders {
             None if has_caught_up => raft.changes.change(Change::Promote(node)).await,
             None => Ok(()),
         }
+    }
+}
+
+pub(crate) fn check_voter(view: &GroupView, node: NodeId) -> Result<(), OperationError> {
+    match view.voters.contains(&node) {
+        true => Ok(()),
+        false => Err(refused(format!("node {node} does not hold group {}", view.id))),
     }
 }

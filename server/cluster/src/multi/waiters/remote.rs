@@ -7,9 +7,10 @@ use holdfast_engine::effects::Wait;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 
-use super::Leader;
-use super::turns::{TURN_TIMEOUT, blocking_command};
+use super::turns::TURN_TIMEOUT;
 use crate::entry::outcome::Refusal;
+use crate::leader::Leader;
+use crate::leader::waiter::blocking_command;
 use crate::protocol::message::{Park, Response};
 
 /// Queues a command until its wait is over. `send` tells its member of its place and its turns. `reports` brings the
@@ -28,7 +29,7 @@ pub(crate) async fn keep_place(
     let mut place = leader.enqueue(Waiter {
         command,
         client_id: replica.env().new_client_id(),
-        origin: WaiterOrigin::Remote { turns: sender, delegation: None },
+        origin: WaiterOrigin::Parked(sender),
     });
     send(Response::Placed);
     let mut turn = None::<oneshot::Sender<_>>;

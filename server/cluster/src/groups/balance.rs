@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use holdfast_raft::types::{GroupId, NodeId};
 
 use crate::groups::map::GroupView;
-use crate::multi::orders::Order;
+use crate::groups::orders::Order;
 
 /// Nodes with their zones. One without a zone shares it with no other.
 pub(crate) type Zones = BTreeMap<NodeId, String>;

@@ -1,5 +1,4 @@
-//! A blocking command of this node's client that waits for turns in the leader's queues: with several groups, and
-//! while a member speaks protocol 2.
+//! A blocking command of this node's client that waits for turns in the leader's queues.
 //!
 //! The leader keeps the queue and tells this node when the command's turn has come. This node then
 //! proposes the command like any other, so its outcome is known, or reported as unknown, in the
@@ -12,11 +11,16 @@ use holdfast_engine::effects::Wait;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::NodeId;
 use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, sleep, timeout_at};
 
+use super::remote::keep_place;
+use crate::client::{LeaderClient, RETRY};
+use crate::entry::outcome::Refusal;
 use crate::leader::Leader;
-use crate::leader::remote_waiter::keep_place;
+use crate::peers::Peers;
 use crate::peers::link::Link;
-use crate::protocol::message::{Park, Request, Response};
+use crate::peers::links::Target;
+use crate::protocol::message::{PaddedWait, Park, Request, Response};
 
 /// News for a parked command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,6 +46,20 @@ pub(crate) enum WaiterLink {
 }
 
 impl WaiterLink {
+    async fn open(
+        client: &LeaderClient,
+        peers: &Peers,
+        leader: NodeId,
+        park: Park,
+    ) -> Option<Self> {
+        if let Some(leader) = client.local_leader() {
+            return Some(Self::local(leader, park));
+        }
+        let link = peers.link(Target::Replica(leader, client.group()), 0).await.ok()?;
+        let (place, answers) = link.follow(Request::Park(park)).ok()?;
+        Some(Self::Remote { link, place, answers })
+    }
+
     /// For a command that waits at several leaders, of which this node is one.
     pub(crate) fn local(leader: &Arc<Leader>, park: Park) -> Self {
         let ((sender, answers), (reports, received)) =
@@ -69,12 +87,28 @@ pub(crate) struct Parked {
 }
 
 impl Parked {
-    pub(crate) fn new(
-        line: WaiterLink,
-        leader: watch::Receiver<Option<NodeId>>,
-        at: NodeId,
-    ) -> Self {
-        Self { line, leader, at }
+    /// Queues a command at a leader. Returns once it has its place there.
+    pub(super) async fn at_leader(
+        client: &LeaderClient,
+        peers: &Peers,
+        park: Park,
+    ) -> Result<Self, Refusal> {
+        let until = Instant::now() + client.wait_left(Instant::now());
+        loop {
+            let left = until.saturating_duration_since(Instant::now());
+            if let Some((at, _)) = client.known().wait_for_leader(left).await.leader
+                && let Some(line) = WaiterLink::open(client, peers, at, park.clone()).await
+            {
+                let mut parked = Self { line, leader: client.known().follow_leader(), at };
+                if timeout_at(until, parked.is_placed()).await == Ok(true) {
+                    return Ok(parked);
+                }
+            }
+            if Instant::now() >= until {
+                return Err(Refusal::NoQuorum);
+            }
+            sleep(RETRY).await;
+        }
     }
 
     /// Waits until the command has its place. Returns whether it got one.
@@ -106,7 +140,9 @@ impl Parked {
     /// Tells the leader that the command ran, must wait on, and keeps its place.
     pub(crate) fn waits_on(&self, wait: Wait) {
         match &self.line {
-            WaiterLink::Remote { link, place, .. } => link.say(*place, Request::Parked(Some(wait))),
+            WaiterLink::Remote { link, place, .. } => {
+                link.say(*place, Request::Parked(Some(PaddedWait(wait))))
+            }
             WaiterLink::Local { reports, .. } => _ = reports.send(Some(wait)),
         }
     }

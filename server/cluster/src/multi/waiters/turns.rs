@@ -1,5 +1,4 @@
-//! Serves the waiters that `service` cannot: with several groups, of members of protocol 2, and while every member runs
-//! the commands. Each command runs again when its turn comes.
+//! Serves the waiters of one of several groups. Each command runs again when its turn comes.
 //!
 //! Lists, sorted sets and streams are served one key at a time, which keeps the order between them. Each lock is served
 //! separately. The command of another member's client is sent by that member, once it is told of its turn. None of this is
@@ -8,26 +7,27 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, join_all};
-use holdfast_blocking::{BlockingCommand, Key, Queues, Waiter, WaiterOrigin};
-use holdfast_commands::lock;
+use futures_util::future::{BoxFuture, OptionFuture, join_all};
+use holdfast_blocking::{Key, Queues, Waiter, WaiterOrigin};
 use holdfast_engine::Reply;
-use holdfast_engine::command::{Flags, Group};
-use holdfast_engine::context::Touch;
+use holdfast_engine::command::Group;
 use holdfast_engine::effects::Wait;
-use holdfast_engine::time::{DbIndex, UnixMillis};
+use holdfast_engine::time::UnixMillis;
 use holdfast_raft::runtime::tasks;
-use holdfast_raft::types::NodeId;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
-use super::executor::Executor;
-use crate::entry::batch::{DecodedBatch, Items, Sender};
-use crate::entry::outcome::{Bounce, Outcome, Refusal};
+use crate::entry::batch::DecodedBatch;
+use crate::entry::outcome::{Bounce, NOT_RUN, Outcome, Refusal};
+use crate::leader::Leader;
+use crate::leader::delegated::Delegations;
+use crate::leader::executor::Executor;
+use crate::leader::service::{TurnService, Woken};
+use crate::leader::waiter::{closed_until, items_of};
 use crate::machine::readers::serve_readers;
 use crate::replica::Replica;
 use crate::sync::locked;
@@ -39,18 +39,6 @@ const RETRY: Duration = Duration::from_millis(10);
 /// A member that was told of a turn must answer within this time. Otherwise its client loses its place.
 pub(super) const TURN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// `None` unless these are the arguments of a blocking command.
-pub(super) fn blocking_command(
-    replica: &Replica,
-    db: DbIndex,
-    args: Vec<Vec<u8>>,
-) -> Option<BlockingCommand> {
-    let slices: Vec<_> = args.iter().map(Vec::as_slice).collect();
-    let row = replica.engine().table().row_of(slices.first().and(Some(&slices))?)?;
-    let may_wait = row.accepts(args.len()) && row.flags.has(Flags::BLOCKING);
-    may_wait.then_some(BlockingCommand { row, args, db, touch: Touch::Counts })
-}
-
 type TurnResult = Result<Outcome, Refusal>;
 
 /// A waiter that has had its turn.
@@ -60,54 +48,16 @@ enum Turn {
     Commits(BoxFuture<'static, TurnResult>),
 }
 
-/// The waiters that a batch has woken.
-#[derive(Default)]
-pub(super) struct Woken(Option<oneshot::Receiver<()>>);
-
-impl Woken {
-    /// Waits until they are served. Those for locks are not waited for.
-    pub(super) async fn served(self) {
-        if let Some(round) = self.0 {
-            let _ = Box::pin(timeout(SERVED_TIMEOUT, round)).await;
-        }
-    }
-}
-
 /// How a waiter goes on whose slot a transaction has locked. It keeps its place.
 pub(crate) fn wait_for_slot(now: UnixMillis) -> Wait {
     const DELAY_MS: i64 = 3;
     Wait { timeout_ms: None, retry_at: now.checked_add_ms(DELAY_MS) }
 }
 
-/// Until when a lock is certainly not available, see [`lock::closed_until`]. Usually it is still held, and looking at it
-/// costs less than running a waiter.
-pub(super) fn closed_until(
-    replica: &Replica,
-    db: DbIndex,
-    key: &[u8],
-) -> Option<Option<UnixMillis>> {
-    let now = replica.clock();
-    replica.engine().look_at(db, key, now, |record| lock::closed_until(record, now)).flatten()
-}
-
-/// The command of a waiter in the queues of `node` as a batch. The keys that a tracking client reads were entered when it
-/// blocked.
-pub(crate) fn items_of(waiter: &Waiter, node: NodeId) -> Items {
-    let tracking = match &waiter.origin {
-        WaiterOrigin::Local { is_tracking, .. } => is_tracking.then_some((node, waiter.client_id)),
-        WaiterOrigin::Remote { .. } => {
-            waiter.delegation().and_then(|of| Some((of.node, of.tracking_id?)))
-        }
-    };
-    let (mut items, command) = (Items::default(), &waiter.command);
-    items.sent_by(tracking.map(|(node, client)| Sender { node, client, reads_tracked: false }));
-    items.command(command.db, command.touch, &command.arg_slices());
-    items
-}
-
 /// Gives the waiters of one replica their turns.
-pub struct Turns {
+pub(crate) struct Turns {
     replica: Arc<Replica>,
+    delegations: Weak<Delegations>,
     executor: Arc<Executor>,
     /// Held while the commands of a round for other keys than locks run, not until their commit.
     round: tokio::sync::Mutex<()>,
@@ -122,10 +72,11 @@ pub struct Turns {
 }
 
 impl Turns {
-    pub(crate) fn new(replica: &Arc<Replica>, executor: &Arc<Executor>) -> Self {
+    pub(crate) fn new(leader: &Leader) -> Self {
         Self {
-            replica: Arc::clone(replica),
-            executor: Arc::clone(executor),
+            replica: Arc::clone(leader.replica()),
+            delegations: Arc::downgrade(leader.delegations()),
+            executor: Arc::clone(leader.executor()),
             round: tokio::sync::Mutex::default(),
             rounds_begun: AtomicU64::default(),
             rounds_ended: watch::Sender::default(),
@@ -144,16 +95,18 @@ impl Turns {
     }
 
     /// Begins to serve the waiters of keys that have become ready.
-    pub(super) fn wake(self: &Arc<Self>, mut ready: Vec<Key>) -> Woken {
+    fn wake(self: &Arc<Self>, mut ready: Vec<Key>) -> Woken {
         if ready.is_empty() || !self.queues().any() {
-            return Woken::default();
+            return None;
         }
         self.dismiss_strays(&ready);
+        // Their members queue them again, for turns.
+        self.delegations.upgrade().inspect(|delegations| delegations.dismiss_all());
         if !self.replica.leads() {
             // Some clients may have blocked just after this node stepped down.
             self.queues().dismiss_writes();
             ready.iter().for_each(|key| self.serve_reads(key));
-            return Woken::default();
+            return None;
         }
         for key in ready.iter().filter(|(db, key)| self.queues().locks().is_awaited(*db, key)) {
             let is_served = *locked(&self.served_locks)
@@ -166,33 +119,14 @@ impl Turns {
         }
         ready.retain(|key| self.queues().is_value_awaited(key));
         if ready.is_empty() {
-            return Woken::default();
+            return None;
         }
         // Nobody waits for a round on keys that are gone: the pop that emptied them may be another round's.
         let is_awaited =
             self.queues().locks().is_empty() || ready.iter().any(|key| self.type_of(key).is_some());
         self.rounds_begun.fetch_add(1, SeqCst);
         let round = tasks::detach(Arc::clone(self).serve_values(ready));
-        Woken(is_awaited.then_some(round))
-    }
-
-    /// Lets the next waiter of a round run, because that of another member has.
-    pub(super) fn note_turn_used(&self) {
-        self.turn_used.notify_waiters();
-    }
-
-    /// Waits for the rounds that have begun, and for those that they cause. For commands that every member runs,
-    /// which cannot tell whom they have woken.
-    pub(super) async fn all_served(&self) {
-        /// Other clients may make keys ready all the time.
-        const CHAIN_LEN_MAX: usize = 8;
-        let chain = async {
-            for _ in 0..CHAIN_LEN_MAX {
-                let begun = self.rounds_begun.load(SeqCst);
-                let _ = self.rounds_ended.subscribe().wait_for(|ended| *ended >= begun).await;
-            }
-        };
-        let _ = timeout(SERVED_TIMEOUT, chain).await;
+        is_awaited.then(|| async { _ = timeout(SERVED_TIMEOUT, round).await }.boxed())
     }
 
     /// Makes the waiters of keys that another group owns now queue there.
@@ -311,8 +245,10 @@ impl Turns {
 
     /// Runs the command of a claimed waiter, or lets its member send it.
     async fn give_turn(self: &Arc<Self>, waiter: &Waiter) -> Turn {
-        let WaiterOrigin::Remote { turns: member, .. } = &waiter.origin else {
-            return self.run(waiter).await;
+        let member = match &waiter.origin {
+            WaiterOrigin::Local { .. } => return self.run(waiter).await,
+            WaiterOrigin::Delegated(_) => return Turn::Ended(Ok(NOT_RUN)),
+            WaiterOrigin::Parked(member) => member,
         };
         if waiter.command.is_read() {
             // The member reads only what is committed. With an earlier turn it would find nothing, and get no other.
@@ -350,7 +286,7 @@ impl Turns {
         }
         Turn::Commits(Box::pin(async move {
             let outcome = executor.commit(ran).await?.pop().ok_or(Refusal::Unknown);
-            woken.served().await;
+            OptionFuture::from(woken).await;
             outcome
         }))
     }
@@ -385,6 +321,28 @@ impl Turns {
             Err(refusal) => queues.complete(arrival, Reply::error(refusal.into()), 0),
         }
         None
+    }
+}
+
+impl TurnService for Turns {
+    fn begin(self: Arc<Self>, ready: Vec<Key>) -> Woken {
+        self.wake(ready)
+    }
+
+    fn note_turn_used(&self) {
+        self.turn_used.notify_waiters();
+    }
+
+    fn all_served(&self) -> BoxFuture<'_, ()> {
+        /// Other clients may make keys ready all the time.
+        const CHAIN_LEN_MAX: usize = 8;
+        let chain = async {
+            for _ in 0..CHAIN_LEN_MAX {
+                let begun = self.rounds_begun.load(SeqCst);
+                let _ = self.rounds_ended.subscribe().wait_for(|ended| *ended >= begun).await;
+            }
+        };
+        Box::pin(async { _ = timeout(SERVED_TIMEOUT, chain).await })
     }
 }
 

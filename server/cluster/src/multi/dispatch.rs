@@ -7,20 +7,18 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_raft::runtime::threads::run_copy;
 use holdfast_raft::types::GroupId;
 
-use super::gossip::Gossip;
-use super::map::{Map, Route};
-use super::retry::Retries;
-use super::table::Groups;
 use crate::client::job::Job;
 use crate::client::session::{Access, Attempts, Demand};
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
-use crate::entry::outcome::{Bounce, End, Outcome, Refusal};
+use crate::entry::outcome::{Bounce, End, NOT_RUN, Outcome, Refusal};
+use crate::groups::gossip::Gossip;
+use crate::groups::map::{Map, Route};
+use crate::groups::retry::Retries;
+use crate::groups::table::Groups;
 use crate::protocol::requests::Executed;
 use crate::state::ledger::Needs;
 
-/// A read across groups takes locks after its keys have changed under it this often.
-pub(crate) const UNLOCKED_READS_MAX: u32 = 2;
 /// How often an action that can be repeated is proposed, if its outcome stays unknown.
 const TRIES_MAX: u32 = 3;
 
@@ -73,9 +71,7 @@ impl Dispatcher {
         items: &Items,
         attempts: Attempts,
     ) -> Result<Executed, Refusal> {
-        let bounced = || {
-            Ok(Executed { next: 0, outcomes: vec![Outcome::Bounced(Bounce::Moved); items.count()] })
-        };
+        let bounced = || Ok(Executed { next: 0, outcomes: vec![NOT_RUN; items.count()] });
         match route.group.run(route.view.slots, demand, items, attempts).await {
             Err(Refusal::NotLeader) => bounced(),
             Err(Refusal::NoQuorum) if self.groups.map().group(route.view.id) != Some(route) => {
@@ -141,12 +137,7 @@ impl Dispatcher {
     /// One try of a job that was bounced before, in the group that has all its keys.
     pub(crate) async fn try_alone(&self, route: &Route, job: &Job<'_>, retries: &Retries) -> End {
         self.wait_for_slots(route, &job.needs).await;
-        // Transactions could disturb a slow read for ever, but not one that runs as a write.
-        let is_disturbed = job.is_script()
-            && retries.count >= UNLOCKED_READS_MAX
-            && self.groups.home().logs_records();
-        let access =
-            if job.is_read() && !is_disturbed { Access::LeaderRead } else { Access::Write };
+        let access = retries.access_for(job);
         let item = run_copy(job.bytes.len(), || Items::from_parts(job.bytes.to_vec(), 1));
         self.send_by(route, access.into(), &item, Attempts::default())
             .await?
