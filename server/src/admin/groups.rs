@@ -78,7 +78,7 @@ fn merge(call: &Call<'_>) -> Answered {
 /// `RAFT.GROUP RECOVER id`: OK once the group serves with its survivors.
 fn recover(call: &Call<'_>) -> Answered {
     let (cluster, id) = (groups_of(call)?, group_id(call.args[2])?);
-    Ok(later(async move { cluster.multi.operator.recover(id).await.map(|()| Reply::Ok) }))
+    Ok(later(async move { cluster.orders.recover(id).await.map(|()| Reply::Ok) }))
 }
 
 /// `RAFT.GROUP MOVE id FROM node TO node`: OK once the first node is no member any more.

@@ -82,7 +82,7 @@ impl<'a> Delegated<'a> {
     ) -> Option<Self> {
         let term = client.known.term();
         let leader = client.leader_for_writes(term)?;
-        let issued = IssuedTicket::new(client, term);
+        let issued = IssuedTicket::new(client, leader, term);
         let line =
             Line::open(client, leader, Request::Delegate(Box::new(request(issued.ticket()))))
                 .await?;
@@ -129,7 +129,7 @@ impl<'a> Delegated<'a> {
                 Response::Done(next, outcomes) => News::Ended(Executed { next, outcomes }),
                 _ => News::Lost,
             },
-            () = succeeded(client, ticket.term) => News::Lost,
+            () = client.succeeded(ticket.term) => News::Lost,
             () = overdue => News::Lost,
         }
     }
@@ -149,7 +149,7 @@ impl<'a> Delegated<'a> {
         tokio::select! {
             biased;
             answer = timeout(REPLY_TIMEOUT, answer) => answer.ok().flatten(),
-            () = succeeded(self.client, self.issued.ticket().term) => None,
+            () = self.client.succeeded( self.issued.ticket().term) => None,
         }
     }
 
@@ -162,10 +162,4 @@ impl<'a> Delegated<'a> {
     pub(crate) fn give_up(self, command: BlockingCommand) {
         self.issued.give_up(THE_COMMAND, vec![(0, command)]);
     }
-}
-
-/// Ends once a leader of a later term is known.
-async fn succeeded(client: &LeaderClient, term: u64) {
-    let mut leader = client.known.follow_leader();
-    let _ = leader.wait_for(|leader| leader.is_some() && client.known.term() > term).await;
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use holdfast_blocking::BlockingCommand;
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::transport::message as msg;
+use holdfast_raft::types::NodeId;
 use holdfast_raft::wire::Reader;
 use tokio::time::timeout;
 
@@ -34,15 +35,17 @@ pub(super) struct Missing {
 pub(super) struct IssuedTicket {
     client: Arc<LeaderClient>,
     open: Open,
+    /// Kept here, because a replica that is removed from its group forgets who leads.
+    leader: NodeId,
     term: u64,
     /// No entry below this index has it.
     issued_after: u64,
 }
 
 impl IssuedTicket {
-    pub(super) fn new(client: &Arc<LeaderClient>, term: u64) -> Self {
+    pub(super) fn new(client: &Arc<LeaderClient>, leader: NodeId, term: u64) -> Self {
         let issued_after = client.known.answered();
-        Self { client: Arc::clone(client), open: client.tickets.open(), term, issued_after }
+        Self { client: Arc::clone(client), open: client.tickets.open(), leader, term, issued_after }
     }
 
     pub(super) fn ticket(&self) -> Ticket {
@@ -153,21 +156,22 @@ impl IssuedTicket {
     async fn try_revoke(&self, replica: &Replica) -> Option<u64> {
         let client = &self.client;
         let known = client.known.leadership();
-        let (id, member) = known.leader?;
-        if known.term > self.term {
+        if known.leader.is_some() && known.term > self.term {
             if known.here {
                 return replica.read_barrier().await.ok().map(|_| replica.applied().next_index());
             }
             return Some(client.call(&GetReadIndex(), IfLost::Retry).await.ok()?.next);
         }
-        client.reachable_leader(self.term)?;
-        let mut peer = replica.running()?.network.peer(id, Some(&member));
+        if client.peers.is_out_of_reach(self.leader) {
+            return None;
+        }
+        let mut peer = replica.running()?.network.peer(self.leader, None);
         let put = |out: &mut Vec<u8>| self.ticket().put(out);
         let limit = client.peers.wait_timeout();
         tokio::select! {
             biased;
             next = peer.ask(msg::REVOKE, msg::REVOKED, limit, put, u64::decoded) => next.ok(),
-            () = client.deposed(id, IfLost::Retry) => None,
+            () = client.succeeded(self.term) => None,
         }
     }
 }

@@ -140,17 +140,13 @@ impl LeaderClient {
         self.peers.wait_timeout() + ANSWER_MARGIN + self.extra_wait(len)
     }
 
-    /// The leader of this term, if it is another node that answers. Sent to one that is out of reach, a batch would
-    /// have an unknown outcome.
-    fn reachable_leader(&self, term: u64) -> Option<NodeId> {
-        let known = self.known.leadership();
-        let leader = known.leader.map(|(id, _)| id);
-        leader.filter(|id| known.term == term && !known.here && !self.peers.is_out_of_reach(*id))
-    }
-
-    /// As [`Self::reachable_leader`], unless a write that this node has given up could run after the next one.
+    /// The leader of this term, if it is another node that may be sent a write. One that is out of reach would leave the
+    /// outcome unknown, and one that has not revoked what this node has given up might run that later.
     fn leader_for_writes(&self, term: u64) -> Option<NodeId> {
-        self.reachable_leader(term).filter(|_| !self.given_up.may_run_in(self.group, term))
+        let known = self.known.leadership();
+        let (id, _) = known.leader.filter(|_| known.term == term && !known.here)?;
+        (!self.peers.is_out_of_reach(id) && !self.given_up.may_run_in(self.group, term))
+            .then_some(id)
     }
 
     /// Waits until no write that this node has given up can take effect any more.
@@ -185,6 +181,12 @@ impl LeaderClient {
         if if_lost == IfLost::GiveUp {
             sleep(OLD_LEADER_TIMEOUT).await;
         }
+    }
+
+    /// Ends once a leader of a later term is known.
+    async fn succeeded(&self, term: u64) {
+        let mut leader = self.known.follow_leader();
+        let _ = leader.wait_for(|leader| leader.is_some() && self.known.term() > term).await;
     }
 
     /// Counts the commands that `work` sends, unless this node leads.

@@ -121,13 +121,16 @@ impl<'a> Sender<'a> {
                 Destination::Elsewhere { leader, link, takes_large: len > LARGE_LEN }
             }
         };
-        let needs_ticket =
-            !matches!((&destination, batches), (Destination::Here(..), Batches::OfConnection(_)));
+        let issued_to = match (&destination, batches) {
+            (Destination::Here(..), Batches::OfConnection(_)) => None,
+            (Destination::Here(..), Batches::Lone(_)) => Some(client.peers.id()),
+            (Destination::Elsewhere { leader, .. }, _) => Some(*leader),
+        };
         Some(Self {
             client,
             destination,
             batches,
-            issued: needs_ticket.then(|| IssuedTicket::new(client, term)),
+            issued: issued_to.map(|leader| IssuedTicket::new(client, leader, term)),
             position: 0,
             answered: 0,
             answered_at: None,

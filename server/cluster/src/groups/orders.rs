@@ -3,6 +3,8 @@
 //! An order is carried out in short steps, each of which only looks at the group's members. So its
 //! sender repeats it until it is done, at whichever node leads by then.
 
+pub(crate) mod recover;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -15,11 +15,11 @@ use crate::events::inbox::GetUptime;
 use crate::events::outbox::{Deliver, ReportMissed};
 use crate::groups::gossip::{ShareMap, ShareNews};
 use crate::groups::local::LocalGroup;
+use crate::groups::orders::recover::{GetLogEnd, Revive};
 use crate::groups::orders::{HoldReplica, StepOrder};
 use crate::groups::table::AwaitApplied;
 use crate::leader::write_outcome::recorded_answers;
 use crate::multi::events::{GetEvents, RecordChanges};
-use crate::multi::operator::recover::{GetLogEnd, Revive};
 use crate::multi::program::drive::IsDriving;
 use crate::protocol::message::Response;
 use crate::protocol::read_point::GetReadPoint;
@@ -76,8 +76,8 @@ pub(super) async fn answer(
         },
         HoldReplica { group, since } => multi.placement.hold(group, since).await?,
         IsDriving { number } => multi.programs.drivers().drives(number),
-        GetLogEnd { group } => multi.operator.log_end(group),
-        Revive { group, voters } => multi.operator.revive(group, voters).await?,
+        GetLogEnd { group } => cluster.orders.log_end(group),
+        Revive { group, voters } => cluster.orders.revive(group, voters).await?,
         GetEvents { group, subscription } => multi.streams.serve_events(group, subscription).await?,
         RecordChanges {} => multi.streams.record_changes(),
     }

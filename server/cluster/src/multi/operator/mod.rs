@@ -3,7 +3,6 @@
 //! They run on the node that the operator has reached. If that node dies, each group is left in a
 //! sound state, at worst with one replica too many, and the command can be given again.
 
-pub(crate) mod recover;
 mod relocate;
 
 use std::sync::Arc;

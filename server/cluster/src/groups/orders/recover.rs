@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use holdfast_raft::types::{GroupId, LeaderId, LogId, NodeId, Vote};
 use openraft::raft::AppendEntriesRequest;
 
-use super::{Done, Operator};
+use super::Orders;
 use crate::entry::action::Action;
 use crate::error::{OperationError, refused};
 use crate::groups::map::Map;
@@ -28,14 +28,14 @@ numbered_requests! {
 
 impl EncodedReply for Option<LogId> {}
 
-impl Operator {
+impl Orders {
     /// RAFT.GROUP RECOVER. Returns once the group serves.
     ///
     /// # Errors
     /// A text for the operator.
-    pub fn recover(&self, group: GroupId) -> Done<'_, ()> {
+    pub fn recover(&self, group: GroupId) -> BoxFuture<'_, Result<(), OperationError>> {
         Box::pin(async move {
-            let view = self.orders.view(group).await?;
+            let view = self.view(group).await?;
             let end_at = |node: NodeId| async move {
                 Some((
                     self.groups
@@ -76,7 +76,7 @@ impl Operator {
             let is_revived = |map: &Map| {
                 is_up(map) && map.group(group).is_some_and(|of| of.view.voters == voters)
             };
-            match self.orders.wait_for_map(ROUTING_TIMEOUT, is_revived).await {
+            match self.wait_for_map(ROUTING_TIMEOUT, is_revived).await {
                 true => Ok(()),
                 false => Err(OperationError::Incomplete(format!(
                     "group {group} does not serve yet: see the log of node {survivor}"
