@@ -75,9 +75,6 @@ pub trait Source: Sync {
     /// By which an operator can tell this node from a copy.
     fn name(&self) -> String;
 
-    /// Whether every node that may write next reads segments of version 2.
-    fn is_upgraded(&self) -> bool;
-
     /// The latest flushes.
     fn flushes(&self) -> Vec<Flush>;
 

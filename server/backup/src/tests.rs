@@ -32,10 +32,6 @@ impl Source for Counter {
         "a counter".into()
     }
 
-    fn is_upgraded(&self) -> bool {
-        true
-    }
-
     fn flushes(&self) -> Vec<Flush> {
         Vec::new()
     }

@@ -275,15 +275,10 @@ impl Chain<'_, '_> {
         SegmentId { number: self.id.number + 1, ..self.id }
     }
 
-    /// For the next segment; `None` while a member could not read it.
-    fn lineage(&self, fingerprint: Vec<u8>) -> Option<Lineage> {
-        let source = self.writer.source;
-        (self.segment.lineage.is_some() || source.is_upgraded()).then(|| Lineage {
-            previous: self.segment.link(),
-            fingerprint,
-            writer: source.name(),
-            closes: false,
-        })
+    /// For the next segment.
+    fn lineage(&self, fingerprint: Vec<u8>) -> Lineage {
+        let writer = self.writer.source.name();
+        Lineage { previous: self.segment.link(), fingerprint, writer, closes: false }
     }
 
     fn append(&mut self, id: SegmentId, segment: Segment) -> Result<(), Error> {
@@ -303,7 +298,7 @@ impl Chain<'_, '_> {
             time: snapshot.time,
             position: snapshot.position.clone(),
             token: self.segment.token,
-            lineage: self.lineage(snapshot.fingerprint.clone()),
+            lineage: Some(self.lineage(snapshot.fingerprint.clone())),
             ..Segment::default()
         };
         if let Some(lineage) = first.lineage.clone().filter(|_| self.id.chain > 0) {
@@ -375,7 +370,7 @@ impl Chain<'_, '_> {
                     token: changes.token.max(self.segment.token),
                     position: changes.position,
                     profiles: std::mem::take(&mut profiles),
-                    lineage: self.lineage(changes.fingerprint),
+                    lineage: Some(self.lineage(changes.fingerprint)),
                     records: changes.records.into(),
                 };
                 self.append(self.next_id(), segment)?;

@@ -31,8 +31,6 @@ const PRESSING_LEN: usize = 8 << 20;
 /// How long the end of a server waits for its last records.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 const START_RETRY: Duration = Duration::from_secs(10);
-/// The version of the protocol whose members read segments of version 2.
-const LINEAGE_SINCE: u8 = 3;
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
@@ -180,10 +178,6 @@ impl Source for Server<'_> {
         let (settings, host) = (&self.node.settings, holdfast_os::host_name());
         let port = if settings.port() == 0 { settings.tls_port() } else { settings.port() };
         format!("{host}:{port} in {}", settings.dir().display())
-    }
-
-    fn is_upgraded(&self) -> bool {
-        self.node.replica.raft().is_none_or(|raft| raft.applied().protocol() >= LINEAGE_SINCE)
     }
 
     fn flushes(&self) -> Vec<Flush> {

@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use holdfast_blocking::PauseScope;
 use holdfast_cluster::LocalGroup;
+use holdfast_cluster::entry::codec::Wire;
 use holdfast_cluster::protocol::message::{Request, Response};
 use holdfast_cluster::protocol::requests::RunCommand;
-use holdfast_cluster::protocol::rpc::{Rpc, RpcError, RpcReply};
+use holdfast_cluster::protocol::rpc::{EncodedReply, Rpc, RpcError, RpcReply};
 use holdfast_engine::Reply;
 use holdfast_raft::types::NodeId;
+use holdfast_raft::wire::{Malformed, Reader};
 use tokio::time::{Instant, sleep};
 
 use super::memory::members;
@@ -44,11 +46,7 @@ pub fn patience(node: &Node) -> Duration {
 pub(super) async fn serve(node: &Node, args: &[Vec<u8>]) -> Option<Response> {
     match args.first()?.as_slice() {
         PORTS => Some(Ports::of(&node.settings).into_response()),
-        BACKUP => {
-            let backup::Report { branch, error } = node.backup.report();
-            let text = format!("{} {}", branch.unwrap_or(0), error.unwrap_or_default());
-            Some(Response::Reply(Reply::bulk(text.as_bytes())))
-        }
+        BACKUP => Some(node.backup.report().into_response()),
         HOLD_WRITES => {
             hold_writes(node).await;
             Some(Response::Reply(Reply::Ok))
@@ -101,22 +99,39 @@ impl RpcReply for Ports {
     }
 }
 
-/// Asks the leader how its uploads go; `None` if it does not answer. A release that lacks the request reports nothing.
+/// Asks the leader how its uploads go; `None` if it does not answer.
 pub async fn ask_about_backup(node: &Node, raft: &LocalGroup) -> Option<backup::Report> {
-    let ((leader, _), request) =
-        (raft.known().leadership().leader?, RunCommand(vec![BACKUP.to_vec()]));
-    let reply = match raft.call(leader, &request, patience(node)).await {
-        Err(RpcError::NotSent | RpcError::NoReply) => return None,
-        reply => reply,
-    };
-    let Ok(Reply::Bulk(text)) = reply else {
-        return Some(backup::Report::default());
-    };
-    let (branch, error) = str::from_utf8(&text).ok()?.split_once(' ')?;
-    Some(backup::Report {
-        branch: branch.parse().ok().filter(|number| *number > 0),
-        error: (!error.is_empty()).then(|| error.to_owned()),
-    })
+    let (leader, _) = raft.known().leadership().leader?;
+    raft.call(leader, &GetBackupReport, patience(node)).await.ok()
+}
+
+struct GetBackupReport;
+
+impl Rpc for GetBackupReport {
+    type Reply = backup::Report;
+
+    fn to_request(&self) -> Request {
+        Request::Run(vec![BACKUP.to_vec()])
+    }
+}
+
+impl EncodedReply for backup::Report {}
+
+/// Frozen as text: the branch or 0, a space, and the error.
+impl Wire for backup::Report {
+    fn put(&self, out: &mut Vec<u8>) {
+        let error = self.error.as_deref().unwrap_or_default();
+        out.extend(format!("{} {error}", self.branch.unwrap_or(0)).bytes());
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let text = String::from_utf8_lossy(std::mem::replace(from, Reader::new(&[])).rest());
+        let (branch, error) = text.split_once(' ').ok_or(Malformed("report"))?;
+        Ok(Self {
+            branch: branch.parse().ok().filter(|number| *number > 0),
+            error: (!error.is_empty()).then(|| error.to_owned()),
+        })
+    }
 }
 
 /// Lets any member run [`hold_writes`]. Returns when it has, or does not answer.

@@ -19,11 +19,14 @@ use smallvec::SmallVec;
 use crate::entry::reply;
 
 /// A value that can be encoded.
-pub(crate) trait Wire: Sized {
+pub trait Wire: Sized {
+    /// Appends its bytes.
     fn put(&self, out: &mut Vec<u8>);
 
+    /// Reads what [`Self::put`] has written.
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed>;
 
+    /// Its bytes.
     fn encoded(&self) -> Bytes {
         let mut out = Vec::new();
         self.put(&mut out);

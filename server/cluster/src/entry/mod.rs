@@ -2,7 +2,7 @@
 
 pub(crate) mod action;
 pub mod batch;
-pub(crate) mod codec;
+pub mod codec;
 pub mod config;
 pub mod first_release;
 pub mod layout;

@@ -178,7 +178,7 @@ impl RpcReply for Option<Bytes> {
 }
 
 /// A reply that travels as one string, in its [`Wire`] encoding.
-pub(crate) trait EncodedReply: Wire + Send {}
+pub trait EncodedReply: Wire + Send {}
 
 impl<T: EncodedReply> RpcReply for T {
     fn into_response(self) -> Response {

@@ -169,8 +169,14 @@ fn groups_that_grow_are_split_and_spread_over_the_zones() {
         node.start();
     }
     wait_until_whole(&mut cluster);
-    let learner =
-        cluster.nodes.iter().position(|node| node.info("raft_role").unwrap() == "learner").unwrap();
+    // A join and the autopilot may each add the fifth voter. One of the two is then demoted.
+    let mut learner = None;
+    wait_until("one node is a learner", || {
+        learner =
+            cluster.nodes.iter().position(|node| node.info("raft_role").unwrap() == "learner");
+        learner.is_some()
+    });
+    let learner = learner.unwrap();
     let mut client = cluster.nodes[learner].client();
     assert_eq!(client.info("server", "availability_zone"), zones[learner]);
     assert_eq!(client.line("HELLO 2").elements().last().unwrap().text(), zones[learner]);
