@@ -180,16 +180,19 @@ fn a_voter_keeps_a_promise_that_it_has_forgotten_in_a_restart() {
 
 #[test]
 fn a_lone_voter_waits_for_a_forgotten_promise_too() {
-    executor::run(1, async {
-        let cluster = &form(1, "").await;
-        cluster.crash(1);
-        let began = Instant::now();
-        cluster.start(1).await;
-        while cluster.leader_of(0).is_none() {
-            pass(1).await;
-        }
-        assert!(began.elapsed() >= Duration::from_millis(150), "{:?}", began.elapsed());
-    });
+    // With some seeds the election timer begins before the node knows that it is alone, and waits anyway.
+    for seed in 0..12 {
+        executor::run(seed, async {
+            let cluster = &form(1, "").await;
+            cluster.crash(1);
+            let began = Instant::now();
+            cluster.start(1).await;
+            while cluster.leader_of(0).is_none() {
+                pass(1).await;
+            }
+            assert!(began.elapsed() >= Duration::from_millis(150), "{:?}", began.elapsed());
+        });
+    }
 }
 
 #[test]
