@@ -9,8 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, join_all};
-use holdfast_blocking::BlockingCommand;
-use holdfast_engine::Reply;
+use holdfast_blocking::{BlockingCommand, Served};
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::GroupId;
 use smallvec::SmallVec;
@@ -25,8 +24,7 @@ use crate::groups::table::Groups;
 use crate::multi::coordinator::Coordinator;
 use crate::multi::dispatch::{Dispatcher, Target, target};
 use crate::protocol::requests::Executed;
-use crate::router::blocking::WaitLoop;
-use crate::router::{FOLLOWS_UNKNOWN, Routing, SeveralGroups, is_unknown};
+use crate::router::{FOLLOWS_UNKNOWN, Routing, SeveralGroups, WaitingClient, is_unknown};
 use crate::settings::PipelineOrder;
 
 /// Routes commands by the map of the groups.
@@ -48,9 +46,9 @@ impl SeveralGroups for GroupRouter {
 
     fn wait<'a>(
         &'a self,
-        wait: &'a mut WaitLoop,
+        wait: &'a mut dyn WaitingClient,
         command: &'a BlockingCommand,
-    ) -> BoxFuture<'a, Option<Reply>> {
+    ) -> BoxFuture<'a, Option<Served>> {
         Box::pin(take_turns(&self.groups, wait, command))
     }
 }

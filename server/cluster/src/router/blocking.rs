@@ -16,7 +16,7 @@ use holdfast_raft::runtime::tasks;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::Router;
+use super::{Router, WaitingClient};
 use crate::REQUEST_TARGET;
 use crate::client::delegated::{Delegated, News};
 use crate::client::given_up::GIVE_BACK_TIMEOUT;
@@ -134,7 +134,7 @@ impl KeyWait {
 }
 
 /// Queues a command again and again, until it has a reply or is stopped.
-pub(crate) struct WaitLoop {
+struct WaitLoop {
     router: Arc<Router>,
     blocked: BlockedCommand,
     stopped: watch::Receiver<bool>,
@@ -201,18 +201,14 @@ impl WaitLoop {
         command.is_read() && (command.args.iter().any(|arg| arg == b"$") || !is_current())
     }
 
-    pub(crate) fn blocked(&self) -> &BlockedCommand {
-        &self.blocked
-    }
-
-    pub(crate) fn served(&self, reply: Reply, took_us: u64) -> Option<Reply> {
+    fn served(&self, reply: Reply, took_us: u64) -> Option<Reply> {
         self.blocked
             .client
             .notify(Progress::Served { command: &self.blocked.command, took_us: Some(took_us) });
         Some(reply)
     }
 
-    pub(crate) async fn unless_stopped<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
+    async fn unless_stopped<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
         tokio::select! {
             biased;
             _ = self.stopped.wait_for(|is_stopped| *is_stopped) => None,
@@ -242,7 +238,10 @@ impl WaitLoop {
         let elsewhere = router.groups.home().env().waiters.elsewhere();
         let _counted = elsewhere.note(self.blocked.client_id, command.clone());
         match router.several() {
-            Some(several) => several.wait(self, command).await,
+            Some(several) => {
+                let served = several.wait(self, command).await?;
+                self.served(served.reply, served.took_us)
+            }
             None => self.delegate(command).await,
         }
     }
@@ -319,16 +318,12 @@ impl WaitLoop {
 
     /// Ends once a wait that was stopped has waited long enough to learn whether its command has run.
     async fn gives_up(&mut self) {
-        self.unless_stopped(std::future::pending::<()>()).await;
+        self.stopped().await;
         sleep(self.router.groups.peers().wait_timeout()).await;
     }
 
     /// Runs the command once. `turn` is the group whose leader has given it its turn.
-    pub(crate) async fn try_command(
-        &mut self,
-        command: &BlockingCommand,
-        turn: Option<&Group>,
-    ) -> Outcome {
+    async fn try_command(&mut self, command: &BlockingCommand, turn: Option<&Group>) -> Outcome {
         if let Err(error) = self.blocked.client.check_permissions(&command.arg_slices()) {
             return error.into();
         }
@@ -354,5 +349,27 @@ impl WaitLoop {
                 CommandError::from(refusal).into()
             }
         }
+    }
+}
+
+impl WaitingClient for WaitLoop {
+    fn addr(&self) -> &str {
+        &self.blocked.addr
+    }
+
+    fn notify(&self, progress: Progress<'_>) {
+        self.blocked.client.notify(progress);
+    }
+
+    fn stopped(&mut self) -> BoxFuture<'_, ()> {
+        self.unless_stopped(std::future::pending::<()>()).map(drop).boxed()
+    }
+
+    fn send<'a>(
+        &'a mut self,
+        command: &'a BlockingCommand,
+        turn: Option<&'a Group>,
+    ) -> BoxFuture<'a, Outcome> {
+        self.try_command(command, turn).boxed()
     }
 }

@@ -9,13 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 
 use futures_util::future::BoxFuture;
-use holdfast_blocking::BlockingCommand;
+use holdfast_blocking::{BlockingCommand, Progress, Served};
+use holdfast_engine::CommandError;
 use holdfast_engine::slots::SlotRange;
-use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::types::GroupId;
 
 pub use self::backlog::Overlap;
-use self::blocking::WaitLoop;
 use crate::client::job::Job;
 use crate::client::session::{Access, Attempts, Demand, Position};
 use crate::entry::batch::Items;
@@ -58,6 +57,23 @@ fn cut_after_long_replies(ends: &mut Vec<End>) {
     }
 }
 
+/// A client of this node whose command waits for turns.
+pub(crate) trait WaitingClient: Send + Sync {
+    fn addr(&self) -> &str;
+
+    fn notify(&self, progress: Progress<'_>);
+
+    /// Ends once the wait is to end.
+    fn stopped(&mut self) -> BoxFuture<'_, ()>;
+
+    /// Runs the command once. `turn` is the group whose leader has given it its turn.
+    fn send<'a>(
+        &'a mut self,
+        command: &'a BlockingCommand,
+        turn: Option<&'a Group>,
+    ) -> BoxFuture<'a, Outcome>;
+}
+
 /// What runs commands while no group has all keys.
 pub(crate) trait SeveralGroups: Send + Sync {
     /// Runs the commands in `bytes` whose end is a bounce so far.
@@ -71,9 +87,9 @@ pub(crate) trait SeveralGroups: Send + Sync {
     /// Lets a command wait at the leaders of its keys. `None` if it was stopped, or has lost its place.
     fn wait<'a>(
         &'a self,
-        wait: &'a mut WaitLoop,
+        wait: &'a mut dyn WaitingClient,
         command: &'a BlockingCommand,
-    ) -> BoxFuture<'a, Option<Reply>>;
+    ) -> BoxFuture<'a, Option<Served>>;
 }
 
 /// Runs the batches of clients. Every one passes here, with one group or several.

@@ -6,8 +6,7 @@ pub(crate) mod turns;
 
 use futures_util::FutureExt;
 use futures_util::future::{select_all, try_join_all};
-use holdfast_blocking::{BlockingCommand, Progress};
-use holdfast_engine::Reply;
+use holdfast_blocking::{BlockingCommand, Progress, Served};
 use holdfast_engine::command::Args;
 use holdfast_engine::handler::{Command, Spread};
 
@@ -17,7 +16,7 @@ use crate::entry::outcome::{Bounce, Outcome};
 use crate::groups::local::Group;
 use crate::groups::table::Groups;
 use crate::protocol::message::Park;
-use crate::router::blocking::WaitLoop;
+use crate::router::WaitingClient;
 
 /// Where a blocking command on keys of several groups waits: each group that may serve it, with the command
 /// for that group's keys. `None` if an owner is not known.
@@ -42,40 +41,51 @@ fn queues_of(groups: &Groups, row: &Command, args: Args<'_>) -> Option<Vec<Queue
 /// A group, and the command that waits at its leader.
 type Queue = (Group, Vec<Vec<u8>>);
 
+async fn unless_stopped<T>(
+    wait: &mut dyn WaitingClient,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    tokio::select! {
+        biased;
+        () = wait.stopped() => None,
+        result = work => Some(result),
+    }
+}
+
 /// Runs a command whenever its turn comes at a leader. `None` if it was stopped, or has lost its place.
 pub(super) async fn take_turns(
     groups: &Groups,
-    wait: &mut WaitLoop,
+    wait: &mut dyn WaitingClient,
     command: &BlockingCommand,
-) -> Option<Reply> {
+) -> Option<Served> {
     let args = command.arg_slices();
     let queues = match groups.owner_of_keys(command.row, &args) {
         Some(group) => vec![(group, command.args.clone())],
         None => queues_of(groups, command.row, &args)?,
     };
     let placing = queues.iter().map(|(group, args)| {
-        let park = Park { db: command.db, addr: wait.blocked().addr.clone(), args: args.clone() };
+        let park = Park { db: command.db, addr: wait.addr().to_owned(), args: args.clone() };
         Parked::at_leader(group.client(), groups.peers(), park).boxed()
     });
     let placing = try_join_all(placing);
-    let mut places = wait.unless_stopped(placing).await?.ok()?;
+    let mut places = unless_stopped(wait, placing).await?.ok()?;
     // CLIENT LIST shows the client as blocked from here on. A client that blocks after that must
     // be served after it, so it needs its place in the queue first.
-    wait.blocked().client.notify(Progress::Queued);
+    wait.notify(Progress::Queued);
     loop {
         let events: Vec<_> = places.iter_mut().map(|place| place.next().boxed()).collect();
-        let (QueueEvent::Turn, nth, _) = wait.unless_stopped(select_all(events)).await? else {
+        let (QueueEvent::Turn, nth, _) = unless_stopped(wait, select_all(events)).await? else {
             return None;
         };
         // For a read, and for a command on keys of several groups, a turn is only a hint.
         let (group, queued) = &queues[nth];
         let turn = (*queued == command.args && !command.is_read()).then_some(group);
-        places[nth].waits_on(match wait.try_command(command, turn).await {
-            Outcome::Reply { reply, took_us, .. } => return wait.served(reply, took_us),
+        places[nth].waits_on(match wait.send(command, turn).await {
+            Outcome::Reply { reply, took_us, .. } => return Some(Served { reply, took_us }),
             Outcome::Wait(wait) => wait,
             Outcome::Bounced(Bounce::Locked) => wait_for_slot(groups.home().clock()),
             _ => return None,
         });
-        wait.blocked().client.notify(Progress::StillWaiting);
+        wait.notify(Progress::StillWaiting);
     }
 }
