@@ -4,10 +4,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use holdfast_tests::client::{Client, encode};
 use holdfast_tests::cluster::{Node, Place};
-use holdfast_tests::wait::wait_until;
+use holdfast_tests::wait::{is_true_within, wait_until};
 use holdfast_tests::wire::Reply;
 
 /// One key is too small for the allocator's count, so this many copies are measured.
@@ -16,6 +17,7 @@ const COPIES: i64 = 10_000;
 const NOISE: i64 = 4;
 /// So few commands are sent at once that no buffer grows.
 const BATCH: i64 = 20;
+const SWEEP_LIMIT: Duration = Duration::from_secs(5);
 
 fn releases() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("releases")
@@ -72,15 +74,19 @@ fn released_data_needs_no_more_memory() {
     let mut grown = Vec::new();
     for (db, line) in (16..).zip(limits.lines().filter(|line| !line.starts_with('#'))) {
         let (what, limit) = line.rsplit_once(' ').unwrap();
+        let limit: i64 = limit.parse().unwrap();
         let (bytes, noise) = match what.trim().split_once('/') {
             Some((release, fixture)) => {
-                (usage_of_all(&mut node.insert(open(release, fixture)).client()), 0)
+                let client = &mut node.insert(open(release, fixture)).client();
+                // Fields that have expired count until the leader has swept them.
+                let _ = is_true_within(SWEEP_LIMIT, || usage_of_all(client) <= limit);
+                (usage_of_all(client), 0)
             }
             None => {
                 (counted_per_copy(&mut node.as_ref().unwrap().client(), what.trim(), db), NOISE)
             }
         };
-        if bytes > limit.parse::<i64>().unwrap() + noise {
+        if bytes > limit + noise {
             grown.push(format!("{what} {bytes}"));
         }
     }

@@ -372,7 +372,7 @@ impl Block {
 }
 
 /// The place of an entry in its block.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ItemPlace(usize);
 
 impl Item<'_> {

@@ -77,7 +77,8 @@ pub struct Entries {
     len: u64,
     /// The sum of [`Block::len_bytes`].
     len_bytes: usize,
-    first_id: StreamId,
+    /// Where the first entry is in the first block. Half the size of its id.
+    first_place: ItemPlace,
     /// The greatest id ever added. New ids must be greater.
     pub last_id: StreamId,
     /// The greatest id that XDEL removed.
@@ -135,7 +136,10 @@ impl Entries {
     /// The id of the first entry; [`StreamId::MIN`] if there is none.
     #[must_use]
     pub fn first_id(&self) -> StreamId {
-        self.first_id
+        let block = self.blocks.first_key_value();
+        let item =
+            block.and_then(|(first, block)| block.items_from(*first, self.first_place).next());
+        item.map_or(StreamId::MIN, |item| item.id)
     }
 
     /// The blocks with their first ids.
@@ -190,7 +194,7 @@ impl Entries {
         self.added = self.added.wrapping_add(1);
         self.len += 1;
         if self.len == 1 {
-            self.first_id = id;
+            self.find_first();
         }
     }
 
@@ -276,26 +280,23 @@ impl Entries {
         gone
     }
 
-    /// Deletes the first entry. Returns the place of the next one, if it is in the same block. Given that, the
-    /// next call need not search.
-    pub(super) fn delete_oldest(&mut self, place: Option<ItemPlace>) -> Option<ItemPlace> {
-        let mut entry = self.blocks.first_entry()?;
+    /// Deletes the first entry.
+    pub(super) fn delete_oldest(&mut self) {
+        let Some(mut entry) = self.blocks.first_entry() else { return };
         let (first, block) = (*entry.key(), entry.get_mut());
-        let items =
-            place.map_or_else(|| block.items(first), |place| block.items_from(first, place));
+        let items = block.items_from(first, self.first_place);
         let mut live = items.filter(|item| !item.deleted).map(|item| (item.id, item.place()));
-        let ((id, place), next) = (live.next()?, live.next());
+        let (Some((id, place)), next) = (live.next(), live.next()) else { return };
         block.delete(place);
         self.len -= 1;
         self.max_deleted_id = id;
         match next {
-            Some((id, _)) => self.first_id = id,
+            Some((_, place)) => self.first_place = place,
             None => {
                 self.len_bytes -= entry.remove().len_bytes();
                 self.find_first();
             }
         }
-        next.map(|(_, place)| place)
     }
 
     /// Deletes the entries of the first block.
@@ -407,8 +408,8 @@ impl Entries {
     }
 
     fn find_first(&mut self) {
-        let first = self.range(StreamId::MIN, StreamId::MAX).next().map(|item| item.id);
-        self.first_id = first.unwrap_or_default();
+        let first = self.range(StreamId::MIN, StreamId::MAX).next().map(|item| item.place());
+        self.first_place = first.unwrap_or_default();
     }
 
     /// Whether XDEL may have removed an entry from `from` on, so that the entries read cannot be
@@ -416,7 +417,7 @@ impl Entries {
     fn has_gap_after(&self, from: StreamId) -> bool {
         self.len > 0
             && self.max_deleted_id != StreamId::MIN
-            && self.first_id <= self.max_deleted_id
+            && self.first_id() <= self.max_deleted_id
             && from <= self.max_deleted_id
     }
 
@@ -433,12 +434,12 @@ impl Entries {
         if id > self.last_id {
             return None;
         }
-        if self.max_deleted_id == StreamId::MIN || self.max_deleted_id < self.first_id {
+        if self.max_deleted_id == StreamId::MIN || self.max_deleted_id < self.first_id() {
             let before = added.wrapping_sub(self.len as i64);
-            if id < self.first_id {
+            if id < self.first_id() {
                 return Some(before);
             }
-            if id == self.first_id {
+            if id == self.first_id() {
                 return Some(before.wrapping_add(1));
             }
         }
@@ -451,7 +452,7 @@ impl Entries {
         let is_next = match counting {
             Counting::Redis7 => !self.has_gap_after(id),
             Counting::Redis8 => {
-                group.last_id >= self.first_id && !self.has_gap_after(group.last_id)
+                group.last_id >= self.first_id() && !self.has_gap_after(group.last_id)
             }
         };
         match group.entries_read {
@@ -467,7 +468,7 @@ impl Entries {
         if self.added == 0 {
             return Some(0);
         }
-        let is_all_unread = group.last_id.max(self.max_deleted_id) < self.first_id;
+        let is_all_unread = group.last_id.max(self.max_deleted_id) < self.first_id();
         if counting == Counting::Redis8 && (self.len == 0 || is_all_unread) {
             return Some(self.len as i64);
         }

@@ -6,7 +6,7 @@
 //! After a loss of data, readers may know ids that the feed has forgotten. So each loss begins a
 //! *generation*, whose ids have sequence numbers of their own and repeat none of those.
 
-use super::block::{Item, ItemPlace};
+use super::block::Item;
 use super::entries::{BlockLimits, Entries};
 use super::id::StreamId;
 use crate::value::integer_text;
@@ -72,15 +72,13 @@ pub enum History {
 pub struct Feed {
     /// Its rule.
     pub rule: Rule,
-    /// Where the oldest entry is in its block, if that is known. It saves a search at each trim.
-    oldest: Option<ItemPlace>,
 }
 
 impl Feed {
     /// A feed with this rule.
     #[must_use]
     pub fn new(rule: Rule) -> Box<Self> {
-        Box::new(Self { rule, oldest: None })
+        Box::new(Self { rule })
     }
 
     /// Appends an entry, whose first field is its `seq`, and trims the oldest one if there are too many.
@@ -96,15 +94,15 @@ impl Feed {
         let seq = fields.get(1).and_then(|seq| integer_text(seq));
         entries.added = seq.map_or(entries.added, i64::unsigned_abs).max(entries.len());
         if entries.len() > self.rule.len_max {
-            self.oldest = entries.delete_oldest(self.oldest);
+            entries.delete_oldest();
         }
     }
 }
 
 /// Whether [`shrink`] would remove anything.
 ///
-/// Invariant: a block that MAXLEN has begun to trim is finished by it. A member that repeats a shrink as XTRIM
-/// would be left with a stale [`Feed::oldest`] otherwise.
+/// Invariant: a block that MAXLEN has begun to trim is finished by it. A member of the previous release remembers a
+/// place in that block, and keeps it when it repeats a shrink as XTRIM.
 pub(crate) fn can_shrink(entries: &Entries, len_max: usize) -> bool {
     let mut blocks = entries.blocks();
     entries.len_bytes() > len_max
