@@ -450,7 +450,12 @@ impl Cluster {
             let before = self.applied();
             digests =
                 self.running().map(|(_, node)| node.client().line("DEBUG DIGEST").text()).collect();
-            // Of an entry that came meanwhile, such as the end of a lock, only the later digests know.
+            // Of an entry that came meanwhile, such as the end of a lock, only some digests know. The leader's
+            // data has it even before its log.
+            if digests.iter().any(|digest| *digest != digests[0]) {
+                std::thread::sleep(Duration::from_millis(100));
+                self.settle();
+            }
             before == self.applied()
         });
         assert!(is_quiet, "the log did not come to rest");
