@@ -123,6 +123,11 @@ fn a_cache_outlasts_the_leader_of_its_keys() {
     alone(|| {
         let mut cluster = form(4, 4, &[]);
         let [_, second, third, outsider] = &mut cluster.nodes[..] else { unreachable!() };
+        // It has only just joined. A voter that it has not met when tracking begins costs the caches.
+        for leader in [third.id(), second.id()] {
+            operate(second, &format!("RAFT.GROUP TRANSFER 1 {leader}"));
+            expect(&mut outsider.client(), "SET c 0", "OK");
+        }
         let (client, writer) = (&mut tracker(outsider, "ON"), &mut second.client());
         for leader in [third.id(), second.id()] {
             client.line("MGET c {c}unchanged");
