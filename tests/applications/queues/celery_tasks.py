@@ -3,7 +3,7 @@ import socket
 
 from celery import Celery
 from kombu import Message
-from kombu.transport.redis import Channel, QoS
+from kombu.transport.redis import Channel, QoS, Transport
 
 from events import URL, produce, report
 
@@ -12,6 +12,7 @@ app = Celery("celery_tasks", broker=URL)
 app.conf.broker_transport_options = {
     "socket_timeout": 10, "visibility_timeout": 10, "socket_keepalive": True, "socket_keepalive_options": keepalive}
 app.conf.task_acks_late = True
+Transport.connection_errors += (AttributeError,)
 
 
 class ReportingQoS(QoS):
