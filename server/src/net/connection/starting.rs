@@ -43,6 +43,11 @@ impl Starting {
     }
 }
 
+/// Operators and other members must hear at once that Raft does not run: on a damaged member it never will.
+fn is_raft_command(name: &[u8]) -> bool {
+    name.get(..5).is_some_and(|prefix| prefix.eq_ignore_ascii_case(b"raft."))
+}
+
 /// INFO with those of its sections that can be told.
 fn narrowed<'a>(args: &[&'a [u8]]) -> Vec<&'a [u8]> {
     let is_named = |name: &[u8]| args[1..].iter().any(|arg| arg.eq_ignore_ascii_case(name));
@@ -70,7 +75,9 @@ impl Lane for Starting {
             Ok(entry) if entry.row.is(&info::ROWS[0].row) && session.queue.is_none() => {
                 narrowed(args)
             }
-            Ok(entry) if entry.row.flags.has(Flags::LOADING) => return Submitted::Wait(None),
+            Ok(entry) if entry.row.flags.has(Flags::LOADING) && !is_raft_command(args[0]) => {
+                return Submitted::Wait(None);
+            }
             Ok(_) => {
                 route::refuse(node, session, args, IS_LOADING, output);
                 return Submitted::Done;

@@ -98,6 +98,9 @@ fn damaged_files_stay_until_the_others_have_a_majority() {
     harm(&mut cluster.nodes[0], 6);
     cluster.nodes[0].spawn();
     cluster.nodes[0].wait_logged("this node waits for a majority");
+    for line in ["RAFT.STATUS", "RAFT.CLUSTER LOCATE 0"] {
+        assert!(cluster.nodes[0].client().line(line).is_error("LOADING"), "{line}");
+    }
     let aside = cluster.nodes[0].dir().join("raft/set-aside");
     assert!(!aside.exists());
     cluster.nodes[1].start();
