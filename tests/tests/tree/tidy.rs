@@ -178,7 +178,7 @@ fn no_type_of_the_cluster_has_methods_in_many_files() {
 fn the_server_answers_few_callbacks() {
     const CALLBACKS_MAX: usize = 30;
     /// These only encode a value.
-    const CODECS: [&str; 3] = ["Rpc", "RpcReply", "Wire"];
+    const CODECS: [&str; 4] = ["EncodedReply", "Rpc", "RpcReply", "Wire"];
     let mut callbacks = Vec::new();
     for source in sources_of(&["server/cluster", "server/blocking"]) {
         let mut current = None;
