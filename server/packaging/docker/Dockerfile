@@ -18,7 +18,9 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
 FROM alpine:3.22
 RUN apk add --no-cache ca-certificates valkey-cli \
     && ln -s valkey-cli /usr/bin/redis-cli \
-    && ln -s /usr/bin/entrypoint /usr/local/bin/holdfast-server \
+    && ln -s /usr/bin/redis-cli /usr/bin/valkey-cli /usr/local/bin/ \
+    && for name in holdfast-server redis-server valkey-server docker-entrypoint.sh; do \
+        ln -s /usr/bin/entrypoint "/usr/local/bin/$name"; done \
     && addgroup -S -g 6379 holdfast \
     && adduser -S -D -H -u 6379 -G holdfast -h /data holdfast \
     && install -d -o holdfast -g holdfast -m 750 /data

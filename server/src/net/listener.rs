@@ -36,7 +36,8 @@ const PROTECTED: &[u8] = b"-DENIED Holdfast is running in protected mode because
     mode by editing the configuration file, and setting the protected mode option to 'no', and \
     then restarting the server. 3) If you started the server manually just for testing, restart \
     it with the '--protected-mode no' option. 4) Setup an authentication password for the default \
-    user. NOTE: You only need to do one of the above things in order for the server to start \
+    user. 5) In a container, set REDIS_PASSWORD, or ALLOW_EMPTY_PASSWORD=yes to let everybody in. \
+    NOTE: You only need to do one of the above things in order for the server to start \
     accepting connections from the outside.\r\n";
 
 /// The error of a client above `maxclients`.
