@@ -1,7 +1,5 @@
 //! CLIENT: a client's own settings, and commands about other clients.
 
-mod elsewhere;
-
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -16,6 +14,7 @@ use holdfast_engine::{CommandError, Reply};
 use super::client_filter::Filter;
 use super::config::switch;
 use super::connection::{invalid_name, is_valid_name};
+use super::remote_clients::Members;
 use super::tracking;
 use crate::route::client_line::{self, Kind};
 use crate::route::{Answer, At, Call, ServerCommand};
@@ -106,6 +105,7 @@ fn are_only_ids(args: &[&[u8]]) -> bool {
 /// of CLIENT KILL.
 fn list(call: &mut Call<'_>) -> Answer {
     note_self(call);
+    let mut members = Members::behind_one_address(call);
     let clients = match call.args[2..] {
         [] => present(call),
         [option, kind] if option.eq_ignore_ascii_case(b"type") => {
@@ -125,6 +125,8 @@ fn list(call: &mut Call<'_>) -> Answer {
                 };
                 clients.extend(call.node.clients.get(id));
             }
+            members
+                .keep_owners(call, &Vec::from_iter(ids.iter().filter_map(|id| integer_text(id))));
             clients
         }
         ref options => {
@@ -132,6 +134,11 @@ fn list(call: &mut Call<'_>) -> Answer {
                 Ok(filter) => filter,
                 Err(error) => return error.into(),
             };
+            match filter.node().map(|id| Members::only(call, id)) {
+                Some(Ok(named)) => members = named,
+                Some(Err(error)) => return error.into(),
+                None => {}
+            }
             let own = call.session.client.id;
             let now_us = call.node.clock.monotonic_us();
             let mut clients = present(call);
@@ -145,7 +152,7 @@ fn list(call: &mut Call<'_>) -> Answer {
         text.push_str(&client_line::line(&client, now_us));
         text.push('\n');
     }
-    Reply::Verbatim(text.into()).into()
+    members.pass_on(call, Reply::Verbatim(text.into()))
 }
 
 /// `CLIENT KILL ip:port | option value [option value ...]`
@@ -153,7 +160,8 @@ fn kill(call: &mut Call<'_>) -> Answer {
     if let [_, _, addr] = call.args {
         let all = call.node.clients.all();
         let Some(client) = all.iter().find(|client| client.addr.as_bytes() == *addr) else {
-            return CommandError::known("ERR No such client").into();
+            let missing = Reply::error(CommandError::known("ERR No such client"));
+            return Members::behind_one_address(call).pass_on(call, missing);
         };
         end(call, client);
         return Reply::Ok.into();
@@ -162,8 +170,8 @@ fn kill(call: &mut Call<'_>) -> Answer {
         Ok(filter) => filter,
         Err(error) => return error.into(),
     };
-    let owners = match elsewhere::owners(call, filter.ids()) {
-        Ok(owners) => owners,
+    let members = match members_to_kill_at(call, &filter) {
+        Ok(members) => members,
         Err(error) => return error.into(),
     };
     let own = call.session.client.id;
@@ -175,7 +183,19 @@ fn kill(call: &mut Call<'_>) -> Answer {
             killed += 1;
         }
     }
-    elsewhere::pass_on(call, owners, killed)
+    members.pass_on(call, Reply::Integer(killed))
+}
+
+/// Other nodes are asked only for clients that are named. Operators empty one node by TYPE or USER.
+fn members_to_kill_at(call: &Call<'_>, filter: &Filter<'_>) -> Result<Members, CommandError> {
+    let is_remote = |addr| present(call).iter().all(|client| client.addr.as_bytes() != addr);
+    if let Some(id) = filter.node() {
+        Members::only(call, id)
+    } else if filter.ids().is_empty() && filter.addr().map_or(filter.has_name(), is_remote) {
+        Ok(Members::behind_one_address(call))
+    } else {
+        Members::owners(call, filter.ids())
+    }
 }
 
 /// Disconnects a client. The caller itself gets its reply first.
@@ -278,8 +298,8 @@ fn unblock(call: &mut Call<'_>) -> Answer {
     if let Some(client) = u64::try_from(id).ok().and_then(|id| call.node.clients.get(id)) {
         return Reply::flag(client.unblock(how)).into();
     }
-    match elsewhere::owners(call, &[id]) {
-        Ok(owners) => elsewhere::pass_on(call, owners, 0),
+    match Members::owners(call, &[id]) {
+        Ok(owners) => owners.pass_on(call, Reply::Integer(0)),
         Err(error) => error.into(),
     }
 }
@@ -342,10 +362,10 @@ const CLIENT: &[ServerCommand] = &[
         sub("kill", -3, ADMIN).flags(Flags::ALLOW_BUSY).doc(
             "2.4.0",
             "O(N) where N is the number of client connections",
-            "<ip:port | <[ID client-id] | [TYPE <NORMAL | MASTER | SLAVE | REPLICA | PUBSUB>] | [USER username] | [ADDR ip:port] | [LADDR ip:port] | [SKIPME <YES | NO>] | [MAXAGE maxage] | [NAME name] | [LIB-NAME lib-name] | [LIB-VER lib-ver] | [IP ip] | [IDLE idle] | [FLAGS flags] | [DB db] | [CAPA capa]> [...]>",
+            "<ip:port | <[ID client-id] | [TYPE <NORMAL | MASTER | SLAVE | REPLICA | PUBSUB>] | [USER username] | [ADDR ip:port] | [LADDR ip:port] | [SKIPME <YES | NO>] | [MAXAGE maxage] | [NAME name] | [LIB-NAME lib-name] | [LIB-VER lib-ver] | [IP ip] | [IDLE idle] | [FLAGS flags] | [DB db] | [CAPA capa] | [NODE node-id]> [...]>",
             "Terminates open connections.",
         )
-        .differs("Has the filters of Valkey 9, also several ids and those that begin with NOT-. In a cluster, ID also finds the clients of other nodes."),
+        .differs("Has the filters of Valkey 9, also several ids and those that begin with NOT-. In a cluster, ID and NODE reach other nodes, and in standalone mode ADDR and NAME too."),
         At::NamedClient,
         kill,
     ),
@@ -353,11 +373,11 @@ const CLIENT: &[ServerCommand] = &[
         sub("list", -2, ADMIN).doc(
             "2.4.0",
             "O(N) where N is the number of client connections",
-            "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]] [USER username] [ADDR ip:port] [LADDR ip:port] [SKIPME <YES | NO>] [MAXAGE maxage] [NAME name] [LIB-NAME lib-name] [LIB-VER lib-ver] [IP ip] [IDLE idle] [FLAGS flags] [DB db] [CAPA capa]",
+            "[TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [ID client-id [client-id ...]] [USER username] [ADDR ip:port] [LADDR ip:port] [SKIPME <YES | NO>] [MAXAGE maxage] [NAME name] [LIB-NAME lib-name] [LIB-VER lib-ver] [IP ip] [IDLE idle] [FLAGS flags] [DB db] [CAPA capa] [NODE node-id]",
             "Lists open connections.",
         )
-        .differs("Has the filters of Valkey 9, also those that begin with NOT-."),
-        At::Here,
+        .differs("Has the filters of Valkey 9, also those that begin with NOT-. In standalone mode it lists the clients of all nodes. NODE chooses one: its id, or MYSELF."),
+        At::NamedClient,
         list,
     ),
     ServerCommand::new(

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use holdfast_engine::CommandError;
 use holdfast_engine::command::Args;
 use holdfast_engine::value::integer_text;
+use holdfast_raft::types::NodeId;
 
 use crate::node::Node;
 use crate::route::client_line::{self, Kind};
@@ -51,6 +52,7 @@ impl<'a> Filter<'a> {
                     options = &values[ids.len()..];
                     Test::Ids(ids)
                 }
+                "NODE" => Test::of_node(value, node)?,
                 "MAXAGE" => Test::Age(seconds("maxage", value)?),
                 "IDLE" => Test::Idle(seconds("idle", value)?),
                 _ => Test::parse(&option, value, node)?,
@@ -75,6 +77,27 @@ impl<'a> Filter<'a> {
         ids.unwrap_or_default()
     }
 
+    /// The node that follows NODE.
+    pub(super) fn node(&self) -> Option<NodeId> {
+        self.tests.iter().find_map(|test| match test {
+            (Test::Node { id, .. }, _) => Some(*id),
+            _ => None,
+        })
+    }
+
+    /// The address that follows ADDR.
+    pub(super) fn addr(&self) -> Option<&[u8]> {
+        self.tests.iter().find_map(|test| match test {
+            (Test::Addr(addr), true) => Some(*addr),
+            _ => None,
+        })
+    }
+
+    /// Whether it has the option NAME.
+    pub(super) fn has_name(&self) -> bool {
+        self.tests.iter().any(|test| matches!(test, (Test::Name(_), true)))
+    }
+
     /// A repeated option replaces the earlier one, except that ids add up.
     fn add(&mut self, (test, wanted): (Test<'a>, bool)) {
         let kind = std::mem::discriminant(&test);
@@ -90,6 +113,11 @@ impl<'a> Filter<'a> {
 /// One property of a client.
 enum Test<'a> {
     Ids(Vec<i64>),
+    /// It is connected to this member.
+    Node {
+        id: NodeId,
+        is_local: bool,
+    },
     Addr(&'a [u8]),
     LocalAddr(&'a [u8]),
     Ip(&'a [u8]),
@@ -147,11 +175,25 @@ impl<'a> Test<'a> {
         })
     }
 
+    fn of_node(value: &[u8], node: &Node) -> Result<Self, CommandError> {
+        let own =
+            node.replica.raft().and_then(|raft| raft.running()).map_or(0, |running| running.id);
+        if value.eq_ignore_ascii_case(b"myself") {
+            return Ok(Self::Node { id: own, is_local: true });
+        }
+        let members = node.groups.get().map(|cluster| cluster.groups.nodes()).unwrap_or_default();
+        match integer_text(value).and_then(|id| NodeId::try_from(id).ok()) {
+            Some(id) if members.contains_key(&id) => Ok(Self::Node { id, is_local: id == own }),
+            _ => Err(CommandError::known("ERR NODE takes the id of a member, or MYSELF")),
+        }
+    }
+
     fn passes(&self, client: &Client, now_us: u64) -> bool {
         let shown = &client.shown;
         let seconds_since = |us: u64| now_us.saturating_sub(us) / 1_000_000;
         match *self {
             Self::Ids(ref ids) => ids.contains(&client.id.cast_signed()),
+            Self::Node { is_local, .. } => is_local,
             Self::Addr(addr) => client.addr.as_bytes() == addr,
             Self::LocalAddr(addr) => client.local_addr.as_bytes() == addr,
             Self::Ip(ip) => ip_of(&client.addr) == ip,

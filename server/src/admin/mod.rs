@@ -28,6 +28,7 @@ pub mod migrate;
 pub mod persistence;
 pub mod raft;
 pub mod raft_status;
+mod remote_clients;
 pub mod replication;
 pub mod reports;
 pub mod script;

@@ -1,43 +1,69 @@
 //! CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO: client-side caching.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use holdfast_engine::value::integer_text;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::types::NodeId;
 
 use super::config::switch;
-use crate::route::{Answer, Call};
+use super::remote_clients::Members;
+use crate::node::Node;
+use crate::route::redirect::{self, Location};
+use crate::route::waiting::{Continuation, Later};
+use crate::route::{Answer, Call, Waiting, peers};
+use crate::session::Session;
 use crate::session::tracking::{Choice, Mode};
+
+const NO_TARGET: CommandError =
+    CommandError::known("ERR The client ID you want redirect to does not exist");
 
 /// `CLIENT TRACKING ON | OFF [REDIRECT client-id] [PREFIX prefix [PREFIX prefix ...]] [BCAST]
 /// [OPTIN] [OPTOUT] [NOLOOP]`
 pub(super) fn tracking(call: &mut Call<'_>) -> Answer {
-    let wanted = match parse(call) {
-        Ok(wanted) => wanted,
-        Err(error) => return error.into(),
-    };
-    match switch(call.args[2]) {
-        Ok(true) => match merged(call.session.tracking.as_deref(), wanted) {
-            Ok(choice) => {
-                let client = &call.session.client;
-                client.shown.broken_redirect.store(false, Relaxed);
-                call.node.tracking.begin(client, &choice);
-                call.node
-                    .groups
-                    .get()
-                    .and_then(|cluster| cluster.several_groups())
-                    .inspect(|multi| multi.streams.note_tracking());
-                call.session.tracking = Some(Box::new(choice));
-            }
-            Err(error) => return error.into(),
-        },
-        Ok(false) => off(call),
-        Err(error) => return error.into(),
+    switch_tracking(call).unwrap_or_else(Answer::from)
+}
+
+fn switch_tracking(call: &mut Call<'_>) -> Result<Answer, CommandError> {
+    let mut wanted = parse(call)?;
+    if !switch(call.args[2])? {
+        off(call);
+        call.session.publish();
+        return Ok(Reply::Ok.into());
     }
-    call.node.refresh_events();
-    call.session.publish();
-    Reply::Ok.into()
+    let owners = std::mem::take(&mut wanted.redirect_owners);
+    let choice = merged(call.session.tracking.as_deref(), wanted)?;
+    let Some(target) = choice.redirect.filter(|_| !owners.is_empty()) else {
+        return Ok(on(call.node, call.session, choice).into());
+    };
+    let node = Arc::clone(call.node);
+    Ok(Answer::Wait(Waiting::Then(Later(Box::pin(async move {
+        let location = redirect::connect(&node, target, &owners, peers::patience(&node)).await;
+        let rest: Continuation = Box::new(move |session| match location {
+            Location::At(_) => on(&node, session, choice),
+            Location::Nowhere => Reply::error(NO_TARGET),
+            Location::Unknown(id) => Reply::error(CommandError::new(format!(
+                "ERR node {id}, which may have the client to redirect to, does not answer or runs \
+                 an earlier release: connect that client again"
+            ))),
+        });
+        rest
+    })))))
+}
+
+fn on(node: &Node, session: &mut Session, choice: Choice) -> Reply {
+    session.client.shown.broken_redirect.store(false, Relaxed);
+    node.tracking.begin(&session.client, &choice);
+    node.groups
+        .get()
+        .and_then(|cluster| cluster.several_groups())
+        .inspect(|multi| multi.streams.note_tracking());
+    session.tracking = Some(Box::new(choice));
+    node.refresh_events();
+    session.publish();
+    Reply::Ok
 }
 
 /// Turns the session's tracking off, if it is on.
@@ -53,6 +79,8 @@ pub(super) fn off(call: &mut Call<'_>) {
 #[derive(Default)]
 struct Wanted {
     choice: Choice,
+    /// The other members that may have the client of REDIRECT.
+    redirect_owners: Vec<NodeId>,
     broadcast: bool,
     opt_in: bool,
     opt_out: bool,
@@ -71,11 +99,12 @@ fn parse(call: &Call<'_>) -> Result<Wanted, CommandError> {
                     ));
                 }
                 let id = integer_text(id).ok_or(CommandError::NOT_AN_INTEGER)?;
-                let target =
-                    u64::try_from(id).ok().filter(|id| call.node.clients.get(*id).is_some());
-                wanted.choice.redirect = Some(target.ok_or(CommandError::known(
-                    "ERR The client ID you want redirect to does not exist",
-                ))?);
+                let target = u64::try_from(id).map_err(|_| NO_TARGET)?;
+                wanted.redirect_owners = Members::owners(call, &[id])?.ids;
+                if wanted.redirect_owners.is_empty() && call.node.clients.get(target).is_none() {
+                    return Err(NO_TARGET);
+                }
+                wanted.choice.redirect = Some(target);
                 rest = tail;
             }
             (b"prefix", [prefix, tail @ ..]) => {
@@ -94,7 +123,7 @@ fn parse(call: &Call<'_>) -> Result<Wanted, CommandError> {
 
 /// The new options of a client, which may have tracking on already.
 fn merged(before: Option<&Choice>, wanted: Wanted) -> Result<Choice, CommandError> {
-    let Wanted { mut choice, broadcast, opt_in, opt_out } = wanted;
+    let Wanted { mut choice, broadcast, opt_in, opt_out, .. } = wanted;
     if !broadcast && !choice.prefixes.is_empty() {
         return Err(CommandError::known("ERR PREFIX option requires BCAST mode to be enabled"));
     }

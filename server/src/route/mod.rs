@@ -23,6 +23,7 @@ pub mod measure;
 pub mod member;
 pub mod memory;
 pub mod peers;
+pub mod redirect;
 pub mod rename;
 pub mod replay;
 pub mod repropose;

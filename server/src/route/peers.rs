@@ -3,6 +3,7 @@
 //! These requests travel as commands ([`Request::Run`]). A member of a release that lacks one
 //! refuses it and keeps the connection, so they need no version of the protocol.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use holdfast_raft::wire::{Malformed, Reader};
 use tokio::time::{Instant, sleep};
 
 use super::memory::members;
-use super::{agreement, shared};
+use super::{agreement, redirect, shared};
 use crate::node::sentinel::Ports;
 use crate::node::{Node, backup};
 use crate::pubsub::census::Report;
@@ -43,7 +44,7 @@ pub fn patience(node: &Node) -> Duration {
 }
 
 /// Answers one of this module's requests; `None` if `args` are another command.
-pub(super) async fn serve(node: &Node, args: &[Vec<u8>]) -> Option<Response> {
+pub(super) async fn serve(node: &Arc<Node>, args: &[Vec<u8>]) -> Option<Response> {
     match args.first()?.as_slice() {
         PORTS => Some(Ports::of(&node.settings).into_response()),
         BACKUP => Some(node.backup.report().into_response()),
@@ -60,6 +61,10 @@ pub(super) async fn serve(node: &Node, args: &[Vec<u8>]) -> Option<Response> {
         shared::PASSWORD => {
             shared::show_password(node, args.get(1)?);
             Some(Response::Reply(Reply::Ok))
+        }
+        redirect::INVALIDATE => {
+            let is_here = redirect::accept(node, &args[1..], patience(node)).is_some();
+            Some(Response::Reply(Reply::flag(is_here)))
         }
         SUBSCRIBERS => {
             let accept = |report| node.pubsub.elsewhere().accept(report, node.clock.monotonic_us());

@@ -67,7 +67,7 @@ pub enum At {
     /// On the node that its client is connected to.
     Here,
     /// On the node of the client that sent it, which passes it on to the nodes of the clients that
-    /// it names by their ids.
+    /// it concerns.
     NamedClient,
     /// CLIENT TRACKING: on this node, once the changes of all groups arrive here.
     Tracking,

@@ -8,6 +8,7 @@ use holdfast_engine::{CommandError, Reply};
 use tokio::sync::oneshot;
 
 use crate::node::backlog::Place;
+use crate::session::Session;
 
 /// Work that ends with a reply, unless another result is named.
 pub struct Later<T = Reply>(pub Pin<Box<dyn Future<Output = T> + Send>>);
@@ -17,6 +18,9 @@ impl<T> std::fmt::Debug for Later<T> {
         f.write_str("Later")
     }
 }
+
+/// The rest of a command that changes its session after a wait.
+pub type Continuation = Box<dyn FnOnce(&mut Session) -> Reply + Send>;
 
 /// Work that ends with a file for the client, or with an error.
 pub struct LaterFile(pub Pin<Box<dyn Future<Output = Result<File, CommandError>> + Send>>);
@@ -74,6 +78,8 @@ pub enum Waiting {
     },
     /// Until this future is done, which returns the reply.
     Later(Later),
+    /// Until this future is done, which returns the rest of the command.
+    Then(Later<Continuation>),
     /// Until the other nodes count a change of subscriptions. Then these confirmations are sent, before
     /// any message that has come meanwhile.
     Counted(Later<()>, Vec<Reply>),
@@ -96,6 +102,7 @@ impl Waiting {
             | Self::Keys { timeout, .. } => timeout.is_some(),
             Self::Sleep(..)
             | Self::Later(_)
+            | Self::Then(_)
             | Self::Counted(..)
             | Self::File(_)
             | Self::Feed(_)

@@ -312,10 +312,24 @@ impl Client {
     /// and it is subscribed to something.
     pub fn push_invalidation(&self, message: &Arc<PushMessage>, redirected: bool) {
         let protocol = self.protocol();
-        let listens = || self.shown.sub.load(Relaxed) + self.shown.psub.load(Relaxed) > 0;
-        if protocol == Protocol::Resp3 || redirected && listens() {
+        if protocol == Protocol::Resp3 || redirected && self.is_subscribed() {
             self.push_bytes(message.encoded(protocol).clone());
         }
+    }
+
+    /// Queues invalidations that another node has redirected to it, and encoded for both protocols.
+    pub fn push_relayed(&self, resp2: &[u8], resp3: &[u8]) {
+        match self.protocol() {
+            Protocol::Resp3 => self.push_bytes(Bytes::copy_from_slice(resp3)),
+            Protocol::Resp2 if self.is_subscribed() => {
+                self.push_bytes(Bytes::copy_from_slice(resp2))
+            }
+            Protocol::Resp2 => {}
+        }
+    }
+
+    fn is_subscribed(&self) -> bool {
+        self.shown.sub.load(Relaxed) + self.shown.psub.load(Relaxed) > 0
     }
 
     /// Takes the messages that wait.

@@ -6,6 +6,7 @@
 pub mod client;
 pub mod ids;
 pub mod registry;
+pub mod relay;
 pub mod tracking;
 
 use std::sync::Arc;
@@ -51,10 +52,24 @@ pub enum Sender {
 pub struct Copier {
     /// Whether it asks SYNC for a snapshot only, and for no changes after it.
     pub rdb_only: bool,
+    /// What that snapshot holds.
+    pub content: SnapshotContent,
     /// Its host; empty for the one from which it connects.
     pub host: String,
     /// The port at which it serves clients; 0 if it has not told any.
     pub port: u16,
+}
+
+/// What a client wants in its snapshot (`REPLCONF rdb-filter-only`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum SnapshotContent {
+    /// Keys and functions.
+    #[default]
+    Everything,
+    /// The libraries of functions.
+    Functions,
+    /// An empty file.
+    Nothing,
 }
 
 /// A user, and the client that runs a command for it.

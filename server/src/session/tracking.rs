@@ -14,12 +14,14 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 use std::sync::{Arc, PoisonError, RwLock};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use dashmap::DashMap;
 use holdfast_engine::Reply;
 use parking_lot::Mutex;
 
+use super::relay::Relay;
 use super::{Client, Registry};
 use crate::pubsub::PushMessage;
 
@@ -151,6 +153,17 @@ struct Tracker {
     redirect: Option<u64>,
 }
 
+impl Tracker {
+    fn report_broken(&self, redirect: u64) {
+        self.client.shown.broken_redirect.store(true, Relaxed);
+        let broken = PushMessage::new(vec![
+            Reply::bulk(b"tracking-redir-broken"),
+            Reply::Integer(i64::try_from(redirect).unwrap_or(i64::MAX)),
+        ]);
+        self.client.push_invalidation(&Arc::new(broken), false);
+    }
+}
+
 /// Why a key changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
@@ -170,6 +183,10 @@ pub struct Tracking {
     /// Sum of the numbers of clients of all keys.
     items_len: AtomicUsize,
     prefixes: RwLock<HashMap<Bytes, BTreeSet<u64>>>,
+    /// By the ids of the clients of other nodes to which invalidations are redirected.
+    relays: DashMap<u64, Arc<Relay>>,
+    /// When each relay to a client of this node was last heard, by its token.
+    heard: DashMap<u64, Instant>,
 }
 
 impl Tracking {
@@ -386,16 +403,35 @@ impl Tracking {
             tracker.client.push_invalidation(message, false);
             return;
         };
-        match clients.get(redirect) {
-            Some(target) => target.push_invalidation(message, true),
-            None => {
-                tracker.client.shown.broken_redirect.store(true, Relaxed);
-                let broken = PushMessage::new(vec![
-                    Reply::bulk(b"tracking-redir-broken"),
-                    Reply::Integer(i64::try_from(redirect).unwrap_or(i64::MAX)),
-                ]);
-                tracker.client.push_invalidation(&Arc::new(broken), false);
-            }
+        if let Some(target) = clients.get(redirect) {
+            target.push_invalidation(message, true);
+        } else if let Some(relay) = self.relays.get(&redirect) {
+            relay.push(message);
+        } else {
+            tracker.report_broken(redirect);
         }
+    }
+
+    /// The relay to a client of another node. `start` creates it if there is none.
+    pub fn relay_to(&self, target: u64, start: impl FnOnce() -> Arc<Relay>) -> Arc<Relay> {
+        Arc::clone(&self.relays.entry(target).or_insert_with(start))
+    }
+
+    /// Drops the relay to a client that is gone, and tells those that redirect to it.
+    pub fn end_relay(&self, target: u64) {
+        self.relays.remove(&target);
+        for tracker in self.trackers.iter().filter(|tracker| tracker.redirect == Some(target)) {
+            tracker.report_broken(target);
+        }
+    }
+
+    /// Notes a request of another node's relay. Returns whether it is the first.
+    pub fn note_heard(&self, token: u64) -> bool {
+        self.heard.insert(token, Instant::now()).is_none()
+    }
+
+    /// Forgets another node's relay if it has been silent for this long. Returns whether it did.
+    pub fn forget_if_silent(&self, token: u64, silence: Duration) -> bool {
+        self.heard.remove_if(&token, |_, at| at.elapsed() >= silence).is_some()
     }
 }

@@ -43,6 +43,11 @@ impl Connection {
                 let reply = self.finishing(later.0).await?;
                 self.reply(&reply);
             }
+            Waiting::Then(later) => {
+                let rest = self.finishing(later.0).await?;
+                let reply = rest(&mut self.session);
+                self.reply(&reply);
+            }
             Waiting::Counted(counted, confirmations) => {
                 // Not `waiting_for`, which would send messages meanwhile. The wait is short.
                 counted.0.await;

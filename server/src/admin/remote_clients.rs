@@ -1,0 +1,118 @@
+//! Finds the clients of other members for CLIENT. Behind a load balancer each connection of a program
+//! may reach another node.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use holdfast_cluster::protocol::requests::RunCommand;
+use holdfast_cluster::protocol::rpc::RpcError;
+use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::types::NodeId;
+
+use crate::route::waiting::Later;
+use crate::route::{Answer, Call, Waiting, peers};
+use crate::session::ids::may_belong_to;
+
+/// The other members that a command asks.
+#[derive(Default)]
+pub(super) struct Members {
+    pub(super) ids: Vec<NodeId>,
+    /// Whether one that does not answer is left out. Otherwise it is an error.
+    skips_silent: bool,
+}
+
+impl Members {
+    /// All of them, if clients take the cluster for one server and the command can wait.
+    pub(super) fn behind_one_address(call: &Call<'_>) -> Self {
+        if call.node.shows_cluster() || call.in_transaction {
+            return Self::default();
+        }
+        Self { ids: others(call), skips_silent: true }
+    }
+
+    /// Those that may have clients with these ids.
+    ///
+    /// # Errors
+    /// If there are any, and the command cannot wait for them.
+    pub(super) fn owners(call: &Call<'_>, clients: &[i64]) -> Result<Self, CommandError> {
+        let mut members = Self { ids: others(call), skips_silent: false };
+        members.keep_owners(call, clients);
+        members.awaitable(call)
+    }
+
+    /// The one with this id, unless it is this node.
+    ///
+    /// # Errors
+    /// As [`Members::owners`].
+    pub(super) fn only(call: &Call<'_>, id: NodeId) -> Result<Self, CommandError> {
+        let ids = others(call).into_iter().filter(|other| *other == id).collect();
+        Self { ids, skips_silent: false }.awaitable(call)
+    }
+
+    /// Drops those that have no client with one of these ids.
+    pub(super) fn keep_owners(&mut self, call: &Call<'_>, clients: &[i64]) {
+        let clients = clients.iter().filter_map(|id| u64::try_from(*id).ok());
+        let missing: Vec<u64> = clients.filter(|id| call.node.clients.get(*id).is_none()).collect();
+        self.ids.retain(|other| missing.iter().any(|id| may_belong_to(*id, *other)));
+    }
+
+    fn awaitable(self, call: &Call<'_>) -> Result<Self, CommandError> {
+        if call.in_transaction && !self.ids.is_empty() {
+            return Err(CommandError::known(
+                "ERR a client of another node cannot be reached from inside MULTI",
+            ));
+        }
+        Ok(self)
+    }
+
+    /// Lets them run the command too, and merges their replies into this node's.
+    pub(super) fn pass_on(self, call: &Call<'_>, own: Reply) -> Answer {
+        let raft = call.node.replica.raft().filter(|_| !self.ids.is_empty()).map(Arc::clone);
+        let Some(raft) = raft else { return own.into() };
+        let request = RunCommand(call.args.iter().map(|arg| arg.to_vec()).collect());
+        let patience = peers::patience(call.node);
+        Answer::Wait(Waiting::Later(Later(Box::pin(async move {
+            let answers =
+                join_all(self.ids.iter().map(|id| raft.call(*id, &request, patience))).await;
+            let mut reply = own;
+            for (id, answer) in self.ids.iter().zip(answers) {
+                match answer {
+                    Ok(other) if !other.is_error() => reply = merged(reply, other),
+                    _ if self.skips_silent => {}
+                    Ok(_) | Err(RpcError::Refused(_) | RpcError::Failed(_)) => {
+                        return Reply::error(CommandError::new(format!(
+                            "ERR node {id} refuses this command from another node: connect to it"
+                        )));
+                    }
+                    Err(_) => {
+                        return Reply::error(CommandError::new(format!(
+                            "UNKNOWN node {id}, which may have the client, does not answer"
+                        )));
+                    }
+                }
+            }
+            reply
+        }))))
+    }
+}
+
+fn others(call: &Call<'_>) -> Vec<NodeId> {
+    // A command that another member has passed on goes no further.
+    let Some(cluster) = call.node.groups.get().filter(|_| !call.session.client.is_stand_in())
+    else {
+        return Vec::new();
+    };
+    let own = cluster.home().running().map(|running| running.id);
+    cluster.groups.nodes().into_keys().filter(|id| Some(*id) != own).collect()
+}
+
+/// Counts add up, lists are joined, and an OK replaces "No such client".
+fn merged(reply: Reply, other: Reply) -> Reply {
+    match (reply, other) {
+        (Reply::Integer(count), Reply::Integer(more)) => Reply::Integer(count + more),
+        (Reply::Verbatim(lines), Reply::Verbatim(more)) => {
+            Reply::Verbatim([&lines[..], &more[..]].concat().into())
+        }
+        (_, other) => other,
+    }
+}
