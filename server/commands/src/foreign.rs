@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 
 use holdfast_engine::command::{Args, Group};
+use holdfast_engine::dump::payload;
 use holdfast_engine::handler::Command;
 use holdfast_engine::handler::options::{ExpiryForm, is};
 use holdfast_engine::keyspace::Newer;
@@ -28,15 +29,22 @@ pub fn translate<'a>(row: &Command, args: Args<'a>) -> Option<Translation<'a>> {
             return Some(Translation(Newer::attempted(args)?.into_iter().map(borrow).collect()));
         }
         ("hsetex", _) => of_hsetex(args)?,
+        ("restore" | "restore-asking", _) => {
+            let index = if row.group == Group::Scripting { 2 } else { 3 };
+            replacing(args, index, payload::downgrade(args[index]).ok()??.into())
+        }
         (_, Some(form)) if row.group == Group::Hash => {
-            let latest = latest_instead(form, args[2])?;
-            let mut words: Vec<_> = args.iter().map(|word| Cow::from(*word)).collect();
-            words[2] = latest;
-            words
+            replacing(args, 2, latest_instead(form, args[2])?)
         }
         _ => return None,
     };
     Some(Translation(vec![words]))
+}
+
+fn replacing<'a>(args: Args<'a>, index: usize, word: Cow<'a, [u8]>) -> Vec<Cow<'a, [u8]>> {
+    let mut words: Vec<_> = args.iter().map(|word| Cow::from(*word)).collect();
+    words[index] = word;
+    words
 }
 
 /// The latest expiry of a field, if `text` is a later one. Valkey allows them beyond the year 4199.

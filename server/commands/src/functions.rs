@@ -98,7 +98,9 @@ fn restore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
         }
         _ => return Err(bad_subcommand(args[1])),
     }
-    let body = payload::unframe_any(args[2])
+    let is_origin = view.host().is_origin();
+    let downgraded = if is_origin { payload::downgrade(args[2]).unwrap_or(None) } else { None };
+    let body = payload::unframe_any(downgraded.as_deref().unwrap_or(args[2]))
         .ok_or(CommandError::known("ERR DUMP payload version or checksum are wrong"))?;
     let mut restored = Libraries::default();
     for code in payload::restore_libraries(body)? {
@@ -123,6 +125,9 @@ fn restore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
     }
     for library in restored.iter() {
         libraries.put(library)?;
+    }
+    if let Some(downgraded) = downgraded {
+        view.replace_argument(2, downgraded);
     }
     change(view, libraries, effects);
     Ok(Reply::Ok)

@@ -347,6 +347,7 @@ impl ScriptCaller<'_, '_> {
         if row.flags.has(Flags::BLOCKING)
             && row.group == Group::Stream
             && crate::stream::read::would_wait(args)
+            && !self.view.follows_redis_8()
         {
             let name = String::from_utf8_lossy(args[0]);
             return Err(CommandError::new(format!(
@@ -551,6 +552,10 @@ impl Caller for ScriptCaller<'_, '_> {
 
     fn seed(&self) -> u64 {
         self.view.context().seed
+    }
+
+    fn clock_ns(&self) -> u64 {
+        self.view.host().monotonic_ns()
     }
 
     fn interrupt(&mut self, instructions: u64) -> Interrupt {

@@ -7,8 +7,13 @@ use super::load::default_of;
 use super::table::{find, rows};
 
 /// Each node sets these for itself, but the cluster would behave differently after a failover.
-const OF_EACH_NODE: [&str; 4] =
-    ["maxmemory", "maxmemory-policy", "backup-url", "sentinel-master-name"];
+const OF_EACH_NODE: [&str; 5] = [
+    "maxmemory",
+    "maxmemory-policy",
+    "evictable-keys-policy",
+    "backup-url",
+    "sentinel-master-name",
+];
 
 impl Directive {
     /// Whether members compare it. `requirepass` is compared as a part of the users, and the floor of tokens

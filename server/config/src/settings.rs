@@ -274,6 +274,8 @@ settings! {
         maxmemory: u64 = "maxmemory",
         /// What to evict.
         maxmemory_policy: EvictionPolicy = "maxmemory-policy",
+        /// What to evict of `evictable-keys` under `noeviction`.
+        evictable_keys_policy: EvictionPolicy = "evictable-keys-policy",
         /// Number of keys sampled for each eviction.
         maxmemory_samples: usize = "maxmemory-samples",
         /// 0 to 100: how long an eviction may hold up a command.
@@ -577,6 +579,15 @@ impl Settings {
     #[must_use]
     pub fn latency_percentiles(&self) -> Arc<[f64]> {
         Arc::clone(&self.lists.percentiles.read())
+    }
+
+    /// The policy that chooses the keys to evict.
+    #[must_use]
+    pub fn eviction_policy(&self) -> EvictionPolicy {
+        match self.maxmemory_policy() {
+            EvictionPolicy::NoEviction => self.evictable_keys_policy(),
+            policy => policy,
+        }
     }
 
     /// The keys to which eviction is limited.

@@ -225,6 +225,8 @@ pub struct Effects {
     pub changes: u64,
     /// Number of expired keys that were removed.
     pub expired_keys: u64,
+    /// Number of expired fields of hashes that were removed.
+    pub expired_fields: u64,
     /// Set by a blocking command that found nothing.
     pub wait: Option<Wait>,
     /// Set by the caller before a command, and by a script that strays.
@@ -245,6 +247,7 @@ impl Effects {
             notices: Vec::new(),
             changes: 0,
             expired_keys: 0,
+            expired_fields: 0,
             wait: None,
             straying: Straying::Refused,
             garbage: Vec::new(),

@@ -160,7 +160,7 @@ pub trait Host: Sync {
     /// Called before a script runs a command, if the host follows scripts.
     fn script_calls(&self, db: DbIndex, args: &[&[u8]]);
 
-    /// Nanoseconds of a monotonic clock. Used only for statistics.
+    /// Nanoseconds of a monotonic clock. Used only for statistics and `os.clock`.
     fn monotonic_ns(&self) -> u64;
 
     /// Called after a script's call of a command has ended, for statistics.

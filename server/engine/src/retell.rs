@@ -41,6 +41,7 @@ pub(crate) fn retell(
     repeatable: bool,
     told: &mut Told,
 ) {
+    let args = &*view.recorded_args(args);
     match (row.retold, result) {
         (Retold::Never, _) => {}
         (Retold::Same | Retold::Databases, Ok(_)) if repeatable => {

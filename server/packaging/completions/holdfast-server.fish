@@ -63,6 +63,7 @@ complete --command holdfast-server --long-option acllog-max-len --require-parame
 complete --command holdfast-server --long-option maxmemory --require-parameter --description 'Evict keys or refuse writes above this many bytes, 0 for no limit'
 complete --command holdfast-server --long-option maxmemory-policy --exclusive --arguments 'volatile-lru volatile-lfu volatile-random volatile-ttl allkeys-lru allkeys-lfu allkeys-random volatile-lrm allkeys-lrm noeviction' --description 'What to evict at maxmemory'
 complete --command holdfast-server --long-option evictable-keys --require-parameter --description 'Evict only keys that match one of these glob patterns, empty for all keys'
+complete --command holdfast-server --long-option evictable-keys-policy --exclusive --arguments 'volatile-lru volatile-lfu volatile-random volatile-ttl allkeys-lru allkeys-lfu allkeys-random volatile-lrm allkeys-lrm noeviction' --description 'What to evict of evictable-keys'
 complete --command holdfast-server --long-option maxmemory-samples --require-parameter --description 'Keys sampled for each eviction'
 complete --command holdfast-server --long-option maxmemory-eviction-tenacity --require-parameter --description 'How long eviction may delay a command'
 complete --command holdfast-server --long-option lfu-log-factor --require-parameter --description 'How slowly the access frequency of a key grows'

@@ -14,10 +14,10 @@ _holdfast_server_options() {
         --enable-debug-command --requirepass --maxclients --client-query-buffer-limit \
         --client-output-buffer-limit --proto-max-bulk-len --notify-keyspace-events \
         --tracking-table-max-keys --aclfile --acl-pubsub-default --acllog-max-len --maxmemory \
-        --maxmemory-policy --evictable-keys --maxmemory-samples --maxmemory-eviction-tenacity \
-        --lfu-log-factor --lfu-decay-time --active-expire-effort --hz --busy-reply-threshold \
-        --busy-reply-scope --lua-instruction-limit --lua-memory-limit --lock-quarantine \
-        --lock-quarantine-scope --lock-token-floor --hash-max-listpack-entries \
+        --maxmemory-policy --evictable-keys --evictable-keys-policy --maxmemory-samples \
+        --maxmemory-eviction-tenacity --lfu-log-factor --lfu-decay-time --active-expire-effort \
+        --hz --busy-reply-threshold --busy-reply-scope --lua-instruction-limit --lua-memory-limit \
+        --lock-quarantine --lock-quarantine-scope --lock-token-floor --hash-max-listpack-entries \
         --hash-max-listpack-value --list-max-listpack-size --set-max-intset-entries \
         --set-max-listpack-entries --set-max-listpack-value --zset-max-listpack-entries \
         --zset-max-listpack-value --hll-sparse-max-bytes --stream-node-max-bytes \
@@ -63,6 +63,7 @@ _holdfast_server_values() {
         --enable-debug-command) echo no yes local ;;
         --acl-pubsub-default) echo allchannels resetchannels ;;
         --maxmemory-policy) echo volatile-lru volatile-lfu volatile-random volatile-ttl allkeys-lru allkeys-lfu allkeys-random volatile-lrm allkeys-lrm noeviction ;;
+        --evictable-keys-policy) echo volatile-lru volatile-lfu volatile-random volatile-ttl allkeys-lru allkeys-lfu allkeys-random volatile-lrm allkeys-lrm noeviction ;;
         --busy-reply-scope) echo keys all ;;
         --lock-quarantine-scope) echo native all ;;
         --latency-tracking) echo yes no ;;

@@ -315,6 +315,9 @@ fn stats(node: &Node, out: &mut String) {
         "acl_access_denied_key": get(Counter::DeniedKeys),
         "acl_access_denied_channel": get(Counter::DeniedChannels),
     );
+    if node.settings.compat_version() >= 8 {
+        lines!(out, "expired_subkeys": get(Counter::ExpiredFields));
+    }
 }
 
 fn replication(node: &Node, out: &mut String) {
@@ -401,12 +404,18 @@ fn locks(node: &Node, out: &mut String) {
 
 fn keyspace(node: &Node, out: &mut String) {
     let own = || node.replica.engine.keyspace().sizes(node.now());
+    // Other nodes do not report how many hashes have expiring fields.
+    let local = (node.settings.compat_version() >= 8).then(|| groups::sizes(node));
     for (db, size) in node.cluster().map_or_else(own, |cluster| cluster.gossip.sizes()) {
         let _ = write!(
             out,
-            "db{}:keys={},expires={},avg_ttl={}\r\n",
+            "db{}:keys={},expires={},avg_ttl={}",
             db.0, size.keys, size.expires, size.avg_ttl_ms
         );
+        if let Some((_, local)) = local.iter().flatten().find(|(index, _)| *index == db) {
+            let _ = write!(out, ",subexpiry={}", local.expiring_hashes);
+        }
+        out.push_str("\r\n");
     }
 }
 

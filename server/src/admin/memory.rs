@@ -161,6 +161,7 @@ pub(super) fn info(node: &Node, out: &mut String) {
         "maxmemory": max,
         "maxmemory_human": human(max),
         "maxmemory_policy": String::from_utf8_lossy(&policy),
+        "evictable_keys_policy": node.settings.eviction_policy().name(),
         "allocator_frag_ratio": ratio(resident, usage.used),
         "allocator_frag_bytes": resident as i64 - usage.used as i64,
         "allocator_rss_ratio": "1.00",

@@ -325,7 +325,8 @@ pub(super) fn info(node: &Node, out: &mut String) {
         "rdb_last_cow_size": 0,
         "rdb_last_load_keys_expired": report.last_load.1,
         "rdb_last_load_keys_loaded": report.last_load.0,
-        "aof_enabled": u8::from(journal.is_on()),
+        // The Raft log is the append-only file of a member. Tools take 0 to mean that a crash loses data.
+        "aof_enabled": u8::from(journal.is_on() || node.settings.raft()),
         "aof_rewrite_in_progress": u8::from(rewriting >= 0),
         "aof_rewrite_scheduled": u8::from(report.rewrite_scheduled),
         "aof_last_rewrite_time_sec": report.last_rewrite_took_s,

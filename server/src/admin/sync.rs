@@ -1,5 +1,6 @@
 //! SYNC, PSYNC and REPLCONF: what replicas of Redis send, and tools that copy the data.
 
+use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use holdfast_engine::{CommandError, Reply};
 use tokio::sync::oneshot;
 
 use crate::lifecycle::profile;
-use crate::lifecycle::saves::snapshot_for_client;
+use crate::lifecycle::saves::{functions_for_client, snapshot_for_client};
 use crate::node::backlog::{Named, Place};
 use crate::node::source::Stage;
 use crate::node::{Node, random_hex};
@@ -18,6 +19,7 @@ use crate::replicaof::promotion;
 use crate::route::rights;
 use crate::route::waiting::{Feeding, LaterFile};
 use crate::route::{Answer, At, Call, ServerCommand, Waiting};
+use crate::session::SnapshotContent;
 
 /// Writes a snapshot. Calls `at_cut` at the moment whose state it holds.
 fn snapshot(
@@ -26,7 +28,11 @@ fn snapshot(
     at_cut: impl FnOnce() + Send + 'static,
 ) -> LaterFile {
     let node = Arc::clone(node);
-    let work = tokio::task::spawn_blocking(move || snapshot_for_client(&node, profile, at_cut));
+    in_background(move || snapshot_for_client(&node, profile, at_cut))
+}
+
+fn in_background(write: impl FnOnce() -> io::Result<File> + Send + 'static) -> LaterFile {
+    let work = tokio::task::spawn_blocking(write);
     LaterFile(Box::pin(async {
         let written = work.await.unwrap_or_else(|error| Err(io::Error::other(error)));
         written.map_err(|error| CommandError::new(format!("ERR no snapshot can be sent: {error}")))
@@ -35,6 +41,10 @@ fn snapshot(
 
 /// Begins to feed a replica, after a snapshot. PSYNC also tells it where the changes begin.
 fn begin(call: &Call<'_>, tells_place: bool) -> Answer {
+    if call.session.copier.content != SnapshotContent::Everything {
+        return CommandError::known("ERR rdb-filter-only needs REPLCONF rdb-only 1, and SYNC")
+            .into();
+    }
     let node = Arc::clone(call.node);
     let (client, named) = (call.session.client.id, named(call));
     let (tell, place) = oneshot::channel::<Place>();
@@ -76,6 +86,12 @@ fn refusal(node: &Node) -> Option<CommandError> {
 /// `redis-cli --rdb`, only the snapshot.
 fn sync(call: &mut Call<'_>) -> Answer {
     if call.session.copier.rdb_only {
+        let content = call.session.copier.content;
+        if content != SnapshotContent::Everything {
+            let node = Arc::clone(call.node);
+            let file = in_background(move || functions_for_client(&node, content));
+            return Answer::Wait(Waiting::File(file));
+        }
         let user = call.node.acl.get(&call.session.client.user());
         // The file must not show a user what no command would.
         let may =
@@ -126,6 +142,10 @@ fn replconf(call: &mut Call<'_>) -> Answer {
         let copier = &mut call.session.copier;
         match name.to_ascii_lowercase().as_slice() {
             b"rdb-only" => copier.rdb_only = *value == b"1",
+            b"rdb-filter-only" => match filtered(&text(value)) {
+                Ok(content) => copier.content = content,
+                Err(error) => return error.into(),
+            },
             b"ip-address" => copier.host = text(value),
             b"listening-port" => match integer_text(value).and_then(|port| port.try_into().ok()) {
                 Some(port) => copier.port = port,
@@ -143,6 +163,20 @@ fn replconf(call: &mut Call<'_>) -> Answer {
         }
     }
     Reply::Ok.into()
+}
+
+/// Parses the list of `rdb-filter-only`.
+fn filtered(list: &str) -> Result<SnapshotContent, CommandError> {
+    let mut content = SnapshotContent::Nothing;
+    for word in list.split_whitespace() {
+        if !word.eq_ignore_ascii_case("functions") {
+            return Err(CommandError::new(format!(
+                "ERR Unsupported rdb-filter-only option: {word}"
+            )));
+        }
+        content = SnapshotContent::Functions;
+    }
+    Ok(content)
 }
 
 const ADMIN: Flags = Flags::ADMIN.with(Flags::NOSCRIPT);

@@ -27,6 +27,7 @@ const ENGINE_LIMITS: &[&str] = &[
     "hll-sparse-max-bytes",
     "lua-memory-limit",
     "maxmemory-policy",
+    "evictable-keys-policy",
     "lfu-log-factor",
     "lfu-decay-time",
     "compat-version",
@@ -86,7 +87,7 @@ pub(crate) fn keep(node: &Arc<Node>) {
 pub(crate) fn hand_over(node: &Node, settings: &Settings) {
     let limits = node.replica.engine.keyspace().limits();
     let clamp = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
-    let use_recorded = match settings.maxmemory_policy() {
+    let use_recorded = match settings.eviction_policy() {
         policy if policy.is_lfu() => access::FREQUENCY,
         policy if policy.is_lrm() => access::LAST_CHANGE,
         _ => access::LAST_USE,

@@ -15,7 +15,7 @@ use holdfast_engine::context::Context;
 use holdfast_engine::keyspace::Keyspace;
 use holdfast_raft::runtime::threads::run_long;
 use holdfast_store::journal::OnFailure;
-use holdfast_store::rdb::Written;
+use holdfast_store::rdb::{Written, write_functions};
 use holdfast_store::save::{Checksum, SnapshotPath};
 use holdfast_store::{Job, JobEnd, files};
 
@@ -24,6 +24,7 @@ use crate::context::next_sequence;
 use crate::node::Node;
 use crate::route::deliver;
 use crate::route::live::Live;
+use crate::session::SnapshotContent;
 
 /// Delay before the next save after one that failed.
 const RETRY_AFTER_US: u64 = 5_000_000;
@@ -162,9 +163,29 @@ pub(crate) fn snapshot_for_client(
     profile: String,
     at_cut: impl FnOnce(),
 ) -> io::Result<File> {
+    file_for_client(node, |path| write(node, path, profile, at_cut).map(drop))
+}
+
+/// Writes a snapshot without keys for a client.
+pub(crate) fn functions_for_client(node: &Arc<Node>, content: SnapshotContent) -> io::Result<File> {
+    file_for_client(node, |path| {
+        let keyspace = node.replica.engine.keyspace();
+        // A leader is ahead of its log. With several groups, libraries change only at their commit.
+        let paused = if keyspace.is_partial() { None } else { between_entries(node)? };
+        let libraries = keyspace.libraries();
+        drop(paused);
+        let codes = libraries.codes().filter(|_| content == SnapshotContent::Functions);
+        files::replace(path, |file| write_functions(codes, &*file))
+    })
+}
+
+fn file_for_client(
+    node: &Arc<Node>,
+    write: impl FnOnce(&Path) -> io::Result<()>,
+) -> io::Result<File> {
     wait_for_place(node, Job::Save);
     let path = files::temporary(&node.settings.dir().join("sync.rdb"));
-    let file = write(node, &path, profile, at_cut).and_then(|_| File::open(&path));
+    let file = write(&path).and_then(|()| File::open(&path));
     let _ = std::fs::remove_file(&path);
     let now_us = node.clock.monotonic_us();
     // Not a save of this server: LASTSAVE stays.

@@ -229,7 +229,7 @@ async fn expire(node: &Arc<Node>, pressure: usize) -> bool {
         let (limit, context) =
             (EXPIRE_STEP * pressure, context::new(DbIndex(0), node.now(), Touch::No));
         let more = node.replica.engine.expire_due(limit, context, &Live::new(node), &mut effects);
-        node.observe.stats.add(Counter::ExpiredKeys, std::mem::take(&mut effects.expired_keys));
+        node.observe.stats.add_expired(&mut effects);
         node.changes.fetch_add(std::mem::take(&mut effects.changes), Relaxed);
         if !effects.is_quiet() {
             deliver::deliver(node, &mut effects, None);

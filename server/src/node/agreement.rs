@@ -15,6 +15,8 @@ use parking_lot::Mutex;
 
 /// Stands among the directives for a digest of all users.
 pub const USERS: &str = "users";
+const POLICY: &str = "maxmemory-policy";
+const KEYS_POLICY: &str = "evictable-keys-policy";
 /// A change takes a moment to reach all members, so a difference is reported only after this time.
 const REPORT_AFTER: Duration = Duration::from_secs(3);
 /// After this silence only a member's shared settings count, because no command can correct its others.
@@ -113,7 +115,7 @@ impl State {
         let members = self.members.values();
         let limited = members
             .filter(|(told, at)| told.contains_key("maxmemory") && at.elapsed() < SILENCE_MAX);
-        let scopes = limited.map(|(told, _)| match told.get("maxmemory-policy") {
+        let scopes = limited.map(|(told, _)| match told.get(POLICY).or(told.get(KEYS_POLICY)) {
             Some(policy) if policy.starts_with(b"allkeys") => EvictionScope::All,
             Some(policy) if policy.starts_with(b"volatile") => EvictionScope::Volatile,
             _ => EvictionScope::Nothing,
@@ -203,6 +205,15 @@ impl Agreement {
     /// What all members allow to be evicted, besides the patterns of `evictable-keys`.
     pub fn eviction_scope(&self) -> EvictionScope {
         self.state.lock().eviction
+    }
+
+    /// Whether a member evicts only by `evictable-keys-policy`, and so keeps all keys if there are no patterns.
+    pub fn eviction_needs_patterns(&self) -> bool {
+        self.state.lock().members.values().any(|(told, at)| {
+            told.contains_key(KEYS_POLICY)
+                && !told.contains_key(POLICY)
+                && at.elapsed() < SILENCE_MAX
+        })
     }
 
     /// The differences that have lasted.

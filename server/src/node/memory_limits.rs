@@ -30,7 +30,7 @@ impl MemoryLimit {
     #[must_use]
     pub fn of(settings: &Settings) -> Option<Self> {
         let bytes = settings.maxmemory();
-        (bytes != 0).then(|| Self { bytes, policy: settings.maxmemory_policy() })
+        (bytes != 0).then(|| Self { bytes, policy: settings.eviction_policy() })
     }
 
     /// Whether the memory that counts is above it. Every decision to evict or refuse comes from here.

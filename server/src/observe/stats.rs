@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use holdfast_engine::effects::Effects;
 use parking_lot::Mutex;
 
 use super::stripes::Striped;
@@ -40,6 +41,8 @@ counters! {
     KeyspaceMisses,
     /// `expired_keys`
     ExpiredKeys,
+    /// `expired_subkeys`
+    ExpiredFields,
     /// `expire_cycle_cpu_milliseconds`, in microseconds.
     ExpireCycleUs,
     /// `expired_time_cap_reached_count`: rounds of active expiry that ran out of time.
@@ -166,6 +169,15 @@ impl Stats {
     #[inline]
     pub fn count(&self, counter: Counter) {
         self.add(counter, 1);
+    }
+
+    /// Takes the numbers of expired keys and fields from `effects`.
+    #[inline]
+    pub fn add_expired(&self, effects: &mut Effects) {
+        if effects.expired_keys > 0 || effects.expired_fields > 0 {
+            self.add(Counter::ExpiredKeys, std::mem::take(&mut effects.expired_keys));
+            self.add(Counter::ExpiredFields, std::mem::take(&mut effects.expired_fields));
+        }
     }
 
     /// The sum since the last reset.

@@ -86,6 +86,7 @@ pub fn sizes(home: &Node) -> Vec<(DbIndex, DbSize)> {
             let sum = all.entry(db).or_default();
             sum.keys += size.keys;
             sum.expires += size.expires;
+            sum.expiring_hashes += size.expiring_hashes;
             sum.expired += size.expired;
             sum.table_bytes += size.table_bytes;
             sum.expiry_bytes += size.expiry_bytes;

@@ -33,7 +33,6 @@ use super::{cluster, deliver, forwarded, memory, shared};
 use crate::acl::{User, Users};
 use crate::context;
 use crate::node::{CHANGES, Node, steady_us};
-use crate::observe::Counter;
 use crate::session::tracking::{Reads, Tracked};
 
 /// This node, as the state machine sees it.
@@ -98,10 +97,7 @@ impl Member {
             cluster.multi.streams.keep_changes(raft, changes);
         }
         self.node.changes.fetch_add(std::mem::take(&mut effects.changes), Relaxed);
-        let expired = std::mem::take(&mut effects.expired_keys);
-        if expired > 0 {
-            self.node.observe.stats.add(Counter::ExpiredKeys, expired);
-        }
+        self.node.observe.stats.add_expired(effects);
         if !effects.is_quiet() {
             deliver::deliver(&self.node, effects, by);
         }

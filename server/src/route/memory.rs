@@ -161,7 +161,7 @@ pub fn evict_keys(node: &Node, count: u32, evict: &mut dyn FnMut(&Candidate) -> 
     /// Keys may be drawn again and again although a transaction keeps them.
     const LIMIT_US: u64 = 10_000;
     let of_others = || order(node, node.member_limits.lowest()?.policy);
-    let Some(by) = order(node, node.settings.maxmemory_policy()).or_else(of_others) else {
+    let Some(by) = order(node, node.settings.eviction_policy()).or_else(of_others) else {
         return 0;
     };
     let (began_us, tries) = (node.clock.monotonic_us(), Cell::new(0));
@@ -201,6 +201,12 @@ fn evict_while(
 ) -> (u32, bool) {
     warn_if_data_does_not_fit(node);
     let (evictable, samples) = (node.settings.evictable_keys(), node.settings.maxmemory_samples());
+    // Checked on the very patterns that are used, because CONFIG SET may have just removed them.
+    let needs_patterns = node.settings.eviction_policy() != node.settings.maxmemory_policy()
+        || node.agreement.eviction_needs_patterns();
+    if needs_patterns && evictable.is_all() {
+        return (0, false);
+    }
     let mut drawn = DRAWN.take();
     if drawn.by.replace(by) != Some(by) {
         drawn.pool.clear();
@@ -239,7 +245,7 @@ fn limit_us(tenacity: u32) -> u64 {
 
 fn order(node: &Node, policy: EvictionPolicy) -> Option<(Among, First)> {
     // Keys keep their last use or their frequency by this node's own policy, and `policy` may be another's.
-    let least_used = if node.settings.maxmemory_policy().is_lfu() {
+    let least_used = if node.settings.eviction_policy().is_lfu() {
         First::LeastFrequent
     } else {
         First::LeastRecent

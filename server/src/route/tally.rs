@@ -34,6 +34,7 @@ pub struct Tally {
     misses: u64,
     changes: u64,
     expired: u64,
+    expired_fields: u64,
     received: u64,
     sent: u64,
     reads: u64,
@@ -139,7 +140,8 @@ impl Tally {
     pub fn changes(&mut self, effects: &mut Effects) {
         self.changes += std::mem::take(&mut effects.changes);
         // With a branch, for the same reason.
-        if effects.expired_keys > 0 {
+        if effects.expired_keys > 0 || effects.expired_fields > 0 {
+            self.expired_fields += std::mem::take(&mut effects.expired_fields);
             self.expired += std::mem::take(&mut effects.expired_keys);
         }
     }
@@ -170,6 +172,7 @@ impl Tally {
         add(Counter::KeyspaceHits, &mut self.hits);
         add(Counter::KeyspaceMisses, &mut self.misses);
         add(Counter::ExpiredKeys, &mut self.expired);
+        add(Counter::ExpiredFields, &mut self.expired_fields);
         add(Counter::NetInputBytes, &mut self.received);
         add(Counter::NetOutputBytes, &mut self.sent);
         add(Counter::ReadsProcessed, &mut self.reads);

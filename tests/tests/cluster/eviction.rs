@@ -3,6 +3,7 @@
 
 use holdfast_tests::client::{Client, encode};
 use holdfast_tests::cluster::{Cluster, Place};
+use holdfast_tests::wait::wait_until;
 
 /// The memory for the cache.
 const ROOM: usize = 6 << 20;
@@ -56,6 +57,26 @@ fn assert_no_job_and_no_lock_is_lost(mut cluster: Cluster, policy: &str, rooms: 
 #[test]
 fn a_cache_of_ten_times_the_memory_costs_no_job_and_no_lock() {
     assert_no_job_and_no_lock_is_lost(Cluster::new(3, &[]), "allkeys-lru", 10);
+}
+
+#[test]
+fn a_cache_is_evicted_under_noeviction_while_patterns_name_it() {
+    let mut cluster = Cluster::new(2, &["--evictable-keys-policy", "allkeys-lru"]);
+    let client = &mut cluster.client();
+    assert!(client.line("CONFIG SET evictable-keys cache:*").is_ok());
+    assert!(client.line("SET job 1").is_ok());
+    limit_memory(&cluster, "noeviction");
+    (0..batches_of(2)).for_each(|batch| cache_batch(client, batch));
+    // BullMQ and JuiceFS warn of other values.
+    assert_eq!(client.info("memory", "maxmemory_policy"), "noeviction");
+    assert_eq!(client.info("persistence", "aof_enabled"), "1");
+    assert_eq!(client.info("memory", "evictable_keys_policy"), "allkeys-lru");
+    for patterns in ["", "*"] {
+        assert!(client.cmd(&["CONFIG", "SET", "evictable-keys", patterns]).is_ok());
+        assert!(client.line("CONFIG SET maxmemory 1").is_ok());
+        wait_until("writes are refused", || client.line("SET more 1").is_error("OOM"));
+        assert_eq!(client.line("EXISTS job").int(), 1);
+    }
 }
 
 #[test]

@@ -77,6 +77,8 @@ fn the_password_holds_however_the_server_is_started() {
         assert!(client.line("PING").is_error("NOAUTH"), "{start}");
         assert!(client.line("AUTH sesame").is_ok(), "{start}");
         assert_eq!(client.info("server", "hz") == "20", start.contains("hz"), "{start}");
+        let has_journal = client.info("persistence", "aof_enabled") == "1";
+        assert_eq!(has_journal, start.contains("appendonly"), "{start}");
     }
 }
 

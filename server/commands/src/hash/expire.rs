@@ -195,6 +195,9 @@ fn set_expiry(
         Ok(Edit::Made((codes, changes)))
     })?;
     let (codes, changes) = codes.unwrap_or_else(|| (vec![NO_FIELD; fields.len()], 0));
+    if passed {
+        effects.expired_fields += changes;
+    }
     effects.changed(changes);
     Ok(Reply::Array(codes.into_iter().map(Reply::Integer).collect()))
 }

@@ -108,6 +108,9 @@ fn hgetex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
         }
         Ok(Edit::Made(()))
     })?;
+    if passed {
+        effects.expired_fields += touched.len() as u64;
+    }
     effects.changed(touched.len() as u64);
     Ok(Reply::Bulks(values))
 }
@@ -152,6 +155,9 @@ fn hsetex(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
     let passed = matches!(lifetime, Lifetime::Until(at) if at <= now);
     let hash = view.peek(key).map(hash_in).transpose()?;
     let allowed = conditions.hold(hash, pairs, now);
+    if passed && allowed {
+        effects.expired_fields += pairs.len() as u64 / 2;
+    }
     if passed && hash.is_none() {
         // All fields would expire at once, so no key is created. Redis reports one that comes and
         // goes.

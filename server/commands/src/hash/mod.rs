@@ -113,6 +113,7 @@ fn finish(
 ) {
     let db = view.db();
     if rest.expired > 0 {
+        effects.expired_fields += rest.expired as u64;
         effects.event(EventClass::HASH, "hexpired", db, key);
     }
     if let Some(event) = event {

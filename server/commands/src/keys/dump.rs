@@ -1,7 +1,7 @@
 //! DUMP and RESTORE: values in serialized form.
 
 use holdfast_engine::command::{Access, Args, Flags, Group, KeySpec};
-use holdfast_engine::dump::payload;
+use holdfast_engine::dump::{DumpError, payload};
 use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::Command;
@@ -90,10 +90,19 @@ fn restore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
         ms => Some(now.checked_add_ms(ms).ok_or(BAD_TTL)?),
     };
     spare_lock(view, key)?;
-    let body = payload::unframe(args[3])
+    // Where every member runs the command, those of earlier releases must give the same reply.
+    let is_origin = view.host().is_origin();
+    let downgraded =
+        if is_origin { payload::downgrade(args[3]).map_err(unreadable)? } else { None };
+    let body = payload::unframe(downgraded.as_deref().unwrap_or(args[3]))
         .ok_or(CommandError::known("ERR DUMP payload version or checksum are wrong"))?;
-    let value = payload::restore(body, view.limits())
-        .map_err(|_| CommandError::known("ERR Bad data format"))?;
+    let value = payload::restore(body, view.limits()).map_err(|error| match error {
+        DumpError::Unsupported(_) if is_origin => unreadable(error),
+        _ => BAD_FORMAT,
+    })?;
+    if let Some(downgraded) = downgraded {
+        view.replace_argument(3, downgraded);
+    }
     if expires_at.is_some_and(|at| at <= now) {
         if view.remove(key, effects) {
             effects.event(EventClass::GENERIC, "del", view.db(), key);
@@ -122,6 +131,18 @@ fn restore(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Comman
     effects.event(EventClass::GENERIC, "restore", view.db(), key);
     old.report(view, key, effects);
     Ok(Reply::Ok)
+}
+
+const BAD_FORMAT: CommandError = CommandError::known("ERR Bad data format");
+
+/// Redis's error, with the reason if another server could read the payload.
+fn unreadable(error: DumpError) -> CommandError {
+    match error {
+        DumpError::Unsupported(_) | DumpError::UnknownType(_) | DumpError::UnknownMark(_) => {
+            CommandError::new(format!("{BAD_FORMAT}: {error}"))
+        }
+        _ => BAD_FORMAT,
+    }
 }
 
 const RESTORE_COMPLEXITY: &str = "O(1) to create the new key and additional O(N*M) to reconstruct the serialized value, where N is the number of Redis objects composing the value and M their average size. For small string values the time complexity is thus O(1)+O(1*M) where M is small, so simply O(1). However for sorted set values the complexity is O(N*M*log(N)) because inserting values into sorted sets is O(log(N)).";

@@ -26,6 +26,8 @@ const NO_KEY: CommandError = CommandError::known(
 struct Options<'a> {
     mkstream: bool,
     entries_read: Option<i64>,
+    /// The index of its argument.
+    entries_read_at: usize,
     /// The stream for dead letters, and after how many deliveries they go there.
     dead_letters: Option<(&'a [u8], u64)>,
 }
@@ -51,6 +53,7 @@ impl<'a> Options<'a> {
                     after
                 }
                 [count, after @ ..] if is(option, "ENTRIESREAD") => {
+                    options.entries_read_at = args.len() - after.len() - 1;
                     options.entries_read = match integer(count)? {
                         -1 => None,
                         count @ 0.. => Some(count),
@@ -66,6 +69,20 @@ impl<'a> Options<'a> {
             };
         }
         Ok(options)
+    }
+
+    /// Lowers ENTRIESREAD to the number of entries that the stream has ever had, as Redis 8 does.
+    fn cap_entries_read(&mut self, view: &mut View<'_>, key: &[u8]) -> Result<(), CommandError> {
+        let Some(read) = self.entries_read.filter(|_| view.follows_redis_8()) else {
+            return Ok(());
+        };
+        let stream = view.uncounted(|view| super::stream_at(view, key))?;
+        let added = stream.map_or(0, |stream| stream.entries.added);
+        if read.cast_unsigned() > added {
+            self.entries_read = Some(added.cast_signed());
+            view.replace_argument(self.entries_read_at, added.to_string().into_bytes());
+        }
+        Ok(())
     }
 }
 
@@ -97,7 +114,8 @@ fn create(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> Command
     /// The number of arguments with each option once.
     const ARGS_MAX: usize = 12;
     let (key, name) = (args[2], args[3]);
-    let options = Options::parse(args, true)?;
+    let mut options = Options::parse(args, true)?;
+    options.cap_entries_read(view, key)?;
     view.uncounted(|view| super::stream_at(view, key))?;
     let is_there = view.peek(key).is_some();
     if !is_there && !options.mkstream {
@@ -161,7 +179,8 @@ fn change<T>(
 
 /// `XGROUP SETID key group id|$ [ENTRIESREAD entries-read]`: OK. O(1).
 fn setid(view: &mut View<'_>, args: Args<'_>, effects: &mut Effects) -> CommandResult {
-    let options = Options::parse(args, false)?;
+    let mut options = Options::parse(args, false)?;
+    options.cap_entries_read(view, args[2])?;
     change(view, args, effects, |last_id, group| {
         if args.len() != 5 && args.len() != 7 {
             return Err(bad_subcommand(args));

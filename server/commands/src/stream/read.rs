@@ -201,7 +201,7 @@ fn first_key(args: Args<'_>) -> Option<usize> {
     (count > 0 && count.is_multiple_of(2)).then_some(at + 1)
 }
 
-/// Whether a reader has the option BLOCK, which is not allowed in scripts.
+/// Whether a reader has the option BLOCK, which Redis 7 does not allow in scripts.
 #[must_use]
 pub fn would_wait(args: Args<'_>) -> bool {
     block_value(args).is_some()

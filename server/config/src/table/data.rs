@@ -34,8 +34,8 @@ pub(super) const MEMORY: &[Directive] = &[
     ),
     Directive::one_of("maxmemory-policy", POLICIES, "noeviction").common().about(
         "What to evict at maxmemory. The lrm policies evict what was modified least \
-             recently, whatever is read. For locks and queues keep 'noeviction', or set \
-             evictable-keys. Give all members of a cluster the same policy.",
+             recently, whatever is read. For locks and queues keep 'noeviction', and see \
+             evictable-keys-policy. Give all members of a cluster the same policy.",
     ),
     Directive::special("evictable-keys", Kind::Patterns, "")
         .shared()
@@ -45,6 +45,10 @@ pub(super) const MEMORY: &[Directive] = &[
              under every maxmemory-policy, and writes are refused when no such key is left. Spaces \
              separate patterns. Several lines add up, to at most 64 patterns.",
         ),
+    Directive::one_of("evictable-keys-policy", POLICIES, "noeviction").about(
+        "What to evict of evictable-keys. It applies while maxmemory-policy is 'noeviction', which \
+             queue libraries ask for. It evicts nothing if evictable-keys is empty or '*'.",
+    ),
     Directive::int("maxmemory-samples", "5", 1, INT).about("Keys sampled for each eviction."),
     Directive::int("maxmemory-eviction-tenacity", "10", 0, 100)
         .about("How long eviction may delay a command."),

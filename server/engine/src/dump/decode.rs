@@ -1,10 +1,10 @@
-//! Reads values in RDB's encodings: those of every Redis up to 8.8, and of Valkey 9.
+//! Reads values in RDB's encodings: those of every Redis up to 8.10, and of Valkey 9.2.
 
 use std::io::Read;
 
 use super::compact;
 use super::form::{Decoded, Fit, Form};
-use super::hash::{hash, hash_with_expiries, valkey_hash};
+use super::hash::{hash, hash_with_expiries, template_hash, valkey_hash};
 use super::kind::{self, NODE_PACKED, NODE_PLAIN};
 use super::source::{DumpError, Source, Writer, capacity, score_of_text};
 use crate::limits::Limits;
@@ -13,6 +13,8 @@ use crate::value::list::{End, List, ListForm, NodeLimit};
 use crate::value::listpack::{Entry, Listpack};
 use crate::value::set::Set;
 use crate::value::sorted_set::{Accumulator, SortedSet};
+
+pub(super) const PATH_HASH: DumpError = DumpError::Unsupported("a path hash of Valkey 9.2");
 
 /// Checks that [`decode()`] knows a type, at least by name. After an unknown type the rest of a
 /// file cannot be parsed.
@@ -23,8 +25,8 @@ pub fn known(kind: u8, writer: Writer) -> Result<(), DumpError> {
     /// Opcodes are numbered down from 255 and types up from 0. No type is near this bound yet.
     const MARKS_FROM: u8 = 224;
     let newest = match writer {
-        Writer::Redis => kind::ARRAY,
-        Writer::Valkey => kind::HASH_METADATA_PRE_GA,
+        Writer::Redis => kind::TEMPLATE_ARRAY_REF,
+        Writer::Valkey => kind::VALKEY_PATH_HASH,
     };
     match kind {
         8 => Err(DumpError::UnknownType(kind)),
@@ -64,6 +66,12 @@ pub fn decode<R: Read>(
         }
         kind::HASH_METADATA_PRE_GA if source.writer() == Writer::Valkey => {
             Object::Hash(valkey_hash(source, fit)?)
+        }
+        kind::VALKEY_PATH_HASH if source.writer() == Writer::Valkey && !source.is_payload => {
+            return Err(PATH_HASH);
+        }
+        kind::TEMPLATE_LISTPACK..=kind::TEMPLATE_ARRAY_REF if !source.is_payload => {
+            Object::Hash(template_hash(kind, source, fit)?)
         }
         kind::HASH_METADATA_PRE_GA..=kind::HASH_LISTPACK_EX => {
             Object::Hash(hash_with_expiries(kind, source, fit)?)

@@ -6,6 +6,7 @@ use super::compact;
 use super::form::Fit;
 use super::kind;
 use super::source::{DumpError, Source, capacity};
+use super::template;
 use crate::time::UnixMillis;
 use crate::value::hash::{FieldExpiry, FieldSet, Hash, HashLimits, Table as HashTable};
 use crate::value::listpack::{Listpack, Packed};
@@ -100,6 +101,20 @@ pub(super) fn hash<R: Read>(
     let (room, value_room) = (&mut itoa::Buffer::new(), &mut itoa::Buffer::new());
     for [field, value] in pairs {
         maker.add(field.text(room), value.text(value_room))?;
+    }
+    maker.finish()
+}
+
+/// Decodes a template hash of Redis 8.10 into an ordinary one.
+pub(super) fn template_hash<R: Read>(
+    kind: u8,
+    source: &mut Source<R>,
+    fit: Fit<'_>,
+) -> Result<Hash, DumpError> {
+    let (fields, values) = template::fields_and_values(kind, source)?;
+    let mut maker = HashMaker::new(false, fields.len() as u64, fit);
+    for (field, value) in fields.iter().zip(values) {
+        maker.add(field, &value)?;
     }
     maker.finish()
 }

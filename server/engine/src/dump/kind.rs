@@ -57,6 +57,16 @@ pub const STREAM_4: u8 = 26;
 pub const STREAM_5: u8 = 27;
 /// An array of Redis 8.8.
 pub const ARRAY: u8 = 28;
+/// A template hash of Redis 8.10: its fields, and a listpack of its values.
+pub const TEMPLATE_LISTPACK: u8 = 29;
+/// The same in a file, which has the fields once for all keys.
+pub const TEMPLATE_LISTPACK_REF: u8 = 30;
+/// A template hash of Redis 8.10: its fields, and its values one by one.
+pub const TEMPLATE_ARRAY: u8 = 31;
+/// The same in a file.
+pub const TEMPLATE_ARRAY_REF: u8 = 32;
+/// A path hash of Valkey 9.2.
+pub const VALKEY_PATH_HASH: u8 = 23;
 
 /// A list node that is one long element, stored as a plain string.
 pub const NODE_PLAIN: u64 = 1;

@@ -1,6 +1,6 @@
 //! Values in RDB's format, for DUMP, RESTORE and snapshots.
 //!
-//! [`encode()`] writes a value. [`decode()`] reads every format that Redis up to 8.8 wrote. Both
+//! [`encode()`] writes a value. [`decode()`] reads every format that Redis up to 8.10 wrote. Both
 //! work on memory and `std::io::Read`; files and their framing belong to `holdfast-store`. RDB does
 //! not preserve the exact encoding of a value. A [`Form`] beside it does, so that a replica loaded
 //! from a snapshot iterates in the same order as the leader. [`record`] adds key and expiry, and
@@ -21,6 +21,7 @@ pub mod record;
 mod sink;
 mod source;
 mod stream;
+mod template;
 
 pub use crc64::crc64;
 pub use decode::{decode, known};
@@ -28,10 +29,11 @@ pub use encode::encode;
 pub use form::{Decoded, Fit, Form};
 pub use sink::Sink;
 pub use source::{DumpError, Source, Writer};
+pub use template::read_template;
 
 /// The RDB version that is written: the newest that redis-server 7.0 reads.
 pub const RDB_VERSION_WRITTEN: u16 = 10;
-/// The newest RDB version that is read in DUMP payloads: that of Redis 8.8.
+/// The newest RDB version of a DUMP payload in a journal or a log: that of Redis 8.8. See [`payload::downgrade`].
 pub const RDB_VERSION_MAX: u16 = 14;
 /// The RDB version of Valkey 9. Redis uses lower numbers.
 pub const RDB_VERSION_VALKEY: u16 = 80;

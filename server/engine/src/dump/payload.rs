@@ -3,13 +3,14 @@
 //! The AUX field has what only Holdfast knows, such as delayed messages. Redis ignores whatever
 //! follows the value.
 
-use super::decode::decode;
+use super::decode::{PATH_HASH, decode, known};
 use super::encode::{encode, encode_hash_with_expiries, kind_of};
 use super::form::{Decoded, Fit};
 use super::kind;
 use super::record::{NotDue, complete, opcode, push_extras};
 use super::sink::Sink;
 use super::source::{DumpError, Source, Writer};
+use super::template;
 use super::{
     RDB_VERSION_FIELD_EXPIRY, RDB_VERSION_MAX, RDB_VERSION_VALKEY, RDB_VERSION_WRITTEN, crc64,
 };
@@ -110,12 +111,74 @@ pub fn unframe(payload: &[u8]) -> Option<(&[u8], Writer)> {
 /// [`unframe`] for bodies that may be empty (FUNCTION RESTORE).
 #[must_use]
 pub fn unframe_any(payload: &[u8]) -> Option<&[u8]> {
-    let (body, footer) = payload.split_at_checked(payload.len().checked_sub(FOOTER_LEN)?)?;
-    let version = u16::from_le_bytes([footer[0], footer[1]]);
-    let told = u64::from_le_bytes(*footer.last_chunk()?);
-    let covered = &payload[..body.len() + 2];
-    let is_known = version <= RDB_VERSION_MAX || version == RDB_VERSION_VALKEY;
-    (is_known && told == crc64(0, covered)).then_some(body)
+    let frame = Frame::of(payload)?;
+    (frame.has_known_version() && frame.is_intact()).then_some(frame.body)
+}
+
+/// The parts of a payload.
+struct Frame<'a> {
+    body: &'a [u8],
+    version: u16,
+    checksum: u64,
+}
+
+impl<'a> Frame<'a> {
+    fn of(payload: &'a [u8]) -> Option<Self> {
+        let (body, &[low, high, checksum @ ..]) = payload.split_last_chunk::<FOOTER_LEN>()?;
+        let version = u16::from_le_bytes([low, high]);
+        Some(Self { body, version, checksum: u64::from_le_bytes(checksum) })
+    }
+
+    fn has_known_version(&self) -> bool {
+        self.version <= RDB_VERSION_MAX || self.version == RDB_VERSION_VALKEY
+    }
+
+    fn is_intact(&self) -> bool {
+        self.checksum == crc64(crc64(0, self.body), &self.version.to_le_bytes())
+    }
+
+    /// Redis 8 omits the checksum of payloads that it sends to its replicas.
+    fn omits_checksum(&self) -> bool {
+        self.checksum == 0 && (RDB_VERSION_FIELD_EXPIRY..RDB_VERSION_VALKEY).contains(&self.version)
+    }
+}
+
+/// Rewrites the payload of a later Redis or Valkey so that [`unframe`] accepts it, here and on members
+/// of earlier releases. `None` if it needs no change, or its checksum is wrong.
+///
+/// # Errors
+/// If its type is not supported, or it is a damaged template hash.
+pub fn downgrade(payload: &[u8]) -> Result<Option<Vec<u8>>, DumpError> {
+    let is_later = |frame: &Frame<'_>| {
+        frame.omits_checksum() || !frame.has_known_version() && frame.is_intact()
+    };
+    let Some(Frame { mut body, version, .. }) = Frame::of(payload).filter(is_later) else {
+        return Ok(None);
+    };
+    let (writer, newest) = match version {
+        ..RDB_VERSION_VALKEY => (Writer::Redis, RDB_VERSION_MAX),
+        _ => (Writer::Valkey, RDB_VERSION_VALKEY),
+    };
+    let mut sink = Sink::compressing();
+    let version = match (body, writer) {
+        ([] | [opcode::FUNCTION2, ..], _) => RDB_VERSION_WRITTEN,
+        ([kind::VALKEY_PATH_HASH, ..], Writer::Valkey) => return Err(PATH_HASH),
+        ([kind @ (kind::TEMPLATE_LISTPACK | kind::TEMPLATE_ARRAY), value @ ..], Writer::Redis) => {
+            let mut source = Source::new(value);
+            let (fields, values) = template::fields_and_values(*kind, &mut source)?;
+            sink.byte(kind::HASH);
+            sink.len(fields.len() as u64);
+            for (field, value) in fields.iter().zip(values) {
+                sink.string(field);
+                sink.string(&value);
+            }
+            body = source.inner();
+            RDB_VERSION_WRITTEN
+        }
+        ([kind, ..], _) => known(*kind, writer).map(|()| newest)?,
+    };
+    sink.raw(body);
+    Ok(Some(framed(sink, version)))
 }
 
 /// Decodes a body from [`unframe`].

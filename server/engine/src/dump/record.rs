@@ -20,6 +20,8 @@ use crate::value::stream::feed::{Feed, Rule};
 
 /// RDB's opcodes, which begin everything that is not a value. Persisted: never renumber.
 pub mod opcode {
+    /// Redis 8.10: the fields that template hashes share.
+    pub const HASH_TEMPLATE: u8 = 242;
     /// Redis 8.4: modules' metadata for the next key. Valkey 9: a slot that is being imported.
     pub const KEY_META_OR_SLOT_IMPORT: u8 = 243;
     /// In cluster mode, of Redis 7.4: a slot, how many keys it has and how many of them expire.

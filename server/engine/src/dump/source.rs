@@ -1,6 +1,8 @@
 //! Reads RDB's primitives. No length is trusted: memory is allocated only as bytes arrive.
 
+use std::collections::BTreeMap;
 use std::io::Read;
+use std::sync::Arc;
 
 use super::lzf;
 
@@ -25,6 +27,8 @@ pub enum DumpError {
 
 impl std::fmt::Display for DumpError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        const WAY_AROUND: &str =
+            "At the source, delete such keys, or store their content in a type of Redis 7";
         match self {
             Self::Truncated => f.write_str("it ends too early"),
             Self::Empty => f.write_str("it holds an empty collection"),
@@ -33,14 +37,16 @@ impl std::fmt::Display for DumpError {
             Self::UnknownType(number) => write!(
                 f,
                 "it holds a value of type {number}, which is unknown here: a newer server wrote it, or \
-                 it is damaged"
+                 it is damaged. {WAY_AROUND}"
             ),
             Self::UnknownMark(number) => write!(
                 f,
                 "it holds the mark {number}, which is unknown here: a newer server wrote it, or it is \
-                 damaged"
+                 damaged. Copy the data with ordinary commands instead"
             ),
-            Self::Unsupported(what) => write!(f, "it holds {what}, which is not supported"),
+            Self::Unsupported(what) => {
+                write!(f, "it holds {what}, which is not supported. {WAY_AROUND}")
+            }
         }
     }
 }
@@ -68,12 +74,17 @@ const ENCODED_INT16: u8 = 1;
 const ENCODED_INT32: u8 = 2;
 const ENCODED_LZF: u8 = 3;
 
+/// The fields of a template hash.
+pub(super) type Fields = Arc<[Vec<u8>]>;
+
 /// A reader of RDB data.
 #[derive(Debug)]
 pub struct Source<R> {
     inner: R,
     writer: Writer,
     corrected: Vec<String>,
+    /// The hash templates read so far, by their ids.
+    pub(super) templates: BTreeMap<u64, Fields>,
     /// Set for the argument of a command, which all members of a cluster must judge alike, whatever their release.
     pub(super) is_payload: bool,
 }
@@ -92,7 +103,13 @@ pub enum Writer {
 impl<R: Read> Source<R> {
     /// Reads from `inner`, which should be buffered.
     pub fn new(inner: R) -> Self {
-        Self { inner, writer: Writer::default(), corrected: Vec::new(), is_payload: false }
+        Self {
+            inner,
+            writer: Writer::default(),
+            corrected: Vec::new(),
+            templates: BTreeMap::new(),
+            is_payload: false,
+        }
     }
 
     /// Who wrote the data. The default is Redis.

@@ -32,13 +32,14 @@ pub(super) struct Undo {
     seen: FixedMap<(DbIndex, u64), ()>,
     /// `None` once a value has changed that was not copied.
     pub(super) before: Option<Vec<Before>>,
-    /// The numbers of notices, changes and expired keys in the effects at the beginning.
-    pub(super) effects: (usize, u64, u64),
+    /// The numbers of notices, changes, expired keys and expired fields in the effects at the beginning.
+    pub(super) effects: (usize, u64, u64, u64),
 }
 
 impl Undo {
     pub(super) fn new(copies: Copies, effects: &Effects) -> Self {
-        let effects = (effects.notices.len(), effects.changes, effects.expired_keys);
+        let effects =
+            (effects.notices.len(), effects.changes, effects.expired_keys, effects.expired_fields);
         Self { copies, seen: FixedMap::default(), before: Some(Vec::new()), effects }
     }
 

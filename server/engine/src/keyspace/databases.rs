@@ -152,6 +152,8 @@ pub struct DbSize {
     pub keys: usize,
     /// Number of keys with an expiry.
     pub expires: usize,
+    /// Number of hashes with a field that expires.
+    pub expiring_hashes: usize,
     /// Mean remaining time of the keys with an expiry, in ms.
     pub avg_ttl_ms: i64,
     /// Number of expired keys that are still stored.
@@ -331,6 +333,7 @@ impl Keyspace {
                 size.keys += keys;
                 let (expires, sum_ms) = side.expiry_totals();
                 size.expires += expires;
+                size.expiring_hashes += side.inner().fields.hashes();
                 size.expired += side.due_count(now);
                 size.table_bytes += bytes + size_of::<Side>();
                 size.expiry_bytes += expires * size_of::<(UnixMillis, u64)>();

@@ -38,7 +38,9 @@ impl Evictable {
         }
     }
 
-    pub(super) fn is_all(&self) -> bool {
+    /// Whether it keeps no key from being evicted.
+    #[must_use]
+    pub fn is_all(&self) -> bool {
         self.globs.is_empty()
     }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::evictable::Index;
 use super::expiry_index::ExpiryIndex;
-use super::fields::FieldExpiries;
+use super::fields::{Due, FieldExpiries};
 use crate::record::{Record, Table};
 use crate::time::UnixMillis;
 
@@ -122,8 +122,8 @@ impl Inner {
         if let Some(at) = record.expires_at() {
             self.add_expiry(at, hash);
         }
-        if let at @ Some(_) = record.first_field_expiry() {
-            self.fields.set(hash, at);
+        if let due @ Some(_) = Due::of(record) {
+            self.fields.set(hash, due);
         }
     }
 
@@ -233,21 +233,21 @@ impl Side {
     #[inline]
     pub(super) fn note_removed(&self, hash: u64, record: &Record) {
         self.move_expiry(hash, record.expires_at(), None);
-        self.note_fields(hash, record.first_field_expiry(), None);
+        self.note_fields(hash, Due::of(record), None);
     }
 
     /// Updates the index after the earliest expiry of a hash's fields has changed.
     #[inline]
-    pub(super) fn note_fields(&self, hash: u64, from: Option<UnixMillis>, to: Option<UnixMillis>) {
+    pub(super) fn note_fields(&self, hash: u64, from: Option<Due>, to: Option<Due>) {
         if from != to {
             self.set_fields(hash, to);
         }
     }
 
     /// Sets the earliest expiry of the fields of a hash that was changed in place.
-    pub(super) fn set_fields(&self, hash: u64, at: Option<UnixMillis>) {
+    pub(super) fn set_fields(&self, hash: u64, due: Option<Due>) {
         let mut inner = self.inner();
-        inner.fields.set(hash, at);
+        inner.fields.set(hash, due);
         self.note_next(&inner);
     }
 

@@ -126,6 +126,8 @@ pub struct View<'k> {
     has_sent: bool,
     /// What the current call has chosen, or is to choose as a record says.
     choice: Option<Vec<u8>>,
+    /// An argument that the current call has replaced, and its index.
+    replaced: Option<Box<(usize, Vec<u8>)>>,
     /// Extra duties of a command that may write; see [`hooks`].
     hooks: u8,
     /// The calls of a script or transaction that changed something, for the journal.
@@ -195,6 +197,7 @@ impl<'k> View<'k> {
             wrote: false,
             has_sent: false,
             choice: None,
+            replaced: None,
             wants_everything: false,
         }
     }

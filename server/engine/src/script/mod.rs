@@ -55,6 +55,11 @@ pub trait Caller {
     /// The seed of `math.random`. The same seed gives the same numbers.
     fn seed(&self) -> u64;
 
+    /// The monotonic time of `os.clock`.
+    fn clock_ns(&self) -> u64 {
+        0
+    }
+
     /// Called at least every [`Limits::instructions_per_interrupt`] instructions, with the number
     /// executed so far. SCRIPT KILL, BUSY and the instruction limit end a script here. Library
     /// functions count as several instructions, depending on the bytes and elements they touch, and

@@ -137,6 +137,7 @@ globals.cjson = readonly(cjson_library(ours.cjson))
 globals.cmsgpack = readonly(raising_library(ours.cmsgpack))
 globals.struct = readonly(raising_library(ours.struct))
 globals.bit = readonly(raising_library(ours.bit))
+if ours.os then globals.os = readonly(raising_library(ours.os)) end
 globals.math = readonly(math)
 globals.table = readonly(table)
 globals.string = readonly(string)

@@ -50,14 +50,17 @@ fn with<T>(
 ) -> T {
     let limit = limits.lua_memory_limit();
     let memory_bytes_max = usize::try_from(limit).ok().filter(|limit| *limit > 0);
+    let runs_alone = protocol == PROTOCOL && !counts_allocations;
     let limits = VmLimits {
+        // A clock would make the members differ that all run a script.
+        has_clock: runs_alone && limits.compat_version() >= 8,
         memory_bytes_max: memory_bytes_max.unwrap_or(UNLIMITED),
         counts_allocations,
         instructions_per_interrupt: INSTRUCTIONS_PER_INTERRUPT,
         protocol,
         ..VmLimits::default()
     };
-    let vm = if protocol == PROTOCOL && !counts_allocations { &VM } else { &MEMBERS_VM };
+    let vm = if runs_alone { &VM } else { &MEMBERS_VM };
     vm.with_borrow_mut(|place| {
         place.take_if(|vm| vm.limits() != limits);
         work(place.get_or_insert_with(|| Vm::new(limits)))

@@ -36,6 +36,8 @@ pub struct Limits {
     pub compiled_scripts_max: usize,
     /// The version of the protocol between members, which decides the names that scripts see.
     pub protocol: u8,
+    /// Whether scripts see `os.clock`.
+    pub has_clock: bool,
 }
 
 impl Default for Limits {
@@ -48,6 +50,7 @@ impl Default for Limits {
             instructions_per_interrupt: 10_000,
             compiled_scripts_max: 10_000,
             protocol: PROTOCOL,
+            has_clock: false,
         }
     }
 }
@@ -80,7 +83,8 @@ impl Vm {
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         let shared = Rc::new(Shared::default());
-        let (lua, bridge) = match sandbox::build(&shared, limits.protocol) {
+        let names = sandbox::Names { protocol: limits.protocol, has_clock: limits.has_clock };
+        let (lua, bridge) = match sandbox::build(&shared, names) {
             Ok(built) => built,
             // All inputs are constants of this module, so only a lack of memory can cause this.
             Err(error) => panic!("the Lua sandbox cannot be built: {error}"),

@@ -14,6 +14,11 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
             "'appendonly yes' has no effect on a member of a cluster: its Raft log keeps every write",
         ),
         (
+            settings.eviction_policy() != settings.maxmemory_policy()
+                && settings.evictable_keys().is_all(),
+            "'evictable-keys-policy' evicts nothing until 'evictable-keys' names the cache's keys",
+        ),
+        (
             !settings.raft() && !settings.appendonly() && settings.save_points().is_empty(),
             "the data is lost when this server ends: set 'appendonly yes' or 'save 3600 1' to keep it. \
              The save rules that Redis has by default do not apply here",

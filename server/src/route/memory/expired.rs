@@ -13,7 +13,6 @@ use holdfast_engine::keyspace::ShardId;
 
 use crate::context;
 use crate::node::Node;
-use crate::observe::Counter;
 use crate::route::deliver;
 use crate::route::live::Live;
 
@@ -49,7 +48,7 @@ pub(super) fn remove(node: &Arc<Node>, effects: &mut Effects) {
             count += usize::from(engine.keyspace().trim_feed(feed, context, &host, effects));
         }
         effects.garbage.clear();
-        node.observe.stats.add(Counter::ExpiredKeys, std::mem::take(&mut effects.expired_keys));
+        node.observe.stats.add_expired(effects);
         node.changes.fetch_add(std::mem::take(&mut effects.changes), Relaxed);
         if !effects.is_quiet() {
             deliver::deliver(node, effects, None);

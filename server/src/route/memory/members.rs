@@ -21,7 +21,7 @@ pub(in crate::route) async fn announce(home: &Node) {
     if !home.member_limits.must_announce(MemoryLimit::of(&home.settings)) {
         return;
     }
-    let (bytes, policy) = (home.settings.maxmemory(), home.settings.maxmemory_policy());
+    let (bytes, policy) = (home.settings.maxmemory(), home.settings.eviction_policy());
     let args =
         vec![LIMIT.into(), id.to_string().into(), bytes.to_string().into(), policy.name().into()];
     let (request, members) = (RunCommand(args), raft.monitor.status().members);

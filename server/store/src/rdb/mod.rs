@@ -15,4 +15,4 @@ mod write;
 
 pub use read::{Expired, Loaded, Pick, RdbError, ReadOptions, read, read_picked};
 pub use verify::verify;
-pub use write::{Joined, Written, write, write_part};
+pub use write::{Joined, Written, write, write_functions, write_part};

@@ -8,7 +8,7 @@ use holdfast_engine::dump::record::{
     AUX_STREAM, Beside, complete_stored, opcode, read_lock, skip_module_data,
 };
 use holdfast_engine::dump::{
-    Decoded, DumpError, Fit, RDB_VERSION_VALKEY, Source, Writer, decode, kind, known,
+    Decoded, DumpError, Fit, RDB_VERSION_VALKEY, Source, Writer, decode, kind, known, read_template,
 };
 use holdfast_engine::engine::Engine;
 use holdfast_engine::host::Alone;
@@ -305,6 +305,9 @@ impl<R: Read> Reader<'_, R> {
                     }
                 }
                 opcode::KEY_META_OR_SLOT_IMPORT => self.skip_mark_243()?,
+                opcode::HASH_TEMPLATE if self.source.writer() == Writer::Redis => {
+                    read_template(&mut self.source)?;
+                }
                 kind::MODULE => {
                     expires_at = None;
                     self.skip_key_of_module()?;

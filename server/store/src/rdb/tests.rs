@@ -140,11 +140,11 @@ fn what_is_not_here_is_told() {
     assert!(read(b"NOTREDIS!").expect_err("another file").contains("no RDB file"));
     // The error names an unknown type by its number, even at the end of the file.
     for (body, what) in [
-        (&b"\x1d\x01k"[..], "a value of type 29, which is unknown here"),
-        (b"\x1d", "a value of type 29"),
+        (&b"\x21\x01k"[..], "a value of type 33, which is unknown here"),
+        (b"\x21", "a value of type 33"),
         (b"\x1c\x01k", "an array of Redis 8.8"),
         (b"\x08", "a value of type 8"),
-        (b"\xf2", "the mark 242, which is unknown here"),
+        (b"\xf1", "the mark 241, which is unknown here"),
     ] {
         let told = read(&file(body)).expect_err("unknown");
         assert!(told.contains(what), "{told}");

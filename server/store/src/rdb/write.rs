@@ -119,6 +119,21 @@ pub fn write<W: Write>(
     Ok(Written { len: out.end()?, keys })
 }
 
+/// Writes a file that has only the function libraries with this source code.
+///
+/// # Errors
+/// Errors of `out`.
+pub fn write_functions<'a>(
+    codes: impl Iterator<Item = &'a [u8]>,
+    out: impl Write,
+) -> io::Result<()> {
+    let mut out = Output { inner: out, len: 0, crc: Some(0) };
+    let mut sink = head(&[], &Locks::default().save());
+    write_libraries(codes, &mut sink);
+    out.flush_sink(&mut sink)?;
+    out.end().map(drop)
+}
+
 /// Gives `put` what [`Joined`] needs of the Raft group with these slots, in pieces of about `piece_len` bytes.
 ///
 /// # Errors

@@ -9,11 +9,11 @@ use super::{Edit, View};
 use crate::context::Touch;
 use crate::dump::journal::Act;
 use crate::effects::{Effects, EventClass};
+use crate::keyspace::fields::Due;
 use crate::keyspace::hooks;
 use crate::record::digest::small_value_digest;
 use crate::record::{Record, StringValue, Value, grow_if_full, is_lock, is_stream};
 use crate::time::UnixMillis;
-use crate::value::hash::Expiries;
 use crate::value::{Object, equal};
 
 impl View<'_> {
@@ -87,15 +87,16 @@ impl View<'_> {
         let hash = self.hash(key);
         let shard = self.shard_mut(hash);
         let found = shard.guard.table_mut().get_mut(hash, |(record, _)| equal(record.key(), key));
-        let at = found.and_then(|(record, _)| record.first_field_expiry());
-        shard.db.sides[usize::from(shard.place.shard)].set_fields(hash, at);
+        let due = found.and_then(|(record, _)| Due::of(record));
+        shard.db.sides[usize::from(shard.place.shard)].set_fields(hash, due);
     }
 
-    /// Makes the server look into the value at `key` at this time, whatever is due in it before.
+    /// Makes the server look into the stream or lock at `key` at this time, whatever is due in it before.
     pub fn defer_due(&mut self, key: &[u8], until: UnixMillis) {
         let hash = self.hash(key);
         let shard = self.shard_mut(hash);
-        shard.db.sides[usize::from(shard.place.shard)].set_fields(hash, Some(until));
+        shard.db.sides[usize::from(shard.place.shard)]
+            .set_fields(hash, Some(Due { at: until, is_hash: false }));
     }
 
     /// Removes the key if it has expired, and reports that. Returns whether it did.
@@ -174,7 +175,7 @@ impl View<'_> {
                     record.set_version(context.sequence);
                     let side = &shard.db.sides[usize::from(shard.place.shard)];
                     side.set_expiry(hash, (before, expires_at), context.sequence);
-                    side.note_fields(hash, next.first_field_expiry(), None);
+                    side.note_fields(hash, Due::of(&next), None);
                     if is_stream(&next) && self.host.has_blocked_clients() {
                         effects.ready(context.db, key);
                     }
@@ -220,7 +221,7 @@ impl View<'_> {
             record.set_version(context.sequence);
             record.touch(uses.after(place.access()));
             let (before, after) = (place.expires_at(), record.expires_at());
-            let fields = (place.first_field_expiry(), record.first_field_expiry());
+            let fields = (Due::of(place), Due::of(&record));
             let concerns_readers = is_stream(place) || is_stream(&record);
             let old = std::mem::replace(place, record);
             let side = &shard.db.sides[usize::from(shard.place.shard)];
@@ -248,7 +249,7 @@ impl View<'_> {
         let shard = self.shard_mut(hash);
         let side = &shard.db.sides[usize::from(shard.place.shard)];
         side.set_expiry(hash, (None, record.expires_at()), context.sequence);
-        side.note_fields(hash, None, record.first_field_expiry());
+        side.note_fields(hash, None, Due::of(&record));
         if side.is_scanning()
             && let Some(scan) = &mut side.inner().scan
         {
@@ -316,13 +317,14 @@ impl View<'_> {
         };
         let before = record.expires_at();
         let side = &shard.db.sides[usize::from(shard.place.shard)];
+        let due = Due::of(record);
         let expires_at = match record.object_mut() {
             Some(Object::Hash(fields)) => {
-                side.set_fields(hash, fields.expiries().and_then(Expiries::first));
+                side.set_fields(hash, due);
                 fields.settle_expiry(expires_at)
             }
-            Some(Object::Lock(lock)) => {
-                side.set_fields(hash, lock.first_purge());
+            Some(Object::Lock(_)) => {
+                side.set_fields(hash, due);
                 expires_at
             }
             _ => expires_at,

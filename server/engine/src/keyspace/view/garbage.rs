@@ -5,6 +5,7 @@ use crate::keyspace::{Keyspace, locks};
 use crate::record::{Garbage, Record, Value, is_stream};
 use crate::reply::Blob;
 use crate::time::{DbIndex, UnixMillis};
+use crate::value::Object;
 use crate::value::lock::Lock;
 
 /// A value that takes more steps to free is freed after the command.
@@ -22,6 +23,9 @@ pub(in crate::keyspace) fn drop_expired(
         effects.event(EventClass::EXPIRED, "expired", db, record.key());
     } else {
         // A hash has lost its last field, before the key's own expiry.
+        if let Value::Object(Object::Hash(hash)) = record.value() {
+            effects.expired_fields += hash.stored_len() as u64;
+        }
         effects.event(EventClass::HASH, "hexpired", db, record.key());
         effects.event(EventClass::GENERIC, "del", db, record.key());
     }

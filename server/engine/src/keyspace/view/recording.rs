@@ -1,6 +1,7 @@
 //! Collects what the commands of a view change: for the journal, for the log of a cluster, and for
 //! replicas that speak Redis's protocol.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -65,6 +66,24 @@ impl<'k> View<'k> {
         self.choice.take()
     }
 
+    /// Lets the journal, the log and replicas get another argument than the client has sent: one with which
+    /// earlier releases do what the current call does. Only for [`Host::is_origin`](crate::host::Host::is_origin).
+    pub fn replace_argument(&mut self, index: usize, argument: Vec<u8>) {
+        self.replaced = Some(Box::new((index, argument)));
+    }
+
+    /// Whether the call may follow `compat-version 8` where earlier releases do not. It may not if every
+    /// member runs it.
+    #[must_use]
+    pub fn follows_redis_8(&self) -> bool {
+        self.limits().compat_version() >= 8 && self.host.is_origin()
+    }
+
+    /// The current call's arguments after [`View::replace_argument`].
+    pub(crate) fn recorded_args<'a>(&'a self, args: Args<'a>) -> Cow<'a, [&'a [u8]]> {
+        with_replaced(args, self.replaced.as_deref())
+    }
+
     /// Sets the conditions under which a recorded call has run.
     pub(crate) fn repeat(&mut self, facts: &Facts, choice: Option<&[u8]>) {
         self.choice = choice.map(<[u8]>::to_vec);
@@ -83,10 +102,12 @@ impl<'k> View<'k> {
         let wrote = std::mem::replace(&mut self.wrote, false);
         let result = call(self);
         let choice = self.choice.take();
+        let replaced = self.replaced.take();
         if self.wrote | std::mem::take(&mut self.has_sent) {
             let seed = (self.random.get() != seed).then_some(seed);
             let touch = self.context.touch;
             let token = Some(self.drawn.take()).filter(|token| *token != 0);
+            let args = &with_replaced(args, replaced.as_deref());
             let call = JournalCall { db, seed, token, touch, args };
             match choice {
                 Some(choice) => self.changes.push_chosen(&call, &choice),
@@ -136,6 +157,7 @@ impl<'k> View<'k> {
         tell: impl FnOnce(&Self, &T, &mut Told),
     ) -> T {
         let wrote = std::mem::replace(&mut self.wrote, false);
+        self.replaced = None;
         let result = call(self);
         if self.wrote {
             let mut told = self.told.take().unwrap_or_default();
@@ -210,8 +232,21 @@ impl<'k> View<'k> {
             let Context { db, now, touch, .. } = self.context;
             let seed = (self.random.get() != self.context.seed).then_some(self.context.seed);
             let token = Some(self.drawn.get()).filter(|token| *token != 0);
+            let args = &self.recorded_args(args);
             let call = JournalCall { db, seed, token, touch, args };
             self.host.journal(&mut |out| write_single(now, &call, out));
         }
     }
+}
+
+#[inline]
+fn with_replaced<'a>(
+    args: Args<'a>,
+    replaced: Option<&'a (usize, Vec<u8>)>,
+) -> Cow<'a, [&'a [u8]]> {
+    let mut args = Cow::from(args);
+    if let Some((index, argument)) = replaced {
+        args.to_mut()[*index] = argument;
+    }
+    args
 }

@@ -7,6 +7,7 @@ use super::View;
 use super::garbage::drop_later;
 use crate::effects::Effects;
 use crate::keyspace::copies::{Before, Copies, Undo};
+use crate::keyspace::fields::Due;
 use crate::keyspace::hooks;
 use crate::keyspace::priority::Priority;
 use crate::record::{Value, is_lock};
@@ -57,7 +58,7 @@ impl<'k> View<'k> {
         (self.changes, self.told, self.wrote) = (Default::default(), None, false);
         self.pending = None;
         effects.notices.truncate(undo.effects.0);
-        (_, effects.changes, effects.expired_keys) = undo.effects;
+        (_, effects.changes, effects.expired_keys, effects.expired_fields) = undo.effects;
         if undo.before.is_none() {
             self.log().expect("Invariant: only a leader copies less than all").spoil();
         }
@@ -88,7 +89,7 @@ impl<'k> View<'k> {
                     .for_each(|id| _ = keyspace.locks().tie(id, db, old.key()));
             }
             side.set_expiry(hash, (None, old.expires_at()), 0);
-            side.note_fields(hash, None, old.first_field_expiry());
+            side.note_fields(hash, None, Due::of(&old));
             table.insert(hash, (old, SharedValue::new(())), |(of, _)| keyspace.hash(of.key()));
         }
         side.note_deletion(hash, mark);
