@@ -20,7 +20,10 @@ use std::process::{ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use tokio::process::{Child, Command};
+#[cfg(unix)]
 use tokio::signal::unix::{SignalKind, signal};
+#[cfg(windows)]
+use tokio::signal::windows::{ctrl_c, ctrl_close};
 
 use options::Options;
 use servers::Servers;
@@ -49,8 +52,11 @@ async fn main() -> ExitCode {
 
 async fn demo(args: &[String]) -> Result<(), Failure> {
     let options = Options::parse(args)?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
+    #[cfg(unix)]
+    let (mut interrupt, mut terminate) =
+        (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    #[cfg(windows)]
+    let (mut interrupt, mut terminate) = (ctrl_c()?, ctrl_close()?);
     // However this ends, dropping the servers and workers ends their processes.
     tokio::select! {
         result = contend(&options) => result,

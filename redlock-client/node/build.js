@@ -29,7 +29,7 @@ const library = cargo.stdout.trim().split('\n')
   .map((line) => JSON.parse(line))
   .filter((message) => message.target?.name === 'redlock_client_node')
   .flatMap((message) => message.filenames ?? [])
-  .find((file) => /\.(so|dylib)$/.test(file)) ?? fail('cargo has built no library');
+  .find((file) => /\.(so|dylib|dll)$/.test(file)) ?? fail('cargo has built no library');
 const addon = join(__dirname, 'redlock-client.node');
 // Writing into a library that a process has loaded would crash that process.
 rmSync(addon, { force: true });

@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Sleeping in slices reports a lost lock at most 250 ms after wake-up.
 const SLICE: Duration = Duration::from_millis(250);
 
-/// A moment on the clock that counts suspended time. Comparable within one boot of one machine.
+/// A moment on the clock that counts suspended time. Comparable within one process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct BootInstant(Duration);
 
@@ -28,13 +28,23 @@ impl BootInstant {
     }
 
     // On Apple systems this clock counts suspended time too.
-    #[cfg(not(any(target_os = "linux", target_os = "android")))]
+    #[cfg(not(any(target_os = "linux", target_os = "android", windows)))]
     pub(crate) fn now() -> Self {
         let time = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
         Self(Duration::new(
             u64::try_from(time.tv_sec).unwrap_or_default(),
             u32::try_from(time.tv_nsec).unwrap_or_default(),
         ))
+    }
+
+    // On Windows `Instant` reads the performance counter, which counts sleep and hibernation.
+    #[cfg(windows)]
+    pub(crate) fn now() -> Self {
+        use std::sync::LazyLock;
+        use std::time::Instant;
+
+        static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
+        Self(ORIGIN.elapsed())
     }
 
     /// Returns the moment `duration` after this one. Saturates, because a lease never lasts that

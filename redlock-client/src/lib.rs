@@ -4,8 +4,8 @@
 // the module below and not to a file.
 #![doc = include_str!("../README.md")]
 
-#[cfg(not(unix))]
-compile_error!("redlock-client needs a Unix system, because it measures leases with POSIX clocks");
+#[cfg(not(any(unix, windows)))]
+compile_error!("redlock-client needs Unix or Windows, with whose clocks it measures leases");
 
 mod acquire;
 mod across;
@@ -56,6 +56,7 @@ pub use holder::Holder;
 pub use latch::{DoubleBarrier, Latch};
 pub use lock::Lock;
 pub use locks::{HeldLock, Locks};
+#[cfg(unix)]
 #[doc(hidden)]
 pub use net::socket::take_inherited_sockets;
 pub use net::tls::Tls;

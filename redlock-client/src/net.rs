@@ -23,6 +23,7 @@ pub(crate) mod rescue;
 pub(crate) mod round_trip;
 pub(crate) mod script;
 pub(crate) mod settings;
+#[cfg_attr(windows, path = "net/windows_socket.rs")]
 pub(crate) mod socket;
 pub(crate) mod stream;
 pub(crate) mod target;

@@ -11,6 +11,7 @@ import os
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from socket import AF_INET, SOCK_DGRAM, fromfd
 from typing import Any
 
 from . import _native, errors
@@ -122,13 +123,27 @@ def wait(name: object, start: Callable[..., _native.Call], *args: object) -> Any
         raise translate(failure, name) from None
 
 
+async def _wait_in_proactor(loop: asyncio.AbstractEventLoop, call: _native.Call) -> Any:
+    """The default loop of Windows cannot watch a socket, so each call reads from one of its own."""
+    inbox = _native.Inbox()
+    with fromfd(inbox.fileno(), AF_INET, SOCK_DGRAM) as socket:
+        socket.setblocking(False)
+        while (result := call.poll(inbox, 0)) is None:
+            await loop.sock_recv(socket, 1)
+            inbox.take()
+        return result[0]
+
+
 async def wait_async(name: object, start: Callable[..., _native.Call], *args: object) -> Any:
     """Returns the result of `start(*args)`. Other tasks run meanwhile."""
     try:
         call = start(*args)
         try:
+            loop = asyncio.get_running_loop()
+            if sys.platform == "win32" and isinstance(loop, asyncio.ProactorEventLoop):
+                return await _wait_in_proactor(loop, call)
             woken = asyncio.Event()
-            with _waiting(asyncio.get_running_loop(), _watch_asyncio, woken.set) as place:
+            with _waiting(loop, _watch_asyncio, woken.set) as place:
                 while (result := call.poll(*place)) is None:
                     await woken.wait()
                     woken.clear()
@@ -151,6 +166,7 @@ def _leave_parent() -> None:
     _loops.clear()
 
 
-# gevent replaces `os.close` by a function that can leave the work to its event loop.
-_close: Callable[[int], None] = sys.modules["posix"].close
-os.register_at_fork(after_in_child=_leave_parent)
+if sys.platform != "win32":
+    # gevent replaces `os.close` by a function that can leave the work to its event loop.
+    _close: Callable[[int], None] = sys.modules["posix"].close
+    os.register_at_fork(after_in_child=_leave_parent)

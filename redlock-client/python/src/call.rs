@@ -6,10 +6,7 @@
 //! Invariant: no Python code runs below a function of this crate, for the same reason. So errors are
 //! a plain [`Failure`], which the package turns into its own classes.
 
-use std::io::{Read, Write};
 use std::mem;
-use std::os::fd::{AsRawFd, RawFd};
-use std::os::unix::net::UnixStream;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
@@ -21,6 +18,7 @@ use pyo3::{IntoPyObjectExt, create_exception};
 use redlock_client::Error;
 use tokio::task::{JoinError, JoinHandle};
 
+use crate::wakeup::{Descriptor, Wakeup};
 use crate::{Local, driver, lock};
 
 /// How often a waiting thread looks for signals such as Ctrl-C.
@@ -127,11 +125,9 @@ impl Drop for Call {
 #[pyclass(frozen)]
 pub(crate) struct Inbox(Arc<Mail>);
 
-/// Has both ends of the socket, so that no write can raise SIGPIPE.
 struct Mail {
     tickets: Mutex<Vec<u64>>,
-    reader: UnixStream,
-    writer: UnixStream,
+    wakeup: Wakeup,
     process: u32,
 }
 
@@ -139,15 +135,13 @@ struct Mail {
 impl Inbox {
     #[new]
     fn new() -> PyResult<Self> {
-        let (reader, writer) = UnixStream::pair()?;
-        reader.set_nonblocking(true)?;
-        writer.set_nonblocking(true)?;
+        let wakeup = Wakeup::new()?;
         let process = std::process::id();
-        Ok(Self(Arc::new(Mail { tickets: Mutex::default(), reader, writer, process })))
+        Ok(Self(Arc::new(Mail { tickets: Mutex::default(), wakeup, process })))
     }
 
-    fn fileno(&self) -> RawFd {
-        self.0.reader.as_raw_fd()
+    fn fileno(&self) -> Descriptor {
+        self.0.wakeup.descriptor()
     }
 
     /// Returns the tickets that were posted. A forked child leaves them to its parent.
@@ -156,8 +150,8 @@ impl Inbox {
             return Vec::new();
         }
         let mut tickets = lock(&self.0.tickets);
-        // Invariant: the socket holds one byte if there are tickets, and none otherwise.
-        let _ = (&self.0.reader).read(&mut [0]);
+        // Invariant: one byte was sent if there are tickets, and the socket is empty otherwise.
+        self.0.wakeup.clear();
         mem::take(&mut tickets)
     }
 }
@@ -172,8 +166,7 @@ impl Wake for Notice {
     fn wake(self: Arc<Self>) {
         let mut tickets = lock(&self.mail.tickets);
         if tickets.is_empty() {
-            // One byte always fits.
-            let _ = (&self.mail.writer).write(&[0]);
+            self.mail.wakeup.set();
         }
         tickets.push(self.ticket);
     }

@@ -6,9 +6,9 @@
 
 mod call;
 mod driver;
+mod wakeup;
 
 use std::mem;
-use std::os::fd::RawFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
@@ -336,8 +336,9 @@ impl Drop for Held {
 }
 
 /// The sockets that a forked child must close.
+#[cfg(unix)]
 #[pyfunction]
-fn take_inherited_sockets() -> Vec<RawFd> {
+fn take_inherited_sockets() -> Vec<wakeup::Descriptor> {
     redlock_client::take_inherited_sockets()
 }
 
@@ -345,6 +346,7 @@ fn take_inherited_sockets() -> Vec<RawFd> {
 #[pymodule(gil_used = true)]
 fn _native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add("Failure", module.py().get_type::<Failure>())?;
+    #[cfg(unix)]
     module.add_function(wrap_pyfunction!(take_inherited_sockets, module)?)?;
     module.add_class::<Call>()?;
     module.add_class::<Client>()?;

@@ -162,6 +162,7 @@ def test_greenlets_take_turns(urls, library, start):
     assert run(source, urls) == "20\n"
 
 
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="this system cannot fork")
 def test_a_waiter_that_forks_and_dies_leaves_the_queue():
     redis = pytest.importorskip("redis")
     source = """

@@ -104,13 +104,14 @@ def test_errors_say_what_is_wrong(client: Client) -> None:
 
 def test_an_interrupt_ends_the_wait(client: Client) -> None:
     with client.lock("interrupted"):
-        timer = threading.Timer(0.2, os.kill, (os.getpid(), signal.SIGINT))
+        timer = threading.Timer(0.2, signal.raise_signal, (signal.SIGINT,))
         other = client.lock("interrupted")
         with pytest.raises(KeyboardInterrupt):
             timer.start()
             other.acquire()
 
 
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="this system cannot fork")
 def test_a_forked_child_is_another_owner(client: Client) -> None:
     with client.lock("fork") as lock:
         child = os.fork()
@@ -292,7 +293,8 @@ def test_a_client_of_redis_py_names_the_server() -> None:
     for url in ("redis://localhost:7000/3", "rediss://me:p%40ss%2F@[::1]:7000/0"):
         assert url_of(redis.Redis.from_url(url)) == url
     socket = redis.Redis(unix_socket_path="/tmp/redis.sock", db=2, username="me", password="p@ss")
-    assert url_of(socket) == "unix:///tmp/redis.sock?db=2&user=me&pass=p%40ss"
+    if os.name == "posix":
+        assert url_of(socket) == "unix:///tmp/redis.sock?db=2&user=me&pass=p%40ss"
 
 
 def test_a_fenced_value_refuses_former_holders() -> None:

@@ -190,3 +190,11 @@ async fn replies_that_make_no_sense_end_the_connection_not_the_client() {
     insist(&lock).await.release().await.unwrap();
     all_clear(&nodes).await;
 }
+
+#[cfg(windows)]
+#[tokio::test]
+async fn windows_names_the_way_around_a_unix_socket() {
+    let redlock = patient(&[]).node("unix:///redis.sock").build().unwrap();
+    let error = redlock.lock("k", LONG).acquire().await.unwrap_err().to_string();
+    assert!(error.contains("use redis://host:port"), "{error}");
+}

@@ -128,6 +128,7 @@ fn programs() -> Vec<String> {
 }
 
 #[tokio::test]
+#[cfg_attr(windows, ignore = "pauses a client by a signal")]
 async fn every_language_keeps_the_same_promises() {
     for command in programs() {
         let servers = ours(3).await;

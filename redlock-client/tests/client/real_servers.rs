@@ -347,6 +347,9 @@ async fn every_option_of_a_url_works_with_every_server() {
             format!("unix://{socket}?pass=p%40ss&db=1"),
             format!("unix://{socket}?user=worker&pass=w%3Ark"),
         ] {
+            if cfg!(windows) && url.starts_with("unix:") {
+                continue;
+            }
             for protocol in ["resp2", "resp3"] {
                 let separator = if url.contains('?') { '&' } else { '?' };
                 let url = format!("{url}{separator}protocol={protocol}");

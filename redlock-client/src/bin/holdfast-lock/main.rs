@@ -2,6 +2,9 @@
 //!
 //! Start here. This file acquires the lock, and `supervise` runs the `job` under it.
 
+#[cfg(not(unix))]
+compile_error!("holdfast-lock needs a Unix system: build the library without the feature `cli`");
+
 mod grace;
 mod job;
 mod options;

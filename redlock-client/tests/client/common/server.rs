@@ -152,7 +152,8 @@ pub fn signal(process: u32, name: &str) {
         });
         states.all(|is_stopped| is_stopped)
     };
-    while name == "-STOP" && !has_stopped() {
+    // Under Wine, `kill` has waited.
+    while cfg!(unix) && name == "-STOP" && !has_stopped() {
         std::thread::sleep(Duration::from_millis(1));
     }
 }
@@ -191,8 +192,8 @@ impl Server {
         let read = tokio::time::timeout(Duration::from_secs(10), asked).await;
         let Ok(Ok(read)) = read else { return false };
         let reply = String::from_utf8_lossy(&reply[..read]);
-        // A server with a password does not say who it is.
-        let is_own = reply.contains(&own) || !reply.contains("process_id:");
+        // A server with a password does not say who it is. Under Wine, the child is a stand-in.
+        let is_own = cfg!(windows) || reply.contains(&own) || !reply.contains("process_id:");
         is_own && child.try_wait().unwrap().is_none()
     }
 
@@ -231,6 +232,10 @@ impl Server {
         if let Some(mut child) = self.child.take() {
             let _ = child.kill();
             let _ = child.wait();
+            // Under Wine, the server ends a moment after its stand-in.
+            while cfg!(windows) && std::net::TcpStream::connect(("127.0.0.1", self.port)).is_ok() {
+                std::thread::sleep(Duration::from_millis(5));
+            }
         }
     }
 
