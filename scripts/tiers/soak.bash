@@ -2,7 +2,7 @@
 # The third tier of scripts/test. HOLDFAST_SOAK_MINUTES is the length of each torture and fuzz run, and
 # scales the number of seeds.
 
-soak_parts=(mutants torture porcupine locks seeds compat fuzz packages kubernetes large)
+soak_parts=(mutants torture porcupine locks seeds compat fuzz packages dist windows kubernetes large)
 minutes=${HOLDFAST_SOAK_MINUTES:-10}
 seed=${HOLDFAST_SOAK_SEED:-$((RANDOM * 32768 + RANDOM))}
 
@@ -73,6 +73,32 @@ soak_fuzz() {
 }
 
 soak_packages() { cargo build "${workspace[@]}" --bins --tests && scripts/packages; }
+
+# test_archive PROCESSOR: tests the binaries that scripts/release has packed, under QEMU if they need it.
+test_archive() {
+    local place=$target/unpacked/$1 emulator=
+    [[ $1 = "$(uname -m)" ]] || emulator=qemu-$1
+    [[ -z $emulator ]] || have_programs "running on $1" "$emulator:qemu-user" || return 0
+    mkdir -p "$place" &&
+        tar --extract --strip-components 1 --directory "$place" --file "$target"/dist/holdfast-*-linux-"$1".tar.gz &&
+        printf '#!/bin/sh\nexec %s "%s" "$@"\n' "$emulator" "$place/bin/holdfast-server" >"$place/server" &&
+        chmod +x "$place/server" || return
+    local -x HOLDFAST_SERVER_BIN=$place/server
+    step "holdfast-lock on $1" ${emulator:+"$emulator"} "$place/bin/holdfast-lock" --version
+    step "transcripts on $1" named_tests --test=transcripts our_server_follows
+    step "a follower's transcripts on $1" named_tests --test=transcripts a_follower_follows
+    step "a failover on $1" named_tests --test=cluster failover::writes_outlive_their_leader
+}
+
+soak_dist() {
+    local processor status=0
+    build || return
+    for processor in x86_64 aarch64; do
+        have_musl_target "$processor" || continue
+        "${cross[@]}" scripts/release "$processor-unknown-linux-musl" && test_archive "$processor" || status=1
+    done
+    return $status
+}
 
 soak_kubernetes() { scripts/checks/chart --controller; }
 
