@@ -38,6 +38,7 @@ pub fn deliver(node: &Arc<Node>, effects: &mut Effects, by: Option<&Tracked>) {
     if effects.changes > 0 {
         // A connection counts the changes of its own commands. These are of a blocked client's.
         node.changes.fetch_add(std::mem::take(&mut effects.changes), Relaxed);
+        node.observe.stats.add_expired(effects);
     }
     let garbage = std::mem::take(&mut effects.garbage);
     if !garbage.is_empty() {

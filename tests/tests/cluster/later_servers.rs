@@ -179,7 +179,7 @@ fn info_counts_the_expiring_fields_of_hashes() {
         assert!(client.info("keyspace", "db0").ends_with(",subexpiry=2"));
         run(
             client,
-            "HPEXPIRE h 1 FIELDS 1 a;HPEXPIREAT h 1 FIELDS 1 b;HPEXPIRE copy 1 FIELDS 3 a b c",
+            "HPEXPIREAT h 1 FIELDS 1 b;HPEXPIRE h 1 FIELDS 1 a;HPEXPIRE copy 1 FIELDS 3 a b c",
         );
         wait_until("the fields have expired", || client.info("stats", "expired_subkeys") == "5");
         assert!(client.info("keyspace", "db0").ends_with(",subexpiry=1"));
