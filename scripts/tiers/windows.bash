@@ -7,7 +7,7 @@ mingw=x86_64-w64-mingw32-gcc
 windows_work=$target/windows
 windows_languages=$cache/holdfast-windows-languages
 
-# All three workspaces get the same settings, so that they share the standard library.
+# All three workspaces get the same settings, so that they share their dependencies.
 windows_cargo() {
     CARGO_TARGET_DIR=$windows_work CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_LTO=off \
         CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER='timeout 900 wine' \
