@@ -8,7 +8,7 @@ import secrets
 import subprocess
 import tempfile
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -195,9 +195,12 @@ class Deployment:
 class Cluster(Deployment):
     """Holdfast, with a node on each host of the network. The first one leads all groups until `rebalance`."""
 
-    def __init__(self, site: Site, command: Sequence[str], groups: int = 1) -> None:
+    def __init__(self, site: Site, command: Sequence[str], groups: int = 1,
+                 wrappers: Mapping[int, Sequence[str]] | None = None) -> None:
+        """`wrappers` has the words before the command of single nodes, by their place."""
         raft = [*command, *SYNCED, "--raft", "yes", "--raft-secret", secrets.token_hex(16)]
-        super().__init__([Node(site, host, [*raft, "--raft-port", free_port()]) for host in site.network.nodes])
+        super().__init__([Node(site, host, [*(wrappers or {}).get(nth, ()), *raft, "--raft-port", free_port()])
+                          for nth, host in enumerate(site.network.nodes)])
         first, *others = self.nodes
         first.ask("RAFT.CLUSTER", "INIT", "GROUPS", str(groups))
         for node in others:
