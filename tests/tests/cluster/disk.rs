@@ -10,9 +10,8 @@ use std::time::{Duration, Instant};
 
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::{Cluster, Node, Place};
-use holdfast_tests::skip_loudly;
-use holdfast_tests::slow_disk;
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until, wait_until_within};
+use holdfast_tests::{skip_loudly, slow_disk};
 
 /// Every client must get a reply within this time, whatever the disk does.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(8);
@@ -287,7 +286,8 @@ fn with_all_disks_full_reads_and_the_way_out_stay_open() {
         assert_eq!(node.client().line(&format!("DEL key:{nth}")).int(), 1);
     }
     let mut client = cluster.client();
-    assert!(client.line("SET k v").is_error("MISCONF"));
+    // The node that has restarted may lead, and takes writes into its reserve until the others have reported.
+    wait_until("the leader knows all disks", || client.line("SET k v").is_error("MISCONF"));
     assert!(client.line("FLUSHALL").is_ok());
     wait_until("it saves", || client.line("SAVE").is_ok());
     wait_until("the log has made room", || client.line("SET k v").is_ok());

@@ -183,13 +183,14 @@ impl Monitor {
     }
 
     fn note_full_disks(&self) {
-        // A member without a version has told nothing yet.
-        let is_full = |own: &Own| !own.version.is_empty() && room::is_full(own.disk_free);
+        let full_disks = &self.peers.reach().full_disks;
         let mut nodes = self.peers.addresses().ids();
-        nodes.retain(|id| {
-            self.replica.contacts().report(*id).is_some_and(|report| is_full(&report.own))
+        nodes.retain(|id| match self.replica.contacts().report(*id) {
+            Some(report) if !report.own.version.is_empty() => room::is_full(report.own.disk_free),
+            // It has told a new leader nothing yet, which does not empty its disk.
+            _ => full_disks.has(*id),
         });
-        self.peers.reach().full_disks.set(nodes.into_iter().collect());
+        full_disks.set(nodes.into_iter().collect());
     }
 
     /// Logs members that are lost and those that are back.
