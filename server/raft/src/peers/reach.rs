@@ -63,9 +63,11 @@ impl Peer {
 
     /// The longest but one, because a single late answer says little.
     fn round_trip(&self) -> Duration {
-        let mut all: Vec<Duration> = self.round_trips.iter().copied().collect();
-        all.sort_unstable();
-        all.get(all.len().saturating_sub(2)).copied().unwrap_or_default()
+        let (longest, second) =
+            self.round_trips.iter().fold((None, None), |(longest, second), one| {
+                (longest.max(Some(*one)), second.max(longest.min(Some(*one))))
+            });
+        second.or(longest).unwrap_or_default()
     }
 }
 
