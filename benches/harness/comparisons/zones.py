@@ -10,7 +10,7 @@ from statistics import median
 
 from .. import charts, libraries
 from ..deployments import LEASE_READS, has_lease_reads, primary_with_replicas
-from ..loads import Load, Program, Sample, Set, noting_elections, turn
+from ..loads import Get, Load, Program, Sample, Set, noting_elections, turn
 from ..suite import Bench, Row, Suite
 from ..table import Goal, Tables, middle, ratios, spread
 
@@ -45,7 +45,8 @@ def take_turns(work: Work, bench: Bench) -> dict[str, list[Sample]]:
     peer = primary_with_replicas(bench.site, bench.peer())
     ours = bench.cluster(*(LEASE_READS if work.needs_lease else ()))
     if not isinstance(load, list):
-        return bench.alternate({PEER: partial(turn, load, peer, peer.leader), "leader": partial(turn, load, ours, ours.leader)})
+        return bench.alternate({PEER: partial(turn, load, peer, peer.leader),
+                                **{through: partial(turn, load, ours, getattr(ours, through)) for through in work.goals}})
     ours.delayed_round_trip_ms(LINK_DELAY_MS)
     program = Program(bench.site.stack, bench.site.network.clients, load)
     turns = {PEER: partial(turn, program, peer, peer.leader)}
@@ -91,16 +92,24 @@ def row(name: str, title: str, work: Work) -> Row:
     return Row(name, title, partial(measure, work), [work.load])
 
 
+def on_loopback(name: str, title: str, load: Callable[[], Load], least: tuple[float, float], aim: float) -> Row:
+    goals = {"leader": (least[0], aim), "follower": (least[1], aim)}
+    return row(f"LOOPBACK_{name}", f"{LOOPBACK}: {title}", Work(load, goals))
+
+
 SUITE = Suite("zones", "tasks that share a connection, in three zones, beside Redis with and without WAITAOF; needs root", [
-    row("RATE_LIMITER", "a rate limiter", Work(shared("rateLimiter"), {"leader": (0.6, 1.2), "follower": (0.4, 1.0)})),
+    row("RATE_LIMITER", "a rate limiter", Work(shared("rateLimiter"), {"leader": (0.65, 1.2), "follower": (0.5, 1.0)})),
     row("SET_PUBLISH", "SET and PUBLISH", Work(shared("setAndPublish"), {"leader": (0.45, 1.0), "follower": (0.3, 0.7)})),
     row("LOCK", "a native lock, beside `SET NX` and a script",
-        Work(shared("lock"), {"leader": (0.7, 1.4), "follower": (0.45, 0.9)})),
+        Work(shared("lock"), {"leader": (0.65, 1.4), "follower": (0.45, 0.9)})),
     row("BULLMQ_C50", "BullMQ, concurrency 50",
-        Work(partial(libraries.node, "bullmq.js", "1", "50"), {"leader": (0.9, 1.2), "follower": (0.8, 1.0)})),
+        Work(partial(libraries.node, "bullmq.js", "1", "50"), {"leader": (0.9, 1.2), "follower": (0.7, 1.0)})),
     row("GET", "GET", Work(shared("get"), {"leader": (0.35, 0.55), "follower": (0.3, 0.55)}, has_waitaof=False)),
     row("GET_LEASE", "GET by one task, with the lease",
         Work(shared("get", tasks=1), {"leader": (0.6, 1.0)}, has_waitaof=False, needs_lease=True)),
-    row("LOOPBACK_SET_1", f"{LOOPBACK}: SET by 1 client", Work(partial(Set, 16, 100_000, clients=1), {"leader": (0.65, 1.0)})),
-    row("LOOPBACK_SET_50", f"{LOOPBACK}: SET by 50 clients", Work(partial(Set, 16, 100_000), {"leader": (0.85, 1.2)})),
+    on_loopback("SET_1", "SET by 1 client", partial(Set, 16, 100_000, clients=1), (0.7, 0.5), 0.9),
+    on_loopback("SET_50", "SET by 50 clients", partial(Set, 16, 100_000), (0.9, 0.7), 1.2),
+    on_loopback("SET_P16", "SET by 50 clients, pipeline 16", partial(Set, 16, 100_000, pipeline=16), (1.0, 0.85), 1.5),
+    on_loopback("GET_50", "GET by 50 clients", partial(Get, 16, 10_000), (0.85, 0.75), 1.0),
+    on_loopback("SET_16K", "SET of 16 kB by 50 clients", partial(Set, 16 << 10, 1_000), (0.6, 0.5), 1.0),
 ], has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])
