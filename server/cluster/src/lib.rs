@@ -31,6 +31,7 @@ mod sync;
 mod tests;
 pub mod upkeep;
 
+pub use client::delegated::Queued;
 pub use client::session::{Access, Position};
 pub use cluster::Cluster;
 pub use entry::outcome::{Bounce, Outcome, Refusal};

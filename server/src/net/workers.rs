@@ -11,8 +11,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Waker;
 use std::time::Duration;
 
+use holdfast_config::Settings;
 use holdfast_engine::keyspace::stalls;
-use holdfast_raft::runtime::{liveness, threads};
+use holdfast_raft::runtime::{liveness, threads, workers};
 use holdfast_store::journal::Relay;
 use tokio::runtime::{Builder, Handle, Runtime};
 
@@ -57,28 +58,29 @@ pub struct Runtimes {
     used: Arc<AtomicUsize>,
 }
 
-fn runtime(threads: usize) -> Builder {
+fn runtime() -> io::Result<Runtime> {
     // Not a runtime of a single thread: a long command must be able to leave its thread's other
     // clients to another one.
-    let mut builder = Builder::new_multi_thread();
-    builder.worker_threads(threads).thread_name("worker").enable_all();
-    builder
+    Builder::new_multi_thread().worker_threads(1).thread_name("worker").enable_all().build()
 }
 
 impl Runtimes {
-    /// Starts `count` threads. With `together` they share one runtime, and clients do not gather.
+    /// Starts `worker-threads` threads, and for a member of a cluster that of its elections.
     ///
     /// # Errors
     /// If a thread cannot be started.
-    pub fn start(count: usize, together: bool) -> io::Result<Self> {
+    pub fn start(settings: &Settings) -> io::Result<Self> {
         stalls::set_runner(|work| threads::run_long(work));
         let used = Arc::new(AtomicUsize::new(1));
-        if together {
-            let workers = runtime(count).build()?;
-            liveness::start(workers.handle().clone())?;
-            return Ok(Self { all: vec![workers], used });
+        let all: Vec<_> =
+            (0..settings.worker_threads().max(1)).map(|_| runtime()).collect::<io::Result<_>>()?;
+        if settings.raft() {
+            liveness::start(all[0].handle().clone())?;
+            workers::set(
+                all.iter().map(|runtime| runtime.handle().clone()).collect(),
+                Arc::clone(&used),
+            );
         }
-        let all = (0..count.max(1)).map(|_| runtime(1).build()).collect::<io::Result<_>>()?;
         Ok(Self { all, used })
     }
 

@@ -65,8 +65,7 @@ pub fn main() -> ExitCode {
         small_pages();
     }
     let count = config.settings().worker_threads();
-    // The tasks of a cluster's members need all threads, whatever their clients do.
-    match Runtimes::start(count, config.settings().raft()) {
+    match Runtimes::start(config.settings()) {
         Ok(runtimes) => {
             let code = runtimes.run(|workers| serve(config, workers, count));
             runtimes.end(DRAIN);

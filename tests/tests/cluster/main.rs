@@ -26,6 +26,7 @@ mod later_servers;
 mod leading;
 mod limits;
 mod locks;
+mod marks;
 mod members;
 mod memory;
 mod messages;

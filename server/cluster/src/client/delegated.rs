@@ -5,16 +5,17 @@
 use std::sync::Arc;
 
 use holdfast_blocking::BlockingCommand;
+use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::NodeId;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::lost::{IssuedTicket, Missing, RETRY_MAX};
 use super::{LeaderClient, RETRY};
-use crate::entry::outcome::Refusal;
+use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::Ticket;
 use crate::peers::REPLY_TIMEOUT;
-use crate::peers::link::Link;
+use crate::peers::link::Line;
 use crate::peers::links::Target;
 use crate::protocol::delegate::Delegate;
 use crate::protocol::message::{Request, Response};
@@ -35,35 +36,13 @@ pub(crate) enum News {
     Lost,
 }
 
-/// A request that is answered several times.
-struct Line {
-    link: Arc<Link>,
-    id: u64,
-    answers: mpsc::UnboundedReceiver<Response>,
-}
-
-impl Line {
-    async fn open(client: &LeaderClient, leader: NodeId, request: Request) -> Option<Self> {
-        let link = client.peers.link(Target::Replica(leader, client.group), 0).await.ok()?;
-        let (id, answers) = link.follow(request).ok()?;
-        Some(Self { link, id, answers })
-    }
-
-    fn cancel(&self) {
-        self.link.say(self.id, Request::Parked(None));
-    }
-}
-
-impl Drop for Line {
-    fn drop(&mut self) {
-        self.cancel();
-        self.link.forget(self.id);
-    }
+async fn open_line(client: &LeaderClient, leader: NodeId, request: Request) -> Option<Line> {
+    client.peers.link(Target::Replica(leader, client.group), 0).await.ok()?.send(&request, &[]).ok()
 }
 
 /// A command in the leader's queues.
-pub(crate) struct Delegated<'a> {
-    client: &'a LeaderClient,
+pub(crate) struct Delegated {
+    client: Arc<LeaderClient>,
     issued: IssuedTicket,
     leader: NodeId,
     line: Line,
@@ -71,22 +50,31 @@ pub(crate) struct Delegated<'a> {
     has_record: watch::Sender<bool>,
 }
 
-impl<'a> Delegated<'a> {
+impl Delegated {
     /// Sends the command that `request` makes for a ticket. `None` if no leader has got it.
     ///
     /// # Cancel safety
     /// Nothing is sent if the future is dropped.
     pub(crate) async fn send(
-        client: &'a Arc<LeaderClient>,
+        client: &Arc<LeaderClient>,
         request: impl FnOnce(Ticket) -> Delegate,
     ) -> Option<Self> {
         let term = client.known.term();
         let leader = client.leader_for_writes(term)?;
         let issued = IssuedTicket::new(client, leader, term);
-        let line =
-            Line::open(client, leader, Request::Delegate(Box::new(request(issued.ticket()))))
-                .await?;
-        Some(Self { client, issued, leader, line, has_record: Default::default() })
+        let line = open_line(client, leader, Request::Delegate(Box::new(request(issued.ticket()))))
+            .await?;
+        Some(Self::new(client, issued, leader, line))
+    }
+
+    /// For a command that the leader has got on this line.
+    pub(super) fn new(
+        client: &Arc<LeaderClient>,
+        issued: IssuedTicket,
+        leader: NodeId,
+        line: Line,
+    ) -> Self {
+        Self { client: Arc::clone(client), issued, leader, line, has_record: Default::default() }
     }
 
     /// The number of its ticket, and what to call when this node applies a record with that.
@@ -101,16 +89,16 @@ impl<'a> Delegated<'a> {
     /// Nothing is lost when the future is dropped.
     pub(crate) async fn next(&mut self) -> News {
         let (client, leader, ticket, line) =
-            (self.client, self.leader, self.issued.ticket(), &mut self.line);
+            (&self.client, self.leader, self.issued.ticket(), &mut self.line);
         let answer = async {
             let mut delay = RETRY;
             loop {
-                if let Some(answer) = line.answers.recv().await {
+                if let Some(answer) = line.next().await {
                     return answer;
                 }
                 sleep(delay).await;
                 delay = RETRY_MAX.min(delay * 2);
-                if let Some(next) = Line::open(client, leader, Request::Resume(ticket.number)).await
+                if let Some(next) = open_line(client, leader, Request::Resume(ticket.number)).await
                 {
                     *line = next;
                 }
@@ -118,7 +106,9 @@ impl<'a> Delegated<'a> {
         };
         // The connection may be dead, and nothing else may show that.
         let overdue = async {
-            let _ = self.has_record.subscribe().wait_for(|has_record| *has_record).await;
+            if !self.issued.has_record() {
+                let _ = self.has_record.subscribe().wait_for(|has_record| *has_record).await;
+            }
             sleep(REPLY_TIMEOUT).await;
         };
         tokio::select! {
@@ -136,10 +126,10 @@ impl<'a> Delegated<'a> {
 
     /// Takes the command out of the queues. Returns the leader's last answer, or `None` if that does not come.
     pub(crate) async fn cancel(&mut self) -> Option<Executed> {
-        self.line.cancel();
+        self.line.report(None);
         let answer = async {
             loop {
-                match self.line.answers.recv().await? {
+                match self.line.next().await? {
                     Response::Placed | Response::Turn => {}
                     Response::Done(next, outcomes) => return Some(Executed { next, outcomes }),
                     _ => return None,
@@ -161,5 +151,31 @@ impl<'a> Delegated<'a> {
     /// Stops waiting for its outcome. What it turns out to have taken is given back.
     pub(crate) fn give_up(self, command: BlockingCommand) {
         self.issued.give_up(THE_COMMAND, vec![(0, command)]);
+    }
+}
+
+/// A command that its first request has left in the leader's queues. If this is dropped, the command is cancelled, and
+/// what it has taken is given back.
+pub struct Queued(pub(super) Option<Box<(Delegated, BlockingCommand)>>);
+
+impl Queued {
+    pub(crate) fn adopt(mut self) -> Delegated {
+        self.0.take().expect("Invariant: only its end empties it").0
+    }
+}
+
+impl Drop for Queued {
+    fn drop(&mut self) {
+        let Some((mut delegated, command)) = self.0.take().map(|both| *both) else { return };
+        tasks::spawn(async move {
+            let Some(Executed { outcomes, .. }) = delegated.cancel().await else {
+                return delegated.give_up(command);
+            };
+            if let [Outcome::Reply { reply, .. }] = &outcomes[..]
+                && let Some(undo) = command.undoing(reply)
+            {
+                delegated.client.given_up.give_back(undo);
+            }
+        });
     }
 }

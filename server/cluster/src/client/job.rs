@@ -97,7 +97,7 @@ impl<'a> Job<'a> {
             let row = table.row_of(&args).filter(|row| row.accepts(args.len()));
             Ok(Call { db, row: row.ok_or(Malformed("command"))?, args })
         };
-        let one = || call((decoder.db, decoder.args.clone())).map(|call| vec![call]);
+        let one = || call((decoder.db, decoder.args.to_vec())).map(|call| vec![call]);
         let many = |steps: Vec<_>| steps.into_iter().map(call).collect::<Result<_, Malformed>>();
         let (form, calls, watches) = match proposal {
             Proposal::Command => (Form::Command, one()?, Vec::new()),
@@ -141,11 +141,7 @@ impl<'a> Job<'a> {
     /// Whether it can run without the log.
     pub(crate) fn is_read(&self) -> bool {
         match self.form {
-            // The keys of a sender are tracked when its entry is applied. Those of a script that only
-            // reads are tracked while it runs on the sender's node, and any other node bounces it.
-            Form::Command => {
-                (self.sender.is_none() || self.is_script()) && !self.calls[0].row.is_write()
-            }
+            Form::Command => runs_without_log(self.calls[0].row, self.sender),
             Form::Question(_) => true,
             Form::Once(_) | Form::Transaction | Form::Other => false,
         }
@@ -196,4 +192,10 @@ pub(crate) fn run_on_nothing(
     let effects = &mut Effects::new(EventClass::NONE);
     let ran = engine.stage().run(call.row, &call.args, Context::in_db(call.db, now), host, effects);
     Kept { wait: effects.wait, ..ran.reply.into() }
+}
+
+/// Whether a command only reads, and needs no entry. The keys of a sender are tracked when its entry is applied. Those of a
+/// script are tracked while it runs on the sender's node, and any other node bounces it.
+pub(super) fn runs_without_log(row: &Command, sender: Option<Sender>) -> bool {
+    (sender.is_none() || matches!(row.handler, Handler::Script(_))) && !row.is_write()
 }

@@ -52,6 +52,11 @@ impl IssuedTicket {
         Ticket { number: self.open.number, term: self.term }
     }
 
+    /// Whether this node has applied a record with it.
+    pub(super) fn has_record(&self) -> bool {
+        matches!(self.open.outcome(), WriteOutcome::Recorded(..))
+    }
+
     /// Forgets the outcomes of a sequence below this position.
     pub(super) fn forget_below(&self, position: u32) {
         self.open.forget_below(position);

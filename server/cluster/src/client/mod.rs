@@ -9,6 +9,7 @@ pub(crate) mod delegated;
 pub(crate) mod given_up;
 pub(crate) mod job;
 mod lost;
+pub mod read_points;
 pub mod reader;
 pub(crate) mod sender;
 pub mod session;
@@ -33,7 +34,7 @@ use self::given_up::GivenUp;
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::Tickets;
-use crate::leader::Leader;
+use crate::leader::LeaderHandle;
 use crate::peers::links::Target;
 use crate::peers::{Peers, REPLY_TIMEOUT};
 use crate::protocol::message::{Request, Response};
@@ -72,7 +73,7 @@ pub struct LeaderClient {
     tickets: Arc<Tickets>,
     given_up: Arc<GivenUp>,
     /// That of this node's replica, if it has one.
-    local: Option<Arc<Leader>>,
+    local: Option<Arc<LeaderHandle>>,
     /// When the requests so far have had the time that their size needs, counted from the start of the process.
     sent_by_us: AtomicU64,
 }
@@ -85,7 +86,7 @@ impl LeaderClient {
     }
 
     /// For a group of which this node has a replica.
-    pub(crate) fn beside(leader: &Arc<Leader>, given_up: Arc<GivenUp>) -> Self {
+    pub(crate) fn beside(leader: &Arc<LeaderHandle>, given_up: Arc<GivenUp>) -> Self {
         let replica = leader.replica();
         let (known, tickets) = (Arc::clone(replica.known()), Arc::clone(replica.tickets()));
         Self {
@@ -115,7 +116,7 @@ impl LeaderClient {
     }
 
     /// The leader, if it is on this node.
-    pub(crate) fn local_leader(&self) -> Option<&Arc<Leader>> {
+    pub(crate) fn local_leader(&self) -> Option<&Arc<LeaderHandle>> {
         self.local.as_ref().filter(|leader| leader.replica().leads())
     }
 
@@ -143,16 +144,33 @@ impl LeaderClient {
     /// The leader of this term, if it is another node that may be sent a write. One that is out of reach would leave the
     /// outcome unknown, and one that has not revoked what this node has given up might run that later.
     fn leader_for_writes(&self, term: u64) -> Option<NodeId> {
-        let known = self.known.leadership();
-        let (id, _) = known.leader.filter(|_| known.term == term && !known.here)?;
+        let id = self.known.other_in(term)?;
         (!self.peers.is_out_of_reach(id) && !self.given_up.may_run_in(self.group, term))
             .then_some(id)
+    }
+
+    /// Tries to get what a sequence of batches of `len` bytes needs: a tenure of this node, or a link to the leader.
+    pub(crate) async fn prepare(&self, len: usize) {
+        if let Some(leader) = self.local_leader() {
+            return leader.executor().prepare_tenure().await;
+        }
+        let Some(leader) = self.leader_for_writes(self.known.term()) else { return };
+        tokio::select! {
+            biased;
+            _ = self.peers.link(Target::Replica(leader, self.group), len) => {}
+            () = self.deposed(leader, IfLost::Retry) => {}
+        }
+    }
+
+    /// Whether a write that this node has given up may still take effect.
+    pub(crate) fn has_unrevoked(&self) -> bool {
+        self.given_up.may_run_in(self.group, self.known.term())
     }
 
     /// Waits until no write that this node has given up can take effect any more.
     pub(crate) async fn wait_for_revocations(&self) -> Result<(), Refusal> {
         let since = Instant::now();
-        while self.given_up.may_run_in(self.group, self.known.term()) {
+        while self.has_unrevoked() {
             if self.wait_left(since).is_zero() {
                 return Err(self.no_leader());
             }

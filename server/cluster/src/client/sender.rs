@@ -11,32 +11,35 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use futures_util::stream::FuturesOrdered;
-use futures_util::{FutureExt, StreamExt};
 use holdfast_blocking::{BlockingCommand, may_block};
+use holdfast_raft::ENTRY_LEN_MAX;
 use holdfast_raft::types::NodeId;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
+use super::delegated::{Delegated, Queued};
 use super::lost::{IssuedTicket, Missing};
 use super::{IfLost, LeaderClient, SUSPECTED};
 use crate::REQUEST_TARGET;
-use crate::entry::batch::{DecodedBatch, Proposal};
-use crate::entry::outcome::{End, NOT_RUN, Refusal, is_bounced};
-use crate::entry::tickets::Ticket;
-use crate::leader::Leader;
-use crate::leader::sequence::Sequence;
+use crate::entry::batch::{DecodedBatch, Item, Items, Proposal};
+use crate::entry::outcome::{End, NOT_RUN, Outcome, Refusal, is_bounced};
+use crate::entry::tickets::SequenceState;
+use crate::leader::uncommitted::Uncommitted;
 use crate::peers::REPLY_TIMEOUT;
-use crate::peers::link::Link;
+use crate::peers::link::{Line, Link};
 use crate::peers::links::{LARGE_LEN, Target};
 use crate::protocol::message::{Request, SequencedBatch};
-use crate::protocol::requests::{BatchState, Executed, GetBatchState, Origin};
+use crate::protocol::requests::{BatchState, Executed, GetBatchState, Origin, SubmitBlocking};
 use crate::protocol::rpc::{Rpc, RpcError, RpcReply};
 
 /// A sequence takes no more batches after this many commands, so that its positions fit into 32 bits.
 const POSITION_MAX: u32 = 1 << 31;
 /// After this time a follower asks whether its proposals are still running.
 const LONG_RUN: Duration = Duration::from_millis(500);
+
+/// An idle connection keeps room for so many batches.
+pub(crate) const KEPT_BATCHES: usize = 4;
 
 /// What a sender carries.
 #[derive(Debug, Clone, Copy)]
@@ -47,16 +50,33 @@ pub(crate) enum Batches {
     Lone(Origin),
 }
 
+/// The way to another node that leads.
+struct Remote {
+    leader: NodeId,
+    link: Arc<Link>,
+    takes_large: bool,
+    issued: IssuedTicket,
+}
+
 /// Where the batches run.
-enum Destination<'a> {
-    Here(&'a Leader, Sequence),
-    Elsewhere { leader: NodeId, link: Arc<Link>, takes_large: bool },
+enum Destination {
+    /// `None` once the sequence is broken.
+    Here(Option<SequenceState>),
+    Elsewhere(Remote),
+}
+
+/// From where the reply to a batch comes.
+enum Pending {
+    Held(Result<Uncommitted, Refusal>),
+    Asked(Line),
 }
 
 /// A batch without a reply.
 struct Sent {
-    items: Bytes,
+    reply: Pending,
     count: usize,
+    /// The bytes of its commands if it was forwarded, and else of its replies.
+    len: usize,
     at: Instant,
 }
 
@@ -71,6 +91,8 @@ pub(crate) struct Remains {
     pub(crate) has_lost_leader: bool,
     /// Whether one of them may have crashed it.
     pub(crate) is_suspected: bool,
+    /// Set if the first one waits in the leader's queues.
+    pub(crate) queued: Option<Queued>,
 }
 
 impl Remains {
@@ -81,167 +103,235 @@ impl Remains {
     }
 }
 
-/// One sequence, at the node of its client. It is for one leader in one term.
-pub(crate) struct Sender<'a> {
-    client: &'a Arc<LeaderClient>,
-    destination: Destination<'a>,
+/// One sequence after the other, at the node of their client. Each is for one leader in one term.
+pub(crate) struct Sender {
+    client: Arc<LeaderClient>,
+    destination: Destination,
     batches: Batches,
-    /// `None` for a connection of the leader itself, which loses no reply.
-    issued: Option<IssuedTicket>,
     /// The position of the next command, and of the first one without an outcome.
     position: u32,
     answered: u32,
     /// When the last batch was answered.
     answered_at: Option<Instant>,
     sent: VecDeque<Sent>,
-    replies: FuturesOrdered<BoxFuture<'a, Result<Executed, Refusal>>>,
-    /// Ends if the reply to the oldest batch is not to be expected any more.
-    watchdog: Option<BoxFuture<'a, ()>>,
+    sent_len: usize,
+    /// Only for a batch whose reply is late.
+    watchdog: Option<BoxFuture<'static, ()>>,
     /// Whether the leader has said that a batch was still running.
     runs_long: Arc<AtomicBool>,
 }
 
-impl<'a> Sender<'a> {
-    /// Begins a sequence whose first batch has `len` bytes. `None` if no leader can be reached at once.
-    pub(crate) async fn open(
-        client: &'a Arc<LeaderClient>,
-        batches: Batches,
-        len: usize,
-    ) -> Option<Self> {
-        let term = client.known.term();
-        let destination = match client.local_leader() {
-            Some(leader) => Destination::Here(leader, Sequence::new(term)),
-            None => {
-                let leader = client.leader_for_writes(term)?;
-                let link = tokio::select! {
-                    biased;
-                    link = client.peers.link(Target::Replica(leader, client.group), len) => link.ok()?,
-                    () = client.deposed(leader, IfLost::Retry) => return None,
-                };
-                Destination::Elsewhere { leader, link, takes_large: len > LARGE_LEN }
-            }
-        };
-        let issued_to = match (&destination, batches) {
-            (Destination::Here(..), Batches::OfConnection(_)) => None,
-            (Destination::Here(..), Batches::Lone(_)) => Some(client.peers.id()),
-            (Destination::Elsewhere { leader, .. }, _) => Some(*leader),
-        };
-        Some(Self {
-            client,
-            destination,
+impl Sender {
+    pub(crate) fn new(client: &Arc<LeaderClient>, batches: Batches) -> Self {
+        Self {
+            client: Arc::clone(client),
+            destination: Destination::Here(None),
             batches,
-            issued: issued_to.map(|leader| IssuedTicket::new(client, leader, term)),
             position: 0,
             answered: 0,
             answered_at: None,
             sent: VecDeque::new(),
-            replies: FuturesOrdered::new(),
+            sent_len: 0,
             watchdog: None,
             runs_long: Arc::default(),
-        })
+        }
+    }
+
+    /// Begins a sequence whose first batch has `len` bytes. `None` if no leader can be reached at once.
+    pub(crate) fn open(&mut self, len: usize) -> Option<()> {
+        assert!(self.sent.is_empty(), "Invariant: a connection has one sequence at a time");
+        let client = &self.client;
+        let term = client.known.term();
+        self.destination = match (client.local_leader(), self.batches) {
+            (Some(leader), Batches::OfConnection(_)) if leader.replica().runs_ahead() => {
+                Destination::Here(Some(SequenceState::new(term)))
+            }
+            _ => {
+                let leader = client.leader_for_writes(term)?;
+                let link = client.peers.link_if_open(Target::Replica(leader, client.group), len)?;
+                let issued = IssuedTicket::new(client, leader, term);
+                Destination::Elsewhere(Remote {
+                    leader,
+                    link,
+                    takes_large: len > LARGE_LEN,
+                    issued,
+                })
+            }
+        };
+        (self.position, self.answered) = (0, 0);
+        Some(())
+    }
+
+    /// Ends a sequence whose batches are all confirmed.
+    pub(crate) fn close(&mut self) {
+        self.destination = Destination::Here(None);
+        self.sent.shrink_to(KEPT_BATCHES);
+    }
+
+    fn remote(&self) -> Option<&Remote> {
+        if let Destination::Elsewhere(remote) = &self.destination { Some(remote) } else { None }
+    }
+
+    /// The number of batches in flight.
+    pub(crate) fn in_flight(&self) -> usize {
+        self.sent.len()
+    }
+
+    /// The bytes of the replies that wait for their commit on this node.
+    pub(crate) fn held_len(&self) -> usize {
+        if self.remote().is_some() { 0 } else { self.sent_len }
     }
 
     /// Whether a batch of `len` bytes may follow. A large one would hold up the other clients of a link for small ones.
     pub(crate) fn takes(&self, len: usize) -> bool {
-        let is_small_link =
-            matches!(self.destination, Destination::Elsewhere { takes_large: false, .. });
-        self.position < POSITION_MAX && !(is_small_link && len > LARGE_LEN)
+        self.position < POSITION_MAX
+            && self.remote().is_none_or(|remote| remote.takes_large || len <= LARGE_LEN)
     }
 
-    /// Sends a batch of `count` commands that has waited since `at`, when the replies are polled next.
-    pub(crate) fn send(&mut self, items: Bytes, count: usize, at: Instant) {
-        let Self { position: first, answered, .. } = *self;
-        let ticket = self.issued.as_ref().map(IssuedTicket::ticket);
-        self.position += count as u32;
-        self.sent.push_back(Sent { items: items.clone(), count, at });
-        self.replies.push_back(match &mut self.destination {
-            &mut Destination::Here(leader, ref mut sequence) => {
-                let (origin, place) = match self.batches {
-                    Batches::OfConnection(_) => {
-                        (Origin::Client, Some(sequence.push(first, answered)))
-                    }
-                    Batches::Lone(origin) => (origin, None),
-                };
-                Box::pin(async move { leader.execute(&items, ticket, origin, place).await })
+    /// Runs or forwards a batch that has waited since `at`. If it has a `waiter`, the leader may queue its last command for
+    /// the user of that name.
+    pub(crate) fn send(&mut self, items: &Items, waiter: Option<&[u8]>, at: Instant) {
+        let reply = match (&mut self.destination, &self.client.local) {
+            (Destination::Here(sequence), Some(leader)) => {
+                Pending::Held(leader.run_next(items.bytes(), sequence))
             }
-            Destination::Elsewhere { leader, link, .. } => {
-                let ticket = ticket.expect("Invariant: what is forwarded has a ticket");
-                let request = match self.batches {
-                    Batches::OfConnection(connection) => Request::SubmitNext(
-                        SequencedBatch { ticket, connection, first, answered },
-                        items,
-                    ),
-                    Batches::Lone(Origin::Turn) => Request::SubmitTurn(ticket, items),
-                    Batches::Lone(_) => Request::Submit(ticket, items),
-                };
-                Box::pin(submit(self.client, Arc::clone(link), *leader, ticket, request))
+            _ => self
+                .forward(items, waiter)
+                .map_or_else(|refusal| Pending::Held(Err(refusal)), Pending::Asked),
+        };
+        let len = if let Pending::Held(ran) = &reply {
+            ran.as_ref().map_or(0, Uncommitted::weight)
+        } else {
+            items.len_bytes()
+        };
+        self.position += items.count() as u32;
+        self.sent_len += len;
+        self.sent.push_back(Sent { reply, count: items.count(), len, at });
+    }
+
+    fn forward(&self, items: &Items, waiter: Option<&[u8]>) -> Result<Line, Refusal> {
+        let &Remote { leader, ref link, ref issued, .. } =
+            self.remote().expect("Invariant: a sequence is open");
+        if items.len_bytes() > ENTRY_LEN_MAX {
+            return Err(Refusal::TooLarge);
+        }
+        let ticket = issued.ticket();
+        let place = |connection| SequencedBatch {
+            ticket,
+            connection,
+            first: self.position,
+            answered: self.answered,
+        };
+        let may_queue =
+            self.position == 0 && items.count() == 1 && !link.is_of_older_release.load(Relaxed);
+        let line = match (self.batches, waiter) {
+            (Batches::OfConnection(id), Some(user)) if may_queue => {
+                let [user, items] = [user, items.bytes()].map(Bytes::copy_from_slice);
+                link.send(&SubmitBlocking { batch: place(id), user, items }.to_request(), &[])
             }
+            (Batches::OfConnection(id), _) => {
+                link.send(&Request::SubmitNext(place(id), Bytes::new()), items.bytes())
+            }
+            (Batches::Lone(Origin::Turn), _) => {
+                link.send(&Request::SubmitTurn(ticket, Bytes::new()), items.bytes())
+            }
+            (Batches::Lone(_), _) => {
+                link.send(&Request::Submit(ticket, Bytes::new()), items.bytes())
+            }
+        };
+        tracing::debug!(target: REQUEST_TARGET, leader, term = ticket.term, ticket = ticket.number, "forwarded");
+        // Later batches may have to wait behind a large one.
+        if items.len_bytes() > LARGE_LEN {
+            self.client.extra_wait(items.len_bytes());
+        }
+        link.watch(|| {
+            let client = Arc::clone(&self.client);
+            Box::pin(
+                async move { _ = timeout(LONG_RUN, client.deposed(leader, IfLost::Retry)).await },
+            )
         });
+        line.map_err(RpcError::refusal_of_write)
     }
 
-    fn sent_len(&self) -> usize {
-        self.sent.iter().map(|sent| sent.items.len()).sum()
-    }
-
-    /// The reply to the oldest batch; `None` if none is in flight. [`Self::confirm`] or [`Self::break_off`] must follow.
+    /// The reply to the oldest batch. [`Self::confirm`] or [`Self::break_off`] must follow.
     pub(crate) fn poll_reply(
         &mut self,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Executed, Refusal>>> {
-        if let Poll::Ready(reply) = self.replies.poll_next_unpin(context) {
-            self.watchdog = None;
-            return Poll::Ready(reply);
-        }
-        if self.watchdog.is_none() {
-            self.watchdog = self.watch();
-        }
-        let Some(watchdog) = &mut self.watchdog else { return Poll::Pending };
-        ready!(watchdog.poll_unpin(context));
+    ) -> Poll<Result<Executed, Refusal>> {
+        self.poll_nth(0, context)
+    }
+
+    fn poll_nth(
+        &mut self,
+        nth: usize,
+        context: &mut Context<'_>,
+    ) -> Poll<Result<Executed, Refusal>> {
+        let Sent { reply, at, .. } = &mut self.sent[nth];
+        let (line, remote) = match (reply, &self.destination, &self.client.local) {
+            (Pending::Held(Err(refusal)), ..) => return Poll::Ready(Err(refusal.clone())),
+            (Pending::Held(Ok(ran)), _, Some(leader)) => {
+                return ran.poll_unpin(context).map_ok(|outcomes| leader.executed(outcomes));
+            }
+            (Pending::Asked(line), Destination::Elsewhere(remote), _) => (line, remote),
+            _ => unreachable!("Invariant: a batch goes where its sequence does"),
+        };
+        let answer = match line.poll_next(context) {
+            Poll::Ready(answer) => answer,
+            Poll::Pending if !line.is_alarmed() => return Poll::Pending,
+            Poll::Pending => {
+                let since = self.answered_at.map_or(*at, |answered| answered.max(*at));
+                // A lone batch may have waited for a leader before it was sent, and the alarm takes no longer than this.
+                let since = since.max(Instant::now().checked_sub(LONG_RUN).unwrap_or(since));
+                let watch =
+                    || watchdog(&self.client, remote, since, self.sent_len, &self.runs_long);
+                ready!(self.watchdog.get_or_insert_with(watch).poll_unpin(context));
+                None
+            }
+        };
         self.watchdog = None;
-        Poll::Ready(Some(Err(Refusal::Unknown)))
-    }
-
-    /// As [`Self::poll_reply`], while a batch is in flight.
-    pub(super) async fn reply(&mut self) -> Result<Executed, Refusal> {
-        poll_fn(|context| self.poll_reply(context)).await.expect("Invariant: a batch has a reply")
-    }
-
-    fn watch(&self) -> Option<BoxFuture<'a, ()>> {
-        let Destination::Elsewhere { leader, ref link, .. } = self.destination else { return None };
-        let client = self.client;
-        let link = Arc::clone(link);
-        let question = GetBatchState(self.issued.as_ref()?.ticket().number);
-        let limit = client.reply_limit(self.sent_len());
-        let runs_long = Arc::clone(&self.runs_long);
-        Some(Box::pin(async move {
-            let heard = link.heard();
-            tokio::select! {
-                biased;
-                () = overdue(client, &link, question, limit, &runs_long) => {}
-                () = client.deposed(leader, IfLost::Retry) => return,
-            }
-            if limit >= REPLY_TIMEOUT {
-                client.peers.close_if_broken(leader, &link, heard);
-            }
-        }))
+        let reply = answer.ok_or(RpcError::NoReply).and_then(Executed::from_response);
+        tracing::debug!(target: REQUEST_TARGET, error = reply.as_ref().err().map(tracing::field::debug), ticket = remote.issued.ticket().number, "returned");
+        if line.is_parked() && matches!(reply, Err(RpcError::Failed(_))) {
+            remote.link.is_of_older_release.store(true, Relaxed);
+            return Poll::Ready(Err(Refusal::NotSent));
+        }
+        Poll::Ready(reply.map_err(RpcError::refusal_of_write))
     }
 
     /// Notes that all commands of the oldest batch are over.
     pub(crate) fn confirm(&mut self) {
-        let sent = self.sent.pop_front().expect("Invariant: a reply is for a batch");
-        self.answered += sent.count as u32;
-        self.answered_at = Some(Instant::now());
-        self.runs_long.store(false, Relaxed);
-        if let Some(issued) = &self.issued {
-            issued.forget_below(self.answered);
-            self.client.peers.forwarded().note(sent.count, sent.at.elapsed(), true);
+        let Sent { ref mut reply, count, len, at } = self.sent[0];
+        self.answered += count as u32;
+        self.sent_len -= len;
+        if let (Pending::Asked(line), Destination::Elsewhere(remote)) = (reply, &self.destination) {
+            line.finish();
+            remote.issued.forget_below(self.answered);
+            let now = *self.answered_at.insert(Instant::now());
+            self.runs_long.store(false, Relaxed);
+            self.client.peers.forwarded().note(count, now - at, true);
         }
+        self.sent.pop_front();
     }
 
-    /// Ends the sequence, because `reply` leaves a command of the oldest batch open.
-    pub(crate) async fn break_off(mut self, mut reply: Result<Executed, Refusal>) -> Remains {
+    /// Ends the sequence, because `reply` leaves a command of the oldest batch open. `batches` begin with those in flight.
+    pub(crate) fn break_off<'a>(
+        &mut self,
+        reply: Result<Executed, Refusal>,
+        batches: impl Iterator<Item = &'a Items>,
+    ) -> BoxFuture<'static, Remains> {
+        let forwarded = self.remote().map_or(0, |_| self.sent.len());
+        let blocking = blocking_commands(batches.take(forwarded));
+        let broken = std::mem::replace(self, Self::new(&self.client, self.batches));
+        Box::pin(broken.remains(reply, blocking))
+    }
+
+    async fn remains(
+        mut self,
+        mut reply: Result<Executed, Refusal>,
+        mut blocking: Vec<(usize, BlockingCommand)>,
+    ) -> Remains {
         let arrived = self.answered_at.map_or(self.sent[0].at, |at| at.max(self.sent[0].at));
-        let is_remote = matches!(self.destination, Destination::Elsewhere { .. });
+        let is_remote = self.remote().is_some();
         let mut remains = Remains::default();
         for nth in 0.. {
             let count = self.sent[nth].count;
@@ -251,7 +341,8 @@ impl<'a> Sender<'a> {
                     remains.ends.extend(outcomes.into_iter().map(Ok));
                 }
                 Ok(_) | Err(Refusal::Unknown) if is_remote => {
-                    self.recover(&mut remains, arrived).await;
+                    blocking.retain(|(place, _)| *place >= remains.ends.len());
+                    self.recover(&mut remains, arrived, blocking).await;
                     break;
                 }
                 reply => {
@@ -260,10 +351,16 @@ impl<'a> Sender<'a> {
                     remains.ends.extend(std::iter::repeat_n(end, count));
                 }
             }
+            // No batch runs behind one that waits, so their replies do not matter.
+            if let [Ok(Outcome::Wait(_))] = remains.ends[..] {
+                remains.queued =
+                    blocking.into_iter().next().and_then(|(_, command)| self.take_queued(command));
+                break;
+            }
             if nth + 1 == self.sent.len() {
                 break;
             }
-            reply = self.reply().await;
+            reply = poll_fn(|context| self.poll_nth(nth + 1, context)).await;
         }
         // A lone batch is counted with all its attempts.
         if is_remote && matches!(self.batches, Batches::OfConnection(_)) {
@@ -274,16 +371,39 @@ impl<'a> Sender<'a> {
         remains
     }
 
+    fn take_remote(&mut self) -> Remote {
+        let Destination::Elsewhere(remote) =
+            std::mem::replace(&mut self.destination, Destination::Here(None))
+        else {
+            unreachable!("Invariant: the sequence was forwarded")
+        };
+        remote
+    }
+
+    /// The place that the oldest request has taken for its command, which has found nothing.
+    fn take_queued(&mut self, command: BlockingCommand) -> Option<Queued> {
+        let Pending::Asked(line) = self.sent.pop_front()?.reply else { return None };
+        let Remote { leader, issued, .. } = self.take_remote();
+        let delegated =
+            line.is_parked().then(|| Delegated::new(&self.client, issued, leader, line))?;
+        Some(Queued(Some(Box::new((delegated, command)))))
+    }
+
     /// Completes `remains` from the log.
-    async fn recover(&mut self, remains: &mut Remains, arrived: Instant) {
-        let issued = self.issued.take().expect("Invariant: what is forwarded has a ticket");
+    async fn recover(
+        &mut self,
+        remains: &mut Remains,
+        arrived: Instant,
+        blocking: Vec<(usize, BlockingCommand)>,
+    ) {
+        let Remote { issued, link, .. } = self.take_remote();
         let missing = Missing {
             first: matches!(self.batches, Batches::OfConnection(_)).then_some(self.answered),
             count: self.sent.iter().map(|sent| sent.count).sum(),
         };
-        let deadline = arrived + self.client.reply_limit(self.sent_len());
+        let deadline = arrived + self.client.reply_limit(self.sent_len);
         let Ok(Ok(logged)) = timeout_at(deadline, issued.recover(missing)).await else {
-            issued.give_up(missing, self.blocking_commands(remains.ends.len()));
+            issued.give_up(missing, blocking);
             return remains.ends.resize(missing.count, Err(Refusal::Unknown));
         };
         remains.ends.resize(missing.count, Ok(NOT_RUN));
@@ -294,64 +414,66 @@ impl<'a> Sender<'a> {
         }
         remains.next = remains.next.max(logged.next);
         remains.has_lost_leader = self.client.known.term() > issued.ticket().term;
-        let has_died =
-            matches!(&self.destination, Destination::Elsewhere { link, .. } if !link.is_alive());
         remains.is_suspected = self.client.peers.reach().aborts.any_since(arrived)
-            || has_died && self.runs_long.load(Relaxed);
-    }
-
-    /// The commands in flight from the place `first` on that may block, each with its place.
-    fn blocking_commands(&self, first: usize) -> Vec<(usize, BlockingCommand)> {
-        let batches = self.sent.iter().flat_map(|sent| DecodedBatch::new(&sent.items, None));
-        let items = batches.flat_map(|batch| batch.items).enumerate().skip(first);
-        let commands = items.filter(|(_, item)| item.proposal == Proposal::Command);
-        let blocking = commands.filter_map(|(nth, item)| {
-            let row = holdfast_commands::table().row_of(&item.args)?;
-            let args =
-                may_block(row, &item.args).then(|| item.args.iter().map(|arg| arg.to_vec()))?;
-            Some((
-                nth,
-                BlockingCommand { row, args: args.collect(), db: item.db, touch: item.touch },
-            ))
-        });
-        blocking.collect()
+            || !link.is_alive() && self.runs_long.load(Relaxed);
     }
 }
 
-/// Ends once the leader has neither answered a batch nor been at work on it for `limit`. A script may run for longer
-/// than anybody waits for a commit. The questions also show whether the connection still carries anything.
-async fn overdue(
-    client: &LeaderClient,
-    link: &Link,
-    question: GetBatchState,
-    limit: Duration,
-    runs_long: &AtomicBool,
-) {
-    let mut deadline = Instant::now() + limit;
-    sleep(LONG_RUN).await;
-    while Instant::now() < deadline {
-        let next = deadline.min(Instant::now() + client.peers.answer_timeout());
-        let response = timeout_at(next, link.ask(question.to_request())).await;
-        if let Ok(Ok(state)) = response.map(|response| BatchState::from_response(response?)) {
-            runs_long.store(state.is_running, Relaxed);
-            if state.is_running {
-                deadline = Instant::now() + limit;
+/// The commands that may block, each with its place.
+fn blocking_commands<'a>(
+    batches: impl Iterator<Item = &'a Items>,
+) -> Vec<(usize, BlockingCommand)> {
+    let batches = batches.flat_map(|items| DecodedBatch::new(items.bytes(), None));
+    let items = batches.flat_map(|batch| batch.items).enumerate();
+    let commands = items.filter(|(_, item)| item.proposal == Proposal::Command);
+    let blocking = commands.filter_map(|(nth, Item { args, db, touch, .. })| {
+        let row = holdfast_commands::table().row_of(&args).filter(|row| may_block(row, &args))?;
+        let args = args.iter().map(|arg| arg.to_vec()).collect();
+        Some((nth, BlockingCommand { row, args, db, touch }))
+    });
+    blocking.collect()
+}
+
+/// Ends once the leader is deposed, or has neither answered batches of `len` bytes nor been at work on them for too long.
+/// A script may run for longer than anybody waits for a commit. The questions also show whether the link still carries
+/// anything.
+fn watchdog(
+    client: &Arc<LeaderClient>,
+    &Remote { leader, ref link, ref issued, .. }: &Remote,
+    since: Instant,
+    len: usize,
+    runs_long: &Arc<AtomicBool>,
+) -> BoxFuture<'static, ()> {
+    let client = Arc::clone(client);
+    let link = Arc::clone(link);
+    let runs_long = Arc::clone(runs_long);
+    let question = GetBatchState(issued.ticket().number);
+    let limit = client.reply_limit(len);
+    Box::pin(async move {
+        let overdue = async {
+            let heard = link.heard();
+            let mut deadline = since + limit;
+            sleep_until(since + LONG_RUN).await;
+            while Instant::now() < deadline {
+                let next = deadline.min(Instant::now() + client.peers.answer_timeout());
+                let response = timeout_at(next, link.ask(question.to_request())).await;
+                if let Ok(Ok(state)) = response.map(|response| BatchState::from_response(response?))
+                {
+                    runs_long.store(state.is_running, Relaxed);
+                    if state.is_running {
+                        deadline = Instant::now() + limit;
+                    }
+                }
+                sleep_until(next).await;
             }
+            if limit >= REPLY_TIMEOUT {
+                client.peers.close_if_broken(leader, &link, heard);
+            }
+        };
+        tokio::select! {
+            biased;
+            () = overdue => {}
+            () = client.deposed(leader, IfLost::Retry) => {}
         }
-        sleep_until(next).await;
-    }
-}
-
-#[tracing::instrument(target = REQUEST_TARGET, level = "debug", skip_all, fields(group = client.group, ticket = ticket.number))]
-async fn submit(
-    client: &LeaderClient,
-    link: Arc<Link>,
-    leader: NodeId,
-    ticket: Ticket,
-    request: Request,
-) -> Result<Executed, Refusal> {
-    tracing::debug!(target: REQUEST_TARGET, leader, term = ticket.term, "forwarded");
-    let reply = link.ask(request).await.and_then(Executed::from_response);
-    tracing::debug!(target: REQUEST_TARGET, error = reply.as_ref().err().map(tracing::field::debug), "returned");
-    reply.map_err(RpcError::refusal_of_write)
+    })
 }

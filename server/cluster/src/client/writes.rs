@@ -3,21 +3,21 @@
 //! Invariant: a batch runs at most once. It has a ticket for one term, and gets another only when the first has not run
 //! and never will.
 
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use holdfast_raft::runtime::threads::run_copy;
 use tokio::time::{Instant, sleep};
 
+use super::lost::IssuedTicket;
 use super::sender::{Batches, Sender};
 use super::session::Attempts;
 use super::{LeaderClient, PAUSED_RETRY, RETRY};
 use crate::entry::batch::{DecodedBatch, Items};
 use crate::entry::outcome::{Refusal, is_bounced};
-use crate::leader::executor::ExecutionMode;
+use crate::leader::mode::ExecutionMode;
 use crate::protocol::requests::{Executed, Origin};
 use crate::replica::Replica;
 
@@ -64,36 +64,22 @@ impl LeaderClient {
             return Err(refusal);
         }
         let mut arrived = attempts.since.unwrap_or_else(Instant::now);
-        let bytes = run_copy(items.len_bytes(), || Bytes::copy_from_slice(items.bytes()));
         loop {
-            if let Some(mut sender) = Sender::open(self, Batches::Lone(origin), bytes.len()).await {
-                sender.send(bytes.clone(), items.count(), arrived);
-                match sender.reply().await {
-                    Ok(executed) if executed.outcomes.len() == items.count() => {
-                        return Ok(executed);
-                    }
-                    reply @ (Ok(_) | Err(Refusal::Unknown)) => {
-                        let mut remains = Box::pin(sender.break_off(reply)).await;
-                        if remains.has_lost_leader
-                            && runs_only_at_leader(&bytes)
-                            && (attempts.has_lost_leader || remains.is_suspected)
-                        {
-                            remains.refuse_rest();
-                        }
-                        attempts.has_lost_leader |= remains.has_lost_leader;
-                        if !remains.ends.iter().all(is_bounced) {
-                            let outcomes = remains.ends.into_iter().collect::<Result<_, _>>()?;
-                            return Ok(Executed { next: remains.next, outcomes });
-                        }
-                    }
-                    Err(Refusal::Paused) => {
-                        arrived = Instant::now();
-                        attempts.note_pause();
-                        sleep(PAUSED_RETRY).await;
-                    }
-                    Err(refusal) if refusal.is_passing() => {}
-                    Err(refusal) => return Err(refusal),
+            let reply = match self.local_leader() {
+                Some(leader) => {
+                    let issued = IssuedTicket::new(self, self.peers.id(), self.known.term());
+                    leader.execute(items.bytes(), Some(issued.ticket()), origin).await
                 }
+                None => self.forward(items, origin, arrived, &mut attempts).await,
+            };
+            match reply {
+                Err(Refusal::Paused) => {
+                    arrived = Instant::now();
+                    attempts.note_pause();
+                    sleep(PAUSED_RETRY).await;
+                }
+                Err(refusal) if refusal.is_passing() => {}
+                reply => return reply,
             }
             Box::pin(self.find_leader(arrived)).await?;
             if self.wait_left(arrived).is_zero() {
@@ -104,6 +90,42 @@ impl LeaderClient {
                 return Err(Refusal::Withdrawn);
             }
         }
+    }
+
+    /// Sends a batch to another node, once.
+    async fn forward(
+        self: &Arc<Self>,
+        items: &Items,
+        origin: Origin,
+        arrived: Instant,
+        attempts: &mut Attempts,
+    ) -> Result<Executed, Refusal> {
+        let mut sender = Sender::new(self, Batches::Lone(origin));
+        let len = items.len_bytes();
+        if sender.open(len).is_none() {
+            Box::pin(self.prepare(len)).await;
+            sender.open(len).ok_or(Refusal::NotSent)?;
+        }
+        sender.send(items, None, arrived);
+        let mut remains = match poll_fn(|context| sender.poll_reply(context)).await {
+            Ok(executed) if executed.outcomes.len() == items.count() => return Ok(executed),
+            reply @ (Ok(_) | Err(Refusal::Unknown)) => {
+                sender.break_off(reply, std::iter::once(items)).await
+            }
+            refused => return refused,
+        };
+        if remains.has_lost_leader
+            && runs_only_at_leader(items.bytes())
+            && (attempts.has_lost_leader || remains.is_suspected)
+        {
+            remains.refuse_rest();
+        }
+        attempts.has_lost_leader |= remains.has_lost_leader;
+        if remains.ends.iter().all(is_bounced) {
+            return Err(Refusal::NotLeader);
+        }
+        let outcomes = remains.ends.into_iter().collect::<Result<_, _>>()?;
+        Ok(Executed { next: remains.next, outcomes })
     }
 
     /// Grows with an outage, in which thousands of clients may wait. An election leaves it at its least.

@@ -13,7 +13,7 @@ pub(crate) mod encode;
 mod layout;
 
 pub(crate) use decode::seed_of;
-pub use decode::{Decoder, Proposal, calls_in, protocol_of};
+pub use decode::{ArgList, Decoder, Proposal, calls_in, protocol_of};
 pub(crate) use decoded::{DecodedBatch, Item};
 pub(crate) use encode::encode_with;
 pub use encode::{Items, encode};

@@ -129,6 +129,16 @@ impl Wire for Bytes {
     }
 }
 
+impl<const N: usize> Wire for SmallVec<[u8; N]> {
+    fn put(&self, out: &mut Vec<u8>) {
+        wire::put_bytes(out, self);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        from.bytes("bytes").map(Self::from_slice)
+    }
+}
+
 impl Wire for String {
     fn put(&self, out: &mut Vec<u8>) {
         wire::put_bytes(out, self.as_bytes());

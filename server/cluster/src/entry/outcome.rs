@@ -58,6 +58,11 @@ pub enum Bounce {
 }
 
 impl Outcome {
+    /// Whether its command has its reply: it neither waits nor must be sent again.
+    pub(crate) fn is_over(&self) -> bool {
+        !matches!(self, Self::Wait(_) | Self::Bounced(_))
+    }
+
     /// About how many bytes it holds.
     pub(crate) fn weight(&self) -> usize {
         match self {

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::wire::{self, Malformed, Reader};
+use smallvec::SmallVec;
 
 use super::codec::{Wire, wire_struct};
 
@@ -52,7 +53,7 @@ pub(crate) struct Answers {
     /// The number of proposals in the batch. In a sequence: the position after these outcomes.
     pub(crate) total: u32,
     pub(crate) count: u32,
-    pub(crate) encoded: Bytes,
+    pub(crate) encoded: SmallVec<[u8; 32]>,
 }
 
 /// A command of RAFT.ONCE with its reply.
@@ -88,7 +89,7 @@ impl<'a> Record<'a> {
     /// Encodes a record whose body `write` appends. Its notes may be appended to the result.
     pub(crate) fn encode(kind: Kind, sequence: u64, write: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
         /// Enough for a short command with its notes.
-        const USUAL_LEN: usize = 160;
+        const USUAL_LEN: usize = 256;
         let mut out = Vec::with_capacity(USUAL_LEN);
         out.push(kind as u8);
         wire::put_u64(&mut out, sequence);
@@ -157,8 +158,11 @@ impl<'a> Records<'a> {
     /// All of them, or none if one is malformed.
     pub(crate) fn all(&self) -> Result<Vec<Record<'a>>, Malformed> {
         let mut from = Reader::new(self.bytes);
-        let all = (0..self.mark.count).map(|_| Record::decode(from.bytes("record")?));
-        let all = all.collect::<Result<_, _>>()?;
+        let mut all =
+            Vec::with_capacity((self.mark.count as usize).min(self.bytes.len() / HEAD_LEN));
+        for _ in 0..self.mark.count {
+            all.push(Record::decode(from.bytes("record")?)?);
+        }
         if from.is_empty() { Ok(all) } else { Err(Malformed("end of the records")) }
     }
 }
@@ -168,7 +172,7 @@ mod tests {
     use super::*;
 
     fn example() -> Vec<u8> {
-        let answers = Answers { ticket: 9, total: 2, count: 1, encoded: Bytes::from_static(b"o") };
+        let answers = Answers { ticket: 9, total: 2, count: 1, encoded: b"o"[..].into() };
         let mut record = Record::encode(Kind::Calls, 7, |out| out.extend_from_slice(b"body"));
         Notes { answers: Some(answers), ..Notes::default() }.put(&mut record);
         let (mark, mut out) = (Mark { term: 3, first: 5, floor: UnixMillis(6), count: 1 }, vec![]);

@@ -13,11 +13,11 @@
 //!
 //! This is no replicated state: a node remembers only its own tickets that are not answered yet.
 
-use std::collections::HashMap;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::{AcqRel, Acquire};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use foldhash::HashMap;
 use holdfast_raft::runtime::tasks::random;
 
 use super::outcome::Outcome;
@@ -44,6 +44,13 @@ pub(crate) struct SequenceState {
     pub(crate) unlogged: Vec<Outcome>,
     /// The bytes of its replies, but for short ones, whose number the pipeline limits.
     pub(crate) replies_len: usize,
+}
+
+impl SequenceState {
+    /// The beginning of one that runs only in this term.
+    pub(crate) fn new(term: u64) -> Self {
+        Self { term, position: 0, unlogged: Vec::new(), replies_len: 0 }
+    }
 }
 
 /// What became of a group.

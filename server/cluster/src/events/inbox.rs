@@ -15,7 +15,7 @@ use holdfast_raft::types::{GroupId, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::outbox::{Delivery, LATE_AFTER};
-use crate::client::reader::ReadPoint;
+use crate::client::read_points::ReadPoint;
 use crate::groups::gossip::Gossip;
 use crate::groups::local::Group;
 use crate::groups::map::Route;

@@ -14,7 +14,7 @@ use holdfast_engine::time::UnixMillis;
 use holdfast_raft::log::LogStore;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::runtime::notices::warn;
-use holdfast_raft::runtime::tasks;
+use holdfast_raft::runtime::{tasks, workers};
 use holdfast_raft::transport::frame::{Connection, open_socket};
 use holdfast_raft::transport::handshake::{Hello, Purpose};
 use holdfast_raft::transport::message::{self as msg, expect};
@@ -140,7 +140,7 @@ impl Enrollment {
         }
         let snapshots = Store::open(&self.peers.options().dir.join("snapshot"))?;
         self.peers.doubt().open(log.activity().next_frame())?;
-        self.home.start(identity, log, snapshots, None).await?;
+        workers::of_group(0, self.home.start(identity, log, snapshots, None)).await?;
 
         if identity.member && self.member_now(identity) != identity.member_then() {
             tasks::spawn(Arc::clone(self).announce(identity.clone()));

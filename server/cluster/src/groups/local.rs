@@ -17,7 +17,7 @@ use crate::election::hand_over::Succession;
 use crate::entry::batch::encode::Items;
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::error::StartError;
-use crate::leader::Leader;
+use crate::leader::LeaderHandle;
 use crate::membership::changes::MemberChanges;
 use crate::membership::monitor::Monitor;
 use crate::protocol::requests::{Executed, Origin};
@@ -43,7 +43,7 @@ pub struct LocalGroup {
     /// Keeps the cluster's clock.
     pub timekeeper: Arc<Timekeeper>,
     /// Runs batches while this node leads.
-    pub leader: Arc<Leader>,
+    pub leader: Arc<LeaderHandle>,
     /// Takes batches to the leader.
     pub client: Arc<LeaderClient>,
     /// Answers reads.
@@ -82,7 +82,7 @@ impl LocalGroup {
         let election = Arc::new(Election::new(&replica, &peers));
         let timekeeper =
             Arc::new(Timekeeper::new(&replica, home.map_or(&replica, |home| &home.replica)));
-        let leader = Arc::new(Leader::new(&replica, &operations));
+        let leader = Arc::new(LeaderHandle::new(&replica, &operations));
         let given_up = home.map(|home| home.client.given_up()).unwrap_or_default();
         let client = Arc::new(LeaderClient::beside(&leader, given_up));
         Arc::new(Self {

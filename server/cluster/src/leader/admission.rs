@@ -10,6 +10,7 @@ use holdfast_engine::handler::{Command, Handler};
 use holdfast_engine::transaction::Step;
 use holdfast_raft::wire::Malformed;
 
+use crate::REQUEST_TARGET;
 use crate::entry::batch::{DecodedBatch, Proposal};
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::host::{Environment, Memory, Runner};
@@ -20,7 +21,7 @@ const NO_ROOM: &str = "MISCONF the Raft log cannot be written: No space left on 
 
 /// What the logs of a majority can take.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum LogRoom {
+pub(crate) enum LogRoom {
     Enough,
     /// Only deletions, whose number the data limits.
     Reserve,
@@ -61,6 +62,9 @@ pub(super) fn admit(
     origin: Origin,
     room: LogRoom,
 ) -> Result<Rejections, Refusal> {
+    if origin == Origin::Leader {
+        return Ok(Rejections::default());
+    }
     let (table, locks, memory) = (env.engine.table(), env.waiters.locks(), env.memory());
     let is_paused = env.pause.covers(PauseScope::Writes);
     let is_read_only =
@@ -106,7 +110,12 @@ pub(super) fn admit(
         // The client's own node may be the one that is full.
         item.seen.is_full |= memory >= Memory::Exhausted;
     }
+    tracing::debug!(target: REQUEST_TARGET, commands = batch.items.len(), rejected = rejected.len(), ticket = batch.ticket.map(|ticket| ticket.number), "admitted");
     if !rejected.is_empty() {
+        if batch.sequence.is_some() {
+            // The outcomes in the log would have wrong positions. Its node sends it again, alone.
+            return Err(Refusal::RejectedInPart);
+        }
         let (mut places, mut next) = (0.., rejected.iter().map(|(nth, _)| *nth).peekable());
         batch.items.retain(|_| places.next().is_some_and(|nth| next.next_if_eq(&nth).is_none()));
     }

@@ -19,9 +19,11 @@ use super::attendance::{Answers, Attendance};
 use super::service::Service;
 use super::waiter::blocking_command;
 use crate::entry::outcome::{NOT_RUN, Outcome, Refusal};
+use crate::entry::tickets::Ticket;
 use crate::protocol::delegate::Delegate;
 use crate::protocol::message::Response;
 use crate::replica::Replica;
+use crate::state::access::WriteAccess;
 use crate::sync::locked;
 
 /// The request on which a member waits for a command.
@@ -68,13 +70,15 @@ type Known = (Arc<Delegation>, mpsc::UnboundedSender<Line>);
 pub(crate) struct Delegations {
     replica: Arc<Replica>,
     service: Arc<Service>,
+    access: Arc<WriteAccess>,
     by_ticket: Mutex<BTreeMap<u64, Known>>,
 }
 
 impl Delegations {
     pub(super) fn new(replica: &Arc<Replica>, service: &Arc<Service>) -> Self {
         let by_ticket = Mutex::default();
-        Self { replica: Arc::clone(replica), service: Arc::clone(service), by_ticket }
+        let access = Arc::clone(&replica.applied().access);
+        Self { replica: Arc::clone(replica), service: Arc::clone(service), access, by_ticket }
     }
 
     /// Queues the command of the request `id`, until its wait is over.
@@ -157,8 +161,9 @@ impl Delegations {
         resumed: &mut mpsc::UnboundedReceiver<Line>,
     ) -> Option<Served> {
         let (env, args) = (self.replica.env(), args.iter().map(|arg| arg.to_vec()).collect());
-        let mut command = blocking_command(&self.replica, db, args)
-            .filter(|_| self.replica.leads_in(delegation.term))?;
+        let ticket = Ticket { number: delegation.ticket, term: delegation.term };
+        let is_valid = self.replica.leads_in(ticket.term) && !self.access.is_revoked(ticket);
+        let mut command = blocking_command(&self.replica, db, args).filter(|_| is_valid)?;
         command.touch = touch;
         let keys = command.keys();
         let origin = WaiterOrigin::Delegated(Arc::clone(delegation));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use holdfast_engine::keyspace::ShardId;
 use tokio::time::Instant;
 
-use super::Leader;
+use super::LeaderHandle;
 use crate::machine::digest::log;
 
 /// How long one step may take. There is one in a second, so this is 1 % of a processor.
@@ -28,7 +28,7 @@ impl Rounds {
     }
 
     /// Logs the next digests, if any are due. To be called once in a second.
-    pub(crate) async fn step(&mut self, leader: &Leader) {
+    pub(crate) async fn step(&mut self, leader: &LeaderHandle) {
         let around = leader.replica.env();
         let (interval, sequence) =
             (around.settings.compare_interval(), leader.replica.applied().numbers().0);

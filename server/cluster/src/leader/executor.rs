@@ -1,4 +1,4 @@
-//! Runs admitted batches at the leader, ahead of the log where it can, and waits for their commit.
+//! Everything for which a batch may have to wait at a node that leads: its tenure, a barrier, room, or every member.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
@@ -6,72 +6,35 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use holdfast_blocking::Key;
 use holdfast_engine::CommandError;
-use holdfast_engine::effects::Wait;
 use holdfast_engine::time::UnixMillis;
-use holdfast_engine::transaction::Step;
+use holdfast_raft::extra_time;
 use holdfast_raft::runtime::threads::{park_while, run_copy};
-use holdfast_raft::{ENTRY_LEN_MAX, extra_time};
-use tokio::sync::RwLock;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::active::{Leader, Log, Obstacle, POLL_INTERVAL, Permit, must_park};
+use super::admission::{LogRoom, admit};
 use super::brake::Brake;
-use crate::entry::action::Action;
-use crate::entry::batch::{DecodedBatch, Item, Items, Proposal};
-use crate::entry::codec::Wire;
-use crate::entry::outcome::{Bounce, NOT_RUN, Outcome, Refusal};
+use super::mode::ExecutionMode;
+use super::uncommitted::{Confirmation, Uncommitted};
+use crate::entry::batch::{DecodedBatch, Items};
+use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::entry::tickets::Ticket;
 use crate::error::OperationError;
-use crate::machine::ahead::{Ahead, Ran, Serve};
+use crate::machine::ahead::{Ahead, Ran};
+use crate::protocol::requests::Origin;
 use crate::replica::Replica;
 use crate::replica::proposer::stamp;
 use crate::replica::running::Running;
-use crate::state::access::WriteBarrier;
+use crate::state::access::{WriteAccess, WriteBarrier};
+use crate::state::applied::Applied;
 use crate::state::operations::Operations;
-use crate::state::tenure::{Rest, Tenure};
+use crate::state::tenure::Tenure;
 use crate::sync::locked;
 
-/// Commands wait while more bytes of records than this are not committed.
-const WAITING_LEN_MAX: usize = 64 << 20;
 /// What needs the data to itself does not queue behind a batch that has run for longer, because all
 /// other commands would wait with it.
 const LONG_BATCH_MS: i64 = 100;
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-/// How the proposals of a batch reach the data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum ExecutionMode {
-    /// They change no keys, and every member applies them at their commit.
-    Aside,
-    /// They run ahead of the log, beside other batches.
-    Shared,
-    /// They run ahead of the log, alone: phases of transactions across groups.
-    Alone,
-    /// Every member runs them at their commit, and no other command runs meanwhile.
-    AtCommit,
-}
-
-impl ExecutionMode {
-    pub(crate) fn of(batch: &DecodedBatch<'_>) -> Self {
-        let modes = batch.items.iter().map(|item| match item.proposal {
-            _ if item.is_of_source => Self::AtCommit,
-            Proposal::Command | Proposal::Once(_) | Proposal::Transaction { .. } => Self::Shared,
-            Proposal::Across { action, .. } => match Action::decoded(action) {
-                Ok(action) if action.waits_for_commit() => Self::AtCommit,
-                _ => Self::Alone,
-            },
-            Proposal::ScriptLoad(_)
-            | Proposal::ScriptFlush
-            | Proposal::User
-            | Proposal::NewMember => Self::Aside,
-            _ => Self::AtCommit,
-        });
-        modes
-            .reduce(|all, one| if all == one { all } else { Self::AtCommit })
-            .unwrap_or(Self::Aside)
-    }
-}
 
 /// Why the data could not be had alone.
 enum BarrierError {
@@ -86,56 +49,44 @@ impl From<Refusal> for BarrierError {
     }
 }
 
-/// A batch that has run at the leader.
-pub(crate) struct Uncommitted {
-    ran: Ran,
-    /// `None` if its records are committed already.
-    tenure: Option<Arc<Tenure>>,
-    ticket: Option<Ticket>,
-    count: usize,
-    is_in_sequence: bool,
+/// A replica's Raft, if it may take proposals.
+pub(super) fn may_propose(replica: &Replica) -> Result<&Running, Refusal> {
+    let running = replica.running().filter(|_| replica.leads()).ok_or(Refusal::NotLeader)?;
+    if let Some(refusal) = replica.held().or_else(|| replica.disks().refusal()) {
+        return Err(refusal);
+    }
+    let is_sound = replica.has_quorum() && !replica.applied().comparisons.differs();
+    if is_sound { Ok(running) } else { Err(Refusal::NoQuorum) }
 }
 
-impl Uncommitted {
-    pub(super) fn ran(&self) -> &Ran {
-        &self.ran
+impl Log for Replica {
+    fn room(&self) -> Result<LogRoom, Refusal> {
+        may_propose(self)?;
+        Ok(if self.disks().majority_lacks_room() { LogRoom::Reserve } else { LogRoom::Enough })
     }
 
-    /// Takes the keys that it has made ready for waiters.
-    pub(crate) fn take_ready_keys(&mut self) -> Vec<Key> {
-        std::mem::take(&mut self.ran.ready)
-    }
-
-    /// The wait of a lone blocking command that has found nothing. No client learns of that, so it needs
-    /// no commit.
-    #[must_use]
-    pub(crate) fn wait(&self) -> Option<Wait> {
-        if let [Outcome::Wait(wait)] = self.ran.outcomes[..] { Some(wait) } else { None }
-    }
-}
-
-impl From<Vec<Outcome>> for Uncommitted {
-    fn from(outcomes: Vec<Outcome>) -> Self {
-        Self {
-            count: outcomes.len(),
-            ran: Ran { outcomes, ..Ran::default() },
-            tenure: None,
-            ticket: None,
-            is_in_sequence: false,
-        }
+    fn confirm(self: Arc<Self>, term: u64) -> Confirmation {
+        Box::pin(async move {
+            if self.read_by_lease().await.is_none() {
+                self.read_barrier().await?;
+            }
+            if self.term() == term { Ok(()) } else { Err(Refusal::NotLeader) }
+        })
     }
 }
 
-/// Runs batches on the data of a replica that leads.
+/// Makes a [`Leader`] for each tenure of a replica, and takes batches past its obstacles.
 pub(crate) struct Executor {
     replica: Arc<Replica>,
     operations: Arc<Operations>,
-
+    applied: Arc<Applied>,
+    access: Arc<WriteAccess>,
+    leader: Arc<Mutex<Option<Arc<Leader>>>>,
     /// Whether commands were proposed for every member to run, since the last tenure began.
     has_proposed: AtomicBool,
     /// The tickets of batches that wait for their shards.
     parked: Mutex<BTreeSet<u64>>,
-    brake: Brake,
+    brake: Arc<Brake>,
 }
 
 impl Executor {
@@ -143,35 +94,46 @@ impl Executor {
         Self {
             replica: Arc::clone(replica),
             operations: Arc::clone(operations),
-
+            applied: Arc::clone(replica.applied()),
+            access: Arc::clone(&replica.applied().access),
+            leader: Arc::default(),
             has_proposed: AtomicBool::default(),
             parked: Mutex::default(),
-            brake: Brake::default(),
+            brake: Arc::default(),
         }
-    }
-
-    fn batch_lock(&self) -> &Arc<RwLock<()>> {
-        &self.replica.applied().access.batch_lock
     }
 
     pub(crate) fn brake(&self) -> &Brake {
         &self.brake
     }
 
-    /// Returns once a batch has run. Nothing of it may leave this node before [`Self::commit`].
+    fn leader(&self) -> Option<Arc<Leader>> {
+        locked(&self.leader).clone().filter(|leader| leader.tenure.is_open())
+    }
+
+    /// Runs a batch, unless it would have to wait.
+    pub(super) fn try_run(
+        &self,
+        batch: &mut DecodedBatch<'_>,
+        origin: Origin,
+        permit: Option<Permit<'_>>,
+    ) -> Result<Uncommitted, Obstacle> {
+        let leader = self.leader().filter(|_| !self.operations.is_forming.load(Relaxed));
+        leader.ok_or(Obstacle::NotAhead)?.run(batch, origin, permit)
+    }
+
+    /// Returns once a batch has run.
     pub(crate) async fn run(
         &self,
-        batch: &DecodedBatch<'_>,
-        serve: Serve<'_>,
+        batch: &mut DecodedBatch<'_>,
+        origin: Origin,
     ) -> Result<Uncommitted, Refusal> {
-        if batch.len_bytes > ENTRY_LEN_MAX - 1024 {
-            return Err(Refusal::TooLarge);
-        }
-        if self.replica.engine().keyspace().stalls().are_many() {
-            Box::pin(self.wait_for_shards(batch)).await;
-        }
-        match self.run_in_turn(batch, serve, Instant::now()).await {
-            Ok(batch) => Ok(batch),
+        let obstacle = match self.try_run(batch, origin, None) {
+            Ok(ran) => return Ok(ran),
+            Err(obstacle) => obstacle,
+        };
+        match Box::pin(self.run_after(obstacle, batch, origin)).await {
+            Ok(ran) => Ok(ran),
             Err(BarrierError::Busy) => {
                 Ok(vec![CommandError::BUSY_SCRIPT.into(); batch.items.len()].into())
             }
@@ -179,57 +141,108 @@ impl Executor {
         }
     }
 
-    /// Runs the command of a waiter between two commands of a batch that runs ahead.
-    pub(super) fn run_waiter(&self, batch: &DecodedBatch<'_>) -> Result<Uncommitted, Refusal> {
-        let running = self.may_propose()?;
-        let tenure = self.replica.applied().access.tenure().ok_or(Refusal::NotLeader)?;
-        let ran =
-            self.run_ahead(running, &tenure, batch.ticket, |ahead| ahead.run_waiter(batch))?;
-        Ok(Uncommitted { ran, tenure: Some(tenure), ticket: None, count: 1, is_in_sequence: false })
-    }
-
-    /// Returns the outcomes of a batch once all that it has changed or seen is committed.
-    pub(crate) async fn commit(
+    async fn run_after(
         &self,
-        Uncommitted { ran, tenure, ticket, count, is_in_sequence }: Uncommitted,
-    ) -> Result<Vec<Outcome>, Refusal> {
-        assert!(ran.ready.is_empty(), "Invariant: waiters are woken before the commit");
-        let Some(tenure) = tenure else { return Ok(ran.outcomes) };
+        mut obstacle: Obstacle,
+        batch: &mut DecodedBatch<'_>,
+        origin: Origin,
+    ) -> Result<Uncommitted, BarrierError> {
+        let mode = ExecutionMode::of(batch);
+        if batch.sequence.is_some() && mode != ExecutionMode::Shared {
+            return Err(Refusal::MustRunAlone.into());
+        }
+        if obstacle == Obstacle::Shards {
+            self.wait_for_shards(batch).await;
+        }
         let since = Instant::now();
-        // Without a record, no commit will prove that this node still led when the batch arrived.
-        if ran.records.is_empty()
-            && ran.fatal.is_none()
-            && let Err(refusal) = self.confirm(&tenure, since).await
+        loop {
+            match obstacle {
+                Obstacle::Refused(refusal) => return Err(refusal.into()),
+                Obstacle::NotAhead => {
+                    if let Some(outcomes) = self.run_at_commit(batch, origin, since).await? {
+                        return Ok(outcomes.into());
+                    }
+                }
+                Obstacle::Brake(wait) => sleep(wait).await,
+                Obstacle::BackPressure(len)
+                    if self.replica.wait_left(since + extra_time(len)).is_zero() =>
+                {
+                    return Err(Refusal::NoQuorum.into());
+                }
+                Obstacle::BackPressure(_) => sleep(POLL_INTERVAL).await,
+                Obstacle::Barrier | Obstacle::Shards => {}
+            }
+            let permit = self.permit(mode, since).await?;
+            obstacle = match self.try_run(batch, origin, Some(permit)) {
+                Ok(ran) => return Ok(ran),
+                Err(obstacle) => obstacle,
+            };
+        }
+    }
+
+    async fn permit(
+        &self,
+        mode: ExecutionMode,
+        since: Instant,
+    ) -> Result<Permit<'_>, BarrierError> {
+        Ok(match mode {
+            ExecutionMode::Alone => Permit::Alone { _barrier: self.alone(since).await? },
+            _ => Permit::Shared { _guard: self.access.share().await },
+        })
+    }
+
+    /// Has every member run a batch. `None` if a tenure has begun, so that it must be tried again.
+    async fn run_at_commit(
+        &self,
+        batch: &mut DecodedBatch<'_>,
+        origin: Origin,
+        since: Instant,
+    ) -> Result<Option<Vec<Outcome>>, BarrierError> {
+        let env = self.replica.env();
+        if let Some(wait) = self.brake.wait(|| env.monotonic_us()) {
+            sleep(wait).await;
+        }
+        let running = may_propose(&self.replica)?;
+        let mode = ExecutionMode::of(batch);
+        let may_run_ahead = matches!(mode, ExecutionMode::Shared | ExecutionMode::Alone);
+        if may_run_ahead && self.operations.is_forming.load(Relaxed) {
+            return Err(Refusal::NoQuorum.into());
+        }
+        if mode != ExecutionMode::Aside {
+            stamp(&self.applied, env, &running.hold, since).await?;
+        }
+        let has_tenure = self.access.has_tenure();
+        if may_run_ahead && (has_tenure || self.replica.can_reload(running)) {
+            self.open_tenure(running, since).await?;
+            return Ok(None);
+        }
+        if batch.sequence.is_some() {
+            return Err(Refusal::MustRunAlone.into());
+        }
+        if batch.items.iter().any(|item| item.script_hash(env.engine.table()).is_some())
+            && !has_tenure
         {
-            // It could not run again once a successor has changed something.
-            let may_be_followed = is_in_sequence && refusal == Refusal::NotLeader;
-            if !(may_be_followed && Box::pin(self.commits_after(&tenure, ran.seen)).await) {
-                return Err(refusal);
-            }
+            // What every member runs must not depend on the scripts that it knows.
+            return Ok(Some(vec![Outcome::Bounced(Bounce::NeedsScript); batch.items.len()]));
         }
-        let outcomes = self.wait_for_commit(&tenure, ran, count, since).await;
-        if let (Err(Refusal::Unknown), Some(ticket)) = (&outcomes, ticket) {
-            // This node never applies its own records, so the log cannot tell it either.
-            self.replica.tickets().begin(ticket.number, true);
-        }
-        outcomes
-    }
-
-    /// Makes sure that the tenure has lasted until now.
-    async fn confirm(&self, tenure: &Tenure, since: Instant) -> Result<(), Refusal> {
-        self.replica.read_barrier_since(since).await?;
-        if self.replica.term() == tenure.leader.term { Ok(()) } else { Err(Refusal::NotLeader) }
-    }
-
-    /// Whether a tenure that is ending commits a record after the record `seen`. That confirms what has run before it.
-    async fn commits_after(&self, tenure: &Tenure, seen: u64) -> bool {
-        let commits = async {
-            while tenure.appended() == seen && tenure.running_since().is_some() {
-                sleep(POLL_INTERVAL).await;
-            }
-            tenure.appended() > seen && tenure.settled(seen + 1).await.committed > seen
+        let (barrier, permit) = match mode {
+            ExecutionMode::Aside => (None, None),
+            _ if has_tenure => (Some(self.write_barrier_since(since).await?), None),
+            _ => (None, Some(self.permit(mode, since).await?)),
         };
-        timeout(self.replica.peers().wait_timeout(), commits).await == Ok(true)
+        if permit.is_some() && self.access.has_tenure() {
+            return Ok(None);
+        }
+        let rejections = admit(env, batch, origin, self.replica.room()?)?;
+        if batch.items.is_empty() && origin != Origin::Leader {
+            return Ok(Some(rejections.merge(Vec::new())));
+        }
+        self.has_proposed.fetch_or(mode != ExecutionMode::Aside, Relaxed);
+        let barrier = barrier.map(|barrier| barrier.proposing(self.access.tenure()));
+        let outcomes =
+            running.proposals.propose(run_copy(batch.len_bytes, || batch.encode()), barrier);
+        drop(permit);
+        Ok(Some(rejections.merge(outcomes.await?)))
     }
 
     /// Lets a batch whose shards are busy wait as a task, while many threads are stalled.
@@ -242,145 +255,34 @@ impl Executor {
         }
         locked(&self.parked).extend(batch.ticket.map(|ticket| ticket.number));
         let _parked = batch.ticket.map(|ticket| Parked(self, ticket.number));
-        let engine = self.replica.engine();
-        let is_busy = |Step { row, args, db }: Step<'_>| {
-            db.0 < engine.keyspace().databases() && engine.would_wait(row, args, db)
-        };
-        let would_wait = |item: &Item<'_>| match item.proposal {
-            Proposal::Across { .. } => false,
-            Proposal::Once(_) if self.replica.applied().try_once().is_none() => true,
-            _ => item.steps(engine.table()).any(is_busy),
-        };
-        park_while(|| engine.keyspace().stalls().are_many() && batch.items.iter().any(would_wait))
-            .await;
+        park_while(|| must_park(self.replica.env(), &self.applied, batch)).await;
     }
 
     /// Whether the batch with this ticket runs, or waits for its shards.
     pub(crate) fn is_running(&self, ticket: u64) -> bool {
         let is_parked = locked(&self.parked).contains(&ticket);
-        is_parked
-            || self.replica.applied().access.tenure().is_some_and(|tenure| tenure.runs(ticket))
+        is_parked || self.access.tenure().is_some_and(|tenure| tenure.runs(ticket))
     }
 
     /// Lets the leader's own `work` run on its data, if it has a tenure.
     pub(super) async fn run_own(
         &self,
-        work: impl FnOnce(&mut Ahead<'_>),
+        work: impl FnOnce(&Leader, &mut Ahead<'_>),
     ) -> Result<Option<(Ran, Arc<Tenure>)>, Refusal> {
-        let _shared = self.batch_lock().read().await;
-        let running = self.may_propose()?;
-        let Some(tenure) = self.replica.applied().access.tenure() else { return Ok(None) };
-        Ok(Some((self.run_ahead(running, &tenure, None, work)?, tenure)))
-    }
-
-    async fn run_in_turn(
-        &self,
-        batch: &DecodedBatch<'_>,
-        serve: Serve<'_>,
-        since: Instant,
-    ) -> Result<Uncommitted, BarrierError> {
-        let (access, mode) = (&self.replica.applied().access, ExecutionMode::of(batch));
-        let encode = || run_copy(batch.len_bytes, || batch.encode());
-        if let Some(wait) = self.brake.wait(|| self.replica.env().monotonic_us()) {
-            Box::pin(sleep(wait)).await;
-        }
-        loop {
-            let running = self.may_propose()?;
-            if batch.sequence.is_some() && mode != ExecutionMode::Shared {
-                return Err(Refusal::MustRunAlone.into());
-            }
-            if mode == ExecutionMode::Aside {
-                return Ok(running.proposals.propose(encode(), None).await?.into());
-            }
-            if mode != ExecutionMode::AtCommit && self.operations.is_forming.load(Relaxed) {
-                return Err(Refusal::NoQuorum.into());
-            }
-            stamp(self.replica.applied(), self.replica.env(), &running.hold, since).await?;
-            if mode == ExecutionMode::AtCommit && access.tenure().is_some() {
-                let barrier =
-                    Box::pin(self.write_barrier_since(since)).await?.proposing(access.tenure());
-                self.has_proposed.store(true, Relaxed);
-                return Ok(running.proposals.propose(encode(), Some(barrier)).await?.into());
-            }
-            let guard = match mode {
-                ExecutionMode::Alone => (None, Some(Box::pin(self.alone(since)).await?)),
-                _ => (Some(self.batch_lock().read().await), None),
-            };
-            let Some(tenure) = access.tenure() else {
-                if mode != ExecutionMode::AtCommit && self.replica.can_reload(running) {
-                    drop(guard);
-                    Box::pin(self.open_tenure(running, since)).await?;
-                    continue;
-                }
-                if batch.sequence.is_some() {
-                    return Err(Refusal::MustRunAlone.into());
-                }
-                if batch
-                    .items
-                    .iter()
-                    .any(|item| item.script_hash(self.replica.engine().table()).is_some())
-                {
-                    // What every member runs must not depend on the scripts that it knows.
-                    return Ok(
-                        vec![Outcome::Bounced(Bounce::NeedsScript); batch.items.len()].into()
-                    );
-                }
-                self.has_proposed.store(true, Relaxed);
-                let answer = running.proposals.propose(encode(), None);
-                drop(guard);
-                return Ok(answer.await?.into());
-            };
-            if mode == ExecutionMode::AtCommit {
-                continue;
-            }
-            if batch.sequence.as_ref().is_some_and(|state| state.term != tenure.leader.term) {
-                return Err(Refusal::NotLeader.into());
-            }
-            let Some(claim) = tenure.claim(batch.len_bytes, WAITING_LEN_MAX) else {
-                drop(guard);
-                if self.replica.wait_left(since + extra_time(tenure.waiting_len())).is_zero() {
-                    return Err(Refusal::NoQuorum.into());
-                }
-                sleep(POLL_INTERVAL).await;
-                continue;
-            };
-            let ran =
-                self.run_ahead(running, &tenure, batch.ticket, |ahead| ahead.run(batch, serve))?;
-            drop(claim);
-            return Ok(Uncommitted {
-                ran,
-                tenure: Some(tenure),
-                ticket: batch.ticket,
-                count: batch.items.len(),
-                is_in_sequence: batch.sequence.is_some(),
-            });
-        }
-    }
-
-    /// This node's Raft, if it may take proposals.
-    fn may_propose(&self) -> Result<&Running, Refusal> {
-        let running =
-            self.replica.running().filter(|_| self.replica.leads()).ok_or(Refusal::NotLeader)?;
-        if let Some(refusal) = self.replica.held().or_else(|| self.replica.disks().refusal()) {
-            return Err(refusal);
-        }
-        if self.replica.has_quorum() && !self.replica.applied().comparisons.differs() {
-            Ok(running)
-        } else {
-            Err(Refusal::NoQuorum)
-        }
-    }
-
-    /// Whether this node leads, and would refuse every batch for lack of a majority.
-    pub(super) fn lacks_quorum(&self) -> bool {
-        matches!(self.may_propose(), Err(Refusal::NoQuorum))
+        let _shared = self.access.share().await;
+        may_propose(&self.replica)?;
+        let Some(leader) = self.leader() else { return Ok(None) };
+        let ran = leader.run_ahead(None, |ahead| work(&leader, ahead))?;
+        Ok(Some((ran, Arc::clone(&leader.tenure))))
     }
 
     async fn open_tenure(&self, running: &Running, since: Instant) -> Result<(), Refusal> {
-        let access = &self.replica.applied().access;
-        let _alone = self.batch_lock().write().await;
-        if access.tenure().is_some() {
+        if self.leader().is_some() {
             return Ok(());
+        }
+        let _alone = self.access.exclude().await;
+        if self.access.has_tenure() {
+            return self.leader().map(drop).ok_or(Refusal::NotLeader);
         }
         if self.has_proposed.load(Relaxed) {
             // Once this entry is applied, all earlier ones are.
@@ -393,55 +295,45 @@ impl Executor {
         if !self.replica.can_reload(running) {
             return Ok(());
         }
-        let position = self.replica.applied().position();
+        let position = self.applied.position();
         let leader = position.last.map(|last| last.leader_id);
         let leader = leader.filter(|of| of.node_id == running.id && self.replica.leads_in(of.term));
         // Raft would refuse its records, and the data would have to be loaded again.
         let leader = leader.filter(|of| self.replica.pulses().handed_over(of.term).is_none());
         let (leader, now) = (leader.ok_or(Refusal::NotLeader)?, UnixMillis(position.now_ms));
         self.replica.engine().keyspace().use_log();
-        let tenure = Tenure::new(
-            leader,
-            Arc::clone(&self.replica.applied().role),
-            (position.records, position.sequence),
-            now,
-        );
-        if !access.open(tenure) {
+        let role = Arc::clone(&self.applied.role);
+        let tenure =
+            Arc::new(Tenure::new(leader, role, (position.records, position.sequence), now));
+        if !self.access.open(&tenure) {
             return Err(Refusal::NotLeader);
         }
         self.has_proposed.store(false, Relaxed);
+        *locked(&self.leader) = Some(Arc::new(Leader {
+            env: Arc::clone(self.replica.env()),
+            applied: Arc::clone(&self.applied),
+            access: Arc::clone(&self.access),
+            snapshots: Arc::clone(&running.snapshots),
+            tickets: Arc::clone(self.replica.tickets()),
+            brake: Arc::clone(&self.brake),
+            tenure: Arc::clone(&tenure),
+            log: Arc::clone(&self.replica) as _,
+        }));
+        let current = Arc::clone(&self.leader);
+        let role = Arc::clone(&self.applied.role);
+        self.replica.spawn(async move {
+            role.deposed(leader.term).await;
+            locked(&current).take_if(|leader| Arc::ptr_eq(&leader.tenure, &tenure));
+        });
         Ok(())
-    }
-
-    /// Lets `work` run commands. The caller holds `batch_lock`.
-    fn run_ahead(
-        &self,
-        running: &Running,
-        tenure: &Tenure,
-        ticket: Option<Ticket>,
-        work: impl FnOnce(&mut Ahead<'_>),
-    ) -> Result<Ran, Refusal> {
-        let (applied, node) = (self.replica.applied(), self.replica.env());
-        let now = applied.clock.stamp(node.monotonic_us()).ok_or(Refusal::NotLeader)?;
-        let batch = tenure.begin(now, ticket.map(|ticket| ticket.number));
-        let batch = batch.ok_or(Refusal::NotLeader)?;
-        // After the batch has begun, so that a revocation either is seen here or waits for it.
-        if ticket.is_some_and(|of| of.term != tenure.leader.term || applied.access.is_revoked(of)) {
-            tenure.finish(batch);
-            return Err(Refusal::NotLeader);
-        }
-        let foreign =
-            ticket.map(|ticket| ticket.number).filter(|of| !self.replica.tickets().is_open(*of));
-        let mut ahead = Ahead::new((node, applied, &running.snapshots), (tenure, batch), foreign);
-        work(&mut ahead);
-        Ok(ahead.end())
     }
 
     /// Begins a tenure, unless there is one or there can be none.
     pub(crate) async fn prepare_tenure(&self) {
-        if let Ok(running) = self.may_propose()
-            && self.replica.applied().access.tenure().is_none()
-            && self.replica.applied().clock.stamp(self.replica.env().monotonic_us()).is_some()
+        if let Ok(running) = may_propose(&self.replica)
+            && !self.access.has_tenure()
+            && !self.operations.is_forming.load(Relaxed)
+            && self.applied.clock.stamp(self.replica.env().monotonic_us()).is_some()
             && self.replica.can_reload(running)
         {
             // The next command tries again.
@@ -449,50 +341,18 @@ impl Executor {
         }
     }
 
-    /// Waits until the outcomes of a batch of `count` proposals may leave this node.
-    async fn wait_for_commit(
-        &self,
-        tenure: &Tenure,
-        ran: Ran,
-        count: usize,
-        since: Instant,
-    ) -> Result<Vec<Outcome>, Refusal> {
-        let Ran { mut outcomes, records, seen, fatal, .. } = ran;
-        let by = since + self.replica.peers().wait_timeout() + extra_time(tenure.waiting_len());
-        let late = if records.is_empty() { Refusal::NoQuorum } else { Refusal::Unknown };
-        let progress = timeout_at(by, tenure.settled(seen)).await.map_err(|_| late)?;
-        let is_whole = progress.committed >= seen && !tenure.is_spoiled();
-        if !is_whole {
-            let kept = records.partition_point(|(number, _)| *number <= progress.committed);
-            if kept < records.len() && progress.rest == Some(Rest::Unknown) {
-                return Err(Refusal::Unknown);
-            }
-            outcomes.truncate(kept.checked_sub(1).map_or(0, |last| records[last].1));
-        }
-        if outcomes.is_empty() && fatal.is_none() && !is_whole {
-            return Err(Refusal::NotLeader);
-        }
-        assert!(outcomes.len() <= count, "Invariant: a proposal has one outcome");
-        outcomes.resize(count, NOT_RUN);
-        if let Some((nth, error)) = fatal {
-            // It must not be sent to the next leader.
-            outcomes[nth] = error.into();
-        }
-        Ok(outcomes)
-    }
-
     /// Waits until no command runs.
     async fn alone(&self, since: Instant) -> Result<WriteBarrier, BarrierError> {
-        let access = &self.replica.applied().access;
+        let access = &self.access;
         loop {
             let oldest = access.tenure().and_then(|tenure| tenure.running_since());
             if oldest.is_none_or(|began| self.replica.clock().ms_since(began) < LONG_BATCH_MS) {
-                let guard = std::pin::pin!(Arc::clone(self.batch_lock()).write_owned());
+                let guard = std::pin::pin!(access.exclude());
                 let (mut guard, step) = (guard, Duration::from_millis(LONG_BATCH_MS as u64));
                 // Its place in the queue is kept while it waits for others that are alone.
                 loop {
                     match timeout(step, &mut guard).await {
-                        Ok(guard) => return Ok(WriteBarrier::new(guard)),
+                        Ok(barrier) => return Ok(barrier),
                         Err(_) if access.tenure().and_then(|of| of.running_since()).is_some() => {
                             break;
                         }
@@ -512,10 +372,9 @@ impl Executor {
 
     async fn write_barrier_since(&self, since: Instant) -> Result<WriteBarrier, BarrierError> {
         let barrier = self.alone(since).await?;
-        if let Some(tenure) = self.replica.applied().access.tenure() {
-            let left = self.replica.wait_left(since) + extra_time(tenure.waiting_len());
-            let settled = timeout(left, tenure.settled(tenure.appended())).await;
-            if settled.is_err() || tenure.is_spoiled() {
+        if let Some(tenure) = self.access.tenure() {
+            let settled = tenure.settled_within(tenure.appended(), self.replica.wait_left(since));
+            if settled.await.is_none() || tenure.is_spoiled() {
                 return Err(Refusal::NoQuorum.into());
             }
         }
@@ -533,9 +392,9 @@ impl Executor {
     /// As the leader, makes sure that the proposals with this ticket are in no later entry. Returns the
     /// index after one that was committed since.
     pub(crate) async fn revoke(&self, ticket: Ticket) -> Result<u64, Refusal> {
-        let running = self.may_propose()?;
-        self.replica.applied().access.revoke(ticket);
-        if let Some(tenure) = self.replica.applied().access.tenure() {
+        let running = may_propose(&self.replica)?;
+        self.access.revoke(ticket);
+        if let Some(tenure) = self.access.tenure() {
             let ended = async {
                 while tenure.runs(ticket.number) {
                     sleep(POLL_INTERVAL).await;
@@ -546,10 +405,6 @@ impl Executor {
                 .await
                 .map_err(|_| Refusal::Unknown)?;
         }
-        running
-            .proposals
-            .propose(Items::default(), None)
-            .await
-            .map(|_| self.replica.applied().next_index())
+        running.proposals.propose(Items::default(), None).await.map(|_| self.applied.next_index())
     }
 }

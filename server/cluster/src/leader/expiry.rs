@@ -6,9 +6,9 @@ use holdfast_commands::hash::expire::HSWEEP;
 use holdfast_engine::Reply;
 use holdfast_engine::context::Touch;
 use holdfast_engine::time::UnixMillis;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
-use super::Leader;
+use super::LeaderHandle;
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Outcome, Refusal};
 
@@ -24,14 +24,14 @@ const VALUES_PER_BATCH: usize = 1024;
 const ROUND_MAX: Duration = Duration::from_millis(250);
 
 /// Removes expired keys, fields, members and holders, and adds delayed messages that are due.
-pub(crate) async fn run_round(leader: &Leader) {
+pub(crate) async fn run_round(leader: &LeaderHandle) {
     if !leader.replica.env().pause.is_active() {
         let end = Instant::now() + ROUND_MAX;
         futures_util::future::join(expire_keys(leader, end), sweep_values(leader, end)).await;
     }
 }
 
-async fn expire_keys(leader: &Leader, end: Instant) {
+async fn expire_keys(leader: &LeaderHandle, end: Instant) {
     if !leader.replica.engine().keyspace().has_due(leader.replica.clock()) {
         return;
     }
@@ -43,15 +43,13 @@ async fn expire_keys(leader: &Leader, end: Instant) {
     {
         step = STEP_MAX.min(2 * step);
         if tenure.waiting_len() > UNCOMMITTED_LEN_MAX {
-            let _ =
-                timeout(leader.replica.peers().wait_timeout(), tenure.settled(tenure.appended()))
-                    .await;
+            tenure.settled_within(tenure.appended(), leader.replica.peers().wait_timeout()).await;
         }
         tokio::task::yield_now().await;
     }
 }
 
-async fn sweep_values(leader: &Leader, end: Instant) {
+async fn sweep_values(leader: &LeaderHandle, end: Instant) {
     let (host, now) = (leader.replica.env(), leader.replica.clock());
     let has_swept =
         |outcome: &Outcome| matches!(outcome, Outcome::Reply { reply: Reply::Integer(1..), .. });
@@ -73,7 +71,7 @@ async fn sweep_values(leader: &Leader, end: Instant) {
 ///
 /// # Errors
 /// [`Refusal::ReadAgain`] if that is not certain.
-pub(crate) async fn commit_time(leader: &Leader, now: UnixMillis) -> Result<(), Refusal> {
+pub(crate) async fn commit_time(leader: &LeaderHandle, now: UnixMillis) -> Result<(), Refusal> {
     if leader.replica.applied().now() < now {
         // Later reads of the key then need no entry.
         leader.try_run_ahead(|ahead| _ = ahead.expire(STEP_MIN));

@@ -1,6 +1,6 @@
 //! The leader runs commands at once, and the log keeps what they changed.
 //!
-//! A command runs on the worker that has received it, as on one server (`executor`). Its change is queued
+//! A command runs on the worker that has received it, as on one server (`active`). Its change is queued
 //! as a record (`entry::record`) while its shards are locked. So the leader's data is ahead of its log for the
 //! time of a commit, and nothing leaves the leader until all that it may have seen is committed
 //! (`state::tenure`). The other members apply the records. A leader that is deposed with records that the log
@@ -10,6 +10,7 @@
 //! for what changes more than data: settings, users, scripts and splits. No command runs ahead while
 //! such an entry could change data (`state::access`).
 
+mod active;
 pub mod admission;
 pub(crate) mod attendance;
 pub(crate) mod brake;
@@ -18,8 +19,12 @@ pub(crate) mod delegated;
 pub(crate) mod digests;
 pub(crate) mod executor;
 pub(crate) mod expiry;
+pub(crate) mod mode;
 pub(crate) mod sequence;
 pub(crate) mod service;
+#[cfg(test)]
+mod tests;
+pub(crate) mod uncommitted;
 pub(crate) mod waiter;
 pub(crate) mod write_outcome;
 
@@ -29,17 +34,16 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use holdfast_blocking::{Key, Place, Waiter};
 use holdfast_engine::command::Group;
-use tokio::time::timeout;
+use holdfast_raft::ENTRY_LEN_MAX;
 
-use self::admission::{LogRoom, Rejections};
+use self::active::Obstacle;
 use self::delegated::Delegations;
-use self::executor::{Executor, Uncommitted};
-use self::sequence::SequencePlace;
+use self::executor::{Executor, may_propose};
 use self::service::{Service, TurnService};
-use crate::REQUEST_TARGET;
-use crate::entry::batch::{DecodedBatch, Items};
+use self::uncommitted::Uncommitted;
+use crate::entry::batch::{DecodedBatch, Item, Items};
 use crate::entry::outcome::{Outcome, Refusal};
-use crate::entry::tickets::Ticket;
+use crate::entry::tickets::{SequenceState, Ticket};
 use crate::host::EvictionGoal;
 use crate::machine::ahead::Ahead;
 use crate::protocol::requests::{Evicted, Executed, Origin};
@@ -47,14 +51,14 @@ use crate::replica::Replica;
 use crate::state::operations::Operations;
 
 /// What a replica does for clients while it leads. At any other time it refuses.
-pub struct Leader {
+pub struct LeaderHandle {
     replica: Arc<Replica>,
     executor: Arc<Executor>,
     service: Arc<Service>,
     delegations: Arc<Delegations>,
 }
 
-impl Leader {
+impl LeaderHandle {
     pub(crate) fn new(replica: &Arc<Replica>, operations: &Arc<Operations>) -> Self {
         let executor = Arc::new(Executor::new(replica, operations));
         let service = Arc::new(Service::new(replica, &executor));
@@ -83,97 +87,120 @@ impl Leader {
         &self.delegations
     }
 
-    /// The life of a write at the leader, whichever node its client is on. If this node is deposed meanwhile, or
-    /// lacks a script, the last commands may be bounced. With a `place` it first waits until its predecessor has run.
+    fn decode<'a>(
+        &self,
+        items: &'a [u8],
+        ticket: Option<Ticket>,
+        batch: &mut DecodedBatch<'a>,
+    ) -> Result<(), Refusal> {
+        batch.ticket = ticket;
+        if ticket.is_some_and(|ticket| !self.replica.leads_in(ticket.term)) {
+            return Err(Refusal::NotLeader);
+        }
+        // Before the batch is decoded, because all waiting clients try again and again.
+        if !self.replica.has_quorum() {
+            may_propose(&self.replica)?;
+        }
+        if items.len() > ENTRY_LEN_MAX - 1024 {
+            return Err(Refusal::TooLarge);
+        }
+        batch.decode(items).map_err(admission::malformed)
+    }
+
+    /// Runs the next batch of a client of this node. One that would have to wait breaks its sequence.
+    pub(crate) fn run_next(
+        &self,
+        items: &[u8],
+        sequence: &mut Option<SequenceState>,
+    ) -> Result<Uncommitted, Refusal> {
+        let state = sequence.take().ok_or(Refusal::SequenceBroken)?;
+        let mut batch = DecodedBatch::default();
+        self.decode(items, None, &mut batch)?;
+        batch.sequence = Some(state);
+        let mut ran =
+            self.executor.try_run(&mut batch, Origin::Client, None).map_err(|obstacle| {
+                match obstacle {
+                    Obstacle::Refused(refusal) => refusal,
+                    _ => Refusal::MustRunAlone,
+                }
+            })?;
+        *sequence = self.give_turns(&mut ran, &mut batch);
+        Ok(ran)
+    }
+
+    /// Runs the next batch of another member's client. It waits if it must, because it would travel twice otherwise.
+    pub(crate) async fn run_forwarded(
+        &self,
+        items: &[u8],
+        ticket: Ticket,
+        sequence: &mut Option<SequenceState>,
+    ) -> Result<Uncommitted, Refusal> {
+        let state = sequence.take().ok_or(Refusal::SequenceBroken)?;
+        let mut batch = DecodedBatch::default();
+        self.decode(items, Some(ticket), &mut batch)?;
+        batch.sequence = Some(state);
+        let mut ran = self.executor.run(&mut batch, Origin::Client).await?;
+        *sequence = self.give_turns(&mut ran, &mut batch);
+        Ok(ran)
+    }
+
+    /// Wakes the waiters that a batch has not served itself. Returns the state in which its sequence may go on.
+    ///
+    /// As in Redis, the client's next command finds that waiters have taken what it pushed.
+    fn give_turns(
+        &self,
+        ran: &mut Uncommitted,
+        batch: &mut DecodedBatch<'_>,
+    ) -> Option<SequenceState> {
+        let woken = self.service.wake(ran.take_ready_keys());
+        let state = batch.sequence.take().filter(|_| woken.is_none());
+        ran.follow(woken);
+        state
+    }
+
+    /// Runs a lone batch of any kind, and waits for its commit. If this node is deposed meanwhile, or lacks a script,
+    /// the last commands may be bounced.
     ///
     /// # Errors
     /// After [`Refusal::Unknown`] any of them may have run; after the others none has.
-    #[tracing::instrument(target = REQUEST_TARGET, level = "debug", skip_all, fields(group = self.replica.group(), ticket = ticket.map(|ticket| ticket.number)))]
     pub(crate) async fn execute(
         &self,
         items: &[u8],
         ticket: Option<Ticket>,
         origin: Origin,
-        place: Option<SequencePlace>,
     ) -> Result<Executed, Refusal> {
-        let (replica, env) = (&self.replica, self.replica.env());
-        let (sequence, mut successor) = match place {
-            Some(place) => Some(place.reached().await.ok_or(Refusal::SequenceBroken)?).unzip(),
-            None => (None, None),
-        };
-        if ticket.is_some_and(|ticket| !replica.leads_in(ticket.term)) {
-            return Err(Refusal::NotLeader);
-        }
-        // Before the batch is decoded, because all waiting clients try again and again.
-        if origin == Origin::Client && !replica.has_quorum() && self.executor.lacks_quorum() {
-            return Err(Refusal::NoQuorum);
-        }
-        let mut batch = DecodedBatch::new(items, ticket).map_err(admission::malformed)?;
-        let count = batch.items.len();
-        batch.sequence = sequence;
-
-        let room =
-            if replica.disks().majority_lacks_room() { LogRoom::Reserve } else { LogRoom::Enough };
-        let rejections = match origin {
-            Origin::Client | Origin::Turn => admission::admit(env, &mut batch, origin, room)?,
-            Origin::Leader => Rejections::default(),
-        };
-        tracing::debug!(target: REQUEST_TARGET, commands = count, rejected = count - batch.items.len(), "admitted");
-        if batch.sequence.is_some() && batch.items.len() < count {
-            // The outcomes in the log would have wrong positions. Its node sends it again, alone.
-            return Err(Refusal::RejectedInPart);
-        }
-
-        let mut ran = match batch.items.is_empty() && origin != Origin::Leader {
-            true => Uncommitted::from(Vec::new()),
-            false => self.executor.run(&batch, &|ready| self.service.serve(ready)).await?,
-        };
-        tracing::debug!(target: REQUEST_TARGET, "has run");
-
-        // The waiters that are left need turns. These need not wait for the commit, because their own replies do.
+        let env = self.replica.env();
+        let mut batch = DecodedBatch::default();
+        self.decode(items, ticket, &mut batch)?;
+        let mut ran = self.executor.run(&mut batch, origin).await?;
         let woken = self.service.wake(ran.take_ready_keys());
-        let state = batch.sequence.take();
-        let mut state = state.and_then(|state| sequence::advance(state, ticket, ran.ran(), count));
-        if woken.is_none()
-            && let Some((successor, state)) = successor.take().zip(state.take())
-        {
-            successor.release(state);
-        }
-        if origin == Origin::Turn {
-            if let Some(wait) = ran.wait() {
-                return Ok(Executed {
-                    next: replica.applied().next_index(),
-                    outcomes: vec![Outcome::Wait(wait)],
-                });
-            }
-            if batch
-                .items
-                .iter()
-                .flat_map(|item| item.steps(env.engine.table()))
-                .all(|step| step.row.group != Group::Lock)
-            {
-                self.service.turns().inspect(|turns| turns.note_turn_used());
-            }
+        let is_lock = |item: &Item<'_>| {
+            item.steps(env.engine.table()).any(|step| step.row.group == Group::Lock)
+        };
+        let waits_on = origin == Origin::Turn && ran.wait().is_some();
+        if origin == Origin::Turn && !waits_on && !batch.items.iter().any(is_lock) {
+            self.service.turns().inspect(|turns| turns.note_turn_used());
         }
         // The waiters that a program has woken may need the next program.
-        let awaits_waiters = !batch.items.iter().any(|item| item.proposal.is_of_program());
+        let awaits_waiters =
+            !waits_on && !batch.items.iter().any(|item| item.proposal.is_of_program());
         drop(batch);
 
-        let outcomes = rejections.merge(self.executor.commit(ran).await?);
-        assert_eq!(outcomes.len(), count, "Invariant: each proposal has one outcome");
-        tracing::debug!(target: REQUEST_TARGET, "committed");
+        ran.follow(woken.filter(|_| awaits_waiters));
+        let outcomes = ran.await?;
+        if awaits_waiters
+            && origin == Origin::Client
+            && env.waiters.any()
+            && !self.replica.runs_ahead()
+        {
+            OptionFuture::from(self.service.turns().map(|turns| turns.all_served())).await;
+        }
+        Ok(self.executed(outcomes))
+    }
 
-        // As in Redis, the client's next command finds that waiters have taken what it pushed.
-        if awaits_waiters {
-            OptionFuture::from(woken).await;
-            if origin == Origin::Client && env.waiters.any() && !replica.runs_ahead() {
-                OptionFuture::from(self.service.turns().map(|turns| turns.all_served())).await;
-            }
-        }
-        if let Some((successor, state)) = successor.zip(state) {
-            successor.release(state);
-        }
-        Ok(Executed { next: replica.applied().next_index(), outcomes })
+    /// Outcomes that were just released, with the index that shows them.
+    pub(crate) fn executed(&self, outcomes: Vec<Outcome>) -> Executed {
+        Executed { next: self.replica.applied().next_index(), outcomes }
     }
 
     /// Runs proposals of the leader itself. They are never forwarded.
@@ -181,9 +208,7 @@ impl Leader {
     /// # Errors
     /// After [`Refusal::Unknown`] any of them may have run; after the others none has.
     pub fn submit<'a>(&'a self, items: &'a Items) -> BoxFuture<'a, Result<Vec<Outcome>, Refusal>> {
-        Box::pin(async {
-            Ok(self.execute(items.bytes(), None, Origin::Leader, None).await?.outcomes)
-        })
+        Box::pin(async { Ok(self.execute(items.bytes(), None, Origin::Leader).await?.outcomes) })
     }
 
     /// Queues a command until its keys are ready. A read may wait at a follower, too.
@@ -199,7 +224,8 @@ impl Leader {
     /// Lets `work` run on the data of a leader that has a tenure.
     pub(crate) async fn run_own<T>(&self, work: impl FnOnce(&mut Ahead<'_>) -> T) -> Option<T> {
         let mut result = None;
-        let (ran, _) = self.executor.run_own(|ahead| result = Some(work(ahead))).await.ok()??;
+        let (ran, _) =
+            self.executor.run_own(|_, ahead| result = Some(work(ahead))).await.ok()??;
         self.wake(ran.ready);
         result
     }
@@ -213,7 +239,7 @@ impl Leader {
     pub(crate) async fn evict(&self, keys: u32) -> Result<Evicted, Refusal> {
         let (env, mut count) = (self.replica.env(), 0);
         self.executor.prepare_tenure().await;
-        let evict = |ahead: &mut Ahead<'_>| {
+        let mut evict = |ahead: &mut Ahead<'_>| {
             count = ahead.expire(keys as usize) as u64;
             if count == 0 {
                 env.evict(EvictionGoal::Keys(keys), &mut |candidate| {
@@ -221,11 +247,12 @@ impl Leader {
                 });
             }
         };
-        if let Some((ran, tenure)) = self.executor.run_own(evict).await? {
+        if let Some((ran, tenure)) = self.executor.run_own(|_, ahead| evict(ahead)).await? {
             self.wake(ran.ready);
-            timeout(env.settings.wait_timeout(), tenure.settled(ran.seen))
+            tenure
+                .settled_within(ran.seen, env.settings.wait_timeout())
                 .await
-                .map_err(|_| Refusal::NoQuorum)?;
+                .ok_or(Refusal::NoQuorum)?;
         }
         Ok(Evicted { next: self.replica.applied().next_index(), keys: count })
     }

@@ -3,10 +3,9 @@
 //! Invariant: a batch of a sequence runs only after all commands before it have run, in the same tenure. So nothing
 //! overtakes a command that was refused, was bounced, or has blocked.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use foldhash::HashMap;
 use tokio::time::Instant;
 
 use crate::entry::outcome::Outcome;
@@ -21,59 +20,6 @@ const IDLE_LIMIT: Duration = Duration::from_secs(10);
 /// Replies of this many bytes on average never end a sequence, however long it lasts.
 const SHORT_REPLY_LEN: usize = 8 << 10;
 
-/// The end of a sequence, where its next batch queues.
-pub(crate) struct Sequence(oneshot::Receiver<SequenceState>);
-
-impl Sequence {
-    /// One that runs only in this term.
-    pub(crate) fn new(term: u64) -> Self {
-        let (begin, start) = oneshot::channel();
-        let _ =
-            begin.send(SequenceState { term, position: 0, unlogged: Vec::new(), replies_len: 0 });
-        Self(start)
-    }
-
-    /// One in which nothing runs any more.
-    fn broken() -> Self {
-        Self(oneshot::channel().1)
-    }
-
-    /// The place of a batch whose first command has the position `first`. Its node has the outcomes below `answered`.
-    pub(crate) fn push(&mut self, first: u32, answered: u32) -> SequencePlace {
-        let (successor, end) = oneshot::channel();
-        let predecessor = std::mem::replace(&mut self.0, end);
-        SequencePlace { first, answered, predecessor, successor: Successor(successor) }
-    }
-}
-
-/// The place of a batch in its sequence.
-pub(crate) struct SequencePlace {
-    first: u32,
-    answered: u32,
-    predecessor: oneshot::Receiver<SequenceState>,
-    successor: Successor,
-}
-
-impl SequencePlace {
-    /// Waits until the batch before it has run. `None` if this one must not.
-    pub(super) async fn reached(self) -> Option<(SequenceState, Successor)> {
-        let mut state = self.predecessor.await.ok().filter(|state| state.position == self.first)?;
-        let unanswered = self.first.saturating_sub(self.answered) as usize;
-        state.unlogged.drain(..state.unlogged.len().saturating_sub(unanswered));
-        Some((state, self.successor))
-    }
-}
-
-/// The next batch of a sequence. It is refused if this is dropped.
-pub(super) struct Successor(oneshot::Sender<SequenceState>);
-
-impl Successor {
-    /// Lets it run with this state.
-    pub(super) fn release(self, state: SequenceState) {
-        let _ = self.0.send(state);
-    }
-}
-
 /// The state after a batch of `count` commands, unless one of them is not over. Only a batch with a ticket needs its
 /// outcomes in the log.
 pub(super) fn advance(
@@ -82,8 +28,10 @@ pub(super) fn advance(
     ran: &Ran,
     count: usize,
 ) -> Option<SequenceState> {
-    let is_over = |outcome: &Outcome| !matches!(outcome, Outcome::Wait(_) | Outcome::Bounced(_));
-    if ran.fatal.is_some() || ran.outcomes.len() != count || !ran.outcomes.iter().all(is_over) {
+    if ran.fatal.is_some()
+        || ran.outcomes.len() != count
+        || !ran.outcomes.iter().all(Outcome::is_over)
+    {
         return None;
     }
     state.position = state.position.checked_add(u32::try_from(count).ok()?)?;
@@ -100,37 +48,45 @@ pub(super) fn advance(
 
 /// The sequences that arrive over one link, by the connection of their client.
 pub(crate) struct Sequences {
-    recent: HashMap<u64, (Ticket, Sequence)>,
-    earlier: HashMap<u64, (Ticket, Sequence)>,
+    recent: HashMap<u64, (Ticket, SequenceState)>,
+    earlier: HashMap<u64, (Ticket, SequenceState)>,
     recent_since: Instant,
 }
 
 impl Sequences {
     pub(crate) fn new() -> Self {
-        Self { recent: HashMap::new(), earlier: HashMap::new(), recent_since: Instant::now() }
+        Self {
+            recent: HashMap::default(),
+            earlier: HashMap::default(),
+            recent_since: Instant::now(),
+        }
     }
 
-    /// The place of a batch that has just arrived.
-    pub(crate) fn push(&mut self, batch: &SequencedBatch) -> SequencePlace {
+    /// The state in which a batch may run. Its sequence is broken unless [`Self::put_back`] follows.
+    pub(crate) fn take(&mut self, batch: &SequencedBatch) -> Option<SequenceState> {
         let &SequencedBatch { ticket, connection, first, answered } = batch;
         if self.recent_since.elapsed() >= IDLE_LIMIT {
             (self.earlier, self.recent_since) = (std::mem::take(&mut self.recent), Instant::now());
         }
-        let mut sequence =
+        let mut state =
             match self.recent.remove(&connection).or_else(|| self.earlier.remove(&connection)) {
-                _ if first == 0 => Sequence::new(ticket.term),
-                Some((known, sequence)) if known == ticket => sequence,
-                _ => Sequence::broken(),
+                _ if first == 0 => SequenceState::new(ticket.term),
+                Some((known, state)) if known == ticket && state.position == first => state,
+                _ => return None,
             };
-        let place = sequence.push(first, answered);
-        self.recent.insert(connection, (ticket, sequence));
-        place
+        let unanswered = first.saturating_sub(answered) as usize;
+        state.unlogged.drain(..state.unlogged.len().saturating_sub(unanswered));
+        Some(state)
+    }
+
+    /// Keeps the state after a batch.
+    pub(crate) fn put_back(&mut self, batch: &SequencedBatch, state: SequenceState) {
+        self.recent.insert(batch.connection, (batch.ticket, state));
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt;
     use holdfast_engine::Reply;
 
     use super::*;
@@ -142,11 +98,10 @@ mod tests {
 
     /// Runs a batch of two commands without a record. Returns how many outcomes it has inherited.
     fn run(sequences: &mut Sequences, batch: &SequencedBatch) -> Option<usize> {
-        let (state, successor) =
-            sequences.push(batch).reached().now_or_never().expect("no wait")?;
+        let state = sequences.take(batch)?;
         let inherited = state.unlogged.len();
         let ran = Ran { outcomes: vec![Reply::Nil.into(); 2], ..Ran::default() };
-        successor.release(advance(state, Some(batch.ticket), &ran, 2)?);
+        sequences.put_back(batch, advance(state, Some(batch.ticket), &ran, 2)?);
         Some(inherited)
     }
 

@@ -4,6 +4,7 @@ use holdfast_blocking::{BlockingCommand, Waiter, WaiterOrigin};
 use holdfast_commands::lock;
 use holdfast_engine::command::Flags;
 use holdfast_engine::context::Touch;
+use holdfast_engine::engine::Engine;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_raft::types::NodeId;
 
@@ -25,12 +26,12 @@ pub(crate) fn blocking_command(
 /// Until when a lock is certainly not available, see [`lock::closed_until`]. Usually it is still held, and looking at it
 /// costs less than running a waiter.
 pub(crate) fn closed_until(
-    replica: &Replica,
+    engine: &Engine,
     db: DbIndex,
     key: &[u8],
+    now: UnixMillis,
 ) -> Option<Option<UnixMillis>> {
-    let now = replica.clock();
-    replica.engine().look_at(db, key, now, |record| lock::closed_until(record, now)).flatten()
+    engine.look_at(db, key, now, |record| lock::closed_until(record, now)).flatten()
 }
 
 /// The command of a waiter in the queues of `node` as a batch. The keys that a tracking client reads were entered when it

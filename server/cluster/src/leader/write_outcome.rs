@@ -8,7 +8,7 @@ use holdfast_raft::runtime::tasks;
 use holdfast_raft::wire::Malformed;
 use openraft::EntryPayload;
 
-use super::Leader;
+use super::LeaderHandle;
 use crate::entry::batch::{Decoder, Proposal};
 use crate::entry::outcome::Refusal;
 use crate::entry::record::{Answers, Mark, Records};
@@ -18,7 +18,7 @@ use crate::state::directory::FIRST_ENTRY;
 
 /// Answers `GetWriteOutcome`.
 pub(crate) async fn recorded_answers(
-    leader: &Leader,
+    leader: &LeaderHandle,
     ticket: Ticket,
     from: u64,
 ) -> Result<RecordedAnswers, Refusal> {

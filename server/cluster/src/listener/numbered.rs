@@ -90,7 +90,7 @@ mod tests {
     use super::*;
     use crate::protocol::message::Request;
     use crate::protocol::requests::{
-        BatchState, GetBatchState, GetSnapshotPart, ReplicaHealth, SnapshotPart,
+        BatchState, GetBatchState, GetSnapshotPart, ReplicaHealth, SnapshotPart, SubmitBlocking,
     };
     use crate::protocol::rpc::{Completion, Rpc, RpcReply};
 
@@ -124,8 +124,9 @@ mod tests {
             RecordChanges::NUMBER,
             AwaitApplied::NUMBER,
             GetReadPoint::NUMBER,
+            SubmitBlocking::NUMBER,
         ];
-        assert!(numbers.into_iter().eq((1..=7).chain(9..=27)));
+        assert!(numbers.into_iter().eq((1..=7).chain(9..=28)));
         assert_eq!(
             FetchPiece { id: 1, group: 2 }.to_request(),
             Request::Groups(vec![6, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0].into())

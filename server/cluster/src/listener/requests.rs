@@ -1,38 +1,63 @@
 //! Gives each request of another member to the part that answers it.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use holdfast_raft::runtime::tasks;
-use holdfast_raft::transport::frame::{Connection, FrameReader};
+use holdfast_raft::transport::frame::{Connection, FrameReader, FrameWriter};
 use holdfast_raft::transport::message as msg;
 use holdfast_raft::types::NodeId;
+use holdfast_raft::wire::Malformed;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+use super::forwarded::{Answer, Arrival, Forwarded};
 use super::numbered;
 use super::staleness::Staleness;
 use crate::cluster::Cluster;
-use crate::entry::outcome::Refusal;
+use crate::entry::batch::{Decoder, Item};
+use crate::entry::codec::Wire;
+use crate::entry::outcome::{Outcome, Refusal};
+use crate::entry::tickets::Ticket;
 use crate::groups::local::LocalGroup;
 use crate::leader::attendance::Attendance;
 use crate::leader::delegated::Reporter;
-use crate::leader::sequence::Sequences;
 use crate::multi::waiters::remote::keep_place;
-use crate::peers::link::{request_of, write_answers};
+use crate::peers::link::{WRITE_LEN_AIM, push_answer, request_of};
+use crate::protocol::delegate::Delegate;
 use crate::protocol::message::{Listeners, ROLL_CALL, Request, Response};
 use crate::protocol::requests::{
-    BatchState, GetBatchState, GetHolders, GetMembers, GetReadIndex, GetReplicaHealth,
+    BatchState, Executed, GetBatchState, GetHolders, GetMembers, GetReadIndex, GetReplicaHealth,
     GetReplication, GetSnapshotPart, GetSubscriptions, LockHolders, Origin, PublishAfter,
-    ReadIndex,
+    ReadIndex, SubmitBlocking,
 };
 use crate::protocol::rpc::{RpcError, RpcReply, respond};
+use crate::sync::locked;
 
 /// A forwarded message waits at most this long for earlier messages of its client. The member that
 /// forwarded it may give up sooner, and then does not count the receivers on this node.
 const EARLIER_MESSAGES_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The state of one connection of a member.
+struct Member {
+    node: NodeId,
+    attendance: Attendance,
+    staleness: Staleness,
+    forwarded: Arc<Forwarded>,
+    /// Parked commands by request id. Dropping them tells that the connection has ended.
+    parked: Mutex<BTreeMap<u64, Reporter>>,
+}
+
+impl Member {
+    fn delegate(&self, group: &LocalGroup, id: u64, request: Delegate) {
+        let reporter = group.leader.delegations().begin(request, id, &self.attendance);
+        locked(&self.parked).insert(id, reporter);
+    }
+}
 
 /// Serves a member's requests until its connection ends.
 pub(super) async fn serve(
@@ -42,29 +67,78 @@ pub(super) async fn serve(
     connection: Connection,
 ) -> io::Result<()> {
     let (tell, answers) = mpsc::unbounded_channel();
-    let attendance = Attendance::new(from, tell);
+    let member = Member {
+        node: from,
+        attendance: Attendance::new(from, tell),
+        staleness: Staleness::default(),
+        forwarded: Forwarded::new(&group.leader),
+        parked: Mutex::default(),
+    };
     let wake = || group.leader.wake(group.env().waiters.keys());
-    let staleness = Staleness::default();
     tokio::select! {
         biased;
-        () = staleness.watch(group.peers(), from) => Ok(()),
-        written = write_answers(connection.writer, answers) => written,
-        read = read(cluster, group, connection.reader, &attendance, &staleness) => read,
-        () = attendance.watch(group, wake) => Ok(()),
+        () = member.staleness.watch(group.peers(), from) => Ok(()),
+        written = write(group, &member, connection.writer, answers) => written,
+        read = read(cluster, group, &member, connection.reader) => read,
+        () = member.attendance.watch(group, wake) => Ok(()),
     }
+}
+
+/// Sends answers as they become ready, several in each write.
+async fn write(
+    group: &LocalGroup,
+    member: &Member,
+    mut writer: FrameWriter,
+    mut answers: mpsc::UnboundedReceiver<(u64, Response)>,
+) -> io::Result<()> {
+    let mut poll_answer = |context: &mut Context<'_>| {
+        let Poll::Ready(Answer { id, result, delegate }) = member.forwarded.poll_answer(context)
+        else {
+            return answers.poll_recv(context);
+        };
+        if let (Some(delegate), Ok(Executed { outcomes, .. })) = (delegate, &result)
+            && let [Outcome::Wait(_)] = outcomes[..]
+        {
+            member.delegate(group, id, *delegate);
+        }
+        Poll::Ready(Some((id, result.map_or_else(Response::Refused, RpcReply::into_response))))
+    };
+    while let Some((id, answer)) = poll_fn(&mut poll_answer).await {
+        push_answer(&mut writer, id, &answer)?;
+        if group.is_partial() {
+            // With several groups each batch has a task, and those that are ready should share the packet.
+            tokio::task::yield_now().await;
+        }
+        while writer.pushed_len() < WRITE_LEN_AIM
+            && let Poll::Ready(Some((id, answer))) =
+                poll_fn(|context| Poll::Ready(poll_answer(context))).await
+        {
+            push_answer(&mut writer, id, &answer)?;
+        }
+        writer.flush().await?;
+    }
+    Ok(())
+}
+
+/// Decodes a [`SubmitBlocking`] of this node.
+fn blocking_arrival(id: u64, node: NodeId, request: &[u8]) -> Result<Arrival, Malformed> {
+    let SubmitBlocking { batch: place, user, items } = Wire::decoded(request)?;
+    let Ticket { number: ticket, term } = place.ticket;
+    let Item { db, touch, args, .. } =
+        Item::next(&mut Decoder::over(&items))?.ok_or(Malformed("command"))?;
+    let args = args.iter().map(|arg| items.slice_ref(arg)).collect();
+    let delegate = Delegate { ticket, term, node, tracking_id: None, user, db, touch, args };
+    Ok(Arrival { id, place, items: items.clone(), delegate: Some(Box::new(delegate)) })
 }
 
 async fn read(
     cluster: &Arc<Cluster>,
     group: &Arc<LocalGroup>,
+    member: &Member,
     mut reader: FrameReader,
-    attendance: &Attendance,
-    staleness: &Staleness,
 ) -> io::Result<()> {
+    let Member { attendance, staleness, forwarded, parked, .. } = member;
     let answers = attendance.answers();
-    // Parked commands by request id. Dropping them tells that the connection has ended.
-    let mut parked: BTreeMap<u64, Reporter> = BTreeMap::new();
-    let mut sequences = Sequences::new();
     while let Some((kind, bytes)) = reader.next().await? {
         if kind != msg::REQUEST {
             return Err(io::Error::new(
@@ -77,22 +151,21 @@ async fn read(
             _ if !staleness.admits(&request) => break,
             Request::Parked(_) if id == ROLL_CALL => attendance.note_roll_call_answered(),
             Request::Parked(report) => {
-                if let Some(reporter) = parked.get(&id) {
+                if let Some(reporter) = locked(parked).get(&id) {
                     reporter.report(report.map(|wait| wait.0));
                 }
                 if report.is_none() {
-                    parked.remove(&id);
+                    locked(parked).remove(&id);
                 }
             }
-            Request::Delegate(delegate) => {
-                parked.insert(id, group.leader.delegations().begin(*delegate, id, attendance));
-            }
+            Request::Delegate(delegate) => member.delegate(group, id, *delegate),
             Request::Resume(ticket) => {
-                parked.insert(id, group.leader.delegations().resume(ticket, id, attendance));
+                locked(parked)
+                    .insert(id, group.leader.delegations().resume(ticket, id, attendance));
             }
             Request::Park(park) => {
                 let (tell, reports) = mpsc::unbounded_channel();
-                parked.insert(id, tell.into());
+                locked(parked).insert(id, tell.into());
                 let answers = answers.clone();
                 tasks::spawn(keep_place(
                     Arc::clone(&group.leader),
@@ -101,16 +174,11 @@ async fn read(
                     reports,
                 ));
             }
-            Request::SubmitNext(batch, items) => {
-                let place = sequences.push(&batch);
-                let (leader, answers) = (Arc::clone(&group.leader), answers.clone());
-                tasks::spawn(async move {
-                    let executed =
-                        leader.execute(&items, Some(batch.ticket), Origin::Client, Some(place));
-                    let answer =
-                        executed.await.map_or_else(Response::Refused, RpcReply::into_response);
-                    let _ = answers.send((id, answer));
-                });
+            Request::SubmitNext(place, items) => {
+                forwarded.push(Arrival { id, place, items, delegate: None })
+            }
+            Request::Groups(ref bytes) if request.is_submit_blocking() => {
+                forwarded.push(blocking_arrival(id, member.node, bytes)?)
             }
             request => {
                 let (cluster, group, answers) =
@@ -131,7 +199,7 @@ async fn answer(cluster: &Cluster, group: &LocalGroup, request: Request) -> Resp
     match request {
         Request::Submit(ticket, items) | Request::SubmitTurn(ticket, items) => group
             .leader
-            .execute(&items, Some(ticket), origin, None)
+            .execute(&items, Some(ticket), origin)
             .await
             .map_or_else(Response::Refused, RpcReply::into_response),
         Request::ReadAt => match group.read_barrier().await {

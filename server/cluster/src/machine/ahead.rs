@@ -9,7 +9,7 @@ use holdfast_commands::hash::expire::HSWEEP;
 use holdfast_engine::command::Args;
 use holdfast_engine::context::{Context, Touch};
 use holdfast_engine::effects::{Effects, Notice};
-use holdfast_engine::handler::{Handler, ScriptName};
+use holdfast_engine::handler::{Command, Handler, ScriptName};
 use holdfast_engine::host::{Host, Log};
 use holdfast_engine::keyspace::Candidate;
 use holdfast_engine::script::Sha;
@@ -119,7 +119,9 @@ impl Recorder<'_> {
 impl Log for Recorder<'_> {
     fn order(&self, context: &mut Context) {
         // A script that starts again may have removed expired keys.
-        self.fill(&Notes::default(), Held::default());
+        if self.has_record() {
+            self.fill(&Notes::default(), Held::default());
+        }
         (context.now, context.sequence) = (self.tenure.now(), self.tenure.next_sequence());
         self.pending().sequence = context.sequence;
     }
@@ -162,6 +164,7 @@ pub(crate) struct Ahead<'a> {
     answered: usize,
     /// Whether it is the command of a waiter, and runs within another batch.
     is_waiter: bool,
+    began_us: u64,
 }
 
 impl<'a> Ahead<'a> {
@@ -169,6 +172,7 @@ impl<'a> Ahead<'a> {
         (node, applied, snapshots): (&'a Environment, &'a Applied, &'a Arc<Store>),
         (tenure, batch): (&'a Tenure, Running),
         ticket: Option<u64>,
+        began_us: u64,
     ) -> Self {
         let log = Recorder { applied, tenure, batch, pending: Mutex::default() };
         let effects = Effects::new(node.wanted_events());
@@ -181,6 +185,7 @@ impl<'a> Ahead<'a> {
             ran: Ran::default(),
             answered: 0,
             is_waiter: false,
+            began_us,
         }
     }
 
@@ -192,7 +197,7 @@ impl<'a> Ahead<'a> {
 
     /// Runs proposals in order, up to the first one that must be sent again. After each, `serve` gets its ready keys.
     pub(crate) fn run(&mut self, batch: &DecodedBatch<'_>, serve: Serve<'_>) {
-        self.ran.outcomes.reserve(batch.items.len());
+        self.ran.outcomes = Vec::with_capacity(batch.items.len());
         let ran = catch_unwind(AssertUnwindSafe(|| {
             run_copy(batch.len_bytes, || self.run_all(batch, serve));
         }));
@@ -213,7 +218,7 @@ impl<'a> Ahead<'a> {
 
     fn run_all(&mut self, batch: &DecodedBatch<'_>, serve: Serve<'_>) {
         let (node, applied, tenure) = (self.node, self.log.applied, self.log.tenure);
-        let mut now_us = node.monotonic_us();
+        let mut now_us = self.began_us;
         let (seed, protocol) = (tasks::random(), applied.protocol());
         let mut work = LongWork::new(now_us);
         let mut ticked_us = now_us;
@@ -404,16 +409,18 @@ impl<'a> Ahead<'a> {
             return Outcome::Bounced(bounce);
         }
         let context = run.context(item.db, item.touch, tenure.next_sequence());
-        let new_script = |args: Args<'_>| {
-            let row = engine.table().row_of(args)?;
+        let row = (!args.is_empty()).then(|| run.row_of(args)).flatten();
+        let new_script = |row: &Command, args: Args<'_>| {
             let has_text =
                 matches!((row.handler, row.script), (Handler::Script(_), ScriptName::Text));
             let sha = Sha::of(args.get(1).filter(|_| has_text)?);
             engine.scripts().find(&sha).is_none().then(|| (sha, Bytes::copy_from_slice(args[1])))
         };
         let script = match &item.proposal {
-            Proposal::Transaction { steps, .. } => steps.iter().find_map(|of| new_script(&of.1)),
-            Proposal::Command | Proposal::Once(_) => new_script(args),
+            Proposal::Transaction { steps, .. } => {
+                steps.iter().find_map(|of| new_script(engine.table().row_of(&of.1)?, &of.1))
+            }
+            Proposal::Command | Proposal::Once(_) => row.and_then(|row| new_script(row, args)),
             _ => None,
         };
 
@@ -424,7 +431,7 @@ impl<'a> Ahead<'a> {
             log.pending().is_tracked = true;
         }
         let outcome = match &item.proposal {
-            Proposal::Command => run.command(args, context),
+            Proposal::Command => run.command_of(row, args, context),
             Proposal::Transaction { steps, watches } => {
                 Some(run.transaction(steps, watches, context))
             }
@@ -506,8 +513,9 @@ impl<'a> Ahead<'a> {
             return true;
         }
         let (outcomes, logged) = (&self.ran.outcomes, self.answered);
-        // A waiter that goes on waiting keeps its ticket for its reply.
-        let waits_on = self.is_waiter && matches!(outcomes[..], [Outcome::Wait(_)]);
+        // A lone command that waits keeps its ticket for its reply. It may simply run again.
+        let is_first = batch.sequence.as_ref().is_none_or(|state| state.position == 0);
+        let waits_on = is_first && matches!(outcomes[..], [Outcome::Wait(_)]);
         notes.answers = self
             .ticket
             .filter(|_| !waits_on)
@@ -537,15 +545,17 @@ impl<'a> Ahead<'a> {
     pub(crate) fn end(mut self) -> Ran {
         let Recorder { applied, tenure, batch, .. } = self.log;
         self.ran.seen = tenure.appended();
-        tenure.finish(batch);
+        let has_records = tenure.finish(batch);
         // A waiter's record shares the entry of the batch that has served it.
-        if !self.is_waiter && tenure.ready().count > 0 {
+        if !self.is_waiter && has_records {
             applied.access.filled.notify_one();
         }
-        self.effects.notices.retain(|of| matches!(of, Notice::Ready(..) | Notice::ReadyDb(_)));
-        for notice in self.effects.notices.drain(..) {
-            self.node.waiters.add_ready_keys(&notice, &mut self.ran.ready);
+        for notice in &self.effects.notices {
+            if matches!(notice, Notice::Ready(..) | Notice::ReadyDb(_)) {
+                self.node.waiters.add_ready_keys(notice, &mut self.ran.ready);
+            }
         }
+        self.effects.notices.clear();
         self.node.deliver(&mut self.effects);
         self.ran
     }

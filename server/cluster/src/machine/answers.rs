@@ -15,6 +15,8 @@ use crate::entry::record::Answers;
 const ANSWERS_LEN_MAX: usize = 64 << 20;
 /// Limit on an outcome that its client can read again, so that the log grows with changes and not with reads.
 const READ_LEN_MAX: usize = 1024;
+/// Enough for one short outcome.
+const USUAL_LEN: usize = 64;
 /// Their reply is a value that stays where it is.
 const READS_THAT_WRITE: [&[u8]; 2] = [b"getex", b"hgetex"];
 
@@ -50,7 +52,8 @@ pub(super) fn of_record(
 ) -> Answers {
     let (last, unchanged) = outcomes[logged..].split_last().expect("Invariant: a command has run");
     let inherited = batch.sequence.as_ref().filter(|_| logged == 0);
-    let (inherited, mut encoded) = (inherited.map_or(&[][..], |state| &state.unlogged), Vec::new());
+    let (inherited, mut encoded) =
+        (inherited.map_or(&[][..], |state| &state.unlogged), Vec::with_capacity(USUAL_LEN));
     inherited.iter().for_each(|outcome| outcome.put(&mut encoded));
     unchanged.iter().for_each(|outcome| of_unchanged(outcome).put(&mut encoded));
     put_of_changed(&mut encoded, &batch.items[outcomes.len() - 1], last);

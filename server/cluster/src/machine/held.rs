@@ -250,7 +250,7 @@ fn describe(entry: &Entry, item: u64) -> String {
         }
         let words: Vec<&[u8]> = match &proposal {
             Proposal::Command | Proposal::Once(_) | Proposal::Settings | Proposal::User => {
-                decoder.args.clone()
+                decoder.args.to_vec()
             }
             Proposal::Transaction { steps, .. } | Proposal::Across { steps, .. } => {
                 steps.first().map_or(Vec::new(), |(_, args)| args.clone())

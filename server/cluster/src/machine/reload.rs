@@ -27,9 +27,9 @@ use super::StateMachine;
 use super::limits::{limits_of, set_limits};
 use super::survey::{Survey, index_after, read_from};
 use crate::entry::config::TypeConfig;
+use crate::state::commits::Rest;
 use crate::state::data;
 use crate::state::snapshot::Loaded;
-use crate::state::tenure::Rest;
 
 impl StateMachine {
     /// Frees a replica's keys, so that memory need not hold them beside those of a snapshot. Until they

@@ -271,7 +271,17 @@ impl<'a> Run<'a> {
     }
 
     pub(super) fn command(&mut self, args: Args<'_>, context: Context) -> Option<Outcome> {
-        let Some(row) = self.row_of(args) else {
+        self.command_of(self.row_of(args), args, context)
+    }
+
+    /// As [`Self::command`], with the result of [`Self::row_of`].
+    pub(super) fn command_of(
+        &mut self,
+        row: Option<&'static Command>,
+        args: Args<'_>,
+        context: Context,
+    ) -> Option<Outcome> {
+        let Some(row) = row else {
             return Some(reply(Reply::error(CommandError::new(format!(
                 "ERR not every member of the cluster knows the command '{}': upgrade all to one \
                  release",

@@ -136,8 +136,8 @@ impl<C: Types<R = Vec<Outcome>>> RaftStateMachine<C> for StateMachine {
         }
         self.snapshots.wait_until_unpinned().await;
         // Invariant: a snapshot holds no change that is not committed.
-        match Arc::clone(&self.applied.access.batch_lock).try_read_owned() {
-            Ok(_no_tenure_begins)
+        match self.applied.access.try_share() {
+            Some(_no_tenure_begins)
                 if self.applied.access.tenure().is_none()
                     && !self.applied.comparisons.differs() =>
             {

@@ -22,7 +22,7 @@ use super::monitor::Monitor;
 use crate::entry::batch::Items;
 use crate::entry::outcome::Outcome;
 use crate::error::{OperationError, refused};
-use crate::leader::Leader;
+use crate::leader::LeaderHandle;
 use crate::peers::Peers;
 use crate::replica::Replica;
 use crate::replica::running::Running;
@@ -45,7 +45,7 @@ const CLOCK_OFFSET_MAX_MS: i64 = 10_000;
 pub(crate) struct Joins {
     replica: Arc<Replica>,
     peers: Arc<Peers>,
-    leader: Arc<Leader>,
+    leader: Arc<LeaderHandle>,
     monitor: Arc<Monitor>,
     changes: Arc<MemberChanges>,
     operations: Arc<Operations>,
@@ -55,7 +55,7 @@ impl Joins {
     pub(crate) fn new(
         replica: &Arc<Replica>,
         peers: &Arc<Peers>,
-        leader: &Arc<Leader>,
+        leader: &Arc<LeaderHandle>,
         monitor: &Arc<Monitor>,
         changes: &Arc<MemberChanges>,
         operations: &Arc<Operations>,

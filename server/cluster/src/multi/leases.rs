@@ -18,7 +18,7 @@ use holdfast_engine::value::integer_text;
 use tokio::time::Instant;
 
 use crate::client::job::{Call, Form, Job, run_on_nothing};
-use crate::client::reader::ReadPoint;
+use crate::client::read_points::ReadPoint;
 use crate::entry::action::{Action, Answer};
 use crate::entry::batch::Items;
 use crate::entry::codec::Wire;

@@ -14,7 +14,7 @@ use holdfast_engine::slots::SlotRange;
 use holdfast_raft::peers::identity::Identity;
 use holdfast_raft::peers::vitals::Reading;
 use holdfast_raft::runtime::threads::run_long;
-use holdfast_raft::runtime::{notices, tasks};
+use holdfast_raft::runtime::{notices, tasks, workers};
 use holdfast_raft::types::{GroupId, LogId, Vote};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::time::Instant;
@@ -201,7 +201,7 @@ impl Placement {
         } else if let Some(old) = &old {
             raft.election.inherit_assurance(&old.election, after);
         }
-        raft.start(&identity, log, snapshots, half).await?;
+        workers::of_group(raft.group(), raft.start(&identity, log, snapshots, half)).await?;
         self.groups.insert(&raft);
         if let Some(old) = old_snapshots {
             tasks::spawn(Arc::clone(self).unpin_once_saved(Arc::clone(&raft), old));

@@ -6,7 +6,7 @@ use futures_util::future::{BoxFuture, join_all};
 use holdfast_engine::keyspace::Keyspace;
 use holdfast_raft::types::GroupId;
 
-use crate::client::reader::ReadPoint;
+use crate::client::read_points::ReadPoint;
 use crate::entry::action::Action;
 use crate::groups::gossip::Gossip;
 use crate::groups::local::LocalGroup;

@@ -1,252 +1,292 @@
 //! One persistent connection to another member, with many concurrent requests whose answers arrive
 //! in any order.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
 use std::io;
-use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::atomic::Ordering::{Acquire, Release};
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use foldhash::HashMap;
+use futures_util::future::BoxFuture;
+use holdfast_engine::effects::Wait;
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::runtime::tasks;
 use holdfast_raft::runtime::threads::run_copy;
-use holdfast_raft::transport::frame::{Connection, FrameReader, FrameWriter};
+use holdfast_raft::transport::frame::{self, Connection, FrameReader, FrameWriter};
 use holdfast_raft::transport::message as msg;
-use holdfast_raft::wire::Malformed;
-use tokio::sync::{mpsc, oneshot};
+use smallvec::SmallVec;
+use tokio::sync::Notify;
 
+use crate::entry::codec::Wire;
 use crate::entry::outcome::Outcome;
-use crate::protocol::message::{ROLL_CALL, Request, Response, put_with_id, split_id};
+use crate::protocol::message::{PaddedWait, ROLL_CALL, Request, Response, put_with_id, split_id};
 use crate::protocol::rpc::RpcError;
+use crate::sync::locked;
 
 /// Frames are collected up to this many bytes before they are written.
-const WRITE_LEN_AIM: usize = 256 << 10;
+pub(crate) const WRITE_LEN_AIM: usize = 256 << 10;
 
-/// Receives the answers to a request.
-enum Waiting {
-    Once(oneshot::Sender<Response>),
-    /// For a parked command, which can get several answers.
-    Often(mpsc::UnboundedSender<Response>),
+/// The answers to a request that nobody has taken yet.
+#[derive(Default)]
+struct Inbox {
+    answers: SmallVec<[Response; 1]>,
+    waker: Option<Waker>,
 }
 
 #[derive(Default)]
-struct Pending {
-    by_id: HashMap<u64, Waiting>,
-    closed: bool,
-}
-
-/// A persistent connection.
-pub(crate) struct Link {
-    sender: mpsc::UnboundedSender<(u64, Request)>,
-    pending: Arc<Mutex<Pending>>,
-    next_id: AtomicU64,
+struct State {
+    last_id: u64,
+    by_id: HashMap<u64, Inbox>,
+    /// Frames in the order of their requests. The first buffer is kept when it is empty.
+    unsent: VecDeque<Vec<u8>>,
+    writer: Option<Waker>,
     /// Number of answers received.
-    heard: Arc<AtomicU64>,
-    alive: Arc<AtomicBool>,
-    end: tokio::sync::watch::Sender<bool>,
+    heard: u64,
+    is_watched: bool,
 }
 
-fn locked(pending: &Mutex<Pending>) -> MutexGuard<'_, Pending> {
-    pending.lock().unwrap_or_else(PoisonError::into_inner)
+/// What a link shares with its task.
+#[derive(Default)]
+struct Shared {
+    state: Mutex<State>,
+    is_closed: AtomicBool,
+    closing: Notify,
 }
 
-/// Removes a pending request when its sender stops waiting.
-struct Entry<'a> {
-    link: &'a Link,
-    id: u64,
-}
-
-impl Drop for Entry<'_> {
-    fn drop(&mut self) {
-        locked(&self.link.pending).by_id.remove(&self.id);
+impl Shared {
+    /// Queues a request about `id`, or with a new id, which is returned. `rest` is appended to it.
+    fn send(&self, id: Option<u64>, request: &Request, rest: &[u8]) -> Result<u64, RpcError> {
+        let mut state = locked(&self.state);
+        if self.is_closed.load(Acquire) {
+            return Err(RpcError::NotSent);
+        }
+        state.last_id += 1;
+        let sent_id = id.unwrap_or(state.last_id);
+        let put = |out: &mut Vec<u8>| {
+            let body = |out: &mut Vec<u8>| {
+                put_with_id(out, sent_id, |out| request.put(out));
+                out.extend_from_slice(rest);
+            };
+            frame::put(out, msg::REQUEST, body).map_err(|_| RpcError::NotSent)
+        };
+        let len = request.len_bytes() + rest.len();
+        if let Some(frames) =
+            state.unsent.back_mut().filter(|frames| frames.len() + len < WRITE_LEN_AIM)
+        {
+            put(frames)?;
+        } else {
+            // The copy may take long.
+            drop(state);
+            let mut frame = Vec::new();
+            run_copy(len, || put(&mut frame))?;
+            state = locked(&self.state);
+            state.unsent.push_back(frame);
+        }
+        if id.is_none() {
+            state.by_id.insert(sent_id, Inbox::default());
+        }
+        state.writer.take().into_iter().for_each(Waker::wake);
+        Ok(sent_id)
     }
+
+    /// Wakes all that wait for an answer, in the order of their requests.
+    fn wake_all(&self) {
+        let mut state = locked(&self.state);
+        let waiting =
+            state.by_id.iter_mut().filter_map(|(id, inbox)| Some((*id, inbox.waker.take()?)));
+        waiting.collect::<BTreeMap<_, _>>().into_values().for_each(Waker::wake);
+    }
+
+    async fn read(&self, mut reader: FrameReader) -> io::Result<()> {
+        while let Some((kind, bytes)) = reader.next().await? {
+            if kind != msg::ANSWER {
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    format!("a frame of kind {kind}"),
+                ));
+            }
+            let (id, answer) = run_copy(bytes.len(), || <(u64, Response)>::decoded(&bytes))?;
+            if id == ROLL_CALL {
+                let _ = self.send(Some(id), &Request::Parked(None), &[]);
+            }
+            let mut state = locked(&self.state);
+            state.heard += 1;
+            if let Some(inbox) = state.by_id.get_mut(&id) {
+                inbox.answers.push(answer);
+                inbox.waker.take().into_iter().for_each(Waker::wake);
+            }
+        }
+        Ok(())
+    }
+
+    async fn write(&self, mut writer: FrameWriter) -> io::Result<()> {
+        loop {
+            poll_fn(|context| {
+                let mut state = locked(&self.state);
+                if state.unsent.iter().any(|frames| !frames.is_empty()) {
+                    return Poll::Ready(());
+                }
+                state.writer = Some(context.waker().clone());
+                Poll::Pending
+            })
+            .await;
+            // So that the other tasks that are ready share the packet.
+            tokio::task::yield_now().await;
+            {
+                let unsent = &mut locked(&self.state).unsent;
+                writer.take(&mut unsent[0]);
+                if unsent.len() > 1 {
+                    unsent.pop_front();
+                }
+            }
+            writer.flush().await?;
+        }
+    }
+}
+
+/// A persistent connection. One task carries the requests of all clients.
+#[derive(Default)]
+pub(crate) struct Link {
+    shared: Arc<Shared>,
+    /// How often [`Self::watch`] has ended.
+    alarms: AtomicU64,
+    /// Set once the member has shown that it does not know `SubmitBlocking`.
+    pub(crate) is_of_older_release: AtomicBool,
 }
 
 impl Link {
     /// Starts to carry requests over an authenticated connection.
-    pub(crate) fn begin(connection: Connection) -> Arc<Self> {
-        let (sender, requests) = mpsc::unbounded_channel();
-        let (end, ended) = tokio::sync::watch::channel(false);
-        let link = Arc::new(Self {
-            sender,
-            pending: Arc::default(),
-            next_id: AtomicU64::new(1),
-            heard: Arc::default(),
-            alive: Arc::new(AtomicBool::new(true)),
-            end,
-        });
-        let Connection { reader, writer, .. } = connection;
-        let (pending, heard) = (Arc::clone(&link.pending), Arc::clone(&link.heard));
-        let alive = Arc::clone(&link.alive);
-        let sender = link.sender.downgrade();
+    pub(crate) fn begin(Connection { reader, writer, .. }: Connection) -> Arc<Self> {
+        let link = Arc::<Self>::default();
+        let shared = Arc::clone(&link.shared);
         tasks::spawn(async move {
-            let mut ended = ended;
             let result = tokio::select! {
                 biased;
-                result = read(reader, &pending, &heard, sender) => result,
-                result = write(writer, requests) => result,
-                _ = ended.wait_for(|ended| *ended) => Ok(()),
+                () = shared.closing.notified() => Ok(()),
+                result = shared.read(reader) => result,
+                result = shared.write(writer) => result,
             };
             if let Err(error) = result {
                 tracing::debug!("the connection for clients' requests ended: {error}");
             }
-            alive.store(false, Release);
-            let mut pending = locked(&pending);
-            pending.closed = true;
-            pending.by_id.clear();
+            shared.is_closed.store(true, Release);
+            locked(&shared.state).unsent.clear();
+            shared.wake_all();
         });
         link
     }
 
     /// Whether it can still carry requests.
     pub(crate) fn is_alive(&self) -> bool {
-        self.alive.load(Acquire)
+        !self.shared.is_closed.load(Acquire)
     }
 
     /// Number of answers received. If it stops growing while requests are pending, the member hangs
     /// or is cut off.
     pub(crate) fn heard(&self) -> u64 {
-        self.heard.load(Relaxed)
+        locked(&self.shared.state).heard
     }
 
-    /// Closes it. Pending requests end with [`RpcError::NoReply`].
+    /// Closes it. Pending requests get no further answer.
     pub(crate) fn close(&self) {
-        self.alive.store(false, Release);
-        let _ = self.end.send(true);
+        self.shared.is_closed.store(true, Release);
+        self.shared.closing.notify_one();
     }
 
-    fn enter(&self, waiting: Waiting) -> Result<u64, RpcError> {
-        let id = self.next_id.fetch_add(1, Relaxed);
-        let mut pending = locked(&self.pending);
-        if pending.closed {
-            return Err(RpcError::NotSent);
-        }
-        pending.by_id.insert(id, waiting);
-        Ok(id)
+    /// Sends a request, with `rest` appended to the bytes that end it.
+    pub(crate) fn send(self: &Arc<Self>, request: &Request, rest: &[u8]) -> Result<Line, RpcError> {
+        let alarms = self.alarms.load(Acquire);
+        let id = self.shared.send(None, request, rest)?;
+        Ok(Line { link: Arc::clone(self), id, alarms, is_parked: request.may_park() })
     }
 
     /// Sends a request and waits for its answer.
-    ///
-    /// # Errors
-    /// When the connection has ended or ends.
-    pub(crate) async fn ask(&self, request: Request) -> Result<Response, RpcError> {
-        let (tell, told) = oneshot::channel();
-        let id = self.enter(Waiting::Once(tell))?;
-        let _entry = Entry { link: self, id };
-        self.sender.send((id, request)).map_err(|_| RpcError::NotSent)?;
-        told.await.map_err(|_| RpcError::NoReply)
+    pub(crate) async fn ask(self: &Arc<Self>, request: Request) -> Result<Response, RpcError> {
+        self.send(&request, &[])?.next().await.ok_or(RpcError::NoReply)
     }
 
-    /// Sends a request that gets several answers. Returns its id and the stream of answers.
-    ///
-    /// # Errors
-    /// When the connection has ended.
-    pub(crate) fn follow(
-        &self,
-        request: Request,
-    ) -> Result<(u64, mpsc::UnboundedReceiver<Response>), RpcError> {
-        let (tell, answers) = mpsc::unbounded_channel();
-        let id = self.enter(Waiting::Often(tell))?;
-        self.sender.send((id, request)).map_err(|_| RpcError::NotSent)?;
-        Ok((id, answers))
-    }
-
-    /// Sends a further message about an earlier request.
-    pub(crate) fn say(&self, id: u64, request: Request) {
-        let _ = self.sender.send((id, request));
-    }
-
-    /// Removes a request that was started with [`Link::follow`].
-    pub(crate) fn forget(&self, id: u64) {
-        locked(&self.pending).by_id.remove(&id);
+    /// Alarms all requests so far when `timer` ends, or an earlier one. So no request needs a timer of its own until then.
+    pub(crate) fn watch(self: &Arc<Self>, timer: impl FnOnce() -> BoxFuture<'static, ()>) {
+        if std::mem::replace(&mut locked(&self.shared.state).is_watched, true) {
+            return;
+        }
+        let link = Arc::clone(self);
+        let timer = timer();
+        tasks::spawn(async move {
+            timer.await;
+            locked(&link.shared.state).is_watched = false;
+            link.alarms.fetch_add(1, Release);
+            link.shared.wake_all();
+        });
     }
 }
 
-async fn read(
-    mut reader: FrameReader,
-    pending: &Mutex<Pending>,
-    heard: &AtomicU64,
-    sender: mpsc::WeakUnboundedSender<(u64, Request)>,
-) -> io::Result<()> {
-    while let Some((kind, bytes)) = reader.next().await? {
-        if kind != msg::ANSWER {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidData,
-                format!("a frame of kind {kind}"),
-            ));
-        }
-        heard.fetch_add(1, Relaxed);
-        let (id, body) = split_id(bytes.freeze())?;
-        if id == ROLL_CALL
-            && let Some(sender) = sender.upgrade()
-        {
-            let _ = sender.send((id, Request::Parked(None)));
-        }
-        let mut pending = locked(pending);
-        if let Some(Waiting::Often(tell)) = pending.by_id.get(&id) {
-            let tell = tell.clone();
-            drop(pending);
-            let _ = tell.send(read_response(&body)?);
-            continue;
-        }
-        let waiting = pending.by_id.remove(&id);
-        drop(pending);
-        if let Some(Waiting::Once(tell)) = waiting {
-            let _ = tell.send(read_response(&body)?);
-        }
+impl Drop for Link {
+    fn drop(&mut self) {
+        self.close();
     }
-    Ok(())
 }
 
-fn read_response(body: &Bytes) -> Result<Response, Malformed> {
-    run_copy(body.len(), || Response::read(body))
+/// Receives the answers to one request. A command that waits at the leader is cancelled when this is dropped.
+pub(crate) struct Line {
+    link: Arc<Link>,
+    id: u64,
+    alarms: u64,
+    is_parked: bool,
 }
 
-async fn write(
-    mut writer: FrameWriter,
-    mut requests: mpsc::UnboundedReceiver<(u64, Request)>,
-) -> io::Result<()> {
-    while let Some((id, request)) = requests.recv().await {
-        push_request(&mut writer, id, &request)?;
-        // So that the other tasks that are ready share the packet.
-        tokio::task::yield_now().await;
-        while writer.pushed_len() < WRITE_LEN_AIM
-            && let Ok((id, request)) = requests.try_recv()
-        {
-            push_request(&mut writer, id, &request)?;
+impl Line {
+    /// The next answer; `None` if the connection has ended.
+    pub(crate) fn poll_next(&self, context: &Context<'_>) -> Poll<Option<Response>> {
+        let mut state = locked(&self.link.shared.state);
+        let inbox = state.by_id.get_mut(&self.id).expect("Invariant: a line has an inbox");
+        if !inbox.answers.is_empty() {
+            return Poll::Ready(Some(inbox.answers.remove(0)));
         }
-        writer.flush().await?;
+        inbox.waker = Some(context.waker().clone());
+        if self.link.is_alive() { Poll::Pending } else { Poll::Ready(None) }
     }
-    Ok(())
+
+    pub(crate) async fn next(&self) -> Option<Response> {
+        poll_fn(|context| self.poll_next(context)).await
+    }
+
+    /// See [`Link::watch`].
+    pub(crate) fn is_alarmed(&self) -> bool {
+        self.link.alarms.load(Acquire) != self.alarms
+    }
+
+    /// Whether its command may have a place in the leader's queues.
+    pub(crate) fn is_parked(&self) -> bool {
+        self.is_parked
+    }
+
+    /// Lets it end without a cancellation, because its command has not waited.
+    pub(crate) fn finish(&mut self) {
+        self.is_parked = false;
+    }
+
+    /// Tells the leader how its command goes on waiting, or with `None` that it does not.
+    pub(crate) fn report(&self, wait: Option<Wait>) {
+        let _ = self.link.shared.send(Some(self.id), &Request::Parked(wait.map(PaddedWait)), &[]);
+    }
 }
 
-fn push_request(writer: &mut FrameWriter, id: u64, request: &Request) -> io::Result<()> {
-    run_copy(request.len_bytes(), || {
-        writer.push(msg::REQUEST, |out| put_with_id(out, id, |out| request.put(out)))
-    })
-}
-
-/// Sends answers as they become ready, several per write.
-pub(crate) async fn write_answers(
-    mut writer: FrameWriter,
-    mut answers: mpsc::UnboundedReceiver<(u64, Response)>,
-) -> io::Result<()> {
-    while let Some((id, answer)) = answers.recv().await {
-        push_answer(&mut writer, id, &answer)?;
-        // So that the other tasks that are ready share the packet.
-        tokio::task::yield_now().await;
-        while writer.pushed_len() < WRITE_LEN_AIM
-            && let Ok((id, answer)) = answers.try_recv()
-        {
-            push_answer(&mut writer, id, &answer)?;
+impl Drop for Line {
+    fn drop(&mut self) {
+        if self.is_parked {
+            self.report(None);
         }
-        writer.flush().await?;
+        locked(&self.link.shared.state).by_id.remove(&self.id);
     }
-    Ok(())
 }
 
-fn push_answer(writer: &mut FrameWriter, id: u64, answer: &Response) -> io::Result<()> {
+/// Appends an answer to those that the writer will flush.
+pub(crate) fn push_answer(writer: &mut FrameWriter, id: u64, answer: &Response) -> io::Result<()> {
     let pushed = run_copy(answer.weight(), || {
         writer.push(msg::ANSWER, |out| put_with_id(out, id, |out| answer.put(out)))
     });

@@ -1,8 +1,8 @@
 //! The persistent connections of a node to the other members.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::link::Link;
 use crate::protocol::rpc::RpcError;
+use crate::sync::locked;
 
 /// Delay before connecting is tried again after a failure.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
@@ -23,15 +24,20 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) const LARGE_LEN: usize = 64 << 10;
 
 /// Selects one of the two connections to a member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Lane {
     Small,
     Large,
 }
 
+impl Lane {
+    fn of(len: usize) -> Self {
+        if len > LARGE_LEN { Self::Large } else { Self::Small }
+    }
+}
+
 #[derive(Default)]
 struct PeerLink {
-    link: Option<Arc<Link>>,
     failed: Option<Instant>,
     silent_until: Option<Instant>,
 }
@@ -42,11 +48,12 @@ type Shared = Arc<tokio::sync::Mutex<PeerLink>>;
 /// The connections, each opened on first use.
 #[derive(Default)]
 pub(super) struct Links {
-    places: Mutex<HashMap<(Target, Lane), Shared>>,
+    places: Mutex<BTreeMap<(Target, Lane), Shared>>,
+    open: Mutex<BTreeMap<(Target, Lane), Arc<Link>>>,
 }
 
 /// Whom a request is for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Target {
     /// A node as a whole. No client's request shares these connections.
     Node(NodeId),
@@ -64,13 +71,16 @@ impl Target {
 impl Links {
     /// Records that a member did not answer. It gets no requests for 1 s.
     pub(crate) fn note_silence(&self, to: Target) {
-        let places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
-        let place = places.get(&(to, Lane::Small)).map(Arc::clone);
-        drop(places);
+        let place = locked(&self.places).get(&(to, Lane::Small)).map(Arc::clone);
         if let Some(mut place) = place.as_ref().and_then(|place| place.try_lock().ok()) {
-            place.link = None;
+            locked(&self.open).remove(&(to, Lane::Small));
             place.silent_until = Some(Instant::now() + SILENCE);
         }
+    }
+
+    /// The connection to a member for requests of `len` bytes.
+    pub(super) fn if_open(&self, to: Target, len: usize) -> Option<Arc<Link>> {
+        locked(&self.open).get(&(to, Lane::of(len))).filter(|link| link.is_alive()).cloned()
     }
 
     /// Returns the connection to a member for requests of `len` bytes, and opens it if necessary.
@@ -83,16 +93,12 @@ impl Links {
         len: usize,
         open: impl FnOnce() -> BoxFuture<'a, io::Result<Connection>>,
     ) -> Result<Arc<Link>, RpcError> {
-        let lane = if len > LARGE_LEN { Lane::Large } else { Lane::Small };
-        let place = {
-            let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
-            Arc::clone(places.entry((to, lane)).or_default())
-        };
+        let lane = Lane::of(len);
+        let place = Arc::clone(locked(&self.places).entry((to, lane)).or_default());
         let mut place = place.lock().await;
-        if let Some(link) = place.link.as_ref().filter(|link| link.is_alive()) {
-            return Ok(Arc::clone(link));
+        if let Some(link) = self.if_open(to, len) {
+            return Ok(link);
         }
-        place.link = None;
         let is_silent = place.silent_until.is_some_and(|until| Instant::now() < until);
         if is_silent || place.failed.is_some_and(|failed| failed.elapsed() < RETRY_AFTER) {
             return Err(RpcError::NotSent);
@@ -102,7 +108,7 @@ impl Links {
             Ok(connection) => {
                 let link = Link::begin(connection);
                 place.failed = None;
-                place.link = Some(Arc::clone(&link));
+                locked(&self.open).insert((to, lane), Arc::clone(&link));
                 Ok(link)
             }
             Err(error) => {

@@ -206,6 +206,11 @@ impl Peers {
         self.links.get(to, len, open).await
     }
 
+    /// As [`Self::link`], unless it would have to connect.
+    pub(crate) fn link_if_open(&self, to: Target, len: usize) -> Option<Arc<Link>> {
+        self.links.if_open(to, len)
+    }
+
     /// Asks a node, once.
     pub(crate) async fn call<Q: Rpc>(
         &self,

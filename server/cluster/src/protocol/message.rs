@@ -23,6 +23,9 @@ use crate::entry::tickets::Ticket;
 /// this connection. A member may also ignore it, and the leader then closes the connection.
 pub(crate) const ROLL_CALL: u64 = 0;
 
+/// The number of the request `SubmitBlocking`.
+pub(super) const SUBMIT_BLOCKING: u8 = 28;
+
 /// A blocking command that waits for its keys at the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Park {
@@ -224,7 +227,17 @@ impl Request {
                 | Self::SubmitNext(..)
                 | Self::Delegate(_)
                 | Self::Resume(_)
-        )
+        ) || self.is_submit_blocking()
+    }
+
+    /// Whether it may leave a command in the leader's queues.
+    pub(crate) fn may_park(&self) -> bool {
+        matches!(self, Self::Park(_) | Self::Delegate(_) | Self::Resume(_))
+            || self.is_submit_blocking()
+    }
+
+    pub(crate) fn is_submit_blocking(&self) -> bool {
+        matches!(self, Self::Groups(bytes) if bytes.first() == Some(&SUBMIT_BLOCKING))
     }
 
     /// The length of its proposals or reads in bytes; 0 for any other request.

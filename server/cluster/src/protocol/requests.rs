@@ -8,7 +8,7 @@ use holdfast_raft::peers::contacts::{Own, Report};
 use holdfast_raft::types::NodeId;
 
 use super::held_lock::HeldLock;
-use super::message::{Listeners, Publication, Request, Response};
+use super::message::{Listeners, Publication, Request, Response, SequencedBatch};
 use super::rpc::{EncodedReply, Rpc, RpcError, RpcReply, numbered_requests, reply_as};
 use crate::entry::outcome::Outcome;
 use crate::entry::record::Answers;
@@ -57,6 +57,9 @@ requests! {
 numbered_requests! {
     /// For the leader: run these reads, if the group owns exactly `slots`.
     1 => Query { slots: SlotRange, items: Bytes } -> Executed;
+    /// As `SubmitNext`, for a sequence that begins with one blocking command of this user. If that must wait, the request
+    /// goes on as its `Delegate`, with the same ticket. A member that does not know this answers with an error reply.
+    28 => SubmitBlocking { batch: SequencedBatch, user: Bytes, items: Bytes } -> Executed;
     /// For the leader: evict up to this many keys, because the sender is full.
     13 => Evict { keys: u32 } -> Evicted;
     /// For the leader: the answers that its log has for a ticket, from this index on. There will be no more.
@@ -82,6 +85,8 @@ pub struct Executed {
     /// One for each command.
     pub outcomes: Vec<Outcome>,
 }
+
+const _: () = assert!(SubmitBlocking::NUMBER == super::message::SUBMIT_BLOCKING);
 
 /// Where a read is linearizable.
 #[derive(Debug, Clone, Copy)]

@@ -67,6 +67,12 @@ impl KnownLeader {
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// The leader of this term, if that is another node.
+    pub(crate) fn other_in(&self, term: u64) -> Option<NodeId> {
+        let known = self.current.read().unwrap_or_else(PoisonError::into_inner);
+        known.leader.as_ref().filter(|_| known.term == term && !known.here).map(|(id, _)| *id)
+    }
+
     /// The leader, or the last known one while there is none.
     #[must_use]
     pub fn last_leader(&self) -> Option<(NodeId, Member)> {

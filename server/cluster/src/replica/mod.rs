@@ -2,6 +2,7 @@
 
 pub mod disks;
 pub mod known_leader;
+mod pacing;
 pub(crate) mod proposer;
 pub(crate) mod read_index;
 mod reads;
@@ -280,8 +281,7 @@ impl Replica {
     /// The time of this replica's clock. Wall time, until its cluster has one.
     #[must_use]
     pub fn clock(&self) -> UnixMillis {
-        let now = self.applied.clock.now(self.env().monotonic_us());
-        now.unwrap_or_else(|| UnixMillis(self.env().wall_ms())).max(self.applied.now())
+        self.applied.time(&self.env)
     }
 
     pub(crate) fn reading(&self) -> Option<Reading> {
@@ -301,7 +301,7 @@ impl Replica {
 
     /// Whether this node's data may have changes that are not committed.
     pub(crate) fn runs_ahead(&self) -> bool {
-        self.applied.access.tenure().is_some()
+        self.applied.access.has_tenure()
     }
 
     pub(crate) fn can_reload(&self, running: &Running) -> bool {

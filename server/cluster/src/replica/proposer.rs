@@ -1,7 +1,7 @@
 //! Turns the leader's records, and what every member must run, into log entries.
 //!
-//! An entry waits for no earlier one, but at most a millisecond for company. So a busy cluster syncs once
-//! for hundreds of writes, and an idle one syncs each write at once.
+//! An entry waits for no earlier commit, but a moment for company (`pacing`). So a busy cluster
+//! syncs once for hundreds of writes, and an idle one syncs each write at once.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -12,6 +12,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::log::LogStore;
+use holdfast_raft::runtime::tasks;
 use holdfast_raft::runtime::threads::run_copy;
 use holdfast_raft::types::Batch;
 use holdfast_raft::{ENTRY_LEN_MAX, extra_time};
@@ -20,8 +21,9 @@ use openraft::errors::ClientWriteError;
 use openraft::impls::OneshotResponder;
 use openraft::raft::ClientWriteResult;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
+use super::pacing::{Due, Pacing};
 use crate::entry::batch::{self, Header, Items};
 use crate::entry::config::TypeConfig;
 use crate::entry::outcome::{Outcome, Refusal};
@@ -40,9 +42,6 @@ const ENTRY_COUNT_MAX: usize = 1024;
 const ENTRY_LEN_AIM: usize = 1 << 20;
 /// No entry begins while those in flight have this many bytes.
 const IN_FLIGHT_LEN_MAX: usize = 4 * ENTRY_LEN_AIM;
-/// Each entry has a fixed cost on every node. So while others are in flight, the next one begins only after this time,
-/// or if it is full, or has as many proposals as all of them together. Timers have no finer resolution.
-const ENTRY_SPACING: Duration = Duration::from_millis(1);
 /// A proposal that has used up its time before it got into an entry still waits for this part of it.
 const LAST_WAIT_PARTS: u32 = 5;
 /// What a connection submits, and the receiver of the outcomes, one per proposal.
@@ -154,9 +153,11 @@ impl Proposer {
         let mut in_flight = FuturesOrdered::new();
         let (mut group, mut under_way) = (Gathered::default(), Size::default());
         let (access, mut has_yielded) = (&self.applied.access, false);
-        let mut spaced_at = Instant::now();
-        // A client that has written right after the last commit will probably do so again.
-        let (mut committed_at, mut is_streak) = (None::<Instant>, false);
+        let writer = self.log.activity();
+        let mut pacing = Pacing::new();
+        let mut timer = tasks::FineTimer::default();
+        let mut is_streak = false;
+        let ready = || access.tenure().map(|tenure| tenure.ready()).unwrap_or_default();
         let take = |group: &mut Gathered, next: Submission| match next.items.ticket() {
             Some(ticket) if access.is_revoked(ticket) => {
                 drop(next.done.send(Err(Refusal::NotLeader)))
@@ -169,23 +170,25 @@ impl Proposer {
             {
                 take(&mut group, next);
             }
-            let ready = access.tenure().map(|tenure| tenure.ready()).unwrap_or_default();
+            let records = ready();
             let is_full =
-                group.is_full() || ready.count >= ENTRY_COUNT_MAX || ready.len >= ENTRY_LEN_AIM;
-            let count = group.count + ready.count;
+                group.is_full() || records.count >= ENTRY_COUNT_MAX || records.len >= ENTRY_LEN_AIM;
+            let count = group.count + records.count;
 
             let has_work = !group.items.is_empty() || count > 0;
             let may_begin = has_work && under_way.len < IN_FLIGHT_LEN_MAX;
             self.has_backlog.store(count > 0 || is_streak, Relaxed);
-            if may_begin && (is_full || count >= under_way.count || Instant::now() >= spaced_at) {
+            let due = may_begin.then(|| pacing.due(count, under_way.count, writer.next_frame()));
+            let is_prompt = has_work && pacing.note_records();
+            if may_begin && is_full || due == Some(Due::Now) {
                 if !is_full && !std::mem::replace(&mut has_yielded, true) {
                     // The requests that have arrived meanwhile can share this entry.
                     tokio::task::yield_now().await;
                     continue;
                 }
-                (has_yielded, spaced_at) = (false, Instant::now() + ENTRY_SPACING);
-                is_streak = in_flight.is_empty()
-                    && committed_at.is_some_and(|at| at.elapsed() < ENTRY_SPACING / 2);
+                has_yielded = false;
+                pacing.note_entry(writer.next_frame());
+                is_streak = in_flight.is_empty() && is_prompt;
                 if count > 0 {
                     note_use();
                 }
@@ -201,19 +204,37 @@ impl Proposer {
                 }
                 continue;
             }
+            has_yielded = false;
+            let becomes_due = async {
+                match due {
+                    Some(Due::At(at)) => timer.sleep_until(at).await,
+                    Some(Due::Synced(frame)) => writer.syncs(frame).await,
+                    _ => std::future::pending().await,
+                }
+            };
             tokio::select! {
                 biased;
                 Some(done) = in_flight.next(), if !in_flight.is_empty() => {
                     under_way.count -= done.count;
                     under_way.len -= done.len;
-                    committed_at = Some(Instant::now());
+                    let waiting = done.count + ready().count;
+                    if waiting > 1 {
+                        // Their replies are sent first.
+                        tokio::task::yield_now().await;
+                    }
+                    pacing.note_commit(waiting);
                 }
                 next = submissions.recv(), if !group.is_full() => match next {
                     Some(next) => take(&mut group, next),
                     None => return,
                 },
-                () = access.filled.notified() => {}
-                () = sleep_until(spaced_at), if may_begin => {}
+                () = access.filled.notified() => {
+                    pacing.note_records();
+                    // All requests that have arrived run first, without waking this task again.
+                    tokio::task::yield_now().await;
+                    has_yielded = true;
+                }
+                () = becomes_due => {}
             }
         }
     }

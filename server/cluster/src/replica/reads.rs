@@ -1,10 +1,10 @@
 //! When the data of a replica may be read, and when what was read may leave the node.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use holdfast_engine::time::UnixMillis;
-use holdfast_raft::extra_time;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::Replica;
 use super::running::Running;
@@ -22,14 +22,6 @@ impl Replica {
     /// to read.
     pub(crate) async fn read_barrier(&self) -> Result<UnixMillis, Refusal> {
         self.ask_majority(Instant::now()).await
-    }
-
-    /// As [`Self::read_barrier`], for a client's batch that has waited since then. A lease is enough for that.
-    pub(crate) async fn read_barrier_since(&self, since: Instant) -> Result<UnixMillis, Refusal> {
-        match self.read_by_lease().await {
-            Some(now) => Ok(now),
-            None => self.ask_majority(since).await,
-        }
     }
 
     /// The time at which to read, if this leader has a lease.
@@ -61,7 +53,12 @@ impl Replica {
 
     /// One attempt of [`Self::read_barrier`].
     pub(crate) async fn confirm_leadership(&self) -> Result<UnixMillis, Refusal> {
-        self.may_confirm()?.confirmations.join().await
+        self.may_confirm()?.confirmations.join().await.unwrap_or(Err(Refusal::NoQuorum))
+    }
+
+    /// As [`Self::confirm_leadership`], for reads that share a round already.
+    pub(crate) async fn hold_round(&self) -> Result<UnixMillis, Refusal> {
+        Arc::clone(&self.may_confirm()?.confirmation).round().await
     }
 
     /// Answers a follower's question for its reads.
@@ -125,8 +122,10 @@ impl Replica {
         let Some(tenure) = tenure else { return Ok(()) };
         let (seen, mut progress) = (tenure.seen_by(marked), tenure.progress());
         if progress.committed < seen {
-            let limit = self.peers.wait_timeout() + extra_time(tenure.waiting_len());
-            progress = timeout(limit, tenure.settled(seen)).await.map_err(|_| Refusal::NoQuorum)?;
+            progress = tenure
+                .settled_within(seen, self.peers.wait_timeout())
+                .await
+                .ok_or(Refusal::NoQuorum)?;
         }
         let is_true = progress.committed >= seen && !tenure.is_spoiled();
         if is_true { Ok(()) } else { Err(Refusal::ReadAgain) }

@@ -2,14 +2,17 @@
 //!
 //! Rounds overlap, because the answer to an earlier one may be too old for a read that has arrived since.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
+use futures_util::FutureExt;
+use futures_util::future::Shared;
 use holdfast_raft::runtime::tasks;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::{Instant, sleep_until};
 
 use crate::entry::outcome::Refusal;
+use crate::sync::locked;
 
 /// Maximum number of concurrent rounds.
 const ROUNDS_MAX: usize = 64;
@@ -19,46 +22,69 @@ const UNSPACED_MAX: usize = 2;
 /// cost more there than the wait.
 const SPACING: Duration = Duration::from_micros(250);
 
-/// The queue of reads that wait for a round.
-pub(crate) struct SharedRounds<T>(mpsc::UnboundedSender<oneshot::Sender<Result<T, Refusal>>>);
+/// The result of one round, for each read that has joined it.
+pub(crate) type Round<T> = Shared<oneshot::Receiver<Result<T, Refusal>>>;
 
-impl<T: Clone + Send + 'static> SharedRounds<T> {
+/// The round that has not begun yet.
+struct NextRound<T> {
+    result: oneshot::Sender<Result<T, Refusal>>,
+    round: Round<T>,
+}
+
+/// The reads that wait for a round.
+pub(crate) struct SharedRounds<T> {
+    /// Only the task keeps this alive, so no read waits for a task that has ended.
+    next: Weak<Mutex<Option<NextRound<T>>>>,
+    joined: Arc<Notify>,
+}
+
+impl<T: Clone + Send + Sync + 'static> SharedRounds<T> {
     /// Also returns the task that begins the rounds.
     pub(crate) fn new<F>(round: impl Fn() -> F) -> (Self, impl Future<Output = ()>)
     where
         F: Future<Output = Result<T, Refusal>> + Send + 'static,
     {
-        let (queue, mut waiting) = mpsc::unbounded_channel();
-        (Self(queue), async move {
+        let next = Arc::default();
+        let joined = Arc::<Notify>::default();
+        (Self { next: Arc::downgrade(&next), joined: Arc::clone(&joined) }, async move {
             let (free, mut spaced_at) = (Arc::new(Semaphore::new(ROUNDS_MAX)), Instant::now());
-            while let Some(first) = waiting.recv().await {
-                let mut reads = vec![first];
+            loop {
+                while locked(&next).is_none() {
+                    joined.notified().await;
+                }
+                // The requests that have arrived meanwhile can share this round.
+                tokio::task::yield_now().await;
                 // Timers are coarser than the spacing, so each arrival looks at the time as well.
                 while Instant::now() < spaced_at {
                     tokio::select! {
                         biased;
                         _ = free.acquire_many((ROUNDS_MAX - UNSPACED_MAX + 1) as u32) => break,
-                        Some(read) = waiting.recv() => reads.push(read),
+                        () = joined.notified() => tokio::task::yield_now().await,
                         () = sleep_until(spaced_at) => {}
                     }
                 }
                 let Ok(permit) = Arc::clone(&free).acquire_owned().await else { return };
-                reads.extend(std::iter::from_fn(|| waiting.try_recv().ok()));
+                let Some(NextRound { result, .. }) = locked(&next).take() else { continue };
                 spaced_at = Instant::now() + SPACING;
                 let round = round();
                 tasks::spawn(async move {
-                    let result = round.await;
+                    let ended = round.await;
                     drop(permit);
-                    reads.into_iter().for_each(|read| _ = read.send(result.clone()));
+                    let _ = result.send(ended);
                 });
             }
         })
     }
 
-    /// The result of a round that begins after this call.
-    pub(crate) async fn join(&self) -> Result<T, Refusal> {
-        let (sender, result) = oneshot::channel();
-        self.0.send(sender).map_err(|_| Refusal::NoQuorum)?;
-        result.await.unwrap_or(Err(Refusal::NoQuorum))
+    /// A round that begins after this call.
+    pub(crate) fn join(&self) -> Round<T> {
+        let begin = || {
+            let (result, round) = oneshot::channel();
+            NextRound { result, round: round.shared() }
+        };
+        let Some(next) = self.next.upgrade() else { return begin().round };
+        let round = locked(&next).get_or_insert_with(begin).round.clone();
+        self.joined.notify_one();
+        round
     }
 }

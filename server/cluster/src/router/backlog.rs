@@ -1,29 +1,35 @@
 //! The batches of a pipeline that have no ends yet, in their order.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
+use std::sync::Arc;
 
-use bytes::Bytes;
-
+use crate::client::sender::KEPT_BATCHES;
 use crate::client::session::Access;
 use crate::entry::batch::Items;
 
+/// An idle connection keeps the buffer of a batch up to this length.
+const SPARE_LEN_MAX: usize = 512;
+
 /// Whether a batch may be in flight together with others.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Overlap {
     /// Yes.
     Free,
     /// Yes, but its last command may block. Then those behind it are sent again.
     MayBlock,
+    /// As `MayBlock`, and the leader may queue that command at once for the user of this name, see [`crate::Queued`].
+    MayQueue(Arc<[u8]>),
     /// No: it runs after all earlier ones are answered, and before any later one.
     Alone,
 }
 
 /// Commands that were pushed together.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(super) struct Batch {
     pub(super) access: Access,
-    pub(super) bytes: Bytes,
-    pub(super) count: usize,
+    pub(super) items: Items,
+    pub(super) waiter: Option<Arc<[u8]>>,
     pub(super) may_block: bool,
     is_alone: bool,
     /// Whether a leader was lost while it had this batch.
@@ -34,11 +40,11 @@ pub(super) struct Batch {
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     batches: VecDeque<Batch>,
-    count: usize,
     len_bytes: usize,
     /// How many batches that may overlap are writes.
     writes: usize,
     is_abandoned: bool,
+    spare: Vec<u8>,
 }
 
 impl Batch {
@@ -48,10 +54,6 @@ impl Batch {
 }
 
 impl Backlog {
-    pub(super) fn count(&self) -> usize {
-        self.count
-    }
-
     pub(super) fn len_bytes(&self) -> usize {
         self.len_bytes
     }
@@ -62,6 +64,11 @@ impl Backlog {
 
     pub(super) fn batches_mut(&mut self) -> impl Iterator<Item = &mut Batch> {
         self.batches.iter_mut()
+    }
+
+    pub(super) fn take_spare(&mut self) -> Items {
+        self.spare.clear();
+        Items::from_parts(std::mem::take(&mut self.spare), 0)
     }
 
     pub(super) fn abandon(&mut self) {
@@ -75,23 +82,21 @@ impl Backlog {
     pub(super) fn push(&mut self, access: Access, items: Items, overlap: Overlap) {
         assert!(items.count() > 0, "Invariant: a batch has a command");
         let is_alone = overlap == Overlap::Alone || !matches!(access, Access::Write | Access::Read);
-        let (count, may_block) = (items.count(), overlap == Overlap::MayBlock);
-        let bytes = items.into_bytes().into();
-        let batch = Batch { access, bytes, count, may_block, is_alone, has_lost_leader: false };
+        let may_block = matches!(overlap, Overlap::MayBlock | Overlap::MayQueue(_));
+        let waiter = if let Overlap::MayQueue(user) = overlap { Some(user) } else { None };
+        let batch = Batch { access, items, waiter, may_block, is_alone, has_lost_leader: false };
         self.note_added(&batch);
         self.batches.push_back(batch);
     }
 
     fn note_added(&mut self, batch: &Batch) {
-        self.count += batch.count;
-        self.len_bytes += batch.bytes.len();
+        self.len_bytes += batch.items.len_bytes();
         self.writes += usize::from(batch.is_shared_write());
     }
 
     fn pop(&mut self) -> Batch {
         let batch = self.batches.pop_front().expect("Invariant: an end is that of a command");
-        self.count -= batch.count;
-        self.len_bytes -= batch.bytes.len();
+        self.len_bytes -= batch.items.len_bytes();
         self.writes -= usize::from(batch.is_shared_write());
         batch
     }
@@ -113,25 +118,20 @@ impl Backlog {
         self.batches.get(index).is_some_and(|batch| !batch.is_alone && batch.access == Access::Read)
     }
 
-    /// A copy of the commands of at most `count` batches, up to the first that may block.
-    pub(super) fn items_until_block(&self, count: usize) -> Items {
+    /// The commands of at most `count` batches, up to the first that may block.
+    pub(super) fn items_until_block(&self, count: usize) -> Cow<'_, Items> {
         let blocking = self.batches.iter().take(count).position(|batch| batch.may_block);
-        self.items(blocking.map_or(count, |index| index + 1))
-    }
-
-    /// A copy of the commands of the first `count` batches.
-    fn items(&self, count: usize) -> Items {
-        let batches = self.batches.iter().take(count);
-        let mut bytes = Vec::with_capacity(batches.clone().map(|batch| batch.bytes.len()).sum());
-        batches.clone().for_each(|batch| bytes.extend_from_slice(&batch.bytes));
-        Items::from_parts(bytes, batches.map(|batch| batch.count).sum())
+        let mut items = Cow::Borrowed(&self.batches[0].items);
+        let later = self.batches.range(1..blocking.map_or(count, |index| index + 1));
+        later.for_each(|batch| items.to_mut().extend(&batch.items));
+        items
     }
 
     /// How many batches the first `count` commands fill.
     pub(super) fn batches_within(&self, count: usize) -> usize {
         let mut left = Some(count);
         let fits = |batch: &&Batch| {
-            left = left.and_then(|left| left.checked_sub(batch.count));
+            left = left.and_then(|left| left.checked_sub(batch.items.count()));
             left.is_some()
         };
         self.batches.iter().take_while(fits).count()
@@ -141,44 +141,39 @@ impl Backlog {
     pub(super) fn remove(&mut self, mut count: usize) {
         while count > 0 {
             let mut batch = self.pop();
-            let removed = count.min(batch.count);
+            let removed = count.min(batch.items.count());
             count -= removed;
-            if removed < batch.count {
-                let rest = Items::from_parts(batch.bytes.into(), batch.count).after(removed);
-                (batch.count, batch.bytes) = (rest.count(), rest.into_bytes().into());
-                self.note_added(&batch);
-                self.batches.push_front(batch);
+            if removed < batch.items.count() {
+                batch.items = batch.items.after(removed);
+                self.put_back(batch);
+            } else if batch.items.len_bytes() <= SPARE_LEN_MAX {
+                self.spare = batch.items.into_bytes();
             }
         }
+        if self.batches.is_empty() {
+            self.batches.shrink_to(KEPT_BATCHES);
+        }
     }
 
-    /// Joins the oldest batches, up to the first that may block, and takes their bytes until [`Self::put_back`].
+    /// Takes the oldest batches as one, up to the first that may block.
     pub(super) fn take_joined(&mut self) -> Batch {
-        let joins = |index: &usize| {
-            let (before, batch) = (&self.batches[index - 1], &self.batches[*index]);
-            !before.is_alone && !before.may_block && !batch.is_alone
-        };
-        let count = 1 + (1..self.batches.len()).take_while(joins).count();
-        let bytes = (count > 1).then(|| self.items(count).into_bytes().into());
         let mut joined = self.pop();
-        for _ in 1..count {
+        while !joined.is_alone
+            && !joined.may_block
+            && self.batches.front().is_some_and(|next| !next.is_alone)
+        {
             let next = self.pop();
+            joined.items.extend(&next.items);
             joined.access = if next.access == Access::Write { next.access } else { joined.access };
-            (joined.count, joined.may_block) = (joined.count + next.count, next.may_block);
+            joined.may_block = next.may_block;
             joined.has_lost_leader |= next.has_lost_leader;
         }
-        let bytes = bytes.unwrap_or_else(|| std::mem::take(&mut joined.bytes));
-        joined.bytes = Bytes::new();
-        self.note_added(&joined);
-        self.batches.push_front(joined.clone());
-        Batch { bytes, ..joined }
+        joined
     }
 
-    /// Returns the commands of [`Self::take_joined`]. Their bytes are needed only if fewer than all have `ended`.
-    pub(super) fn put_back(&mut self, items: Items, ended: usize) {
-        if ended < items.count() {
-            self.len_bytes += items.len_bytes();
-            self.batches[0].bytes = items.into_bytes().into();
-        }
+    /// Makes a batch the oldest one again.
+    pub(super) fn put_back(&mut self, batch: Batch) {
+        self.note_added(&batch);
+        self.batches.push_front(batch);
     }
 }

@@ -18,13 +18,13 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Router, WaitingClient};
 use crate::REQUEST_TARGET;
-use crate::client::delegated::{Delegated, News};
+use crate::client::delegated::{Delegated, News, Queued};
 use crate::client::given_up::GIVE_BACK_TIMEOUT;
 use crate::client::session::{Access, Attempts, Position};
 use crate::entry::batch::encode::Items;
 use crate::entry::outcome::{NOT_RUN, Outcome, Refusal};
 use crate::groups::local::Group;
-use crate::leader::Leader;
+use crate::leader::LeaderHandle;
 use crate::leader::waiter::items_of;
 use crate::protocol::delegate::Delegate;
 use crate::protocol::requests::{Executed, Origin};
@@ -76,6 +76,8 @@ pub struct BlockedCommand {
     pub is_tracking: bool,
     /// What it has written.
     pub position: Position,
+    /// Its place in the leader's queues, if its first request has taken one.
+    pub queued: Option<Queued>,
 }
 
 /// How a wait has ended.
@@ -228,8 +230,10 @@ impl WaitLoop {
     /// Waits in the queues of the present leaders. `None` if it was stopped, or has lost its place.
     async fn queue(&mut self, command: &BlockingCommand) -> Option<Reply> {
         let router = Arc::clone(&self.router);
-        if let Some(Group::Local(local)) =
-            router.groups.owner_of_keys(command.row, &command.arg_slices())
+        let queued = self.blocked.queued.take();
+        if queued.is_none()
+            && let Some(Group::Local(local)) =
+                router.groups.owner_of_keys(command.row, &command.arg_slices())
             && (local.leads() || command.is_read() && !local.is_stuck())
         {
             return self.queue_here(&local.leader, command).await;
@@ -237,16 +241,21 @@ impl WaitLoop {
         self.was_remote = true;
         let elsewhere = router.groups.home().env().waiters.elsewhere();
         let _counted = elsewhere.note(self.blocked.client_id, command.clone());
-        match router.several() {
-            Some(several) => {
+        match (queued, router.several()) {
+            (Some(queued), _) => self.follow(queued.adopt(), command).await,
+            (None, Some(several)) => {
                 let served = several.wait(self, command).await?;
                 self.served(served.reply, served.took_us)
             }
-            None => self.delegate(command).await,
+            (None, None) => self.delegate(command).await,
         }
     }
 
-    async fn queue_here(&mut self, leader: &Leader, command: &BlockingCommand) -> Option<Reply> {
+    async fn queue_here(
+        &mut self,
+        leader: &LeaderHandle,
+        command: &BlockingCommand,
+    ) -> Option<Reply> {
         let mut place = leader.enqueue(self.waiter(command));
         let served = match self.unless_stopped(&mut place.reply).await {
             Some(served) => served.ok(),
@@ -257,8 +266,7 @@ impl WaitLoop {
 
     /// Leaves it to the leader of the only group to run the command.
     async fn delegate(&mut self, command: &BlockingCommand) -> Option<Reply> {
-        let (home, client) =
-            (Arc::clone(self.router.groups.home()), Arc::clone(&self.blocked.client));
+        let home = Arc::clone(self.router.groups.home());
         let (user, tracking_id) = (
             Bytes::copy_from_slice(&self.blocked.user),
             self.blocked.is_tracking.then_some(self.blocked.client_id),
@@ -273,7 +281,18 @@ impl WaitLoop {
             touch: command.touch,
             args: command.args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(),
         });
-        let mut delegated = self.unless_stopped(sending).await??;
+        let delegated = self.unless_stopped(sending).await??;
+        self.follow(delegated, command).await
+    }
+
+    /// Waits for the end of a command in the leader's queues.
+    async fn follow(
+        &mut self,
+        mut delegated: Delegated,
+        command: &BlockingCommand,
+    ) -> Option<Reply> {
+        let home = Arc::clone(self.router.groups.home());
+        let client = Arc::clone(&self.blocked.client);
         let (ticket, note_record) = delegated.record_listener();
         // The record may arrive before the reply, which its messages must not overtake.
         let on_change = move || {

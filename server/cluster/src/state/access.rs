@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use holdfast_raft::types::LeaderId;
-use tokio::sync::{Notify, OwnedRwLockWriteGuard, RwLock};
+use tokio::sync::{Notify, OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
 
 use super::tenure::Tenure;
 use crate::entry::tickets::Ticket;
@@ -27,7 +27,7 @@ struct State {
 pub(crate) struct WriteAccess {
     state: Mutex<State>,
     /// Shared by the batches that run. A write barrier has it alone.
-    pub(crate) batch_lock: Arc<RwLock<()>>,
+    batch_lock: Arc<RwLock<()>>,
 
     /// Tells the proposer of new records.
     pub(crate) filled: Notify,
@@ -56,10 +56,6 @@ impl std::fmt::Debug for WriteBarrier {
 }
 
 impl WriteBarrier {
-    pub(crate) fn new(guard: OwnedRwLockWriteGuard<()>) -> Self {
-        Self { _guard: guard, at_risk: None }
-    }
-
     /// Notes that an entry of commands is proposed under it.
     pub(crate) fn proposing(mut self, tenure: Option<Arc<Tenure>>) -> Self {
         self.at_risk = tenure;
@@ -87,12 +83,31 @@ impl WriteAccess {
         self.state().tenure.clone()
     }
 
+    pub(crate) fn has_tenure(&self) -> bool {
+        self.state().tenure.is_some()
+    }
+
+    /// Lets a batch run beside others, unless a barrier is held or wanted.
+    pub(crate) fn try_share(&self) -> Option<RwLockReadGuard<'_, ()>> {
+        self.batch_lock.try_read().ok()
+    }
+
+    /// Waits until a batch may run beside others.
+    pub(crate) async fn share(&self) -> RwLockReadGuard<'_, ()> {
+        self.batch_lock.read().await
+    }
+
+    /// Waits until no batch runs.
+    pub(crate) async fn exclude(&self) -> WriteBarrier {
+        WriteBarrier { _guard: Arc::clone(&self.batch_lock).write_owned().await, at_risk: None }
+    }
+
     /// Begins a tenure, unless the state machine has gone on to another leader's entries.
-    pub(crate) fn open(&self, tenure: Tenure) -> bool {
+    pub(crate) fn open(&self, tenure: &Arc<Tenure>) -> bool {
         let mut state = self.state();
         let is_current = state.applies == Some(tenure.leader) && state.tenure.is_none();
         if is_current {
-            state.tenure = Some(Arc::new(tenure));
+            state.tenure = Some(Arc::clone(tenure));
         }
         is_current
     }
@@ -104,9 +119,9 @@ impl WriteAccess {
         state.tenure.clone().filter(|tenure| Some(tenure.leader) != leader)
     }
 
-    /// Forgets a tenure that has ended.
+    /// Forgets a tenure that has ended, or that a split ends within its term.
     pub(crate) fn forget(&self) {
-        self.state().tenure = None;
+        self.state().tenure.take().inspect(|tenure| tenure.retire());
     }
 
     /// Makes sure that no batch with this ticket begins any more.

@@ -96,7 +96,7 @@ pub struct Applied {
     /// No later change of the data has an earlier time.
     floor_ms: AtomicI64,
     /// Whether the data is ahead of all this.
-    pub(crate) access: WriteAccess,
+    pub(crate) access: Arc<WriteAccess>,
     pub(crate) comparisons: Comparisons,
     /// How often this replica was deposed as the leader with changes that the log lacks.
     pub(crate) reloads: AtomicU64,
@@ -131,7 +131,7 @@ impl Default for Applied {
             ledger: Mutex::default(),
             once: Mutex::default(),
             floor_ms: AtomicI64::default(),
-            access: WriteAccess::default(),
+            access: Arc::default(),
             comparisons: Comparisons::default(),
             reloads: AtomicU64::default(),
             has_older_data: AtomicBool::default(),
@@ -154,6 +154,12 @@ impl Applied {
     #[must_use]
     pub fn now(&self) -> UnixMillis {
         UnixMillis(self.now_ms.load(Acquire))
+    }
+
+    /// The time of this replica's clock. Wall time, until its cluster has one.
+    pub(crate) fn time(&self, env: &Environment) -> UnixMillis {
+        let now = self.clock.now(env.monotonic_us());
+        now.unwrap_or_else(|| UnixMillis(env.wall_ms())).max(self.now())
     }
 
     /// The index after the last applied entry; 0 if there is none.

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub mod applied;
 pub mod clock;
+pub(crate) mod commits;
 pub(crate) mod data;
 pub(crate) mod directory;
 pub mod disturbances;

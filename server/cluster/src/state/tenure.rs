@@ -8,13 +8,16 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use holdfast_alloc::buffers::{Buffer, Charge};
 use holdfast_engine::effects::Notice;
 use holdfast_engine::time::UnixMillis;
+use holdfast_raft::extra_time;
 use holdfast_raft::types::LeaderId;
-use tokio::sync::watch;
+use tokio::time::Instant;
 
+use super::commits::{CommitWait, Commits, Progress, Rest};
 use super::role::{CurrentRole, Role};
 use crate::entry::record::{Mark, Tracked};
 
@@ -24,24 +27,6 @@ pub(crate) struct Held {
     pub(crate) notices: Vec<Notice>,
     pub(crate) tracked: Option<Tracked>,
     pub(crate) work: Vec<Box<dyn FnOnce() + Send>>,
-}
-
-/// How far the records of a tenure have come.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Progress {
-    /// The number of the last one that is committed.
-    pub(crate) committed: u64,
-    /// Set once the tenure is over.
-    pub(crate) rest: Option<Rest>,
-}
-
-/// What has become of the records that were not committed during their tenure.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Rest {
-    /// No log will ever have them.
-    Lost,
-    /// A snapshot has replaced the data, and may contain them.
-    Unknown,
 }
 
 /// The size of some records or proposals.
@@ -120,7 +105,7 @@ pub(crate) struct Tenure {
     /// Whether the data may have a change that no record has.
     is_spoiled: AtomicBool,
     outbox: Mutex<Outbox>,
-    progress: watch::Sender<Progress>,
+    commits: Arc<Commits>,
 }
 
 impl Tenure {
@@ -141,7 +126,7 @@ impl Tenure {
             role,
             is_spoiled: AtomicBool::new(false),
             outbox: Mutex::new(Outbox { cut: records, ..Outbox::default() }),
-            progress: watch::Sender::new(Progress { committed: records, rest: None }),
+            commits: Commits::after(records),
         }
     }
 
@@ -219,7 +204,7 @@ impl Tenure {
     /// Admits a batch at the time `now`; `None` if the tenure is closed.
     pub(crate) fn begin(&self, now: UnixMillis, ticket: Option<u64>) -> Option<Running> {
         let mut outbox = self.outbox();
-        if self.is_closed() {
+        if !self.is_open() {
             return None;
         }
         outbox.batches += 1;
@@ -228,8 +213,11 @@ impl Tenure {
         Some(running)
     }
 
-    pub(crate) fn finish(&self, batch: Running) {
-        self.outbox().running.retain(|other| other.id != batch.id);
+    /// Ends a batch. Returns whether records are ready for an entry.
+    pub(crate) fn finish(&self, batch: Running) -> bool {
+        let mut outbox = self.outbox();
+        outbox.running.retain(|other| other.id != batch.id);
+        outbox.ready.count > 0
     }
 
     /// When the oldest running batch began.
@@ -314,19 +302,27 @@ impl Tenure {
 
     /// Releases the replies that wait for the records up to `number`.
     pub(crate) fn commit(&self, number: u64) {
-        self.progress.send_if_modified(|progress| {
-            std::mem::replace(&mut progress.committed, number) != number
-        });
+        self.commits.commit(number);
     }
 
     /// Tells all that still wait what has become of their records.
     pub(crate) fn end(&self, rest: Rest) {
         self.close();
-        self.progress.send_modify(|progress| progress.rest = Some(rest));
+        self.commits.end(rest);
+    }
+
+    /// Ends it, but not its term. No command may be running.
+    pub(super) fn retire(&self) {
+        self.commits.end(Rest::Unknown);
+    }
+
+    /// Whether commands may still run in it.
+    pub(crate) fn is_open(&self) -> bool {
+        !self.is_closed() && self.progress().rest.is_none()
     }
 
     pub(crate) fn progress(&self) -> Progress {
-        *self.progress.borrow()
+        self.commits.progress()
     }
 
     /// Whether the data has changes that the log does not have yet.
@@ -336,10 +332,12 @@ impl Tenure {
 
     /// Waits until the record `number` is committed, or the tenure is over.
     pub(crate) async fn settled(&self, number: u64) -> Progress {
-        let mut progress = self.progress.subscribe();
-        // Fails only if `self` is gone.
-        let _ = progress.wait_for(|now| now.committed >= number || now.rest.is_some()).await;
-        self.progress()
+        self.commits.wait(number, None).await.expect("Invariant: only a deadline ends a wait early")
+    }
+
+    /// As [`Self::settled`] for at most `limit`, plus the time that the size of the records needs.
+    pub(crate) fn settled_within(&self, number: u64, limit: Duration) -> CommitWait {
+        self.commits.wait(number, Some(Instant::now() + limit + extra_time(self.waiting_len())))
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::snapshots::Snapshotter;
 use crate::election::hand_over::Succession;
 use crate::leader::digests::Rounds;
-use crate::leader::{Leader, expiry};
+use crate::leader::{LeaderHandle, expiry};
 use crate::membership::changes::MemberChanges;
 use crate::replica::Replica;
 use crate::replica::running::Running;
@@ -34,7 +34,7 @@ const ROOM_RETRY: Duration = Duration::from_secs(3);
 /// The periodic work of one replica.
 pub(crate) struct Upkeep {
     replica: Arc<Replica>,
-    leader: Arc<Leader>,
+    leader: Arc<LeaderHandle>,
     snapshots: Arc<Snapshotter>,
     changes: Arc<MemberChanges>,
     succession: Arc<Succession>,
@@ -43,7 +43,7 @@ pub(crate) struct Upkeep {
 impl Upkeep {
     pub(crate) fn new(
         replica: &Arc<Replica>,
-        leader: &Arc<Leader>,
+        leader: &Arc<LeaderHandle>,
         snapshots: &Arc<Snapshotter>,
         changes: &Arc<MemberChanges>,
         succession: &Arc<Succession>,

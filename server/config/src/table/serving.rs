@@ -92,7 +92,7 @@ pub(super) const NETWORK: &[Directive] = &[
     ),
     Directive::int("worker-threads-min", "1", 1, 1024).about(
         "Threads that serve clients whatever the load. More are used while these are busy for over \
-             half of their time, but never all cores. A member of a cluster always uses all worker-threads.",
+             half of their time, but never all cores.",
     ),
     Directive::int("io-threads", "1", 1, 128)
         .immutable()

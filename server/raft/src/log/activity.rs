@@ -3,6 +3,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::index::locked;
@@ -22,17 +23,20 @@ struct State {
 
 /// Shared by the writer and the logs of all groups.
 #[derive(Debug, Default)]
-pub struct Activity(Mutex<State>);
+pub struct Activity {
+    state: Mutex<State>,
+    synced: Notify,
+}
 
 impl Activity {
     /// Notes that a write of `len` bytes begins.
     pub(super) fn begin(&self, len: usize) {
-        locked(&self.0).due.get_or_insert_with(|| Instant::now() + extra_time(len));
+        locked(&self.state).due.get_or_insert_with(|| Instant::now() + extra_time(len));
     }
 
     /// Notes the end of that write.
     pub(super) fn end(&self) {
-        let (mut state, now) = (locked(&self.0), Instant::now());
+        let (mut state, now) = (locked(&self.state), Instant::now());
         let took = state.due.take().map_or(Duration::ZERO, |due| now - due);
         if state.slowest.is_none_or(|(most, at)| took >= most || now - at > REMEMBERED_FOR) {
             state.slowest = Some((took, now));
@@ -41,22 +45,34 @@ impl Activity {
 
     /// Notes that all frames before this one are on disk.
     pub(super) fn note_synced(&self, next_frame: u64) {
-        locked(&self.0).next_frame = next_frame;
+        locked(&self.state).next_frame = next_frame;
+        self.synced.notify_waiters();
+    }
+
+    /// Waits until the frame with this number is on disk.
+    pub async fn syncs(&self, frame: u64) {
+        loop {
+            let synced = self.synced.notified();
+            if self.next_frame() > frame {
+                return;
+            }
+            synced.await;
+        }
     }
 
     /// The number of the first frame that may not be on disk.
     pub fn next_frame(&self) -> u64 {
-        locked(&self.0).next_frame
+        locked(&self.state).next_frame
     }
 
     /// How long the write that is under way has taken, beyond what its length explains.
     pub fn stalled_for(&self) -> Duration {
-        locked(&self.0).due.map_or(Duration::ZERO, |due| due.elapsed())
+        locked(&self.state).due.map_or(Duration::ZERO, |due| due.elapsed())
     }
 
     /// How long a write may take at present.
     pub fn sync_time(&self) -> Duration {
-        let slowest = locked(&self.0).slowest.filter(|(_, at)| at.elapsed() <= REMEMBERED_FOR);
+        let slowest = locked(&self.state).slowest.filter(|(_, at)| at.elapsed() <= REMEMBERED_FOR);
         slowest.map_or(Duration::ZERO, |(took, _)| took).max(self.stalled_for())
     }
 }

@@ -4,3 +4,4 @@ pub mod liveness;
 pub mod notices;
 pub mod tasks;
 pub mod threads;
+pub mod workers;

@@ -8,6 +8,8 @@ use std::io;
 
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 #[cfg(any(test, feature = "simulation"))]
 use crate::sim::executor;
@@ -126,4 +128,26 @@ pub fn random() -> u64 {
     }
     // Each of these hashers has another secret key.
     RandomState::new().hash_one(())
+}
+
+/// Waits for less than a millisecond. tokio's own timers would add up to two.
+#[derive(Debug, Default)]
+pub struct FineTimer {
+    armed: Option<(Instant, JoinHandle<()>)>,
+}
+
+impl FineTimer {
+    /// It may be cancelled, and called again with the same time at little cost.
+    pub async fn sleep_until(&mut self, at: Instant) {
+        if is_simulated() {
+            return tokio::time::sleep_until(at).await;
+        }
+        self.armed.take_if(|(armed_at, _)| *armed_at != at);
+        let sleep = move || std::thread::sleep(at - Instant::now());
+        let (_, sleeper) =
+            self.armed.get_or_insert_with(|| (at, tokio::task::spawn_blocking(sleep)));
+        // All threads for blocking work may be taken.
+        let _ = tokio::time::timeout_at(at, sleeper).await;
+        self.armed = None;
+    }
 }

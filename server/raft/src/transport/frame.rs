@@ -277,16 +277,13 @@ impl FrameWriter {
     /// # Errors
     /// When the body is too long; then nothing of it is sent.
     pub fn push(&mut self, kind: u8, body: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
-        let start = self.buffer.len();
-        self.buffer.extend_from_slice(&[0, 0, 0, 0, kind]);
-        body(&mut self.buffer);
-        let len = self.buffer.len() - start - 4;
-        if len > FRAME_LEN_MAX {
-            self.buffer.truncate(start);
-            return Err(too_long());
-        }
-        self.buffer[start..start + 4].copy_from_slice(&(len as u32).to_le_bytes());
-        Ok(())
+        put(&mut self.buffer, kind, body)
+    }
+
+    /// Takes frames that [`put`] has written, and leaves an empty buffer in their place.
+    pub fn take(&mut self, frames: &mut Vec<u8>) {
+        assert!(self.buffer.is_empty(), "Invariant: all earlier frames are flushed");
+        std::mem::swap(&mut self.buffer, frames);
     }
 
     /// Sends a long frame without a copy of all of it. Not cancel safe, as [`FrameWriter::flush`].
@@ -364,6 +361,23 @@ impl FrameWriter {
         self.push(kind, body)?;
         self.flush().await
     }
+}
+
+/// Appends a frame.
+///
+/// # Errors
+/// When the body is too long; then nothing is appended.
+pub fn put(out: &mut Vec<u8>, kind: u8, body: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
+    let start = out.len();
+    out.extend_from_slice(&[0, 0, 0, 0, kind]);
+    body(out);
+    let len = out.len() - start - 4;
+    if len > FRAME_LEN_MAX {
+        out.truncate(start);
+        return Err(too_long());
+    }
+    out[start..start + 4].copy_from_slice(&(len as u32).to_le_bytes());
+    Ok(())
 }
 
 fn too_long() -> io::Error {

@@ -8,6 +8,7 @@
 mod elsewhere;
 mod gathered;
 mod last_ids;
+mod packed;
 mod scripts;
 mod settle;
 mod unanswered;
@@ -157,7 +158,7 @@ impl ThroughLog {
             self.until = Until::Answered;
             return Submitted::Last;
         }
-        self.unanswered.push(std::mem::take(&mut self.batch));
+        self.unanswered.push(&mut self.batch);
         if self.unanswered.has_room() { Submitted::Done } else { Submitted::Last }
     }
 
@@ -320,6 +321,10 @@ impl Lane for ThroughLog {
         self.unanswered.is_empty()
     }
 
+    fn may_move(&self) -> bool {
+        !self.has_late_message
+    }
+
     fn begin(&mut self, connection: &mut Connection) {
         connection.session.client.shown.in_flight.store(true, Relaxed);
         self.may_overlap = self.unanswered.may_overlap();
@@ -336,24 +341,25 @@ impl Lane for ThroughLog {
     }
 
     async fn settle(&mut self, connection: &mut Connection) -> Result<bool, End> {
-        let (has_commands, batch) = (self.is_busy(), std::mem::take(&mut self.batch));
+        let has_commands = self.is_busy();
         let until = match std::mem::take(&mut self.until) {
-            _ if batch.is_alone => Until::Answered,
+            _ if self.batch.is_alone => Until::Answered,
             Until::Input if !connection.aside.is_empty() => Until::Room,
             until => until,
         };
         if std::mem::take(&mut self.needs_last_ids) {
             Box::pin(last_ids::look_up_now(connection, &self.cluster)).await?;
         }
-        if batch.publications.is_empty() {
-            self.unanswered.push(batch);
+        if self.batch.publications.is_empty() {
+            self.unanswered.push(&mut self.batch);
             self.unanswered.answer(connection, until).await?;
         } else {
+            let batch = std::mem::take(&mut self.batch);
             let published = connection.publish(&self.cluster, batch.publications, batch.slots);
             self.has_late_message = !Box::pin(published).await?;
         }
         connection.session.client.shown.in_flight.store(!self.is_idle(), Relaxed);
-        Ok(has_commands)
+        Ok(has_commands && !connection.input.is_empty())
     }
 
     async fn wait(

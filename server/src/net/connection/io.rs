@@ -101,7 +101,7 @@ impl Connection {
         let _ = timeout(LINGER_MAX, discard).await;
     }
 
-    fn poll_event(
+    pub(super) fn poll_event(
         &mut self,
         context: &mut Context<'_>,
         mut sleep: Option<&mut Pin<Box<Sleep>>>,
@@ -220,17 +220,17 @@ impl Connection {
         self.output.is_empty() && !self.stream.holds_output()
     }
 
-    /// Ends the connection if its unread output exceeds `client-output-buffer-limit`.
-    fn check_output_limit(&mut self) -> Result<(), End> {
-        self.session.client.shown.output_len.store(self.output.len(), Relaxed);
-        if self.output.is_empty() {
+    /// Ends the connection if its unread and held output exceeds `client-output-buffer-limit`.
+    pub(super) fn check_output_limit(&mut self) -> Result<(), End> {
+        let len = self.output.len() + self.held_len;
+        self.session.client.shown.output_len.store(len, Relaxed);
+        if len == 0 {
             self.over_soft_limit = None;
             return Ok(());
         }
-        let len = self.output.len() as u64;
         let limit = self.node.settings.output_buffer_limit(class(&self.session));
-        let hard = over_hard_limit(&self.node, &self.session, self.output.len());
-        if limit.soft_bytes > 0 && len > limit.soft_bytes {
+        let hard = over_hard_limit(&self.node, &self.session, len);
+        if limit.soft_bytes > 0 && len as u64 > limit.soft_bytes {
             let since = *self.over_soft_limit.get_or_insert_with(Instant::now);
             if since.elapsed() < Duration::from_secs(limit.soft_seconds) && !hard {
                 return Ok(());

@@ -53,6 +53,11 @@ pub(super) trait Lane: Send {
         true
     }
 
+    /// Whether a new lane, on another worker, may take its place while it is idle.
+    fn may_move(&self) -> bool {
+        true
+    }
+
     /// Begins a round of commands.
     fn begin(&mut self, connection: &mut Connection);
 

@@ -130,7 +130,9 @@ impl Connection {
             }
             // If input arrived while the lane settled, no later event announces it.
             if !has_read {
-                if let Some(worker) = self.session.client.next_worker() {
+                if lane.may_move()
+                    && let Some(worker) = self.session.client.next_worker()
+                {
                     return Ok(Next::Worker(worker));
                 }
                 if self.input.len() >= SHORT_COPY_MAX {

@@ -85,7 +85,7 @@ pub struct Connection {
     pub(super) has_come_early: bool,
     /// Whether its client is the admin port.
     pub(super) is_console: bool,
-    /// A reply was dropped, at the output limit or in an outage, so no reply may follow.
+    /// Whether a reply is missing, because of the output limit or an outage. No other may follow it.
     pub(super) has_dropped_reply: bool,
     /// Whether the last read has found that the client has closed its sending side.
     pub(super) has_input_ended: bool,
@@ -95,6 +95,8 @@ pub struct Connection {
     pub(super) must_be_durable: u64,
     /// Where in the output the replies begin that may acknowledge changes which are not on disk.
     pub(super) held_from: Option<usize>,
+    /// The bytes of the replies that wait for a cluster's commit.
+    pub(super) held_len: usize,
     /// For `gather`: in which window of its worker it was last served.
     pub(super) served_in: u32,
 }
@@ -130,6 +132,7 @@ impl Connection {
             is_half_closed: false,
             must_be_durable: 0,
             held_from: None,
+            held_len: 0,
             served_in: u32::MAX,
         }
     }

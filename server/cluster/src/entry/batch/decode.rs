@@ -5,6 +5,7 @@ use holdfast_engine::source_time::SourceTime;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::transaction::Watch;
 use holdfast_raft::wire::Malformed;
+use smallvec::SmallVec;
 
 use super::layout::{
     ACROSS, ALL_FLAGS, COMMAND, HAS_RULES, HAS_SENDER, HEADER_LEN, Header, IS_FULL, LAG,
@@ -82,12 +83,15 @@ pub enum Proposal<'a> {
     RaiseTokens(u64),
 }
 
+/// The name and the arguments of a command. Few have more than fit without an allocation.
+pub type ArgList<'a> = SmallVec<[&'a [u8]; 8]>;
+
 /// Reads the proposals of an entry, in order.
 #[derive(Debug)]
 pub struct Decoder<'a> {
     rest: &'a [u8],
     /// The arguments of the last command read.
-    pub args: Vec<&'a [u8]>,
+    pub args: ArgList<'a>,
     /// The database the last proposal runs in.
     pub db: DbIndex,
     /// Whether the last proposal's access to keys counts as use.
@@ -132,7 +136,16 @@ impl<'a> Decoder<'a> {
     /// Starts to read proposals that have no header.
     pub(crate) fn over(rest: &'a [u8]) -> Self {
         let (db, touch, seen) = (DbIndex(0), Touch::Counts, Seen::default());
-        Self { rest, args: Vec::new(), db, touch, seen, rules: None, sender: None, source: None }
+        Self {
+            rest,
+            args: ArgList::new(),
+            db,
+            touch,
+            seen,
+            rules: None,
+            sender: None,
+            source: None,
+        }
     }
 
     /// Reads the records of an entry, which come before its proposals.
@@ -187,16 +200,14 @@ impl<'a> Decoder<'a> {
         if count > self.rest.len() { Err(Malformed("count")) } else { Ok(count) }
     }
 
-    fn read_args(&mut self, args: &mut Vec<&'a [u8]>) -> Result<(), Malformed> {
-        let count = self.count()?;
-        if count == 0 {
-            return Err(Malformed("command"));
-        }
-        for _ in 0..count {
-            let len = self.len()?;
-            args.push(self.take(len)?);
-        }
-        Ok(())
+    fn arg_count(&mut self) -> Result<usize, Malformed> {
+        Some(self.count()?).filter(|count| *count > 0).ok_or(Malformed("command"))
+    }
+
+    #[inline]
+    fn arg(&mut self) -> Result<&'a [u8], Malformed> {
+        let len = self.len()?;
+        self.take(len)
     }
 
     /// The next proposal; `None` after the last.
@@ -281,11 +292,12 @@ impl<'a> Decoder<'a> {
     }
 
     fn command(&mut self) -> Result<(), Malformed> {
-        let mut args = std::mem::take(&mut self.args);
-        args.clear();
-        let read = self.read_args(&mut args);
-        self.args = args;
-        read
+        self.args.clear();
+        for _ in 0..self.arg_count()? {
+            let arg = self.arg()?;
+            self.args.push(arg);
+        }
+        Ok(())
     }
 
     fn transaction(&mut self, action: Option<&'a [u8]>) -> Result<Proposal<'a>, Malformed> {
@@ -301,7 +313,9 @@ impl<'a> Decoder<'a> {
         for _ in 0..self.count()? {
             let db = self.db()?;
             let mut args = Vec::new();
-            self.read_args(&mut args)?;
+            for _ in 0..self.arg_count()? {
+                args.push(self.arg()?);
+            }
             steps.push((db, args));
         }
         Ok(match action {

@@ -3,14 +3,16 @@
 use holdfast_engine::CommandError;
 use holdfast_engine::command::Flags;
 use holdfast_engine::context::Touch;
+use holdfast_engine::engine::Engine;
 use holdfast_engine::handler::{CommandTable, ScriptName};
+use holdfast_engine::keyspace::{LockMode, Plan};
 use holdfast_engine::script::Sha;
 use holdfast_engine::time::DbIndex;
-use holdfast_engine::transaction::Step;
+use holdfast_engine::transaction::{Step, Watch};
 use holdfast_raft::wire::Malformed;
 use smallvec::SmallVec;
 
-use super::decode::{Decoder, Proposal};
+use super::decode::{ArgList, Decoder, Proposal};
 use super::encode::Items;
 use super::layout::{Seen, Sender};
 use crate::entry::tickets::{SequenceState, Ticket};
@@ -20,7 +22,7 @@ use crate::entry::tickets::{SequenceState, Ticket};
 pub(crate) struct Item<'a> {
     pub(crate) bytes: &'a [u8],
     pub(crate) proposal: Proposal<'a>,
-    pub(crate) args: SmallVec<[&'a [u8]; 6]>,
+    pub(crate) args: ArgList<'a>,
     pub(crate) db: DbIndex,
     pub(crate) touch: Touch,
     /// Admission changes this, and not `bytes`.
@@ -30,7 +32,40 @@ pub(crate) struct Item<'a> {
     pub(crate) is_of_source: bool,
 }
 
-impl Item<'_> {
+impl<'a> Item<'a> {
+    /// Decodes the next proposal; `None` after the last.
+    #[inline(always)]
+    pub(crate) fn next(decoder: &mut Decoder<'a>) -> Result<Option<Self>, Malformed> {
+        let rest = decoder.rest();
+        let Some(proposal) = decoder.next()? else { return Ok(None) };
+        let Decoder { db, touch, seen, rules, sender, source, .. } = *decoder;
+        let bytes = &rest[..rest.len() - decoder.rest().len()];
+        let args = SmallVec::from_slice(&decoder.args);
+        let is_of_source = source.is_some();
+        Ok(Some(Self { bytes, proposal, args, db, touch, seen, rules, sender, is_of_source }))
+    }
+
+    /// The keys that it watches.
+    pub(crate) fn watches(&self) -> &[Watch] {
+        match &self.proposal {
+            Proposal::Transaction { watches, .. } | Proposal::Across { watches, .. } => watches,
+            _ => &[],
+        }
+    }
+
+    /// Whether one of its shards is busy.
+    pub(crate) fn would_wait(&self, engine: &Engine) -> bool {
+        let keyspace = engine.keyspace();
+        let is_busy = |Step { row, args, db }: Step<'_>| {
+            db.0 < keyspace.databases() && engine.would_wait(row, args, db)
+        };
+        let is_watch_busy = |Watch { db, key, .. }: &Watch| {
+            db.0 < keyspace.databases()
+                && keyspace.is_busy(&Plan::One(engine.place(*db, key)), LockMode::Read)
+        };
+        self.steps(engine.table()).any(is_busy) || self.watches().iter().any(is_watch_busy)
+    }
+
     /// The commands that it runs, as far as `table` knows them.
     pub(crate) fn steps<'s>(
         &'s self,
@@ -72,9 +107,9 @@ impl Item<'_> {
 }
 
 /// The proposals of one batch.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct DecodedBatch<'a> {
-    pub(crate) items: Vec<Item<'a>>,
+    pub(crate) items: SmallVec<[Item<'a>; 1]>,
     pub(crate) len_bytes: usize,
     pub(crate) ticket: Option<Ticket>,
     /// Set if its connection has not waited for the batches before it. It then runs ahead of the log, or not at all.
@@ -83,26 +118,21 @@ pub(crate) struct DecodedBatch<'a> {
 
 impl<'a> DecodedBatch<'a> {
     pub(crate) fn new(all: &'a [u8], ticket: Option<Ticket>) -> Result<Self, Malformed> {
-        let (mut decoder, mut items) = (Decoder::over(all), Vec::with_capacity(1));
-        while let rest = decoder.rest()
-            && let Some(proposal) = decoder.next()?
+        let mut batch = Self { ticket, ..Self::default() };
+        batch.decode(all)?;
+        Ok(batch)
+    }
+
+    /// Appends these proposals. In place, because moving a batch costs as much as decoding a command.
+    pub(crate) fn decode(&mut self, all: &'a [u8]) -> Result<(), Malformed> {
+        let mut decoder = Decoder::over(all);
+        while !decoder.rest().is_empty()
+            && let Some(item) = Item::next(&mut decoder)?
         {
-            let Decoder { db, touch, seen, rules, sender, source, .. } = decoder;
-            let (bytes, args) =
-                (&rest[..rest.len() - decoder.rest().len()], SmallVec::from_slice(&decoder.args));
-            items.push(Item {
-                bytes,
-                proposal,
-                args,
-                db,
-                touch,
-                seen,
-                rules,
-                sender,
-                is_of_source: source.is_some(),
-            });
+            self.items.push(item);
         }
-        Ok(Self { items, len_bytes: all.len(), ticket, sequence: None })
+        self.len_bytes += all.len();
+        Ok(())
     }
 
     /// The admitted proposals, for every member to run.

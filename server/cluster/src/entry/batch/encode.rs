@@ -61,6 +61,12 @@ impl Items {
         Self::from_parts(decoder.rest().to_vec(), self.count - count)
     }
 
+    /// Appends those of `other`.
+    pub(crate) fn extend(&mut self, other: &Self) {
+        self.bytes.extend_from_slice(&other.bytes);
+        self.count += other.count;
+    }
+
     /// The number of proposals.
     #[must_use]
     pub fn count(&self) -> usize {
@@ -127,6 +133,9 @@ impl Items {
 
     /// Appends a command.
     pub fn command(&mut self, db: DbIndex, touch: Touch, args: Args<'_>) {
+        /// More than the head of a proposal, or the length of an argument, usually takes.
+        const FRAMING_LEN: usize = 5;
+        self.bytes.reserve(args.iter().fold(FRAMING_LEN, |len, arg| len + FRAMING_LEN + arg.len()));
         self.begin(COMMAND, db, touch);
         put_args(&mut self.bytes, args);
     }

@@ -58,11 +58,11 @@ fn proposals_are_read_as_written() {
     assert_eq!(decoder.sender, Some(SENDER));
     assert_eq!(decoder.seen, Seen { must_queue: true, is_full: true });
     assert_eq!(decoder.touch, Touch::Counts);
-    assert_eq!(decoder.args, [&b"incr"[..], b"n"]);
+    assert_eq!(decoder.args[..], [&b"incr"[..], b"n"]);
     assert_eq!(decoder.next(), Ok(Some(Proposal::Settings)));
-    assert_eq!(decoder.args, [&b"hll-sparse-max-bytes"[..], b"9"]);
+    assert_eq!(decoder.args[..], [&b"hll-sparse-max-bytes"[..], b"9"]);
     assert_eq!(decoder.next(), Ok(Some(Proposal::User)));
-    assert_eq!(decoder.args, [&b"alice"[..]]);
+    assert_eq!(decoder.args[..], [&b"alice"[..]]);
     assert_eq!(decoder.next(), Ok(Some(Proposal::Skip(77))));
     assert_eq!(decoder.next(), Ok(None));
 }

@@ -19,7 +19,7 @@ use super::rehearse::{Made, Rehearsed};
 use super::reserve::Reservation;
 use super::shortcut::found_nothing;
 use crate::client::job::{Form, Job};
-use crate::client::reader::ReadPoint;
+use crate::client::read_points::ReadPoint;
 use crate::entry::action::{Action, Answer, Attempt};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Bounce, End, Outcome, Refusal};

@@ -16,11 +16,11 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::remote::keep_place;
 use crate::client::{LeaderClient, RETRY};
 use crate::entry::outcome::Refusal;
-use crate::leader::Leader;
+use crate::leader::LeaderHandle;
 use crate::peers::Peers;
-use crate::peers::link::Link;
+use crate::peers::link::Line;
 use crate::peers::links::Target;
-use crate::protocol::message::{PaddedWait, Park, Request, Response};
+use crate::protocol::message::{Park, Request, Response};
 
 /// News for a parked command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,11 +33,7 @@ pub(crate) enum QueueEvent {
 
 /// The way to the leader's end of a parked command.
 pub(crate) enum WaiterLink {
-    Remote {
-        link: Arc<Link>,
-        place: u64,
-        answers: mpsc::UnboundedReceiver<Response>,
-    },
+    Remote(Line),
     /// This node leads.
     Local {
         reports: mpsc::UnboundedSender<Option<Wait>>,
@@ -56,12 +52,11 @@ impl WaiterLink {
             return Some(Self::local(leader, park));
         }
         let link = peers.link(Target::Replica(leader, client.group()), 0).await.ok()?;
-        let (place, answers) = link.follow(Request::Park(park)).ok()?;
-        Some(Self::Remote { link, place, answers })
+        link.send(&Request::Park(park), &[]).ok().map(Self::Remote)
     }
 
     /// For a command that waits at several leaders, of which this node is one.
-    pub(crate) fn local(leader: &Arc<Leader>, park: Park) -> Self {
+    pub(crate) fn local(leader: &Arc<LeaderHandle>, park: Park) -> Self {
         let ((sender, answers), (reports, received)) =
             (mpsc::unbounded_channel(), mpsc::unbounded_channel());
         tasks::spawn(keep_place(
@@ -74,8 +69,10 @@ impl WaiterLink {
     }
 
     async fn next(&mut self) -> Option<Response> {
-        let (Self::Remote { answers, .. } | Self::Local { answers, .. }) = self;
-        answers.recv().await
+        match self {
+            Self::Remote(line) => line.next().await,
+            Self::Local { answers, .. } => answers.recv().await,
+        }
     }
 }
 
@@ -140,19 +137,8 @@ impl Parked {
     /// Tells the leader that the command ran, must wait on, and keeps its place.
     pub(crate) fn waits_on(&self, wait: Wait) {
         match &self.line {
-            WaiterLink::Remote { link, place, .. } => {
-                link.say(*place, Request::Parked(Some(PaddedWait(wait))))
-            }
+            WaiterLink::Remote(line) => line.report(Some(wait)),
             WaiterLink::Local { reports, .. } => _ = reports.send(Some(wait)),
-        }
-    }
-}
-
-impl Drop for Parked {
-    fn drop(&mut self) {
-        if let WaiterLink::Remote { link, place, .. } = &self.line {
-            link.say(*place, Request::Parked(None));
-            link.forget(*place);
         }
     }
 }

@@ -9,14 +9,14 @@ use tokio::time::sleep;
 
 use super::turns::TURN_TIMEOUT;
 use crate::entry::outcome::Refusal;
-use crate::leader::Leader;
+use crate::leader::LeaderHandle;
 use crate::leader::waiter::blocking_command;
 use crate::protocol::message::{Park, Response};
 
 /// Queues a command until its wait is over. `send` tells its member of its place and its turns. `reports` brings the
 /// result of each turn: how the command goes on waiting, or `None` at any time if it is over.
 pub(crate) async fn keep_place(
-    leader: Arc<Leader>,
+    leader: Arc<LeaderHandle>,
     Park { db, args, .. }: Park,
     send: impl Fn(Response),
     mut reports: mpsc::UnboundedReceiver<Option<Wait>>,

@@ -23,12 +23,14 @@ use tokio::time::{sleep, timeout};
 
 use crate::entry::batch::DecodedBatch;
 use crate::entry::outcome::{Bounce, NOT_RUN, Outcome, Refusal};
-use crate::leader::Leader;
+use crate::leader::LeaderHandle;
 use crate::leader::delegated::Delegations;
 use crate::leader::executor::Executor;
-use crate::leader::service::{TurnService, Woken};
+use crate::leader::service::TurnService;
+use crate::leader::uncommitted::Woken;
 use crate::leader::waiter::{closed_until, items_of};
 use crate::machine::readers::serve_readers;
+use crate::protocol::requests::Origin;
 use crate::replica::Replica;
 use crate::sync::locked;
 
@@ -72,7 +74,7 @@ pub(crate) struct Turns {
 }
 
 impl Turns {
-    pub(crate) fn new(leader: &Leader) -> Self {
+    pub(crate) fn new(leader: &LeaderHandle) -> Self {
         Self {
             replica: Arc::clone(leader.replica()),
             delegations: Arc::downgrade(leader.delegations()),
@@ -225,7 +227,9 @@ impl Turns {
     /// If the head of the queue cannot get the lock, no waiter behind it can, because readers do not overtake writers.
     async fn grant_in_order(self: &Arc<Self>, key: &Key) {
         for (arrival, waiter) in self.queues().waiters_of(key) {
-            if let Some(until) = closed_until(&self.replica, key.0, &key.1) {
+            if let Some(until) =
+                closed_until(self.replica.engine(), key.0, &key.1, self.replica.clock())
+            {
                 return self.queues().locks().look_again(key, until);
             }
             if waiter.command.is_lock()
@@ -274,18 +278,18 @@ impl Turns {
     /// It was admitted when it first came.
     async fn run(self: &Arc<Self>, waiter: &Waiter) -> Turn {
         let items = items_of(waiter, self.replica.peers().id());
-        let batch = DecodedBatch::new(items.bytes(), None)
+        let mut batch = DecodedBatch::new(items.bytes(), None)
             .expect("Invariant: what is encoded here can be decoded");
-        let mut ran = match Box::pin(self.executor.run(&batch, &|ready| ready)).await {
+        let mut ran = match Box::pin(self.executor.run(&mut batch, Origin::Leader)).await {
             Ok(ran) => ran,
             Err(refusal) => return Turn::Ended(Err(refusal)),
         };
-        let (woken, executor) = (self.wake(ran.take_ready_keys()), Arc::clone(&self.executor));
+        let woken = self.wake(ran.take_ready_keys());
         if let Some(wait) = ran.wait() {
             return Turn::Ended(Ok(Outcome::Wait(wait)));
         }
         Turn::Commits(Box::pin(async move {
-            let outcome = executor.commit(ran).await?.pop().ok_or(Refusal::Unknown);
+            let outcome = ran.await?.pop().ok_or(Refusal::Unknown);
             OptionFuture::from(woken).await;
             outcome
         }))

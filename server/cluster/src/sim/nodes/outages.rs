@@ -68,7 +68,7 @@ fn a_merge_that_waits_for_a_group_locks_only_the_slots_that_move() {
                 cluster.node(views[far].leader).groups.replica(views[far].id).expect("a replica");
             // Only that step keeps commands out until its commit.
             while leader.applied().ledger().programs.hold.is_none()
-                || leader.applied().access.batch_lock.try_read().is_ok()
+                || leader.applied().access.try_share().is_some()
             {
                 sleep(Duration::from_millis(1)).await;
             }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use holdfast_cluster::client::reader::ReadPoint;
+use holdfast_cluster::client::read_points::ReadPoint;
 use holdfast_cluster::groups::local::Group;
 use holdfast_cluster::protocol::requests::Replication;
 use holdfast_cluster::{Cluster, LocalGroup, Refusal};

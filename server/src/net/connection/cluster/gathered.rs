@@ -9,7 +9,7 @@ use holdfast_cluster::protocol::message::Publication;
 use holdfast_engine::Reply;
 use holdfast_engine::time::DbIndex;
 
-use crate::net::connection::state::{OwnedCommand, owned};
+use super::packed::PackedCommand;
 use crate::node::Node;
 use crate::route::CommandEntry;
 use crate::route::cluster::{self, Kind, Scripts};
@@ -25,7 +25,7 @@ const CROWDED_COUNT_MAX: usize = 16;
 /// A command that the cluster runs.
 pub(super) struct Sent {
     pub(super) entry: &'static CommandEntry,
-    pub(super) command: OwnedCommand,
+    pub(super) command: PackedCommand,
     /// The session may have selected another one by the time of the reply.
     pub(super) db: DbIndex,
     /// Set for EXEC.
@@ -74,6 +74,10 @@ pub(super) struct Gathered {
     pub(super) writes_until: usize,
     /// Whether no other batch may be in flight beside it.
     pub(super) is_alone: bool,
+    /// The buffer for its next command.
+    pub(super) spare: PackedCommand,
+    /// The user of its last command, if the leader may queue that at once.
+    pub(super) waiter: Option<Arc<[u8]>>,
 }
 
 impl Gathered {
@@ -146,7 +150,8 @@ impl Gathered {
             self.slots.push(Slot::Known(reply));
             return Next::Commands;
         }
-        let (command, db, may_block) = (owned(args), session.db, next == Next::Batch);
+        let (command, db, may_block) =
+            (std::mem::take(&mut self.spare).refilled(args), session.db, next == Next::Batch);
         self.slots.push(Slot::Sent(Sent {
             entry,
             command,
@@ -158,6 +163,14 @@ impl Gathered {
         // The key of a later read could be invalidated during the block, and be tracked no more when that runs.
         if may_block && session.tracking.is_some() {
             next = Next::Reply;
+        }
+        // The messages that a waiter causes must follow its reply, and are held back only once its wait has begun.
+        if may_block
+            && entry.row.is_write()
+            && session.tracking.is_none()
+            && !session.is_subscriber()
+        {
+            self.waiter = Some(session.client.user());
         }
         if matches!(kind, Kind::Write | Kind::Once | Kind::Script | Kind::Exec) {
             self.writes_until = self.slots.len();

@@ -10,6 +10,7 @@ use holdfast_engine::time::DbIndex;
 use holdfast_engine::{CommandError, Reply};
 
 use super::gathered::{Gathered, Sent, Slot, Way};
+use super::packed::PackedCommand;
 use crate::net::connection::state::{Connection, End};
 use crate::route::CommandEntry;
 
@@ -32,8 +33,8 @@ pub(super) fn of<'a>(entry: &CommandEntry, args: &[&'a [u8]]) -> Vec<LastId<'a>>
 /// Whether they are looked up before this batch is sent. A batch that runs in one piece at the leader looks them up itself,
 /// and so does one that may add to the streams.
 pub(super) fn come_before(batch: &Gathered, ids: &[LastId<'_>]) -> bool {
-    let is_stream = |arg: &Vec<u8>| ids.iter().any(|id| id.stream == arg);
-    let may_add = |slot: &Slot| matches!(slot, Slot::Sent(sent) if sent.transaction.is_some() || sent.command.iter().any(is_stream));
+    let is_stream = |arg: &[u8]| ids.iter().any(|id| id.stream == arg);
+    let may_add = |slot: &Slot| matches!(slot, Slot::Sent(sent) if sent.transaction.is_some() || sent.command.args().into_iter().any(is_stream));
     !batch.slots.is_empty()
         && (batch.way == Way::Publish || batch.is_alone && !batch.slots.iter().any(may_add))
 }
@@ -62,7 +63,7 @@ pub(super) fn look_up_in(
         batch.items.command(db, Touch::No, args);
         batch.slots.push(Slot::Sent(Sent {
             entry,
-            command: Vec::new(),
+            command: PackedCommand::default(),
             db,
             transaction: None,
             may_block: false,

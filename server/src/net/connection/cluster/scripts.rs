@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use holdfast_cluster::client::reader::ReadPoint;
+use holdfast_cluster::client::read_points::ReadPoint;
 use holdfast_cluster::protocol::requests::Executed;
 use holdfast_cluster::{LocalGroup, Outcome, Refusal};
 use holdfast_engine::command::Args;

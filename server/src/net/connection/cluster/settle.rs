@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_cluster::protocol::message::Publication;
-use holdfast_cluster::{Cluster, Outcome, Refusal};
+use holdfast_cluster::{Cluster, Outcome, Queued, Refusal};
 use holdfast_engine::command::{Args, Group};
 use holdfast_engine::{CommandError, Reply};
 
 use super::gathered::{Sent, Slot};
-use crate::net::connection::state::{Connection, End};
+use crate::net::connection::state::{Connection, End, owned};
 use crate::route::exec::Transaction;
 use crate::route::{self, At, CommandEntry, admit, deliver, exec};
 
@@ -43,7 +43,7 @@ impl Connection {
                 Slot::Known(reply) => self.reply_in_order(&reply),
                 Slot::Sent(Sent { entry, command, .. }) => {
                     let count = counts.next().expect("Invariant: each message has a count");
-                    let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+                    let args = command.args();
                     let (node, client) = (&self.node, &self.session.client);
                     self.scratch.tally.note(node, client, (entry, &args), share_ns, false);
                     self.answer_in_order(
@@ -100,16 +100,17 @@ impl Connection {
     pub(super) async fn answer(
         &mut self,
         cluster: &Arc<Cluster>,
-        mut sent: Sent,
+        sent: &mut Sent,
         end: Result<Outcome, Refusal>,
+        queued: Option<Queued>,
     ) -> Result<(), End> {
-        let outcome = end.unwrap_or_else(|refusal| outcome_of(refusal, &sent));
+        let outcome = end.unwrap_or_else(|refusal| outcome_of(refusal, sent));
         // Later commands may have begun a transaction, or selected another database.
         let (queue, db) =
             (self.session.queue.take(), std::mem::replace(&mut self.session.db, sent.db));
         match sent.transaction.take() {
-            Some(transaction) => self.answer_exec(&sent, transaction, outcome).await?,
-            None => self.answer_command(cluster, &sent, outcome).await?,
+            Some(transaction) => self.answer_exec(sent, transaction, outcome).await?,
+            None => self.answer_command(cluster, sent, outcome, queued).await?,
         }
         self.session.queue = queue;
         if db != sent.db {
@@ -126,7 +127,9 @@ impl Connection {
     ) -> Result<(), End> {
         let (reply, took_ns) = match outcome {
             Outcome::Transaction(Some((done, took_us))) => {
-                Box::pin(self.share_scripts(&mut transaction)).await?;
+                if transaction.has_server_commands() {
+                    Box::pin(self.share_scripts(&mut transaction)).await?;
+                }
                 let (Self { node, session, scratch, .. }, took_ns) = (&mut *self, took_us * 1000);
                 (
                     exec::finish(node, session, &transaction, (done, took_ns), None, scratch).await,
@@ -137,7 +140,7 @@ impl Connection {
             Outcome::Reply { reply, took_us, .. } => (reply, took_us * 1000),
             Outcome::Wait(_) | Outcome::Bounced(_) => (Reply::error(Refusal::Unknown.into()), 0),
         };
-        let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+        let args = command.args();
         let Self { node, session, scratch, .. } = self;
         scratch.tally.note(node, &session.client, (entry, &args), took_ns, reply.is_error());
         if node.monitors.any() {
@@ -152,11 +155,12 @@ impl Connection {
         cluster: &Arc<Cluster>,
         &Sent { entry, ref command, .. }: &Sent,
         outcome: Outcome,
+        queued: Option<Queued>,
     ) -> Result<(), End> {
         match outcome {
             Outcome::Reply { reply, hits, misses, took_us } => {
                 self.scratch.tally.lookups(hits, misses);
-                let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+                let args = command.args();
                 let (node, client) = (&self.node, &self.session.client);
                 let (took_ns, failed) = (took_us * 1000, reply.is_error());
                 self.scratch.tally.note(node, client, (entry, &args), took_ns, failed);
@@ -168,7 +172,8 @@ impl Connection {
             }
             Outcome::Wait(wait) => {
                 let timeout = wait.timeout_ms.map(Duration::from_millis);
-                Box::pin(self.park(cluster, entry, command, timeout)).await?;
+                Box::pin(self.park(cluster, entry, owned(&command.args()), timeout, queued))
+                    .await?;
             }
             Outcome::Transaction(_) | Outcome::Bounced(_) => {
                 self.reply_in_order(&Reply::error(CommandError::from(Refusal::Unknown)));

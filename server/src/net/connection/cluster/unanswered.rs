@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll, ready};
 
 use holdfast_blocking::{BlockingCommand, undoing};
 use holdfast_cluster::entry::outcome::End as CommandEnd;
@@ -16,11 +16,14 @@ use holdfast_raft::runtime::tasks;
 
 use super::gathered::{Gathered, Sent, Slot, Way};
 use super::last_ids;
+use super::packed::PackedCommand;
 use crate::net::connection::state::{Connection, End, Event, OwnedCommand, READ_AHEAD_MAX};
 use crate::route::{CommandEntry, rights};
 
 /// Limit on the replies that wait, with those that are known already.
 const SLOTS_MAX: usize = 8192;
+/// An idle connection keeps room for so many.
+const SLOTS_KEPT: usize = 16;
 
 /// What a connection waits for before it takes more commands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -39,6 +42,7 @@ pub(super) struct Unanswered {
     cluster: Arc<Cluster>,
     pipeline: Pipeline,
     slots: VecDeque<Slot>,
+    spare: PackedCommand,
     /// How many slots there are up to the last command that may write.
     writes_until: usize,
 }
@@ -46,7 +50,13 @@ pub(super) struct Unanswered {
 impl Unanswered {
     pub(super) fn new(cluster: &Arc<Cluster>) -> Self {
         let pipeline = Pipeline::new(&cluster.router);
-        Self { cluster: Arc::clone(cluster), pipeline, slots: VecDeque::new(), writes_until: 0 }
+        Self {
+            cluster: Arc::clone(cluster),
+            pipeline,
+            slots: VecDeque::new(),
+            writes_until: 0,
+            spare: PackedCommand::default(),
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -70,25 +80,32 @@ impl Unanswered {
         self.slots.len() < SLOTS_MAX && self.pipeline.has_room()
     }
 
-    /// Appends a batch of commands on keys.
-    pub(super) fn push(
-        &mut self,
-        Gathered { items, slots, way, writes_until, is_alone, .. }: Gathered,
-    ) {
-        if let Way::Run(access) = way
+    /// Appends a batch of commands on keys, and leaves an empty one.
+    pub(super) fn push(&mut self, batch: &mut Gathered) {
+        if batch.slots.is_empty() {
+            return;
+        }
+        let items = std::mem::replace(&mut batch.items, self.pipeline.spare_items());
+        let is_alone = std::mem::take(&mut batch.is_alone);
+        let waiter = batch.waiter.take();
+        if let Way::Run(access) = std::mem::take(&mut batch.way)
             && items.count() > 0
         {
-            let overlap = match slots.last() {
+            let overlap = match batch.slots.last() {
                 _ if is_alone => Overlap::Alone,
-                Some(Slot::Sent(Sent { may_block: true, .. })) => Overlap::MayBlock,
+                Some(Slot::Sent(Sent { may_block: true, .. })) => {
+                    waiter.map_or(Overlap::MayBlock, Overlap::MayQueue)
+                }
                 _ => Overlap::Free,
             };
             self.pipeline.push(access, items, overlap);
         }
-        if writes_until > 0 {
-            self.writes_until = self.slots.len() + writes_until;
+        if batch.writes_until > 0 {
+            self.writes_until = self.slots.len() + std::mem::take(&mut batch.writes_until);
         }
-        self.slots.extend(slots);
+        self.slots.extend(batch.slots.drain(..));
+        batch.slots.shrink_to(SLOTS_KEPT);
+        std::mem::swap(&mut batch.spare, &mut self.spare);
     }
 
     /// Answers commands, and reads and writes meanwhile.
@@ -101,6 +118,9 @@ impl Unanswered {
         connection.session.client.hold_pushes(false);
         if answered.is_err() {
             self.abandon();
+        }
+        if self.is_empty() {
+            self.slots.shrink_to(SLOTS_KEPT);
         }
         answered
     }
@@ -125,7 +145,9 @@ impl Unanswered {
             if self.is_empty() || takes_more && until == Until::Room {
                 return Ok(());
             }
-            if let Some(ends) = self.next_ends(connection, takes_more).await? {
+            if let Some(ends) =
+                poll_fn(|context| self.poll_ends(context, connection, takes_more)).await?
+            {
                 if self.has_writes() && connection.session.tracking.is_some() {
                     connection.wait_for_tracked_keys(&self.cluster).await;
                 }
@@ -136,53 +158,43 @@ impl Unanswered {
         }
     }
 
-    /// The ends of the oldest commands, or `None` if the client has sent something before, or was paused.
-    async fn next_ends(
+    /// The ends of the oldest commands, or `None` if the client has sent something before.
+    fn poll_ends(
         &mut self,
+        context: &mut Context<'_>,
         connection: &mut Connection,
         takes_more: bool,
-    ) -> Result<Option<Vec<CommandEnd>>, End> {
+    ) -> Poll<Result<Option<Vec<CommandEnd>>, End>> {
         if connection.may_message_itself() {
             connection.session.client.hold_pushes(true);
         }
-        let mut position = std::mem::take(&mut connection.session.position);
-        let found = loop {
+        loop {
+            let ends = self.pipeline.poll_ends(context, &mut connection.session.position);
+            connection.held_len = self.pipeline.held_len();
+            if ends.is_pending() && connection.held_len > 0 {
+                connection.check_output_limit()?;
+            }
+            let presence = self.pipeline.presence();
+            // With held messages nothing is sent, because the reply to a write must bring its invalidation along.
+            if ends.is_ready() || presence.is_gone() || connection.has_held_messages() {
+                return ends.map(Ok);
+            }
             // Without input it reads to notice a hang-up. Where batches run alone, it also gathers the next one.
             let has_input = !connection.input.is_empty() || !connection.aside.is_empty();
-            let presence = self.pipeline.presence();
-            let is_paused = presence.is_paused();
-            let is_gone = presence.is_gone();
             let has_enough = connection.input.len() >= READ_AHEAD_MAX
-                || has_input && !is_paused && (self.may_overlap() || self.is_crowded());
+                || has_input && !presence.is_paused() && (self.may_overlap() || self.is_crowded());
             let reads = !presence.has_input_ended() && (takes_more || !has_enough);
-            let ends = poll_fn(|context| match self.pipeline.poll_ends(context, &mut position) {
-                Poll::Pending if !is_paused && self.pipeline.presence().is_paused() => {
-                    Poll::Ready(None)
-                }
-                polled => polled,
-            });
-            if is_gone || connection.has_held_messages() {
-                // Nothing is sent, because the reply to a write must bring its invalidation along.
-                break Ok(ends.await);
-            }
-            let event = tokio::select! {
-                biased;
-                ends = ends => break Ok(ends),
-                event = connection.event(None, reads) => event,
-            };
-            match event {
-                Ok(Event::Read) => break Ok(None),
+            match ready!(connection.poll_event(context, None, reads)) {
+                Ok(Event::Read) => return Poll::Ready(Ok(None)),
                 Ok(Event::Flushed | Event::Unblocked | Event::Deadline) => {}
                 Err(End::Gone) if std::mem::take(&mut connection.has_input_ended) => {
-                    self.pipeline.presence().end_input();
+                    presence.end_input()
                 }
                 // As in Redis, what it has sent still runs, unless that has to wait.
-                Err(End::Failed(_)) => self.pipeline.presence().leave(),
-                Err(end) => break Err(end),
+                Err(End::Failed(_)) => presence.leave(),
+                Err(end) => return Poll::Ready(Err(end)),
             }
-        };
-        connection.session.position = position;
-        found
+        }
     }
 
     fn pop(&mut self) -> Option<Slot> {
@@ -206,7 +218,7 @@ impl Unanswered {
         let mut ends = ends.into_iter();
         while let Some(end) = ends.next() {
             self.answer_known(connection);
-            let Some(Slot::Sent(sent)) = self.pop() else {
+            let Some(Slot::Sent(mut sent)) = self.pop() else {
                 unreachable!("Invariant: an end is that of a command")
             };
             if let Some(place) = sent.last_id_for {
@@ -224,7 +236,12 @@ impl Unanswered {
                 connection.session.client.hold_pushes(false);
             }
             if !is_gone {
-                connection.answer(&self.cluster, sent, end).await?;
+                connection
+                    .answer(&self.cluster, &mut sent, end, self.pipeline.take_queued())
+                    .await?;
+            }
+            if sent.command.is_short() {
+                self.spare = sent.command;
             }
             if let Some(undo) = undo
                 && let Err(gone) = connection.undo_if_gone(Box::new(undo)).await
@@ -252,7 +269,9 @@ impl Unanswered {
             _ => None,
         });
         if let (Some(reader), Some(id)) = (reader, last_ids::id_in(end)) {
-            reader.command[place] = id;
+            let mut args = reader.command.args().into_vec();
+            args[place] = &id;
+            reader.command = PackedCommand::default().refilled(&args);
         }
     }
 
@@ -268,7 +287,9 @@ impl Unanswered {
             Slot::Sent(Sent { transaction: Some(transaction), .. }) => {
                 transaction.steps().any(is_refused)
             }
-            Slot::Sent(sent) => is_refused((sent.entry, &sent.command)),
+            Slot::Sent(sent) => {
+                rights::recheck(node, session, sent.entry, &sent.command.args()).is_some()
+            }
         };
         !session.unrestricted && self.slots.iter().any(has_refused)
     }
@@ -311,6 +332,5 @@ impl Unanswered {
 /// The command that gives back what a command that may block has taken.
 fn undo_of(sent: &Sent, end: &CommandEnd) -> Option<BlockingCommand> {
     let (true, Ok(Outcome::Reply { reply, .. })) = (sent.may_block, end) else { return None };
-    let args: Vec<&[u8]> = sent.command.iter().map(Vec::as_slice).collect();
-    undoing((sent.entry.row, &args), sent.db, reply)
+    undoing((sent.entry.row, &sent.command.args()), sent.db, reply)
 }

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use holdfast_blocking::BlockingCommand;
-use holdfast_cluster::Cluster;
 use holdfast_cluster::router::blocking::{BlockedCommand, KeyWait, WaitEnd};
+use holdfast_cluster::{Cluster, Queued};
 use holdfast_engine::Reply;
 use tokio::time::Instant;
 
@@ -24,20 +24,22 @@ impl Connection {
         &mut self,
         cluster: &Arc<Cluster>,
         entry: &'static CommandEntry,
-        command: &OwnedCommand,
+        args: OwnedCommand,
         timeout: Option<Duration>,
+        queued: Option<Queued>,
     ) -> Result<(), End> {
         let until = deadline(timeout);
         self.session.client.shown.timed.store(until.is_some(), Relaxed);
         let Session { ref client, db, touch, .. } = self.session;
         let blocked = BlockedCommand {
-            command: BlockingCommand { row: entry.row, args: command.clone(), db, touch },
+            command: BlockingCommand { row: entry.row, args, db, touch },
             client: Arc::new(Blocked { node: Arc::clone(&self.node), client: Arc::clone(client) }),
             client_id: client.id,
             addr: client.addr.clone(),
             user: client.user(),
             is_tracking: self.session.tracking.is_some(),
             position: self.session.position.clone(),
+            queued,
         };
         let mut wait = KeyWait::new(&cluster.router, blocked);
         let WaitEnd { reply, blocked, was_remote } = match self.end_of(&mut wait, until).await {

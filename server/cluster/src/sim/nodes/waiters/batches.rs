@@ -51,6 +51,7 @@ pub(in crate::sim::nodes) fn blocked(
         client_id: below(u64::MAX),
         addr: String::new(),
         user: user.as_bytes().into(),
+        queued: None,
         is_tracking: false,
         position: Position::default(),
     }

@@ -236,6 +236,23 @@ fn waiters_are_served_in_one_round_trip_at_the_leader_and_in_two_through_a_follo
 }
 
 #[test]
+fn the_first_request_queues_a_command_and_an_unclaimed_place_gives_its_job_back() {
+    play(|three| async move {
+        let node = three.nodes.node(three.followers[0]);
+        let ((sent, has_sent), (leave, leaves)) = (oneshot::channel(), oneshot::channel());
+        drop(on(three.followers[0], async move {
+            let (end, _queued) = super::send_blocking(&node, "blpop k 0", "").await;
+            sent.send(end).expect("the test");
+            leaves.await
+        }));
+        assert!(matches!(has_sent.await, Ok(Ok(Outcome::Wait(_)))));
+        assert_eq!(jobs(&three.run(three.leader, "rpush k <job1>;lpop k").await), []);
+        leave.send(()).expect("it waits");
+        assert_eq!(three.jobs_left().await, [1]);
+    });
+}
+
+#[test]
 fn the_waiters_of_a_frozen_node_are_passed_over_and_keep_their_places() {
     play(|three| async move {
         let (leader, [frozen, healthy]) = (three.leader, three.followers);

@@ -6,6 +6,7 @@ mod directed;
 mod history;
 
 use std::collections::BTreeSet;
+use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -25,8 +26,8 @@ use super::count_seeds;
 use super::server::ATTEMPTS;
 use crate::cluster::Cluster;
 use crate::entry::outcome::{Outcome, Refusal};
-use crate::router::blocking::KeyWait;
-use crate::{Access, Position};
+use crate::router::blocking::{BlockedCommand, KeyWait};
+use crate::{Access, Overlap, Pipeline, Position, Queued};
 
 const WAITERS: usize = 6;
 const LOCK_TTL: Duration = Duration::from_secs(3);
@@ -60,6 +61,18 @@ struct Scene {
 struct Client {
     scene: Arc<Scene>,
     nth: usize,
+}
+
+/// Sends a blocking command as a connection does.
+async fn send_blocking(
+    node: &Cluster,
+    line: &str,
+    user: &str,
+) -> (Result<Outcome, Refusal>, Option<Queued>) {
+    let mut pipeline = Pipeline::new(&node.router);
+    pipeline.push(Access::Write, batch(&[line]), Overlap::MayQueue(user.as_bytes().into()));
+    let ends = poll_fn(|context| pipeline.poll_ends(context, &mut Position::default())).await;
+    (ends.expect("an end").remove(0), pipeline.take_queued())
 }
 
 impl BlockedClient for Client {
@@ -109,14 +122,16 @@ impl Client {
                 format!("lock.acquire {key} c{nth} {} block 600000", LOCK_TTL.as_millis())
             }
         };
-        match node.router.run_one(Access::Write, batch(&[&line])).await {
+        let (end, queued) = send_blocking(&node, &line, &self.user()).await;
+        match end {
             Ok(Outcome::Wait(_)) => {}
             Ok(Outcome::Reply { reply, .. }) => return Ok(reply),
             Err(Refusal::Unknown) => return Err(End::Unknown),
             Err(Refusal::NoQuorum) => return Err(End::Nothing),
             other => panic!("{line}: {other:?}"),
         }
-        let blocked = blocked(&line, Arc::clone(&self) as _, &self.user());
+        let blocked =
+            BlockedCommand { queued, ..blocked(&line, Arc::clone(&self) as _, &self.user()) };
         let mut wait = KeyWait::new(&node.router, blocked);
         let patience = if below(3) == 0 {
             Duration::from_millis(below(600))

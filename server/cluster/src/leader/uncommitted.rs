@@ -1,0 +1,144 @@
+//! A batch that has run at the leader, and holds its outcomes back.
+//!
+//! Invariant: an outcome is released only once all that its command has changed or seen is committed, and the leader is
+//! known to have led after it ran. At a deposal the outcomes are cut after the last record that survives.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use holdfast_blocking::Key;
+use holdfast_engine::effects::Wait;
+
+use super::admission::Rejections;
+use crate::REQUEST_TARGET;
+use crate::entry::outcome::{NOT_RUN, Outcome, Refusal};
+use crate::machine::ahead::Ran;
+use crate::state::commits::{CommitWait, Progress, Rest};
+use crate::state::tenure::Tenure;
+
+/// Ends once the waiters that a batch has woken are served, if its reply must wait for them.
+pub(crate) type Woken = Option<BoxFuture<'static, ()>>;
+
+/// Ends once a majority has followed the leader after this was first polled.
+pub(crate) type Confirmation = BoxFuture<'static, Result<(), Refusal>>;
+
+/// What the outcomes of a batch wait for.
+pub(super) struct Mark {
+    pub(super) tenure: Arc<Tenure>,
+    pub(super) commit: CommitWait,
+    /// Only for a batch without a record, for which no commit proves that this node still leads.
+    pub(super) confirmation: Option<Confirmation>,
+    pub(super) ticket: Option<u64>,
+}
+
+/// Ends with one outcome for each proposal. After [`Refusal::Unknown`] any of them may have run; after the other errors
+/// none has.
+pub(crate) struct Uncommitted(Box<Held>);
+
+/// Boxed, because it is moved many times on its way.
+struct Held {
+    ran: Ran,
+    /// The number of admitted proposals.
+    count: usize,
+    rejections: Rejections,
+    /// `None` once it is passed.
+    mark: Option<Mark>,
+    woken: Woken,
+}
+
+impl Held {
+    /// Bounces the proposals that have not run, or whose outcomes are not true of the log.
+    fn cut(&mut self, tenure: &Tenure, progress: Option<Progress>) -> Result<(), Refusal> {
+        let Ran { outcomes, records, seen, fatal, .. } = &mut self.ran;
+        let late = if records.is_empty() { Refusal::NoQuorum } else { Refusal::Unknown };
+        let progress = progress.ok_or(late)?;
+        if progress.committed < *seen || tenure.is_spoiled() {
+            let kept = records.partition_point(|(number, _)| *number <= progress.committed);
+            if kept < records.len() && progress.rest == Some(Rest::Unknown) {
+                return Err(Refusal::Unknown);
+            }
+            outcomes.truncate(kept.checked_sub(1).map_or(0, |last| records[last].1));
+            if outcomes.is_empty() && fatal.is_none() {
+                return Err(Refusal::NotLeader);
+            }
+        }
+        outcomes.resize(self.count, NOT_RUN);
+        if let Some((nth, error)) = fatal.take() {
+            // It must not be sent to the next leader.
+            outcomes[nth] = error.into();
+        }
+        Ok(())
+    }
+}
+
+impl Uncommitted {
+    #[inline]
+    pub(super) fn new(ran: Ran, count: usize, rejections: Rejections, mark: Option<Mark>) -> Self {
+        assert!(ran.outcomes.len() <= count, "Invariant: a proposal has one outcome");
+        Self(Box::new(Held { ran, count, rejections, mark, woken: None }))
+    }
+
+    /// Takes the keys that it has made ready for waiters.
+    pub(crate) fn take_ready_keys(&mut self) -> Vec<Key> {
+        std::mem::take(&mut self.0.ran.ready)
+    }
+
+    /// Also holds it back until these waiters are served.
+    pub(super) fn follow(&mut self, woken: Woken) {
+        self.0.woken = woken;
+    }
+
+    /// The wait of a lone blocking command that has found nothing.
+    pub(crate) fn wait(&self) -> Option<Wait> {
+        if let [Outcome::Wait(wait)] = self.0.ran.outcomes[..] { Some(wait) } else { None }
+    }
+
+    /// Whether it waits for nothing but a commit.
+    pub(crate) fn needs_only_commit(&self) -> bool {
+        self.0.woken.is_none()
+            && self.0.mark.as_ref().is_none_or(|mark| mark.confirmation.is_none())
+    }
+
+    /// About how many bytes its replies hold.
+    pub(crate) fn weight(&self) -> usize {
+        self.0.ran.outcomes.iter().map(Outcome::weight).sum()
+    }
+}
+
+impl From<Vec<Outcome>> for Uncommitted {
+    fn from(outcomes: Vec<Outcome>) -> Self {
+        let count = outcomes.len();
+        Self::new(Ran { outcomes, ..Ran::default() }, count, Rejections::default(), None)
+    }
+}
+
+impl Future for Uncommitted {
+    type Output = Result<Vec<Outcome>, Refusal>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = &mut *self.get_mut().0;
+        assert!(this.ran.ready.is_empty(), "Invariant: waiters are woken before the commit");
+        if let Some(mark) = &mut this.mark {
+            // The commit of a later record is a confirmation, too.
+            if let Some(confirmation) = &mut mark.confirmation
+                && mark.tenure.progress().committed <= this.ran.seen
+            {
+                ready!(confirmation.poll_unpin(context))?;
+            }
+            mark.confirmation = None;
+            let progress = ready!(mark.commit.poll_unpin(context));
+            let Mark { tenure, ticket, .. } =
+                this.mark.take().expect("Invariant: it was just polled");
+            this.cut(&tenure, progress)?;
+            tracing::debug!(target: REQUEST_TARGET, ticket, "committed");
+        }
+        if let Some(woken) = &mut this.woken {
+            ready!(woken.poll_unpin(context));
+        }
+        let outcomes = std::mem::take(&mut this.ran.outcomes);
+        Poll::Ready(Ok(std::mem::take(&mut this.rejections).merge(outcomes)))
+    }
+}

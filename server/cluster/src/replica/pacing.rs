@@ -1,0 +1,88 @@
+//! When the next entry begins. Each has a fixed cost on every node, so it should have company, but a lone client never waits.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// While entries are in flight, a small one begins only so long after the last, and once the log's writer is free.
+const ENTRY_SPACING: Duration = Duration::from_millis(1);
+/// Clients that a commit has released need about this long to come back, as with a synced journal.
+const RETURN: Duration = Duration::from_micros(300);
+
+/// What the next entry waits for, unless more records come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Due {
+    Now,
+    At(Instant),
+    /// The sync of the frame with this number.
+    Synced(u64),
+}
+
+/// See the module. It counts records and proposals alike.
+pub(super) struct Pacing {
+    began_at: Instant,
+    /// The first frame that was not on disk then.
+    frame: u64,
+    committed_at: Instant,
+    /// Three quarters of those that were waiting then.
+    expected: usize,
+    /// Whether the first record after that commit came right away; `None` until there is one.
+    is_prompt: Option<bool>,
+}
+
+impl Pacing {
+    pub(super) fn new() -> Self {
+        let now = Instant::now();
+        Self { began_at: now, frame: 0, committed_at: now, expected: 0, is_prompt: Some(false) }
+    }
+
+    pub(super) fn due(&self, ready: usize, in_flight: usize, next_frame: u64) -> Due {
+        let at = match in_flight {
+            0 if ready >= self.expected => return Due::Now,
+            0 => self.committed_at + RETURN,
+            _ if ready >= in_flight => return Due::Now,
+            _ if next_frame == self.frame => return Due::Synced(self.frame),
+            _ => self.began_at + ENTRY_SPACING,
+        };
+        if Instant::now() < at { Due::At(at) } else { Due::Now }
+    }
+
+    pub(super) fn note_entry(&mut self, next_frame: u64) {
+        self.began_at = Instant::now();
+        self.frame = next_frame;
+    }
+
+    pub(super) fn note_commit(&mut self, waiting: usize) {
+        self.committed_at = Instant::now();
+        self.expected = waiting - waiting / 4;
+        self.is_prompt = None;
+    }
+
+    /// Whether clients have written right after the last commit, and so will probably do so after the next.
+    pub(super) fn note_records(&mut self) -> bool {
+        *self.is_prompt.get_or_insert_with(|| self.committed_at.elapsed() < ENTRY_SPACING / 2)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_crowd_waits_and_never_for_a_commit() {
+        let mut pacing = Pacing::new();
+        pacing.note_commit(1);
+        assert_eq!(pacing.due(1, 0, 7), Due::Now);
+        pacing.note_commit(8);
+        assert_eq!(
+            [5, 6].map(|ready| pacing.due(ready, 0, 7)),
+            [Due::At(Instant::now() + RETURN), Due::Now]
+        );
+        pacing.note_entry(7);
+        tokio::time::advance(ENTRY_SPACING).await;
+        assert_eq!(
+            [7, 8].map(|next_frame| pacing.due(1, 6, next_frame)),
+            [Due::Synced(7), Due::Now]
+        );
+    }
+}

@@ -1,0 +1,46 @@
+//! Which worker runs a task of the cluster. Each worker is a runtime with one thread.
+//!
+//! Raft, the members' sockets and the first clients share the first one, so that a write wakes no other. Further groups
+//! have further workers, and the commands of other members' clients spread as those of this node's do.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
+
+use futures_util::future::BoxFuture;
+use tokio::runtime::Handle;
+
+use super::tasks;
+use crate::types::GroupId;
+
+struct Workers {
+    handles: Vec<Handle>,
+    used: Arc<AtomicUsize>,
+    turn: AtomicUsize,
+}
+
+static WORKERS: OnceLock<Workers> = OnceLock::new();
+
+/// Names the workers of this process. The first `used` of them serve clients.
+pub fn set(handles: Vec<Handle>, used: Arc<AtomicUsize>) {
+    let _ = WORKERS.set(Workers { handles, used, turn: AtomicUsize::new(0) });
+}
+
+/// Starts a task on the next of the workers that serve clients.
+pub fn spawn_with_clients(task: BoxFuture<'static, ()>) {
+    let Some(Workers { handles, used, turn }) = WORKERS.get() else { return tasks::spawn(task) };
+    handles[turn.fetch_add(1, Relaxed) % used.load(Relaxed)].spawn(task);
+}
+
+/// Runs `work`. The tasks, timers and sockets that it makes belong to the worker of this group.
+pub async fn of_group<T>(group: GroupId, work: impl Future<Output = T>) -> T {
+    let worker = WORKERS.get().map(|all| &all.handles[group as usize % all.handles.len()]);
+    let mut work = pin!(work);
+    poll_fn(|context| {
+        let _entered = worker.map(Handle::enter);
+        work.as_mut().poll(context)
+    })
+    .await
+}
