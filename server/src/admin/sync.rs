@@ -41,10 +41,7 @@ fn in_background(write: impl FnOnce() -> io::Result<File> + Send + 'static) -> L
 
 /// Begins to feed a replica, after a snapshot. PSYNC also tells it where the changes begin.
 fn begin(call: &Call<'_>, tells_place: bool) -> Answer {
-    if call.session.copier.content != SnapshotContent::Everything {
-        return CommandError::known("ERR rdb-filter-only needs REPLCONF rdb-only 1, and SYNC")
-            .into();
-    }
+    // `redis-cli --replica` asks for an empty snapshot, and discards a full one just as well.
     let node = Arc::clone(call.node);
     let (client, named) = (call.session.client.id, named(call));
     let (tell, place) = oneshot::channel::<Place>();
