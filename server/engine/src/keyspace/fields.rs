@@ -29,35 +29,39 @@ impl Due {
 /// The earliest field expiry of every hash in a shard that has one.
 #[derive(Debug, Default)]
 pub(super) struct FieldExpiries {
-    /// By the hash of the key.
-    by_key: BTreeMap<u64, Due>,
+    /// By the hash of the key. Two maps, because a flag in each entry would cost 18 bytes for each key.
+    of_hashes: BTreeMap<u64, UnixMillis>,
+    of_others: BTreeMap<u64, UnixMillis>,
     by_time: BTreeSet<(UnixMillis, u64)>,
-    hashes: usize,
 }
 
 impl FieldExpiries {
     /// Sets or clears the expiry for the key of `hash`.
     pub(super) fn set(&mut self, hash: u64, due: Option<Due>) {
-        let before = match due {
-            Some(due) => self.by_key.insert(hash, due),
-            None => self.by_key.remove(&hash),
+        let (own, other) = match due.is_some_and(|due| due.is_hash) {
+            true => (&mut self.of_hashes, &mut self.of_others),
+            false => (&mut self.of_others, &mut self.of_hashes),
         };
-        if before == due {
+        let at = due.map(|due| due.at);
+        let before = match at {
+            Some(at) => own.insert(hash, at),
+            None => own.remove(&hash),
+        };
+        let before = before.or_else(|| other.remove(&hash));
+        if before == at {
             return;
         }
         if let Some(before) = before {
-            self.by_time.remove(&(before.at, hash));
-            self.hashes -= usize::from(before.is_hash);
+            self.by_time.remove(&(before, hash));
         }
-        if let Some(due) = due {
-            self.by_time.insert((due.at, hash));
-            self.hashes += usize::from(due.is_hash);
+        if let Some(at) = at {
+            self.by_time.insert((at, hash));
         }
     }
 
     /// The number of hashes with a field that expires.
     pub(super) fn hashes(&self) -> usize {
-        self.hashes
+        self.of_hashes.len()
     }
 
     pub(super) fn first(&self) -> Option<UnixMillis> {
