@@ -38,7 +38,7 @@ def draw_timeline(axes: Axes, title: str, record: Record, peak: float) -> None:
         ("job lost", [job.return_s for job in jobs], JOBS_ROW, "v", "#e08a00"),
         ("double holder", [hold.return_s for hold in holders], LOCK_ROW, "D", "#7b3294"),
     ):
-        axes.plot(times, [row * peak] * len(times), marker, color=color, markersize=6, label=label)
+        axes.plot(times, [row * peak] * len(times), marker, color=color, markersize=6, label=label if times else None)
     axes.set_title(title, loc="left", fontweight="bold")
     axes.set_title(f"writes lost: {len(writes)}    jobs lost: {len(jobs)}    double holders: {len(holders)}    "
                    f"longest pause: {judge.longest_pause_s(record):.1f} s", loc="right", fontsize=10)
@@ -56,7 +56,9 @@ def draw(records: dict[str, Record], path: Path) -> None:
     for axes, (title, record) in zip(panels, records.items()):
         draw_timeline(axes, title, record, peak)
     panels[-1].set_xlabel("seconds")
-    figure.legend(*panels[0].get_legend_handles_labels(), loc="outside lower center", ncols=5, frameon=False)
+    # The legend names only what has happened, in any of the panels.
+    legend = {label: handle for axes in panels for handle, label in zip(*axes.get_legend_handles_labels())}
+    figure.legend(legend.values(), legend.keys(), loc="outside lower center", ncols=len(legend), frameon=False)
     figure.savefig(path, dpi=130, metadata={"Date": None})
 
 
