@@ -1,15 +1,14 @@
-"""Draws the pictures of scripts/bench: `draw.py KIND FILE`, with that function's arguments as JSON on standard input."""
+"""Draws the bar chart of scripts/bench: `draw.py FILE`, with the arguments of `bars` as JSON on standard input."""
 
 from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable
 
 from matplotlib.figure import Figure
 
 # Greys for the peers and blues for Holdfast. They differ in brightness too.
-COLOURS = ("#57606a", "#afb8c1", "#0550ae", "#54aeff")
+COLOURS = ("#57606a", "#afb8c1", "#0969da", "#0a3069", "#80ccff")
 
 
 def bars(title: str, panels: dict[str, dict[str, float]], sides: list[str]) -> Figure:
@@ -30,21 +29,5 @@ def bars(title: str, panels: dict[str, dict[str, float]], sides: list[str]) -> F
     return figure
 
 
-def tails(title: str, histograms: dict[str, list[tuple[float, int]]]) -> Figure:
-    """The share of replies that took at least some time. A histogram has pairs of µs and a number of replies."""
-    figure = Figure(figsize=(9, 4.2), layout="constrained")
-    axes = figure.add_subplot()
-    for name, buckets in histograms.items():
-        times_us, counts = zip(*buckets)
-        axes.ecdf(times_us, weights=counts, complementary=True, label=name)
-    axes.set(title=title, xscale="log", yscale="log", xlabel="µs", ylabel="share of replies that took longer")
-    axes.grid(alpha=0.3)
-    axes.legend()
-    return figure
-
-
-KINDS: dict[str, Callable[..., Figure]] = {"bars": bars, "tails": tails}
-
 if __name__ == "__main__":
-    kind, path = sys.argv[1:]
-    KINDS[kind](**json.load(sys.stdin)).savefig(path, dpi=110)
+    bars(**json.load(sys.stdin)).savefig(sys.argv[1], dpi=110)

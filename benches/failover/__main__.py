@@ -51,7 +51,7 @@ def parse_options() -> argparse.Namespace:
     add("--down-after-ms", type=positive, default=1000, metavar="N", help="Sentinel's down-after-milliseconds (1000)")
     add("--redis", metavar="PROGRAM", help="another redis-server than that of conda-forge")
     add("--server-bin", metavar="PATH", default=os.environ.get("HOLDFAST_SERVER_BIN"),
-        help="holdfast-server (HOLDFAST_SERVER_BIN, or a release build of this checkout)")
+        help="holdfast-server (HOLDFAST_SERVER_BIN, or this checkout in the profile quick)")
     add("--output", type=Path, metavar="DIR", default=ROOT / "target/failover",
         help="for histories, logs and, during the run, the servers' data (target/failover)")
     add("--picture", type=Path, metavar="FILE", help="an .svg or .png file (DIR/failover.svg)")

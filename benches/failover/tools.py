@@ -7,7 +7,7 @@ import shutil
 import sys
 from pathlib import Path
 
-from harness import charts, libraries, peers
+from harness import build, charts, libraries, peers
 from harness.processes import Failure, output
 
 HERE = Path(__file__).parent
@@ -69,7 +69,7 @@ def holdfast(program: str | None) -> str:
         return existing(program)
     if not shutil.which("cargo"):
         raise Failure("missing: cargo. Install Rust, or give --server-bin PATH")
-    return str(libraries.cargo("--locked", "-p", "holdfast", "--bin", "holdfast-server") / "holdfast-server")
+    return build.compile_server("quick")
 
 
 def clients() -> list[str]:

@@ -1,9 +1,18 @@
-"""All suites, by name."""
+"""All suites, by name, and the suites that replace those of earlier releases."""
 
-from .comparisons import apps, builds, etcd, feed, first_look, latency, locks, migration, newer, server, zones
-from .costs import fragmentation, groups, operations, soak, stalls
+from .comparisons import builds, etcd, feed, locks, loopback, migration, server, zones
+from .costs import fragmentation, groups, soak, stalls
 from .counts import instructions, round_trips
 
 SUITES = {module.SUITE.name: module.SUITE for module in (
-    zones, round_trips, instructions, server, etcd, feed, groups, apps, locks, first_look, latency, newer, migration,
-    operations, stalls, fragmentation, soak, builds)}
+    zones, loopback, round_trips, instructions, server, etcd, feed, groups, locks, migration, stalls, fragmentation, soak,
+    builds)}
+
+# For each former suite, the suite and the rows that come nearest to it.
+SUCCESSORS = {
+    "apps": ("loopback", "*"),
+    "first-look": ("server", "*_P1"),
+    "latency": ("server", "SET_P1,GET_P1,AOF_always_SET_P1"),
+    "newer": ("server", "*_P16"),
+    "operations": ("stalls", "*"),
+}

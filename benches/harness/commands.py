@@ -11,7 +11,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
-from statistics import median
 from typing import NamedTuple
 
 from .client import Client
@@ -19,7 +18,7 @@ from .deployments import Deployment, Node
 from .loads import CLIENTS
 from .processes import TIMEOUT_S
 from .suite import Bench
-from .table import NO_GOAL, Goal, middle, ratios, spread
+from .table import middle, ratio, ratios
 
 RANDOM = "__rand_int__"
 KEY = f"key:{RANDOM}"
@@ -39,7 +38,7 @@ Fill = Callable[[Node, "Case", int], object]
 class Case:
     command: str
     pipeline: int = 1
-    # The range of `RANDOM`, at --scale 1. With 0 it is not replaced.
+    # The range of `RANDOM`, at --scale 1.
     keys: int = 1_000_000
     clients: int = CLIENTS
     threads: int = 1
@@ -143,7 +142,7 @@ class Side:
 
 def side_by_side(bench: Bench, sides: Mapping[str, Side]) -> dict[str, list[Costs]]:
     """All sides get as many requests as the fastest needs for a turn, so that their data grows alike."""
-    sides = {name: replace(side, case=replace(side.case, keys=side.case.keys and bench.scaled(side.case.keys)))
+    sides = {name: replace(side, case=replace(side.case, keys=bench.scaled(side.case.keys)))
              for name, side in sides.items()}
     rates = [side.trial_rate() for side in sides.values()]
     requests = max(int(min(max(rates), STRETCH_MAX * min(rates)) * bench.options.seconds),
@@ -151,11 +150,10 @@ def side_by_side(bench: Bench, sides: Mapping[str, Side]) -> dict[str, list[Cost
     return bench.rounds({name: partial(side.turn, requests) for name, side in sides.items()})
 
 
-def report(bench: Bench, sides: tuple[str, str], what: str, baseline: Sequence[Costs], ours: Sequence[Costs],
-           goals: tuple[Goal, Goal] = (NO_GOAL, NO_GOAL)) -> None:
-    """Reports both rates, and the ratios of the second side to the first. The goals are for rate and processor time."""
-    rates, p99s, times = (ratios(mine, theirs) for mine, theirs in zip(zip(*ours), zip(*baseline)))
-    bench.report(("", *sides, "ratio", "spread", "goal", "p99 ratio", "processor ratio", "its goal"),
-                 what, *(middle((costs.rate for costs in side), "/s") for side in (baseline, ours)),
-                 bench.judged(median(rates), goals[0]), spread(rates), str(goals[0]), middle(p99s),
-                 bench.judged(median(times), goals[1]), str(goals[1]))
+def report(bench: Bench, sides: tuple[str, str], what: str, baseline: Sequence[Costs], ours: Sequence[Costs]) -> None:
+    """Reports both rates, and the ratios of the second side to the first."""
+    their_rates, their_p99s, their_times = zip(*baseline)
+    rates, p99s, times = zip(*ours)
+    bench.report(("", *sides, "ratio", "p99 ratio", "processor ratio"),
+                 what, middle(their_rates, "/s"), middle(rates, "/s"), ratio(rates, their_rates),
+                 middle(ratios(p99s, their_p99s)), middle(ratios(times, their_times)))

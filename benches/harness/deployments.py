@@ -114,11 +114,6 @@ class Node:
                 preemptions += int(status["nonvoluntary_ctxt_switches"])
         return sleeps, preemptions
 
-    def written_bytes(self) -> int:
-        """Returns what it and those children have sent to the disk. Sockets do not count."""
-        lines = Path(f"/proc/{self.process.pid}/io").read_text().splitlines()
-        return int(dict(line.split(": ") for line in lines)["write_bytes"])
-
 
 class Deployment:
     """Nodes that hold the same data. The first one takes the writes."""
@@ -137,12 +132,10 @@ class Deployment:
         """Returns a number that grows with each election."""
         return 0
 
-    def usage(self) -> tuple[float, int]:
-        """Returns the processor seconds and the bytes to disk of all nodes."""
+    def processor_s_with_children(self) -> float:
         for node in self.nodes:
             node.require_running()
-        return (sum(node.ticks() for node in self.nodes) / TICKS_PER_S,
-                sum(node.written_bytes() for node in self.nodes))
+        return sum(node.ticks() for node in self.nodes) / TICKS_PER_S
 
     def processor_s(self) -> float:
         return sum(node.processor_s() for node in self.nodes)
@@ -196,10 +189,10 @@ class Cluster(Deployment):
     """Holdfast, with a node on each host of the network. The first one leads all groups until `rebalance`."""
 
     def __init__(self, site: Site, command: Sequence[str], groups: int = 1,
-                 wrappers: Mapping[int, Sequence[str]] | None = None) -> None:
-        """`wrappers` has the words before the command of single nodes, by their place."""
-        raft = [*command, *SYNCED, "--raft", "yes", "--raft-secret", secrets.token_hex(16)]
-        super().__init__([Node(site, host, [*(wrappers or {}).get(nth, ()), *raft, "--raft-port", free_port()])
+                 overrides: Mapping[int, Sequence[str]] | None = None) -> None:
+        """`overrides` has other commands for single nodes, by their place."""
+        raft = [*SYNCED, "--raft", "yes", "--raft-secret", secrets.token_hex(16)]
+        super().__init__([Node(site, host, [*(overrides or {}).get(nth, command), *raft, "--raft-port", free_port()])
                           for nth, host in enumerate(site.network.nodes)])
         first, *others = self.nodes
         first.ask("RAFT.CLUSTER", "INIT", "GROUPS", str(groups))

@@ -1,6 +1,6 @@
 """Installs and builds what clients need. Libraries have the versions and the places that scripts/clients uses.
 
-`node`, `python` and `java` return the command that runs a program of `clients/`.
+`node` and `python` return the command that runs a program of `clients/`.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ def is_copy(copy: Path, original: Path) -> bool:
 
 
 @cache
-def cargo(*arguments: str, manifest: str = "Cargo.toml", target: Path = TARGET) -> Path:
-    """Builds in the release profile, and returns the directory with the programs."""
-    install(f"the release build of {manifest} {' '.join(arguments)}".strip(), "cargo", "build", "-q", "--release",
+def cargo(*arguments: str, manifest: str = "Cargo.toml", target: Path = TARGET, profile: str = "release") -> Path:
+    """Builds in that profile, and returns the directory with the programs."""
+    install(f"the {profile} build of {manifest} {' '.join(arguments)}".strip(), "cargo", "build", "-q", "--profile", profile,
             "--manifest-path", str(ROOT / manifest), "--target-dir", str(target), *arguments)
-    return target / "release"
+    return target / profile
 
 
 def environment(name: str, *packages: str) -> Path:
@@ -74,15 +74,3 @@ def python(program: str) -> list[str]:
         install("Celery", str(place / "bin/pip"), "-q", "install",
                 "-r", str(LISTS / "requirements.txt"), "-r", str(LISTS / "workers.txt"))
     return [str(place / "bin/python"), "-B", str(PROGRAMS / program)]
-
-
-def java(program: str) -> list[str]:
-    require("java")
-    place, listed = PEERS / "java", LISTS / "java/pom.xml"
-    if not is_copy(place / listed.name, listed):
-        shutil.rmtree(place, ignore_errors=True)
-        install("Redisson", "mvn", "-q", "-B", "-f", str(listed), "dependency:copy-dependencies",
-                f"-DoutputDirectory={place}")
-        shutil.copy(listed, place)
-    # The optimizing compiler would compete with the servers for longer than all rounds take.
-    return ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{place}/*", str(PROGRAMS / program)]

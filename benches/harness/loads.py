@@ -131,11 +131,10 @@ class Get(Command):
 
 
 class Sample(NamedTuple):
-    """One turn. Processor time and bytes are per operation, over all nodes."""
+    """One turn. Processor time is per operation, over all nodes."""
 
     rate: float
     processor_us: float
-    disk_bytes: float
     elections: int
 
 
@@ -145,10 +144,10 @@ def turn(load: Load, deployment: Deployment, entry: Callable[[], Node], seconds:
         term, node = deployment.term(), entry()
         load.prepare(deployment, node)
         deployment.settle()
-        before = deployment.usage()
+        before = deployment.processor_s_with_children()
         operations, rate = load.run(seconds)
         deployment.settle()
-        processor_s, disk_bytes = (now - then for now, then in zip(deployment.usage(), before))
+        processor_s = deployment.processor_s_with_children() - before
         load.check()
         elections = deployment.term() - term
         node.ask("FLUSHALL", "SYNC")
@@ -156,7 +155,7 @@ def turn(load: Load, deployment: Deployment, entry: Callable[[], Node], seconds:
         for each in deployment.nodes:
             each.require_running()
         raise
-    return Sample(rate, processor_s * 1e6 / operations, disk_bytes / operations, elections)
+    return Sample(rate, processor_s * 1e6 / operations, elections)
 
 
 def noting_elections(name: str, samples: Sequence[Sample]) -> str:

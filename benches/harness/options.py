@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import argparse
 import os
+import sys
 import tempfile
 from collections.abc import Sequence
 
-from .catalog import SUITES
+from .build import PROFILES
+from .catalog import SUCCESSORS, SUITES
 from .comparisons import locks
 from .costs import groups
 from .peers import REDIS
@@ -15,8 +17,7 @@ from .peers import REDIS
 ALL = "all"
 # Flags that choose a suite, with the rows that they mean unless --only is given.
 SUITE_FLAGS = {
-    **{name: (name, "*") for name in ("first-look", "latency", "newer", "zones", "round-trips", "apps", "operations",
-                                      "soak", "stalls", "fragmentation")},
+    **{name: (name, "*") for name in (*SUCCESSORS, "zones", "round-trips", "soak", "stalls", "fragmentation")},
     "groups": ("groups", ",".join(row.name for row in groups.OPERATIONS)),
     "group-costs": ("groups", ",".join(row.name for row in groups.APPLICATIONS)),
 }
@@ -31,8 +32,7 @@ def make_parser() -> argparse.ArgumentParser:
         prog="scripts/bench", usage="%(prog)s SUITE [options]", formatter_class=argparse.RawDescriptionHelpFormatter,
         description=f"Measures Holdfast. docs/benchmarks.md has the methods.\n\nsuites:\n"
                     f"  {ALL:15}everything that docs/benchmarks.md shows\n{suites}",
-        epilog="Without a suite it runs `server`. Exits with 1 if a row fails, and in "
-               f"{', '.join(name for name, suite in SUITES.items() if suite.enforces_goals)} if one misses its goal.")
+        epilog="Without a suite it runs `server`. Exits with 1 if a row fails.")
     add = parser.add_argument
     add("words", nargs="*", help=argparse.SUPPRESS)
     add("--list", action="store_true", help="name the rows")
@@ -46,19 +46,43 @@ def make_parser() -> argparse.ArgumentParser:
     add("--mix", action="store_true", help="with --write: allow tables of different commits on the page")
     add("--json", metavar="FILE", help="also write the tables and the figures of each round to this file")
     add("--data", metavar="DIRECTORY", default=tempfile.gettempdir(), help="where the servers keep their files")
-    add("--ours", metavar="SERVER", default=os.environ.get("HOLDFAST_SERVER_BIN"),
-        help="default: HOLDFAST_SERVER_BIN, or else the release build, which is made if it is missing")
+    add("--ours", metavar="SERVER", default=os.environ.get("HOLDFAST_SERVER_BIN") or PROFILES[0],
+        help="a program, or a profile to build; default: HOLDFAST_SERVER_BIN, or else release")
+    add("--profile", choices=PROFILES, help="the profile of a server that was copied out of cargo's directory")
     add("--ours-args", metavar="DIRECTIVES", default="", help="directives for Holdfast")
     add("--against", metavar="PEER", default=REDIS, help="a program, or NAME=VERSION of conda-forge (%(default)s)")
-    add("--peer", metavar="COMMAND", action="append", default=[], help="first-look: this server instead of Valkey")
-    add("--delay", metavar="MS", type=int, default=0, help="apps: the delay each way between the nodes; needs root")
     add("--source", metavar="SERVER", default="redis-server", help="migration: a Redis or Valkey of version 7 or later")
     add("--tasks", type=int, default=16, help="locks: the larger number of tasks")
     add("--on-redis", action="store_true", help="locks: the five servers are redis-server")
     for flag in SUITE_FLAGS:
         add(f"--{flag}", action="append_const", const=flag, dest="flags", help=argparse.SUPPRESS)
     add("--migration", nargs="?", const="", help=argparse.SUPPRESS)
+    # Options of former suites.
+    add("--peer", help=argparse.SUPPRESS)
+    add("--delay", type=int, default=0, help=argparse.SUPPRESS)
     return parser
+
+
+def has_rows(suite: str, only: str | None) -> bool:
+    return only is not None and any(row.matches(only) for row in SUITES[suite].rows)
+
+
+def follow_successor(options: argparse.Namespace) -> None:
+    """Leads from a former suite, or from rows that have moved, to those that replace them, and says so."""
+    former = options.suite
+    if former == "zones" and (options.only or "").startswith("LOOPBACK"):
+        options.suite = "loopback"
+    elif former in SUCCESSORS:
+        options.suite, nearest = SUCCESSORS[former]
+        is_in_zones = has_rows("zones", options.only) and not has_rows(options.suite, options.only)
+        if former == "apps" and (options.delay or is_in_zones):
+            options.suite = "zones"
+        if not has_rows(options.suite, options.only):
+            options.only = nearest
+    else:
+        return
+    ignored = "".join(f"; --{name} has no effect" for name in ("peer", "delay") if getattr(options, name))
+    print(f"bench: `{options.suite} --only '{options.only}'` replaces these rows of `{former}`{ignored}", file=sys.stderr)
 
 
 def choose_suite(options: argparse.Namespace) -> None:
@@ -73,12 +97,16 @@ def choose_suite(options: argparse.Namespace) -> None:
     if len(chosen) > 1:
         raise ValueError("give only one suite")
     options.suite, only = chosen[0] if chosen else ("server", "*")
+    if options.delay and (options.suite != "apps" or not 0 < options.delay <= DELAY_MS_MAX):
+        raise ValueError("--delay is no longer an option; the suite zones has delayed links")
+    follow_successor(options)
     if options.suite not in (ALL, *SUITES):
         raise ValueError(f"there is no suite {options.suite}; choose from {ALL}, {', '.join(SUITES)}")
-    if options.suite == "builds" and not options.list:
-        if len(words) != 2:
-            raise ValueError("builds needs two servers: OLD NEW")
-        options.old, options.ours = words
+    if options.suite == "builds":
+        if len(words) == 1:
+            raise ValueError(f"builds needs at least two servers, or none to compare {', '.join(PROFILES)}")
+        options.builds = words or list(PROFILES)
+        options.ours = options.builds[0]
     elif options.suite == "locks":
         options.on_redis |= "redis" in words
         options.prepare |= "prepare" in words
@@ -109,8 +137,6 @@ def parse(arguments: Sequence[str]) -> argparse.Namespace:
                 setattr(options, name, default)
     if any(value is not None and value <= 0 for value in (options.rounds, options.seconds, options.scale, options.tasks)):
         parser.error("--rounds, --seconds, --scale and --tasks must be positive")
-    if options.delay and (options.suite != "apps" or not 0 < options.delay <= DELAY_MS_MAX):
-        parser.error(f"--delay is for the suite apps, and at most {DELAY_MS_MAX}")
     if options.mix and not options.write:
         parser.error("--mix needs --write")
     if options.suite == ALL and options.only != "*":

@@ -11,6 +11,7 @@ import shlex
 from dataclasses import dataclass
 from pathlib import Path
 
+from .build import Build
 from .processes import ROOT, Failure
 
 PATH = ROOT / "docs/benchmarks.md"
@@ -34,8 +35,8 @@ class Block:
         return found[1] if (found := COMMIT.search(self.text)) else None
 
 
-def caption(command: str, turns: str, commit: str, circumstances: str) -> str:
-    return f"`scripts/bench {command}`: {turns}; commit {commit}; {circumstances}."
+def caption(command: str, turns: str, build: Build, circumstances: str) -> str:
+    return f"`scripts/bench {command}`: {turns}; profile `{build.profile}`; commit {build.commit}; {circumstances}."
 
 
 class Page:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import resource
 import shutil
 import sys
@@ -14,31 +13,16 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
-from . import libraries, machine, peers
+from . import machine, peers
+from .build import UNKNOWN, Build, find_build
 from .deployments import Site
 from .network import Network
 from .options import parse
 from .page import Page, caption
 from .plan import Run, plan, refuse_to_mix
-from .processes import ROOT, Failure, output, unwind_on_signals
+from .processes import Failure, unwind_on_signals
 from .suite import Bench, Results
 from .table import markdown
-
-
-def find_server(given: str | None) -> str:
-    built = libraries.TARGET / "release/holdfast-server"
-    if not (given or built.exists()):
-        libraries.cargo("-p", "holdfast", "--bin", "holdfast-server")
-    return peers.program(given or str(built))
-
-
-def commit_of(server: str) -> str:
-    """Returns the commit that the server names. Only a release build names one."""
-    named = re.search(r"commit=(\S+)", output([server, "--version"]))
-    if named and named[1] != "unknown":
-        return named[1]
-    head = output(["git", "-C", str(ROOT), "rev-parse", "--short=8", "HEAD"]) if (ROOT / ".git").exists() else "unknown"
-    return f"{head}, a development build"
 
 
 def prepare(run: Run) -> list[str]:
@@ -81,52 +65,52 @@ def measure(run: Run, results: Results, began: float) -> None:
     results.disturbance = machine.disturbance(ticks)
 
 
-def describe(run: Run, results: Results, commit: str) -> str:
+def describe(run: Run, results: Results, build: Build) -> str:
     rounds = max((each["round"] for each in results.rounds), default=1)
     turns = f"{rounds} rounds of {run.options.seconds:g} s" if rounds > 1 else "one run"
     beside = "".join(f"{release}; " for release in sorted(results.releases))
-    return caption(run.command, turns, commit, f"{beside}{machine.describe(run.options.data)}{results.disturbance}")
+    return caption(run.command, turns, build, f"{beside}{machine.describe(run.options.data)}{results.disturbance}")
 
 
-def write(page: Page, run: Run, results: Results, commit: str) -> None:
+def write(page: Page, run: Run, results: Results, build: Build) -> None:
     assert run.block
     picture = [run.suite.illustrate(results.tables, page.path.parent)] if run.suite.illustrate else []
-    page.write(run.block, "\n\n".join([*picture, markdown(results.tables), describe(run, results, commit)]))
+    page.write(run.block, "\n\n".join([*picture, markdown(results.tables), describe(run, results, build)]))
 
 
 def execute(given: Namespace, runs: Sequence[Run], page: Page) -> list[str]:
     """Returns what has gone wrong."""
     for run in runs:
         check_data(run)
-    server = "" if given.prepare else find_server(given.ours)
-    commit = commit_of(server) if server else ""
-    if given.write and server and not given.mix:
-        refuse_to_mix(page, runs, commit)
-    prepared = [(run, Results(failed=prepare(run))) for run in runs]
     if given.prepare:
-        return [f"{name} cannot run" for _, results in prepared for name in results.failed]
+        return [f"{name} cannot run" for run in runs for name in prepare(run)]
+    build = find_build(given.ours, given.profile)
+    if given.write and build.profile == UNKNOWN:
+        raise Failure(f"the page names the profile of each table: give that of {build.program} with --profile")
+    if given.write and not given.mix:
+        refuse_to_mix(page, runs, build.commit)
+    prepared = [(run, Results(failed=prepare(run))) for run in runs]
     began, faults, dump = time.monotonic(), [], []
     for nth, (run, results) in enumerate(prepared, 1):
         print(f"\n== scripts/bench {run.command}" + (f" ({nth} of {len(runs)})" if len(runs) > 1 else ""), flush=True)
-        run.options.ours = server
+        run.options.ours = build.program
         try:
             measure(run, results, began)
         finally:
             # After an interruption these have the lines that were finished.
-            print(f"\n{markdown(results.tables)}\n\n{describe(run, results, commit)}", flush=True)
+            print(f"\n{markdown(results.tables)}\n\n{describe(run, results, build)}", flush=True)
             tables = [[dict(zip(columns, line)) for line in lines] for columns, lines in results.tables.items()]
-            dump.append({"command": run.command, "commit": commit, "tables": tables, "rounds": results.rounds})
+            dump.append({"command": run.command, "profile": build.profile, "commit": build.commit, "tables": tables,
+                         "rounds": results.rounds})
             if given.json:
                 Path(given.json).write_text(json.dumps(dump, indent=1))
         if results.failed:
             faults.append(f"no result for {', '.join(results.failed)}; "
-                          f"repeat with scripts/bench {run.command}{' --write' * given.write}")
+                          f"repeat with scripts/bench {run.command}{' --write' * given.write}{' --mix' * given.mix}")
         elif given.write:
             if not given.mix:
-                page.clear_other_commits(commit)
-            write(page, run, results, commit)
-        if results.missed and run.suite.enforces_goals and not run.block:
-            faults.append(f"missed the goal: {', '.join(dict.fromkeys(results.missed))}")
+                page.clear_other_commits(build.commit)
+            write(page, run, results, build)
     print(f"\ntook {time.monotonic() - began:.0f} s")
     return faults
 

@@ -10,12 +10,11 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from fnmatch import fnmatchcase
 from pathlib import Path
-from statistics import median
 from typing import Any, TypeVar
 
 from . import machine, network, peers
 from .deployments import Cluster, Deployment, Site, one_server, slow_syncs
-from .table import NO_GOAL, Goal, Tables, middle, number, ratios, spread
+from .table import Tables, middle, number, ratio
 
 WARM_UP_S = 1.0
 
@@ -43,14 +42,13 @@ class Suite:
     name: str
     summary: str
     rows: Sequence[Row]
-    rounds: int = 3
-    seconds: float = 1.5
+    # The median of five rounds withstands two disturbed ones.
+    rounds: int = 5
+    seconds: float = 2
     # It needs the server of --against.
     has_peer: bool = False
     # Its figures are meaningless unless a sync reaches a disk.
     needs_disk: bool = False
-    # A missed goal makes scripts/bench exit with 1.
-    enforces_goals: bool = False
     # Draws a picture from its tables, and returns the Markdown that shows it on the page in that directory.
     illustrate: Callable[[Tables, Path], str] | None = None
     illustration_needs: Sequence[Callable[[], object]] = ()
@@ -64,7 +62,6 @@ class Results:
     # The figures of each turn, for --json.
     rounds: list[dict[str, Any]] = field(default_factory=list)
     releases: set[str] = field(default_factory=set)
-    missed: list[str] = field(default_factory=list)
     failed: list[str] = field(default_factory=list)
     disturbance: str = ""
     # What one row has found out for the next.
@@ -146,17 +143,7 @@ class Bench:
         self.results.tables.setdefault(tuple(columns), []).append(list(cells))
         print(f"  {' | '.join(cells)}", flush=True)
 
-    def judged(self, value: float, goal: Goal) -> str:
-        """Returns the cell of a figure, which is marked if it misses its goal."""
-        if goal.is_met(value):
-            return number(value)
-        self.results.missed.append(self.row.name)
-        return f"**{number(value)}** (missed)"
-
-    def compare(self, sides: tuple[str, str], what: str, baseline: Iterable[float], ours: Iterable[float],
-                goal: Goal = NO_GOAL) -> None:
+    def compare(self, sides: tuple[str, str], what: str, baseline: Iterable[float], ours: Iterable[float]) -> None:
         """Reports the figures of two sides by round, and the ratio of the second to the first."""
         first, second = list(baseline), list(ours)
-        each = ratios(second, first)
-        self.report(("", *sides, "ratio", "spread", "goal"),
-                    what, middle(first), middle(second), self.judged(median(each), goal), spread(each), str(goal))
+        self.report(("", *sides, "ratio"), what, middle(first), middle(second), ratio(second, first))

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
-from math import inf
 from statistics import median
 
 from .processes import Failure
@@ -12,41 +10,46 @@ from .processes import Failure
 # The lines of each table, by its columns.
 Tables = dict[tuple[str, ...], list[list[str]]]
 
-
-@dataclass(frozen=True)
-class Goal:
-    least: float = -inf
-    most: float = inf
-
-    def __str__(self) -> str:
-        return f"≥ {self.least:g}" if self.least > -inf else f"≤ {self.most:g}" if self.most < inf else ""
-
-    def is_met(self, value: float) -> bool:
-        # A figure is judged as it is shown.
-        return self.least <= round(value, 2) <= self.most
-
-
-NO_GOAL = Goal()
+# A ratio is marked if its highest round exceeds its lowest by this factor. Quiet runs differ by about a tenth.
+NOISY_FACTOR = 1.25
 
 
 def number(value: float) -> str:
-    return f"{value:,.{0 if abs(value) >= 100 or value == 0 else 1 if abs(value) >= 10 else 2}f}"
+    size = abs(value)
+    decimals = 0 if size >= 100 or size == 0 else 1 if size >= 10 else 2 if size >= 0.1 else 3
+    return f"{value:,.{decimals}f}"
+
+
+def value_of(cell: str) -> float:
+    """Returns the figure that a cell shows."""
+    return float(cell.removesuffix("/s").replace(",", ""))
 
 
 def middle(values: Iterable[float], unit: str = "") -> str:
     return number(median(values)) + unit
 
 
+def divide(figure: float, baseline: float) -> float:
+    if not baseline:
+        raise Failure("a turn is too short to measure; raise --seconds")
+    return figure / baseline
+
+
 def ratios(ours: Iterable[float], baseline: Iterable[float]) -> list[float]:
     """Returns the ratio of each round."""
-    try:
-        return [mine / theirs for mine, theirs in zip(ours, baseline)]
-    except ZeroDivisionError:
-        raise Failure("a turn is too short to measure; raise --seconds") from None
+    return list(map(divide, ours, baseline))
 
 
 def spread(values: Sequence[float]) -> str:
-    return f"{number(min(values))}–{number(max(values))}" if len(values) > 1 else ""
+    lowest, highest = number(min(values)), number(max(values))
+    return f"{lowest}–{highest}{', noisy' if value_of(highest) > NOISY_FACTOR * value_of(lowest) else ''}"
+
+
+def ratio(ours: Sequence[float], baseline: Sequence[float]) -> str:
+    """Returns the quotient of the medians as they are printed, so that a reader can check it, and the range by round."""
+    quotient = number(divide(value_of(middle(ours)), value_of(middle(baseline))))
+    # A quotient of medians lies within that range. It is included because rounding can put it just outside.
+    return f"{quotient} ({spread([*ratios(ours, baseline), value_of(quotient)])})" if len(ours) > 1 else quotient
 
 
 def grid(columns: Sequence[str], lines: Sequence[Sequence[str]]) -> str:

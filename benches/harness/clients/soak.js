@@ -81,8 +81,6 @@ function load(port) {
 }
 
 async function main() {
-  // BullMQ warns of every policy but noeviction, because it does not know evictable-keys.
-  console.warn = () => {};
   await Promise.all(ports.flatMap(load));
   while (waiting.size > 0 && performance.now() < deadlineMs + 30_000) await sleep(100);
   assert.equal(waiting.size, 0, 'jobs were lost');

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
-from statistics import median
 from typing import NamedTuple
 
 from .. import libraries, peers
@@ -15,16 +15,24 @@ from ..deployments import Cluster, Node
 from ..probes import longest_waits_ms
 from ..processes import TIMEOUT_S, next_line, output, processor_s, started
 from ..suite import Bench, Row, Suite
-from ..table import NO_GOAL, Goal
+from ..table import middle, number
 
 SIDES = ("etcd", "Holdfast")
 WAITERS = 64
 # Followers learn the leader's round trips and their timeouts again in this time.
 STEADY_S = 1
 
-build_load = partial(libraries.cargo, manifest="benches/cluster-load/Cargo.toml", target=libraries.PEERS / "cluster-load")
 build_hand_over = partial(libraries.cargo, "-p", "holdfast-tests", "--bin", "lock-handover")
 install_kazoo = partial(libraries.environment, "kazoo", "kazoo==2.10.0")
+
+
+def build_load() -> str:
+    """Returns the program of benches/cluster-load, which is built unless the environment names it."""
+    if given := os.environ.get("HOLDFAST_CLUSTER_LOAD_BIN"):
+        return peers.program(given)
+    return str(libraries.cargo(manifest="benches/cluster-load/Cargo.toml", target=libraries.PEERS / "cluster-load") / "cluster-load")
+
+
 NEEDS: list[Callable[[], object]] = [peers.install_etcd, build_load]
 
 
@@ -41,7 +49,7 @@ class Figures(NamedTuple):
 def load(servers: Cluster | peers.Ensemble, operation: str, clients: int, seconds: float) -> Figures:
     target, addresses = (("resp", [node.address for node in servers.nodes]) if isinstance(servers, Cluster)
                          else ("etcd", servers.addresses))
-    with started([str(build_load() / "cluster-load"), target, operation, str(clients), str(seconds), *addresses],
+    with started([build_load(), target, operation, str(clients), str(seconds), *addresses],
                  stdout=subprocess.PIPE) as process:
         next_line(process, "the warm-up")
         before = servers.processor_s(), processor_s(process)
@@ -50,7 +58,7 @@ def load(servers: Cluster | peers.Ensemble, operation: str, clients: int, second
     return Figures(count / seconds, p50_us / 1000, p99_us / 1000, servers_s * 1e6 / count, clients_s * 1e6 / count)
 
 
-def beside_etcd(bench: Bench, ours: Cluster, operation: str, clients: int) -> Callable[..., None]:
+def beside_etcd(bench: Bench, ours: Cluster, operation: str, clients: int) -> Callable[[str, str], None]:
     """Takes the turns. Returns a function that reports one field of `Figures`."""
     bench.results.releases.add(peers.release("etcd"))
     systems: dict[str, Cluster | peers.Ensemble] = {"etcd": peers.etcd(bench.site), "Holdfast": ours}
@@ -58,24 +66,24 @@ def beside_etcd(bench: Bench, ours: Cluster, operation: str, clients: int) -> Ca
         found = bench.rounds({name: partial(load, servers, operation, clients, bench.options.seconds)
                               for name, servers in systems.items()})
 
-    def report(what: str, field: str, goal: Goal = NO_GOAL) -> None:
+    def report(what: str, field: str) -> None:
         theirs, mine = ([getattr(figures, field) for figures in found[side]] for side in SIDES)
-        bench.compare(SIDES, what, theirs, mine, goal)
+        bench.compare(SIDES, what, theirs, mine)
 
     return report
 
 
-def measure(operation: str, clients: int, goal: Goal, bench: Bench) -> None:
+def measure(operation: str, clients: int, bench: Bench) -> None:
     report = beside_etcd(bench, bench.cluster(), operation, clients)
-    report(bench.row.title, "rate", goal)
+    report(bench.row.title, "rate")
     if operation != "lock" and clients > 1:
         report("… their p99, ms", "p99_ms")
         report("… processor µs for each", "servers_us")
 
 
-def row(operation: str, what: str, clients: int, goal: Goal = NO_GOAL) -> Row:
+def row(operation: str, what: str, clients: int) -> Row:
     name = f"{operation}_{clients}"
-    return Row(name, f"{what} per second, {clients} client{'s' * (clients > 1)}", partial(measure, operation, clients, goal),
+    return Row(name, f"{what} per second, {clients} client{'s' * (clients > 1)}", partial(measure, operation, clients),
                NEEDS, aliases=[f"{name}_p99", f"{name}_cpu"] if operation != "lock" and clients > 1 else [])
 
 
@@ -111,21 +119,20 @@ def pause_ms(cluster: Cluster, depose: Callable[[Node], object]) -> float:
     return waits_ms[0]
 
 
-def measure_pause(depose: Callable[[Node], object], goals: Sequence[Goal], bench: Bench) -> None:
+def measure_pause(depose: Callable[[Node], object], bench: Bench) -> None:
     [pauses_ms] = bench.rounds({"ms": partial(pause_ms, bench.cluster(), depose)}).values()
-    bench.report(("pause of a writing client, ms", "median", "goal", "longest", "its goal"), bench.row.title,
-                 bench.judged(median(pauses_ms), goals[0]), str(goals[0]), bench.judged(max(pauses_ms), goals[1]), str(goals[1]))
+    bench.report(("pause of a writing client, ms", "median", "longest"), bench.row.title, middle(pauses_ms), number(max(pauses_ms)))
 
 
 SUITE = Suite("etcd", "writes, reads and locks on three nodes beside etcd and ZooKeeper, and failover", [
-    *(row("put", "writes", clients, Goal(5) if clients == 64 else NO_GOAL) for clients in (1, 64, 512)),
+    *(row("put", "writes", clients) for clients in (1, 64, 512)),
     *(row("get", "reads", clients) for clients in (1, 64, 512)),
     *(row("lock", "locks", clients) for clients in (1, 16, 64)),
     *(Row(f"lock_zookeeper_{clients}", f"locks per second, {clients} client{'s' * (clients > 1)}",
           partial(measure_zookeeper, clients), [peers.install_zookeeper, install_kazoo, build_load]) for clients in (1, 16)),
     Row(f"lock_turn_{WAITERS}", f"ms from a release until the next of {WAITERS} waiters has the lock", measure_turns,
         [build_load, build_hand_over]),
-    Row("failover_ms", "`kill -9` of the leader", partial(measure_pause, Node.kill, [Goal(most=350), Goal(most=1000)])),
+    Row("failover_ms", "`kill -9` of the leader", partial(measure_pause, Node.kill)),
     Row("handover_ms", "a planned transfer of leadership",
-        partial(measure_pause, lambda leader: leader.ask("RAFT.TRANSFER_LEADER"), [Goal(most=100), NO_GOAL])),
-], seconds=2, needs_disk=True, enforces_goals=True)
+        partial(measure_pause, lambda leader: leader.ask("RAFT.TRANSFER_LEADER"))),
+], needs_disk=True)

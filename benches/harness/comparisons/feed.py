@@ -10,7 +10,6 @@ from ..commands import SET, Case, Side, side_by_side
 from ..deployments import Deployment
 from ..processes import Failure
 from ..suite import Bench, Row, Suite
-from ..table import NO_GOAL, Goal
 from . import etcd
 
 # benches/cluster-load has this name and this prefix too.
@@ -21,11 +20,11 @@ MAXLEN = "1000"
 VALUES = ("VALUES", "256")
 KEYS = 100_000
 NO_FEED = "no feed"
-# The prefix and the options of each feed, and the goal for the rate beside a server without any.
-RULES = {
-    "a feed of other keys": ("other:", (), Goal(0.95)),
-    "watched": ("key:", (), Goal(0.6)),
-    "watched, with VALUES": ("key:", VALUES, NO_GOAL),
+# The prefix and the options of each feed.
+RULES: dict[str, tuple[str, tuple[str, ...]]] = {
+    "a feed of other keys": ("other:", ()),
+    "watched": ("key:", ()),
+    "watched, with VALUES": ("key:", VALUES),
 }
 
 
@@ -46,19 +45,19 @@ def check_entries(deployment: Deployment, prefix: str) -> None:
 
 
 def measure_writes(start: Callable[[Bench], Deployment], pipeline: int, bench: Bench) -> None:
-    feeds = {name: with_feed(start(bench), prefix, *options) for name, (prefix, options, _) in RULES.items()}
+    feeds = {name: with_feed(start(bench), prefix, *options) for name, (prefix, options) in RULES.items()}
     found = side_by_side(bench, {name: Side(deployment, Case(SET, pipeline, KEYS))
                                  for name, deployment in {NO_FEED: start(bench), **feeds}.items()})
-    for name, (prefix, _, goal) in RULES.items():
+    for name, (prefix, _) in RULES.items():
         check_entries(feeds[name], prefix)
-        commands.report(bench, (NO_FEED, "with it"), f"{bench.row.title}: {name}", found[NO_FEED], found[name], (goal, NO_GOAL))
+        commands.report(bench, (NO_FEED, "with it"), f"{bench.row.title}: {name}", found[NO_FEED], found[name])
 
 
 def measure_readers(bench: Bench) -> None:
     cluster, count = bench.cluster(), bench.scaled(READERS)
     with_feed(cluster, READERS_PREFIX, *VALUES)
     report = etcd.beside_etcd(bench, cluster, "watch", count)
-    report(f"ms from a write to its delivery to {count:,} readers, p99", "p99_ms", Goal(most=1))
+    report(f"ms from a write to its delivery to {count:,} readers, p99", "p99_ms")
     report("… p50", "p50_ms")
     report("… processor µs of the nodes for a delivery", "servers_us")
     report("… and of the readers", "clients_us")

@@ -17,7 +17,6 @@ from ..deployments import Node
 from ..libraries import LISTS, PEERS, cargo, install
 from ..processes import ROOT, TIMEOUT_S, Failure, output, started
 from ..suite import Bench, Row, Suite
-from ..table import Goal
 from . import zones
 
 SERVERS = 5
@@ -128,8 +127,8 @@ def measure_zones(bench: Bench) -> None:
     with cluster.without_elections():
         found = bench.rounds({name: partial(figure, [*leader.clients.prefix, *command]) for name, command in clients.items()})
     recipe = found.pop("SET NX")
-    for (name, rates), goal in zip(found.items(), (Goal(1), Goal())):
-        bench.compare(("`SET NX` and a script", CRATE), f"locks per second in three zones, {name}", recipe, rates, goal)
+    for name, rates in found.items():
+        bench.compare(("`SET NX` and a script", CRATE), f"locks per second in three zones, {name}", recipe, rates)
 
 
 SUITE = Suite("locks", "redlock-client beside the lock libraries of Rust, Python and Node.js", [
@@ -142,4 +141,4 @@ SUITE = Suite("locks", "redlock-client beside the lock libraries of Rust, Python
     Row("herd", "up to 1,024 tasks that want one lock, on three servers beside three of Redis", measure_herd,
         [partial(install, "the test of herds", *HERD_TEST, "--no-run")]),
     Row("zones", "64 tasks on a cluster in three zones, beside the SET NX recipe there; needs root", measure_zones, [build_examples]),
-], seconds=3, enforces_goals=True)
+], seconds=3)

@@ -16,11 +16,11 @@ from typing import NamedTuple
 from .. import commands, machine
 from ..commands import KEY, RANDOM, SET, VALUE, Case, Side, repeated, side_by_side, strings, to_pop
 from ..deployments import Deployment, Node
-from ..network import free_port
 from ..probes import longest_waits_ms
-from ..processes import output, started, wait_until
+from ..processes import started, wait_until
 from ..suite import Bench, Row, Suite
 from ..table import middle
+from ..tls import TlsPort
 
 KEYS = 1_000_000
 IO_THREADS_MAX = 4
@@ -36,15 +36,10 @@ def with_journal(policy: str, bench: Bench, command: Sequence[str]) -> Deploymen
 
 
 def with_tls(bench: Bench, command: Sequence[str]) -> Deployment:
-    """The load uses TLS 1.3, with the same cipher whatever the server prefers. Data is filled over the plain port."""
-    port = free_port()
-    certificate, key = (str(bench.site.directory / f"{port}.{kind}") for kind in ("crt", "key"))
-    output(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes",
-            "-days", "2", "-subj", "/CN=localhost", "-keyout", key, "-out", certificate])
-    server = bench.server([*command, "--tls-port", port, "--tls-cert-file", certificate, "--tls-key-file", key,
-                           "--tls-auth-clients", "no", "--tls-protocols", "TLSv1.3",
-                           "--tls-ciphersuites", "TLS_AES_256_GCM_SHA384"])
-    server.leader().target = ["-p", port, "--tls", "--cacert", certificate]
+    """Only the load uses TLS. Data is filled over the plain port."""
+    tls = TlsPort(bench.site.directory)
+    server = bench.server([*command, *tls.directives])
+    server.leader().target = tls.target
     return server
 
 

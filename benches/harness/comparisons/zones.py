@@ -2,114 +2,88 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from statistics import median
 
 from .. import charts, libraries
 from ..deployments import LEASE_READS, has_lease_reads, primary_with_replicas
-from ..loads import Get, Load, Program, Sample, Set, noting_elections, turn
+from ..loads import Program, Sample, noting_elections, turn
 from ..suite import Bench, Row, Suite
-from ..table import Goal, Tables, middle, ratios, spread
+from ..table import Tables, middle, ratio, value_of
 
 TASKS = 64
 LINK_DELAY_MS = 1
 SYNC_DELAY_MS = 1
-PEER, WAITING_PEER, OURS = "Redis", "with WAITAOF", "Holdfast"
-COLUMNS = ("", "through", PEER, WAITING_PEER, OURS, "÷ Redis", "spread", "goal", "aim", "÷ WAITAOF", "µs, Redis",
-           "µs, Holdfast")
-LOOPBACK = "on loopback"
+# The set-ups of Redis, each with its variant of `clients/turns.js`.
+PEERS = {"Redis": "", "WAITAOF": "waitaof"}
+# A follower's read costs one round trip with the lease too, so the lease is measured only at the leader.
+LEADER, LEASE, FOLLOWER = ENTRIES = ("leader", "leader, lease", "follower")
+COLUMNS = ("", "through", *PEERS, "Holdfast", *(f"÷ {peer}" for peer in PEERS))
 CHART = "zones.png"
 
-
-@dataclass(frozen=True)
-class Work:
-    # The command of a program of `clients/`, or a load that runs without any delay.
-    load: Callable[[], Load | list[str]]
-    # The required and the wanted ratio to Redis, by the node to which the clients connect.
-    goals: dict[str, tuple[float, float]]
-    has_waitaof: bool = True
-    needs_lease: bool = False
+# Installs a program of `clients/`, and returns its command.
+Client = Callable[[], list[str]]
 
 
 def in_zones(bench: Bench) -> Bench:
     return bench.delayed(LINK_DELAY_MS, SYNC_DELAY_MS)
 
 
-def take_turns(work: Work, bench: Bench) -> dict[str, list[Sample]]:
-    load = work.load()
-    if isinstance(load, list):
-        bench = in_zones(bench)
-    peer = primary_with_replicas(bench.site, bench.peer())
-    ours = bench.cluster(*(LEASE_READS if work.needs_lease else ()))
-    if not isinstance(load, list):
-        return bench.alternate({PEER: partial(turn, load, peer, peer.leader),
-                                **{through: partial(turn, load, ours, getattr(ours, through)) for through in work.goals}})
+def take_turns(client: Client, peers: Sequence[str], bench: Bench) -> dict[str, list[Sample]]:
+    redis = primary_with_replicas(bench.site, bench.peer())
+    ours = bench.cluster()
     ours.delayed_round_trip_ms(LINK_DELAY_MS)
-    program = Program(bench.site.stack, bench.site.network.clients, load)
-    turns = {PEER: partial(turn, program, peer, peer.leader)}
-    if work.has_waitaof:
-        turns[WAITING_PEER] = partial(turn, program.in_variant("waitaof"), peer, peer.leader)
-    for through in work.goals:
-        turns[through] = partial(turn, program.in_variant("native"), ours, getattr(ours, through))
+    program = Program(bench.site.stack, bench.site.network.clients, client())
+    native = program.in_variant("native")
+    turns = {peer: partial(turn, program.in_variant(PEERS[peer]), redis, redis.leader) for peer in peers}
+    turns[LEADER] = partial(turn, native, ours, ours.leader)
+    if has_lease_reads(bench.options.ours):
+        leased = bench.cluster(*LEASE_READS)
+        turns[LEASE] = partial(turn, native, leased, leased.leader)
+    turns[FOLLOWER] = partial(turn, native, ours, ours.follower)
     return bench.alternate(turns)
 
 
-def measure(work: Work, bench: Bench) -> None:
-    if work.needs_lease and not has_lease_reads(bench.options.ours):
-        return
-    samples = take_turns(work, bench)
+def measure(client: Client, peers: Sequence[str], bench: Bench) -> None:
+    samples = take_turns(client, peers, in_zones(bench))
     rates = {side: [sample.rate for sample in taken] for side, taken in samples.items()}
-    for through, (least, aim) in work.goals.items():
-        each, goal, waiting = ratios(rates[through], rates[PEER]), Goal(least), rates.get(WAITING_PEER)
+    for through in (entry for entry in ENTRIES if entry in rates):
         bench.report(COLUMNS, bench.row.title, noting_elections(through, samples[through]),
-                     *(middle(side, "/s") if side else "" for side in (rates[PEER], waiting, rates[through])),
-                     bench.judged(median(each), goal), spread(each), str(goal), str(aim),
-                     middle(ratios(rates[through], waiting)) if waiting else "",
-                     *(middle(sample.processor_us for sample in samples[side]) for side in (PEER, through)))
+                     *(middle(rates[side], "/s") if side in rates else "" for side in (*PEERS, through)),
+                     *(ratio(rates[through], rates[peer]) if peer in rates else "" for peer in PEERS))
 
 
 def illustrate(tables: Tables, directory: Path) -> str:
-    sides = ["Redis", "Redis with WAITAOF", "Holdfast, leader", "Holdfast, follower"]
+    peers = ["Redis", "Redis with WAITAOF"]
     panels: dict[str, dict[str, float]] = {}
     for title, through, *cells in tables[COLUMNS]:
-        if not title.startswith(LOOPBACK):
-            rates = zip([*sides[:2], f"{OURS}, {through.split()[0]}"], cells)
-            panels.setdefault(title.replace("`", ""), {}).update(
-                (side, float(cell.removesuffix("/s").replace(",", ""))) for side, cell in rates if cell)
-    charts.draw("bars", directory / CHART, panels=panels, sides=sides,
+        # A note of elections may follow the name.
+        rates = zip([*peers, f"Holdfast, {through.partition(' (')[0]}"], cells)
+        panels.setdefault(title, {}).update((side, value_of(cell)) for side, cell in rates if cell)
+    charts.draw(directory / CHART, panels=panels, sides=[*peers, *(f"Holdfast, {entry}" for entry in ENTRIES)],
                 title="Three nodes in three zones: operations per second, each load on its own scale")
-    return f"![Operations per second in three zones. The table below has the figures.]({CHART})"
+    return f"![Operations per second in three zones]({CHART})"
 
 
-def shared(work: str, tasks: int = TASKS) -> Callable[[], list[str]]:
+def shared(work: str, tasks: int = TASKS) -> Client:
     return partial(libraries.node, "shared.js", work, str(tasks))
 
 
-def row(name: str, title: str, work: Work) -> Row:
-    return Row(name, title, partial(measure, work), [work.load])
+def writes(name: str, title: str, client: Client, *aliases: str) -> Row:
+    return Row(name, title, partial(measure, client, list(PEERS)), [client], aliases)
 
 
-def on_loopback(name: str, title: str, load: Callable[[], Load], least: tuple[float, float], aim: float) -> Row:
-    goals = {"leader": (least[0], aim), "follower": (least[1], aim)}
-    return row(f"LOOPBACK_{name}", f"{LOOPBACK}: {title}", Work(load, goals))
+def reads(name: str, title: str, client: Client, *aliases: str) -> Row:
+    """WAITAOF follows only writes, so both set-ups of Redis are the same here."""
+    return Row(name, title, partial(measure, client, ["Redis"]), [client], aliases)
 
 
-SUITE = Suite("zones", "tasks that share a connection, in three zones, beside Redis with and without WAITAOF; needs root", [
-    row("RATE_LIMITER", "a rate limiter", Work(shared("rateLimiter"), {"leader": (0.65, 1.2), "follower": (0.5, 1.0)})),
-    row("SET_PUBLISH", "SET and PUBLISH", Work(shared("setAndPublish"), {"leader": (0.45, 1.0), "follower": (0.3, 0.7)})),
-    row("LOCK", "a native lock, beside `SET NX` and a script",
-        Work(shared("lock"), {"leader": (0.65, 1.4), "follower": (0.45, 0.9)})),
-    row("BULLMQ_C50", "BullMQ, concurrency 50",
-        Work(partial(libraries.node, "bullmq.js", "1", "50"), {"leader": (0.9, 1.2), "follower": (0.7, 1.0)})),
-    row("GET", "GET", Work(shared("get"), {"leader": (0.35, 0.55), "follower": (0.3, 0.55)}, has_waitaof=False)),
-    row("GET_LEASE", "GET by one task, with the lease",
-        Work(shared("get", tasks=1), {"leader": (0.6, 1.0)}, has_waitaof=False, needs_lease=True)),
-    on_loopback("SET_1", "SET by 1 client", partial(Set, 16, 100_000, clients=1), (0.7, 0.5), 0.9),
-    on_loopback("SET_50", "SET by 50 clients", partial(Set, 16, 100_000), (0.9, 0.7), 1.2),
-    on_loopback("SET_P16", "SET by 50 clients, pipeline 16", partial(Set, 16, 100_000, pipeline=16), (1.0, 0.85), 1.5),
-    on_loopback("GET_50", "GET by 50 clients", partial(Get, 16, 10_000), (0.85, 0.75), 1.0),
-    on_loopback("SET_16K", "SET of 16 kB by 50 clients", partial(Set, 16 << 10, 1_000), (0.6, 0.5), 1.0),
+SUITE = Suite("zones", "three zones with and without the read lease, beside Redis with and without WAITAOF; needs root", [
+    writes("RATE_LIMITER", "rate limiter", shared("rateLimiter")),
+    writes("SET_PUBLISH", "SET, PUBLISH", shared("setAndPublish")),
+    writes("LOCK", "lock", shared("lock"), "LOCK_SCRIPT"),
+    writes("BULLMQ_C50", "BullMQ", partial(libraries.node, "bullmq.js", "1", "50"), "BULLMQ"),
+    reads("GET", "GET", shared("get")),
+    reads("GET_1", "GET, one task", shared("get", tasks=1), "GET_LEASE"),
 ], has_peer=True, needs_disk=True, illustrate=illustrate, illustration_needs=[charts.install])

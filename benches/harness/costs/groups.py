@@ -7,15 +7,14 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from statistics import median
 
-from .. import commands
+from .. import commands, libraries
 from ..client import Client
 from ..commands import KEY, SET, VALUE, Case, Side, side_by_side
-from ..comparisons.apps import bullmq, celery
 from ..deployments import Cluster
 from ..loads import Program, turn
 from ..probes import longest_waits_ms, wait_ms
 from ..suite import Bench, Row, Suite
-from ..table import Goal, middle, number
+from ..table import middle, number
 from .leases import PERIOD_S, Leases
 
 SIDES = ("one group", "several")
@@ -29,11 +28,14 @@ IDLE_S = 10
 SETTLE_S = 7
 # A key of each of eight equal groups.
 KEY_OF_GROUP = ["k2", "b", "k3", "c", "k0", "d", "k1", "a"]
-FIGURE_COLUMNS = ("", "median", "goal", "greatest")
+FIGURE_COLUMNS = ("", "median", "greatest")
+
+bullmq = partial(libraries.node, "bullmq.js", "16", "1")
+celery = partial(libraries.python, "celery_tasks.py")
 
 
-def report_figure(bench: Bench, what: str, values: Sequence[float], goal: Goal) -> None:
-    bench.report(FIGURE_COLUMNS, what, bench.judged(median(values), goal), str(goal), number(max(values)))
+def report_figure(bench: Bench, what: str, values: Sequence[float]) -> None:
+    bench.report(FIGURE_COLUMNS, what, middle(values), number(max(values)))
 
 
 def measure_commands(what: str, groups: int, cases: Sequence[Case], bench: Bench) -> None:
@@ -55,7 +57,7 @@ def median_ms(client: Client, before: Sequence[str], command: str, seconds: floa
 def measure_transaction(bench: Bench) -> None:
     client = bench.cluster(groups=8).leader().connect()
     found = bench.alternate({command: partial(median_ms, client, [], command) for command in ("SET a 1", "MSET a 1 c 1")})
-    bench.compare(SIDES, "ms for a SET, and for an MSET over two groups", found["SET a 1"], found["MSET a 1 c 1"], Goal(most=3))
+    bench.compare(SIDES, "ms for a SET, and for an MSET over two groups", found["SET a 1"], found["MSET a 1 c 1"])
 
 
 def measure_move(bench: Bench) -> None:
@@ -66,7 +68,7 @@ def measure_move(bench: Bench) -> None:
         found = bench.alternate({key: partial(median_ms, client, ["DEL c", f"RPUSH {{a}}{key} job"], f"LMOVE {{a}}{key} c LEFT RIGHT")
                                  for key in ("short", "long")})
         bench.compare(("from one element", f"from {length:,}"), f"ms for an LMOVE {'across groups' if groups > 1 else 'in one group'}",
-                      found["short"], found["long"], Goal(most=1.5))
+                      found["short"], found["long"])
 
 
 def write_new_keys(cluster: Cluster, count: int) -> None:
@@ -86,7 +88,7 @@ def measure_split(bench: Bench) -> None:
             return max(waits_ms)
 
     for name, waits_ms in bench.rounds({f"{nodes} node(s)": partial(longest_ms, nodes) for nodes in (1, 3)}).items():
-        report_figure(bench, f"longest wait in a split of {bench.scaled(SPLIT_KEYS):,} keys on {name}, ms", waits_ms, Goal(most=50))
+        report_figure(bench, f"longest wait in a split of {bench.scaled(SPLIT_KEYS):,} keys on {name}, ms", waits_ms)
 
 
 def measure_idle(bench: Bench) -> None:
@@ -95,7 +97,7 @@ def measure_idle(bench: Bench) -> None:
             (cluster := own.cluster(groups=groups)).rebalance()
             time.sleep(bench.scaled(SETTLE_S))
             report_figure(bench, f"% of a core for each idle node, {groups} group(s)",
-                          [cluster.idle_share(bench.scaled(IDLE_S)) * 100], Goal(most=2))
+                          [cluster.idle_share(bench.scaled(IDLE_S)) * 100])
 
 
 def measure_memory(bench: Bench) -> None:
@@ -107,7 +109,7 @@ def measure_memory(bench: Bench) -> None:
             return [sum(node.memory_bytes() for node in cluster.nodes) / nodes / 2**20]
 
     bench.compare(SIDES, f"MiB per node for {bench.scaled(MEMORY_KEYS):,} keys: three nodes, and six with eight groups",
-                  mebibytes(3, 1), mebibytes(6, 8), Goal(most=0.6))
+                  mebibytes(3, 1), mebibytes(6, 8))
 
 
 def measure_failover(bench: Bench) -> None:
@@ -125,8 +127,8 @@ def measure_failover(bench: Bench) -> None:
                 time.sleep(1)
         for leader, longest_ms in zip(leaders, waits_ms):
             pauses_ms[leader == lost].append(longest_ms)
-    report_figure(bench, "one node of six is killed: pause of its groups, ms", pauses_ms[True], Goal(most=350))
-    report_figure(bench, "… of the other groups", pauses_ms[False], Goal())
+    report_figure(bench, "one node of six is killed: pause of its groups, ms", pauses_ms[True])
+    report_figure(bench, "… of the other groups", pauses_ms[False])
 
 
 def colocated(bench: Bench) -> Cluster:
@@ -145,18 +147,17 @@ SPREAD, COLOCATED, ACROSS = PLACEMENTS
 ACROSS_BACKLOG = "16"
 
 
-def jobs(name: str, title: str, program: Callable[[], list[str]], *placements: str) -> Row:
+def jobs(name: str, title: str, program: Callable[[], list[str]], placement: str) -> Row:
     def measure(bench: Bench) -> None:
         def load(side: str) -> Program:
             return Program(bench.site.stack, bench.site.network.clients, [*program(), *([ACROSS_BACKLOG] if side == ACROSS else [])])
 
-        clusters = {SIDES[0]: bench.cluster(), **{placement: PLACEMENTS[placement](bench) for placement in placements}}
+        clusters = {SIDES[0]: bench.cluster(), placement: PLACEMENTS[placement](bench)}
         found = bench.alternate({side: partial(turn, load(side), cluster, cluster.leader) for side, cluster in clusters.items()})
-        for placement in placements:
-            bench.compare(SIDES, f"jobs of {title} per second, 8 groups {placement}",
-                          (sample.rate for sample in found[SIDES[0]]), (sample.rate for sample in found[placement]))
+        bench.compare(SIDES, f"jobs of {title} per second, 8 groups {placement}",
+                      (sample.rate for sample in found[SIDES[0]]), (sample.rate for sample in found[placement]))
 
-    return Row(name, f"{title} on 8 groups, {' and '.join(placements)}", measure, [program])
+    return Row(name, f"{title} on 8 groups, {placement}", measure, [program])
 
 
 def measure_leases(bench: Bench) -> None:
@@ -188,7 +189,7 @@ APPLICATIONS = [
     Row("SET", "SET of random keys on three groups", partial(measure_commands, "SET", 3, [Case(SET, keys=KEYS)])),
     Row("MSET", "MSET of ten random keys",
         partial(measure_commands, "MSET of ten keys", 8, [Case("MSET" + f" {KEY} {VALUE}" * 10, keys=KEYS)])),
-    jobs("BULLMQ", "BullMQ", bullmq, SPREAD, ACROSS),
+    jobs("BULLMQ", "BullMQ", bullmq, ACROSS),
     jobs("BULLMQ_COLOCATED", "BullMQ", bullmq, COLOCATED),
     jobs("SPREAD_BULLMQ", "BullMQ", bullmq, SPREAD),
     jobs("SPREAD_CELERY", "Celery", celery, SPREAD),

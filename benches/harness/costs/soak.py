@@ -15,7 +15,7 @@ from ..processes import TIMEOUT_S, Failure, started
 from ..suite import Bench, Row, Suite
 
 MIB = 1 << 20
-SETTINGS = ["--maxmemory", "64mb", "--maxmemory-policy", "allkeys-lru", "--evictable-keys", "cache:*",
+SETTINGS = ["--maxmemory", "64mb", "--evictable-keys", "cache:*", "--evictable-keys-policy", "allkeys-lru",
             "--activedefrag", "yes", "--raft-client-mode", "standalone"]
 # Fields of INFO that must not change.
 CONSTANT = ("raft_term", "raft_reloads", "raft_differences", "total_error_replies")

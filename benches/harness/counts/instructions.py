@@ -15,6 +15,7 @@ from typing import NamedTuple
 from ..deployments import SYNCED, Cluster, Node
 from ..processes import Failure, output
 from ..suite import Bench, Row, Suite
+from ..tls import TlsPort
 
 # The difference of two runs leaves out what connecting costs.
 SHORT_RUN, LONG_RUN = 4_000, 20_000
@@ -24,7 +25,9 @@ ALLOCATORS = {f"mi_{name}{suffix}" for name in ("malloc", "zalloc", "realloc") f
 VALUE = "x" * 100
 SCRIPT = "return redis.call('set', KEYS[1], ARGV[1])"
 PLACES = ("one server", "leader", "follower")
-COLUMNS = ("for each command", "clients", "at", "instructions", "allocations")
+USER, PASSWORD = "application", "benchmark"
+# The user is restricted, so that commands and keys are really checked.
+RULES = ["on", f">{PASSWORD}", "~key*", "+@read", "+@write", "+@connection", "+config|get"]
 
 
 class Counts(NamedTuple):
@@ -37,10 +40,13 @@ class Work:
     # What a client sends at once, and then waits for.
     commands: Sequence[Sequence[str]]
     clients: int = 50
+    # Further options of redis-benchmark.
+    options: Sequence[str] = ()
 
     def run(self, node: Node, count: int) -> None:
         if len(self.commands) == 1:
-            node.benchmark(["-c", str(self.clients), "-n", str(count), "-r", "1000000000", *self.commands[0]], node.host)
+            load = ["-c", str(self.clients), "-n", str(count), "-r", "1000000000"]
+            node.benchmark([*self.options, *load, *self.commands[0]], node.host)
             return
 
         # redis-benchmark has no transactions.
@@ -78,39 +84,48 @@ def count(work: Work, node: Node, profiles: Path, commands: int) -> Counts:
     return read_profile(max(profiles.glob("profile.*"), key=lambda path: int(path.suffix[1:])))
 
 
-def start(place: str, bench: Bench, profiles: Path) -> Node:
+def start(place: str, bench: Bench, profiles: Path, tls: TlsPort) -> Node:
     callgrind = ["valgrind", "--tool=callgrind", "--compress-strings=no", f"--callgrind-out-file={profiles}/profile"]
     if place == "one server":
-        return bench.server([*callgrind, *bench.ours(*SYNCED)]).leader()
+        return bench.server([*callgrind, *bench.ours(*SYNCED, *tls.directives)]).leader()
     nth = 0 if place == "leader" else 2
-    return Cluster(bench.site, bench.ours(*PATIENT), wrappers={nth: callgrind}).nodes[nth]
+    counted = [*callgrind, *bench.ours(*PATIENT, *tls.directives)]
+    return Cluster(bench.site, bench.ours(*PATIENT), overrides={nth: counted}).nodes[nth]
 
 
-WORKS = (
-    ("SET", Work([["SET", "key", VALUE]], clients=400)),
-    ("SET", Work([["SET", "key", VALUE]])),
-    ("GET", Work([["GET", "key"]])),
-    ("EVALSHA", Work([["EVALSHA", sha1(SCRIPT.encode()).hexdigest(), "1", "key", VALUE]])),
-    ("MULTI, SET, INCR, EXEC", Work([["MULTI"], ["SET", "key", VALUE], ["INCR", "count"], ["EXEC"]])),
-    ("LOCK.ACQUIRE", Work([["LOCK.ACQUIRE", "lock:__rand_int__", "owner", "3600000"]])),
-)
+def works(tls: TlsPort) -> dict[str, Work]:
+    write = ["SET", "key", VALUE]
+    return {
+        "SET, 400 clients": Work([write], clients=400),
+        "SET": Work([write]),
+        "GET": Work([["GET", "key"]]),
+        "EVALSHA": Work([["EVALSHA", sha1(SCRIPT.encode()).hexdigest(), "1", "key", VALUE]]),
+        "MULTI, SET, INCR, EXEC": Work([["MULTI"], write, ["INCR", "count"], ["EXEC"]]),
+        "LOCK.ACQUIRE": Work([["LOCK.ACQUIRE", "lock:__rand_int__", "owner", "3600000"]]),
+        "SET, ACL user, RESP3": Work([write], options=["--user", USER, "-a", PASSWORD, "-3"]),
+        "SET, TLS": Work([write], options=tls.target),
+    }
 
 
 def measure(place: str, bench: Bench) -> None:
     if not shutil.which("valgrind"):
         raise Failure("valgrind is missing: install it")
     profiles = Path(tempfile.mkdtemp(dir=bench.site.directory))
-    node = start(place, bench, profiles)
+    tls = TlsPort(bench.site.directory)
+    node = start(place, bench, profiles, tls)
     node.ask("SCRIPT", "LOAD", SCRIPT)
-    for title, work in WORKS:
+    node.ask("ACL", "SETUSER", USER, *RULES)
+    cells = {}
+    for title, work in works(tls).items():
         few, many = (work.clients * bench.scaled(length // work.clients) for length in (SHORT_RUN, LONG_RUN - SHORT_RUN))
         work.run(node, few)
         short, long = (count(work, node, profiles, commands) for commands in (few, few + many))
         if place != "one server" and node.info("raft")["raft_role"] != place:
             raise Failure("there was an election: measure again on a quiet machine")
         each = Counts(*((more - less) / many for more, less in zip(long, short)))
-        bench.report(COLUMNS, title, str(work.clients), place, f"{round(each.instructions, -2):,.0f}",
-                     f"{max(0, each.allocations):.1f}")
+        cells[title] = f"{round(each.instructions, -2):,.0f} ({max(0, each.allocations):.1f})"
+        print(f"  {title}: {cells[title]}", flush=True)
+    bench.report(("instructions (allocations)", *cells), place, *cells.values())
 
 
 SUITE = Suite("instructions", "the instructions and allocations of a command, in a cluster and on one server; needs valgrind",

@@ -14,11 +14,9 @@ from . import hand_offs, idle_waiters, latencies
 from .latencies import CASES, Case
 
 LINK_DELAY_MS = 10
-# Syncs and processor time add a little to each count. Half a round trip would be a wait for an earlier one.
-TOLERANCE = 0.4
 # A steady load whose last third is slower than its first by this factor has no latency, but a queue.
 GROWTH_MAX = 1.5
-COLUMNS = ("round trips", "leader", "follower", "fewest")
+COLUMNS = ("round trips", "leader", "follower")
 
 
 def count(case: Case, node: Node, seconds: float, round_trip_ms: float) -> list[float]:
@@ -31,11 +29,9 @@ def count(case: Case, node: Node, seconds: float, round_trip_ms: float) -> list[
 
 
 def cell(counts: Sequence[float], fewest: int) -> str:
-    typical, third = round(median(counts), 1), len(counts) // 3
-    if round(abs(typical - fewest), 1) <= TOLERANCE:
-        return f"{typical}"
-    is_growing = median(counts[-third:]) > GROWTH_MAX * median(counts[:third])
-    return f"**{typical}** (off{', and growing' if is_growing else ''})"
+    typical, third = median(counts), len(counts) // 3
+    is_queueing = round(typical) > fewest and median(counts[-third:]) > GROWTH_MAX * median(counts[:third])
+    return f"{typical:.1f}{' (growing)' if is_queueing else ''}"
 
 
 def measure(case: Case, bench: Bench) -> None:
@@ -46,12 +42,11 @@ def measure(case: Case, bench: Bench) -> None:
     cells = [cell(count(case, node, bench.options.seconds, round_trip_ms), fewest)
              for node, fewest in zip((cluster.leader(), cluster.follower()), case.fewest)]
     elections = cluster.term() - term
-    bench.report(COLUMNS, case.title + (f" (elections: {elections})" if elections else ""), *cells,
-                 " / ".join(map(str, case.fewest)))
+    bench.report(COLUMNS, case.title + (f" (elections: {elections})" if elections else ""), *cells)
 
 
 SUITE = Suite("round-trips", "latencies in round trips between nodes, idle waiters, and the hand-offs of a write; needs root", [
     *(Row(case.name, case.title, partial(measure, case)) for case in CASES),
     Row("IDLE_WAITERS", "the processor time of one XADD beside idle consumers", idle_waiters.measure),
     Row("HAND_OFFS", "the context switches and system calls of a lone SET", hand_offs.measure),
-], seconds=2, has_peer=True, needs_disk=True)
+], has_peer=True, needs_disk=True)

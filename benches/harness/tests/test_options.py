@@ -22,11 +22,23 @@ def listed(script, *arguments):
 
 class Spellings(unittest.TestCase):
     def test_a_flag_means_its_suite(self):
-        for name in ("first-look", "latency", "newer", "zones", "round-trips", "apps", "operations", "soak", "stalls",
-                     "fragmentation", "migration"):
+        for name in ("zones", "round-trips", "soak", "stalls", "fragmentation", "migration"):
             with self.subTest(name):
                 self.assertEqual(parse([f"--{name}"]).suite, name)
                 self.assertEqual(rows(f"--{name}"), rows(name))
+
+    def test_a_former_suite_leads_to_its_successor_and_says_so(self):
+        for line, suite, first in (
+            ("apps", "loopback", "SET_1"), ("apps --only SET_P1", "loopback", "SET_50"),
+            ("apps --only BULLMQ", "zones", "BULLMQ_C50"), ("apps --delay 1", "zones", "RATE_LIMITER"),
+            ("first-look --peer valkey-server", "server", "SET_P1"), ("latency", "server", "SET_P1"),
+            ("newer --only INCREX", "server", "SET_P16"), ("operations --only SNAPSHOTS", "stalls", "SNAPSHOTS"),
+            ("zones --only LOOPBACK_SET_50", "loopback", "SET_50"),
+        ):
+            for spelling in line, f"--{line}":
+                with self.subTest(spelling), contextlib.redirect_stderr(io.StringIO()) as said:
+                    self.assertEqual((parse(spelling.split()).suite, rows(spelling)[0]), (suite, first))
+                    self.assertIn(f"`{suite} --only", said.getvalue())
 
     def test_no_suite_means_one_server(self):
         self.assertEqual(rows("--only 'SET_P1,MEM_zset*,BGSAVE_1M_added_ms'"), ["SET_P1", "MEM_zset_1M", "BGSAVE_1M"])
@@ -51,7 +63,8 @@ class Spellings(unittest.TestCase):
         options = parse(["locks", "--tasks", "4", "redis", "rust", "--rounds", "2", "prepare", "frozen"])
         self.assertEqual((options.on_redis, options.prepare, options.only, options.tasks), (True, True, "rust,frozen", 4))
         options = parse(["builds", "before", "after", "--only", "follower*"])
-        self.assertEqual((options.old, options.ours), ("before", "after"))
+        self.assertEqual(options.builds, ["before", "after"])
+        self.assertEqual(parse(["builds"]).builds, ["release", "quick", "dist"])
 
     def test_figures_of_one_load_choose_one_row(self):
         self.assertEqual(rows("etcd --only put_64_p99,put_64_cpu"), ["put_64"])

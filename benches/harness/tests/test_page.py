@@ -8,13 +8,14 @@ from pathlib import Path
 from unittest import mock
 
 from harness import runner
+from harness.build import Build, find_build
 from harness.catalog import SUITES
 from harness.options import parse
 from harness.page import Page
 from harness.plan import plan
 from harness.processes import Failure
 from harness.suite import Row, Suite
-from harness.table import Goal, grid
+from harness.table import grid
 
 PAGE = """# Title
 
@@ -39,10 +40,11 @@ class Writing(unittest.TestCase):
         self.page = Page(Path(stack.enter_context(tempfile.TemporaryDirectory()), "benchmarks.md"))
         self.page.path.write_text(PAGE)
         self.commit, self.broken, self.measured = "aaaaaaaa", set(), []
-        suites = {name: Suite(name, "", [Row("A", "", self.measure), Row("B", "", self.measure)], enforces_goals=True)
+        self.profile = "release"
+        suites = {name: Suite(name, "", [Row("A", "", self.measure), Row("B", "", self.measure)])
                   for name in ("first", "second", "third")}
         stack.enter_context(mock.patch.dict(SUITES, suites))
-        stack.enter_context(mock.patch.multiple(runner, find_server=str, commit_of=lambda _: self.commit,
+        stack.enter_context(mock.patch.multiple(runner, find_build=lambda *_: Build("", self.profile, self.commit),
                                                 prepare=lambda _: [], check_data=lambda _: None))
         stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
 
@@ -51,7 +53,7 @@ class Writing(unittest.TestCase):
         self.measured.append(name)
         if name in self.broken:
             raise Failure("broken")
-        bench.compare(("peer", "ours"), rf"{name} \1 of {self.commit}", [2], [bench.options.seconds], Goal(1))
+        bench.compare(("peer", "ours"), rf"{name} \1 of {self.commit}", [2], [bench.options.seconds])
 
     def bench(self, line):
         given = parse(arguments := line.split())
@@ -64,14 +66,14 @@ class Writing(unittest.TestCase):
         self.assertEqual(self.bench("all --write"), [])
         self.assertEqual(self.measured, ["first A", "first B", "second A"])
         first, second = self.page.blocks()
-        self.assertIn(r"| first A \1 of aaaaaaaa | 2.00 | 1.50 | **0.75** (missed) | ≥ 1 |", first.text)
-        self.assertIn("| 7.00 | 3.50 | ≥ 1 |", second.text)
-        self.assertIn("`scripts/bench second --only A --seconds 7`: one run; commit aaaaaaaa; ", second.text)
+        self.assertIn(r"| first A \1 of aaaaaaaa | 2.00 | 2.00 | 1.00 |", first.text)
+        self.assertIn("| 7.00 | 3.50 |", second.text)
+        self.assertIn("`scripts/bench second --only A --seconds 7`: one run; profile `release`; commit aaaaaaaa; ", second.text)
         self.assertEqual(self.page.path.read_text().replace(first.text, "").replace(second.text, ""), PAGE)
 
     def test_without_write_the_page_stays(self):
         self.assertEqual(self.bench("all"), [])
-        self.assertEqual(self.bench("first"), ["missed the goal: A, B"])
+        self.assertEqual(self.bench("first"), [])
         self.assertEqual(self.page.path.read_text(), PAGE)
 
     def test_a_caption_names_the_options_that_change_figures(self):
@@ -103,6 +105,13 @@ class Writing(unittest.TestCase):
         self.bench("second --write --mix")
         self.assertEqual(self.commits(), ["aaaaaaaa", "bbbbbbbb"])
 
+    def test_a_server_of_unknown_profile_is_measured_but_not_written(self):
+        self.profile = "unknown"
+        with self.assertRaisesRegex(Failure, "--profile"):
+            self.bench("all --write")
+        self.assertEqual(self.measured, [])
+        self.assertEqual(self.bench("all"), [])
+
     def test_only_what_has_a_block_can_be_written(self):
         for line in "third --write", "second --only B --write":
             with self.subTest(line), self.assertRaisesRegex(Failure, "no such table"):
@@ -119,7 +128,29 @@ class Writing(unittest.TestCase):
         self.assertEqual(grid(("", "b", "c"), [["1", "", "2"], ["3"]]), "|  | c |\n| --- | --- |\n| 1 | 2 |\n| 3 |  |")
 
 
+class Profiles(unittest.TestCase):
+    def test_the_directory_names_the_profile_unless_the_server_is_a_copy(self):
+        for place, given, profile in ("dist", "release", "dist"), ("debug", None, "dev"), ("bin", None, "unknown"), ("bin", "quick", "quick"):
+            with self.subTest(profile), tempfile.TemporaryDirectory() as directory:
+                server = Path(directory, place, "holdfast-server")
+                server.parent.mkdir()
+                server.write_text("#!/bin/sh\necho commit=aaaaaaaa\n")
+                server.chmod(0o755)
+                self.assertEqual(find_build(str(server), given), Build(str(server), profile, "aaaaaaaa"))
+
+
 class ThePage(unittest.TestCase):
+    def test_each_table_names_its_profile_commit_and_machine(self):
+        for block in Page().blocks():
+            self.assertRegex(block.text, r"; profile `(release|dist)`[^;]*; commit [0-9a-f]{8}(-dirty)?; .*\d+ cores of ")
+
+    def test_it_has_no_targets(self):
+        self.assertNotRegex(Page().path.read_text(), r"(?i)\b(goals?|aims?|missed)\b")
+
+    def test_each_block_asks_for_enough_rounds_of_enough_length(self):
+        for run in plan(parse(["all"]), ["all"], Page()):
+            self.assertTrue(run.options.rounds >= 5 and run.options.seconds >= 2, run.command)
+
     def test_each_block_names_rows_that_exist(self):
         runs = plan(parse(["all"]), ["all"], Page())
         self.assertEqual(runs[0].suite.name, "zones")
