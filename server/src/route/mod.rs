@@ -4,7 +4,7 @@
 //! cluster [`mod@cluster`] turns it into a proposal. [`mod@exec`] is EXEC for both. [`mod@wake`]
 //! serves clients that are blocked on keys. [`mod@deliver`] sends messages, events and wake-ups to
 //! other clients. A command that must wait returns what it waits for, and the connection then
-//! waits. Nothing here knows the wire format of replies.
+//! waits. Replies are encoded by `holdfast_resp`, and only the connection touches the socket.
 
 pub mod admit;
 pub mod agreement;
