@@ -41,7 +41,7 @@ const PAGES: [&str; 14] = [
     "docs/install.md",
     "docs/migration.md",
     "docs/monitoring.md",
-    "docs/members.md",
+    MEMBERS_PAGE,
     "docs/upgrade.md",
     "docs/backup.md",
     "docs/recovery.md",
@@ -51,6 +51,10 @@ const PAGES: [&str; 14] = [
 const GROUPS_PAGE: &str = "docs/groups.md";
 /// This one needs [`machines`].
 const PRODUCTION_PAGE: &str = "docs/production.md";
+/// Two sections of this page continue the two pages above, and run on their clusters.
+const MEMBERS_PAGE: &str = "docs/members.md";
+const GROUPS_SECTION: &str = "With several groups";
+const PRODUCTION_SECTION: &str = "With the autopilot";
 
 /// The text of every `sh` block, in order.
 fn blocks(document: &str) -> Vec<String> {
@@ -94,6 +98,19 @@ fn turn() -> Option<MutexGuard<'static, ()>> {
 
 fn page(name: &str) -> String {
     fs::read_to_string(root().join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
+}
+
+fn members_section(title: &str) -> String {
+    let members = page(MEMBERS_PAGE);
+    let section = members.split("\n## ").find(|section| section.starts_with(title));
+    section.unwrap_or_else(|| panic!("{MEMBERS_PAGE} has no section '{title}'")).to_owned()
+}
+
+/// A page without the sections that run on another cluster.
+fn common_part(name: &str) -> String {
+    page(name)
+        .replace(&members_section(GROUPS_SECTION), "")
+        .replace(&members_section(PRODUCTION_SECTION), "")
 }
 
 #[test]
@@ -173,7 +190,7 @@ fn procedures_for_several_groups_work() {
     let Some(_turn) = turn() else { return };
     let server = Server::start(Kind::Ours, &[]);
     let mut hosts = Hosts::new(&server.dir().join("reader"), (server.addr().port(), 0), &[]);
-    groups::run(&page(GROUPS_PAGE), &mut hosts);
+    groups::run(&[page(GROUPS_PAGE), members_section(GROUPS_SECTION)], &mut hosts);
 }
 
 #[test]
@@ -191,7 +208,7 @@ fn commands_in_documents_work() {
     let addrs: Vec<_> = hosts.cluster.nodes.iter().map(|node| node.addr()).collect();
     let (mut ran, mut written, mut load) = (0, 0, None::<Load>);
     for name in PAGES {
-        for block in blocks(&page(name)) {
+        for block in blocks(&common_part(name)) {
             if block.contains(LOAD[1])
                 && let Some(load) = load.take()
             {
@@ -219,7 +236,8 @@ fn commands_in_documents_work() {
 fn going_to_production_works_word_for_word() {
     let Some(_turn) = turn() else { return };
     let Some(mut machines) = Machines::new() else { return };
-    production::go_to_production(&blocks(&page(PRODUCTION_PAGE)), &mut machines);
+    let text = page(PRODUCTION_PAGE) + &members_section(PRODUCTION_SECTION);
+    production::go_to_production(&blocks(&text), &mut machines);
 }
 
 #[test]

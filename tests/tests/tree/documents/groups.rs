@@ -1,7 +1,7 @@
 //! Runs the procedures for several Raft groups while clients run transactions across groups. Before a
 //! procedure that answers a fault, the test causes that fault.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Instant;
 
@@ -15,12 +15,16 @@ use super::hosts::Hosts;
 /// Enough keys that each group has some.
 const KEYS: usize = 200;
 
-/// Runs all blocks of `section`, on hosts that belong to no cluster yet.
-pub(super) fn run(section: &str, hosts: &mut Hosts) {
-    let mut procedures = section.split("\n### ").skip(1);
+/// Runs all procedures in `texts`, on hosts that belong to no cluster yet.
+pub(super) fn run(texts: &[String], hosts: &mut Hosts) {
+    let mut procedures: BTreeMap<&str, &str> = texts
+        .iter()
+        .flat_map(|text| text.split("\n### ").skip(1))
+        .map(|procedure| procedure.split_once('\n').unwrap())
+        .collect();
     let mut follow = |hosts: &mut Hosts, title: &str| {
-        let (text, began) = (procedures.next().unwrap(), Instant::now());
-        assert!(text.starts_with(title), "the next procedure is not '{title}'");
+        let text = procedures.remove(title).unwrap_or_else(|| panic!("no procedure '{title}'"));
+        let began = Instant::now();
         blocks(text).iter().for_each(|block| hosts.run_well(block));
         println!("{title}: {:?}", began.elapsed());
     };
@@ -59,7 +63,7 @@ pub(super) fn run(section: &str, hosts: &mut Hosts) {
     assert_whole(addrs[1]);
     let found = hosts.cluster.nodes[1].operate(&format!("EXISTS {}", keys.join(" ")));
     assert_eq!(found.int(), KEYS as i64);
-    assert!(procedures.all(|text| blocks(text).is_empty()), "a procedure has not run");
+    assert!(procedures.values().all(|text| blocks(text).is_empty()), "a procedure has not run");
 }
 
 /// Without an earlier release, this one stands in for it.

@@ -22,7 +22,7 @@ fn wait_for_greeting(machines: &mut Machines, cli: &str, host: &str) {
     wait_until("the node has the first write", || machines.run(&get) == "hello\n");
 }
 
-/// `blocks` are those of `docs/production.md`.
+/// `blocks` are those of `docs/production.md`, and the one that adds a machine.
 pub(super) fn go_to_production(blocks: &[String], machines: &mut Machines) {
     let printed: Vec<_> = blocks.iter().map(|block| machines.run(block)).collect();
     assert_no_warning(&printed.concat());
