@@ -1,5 +1,5 @@
 //! Locks on an engine without a server: acquire and release, renewal, and a failed attempt.
-//! `lock-handover` in the package holdfast-tests measures the whole server.
+//! `lock-handover` in the package holdfast-tools measures the whole server.
 
 use std::hint::black_box;
 

@@ -14,7 +14,7 @@ use std::time::Duration;
 use holdfast_models::serializable::{Failure, Transaction, check};
 
 use crate::client::{Client, Received, encode};
-use crate::torture::Random;
+use crate::random::Random;
 use crate::wait::wait_until;
 use crate::wire::Reply;
 

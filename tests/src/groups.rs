@@ -25,7 +25,7 @@ pub struct Group {
 }
 
 /// Returns a field of an element of RAFT.GROUP LIST.
-pub(crate) fn field<'a>(group: &'a Reply, name: &str) -> &'a Reply {
+pub fn field<'a>(group: &'a Reply, name: &str) -> &'a Reply {
     optional_field(group, name).expect("a field of the group")
 }
 
@@ -34,11 +34,13 @@ fn optional_field<'a>(group: &'a Reply, name: &str) -> Option<&'a Reply> {
 }
 
 impl Group {
-    pub(crate) fn owns(&self, slot: i64) -> bool {
+    /// Whether the slot is in its range.
+    pub fn owns(&self, slot: i64) -> bool {
         (self.slots.0..=self.slots.1).contains(&slot)
     }
 
-    pub(crate) fn of(reply: &Reply) -> Self {
+    /// Reads an element of RAFT.GROUP LIST.
+    pub fn of(reply: &Reply) -> Self {
         let field = |name| field(reply, name);
         Self {
             id: field("id").int(),

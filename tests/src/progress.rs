@@ -26,7 +26,7 @@ pub fn key_in(group: &Group, prefix: &str) -> String {
 }
 
 /// Like [`key_in`], for the first key whose slot is wanted.
-pub(crate) fn key_with_slot(prefix: &str, is_wanted: impl Fn(i64) -> bool) -> Option<String> {
+pub fn key_with_slot(prefix: &str, is_wanted: impl Fn(i64) -> bool) -> Option<String> {
     let is_in = |key: &String| is_wanted(redis_protocol::redis_keyslot(key.as_bytes()).into());
     (0..1_000_000).map(|tag| format!("{prefix}{{{tag}}}")).find(is_in)
 }
@@ -81,7 +81,7 @@ pub fn time_to_serve(
 }
 
 /// Like [`time_to_serve`], for each key through any of its own nodes.
-pub(crate) fn time_to_serve_through(
+pub fn time_to_serve_through(
     targets: &[(String, Vec<SocketAddr>)],
     limit: Duration,
 ) -> Vec<Result<Duration, String>> {
@@ -127,7 +127,7 @@ pub struct Traffic {
 }
 
 /// Sets a flag when it is dropped, so that threads end even if the test has failed.
-pub(crate) struct Stop<'a>(pub(crate) &'a AtomicBool);
+pub struct Stop<'a>(pub &'a AtomicBool);
 
 impl Drop for Stop<'_> {
     fn drop(&mut self) {

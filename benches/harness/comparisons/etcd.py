@@ -22,7 +22,7 @@ WAITERS = 64
 # Followers learn the leader's round trips and their timeouts again in this time.
 STEADY_S = 1
 
-build_hand_over = partial(libraries.cargo, "-p", "holdfast-tests", "--bin", "lock-handover")
+build_hand_over = partial(libraries.cargo, "-p", "holdfast-tools", "--bin", "lock-handover")
 install_kazoo = partial(libraries.environment, "kazoo", "kazoo==2.10.0")
 
 

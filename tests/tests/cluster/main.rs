@@ -53,7 +53,6 @@ mod settings;
 mod snapshots;
 mod stalls;
 mod start_and_end;
-mod torture;
 mod undeclared;
 mod upgrade;
 mod users;

@@ -16,7 +16,6 @@ mod info;
 mod isolation;
 mod limits;
 mod loading;
-mod lock_torture;
 mod locks;
 mod locks_restart;
 mod memory;

@@ -142,7 +142,8 @@ fn every_guarantee_names_tests_that_run() {
         let tests: Vec<_> = row.split('`').filter_map(|code| code.rsplit_once("::")).collect();
         assert!(!tests.is_empty(), "no test is named in: {row}");
         for (module, name) in tests {
-            let source = page(&format!("tests/tests/{}.rs", module.replace("::", "/")));
+            let package = if module.starts_with("runs::") { "tests/torture" } else { "tests" };
+            let source = page(&format!("{package}/tests/{}.rs", module.replace("::", "/")));
             let is_run = source.contains(&format!("\n#[test]\nfn {name}()"));
             assert!(is_run, "{module}::{name} is no test, or is ignored");
         }

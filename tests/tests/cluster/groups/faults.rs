@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use holdfast_tests::appends::Appends;
 use holdfast_tests::client::Received;
 use holdfast_tests::cluster::{Cluster, Node};
-use holdfast_tests::torture::{Plan, run};
 use holdfast_tests::wait::{is_true_within, wait_until};
 use holdfast_tests::wire::Reply;
 
@@ -121,16 +120,6 @@ fn the_power_fails_on_all_nodes_after_a_split() {
         appends.goes_on();
         println!("{:?}", appends.end(cluster.nodes[1].addr()));
         cluster.assert_groups_alike();
-    });
-}
-
-#[test]
-fn transactions_are_serializable_under_faults_splits_and_moves() {
-    alone(|| {
-        let report = run(&Plan::new(4, 3, Duration::from_secs(15), 5));
-        println!("{report:?}");
-        report.assert_sound();
-        assert!(report.transactions.done > 0, "{report:?}");
     });
 }
 

@@ -1,5 +1,4 @@
 //! Short runs of `lock-torture`. Without a mutant it must find no violation, with one it must.
-#![allow(clippy::unwrap_used)]
 
 use std::process::{Command, Stdio};
 

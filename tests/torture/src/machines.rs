@@ -5,17 +5,19 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use holdfast_tests::client::{Client, Received};
+use holdfast_tests::clock_rate::{self, Clock};
+use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::netns::Net;
+use holdfast_tests::random::Random;
+use holdfast_tests::wait::TIME_LIMIT;
+use holdfast_tests::wire::Reply;
+use holdfast_tests::{skip_loudly, slow_disk, slow_names, wall_clock};
+
+use super::Plan;
 use super::conditions::{Conditions, Life, NodeFaults};
 use super::faults::Needs;
 use super::timeline::Timeline;
-use super::{Plan, Random};
-use crate::client::{Client, Received};
-use crate::clock_rate::{self, Clock};
-use crate::cluster::{Cluster, Node, Place};
-use crate::netns::Net;
-use crate::wait::TIME_LIMIT;
-use crate::wire::Reply;
-use crate::{skip_loudly, slow_disk, slow_names, wall_clock};
 
 /// The logs of all earlier starts of a node, in its directory.
 const EARLIER_LOGS: &str = "earlier-logs";

@@ -12,13 +12,14 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{Scope, sleep};
 use std::time::Duration;
 
-use history::{Pushed, Queue};
+use holdfast_tests::random::Random;
+use holdfast_tests::wire::Reply;
 
 use super::caller::{Caller, Told, numbers, read_all, words};
 use super::clients::Shared;
 use super::timeline::locked;
-use super::{Plan, Random, Report};
-use crate::wire::Reply;
+use super::{Plan, Report};
+use history::{Pushed, Queue};
 
 const CONSUMERS: usize = 4;
 /// More than there are consumers, so that some jobs are served to waiters and some stay in the list.

@@ -4,15 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use holdfast_tests::appends::Appends;
+use holdfast_tests::groups::field;
+use holdfast_tests::random::Random;
+use holdfast_tests::wait::{TIME_LIMIT, is_true_within};
+
 use super::clients::Shared;
 use super::conditions::{Conditions, Life};
 use super::faults::{KINDS, Kind, Needs, Target};
 use super::judge::{Verdict, Views, judge, note_states};
 use super::machines::{Machines, ask};
-use super::{Plan, Random, Report};
-use crate::appends::Appends;
-use crate::groups::field;
-use crate::wait::{TIME_LIMIT, is_true_within};
+use super::{Plan, Report};
 
 /// Most faults in force at once.
 const OVERLAP_MAX: usize = 3;

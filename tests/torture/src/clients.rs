@@ -8,13 +8,15 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread::Scope;
 use std::time::Duration;
 
+use holdfast_tests::client::{Client, Received};
+use holdfast_tests::random::Random;
+use holdfast_tests::wire::Reply;
+
 use super::caller::{Caller, REPLY_TIMEOUT, Told, words};
 use super::faults::CLOCK_PPM_MAX;
 use super::timeline::{Timeline, locked, wall_time};
-use super::{Plan, Random, Report};
-use crate::client::{Client, Received};
+use super::{Plan, Report};
 use crate::history::{Event, Held, Op, Token, shared_locks, tokens_out_of_order, violations};
-use crate::wire::Reply;
 
 /// Number of concurrent clients.
 const CLIENTS: u64 = 8;

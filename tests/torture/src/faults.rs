@@ -1,8 +1,9 @@
 //! The kinds of fault that last for a while and may overlap. A new kind is one row of [`KINDS`].
 
-use super::Random;
+use holdfast_tests::netns::Link;
+use holdfast_tests::random::Random;
+
 use super::conditions::{Conditions, Life};
-use crate::netns::Link;
 
 /// The most by which a clock runs fast or slow: a hundred times the error of a bad quartz. Two clocks
 /// then differ by 2 %, of the 10 % that `raft-lease-reads` allows.

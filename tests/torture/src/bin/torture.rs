@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Parser, value_parser};
-use holdfast_tests::torture::{GRACE, Plan, Report, run};
+use holdfast_torture::{GRACE, Plan, Report, run};
 
 /// What each further run adds to the default pause of all clients, so that the load stays the same.
 /// Twice as much with several groups, whose heartbeats leave less processor time.

@@ -3,11 +3,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::Random;
+use holdfast_tests::client::{Client, Received, encode};
+use holdfast_tests::random::Random;
+use holdfast_tests::wait::wait_until;
+use holdfast_tests::wire::Reply;
+
 use super::timeline::Timeline;
-use crate::client::{Client, Received, encode};
-use crate::wait::wait_until;
-use crate::wire::Reply;
 
 /// How long a client waits for a reply. Longer than `raft-wait-timeout`, so that it sees those errors.
 pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(6);

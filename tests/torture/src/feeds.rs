@@ -8,14 +8,15 @@ use std::thread::{Scope, sleep};
 use std::time::Duration;
 
 use holdfast_models::feed::{self, Entry, History, LONG, SHORT};
+use holdfast_tests::client::{Client, Received};
+use holdfast_tests::random::Random;
+use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until};
+use holdfast_tests::wire::Reply;
 
 use super::caller::{Caller, REPLY_TIMEOUT, Told, connect_any, read_all, words};
 use super::clients::Shared;
 use super::timeline::locked;
-use super::{FeedCounts, Plan, Random, Report};
-use crate::client::{Client, Received};
-use crate::wait::{TIME_LIMIT, is_true_within, wait_until};
-use crate::wire::Reply;
+use super::{FeedCounts, Plan, Report};
 
 const READERS: usize = 2;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::netns::Link;
+use holdfast_tests::netns::Link;
 
 /// The steps of an election, a catch-up, a write and a read, with room for attempts that fail. Each
 /// may take a round trip and a sync.

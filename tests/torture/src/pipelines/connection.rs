@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::Instant;
 
+use holdfast_tests::client::{Client, Received, encode};
+use holdfast_tests::random::Random;
+use holdfast_tests::wire::Reply;
+
 use super::history::{Answer, Command, Key, Outcome, Step};
-use crate::client::{Client, Received, encode};
-use crate::torture::Random;
-use crate::torture::caller::{REPLY_TIMEOUT, Told, words};
-use crate::wire::Reply;
+use crate::caller::{REPLY_TIMEOUT, Told, words};
 
 /// The channel of all messages. Each is the number of a connection, that of a step, and [`now_us`], with colons between.
 pub(super) const CHANNEL: &str = "pipelines";

@@ -11,15 +11,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread::{Scope, sleep};
 use std::time::{Duration, Instant};
 
-use connection::{CHANNEL, Connection, End, Names, keys_of, now_us};
-use history::{Key, Outcome, Step, Values, Violation, check, check_messages};
+use holdfast_tests::client::Received;
+use holdfast_tests::random::Random;
+use holdfast_tests::wait::wait_until;
 
 use super::caller::{connect_any, numbers, read_all};
 use super::clients::{POLL_INTERVAL, Shared};
 use super::timeline::locked;
-use super::{Plan, Random, Report};
-use crate::client::Received;
-use crate::wait::wait_until;
+use super::{Plan, Report};
+use connection::{CHANNEL, Connection, End, Names, keys_of, now_us};
+use history::{Key, Outcome, Step, Values, Violation, check, check_messages};
 
 const CLIENTS: usize = 2;
 /// A volley has up to this many packets, and a packet up to this many steps.

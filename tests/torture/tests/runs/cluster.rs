@@ -1,9 +1,8 @@
 //! Short runs of the same checks as `scripts/torture`.
-#![allow(clippy::unwrap_used, clippy::print_stdout)]
 
 use std::time::Duration;
 
-use holdfast_tests::torture::{Plan, run};
+use holdfast_torture::{Plan, run};
 
 fn short_run(plan: &Plan) {
     let (report, seed) = (run(plan), plan.seed);
@@ -22,4 +21,12 @@ fn three_nodes_serve_and_are_linearizable_under_faults() {
 #[test]
 fn five_nodes_with_lease_reads_serve_and_are_linearizable_under_faults() {
     short_run(&Plan { lease_reads: true, ..Plan::new(5, 1, Duration::from_secs(12), 2) });
+}
+
+#[test]
+fn transactions_are_serializable_under_faults_splits_and_moves() {
+    let report = run(&Plan::new(4, 3, Duration::from_secs(15), 5));
+    println!("{report:?}");
+    report.assert_sound();
+    assert!(report.transactions.done > 0, "{report:?}");
 }

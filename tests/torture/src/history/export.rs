@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     /// The tests of the Go program read the same file.
-    const SAMPLE: &str = include_str!("../../porcupine/testdata/every-operation.jsonl");
+    const SAMPLE: &str = include_str!("../../../porcupine/testdata/every-operation.jsonl");
 
     fn parse(lines: &str) -> Vec<Value> {
         lines.lines().map(|line| serde_json::from_str(line).expect("a line is JSON")).collect()

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use crate::groups::Group;
+use holdfast_tests::groups::Group;
 
 /// The slots that need not serve, by what one node knows of the groups.
 pub(super) fn stalled_slots(

@@ -16,6 +16,7 @@ mod clients;
 mod conditions;
 mod faults;
 mod feeds;
+pub mod history;
 mod jobs;
 mod judge;
 mod machines;
@@ -31,6 +32,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{fs, io};
 
+use holdfast_tests::appends::{Appends, Counts};
+use holdfast_tests::cluster::Node;
+use holdfast_tests::progress::Stop;
+use holdfast_tests::random::Random;
+
+use crate::history::History;
 use clients::Shared;
 use feeds::Feeds;
 use jobs::Jobs;
@@ -38,11 +45,6 @@ use machines::Machines;
 use nemesis::Nemesis;
 use pipelines::Pipelines;
 use timeline::Timeline;
-
-use crate::appends::{Appends, Counts};
-use crate::cluster::Node;
-use crate::history::History;
-use crate::progress::Stop;
 
 /// The default of [`Plan::grace`]: several times what an election needs, because the nodes share their
 /// processors and their disk with each other.
@@ -188,39 +190,6 @@ impl Report {
             self.feed.read,
         ];
         assert!(!counts.contains(&0) && !self.faults.is_empty(), "{self:?}");
-    }
-}
-
-/// A generator of random numbers.
-pub struct Random(u64);
-
-impl Random {
-    /// Creates a generator from `seed`.
-    #[must_use]
-    pub fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    /// Returns a number below `bound`.
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % bound
-    }
-
-    /// A generator for another thread.
-    fn fork(&mut self) -> Self {
-        Self(self.below(u64::MAX))
-    }
-
-    fn between(&mut self, least: u64, most: u64) -> u64 {
-        least + self.below(most - least + 1)
-    }
-
-    fn index(&mut self, len: usize) -> usize {
-        self.below(len as u64) as usize
     }
 }
 

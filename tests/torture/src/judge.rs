@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use holdfast_tests::groups::Group;
+use holdfast_tests::progress::{key_in, key_with_slot, time_to_serve_through};
+use holdfast_tests::wait::TIME_LIMIT;
+
 use super::machines::{Machines, ask};
 use super::merges::stalled_slots;
 use super::timeline::Timeline;
-use crate::groups::Group;
-use crate::progress::{key_in, key_with_slot, time_to_serve_through};
-use crate::wait::TIME_LIMIT;
 
 /// The groups as each working node knows them.
 pub(super) struct Views(BTreeMap<usize, Vec<Group>>);

@@ -1,0 +1,5 @@
+//! Short runs of the torture.
+#![allow(clippy::unwrap_used, clippy::print_stdout)]
+
+mod cluster;
+mod locks;
