@@ -184,7 +184,7 @@ installs() {
     fi
     have git installations && have python3 installations || return
     if ! make_repository || ! start_server "$(realpath "$binary")"; then
-        failed+=("preparing the installations")
+        record failed "preparing the installations"
         return
     fi
     for name; do
@@ -194,7 +194,7 @@ installs() {
         esac
         if [[ " ${installs_all[*]} " != *" $name "* ]]; then
             echo "packages: there is no installation $name; see --help" >&2
-            failed+=("$name")
+            record failed "$name"
             continue
         fi
         began=$SECONDS

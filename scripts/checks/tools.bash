@@ -1,27 +1,15 @@
 # shellcheck shell=bash
 # For scripts/lint, scripts/api and scripts/checks/chart: installs their tools once into the user's cache
-# directory, for all clones, and keeps the results of their steps.
+# directory, for all clones.
+source scripts/checks/results.bash
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}
-failed=() skipped=()
 
 # The directory for the tools that the file $1 lists. Other versions get another one.
 place_for() { echo "$cache/holdfast-checks-$(cksum <"scripts/checks/$1" | cut -d ' ' -f 1)"; }
 python_tools=$(place_for requirements.txt)
 node_tools=$(place_for package.json)
 export NODE_PATH=$node_tools/node_modules
-
-step() {
-    local name=$1
-    shift
-    echo "== $name"
-    "$@" || failed+=("$name")
-}
-
-skip() {
-    printf '\n!!! SKIPPED: %s: %s\n\n' "$1" "$2" >&2
-    skipped+=("$1")
-}
 
 # Runs a command that installs into the directory $2, unless that is done. If it fails, skips $1.
 install_once() {
@@ -47,9 +35,3 @@ install_node_tools() {
 
 have_python_tools() { install_once "$1" "$python_tools" install_python_tools; }
 have_node_tools() { install_once "$1" "$node_tools" install_node_tools; }
-
-# Prints the results of the script $1. Fails if a step did.
-conclude() {
-    echo "$1: ${#failed[@]} failed (${failed[*]:-}), ${#skipped[@]} skipped (${skipped[*]:-})"
-    [[ ${#failed[@]} = 0 && (${HOLDFAST_REQUIRE_TOOLS:-0} != 1 || ${#skipped[@]} = 0) ]]
-}

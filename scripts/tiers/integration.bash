@@ -15,23 +15,29 @@ apt_install() (
 # from_conda FOLDER PACKAGE PROGRAM: installs once into the user's cache, and sets $program.
 from_conda() {
     program=$cache/holdfast-$1/bin/$3
-    [[ -x $program ]] || micromamba create -y -q -p "$cache/holdfast-$1" -c conda-forge "$2" >/dev/null 2>&1 ||
+    [[ -x $program ]] || micromamba create -y -q -p "$cache/holdfast-$1" -c conda-forge "$2" ||
         { skip "$2" "micromamba is missing, or cannot install it"; return 1; }
 }
 
 install_peers() {
     local pair missing=() release program
-    for pair in redis-server:redis-server redis-cli:redis-tools nutcracker:nutcracker haproxy:haproxy ip:iproute2 chromium:chromium; do
+    for pair in redis-server:redis-server redis-cli:redis-tools nutcracker:nutcracker haproxy:haproxy \
+        ip:iproute2 chromium:chromium strace:strace openssl:openssl; do
         command -v "${pair%:*}" >/dev/null || missing+=("${pair#*:}")
     done
+    python3 -c 'import yaml' || missing+=(python3-yaml)
     if ((${#missing[@]})); then
         echo "installing ${missing[*]}"
-        apt_install "${missing[@]}" >/dev/null 2>&1 || skip "${missing[*]}" "apt-get cannot install them here"
+        apt_install "${missing[@]}" || skip "${missing[*]}" "apt-get cannot install them here"
     fi
     if [[ -z ${HOLDFAST_OTHER_RELEASES:-} ]]; then
         for release in redis-server=6.2 redis-server=8.8 valkey-server=9.1; do
             from_conda "${release/=/-}" "$release" "${release%=*}" && export HOLDFAST_OTHER_RELEASES+=:$program
         done
+    fi
+    if ! command -v valkey-server >/dev/null && from_conda valkey-server-9.1 valkey-server=9.1 valkey-server; then
+        # Only this program: its folder also has a redis-server, which must not pass for the oracle.
+        mkdir -p "$target/peers" && ln -sf "$program" "$target/peers/" && PATH=$PATH:$target/peers
     fi
     if [[ -z ${HOLDFAST_WEED_BIN:-} ]] && from_conda seaweedfs seaweedfs=4.18 weed; then
         export HOLDFAST_WEED_BIN=$program
@@ -43,13 +49,12 @@ install_peers() {
 
 have_nextest() { cargo nextest --version >/dev/null 2>&1; }
 
-# Runs a profile of .config/nextest.toml. Then shows what its tests have skipped, which only their report has.
+# Runs a profile of .config/nextest.toml. Leaves out the first tier, and what scripts/languages runs.
 nextest() {
     local report=target/nextest/$1/junit.xml status
-    rm -f "$report"
-    cargo nextest run "${workspace[@]}" --tests --cargo-quiet --profile "$1" --filterset "not ($(quick_filter))"
+    with_report "$report" cargo nextest run "${workspace[@]}" --tests --cargo-quiet --profile "$1" \
+        --filterset "not ($(quick_filter) | binary(=client) & test(~languages::))"
     status=$?
-    grep -s '^!!!' "$report" | sort -u
     sed -n 's/.*<testcase name="\([^"]*\)".* time="\([^"]*\)".*/\2 \1/p' "$report" >>"${HOLDFAST_TEST_TIMES:-/dev/null}"
     return $status
 }
@@ -64,35 +69,48 @@ build_release() {
 # Uses the processor time that the tests of single servers leave. Later parts report what has failed.
 prepare_clients() {
     renice -n 19 "$BASHPID"
+    unset HOLDFAST_RESULTS
     scripts/languages prepare
     scripts/clients prepare
+    return 0
 }
+
+record_go_tests() { sed -n 's/^--- PASS:/passed/p; s/^--- FAIL:/failed/p; s/^--- SKIP:/skipped/p' >>"$HOLDFAST_RESULTS"; }
+
+record_python_units() {
+    sed -nE 's/(.*) \.\.\. ok$/passed \1/p; s/^ok$/passed/p; s/^(FAIL|ERROR):/failed/p; s/(.*) \.\.\. skipped/skipped \1:/p' >>"$HOLDFAST_RESULTS"
+}
+
+python_units() { with_output record_python_units python3 -B -m unittest discover --verbose --buffer "$@"; }
 
 # The judge of `scripts/demo failover`, and the model for Porcupine. Neither starts a server.
 test_judges() {
-    PYTHONPATH=benches python3 -B -m unittest discover -q -s benches/failover/tests || return
+    PYTHONPATH=benches python_units -s benches/failover/tests || return
     if go mod download -C tests/porcupine 2>/dev/null; then
-        go test -C tests/porcupine .
+        with_output record_go_tests go test -C tests/porcupine -v .
     else
         skip "the model for Porcupine" "go is missing, or cannot fetch the module"
     fi
 }
 
 integration() {
+    local preparation
+    compile_once
     part installing install_peers
-    part "benchmark harness" python3 -B -m unittest discover --quiet -s benches/harness/tests -t benches
+    part "benchmark harness" python_units -s benches/harness/tests -t benches
     build || return
-    part "documentation tests" cargo test "${workspace[@]}" --doc
+    part "documentation tests" cargo_test --doc
     if have_nextest; then
         CARGO_BUILD_JOBS=1 prepare_clients >/dev/null 2>&1 </dev/null &
+        preparation=$!
         part "single servers" nextest servers
         part simulation nextest simulation
         part "the last release" build_release
-        part "preparing clients" wait
+        part "preparing clients" wait "$preparation"
         part clusters nextest clusters
     else
         part "the last release" build_release
-        HOLDFAST_TEST_TIMEOUT=1800 part "all tests of cargo" cargo test "${workspace[@]}" --tests --no-fail-fast
+        HOLDFAST_TEST_TIMEOUT=1800 part "all tests of cargo" cargo_test --tests -- --skip languages::
     fi
     TMPDIR=$HOLDFAST_MEMORY_DIR part "Python and Node.js" scripts/languages
     part clients scripts/clients

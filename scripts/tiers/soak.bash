@@ -87,7 +87,7 @@ test_archive() {
     step "holdfast-lock on $1" ${emulator:+"$emulator"} "$place/bin/holdfast-lock" --version
     step "transcripts on $1" named_tests --test=transcripts our_server_follows
     step "a follower's transcripts on $1" named_tests --test=transcripts a_follower_follows
-    step "a failover on $1" named_tests --test=cluster failover::writes_outlive_their_leader
+    step "a failover on $1" named_tests --test=smoke failover::writes_outlive_their_leader
 }
 
 soak_dist() {
@@ -103,7 +103,7 @@ soak_dist() {
 soak_kubernetes() { scripts/checks/chart --controller; }
 
 soak_large() {
-    build && HOLDFAST_TEST_TIMEOUT=1800 cargo test "${workspace[@]}" --test cluster -- --ignored --test-threads 1 memory:: progress::
+    build && HOLDFAST_TEST_TIMEOUT=1800 cargo_test --test cluster -- --ignored --test-threads 1 memory:: progress::
 }
 
 soak() {
@@ -113,5 +113,5 @@ soak() {
         [[ " ${soak_parts[*]} " == *" $name "* ]] || { echo "test: no part $name; choose of ${soak_parts[*]}" >&2; exit 2; }
     done
     echo "HOLDFAST_SOAK_SEED=$seed repeats this run"
-    for name; do part "$name" "soak_$name"; done
+    for name; do step "$name" "soak_$name"; done
 }

@@ -17,7 +17,7 @@ use crate::process::Process;
 use crate::server::{Kind, free_port, with_free_ports};
 use crate::wait::{TIME_LIMIT, is_true_within, wait_until};
 use crate::wire::Reply;
-use crate::{clock_rate, power, skip_loudly, slow_disk, slow_names, wall_clock};
+use crate::{clock_rate, power, skip, slow_disk, slow_names, wall_clock};
 
 /// The secret of clusters made here.
 pub const SECRET: &str = "the secret of the tests";
@@ -51,7 +51,7 @@ impl Place {
     /// Whether this machine can give a node the faults of this place. Reports it if not.
     #[must_use]
     pub fn is_possible(&self) -> bool {
-        self.environment(Process::new("probe").dir()).map_err(|why| skip_loudly(&why)).is_ok()
+        self.environment(Process::new("probe").dir()).map_err(|why| skip::unsupported(&why)).is_ok()
     }
 
     fn environment(&self, dir: &Path) -> Result<Environment, String> {

@@ -22,6 +22,7 @@ pub mod netns;
 pub mod power;
 pub mod preload;
 pub mod process;
+pub mod program;
 pub mod progress;
 pub mod random;
 pub mod rig;
@@ -34,18 +35,4 @@ pub mod wait;
 pub mod wall_clock;
 pub mod wire;
 
-use std::collections::BTreeSet;
-use std::io::Write;
-use std::sync::Mutex;
-
-/// Reports that something was not tested, even if cargo captures the output of tests.
-pub fn skip_loudly(what: &str) {
-    // Once per test binary.
-    static SAID: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-    if !SAID.lock().is_ok_and(|mut said| said.insert(what.to_owned())) {
-        return;
-    }
-    // The test harness captures `eprintln!`, but not a direct handle.
-    let mut stderr = std::io::stderr();
-    let _ = writeln!(stderr, "\n!!! SKIPPED: {what}\n");
-}
+pub use holdfast_skip as skip;

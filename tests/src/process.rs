@@ -219,7 +219,7 @@ impl Process {
             .status();
         let done = limited.is_ok_and(|status| status.success());
         if !done {
-            crate::skip_loudly("prlimit cannot limit the size of files here");
+            crate::skip::missing_tool("prlimit cannot limit the size of files here");
         }
         done
     }

@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, Node, Place};
 use crate::groups::Group;
 use crate::netns::Net;
 use crate::progress::{keys_in, time_to_serve};
-use crate::skip_loudly;
+use crate::skip;
 
 /// How long a cluster may take to serve while a fault lasts. Many times what it needs, because CI
 /// machines stall.
@@ -44,7 +44,8 @@ impl Rig {
         if !place.is_possible() {
             return None;
         }
-        let net = Net::new(nodes).map_err(|why| skip_loudly(&format!("faults of links: {why}")));
+        let net =
+            Net::new(nodes).map_err(|why| skip::unsupported(&format!("faults of links: {why}")));
         net.ok().map(|net| Self::form(&net.places(place), groups, Some(net)))
     }
 

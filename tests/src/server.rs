@@ -1,7 +1,7 @@
 //! One server of any kind, and where to find the programs.
 //!
 //! Holdfast and Redis take the same directives on the command line, and the tests rely on that.
-//! Each server has its own port (23000–31999, below the ephemeral range), directory and log.
+//! Each server has its own port, directory and log.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -15,12 +15,17 @@ use std::time::SystemTime;
 use crate::client::Client;
 use crate::preload::Environment;
 use crate::process::Process;
-use crate::skip_loudly;
+use crate::skip;
 
-const PORT_MIN: u16 = 23_000;
+/// Above the ports of the manual's examples, which tests run too.
+const PORT_MIN: u16 = 18_000;
+/// How far the default Raft port lies above the port for clients.
+const RAFT_PORT_OFFSET: u16 = 10_000;
+/// From here on, Linux gives ports to outgoing connections.
+const EPHEMERAL_PORT_MIN: u16 = 32_768;
 /// Ports that a test process claims at once.
 const BLOCK_LEN: u16 = 20;
-const BLOCKS: u16 = 450;
+const BLOCKS: u16 = (EPHEMERAL_PORT_MIN - RAFT_PORT_OFFSET - PORT_MIN) / BLOCK_LEN;
 /// A process that runs many tests gives its oldest blocks back.
 const CLAIMS_MAX: usize = 50;
 const START_ATTEMPTS: usize = 5;
@@ -83,7 +88,7 @@ pub fn is_available(kind: Kind) -> bool {
         return true;
     }
     assert!(kind != Kind::Ours, "{NOT_BUILT}");
-    skip_loudly(&format!("no {} on this machine", kind.name()));
+    skip::missing_tool(&format!("no {} on this machine", kind.name()));
     false
 }
 
@@ -94,7 +99,9 @@ pub fn other_releases() -> Vec<PathBuf> {
     let named = std::env::var_os("HOLDFAST_OTHER_RELEASES").unwrap_or_default();
     let found: Vec<_> = std::env::split_paths(&named).filter(|path| path.is_file()).collect();
     if found.is_empty() {
-        skip_loudly("other releases of Redis and Valkey: HOLDFAST_OTHER_RELEASES names none");
+        skip::missing_tool(
+            "other releases of Redis and Valkey: HOLDFAST_OTHER_RELEASES names none",
+        );
     }
     found
 }
@@ -245,7 +252,7 @@ pub(crate) fn with_free_ports<T>(
 }
 
 /// Returns a port at which nobody listens, and which no other test process takes while its server
-/// is down.
+/// is down. The same holds for its default Raft port.
 ///
 /// A process claims a block of ports by binding the first one for UDP, which no server uses.
 ///
@@ -261,10 +268,9 @@ pub fn free_port() -> u16 {
         None => (std::process::id() % u32::from(BLOCKS)) as u16,
     };
     let mut firsts = (start..start + BLOCKS).map(|block| PORT_MIN + block % BLOCKS * BLOCK_LEN);
+    let is_free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     loop {
-        if let Some(port) =
-            unused.find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok())
-        {
+        if let Some(port) = unused.find(|&port| is_free(port) && is_free(port + RAFT_PORT_OFFSET)) {
             return port;
         }
         let first = firsts.next().unwrap_or_else(|| panic!("no free port from {PORT_MIN} on"));

@@ -3,13 +3,11 @@
 //! `HOLDFAST_TRANSCRIPTS=strings,keys` plays only those files.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
 use holdfast_tests::server::{Kind, Server, is_available};
-use holdfast_tests::skip_loudly;
 use holdfast_tests::transcript::run::{Socket, play};
 use holdfast_tests::transcript::{Player, Transcript};
 
@@ -18,14 +16,7 @@ const WORKERS: usize = 4;
 
 #[test]
 fn our_server_follows_the_transcripts() {
-    let pending = pending();
-    let (skipped, corpus): (Vec<_>, Vec<_>) =
-        corpus(Way::Alone).into_iter().partition(|t| pending.contains(&t.name));
-    if !skipped.is_empty() {
-        let names: Vec<_> = skipped.iter().map(|t| t.name.as_str()).collect();
-        skip_loudly(&format!("transcripts still pending for our server: {}", names.join(", ")));
-    }
-    play_all(Kind::Ours, Way::Alone, corpus);
+    play_all(Kind::Ours, Way::Alone, corpus(Way::Alone));
 }
 
 /// Transcripts that a cluster member need not follow, and why. Single steps that differ are marked
@@ -187,16 +178,6 @@ fn the_oracle_follows_the_transcripts() {
     play_all(Kind::Oracle, Way::Alone, corpus(Way::Alone));
 }
 
-#[test]
-fn pending_names_files_that_exist() {
-    let names: BTreeSet<_> = corpus(Way::Alone).into_iter().map(|t| t.name).collect();
-    if std::env::var_os("HOLDFAST_TRANSCRIPTS").is_none() {
-        for name in pending() {
-            assert!(names.contains(&name), "PENDING names {name}, which is gone");
-        }
-    }
-}
-
 fn play_all(kind: Kind, way: Way, corpus: Vec<Transcript>) {
     // Play one corpus at a time, because transcripts that count milliseconds need a machine that is
     // not overloaded.
@@ -271,14 +252,4 @@ fn corpus(way: Way) -> Vec<Transcript> {
     }
     corpus.sort_by(|a, b| a.name.cmp(&b.name));
     corpus
-}
-
-/// Transcripts with commands that Holdfast does not have yet.
-fn pending() -> BTreeSet<String> {
-    fs::read_to_string(directory().join("PENDING"))
-        .unwrap_or_default()
-        .lines()
-        .map(|l| l.split('#').next().unwrap_or_default().trim().to_owned())
-        .filter(|l| !l.is_empty())
-        .collect()
 }

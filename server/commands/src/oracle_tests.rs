@@ -73,8 +73,7 @@ impl Oracle {
             .stdout(Stdio::null())
             .spawn();
         let Ok(server) = server else {
-            // The test harness captures `eprintln!`, but not a direct handle.
-            writeln!(std::io::stderr(), "\n!!! SKIPPED: no redis-server on this machine").unwrap();
+            holdfast_skip::missing_tool("no redis-server on this machine");
             return None;
         };
         let connect = || loop {

@@ -11,23 +11,19 @@ mod shares;
 mod stores;
 
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Place};
+use holdfast_tests::program::run;
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 
 /// Limit on each part of an answer.
 const PATIENCE: Duration = Duration::from_secs(10);
-
-/// Runs the server's binary to its end.
-pub(crate) fn run(args: &[&str]) -> Output {
-    Command::new(Kind::Ours.binary().unwrap()).args(args).output().unwrap()
-}
 
 fn restore(file: &Path, dir: &Path) -> Output {
     run(&["--restore", file.to_str().unwrap(), "--dir", dir.to_str().unwrap()])

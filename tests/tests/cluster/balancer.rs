@@ -13,7 +13,7 @@ use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::netns::{Link, Net};
 use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server, free_port};
-use holdfast_tests::skip_loudly;
+use holdfast_tests::skip;
 use holdfast_tests::wait::{TIME_LIMIT, wait_until};
 use name_server::NameServer;
 
@@ -72,7 +72,7 @@ fn haproxy() -> Option<&'static str> {
     let runs = |program: &&str| Command::new(program).arg("-v").output().is_ok();
     let found = ["haproxy", "/usr/sbin/haproxy"].into_iter().find(runs);
     if found.is_none() {
-        skip_loudly("the configuration for HAProxy: haproxy is missing");
+        skip::missing_tool("the configuration for HAProxy: haproxy is missing");
     }
     found
 }
@@ -234,7 +234,7 @@ fn haproxy_moves_the_clients_of_a_leader_that_is_cut_off_to_the_majority() {
     let Some(program) = haproxy() else { return };
     let mut net = match Net::new(3) {
         Ok(net) => net,
-        Err(why) => return skip_loudly(&format!("HAProxy beside a partition: {why}")),
+        Err(why) => return skip::unsupported(&format!("HAProxy beside a partition: {why}")),
     };
     let (mut cluster, endpoints) = form(&net.places(&Place::default()));
     let balancer = Balancer::start(program, &endpoints);

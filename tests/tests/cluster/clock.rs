@@ -12,7 +12,7 @@ use holdfast_tests::groups::Group;
 use holdfast_tests::progress::key_in;
 use holdfast_tests::rig::Rig;
 use holdfast_tests::wait::wait_until;
-use holdfast_tests::{skip_loudly, slow_disk, wall_clock};
+use holdfast_tests::{skip, slow_disk, wall_clock};
 
 /// How far the cluster's clock may be from wall time.
 const OFFSET_MAX_MS: i64 = 1_000;
@@ -137,7 +137,7 @@ fn assert_ttls_outlive(rig: &mut Rig, leader: usize, ttl_ms: u64, condition: &st
     rig.wait_served(others[0]);
     let mut client = rig.cluster.nodes[others[0]].client();
     if client.line(&format!("GET {key}:done")).is_nil() {
-        return skip_loudly(&format!("{condition}: an election came before the lock"));
+        return skip::unsupported(&format!("{condition}: an election came before the lock"));
     }
     let (mut lock_lasted, mut key_lasted) = (None, None);
     wait_until("the lock and the key have ended", || {

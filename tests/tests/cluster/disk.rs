@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until, wait_until_within};
-use holdfast_tests::{skip_loudly, slow_disk};
+use holdfast_tests::{skip, slow_disk};
 
 /// Every client must get a reply within this time, whatever the disk does.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(8);
@@ -175,7 +175,7 @@ fn a_full_disk_holds_up_its_node_alone_until_there_is_room() {
     // The log has room for two files.
     let disk = match Mount::new("150m") {
         Ok(disk) => disk,
-        Err(why) => return skip_loudly(&format!("a full disk: {why}")),
+        Err(why) => return skip::unsupported(&format!("a full disk: {why}")),
     };
     let mut cluster = Cluster::new(2, &[]);
     let dir = disk.0.display().to_string();
@@ -206,7 +206,7 @@ fn a_full_disk_holds_up_its_node_alone_until_there_is_room() {
 fn a_cluster_whose_disks_are_full_answers_and_goes_on_once_there_is_room() {
     let disk = match Mount::new("150m") {
         Ok(disk) => disk,
-        Err(why) => return skip_loudly(&format!("a full disk: {why}")),
+        Err(why) => return skip::unsupported(&format!("a full disk: {why}")),
     };
     let dir = disk.0.display().to_string();
     let admin = holdfast_tests::server::free_port();
@@ -231,7 +231,7 @@ fn a_cluster_whose_disks_are_full_answers_and_goes_on_once_there_is_room() {
 fn a_leader_whose_disk_fills_hands_over_without_an_error() {
     let disk = match Mount::new("150m") {
         Ok(disk) => disk,
-        Err(why) => return skip_loudly(&format!("a full disk: {why}")),
+        Err(why) => return skip::unsupported(&format!("a full disk: {why}")),
     };
     let admin = holdfast_tests::server::free_port();
     let mut cluster =
@@ -258,7 +258,7 @@ fn a_leader_whose_disk_fills_hands_over_without_an_error() {
 fn with_all_disks_full_reads_and_the_way_out_stay_open() {
     let disks: Vec<Mount> = match (0..3).map(|_| Mount::new("220m")).collect() {
         Ok(disks) => disks,
-        Err(why) => return skip_loudly(&format!("a full disk: {why}")),
+        Err(why) => return skip::unsupported(&format!("a full disk: {why}")),
     };
     let start = |disk: &Mount| {
         Node::new(&["--dir", disk.0.to_str().unwrap(), "--raft-snapshot-log-size", "1gb"])
@@ -298,7 +298,7 @@ fn with_all_disks_full_reads_and_the_way_out_stay_open() {
 fn a_split_on_a_full_disk_waits_for_room_also_after_a_start() {
     let disk = match Mount::new("300m") {
         Ok(disk) => disk,
-        Err(why) => return skip_loudly(&format!("a full disk: {why}")),
+        Err(why) => return skip::unsupported(&format!("a full disk: {why}")),
     };
     let dir = disk.0.display().to_string();
     let mut cluster = Cluster::new(1, &["--dir", &dir]);
@@ -351,7 +351,7 @@ fn with_disks_that_fail() -> Option<Cluster> {
     let possible = slow_disk::environment(&probe);
     fs::remove_dir_all(&probe).unwrap();
     if let Err(why) = possible {
-        skip_loudly(&format!("slow disks: {why}"));
+        skip::unsupported(&format!("slow disks: {why}"));
         return None;
     }
     let place = Place { slow_disk: true, ..Place::default() };

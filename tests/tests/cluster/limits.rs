@@ -83,7 +83,9 @@ fn a_follower_serves_thousands_of_clients() {
         let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
         let most = limit.maximum.unwrap_or(u64::MAX);
         if most < 4 * CLIENTS as u64 {
-            holdfast_tests::skip_loudly(&format!("a process may open only {most} files here"));
+            holdfast_tests::skip::unsupported(&format!(
+                "a process may open only {most} files here"
+            ));
             return;
         }
         let raised = rustix::process::Rlimit { current: limit.maximum, ..limit };

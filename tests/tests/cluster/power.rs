@@ -15,7 +15,7 @@ use holdfast_raft::transport::socket::Encryption;
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::{Cluster, Node, Place, SECRET};
 use holdfast_tests::wait::wait_until;
-use holdfast_tests::{power, skip_loudly};
+use holdfast_tests::{power, skip};
 
 /// Number of clients that write when the power fails.
 const WRITERS: usize = 4;
@@ -32,7 +32,7 @@ pub(crate) fn place() -> Option<Place> {
         works
     });
     if let Err(why) = works {
-        skip_loudly(&format!("power failures: {why}"));
+        skip::unsupported(&format!("power failures: {why}"));
     }
     works.as_ref().ok().map(|()| Place { loses_unsynced_writes: true, ..Place::default() })
 }

@@ -13,7 +13,7 @@ use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::feeds::{events, next_events, run};
 use holdfast_tests::load::Load;
-use holdfast_tests::skip_loudly;
+use holdfast_tests::skip;
 use holdfast_tests::wait::{wait_until, wait_until_blocked};
 use holdfast_tests::wire::Reply;
 
@@ -27,7 +27,8 @@ fn places(program: PathBuf) -> Vec<Place> {
 pub(super) fn previous_release() -> Option<PathBuf> {
     let program = std::env::var_os("HOLDFAST_PREVIOUS_SERVER_BIN").map(PathBuf::from);
     if program.is_none() {
-        skip_loudly("a cluster of two releases: HOLDFAST_PREVIOUS_SERVER_BIN is not set");
+        // No tool is missing: a shallow clone lacks the commit to build it from.
+        skip::unsupported("a cluster of two releases: HOLDFAST_PREVIOUS_SERVER_BIN is not set");
     }
     program
 }

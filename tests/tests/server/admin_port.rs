@@ -12,7 +12,7 @@ use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::netns::Net;
 use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server, free_port};
-use holdfast_tests::skip_loudly;
+use holdfast_tests::skip;
 use holdfast_tests::wait::wait_until;
 use serde_json::{Value, json};
 
@@ -148,7 +148,9 @@ fn the_port_obeys_the_acl() {
 fn another_machine_can_do_no_more_than_on_the_port_for_clients() {
     let net = match Net::new(1) {
         Ok(net) => net,
-        Err(why) => return skip_loudly(&format!("the admin port from another machine: {why}")),
+        Err(why) => {
+            return skip::unsupported(&format!("the admin port from another machine: {why}"));
+        }
     };
     let mut server = Process::new("a server on another machine");
     let authority = Authority::new();

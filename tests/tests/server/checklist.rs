@@ -8,7 +8,7 @@ use std::process::Command;
 use holdfast_tests::certificates::Authority;
 use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server};
-use holdfast_tests::skip_loudly;
+use holdfast_tests::skip;
 
 fn printed(command: &mut Command) -> String {
     let output = command.output().unwrap();
@@ -90,7 +90,7 @@ fn maxmemory_must_leave_room_below_the_limit_of_every_control_group() {
         echo 536870912 >"$1"
         exec "$0" --check --maxmemory "$2""#;
     if !Command::new("unshare").args(["--mount", "true"]).status().is_ok_and(|it| it.success()) {
-        return skip_loudly("limits of control groups: no mount namespace");
+        return skip::unsupported("limits of control groups: no mount namespace");
     }
     let server = Kind::Ours.binary().unwrap().canonicalize().unwrap();
     for file in [

@@ -165,8 +165,11 @@ fn files_of_state_are_the_servers_alone() {
 /// Otherwise a power failure could take a directory away, with all that was synced in it.
 #[test]
 fn a_new_directory_is_synced_in_its_parent_before_its_files() {
-    if !Command::new("strace").arg("true").output().is_ok_and(|done| done.status.success()) {
-        return holdfast_tests::skip_loudly("the syncs of directories: strace cannot be used");
+    let Ok(probe) = Command::new("strace").arg("true").output() else {
+        return holdfast_tests::skip::missing_tool("strace is missing");
+    };
+    if !probe.status.success() {
+        return holdfast_tests::skip::unsupported("strace may not trace a process here");
     }
     let modes: [(&[&str], &str); 2] =
         [(&["--appendonly", "yes"], "appendonlydir"), (&["--raft", "yes"], "raft")];

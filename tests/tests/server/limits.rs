@@ -9,7 +9,7 @@ use std::time::Duration;
 use holdfast_tests::client::{Client, Received};
 use holdfast_tests::process::Process;
 use holdfast_tests::server::{self, Kind, Server};
-use holdfast_tests::skip_loudly;
+use holdfast_tests::skip;
 use holdfast_tests::wait::{wait_until, wait_until_within};
 
 const SOON: Duration = Duration::from_secs(20);
@@ -104,7 +104,7 @@ fn a_unix_socket_serves_too() {
 #[test]
 fn ipv6_loopback_can_be_bound() {
     if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_err() {
-        skip_loudly("no IPv6 loopback on this machine");
+        skip::unsupported("no IPv6 loopback on this machine");
         return;
     }
     server::each(&["--bind", "127.0.0.1", "::1"], |server| {
@@ -127,7 +127,7 @@ fn outer_address() -> Option<std::net::IpAddr> {
 #[test]
 fn protected_mode_speaks_to_loopback_only() {
     let Some(ip) = outer_address() else {
-        skip_loudly("protected-mode: this machine has no address but loopback");
+        skip::unsupported("protected-mode: this machine has no address but loopback");
         return;
     };
     server::each(&["--bind", "0.0.0.0", "--protected-mode", "yes"], |server| {
@@ -277,7 +277,7 @@ fn few_file_descriptors_reduce_maxclients_and_clients_get_an_error() {
     let limited =
         Command::new("prlimit").args(["--pid", &few.pid().to_string(), "--nofile=25:100"]).status();
     if !limited.is_ok_and(|status| status.success()) {
-        return skip_loudly("no prlimit, or it may not be used");
+        return skip::missing_tool("no prlimit, or it may not be used");
     }
     let (held, told) = connect_until_refused(&few, 60);
     assert!(held.len() < 25, "{}", held.len());

@@ -11,7 +11,7 @@ use holdfast_tests::client::Client;
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::{wait_until, wait_until_within};
 use holdfast_tests::wire::Reply;
-use holdfast_tests::{skip_loudly, wall_clock};
+use holdfast_tests::{skip, wall_clock};
 
 /// A data directory that survives its servers.
 struct Dir(PathBuf);
@@ -318,7 +318,7 @@ fn a_restart_at_another_wall_time_neither_ends_locks_nor_keeps_them() {
     let dir = Dir::new();
     let environment = match wall_clock::environment(&dir.0) {
         Ok(environment) => environment,
-        Err(why) => return skip_loudly(&format!("a wall clock that is set: {why}")),
+        Err(why) => return skip::unsupported(&format!("a wall clock that is set: {why}")),
     };
     let mut server = Server::start_in(Kind::Ours, &JOURNAL, &environment);
     let held = token(&server.client().line("LOCK.ACQUIRE k a 600000"));
@@ -351,7 +351,7 @@ fn a_wall_clock_that_is_set_right_is_followed_while_nothing_expires() {
     let dir = Dir::new();
     let environment = match wall_clock::environment(&dir.0) {
         Ok(environment) => environment,
-        Err(why) => return skip_loudly(&format!("a wall clock that is set: {why}")),
+        Err(why) => return skip::unsupported(&format!("a wall clock that is set: {why}")),
     };
     for wrong_s in [7_200, -7_200] {
         wall_clock::set(&dir.0, wrong_s);

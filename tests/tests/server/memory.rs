@@ -104,7 +104,7 @@ fn a_large_value_is_in_memory_only_once() {
     let server = Server::start(Kind::Ours, &[]);
     let mut client = server.client();
     if peak_bytes(&server).is_none() {
-        return holdfast_tests::skip_loudly("the peak of a process's memory cannot be read");
+        return holdfast_tests::skip::unsupported("the peak of a process's memory cannot be read");
     }
     let before = server.rss_bytes();
     let value = vec![b'v'; LEN];

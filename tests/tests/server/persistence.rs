@@ -143,7 +143,7 @@ fn check_rdb(path: &Path) {
             assert!(done.status.success() && told.contains("Checksum OK"), "{told}");
         }
         Err(error) => {
-            holdfast_tests::skip_loudly(&format!("redis-check-rdb cannot be run: {error}"))
+            holdfast_tests::skip::missing_tool(&format!("redis-check-rdb cannot be run: {error}"))
         }
     }
 }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use holdfast_tests::client::Client;
 use holdfast_tests::samples::{catch_up, renew_while_the_link_is_down};
-use holdfast_tests::server::{Kind, Server, other_releases};
+use holdfast_tests::server::{Kind, Server, is_available, other_releases};
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
@@ -74,7 +74,8 @@ fn assert_alike(theirs: &mut Client, ours: &mut Client, reads: &[&str]) {
 
 /// The programs of all releases, Debian's too.
 fn all_releases() -> Vec<PathBuf> {
-    let all = Kind::Oracle.binary().into_iter().chain(other_releases());
+    let oracle = is_available(Kind::Oracle).then(|| Kind::Oracle.binary()).flatten();
+    let all = oracle.into_iter().chain(other_releases());
     all.collect()
 }
 

@@ -138,7 +138,7 @@ fn a_replica_that_comes_back_gets_what_it_lacks_unless_it_was_away_too_long() {
 #[test]
 fn redis_cli_copies_the_data_and_shows_the_changes() {
     if Command::new("redis-cli").arg("-v").output().is_err() {
-        return;
+        return holdfast_tests::skip::missing_tool("redis-cli is missing");
     }
     let source = Server::start(Kind::Ours, &[]);
     let mut ours = source.client();

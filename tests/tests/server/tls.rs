@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use holdfast_tests::certificates::{Authority, FILES, Pair};
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::server::{Kind, Server, free_port};
-use holdfast_tests::skip_loudly;
+use holdfast_tests::skip;
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::{Reply, decode};
 use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
@@ -180,7 +180,7 @@ fn has_redis_cli_with_tls() -> bool {
     let help = help.map(|told| [told.stdout, told.stderr].concat()).unwrap_or_default();
     let has_tls = String::from_utf8_lossy(&help).contains("--tls");
     if !has_tls {
-        skip_loudly("no redis-cli with TLS");
+        skip::missing_tool("no redis-cli with TLS");
     }
     has_tls
 }

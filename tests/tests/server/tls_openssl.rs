@@ -7,7 +7,7 @@ use std::process::Command;
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::process::Process;
 use holdfast_tests::server::{Kind, Server, free_port};
-use holdfast_tests::skip_loudly;
+use holdfast_tests::skip;
 
 const P256: &str = "-newkey ec -pkeyopt ec_paramgen_curve:P-256";
 
@@ -19,7 +19,7 @@ impl Files {
     fn new() -> Option<Self> {
         let runs = |program, flag| Command::new(program).arg(flag).output().is_ok();
         if !runs("openssl", "version") || !runs("redis-cli", "--version") {
-            skip_loudly("certificates of OpenSSL: openssl or redis-cli is missing");
+            skip::missing_tool("certificates of OpenSSL: openssl or redis-cli is missing");
             return None;
         }
         Some(Self(Process::new("certificates")))

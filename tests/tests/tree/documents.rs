@@ -22,7 +22,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use holdfast_tests::certificates::Authority;
 use holdfast_tests::load::Load;
 use holdfast_tests::server::{Kind, Server};
-use holdfast_tests::skip_loudly;
+use holdfast_tests::skip;
 use hosts::{Hosts, PASSWORD, write_program};
 use machines::Machines;
 
@@ -90,7 +90,7 @@ fn write_programs(dir: &Path) {
 fn turn() -> Option<MutexGuard<'static, ()>> {
     static ALONE: Mutex<()> = Mutex::new(());
     if Command::new("redis-cli").arg("--version").stdout(Stdio::null()).status().is_err() {
-        skip_loudly("the commands in the documents: redis-cli is missing");
+        skip::missing_tool("the commands in the documents: redis-cli is missing");
         return None;
     }
     Some(ALONE.lock().unwrap_or_else(PoisonError::into_inner))

@@ -15,7 +15,7 @@ use holdfast_config::table::find;
 use holdfast_config::{Config, Request};
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::server::{Kind, Server, free_port};
-use holdfast_tests::skip_loudly;
+use holdfast_tests::skip;
 use serde_json::Value;
 
 fn root() -> PathBuf {
@@ -39,7 +39,7 @@ fn documents(name: &str) -> Option<Vec<Value>> {
         Command::new("python3").args(["-c", program]).stdin(file).output()
     };
     if !python("import yaml").is_ok_and(|output| output.status.success()) {
-        skip_loudly("the YAML files in server/packaging: Python's module yaml is missing");
+        skip::missing_tool("the YAML files in server/packaging: Python's module yaml is missing");
         return None;
     }
     let output = python(TO_JSON).unwrap();
@@ -270,7 +270,7 @@ fn manuals_and_completions_know_every_option() {
     for name in ["holdfast-server", "holdfast-lock"] {
         let program = server.with_file_name(name);
         if !program.is_file() {
-            skip_loudly(&format!("the manual of {name}, which is not built"));
+            skip::missing_tool(&format!("the manual of {name}, which is not built"));
             continue;
         }
         let output = Command::new(&program).arg("--help").output().unwrap();
@@ -351,8 +351,8 @@ fn the_cluster_script_fails_if_a_node_does_not_come_up() {
 
 #[test]
 fn the_cluster_script_starts_nodes_with_tls_and_admin_port() {
-    // The Raft port is 10,000 higher, and must lie below those that outgoing connections get.
-    let port = (free_port() - 10_000).to_string();
+    // The script derives three more ports from this one. All must lie outside those of other tests.
+    let port = (13_000 + free_port() % 1_000).to_string();
     let args = ["1", "--port", &port, "--tls", "--admin", "--groups", "2"];
     let mut script = cluster_script(&args).stdout(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(script.stdout.take().unwrap()).lines().map_while(Result::ok);

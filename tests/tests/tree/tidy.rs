@@ -258,7 +258,7 @@ fn unsafe_code_is_only_in_the_allowed_modules() {
 fn no_runtime_file_is_tracked() {
     let listed = std::process::Command::new("git").arg("ls-files").current_dir(root()).output();
     let Some(listed) = listed.ok().filter(|listed| listed.status.success()) else {
-        holdfast_tests::skip_loudly("tracked runtime files: this is no git checkout");
+        holdfast_tests::skip::unsupported("tracked runtime files: this is no git checkout");
         return;
     };
     let tracked = String::from_utf8(listed.stdout).unwrap();

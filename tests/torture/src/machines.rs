@@ -12,7 +12,7 @@ use holdfast_tests::netns::Net;
 use holdfast_tests::random::Random;
 use holdfast_tests::wait::TIME_LIMIT;
 use holdfast_tests::wire::Reply;
-use holdfast_tests::{skip_loudly, slow_disk, slow_names, wall_clock};
+use holdfast_tests::{skip, slow_disk, slow_names, wall_clock};
 
 use super::Plan;
 use super::conditions::{Conditions, Life, NodeFaults};
@@ -74,8 +74,8 @@ impl Machines {
                 allows.push(needs);
             }
         }
-        let net =
-            Net::new(plan.nodes).map_err(|why| skip_loudly(&format!("faults of links: {why}")));
+        let net = Net::new(plan.nodes)
+            .map_err(|why| skip::unsupported(&format!("faults of links: {why}")));
         let net = net.ok();
         allows.extend(net.as_ref().map(|_| Needs::Links));
         let places =

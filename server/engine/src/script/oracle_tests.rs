@@ -145,9 +145,6 @@ fn scripts_answer_as_recorded_from_redis() {
 fn scripts_answer_as_on_redis() {
     match Oracle::start() {
         Some(mut oracle) => compare(|body, _| oracle.eval(body)),
-        // The test harness captures `eprintln!`, but not a direct handle.
-        None => {
-            writeln!(std::io::stderr(), "\n!!! SKIPPED: no redis-server on this machine").unwrap()
-        }
+        None => holdfast_skip::missing_tool("no redis-server on this machine"),
     }
 }

@@ -57,7 +57,7 @@ fn empty_nodes_never_outvote_one_that_has_data() {
     lost.iter().for_each(|node| assert_waits_for(node, "a majority in cluster"));
     survivor.kill();
     assert!(
-        crate::backup::run(&[
+        holdfast_tests::program::run(&[
             "--force-new-cluster",
             "yes",
             "--dir",
@@ -83,7 +83,7 @@ fn lists_that_could_found_two_clusters_are_refused() {
         ("--raft-peers localhost", "no host:port"),
         ("--raft-peers a.invalid:1 b.invalid:1", "need 'raft-secret'"),
     ] {
-        let told = crate::backup::run(
+        let told = holdfast_tests::program::run(
             &format!("--check --raft yes {args}").split(' ').collect::<Vec<_>>(),
         );
         assert!(String::from_utf8_lossy(&told.stderr).contains(why), "{told:?}");

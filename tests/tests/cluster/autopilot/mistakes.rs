@@ -3,10 +3,10 @@
 use std::fs;
 
 use holdfast_tests::cluster::Node;
+use holdfast_tests::program::run;
 use holdfast_tests::wait::wait_until;
 
 use super::{assert_waits_for, formed, planned, wait_until_whole};
-use crate::backup::run;
 
 #[track_caller]
 fn assert_answers(node: &Node, line: &str, part: &str) {

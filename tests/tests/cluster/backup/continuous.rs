@@ -8,10 +8,11 @@ use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::load::Load;
 use holdfast_tests::process::Process;
+use holdfast_tests::program::{restored, run, succeeded};
 use holdfast_tests::server::{Kind, Server};
 use holdfast_tests::wait::wait_until;
 
-use super::{assert_furnished, furnish, run, token};
+use super::{assert_furnished, furnish, token};
 
 /// Waits until the backup has everything so far.
 pub(super) fn wait_until_backed_up(client: &mut Client) {
@@ -21,11 +22,6 @@ pub(super) fn wait_until_backed_up(client: &mut Client) {
         let passed_s = began.elapsed().as_secs_f64();
         (0.0..passed_s).contains(&client.info("persistence", "backup_age_seconds").parse().unwrap())
     });
-}
-
-pub(super) fn succeeded(told: &Output) -> String {
-    assert!(told.status.success(), "{told:?}");
-    String::from_utf8_lossy(&told.stdout).into_owned()
 }
 
 pub(super) fn assert_refused(told: &Output, why: &str) {
@@ -49,15 +45,6 @@ pub(super) fn moment(client: &mut Client) -> String {
     )
     .trim()
     .to_owned()
-}
-
-/// A server on what `--restore` with these arguments writes.
-pub(super) fn restored(args: &[&str]) -> Server {
-    let mut server = Server::start(Kind::Ours, &[]);
-    server.kill();
-    succeeded(&run(&[&["--dir", server.dir().to_str().unwrap(), "--restore"], args].concat()));
-    server.start_again(&[]).unwrap();
-    server
 }
 
 fn assert_undoes_flushall(client: &mut Client, url: &str, process: &Process) {
@@ -222,43 +209,5 @@ fn both_kinds_of_backup_have_the_placement_rules() {
             node.client().line("MGET bull:a bull:b cache:c other").texts(),
             ["1", "2", "3", "4"]
         );
-    }
-}
-
-/// Each has a snapshot, and then records. Those of the cluster include a split.
-#[test]
-fn backups_of_format_1_are_restored() {
-    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/releases/backup-1");
-    for (name, key) in [
-        ("server", String::new()),
-        ("groups", String::new()),
-        ("encrypted", format!("{dir}/key.txt")),
-    ] {
-        let server = restored(&[&format!("file://{dir}/{name}"), "--backup-key-file", &key]);
-        let mut client = server.client();
-        assert_eq!(client.line("MGET first a b c").texts(), ["0", "1", "2", "3"], "{name}");
-        assert_eq!(
-            [client.line("LRANGE x 0 -1").texts(), client.line("LRANGE f 0 -1").texts()],
-            [["2"], ["1"]]
-        );
-        assert_eq!(client.line("CONFIG GET hash-max-listpack-entries").texts()[1], "7");
-        assert!(client.line("AUTH alice wonder").is_ok());
-    }
-}
-
-/// Each has a flush, and a retired branch of a drill. The server has restarted, which closed its first chain.
-#[test]
-fn backups_of_format_2_are_restored() {
-    for name in ["server", "groups"] {
-        let url = format!("file://{}/releases/backup-2/{name}", env!("CARGO_MANIFEST_DIR"));
-        let list = succeeded(&run(&["--list-backups", &url]));
-        let flush = list.lines().find(|line| line.contains("FLUSHDB of database 0")).unwrap();
-        let before = ["--until", flush.rsplit(' ').next().unwrap()];
-        for (args, value) in
-            [(&[][..], "production"), (&["--branch", "2"], "drill"), (&before, "first")]
-        {
-            let server = restored(&[&[&*url], args].concat());
-            assert_eq!(server.client().line("MGET a b").texts(), [value; 2], "{name}");
-        }
     }
 }

@@ -7,10 +7,10 @@ use std::process::Command;
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::process::Process;
+use holdfast_tests::program::{restored, run, succeeded};
 use holdfast_tests::wait::wait_until;
 
-use super::continuous::{assert_refused, restored, succeeded, wait_until_backed_up};
-use super::run;
+use super::continuous::{assert_refused, wait_until_backed_up};
 
 const SINGLE: [&str; 4] = ["--raft", "no", "--appendonly", "yes"];
 

@@ -4,9 +4,10 @@ use std::process::Command;
 
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::process::Process;
+use holdfast_tests::program::restored;
 use holdfast_tests::wait::wait_until;
 
-use super::continuous::{moment, restored, wait_until_backed_up};
+use super::continuous::{moment, wait_until_backed_up};
 use crate::agreement::differing;
 
 fn url_of(store: &Process, prefix: &str) -> String {

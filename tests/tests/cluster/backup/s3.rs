@@ -5,11 +5,12 @@ use std::process::Command;
 
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::process::Process;
+use holdfast_tests::program::succeeded;
 use holdfast_tests::server::{Kind, Server, free_port};
-use holdfast_tests::skip_loudly;
+use holdfast_tests::skip;
 use holdfast_tests::wait::wait_until;
 
-use super::continuous::{assert_refused, succeeded, wait_until_backed_up};
+use super::continuous::{assert_refused, wait_until_backed_up};
 
 const KEYS: [(&str, &str); 2] =
     [("AWS_ACCESS_KEY_ID", "tests"), ("AWS_SECRET_ACCESS_KEY", "the-secret-of-the-tests")];
@@ -24,7 +25,7 @@ fn make_bucket(filer: u16) -> std::io::Result<String> {
 #[test]
 fn a_store_that_is_down_or_hangs_stops_no_write_and_catches_up() {
     let Some(weed) = std::env::var_os("HOLDFAST_WEED_BIN") else {
-        return skip_loudly("backups to S3: HOLDFAST_WEED_BIN names no SeaweedFS");
+        return skip::missing_tool("backups to S3: HOLDFAST_WEED_BIN names no SeaweedFS");
     };
     let (mut store, port) = (Process::new("seaweedfs"), free_port());
     let (key, endpoint) = (store.dir().join("key"), format!("http://127.0.0.1:{port}"));

@@ -5,10 +5,11 @@ use std::process::{Command, Output};
 
 use holdfast_tests::cluster::{Cluster, Node};
 use holdfast_tests::preload::Environment;
+use holdfast_tests::program::succeeded;
 use holdfast_tests::server::{Kind, Server, free_port};
 use holdfast_tests::wait::wait_until;
 
-use super::continuous::{assert_refused, moment, succeeded, wait_until_backed_up};
+use super::continuous::{assert_refused, moment, wait_until_backed_up};
 use super::forks::{wait_for_error, wait_for_no_error};
 use super::mock_s3::{MockS3, Refusal, URL};
 

@@ -9,7 +9,7 @@ use holdfast_tests::netns::Net;
 use holdfast_tests::progress::{keys_in, time_to_serve, traffic_during};
 use holdfast_tests::rig::Rig;
 use holdfast_tests::server::{Kind, Server};
-use holdfast_tests::skip_loudly;
+use holdfast_tests::skip;
 use holdfast_tests::slow_disk::{set_delay, stall};
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until, wait_until_within};
 
@@ -220,7 +220,7 @@ fn a_member_with_an_older_copy_does_not_vote_as_if_it_remembered() {
 fn init_over_loopback_records_a_usable_address_or_join_names_the_directive() {
     let net = match Net::new(2) {
         Ok(net) => net,
-        Err(why) => return skip_loudly(&format!("several hosts: {why}")),
+        Err(why) => return skip::unsupported(&format!("several hosts: {why}")),
     };
     let places = net.places(&Place::default());
     let nodes = places.iter().map(|place| Node::at(place, &["--bind", "0.0.0.0"])).collect();

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::server::{Kind, Server};
-use holdfast_tests::skip_loudly;
+use holdfast_tests::skip;
 use holdfast_tests::wire::Reply;
 
 use super::{all_releases, start, version};
@@ -112,7 +112,7 @@ fn redis_8_8() -> Option<Server> {
     let mut releases = all_releases().into_iter().map(|program| start(&program));
     let redis = releases.find(|server| version(&mut server.client()) == (8, 8));
     if redis.is_none() {
-        skip_loudly("the comparison with Redis 8.8: HOLDFAST_OTHER_RELEASES lacks it");
+        skip::missing_tool("the comparison with Redis 8.8: HOLDFAST_OTHER_RELEASES lacks it");
     }
     redis
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use holdfast_tests::netns::Net;
 use holdfast_tests::process::Process;
 use holdfast_tests::server::Kind;
-use holdfast_tests::skip_loudly;
+use holdfast_tests::skip;
 
 use super::hosts::write_program;
 
@@ -57,7 +57,7 @@ impl Machines {
     /// `None` without the right to create namespaces.
     pub(super) fn new() -> Option<Self> {
         let net = Net::new(NAMES.len())
-            .inspect_err(|why| skip_loudly(&format!("a page on several machines: {why}")))
+            .inspect_err(|why| skip::unsupported(&format!("a page on several machines: {why}")))
             .ok()?;
         let mut machines = Self { shell: Process::new("the reader"), net };
         machines.write_programs();

@@ -11,7 +11,7 @@ use holdfast_config::table::rows;
 use holdfast_tests::client::Client;
 use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::server::{Kind, Server, free_port};
-use holdfast_tests::skip_loudly;
+use holdfast_tests::skip;
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within};
 use holdfast_tests::wire::Reply;
 
@@ -164,7 +164,7 @@ fn released_commands_directives_and_options_are_kept() {
     if lock.is_file() {
         assert_kept("lock-options.txt", &options(&lock, &Names::new()));
     } else {
-        skip_loudly("the options of holdfast-lock, which is not built");
+        skip::missing_tool("the options of holdfast-lock, which is not built");
     }
 }
 

@@ -12,7 +12,7 @@ use holdfast_tests::preload::Environment;
 use holdfast_tests::server::Kind;
 use holdfast_tests::wait::is_true_within;
 use holdfast_tests::wire::Reply;
-use holdfast_tests::{skip_loudly, wall_clock};
+use holdfast_tests::{skip, wall_clock};
 use tokio::runtime::Runtime;
 
 use crate::clock::Draw;
@@ -340,7 +340,9 @@ impl Controls {
         match (servers, groups) {
             (Ok(servers), Ok(groups)) => Self { root, work: true, servers, groups },
             (Err(why), _) | (_, Err(why)) => {
-                skip_loudly(&format!("clocks that are set, slow disks and lost writes: {why}"));
+                skip::unsupported(&format!(
+                    "clocks that are set, slow disks and lost writes: {why}"
+                ));
                 Self { root, work: false, servers: Vec::new(), groups: Vec::new() }
             }
         }

@@ -11,7 +11,7 @@ mod zones;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use holdfast_tests::skip_loudly;
+use holdfast_tests::skip;
 use holdfast_tests::wait::is_true_within;
 
 use crate::Plan;
@@ -50,7 +50,7 @@ pub(crate) fn run(plan: &Plan, seed: u64) -> Vec<String> {
     let mut zones = match Zones::start(plan, &mut draw) {
         Ok(zones) => zones,
         Err(why) => {
-            skip_loudly(&format!("overlaps of the work: {why}"));
+            skip::unsupported(&format!("overlaps of the work: {why}"));
             return Vec::new();
         }
     };
