@@ -2,6 +2,8 @@
 //! transcript for every command. Reads the sources as text.
 #![allow(clippy::unwrap_used, clippy::print_stdout)]
 
+mod command_names;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -329,48 +331,20 @@ fn entries(entries: &[holdfast::route::CommandEntry], found: &mut BTreeSet<Strin
     }
 }
 
-/// The table row of a command says how to treat it, so no other code tests for its name. If code
-/// means one particular command, it uses that command's row as a constant.
-#[test]
-fn no_code_tests_for_commands_by_name() {
-    let shapes = [
-        "row.name == \"",
-        "row.name != \"",
-        "row.name.starts_with(",
-        "match row.name",
-        "match entry.row.name",
-        "matches!(row.name",
-        "matches!(entry.row.name",
-        "row.parent == Some(\"",
-        "row.parent != Some(\"",
-        "full_name == \"",
-        "full_name != \"",
-        ".find(b\"",
-    ];
-    let mut found = Vec::new();
-    for source in files(&[".rs"]) {
-        let of_server = source.path.starts_with("server/") && !source.is_test();
-        // The rows of the configuration are settings.
-        if !of_server || source.path.starts_with("server/config/") {
-            continue;
-        }
-        for (number, line) in source.code() {
-            if shapes.iter().any(|shape| line.contains(shape)) {
-                found.push(format!("{}:{number}: {}", source.path, line.trim()));
-            }
-        }
-    }
-    none(&found, "these lines test for a command by name; put the property into its table row");
-}
-
-#[test]
-fn every_command_has_a_transcript() {
+/// The names of all commands. That of a subcommand is like `client|id`.
+fn all_commands() -> BTreeSet<String> {
     let mut rows = BTreeSet::new();
     for row in holdfast_commands::table().rows() {
         leaves(row, &mut rows);
     }
     holdfast::commands::install();
     entries(holdfast::route::table().entries(), &mut rows);
+    rows
+}
+
+#[test]
+fn every_command_has_a_transcript() {
+    let rows = all_commands();
     let mut told = BTreeSet::new();
     for source in files(&[".txt"]).iter().filter(|file| file.path.starts_with("tests/transcripts/"))
     {
