@@ -1,7 +1,8 @@
 //! [protocol]: crate::protocol
+//! [recipes]: crate::recipes
 //!
 // Of two definitions of a link the first one counts, so in this documentation the README links to
-// the module below and not to a file.
+// the modules below and not to files.
 #![doc = include_str!("../README.md")]
 
 #[cfg(not(any(unix, windows)))]
@@ -71,3 +72,7 @@ pub use stats::Stats;
 #[cfg(doc)]
 #[doc = include_str!("../PROTOCOL.md")]
 pub mod protocol {}
+
+#[cfg(any(doc, doctest))]
+#[doc = include_str!("../RECIPES.md")]
+pub mod recipes {}
