@@ -46,8 +46,8 @@ soak_porcupine() {
 }
 
 soak_locks() {
-    scripts/lock-torture --seconds $((minutes * 60)) --seed "$seed" &&
-        scripts/lock-torture --seconds $((minutes * 60)) --seed "$seed" --servers raft
+    scripts/torture locks --seconds $((minutes * 60)) --seed "$seed" &&
+        scripts/torture locks --seconds $((minutes * 60)) --seed "$seed" --servers raft
 }
 
 # play COUNT TEST…

@@ -3,7 +3,7 @@
 //! Each node has two ports and its own directory, which survives restarts and is deleted on drop.
 //! Nodes talk over loopback and share one secret.
 
-use std::ffi::OsString;
+use std::ffi::OsStr;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::{Deref, DerefMut};
@@ -57,8 +57,9 @@ impl Place {
     fn environment(&self, dir: &Path) -> Result<Environment, String> {
         type Library = fn(&Path) -> Result<Environment, String>;
         let libraries: [(bool, &str, Library); 5] = [
-            (self.loses_unsynced_writes, "power failures", power::environment),
             (self.slow_disk, "slow disks", slow_disk::environment),
+            // After the slow disk, because it passes no sync on to the next library.
+            (self.loses_unsynced_writes, "power failures", power::environment),
             (self.slow_names, "slow names", slow_names::environment),
             (self.own_wall_clock, "wall clocks that are set", wall_clock::environment),
             (self.own_clock_rates, "clocks at other rates", clock_rate::environment),
@@ -165,17 +166,25 @@ impl Node {
     pub fn spawn(&mut self) {
         let binary = self.place.program.clone().or_else(|| Kind::Ours.binary());
         let binary = binary.expect(crate::server::NOT_BUILT);
-        let mut words = self.place.prefix.iter().map(OsString::from).collect::<Vec<_>>();
-        words.push(binary.into());
         let raft_port = self.raft_port.to_string();
         let raft = ["--raft", "yes", "--raft-secret", SECRET, "--raft-port", &raft_port];
-        let mut command = Command::new(&words[0]);
+        let mut command = self.command(&binary);
         let args = raft.into_iter().chain(["--protected-mode", "no"]);
         let name = slow_names::name_of(self.place.host);
         let announce = self.place.slow_names.then_some(["--raft-announce", &name]);
         let args = args.chain(announce.into_iter().flatten());
         let args = args.chain(self.args.iter().map(String::as_str));
-        self.process.spawn_server(command.args(&words[1..]), self.addr(), args);
+        self.process.spawn_server(&mut command, self.addr(), args);
+    }
+
+    /// A command that runs `program` at the node's place, with the same faults.
+    #[must_use]
+    pub fn command(&self, program: &Path) -> Command {
+        let words: Vec<_> =
+            self.place.prefix.iter().map(OsStr::new).chain([program.as_os_str()]).collect();
+        let mut command = Command::new(words[0]);
+        command.args(&words[1..]).envs(self.environment.clone());
+        command
     }
 
     /// Sets the program for the next start, as [`Place::program`].

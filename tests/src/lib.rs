@@ -16,7 +16,6 @@ pub mod feeds;
 pub mod followers;
 pub mod groups;
 pub mod load;
-pub mod lossy_disk;
 pub mod mock_source;
 pub mod netns;
 pub mod power;

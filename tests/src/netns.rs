@@ -17,7 +17,7 @@ use crate::preload;
 use crate::process::Process;
 
 /// Most namespaces in one net.
-const COUNT_MAX: usize = 9;
+const COUNT_MAX: usize = 16;
 /// The subnets 10.100.0.0/24 to 10.199.255.0/24.
 const SUBNETS: u32 = 100 * 256;
 /// How many subnets are tried, because other tests may have some.
@@ -128,7 +128,7 @@ impl Net {
     /// Why it is not possible on this machine. The caller can then test less.
     ///
     /// # Panics
-    /// If `count` is more than 9.
+    /// If `count` is more than 16.
     pub fn new(count: usize) -> Result<Self, String> {
         assert!(count <= COUNT_MAX, "a net of {count}");
         let links = vec![vec![Link::CUT; count]; count];

@@ -12,6 +12,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use crate::preload::{self, Environment};
+use crate::random::Random;
 
 const SOURCE: &str = include_str!("power.c");
 
@@ -91,6 +92,17 @@ fn writes(path: &Path) -> Vec<Write> {
     }
 }
 
+/// Returns the unsynced writes to a file, oldest first, and deletes their notes.
+fn take_writes(dir: &Path, inode: u64) -> Vec<Write> {
+    let mut found = Vec::new();
+    for ending in [".syncing", ""] {
+        let notes = undo_dir(dir).join(format!("{inode}{ending}"));
+        found.extend(writes(&notes));
+        let _ = fs::remove_file(notes);
+    }
+    found
+}
+
 /// Undoes the unsynced writes of the server of `dir`, which must be dead. Returns their number.
 ///
 /// # Panics
@@ -101,20 +113,42 @@ pub fn fail(dir: &Path) -> usize {
     files(dir, &mut paths);
     let mut undone = 0;
     for (inode, path) in paths {
-        for ending in ["", ".syncing"] {
-            let notes = undo_dir(dir).join(format!("{inode}{ending}"));
-            for write in writes(&notes).into_iter().rev() {
-                let file = fs::OpenOptions::new().write(true).open(&path).expect("a file");
-                let mut old = write.old;
-                old.resize(write.len as usize, 0);
-                file.write_all_at(&old, write.offset).expect("what was there before");
-                if write.size < write.offset + write.len {
-                    file.set_len(write.size).expect("its length before");
-                }
-                undone += 1;
+        for write in take_writes(dir, inode).into_iter().rev() {
+            let file = fs::OpenOptions::new().write(true).open(&path).expect("a file");
+            let mut old = write.old;
+            old.resize(write.len as usize, 0);
+            file.write_all_at(&old, write.offset).expect("what was there before");
+            if write.size < write.offset + write.len {
+                file.set_len(write.size).expect("its length before");
             }
-            let _ = fs::remove_file(notes);
+            undone += 1;
         }
     }
     undone
+}
+
+/// Like [`fail`], for a disk that has kept a random part of what was appended to each file since its
+/// last sync. Zeros may follow that part. New files stay whole. Returns the number of lost bytes.
+///
+/// # Panics
+/// When the files cannot be written.
+pub fn tear_tails(dir: &Path, random: &mut Random) -> u64 {
+    let mut paths = BTreeMap::new();
+    files(dir, &mut paths);
+    let mut lost = 0;
+    for (inode, path) in paths {
+        let len = fs::metadata(&path).expect("a file").len();
+        let synced = take_writes(dir, inode).first().map_or(len, |write| write.size);
+        if (1..len).contains(&synced) {
+            let file = fs::OpenOptions::new().write(true).open(&path).expect("a file");
+            let kept = random.between(synced, len);
+            file.set_len(kept).expect("cutting the file");
+            if random.below(2) == 0 {
+                // A new length has reached the disk, but not its data.
+                file.set_len(random.between(kept, len)).expect("appending zeros");
+            }
+            lost += len - kept;
+        }
+    }
+    lost
 }

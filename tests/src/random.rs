@@ -1,5 +1,7 @@
 //! Random numbers that a seed decides.
 
+use std::time::Duration;
+
 /// A generator of random numbers (splitmix64).
 pub struct Random(u64);
 
@@ -28,6 +30,11 @@ impl Random {
     /// Returns a number from `least` to `most`, both included.
     pub fn between(&mut self, least: u64, most: u64) -> u64 {
         least + self.below(most - least + 1)
+    }
+
+    /// Sleeps for a time between these two.
+    pub fn sleep_ms(&mut self, least: u64, most: u64) {
+        std::thread::sleep(Duration::from_millis(self.between(least, most)));
     }
 
     /// Returns an index into `len` elements.

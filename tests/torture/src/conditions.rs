@@ -6,7 +6,7 @@ use holdfast_tests::netns::Link;
 
 /// The steps of an election, a catch-up, a write and a read, with room for attempts that fail. Each
 /// may take a round trip and a sync.
-const STEPS: u64 = 20;
+const STEPS: u32 = 20;
 /// The connections that those steps may open one after the other.
 const LOOK_UPS: u64 = 5;
 /// TCP repeats a lost handshake after a second.
@@ -72,6 +72,7 @@ impl NodeFaults {
 /// One fault, or all that are in force.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Conditions {
+    /// The servers, and then the hosts of clients, if those have their own.
     pub(super) nodes: Vec<NodeFaults>,
     /// By sender, then by receiver.
     pub(super) links: Vec<Vec<Link>>,
@@ -100,6 +101,11 @@ impl Conditions {
         self.set_links(|from, to| if is_cut(from, to) { Link::CUT } else { Link::UP });
     }
 
+    /// Cuts all links of one host.
+    pub(super) fn isolate(&mut self, host: usize) {
+        self.cut(|from, to| from == host || to == host);
+    }
+
     /// Adds another fault. Where both affect the same thing, the worse one counts.
     pub(super) fn overlay(&mut self, other: &Self) {
         self.is_idle |= other.is_idle;
@@ -123,17 +129,25 @@ impl Conditions {
         able.iter().copied().filter(|hub| 2 * reached(*hub) > voter_count).collect()
     }
 
+    fn open_links(&self) -> impl Iterator<Item = &Link> {
+        self.links.iter().flatten().filter(|link| !link.is_cut())
+    }
+
+    /// What the faults add to a round trip and a sync.
+    pub(super) fn step_time(&self) -> Duration {
+        let one_way_ms =
+            self.open_links().map(|link| u64::from(link.delay_ms) + u64::from(link.jitter_ms));
+        let sync_ms = self.nodes.iter().map(|node| node.sync_ms).max().unwrap_or(0);
+        Duration::from_millis(2 * one_way_ms.max().unwrap_or(0) + sync_ms)
+    }
+
     /// How long a group with a hub may take to serve, if `base` is enough without slow parts.
     pub(super) fn grace(&self, base: Duration) -> Duration {
-        let links = || self.links.iter().flatten().filter(|link| !link.is_cut());
-        let one_way_ms = links().map(|link| u64::from(link.delay_ms) + u64::from(link.jitter_ms));
-        let loss_percent = links().map(|link| u64::from(link.loss_percent)).max().unwrap_or(0);
-        let sync_ms = self.nodes.iter().map(|node| node.sync_ms).max().unwrap_or(0);
+        let loss_percent =
+            self.open_links().map(|link| u64::from(link.loss_percent)).max().unwrap_or(0);
         let look_up_ms = self.nodes.iter().map(|node| node.look_up_ms).max().unwrap_or(0);
-        let step_ms = 2 * one_way_ms.max().unwrap_or(0) + sync_ms;
-        base + Duration::from_millis(
-            STEPS * step_ms + LOOK_UPS * look_up_ms + LOSS_MS_PER_PERCENT * loss_percent,
-        )
+        base + STEPS * self.step_time()
+            + Duration::from_millis(LOOK_UPS * look_up_ms + LOSS_MS_PER_PERCENT * loss_percent)
     }
 
     /// Lists the faults, with the nodes' `ids`. `1>2` is the link from node 1 to node 2.

@@ -17,6 +17,7 @@ pub(super) enum Needs {
     Nothing,
     Links,
     Disks,
+    UnsyncedWrites,
     Names,
     WallClocks,
     ClockRates,
@@ -32,7 +33,7 @@ pub(super) struct Target<'a> {
 
 impl Target<'_> {
     /// The position of a node in a ring that begins at the target.
-    fn rank(&self, node: usize) -> usize {
+    pub(super) fn rank(&self, node: usize) -> usize {
         (node + self.count - self.node) % self.count
     }
 
@@ -53,7 +54,7 @@ pub(super) struct Kind {
     pub(super) inflict: Inflict,
 }
 
-type Inflict = fn(&mut Conditions, &mut Target<'_>);
+pub(super) type Inflict = fn(&mut Conditions, &mut Target<'_>);
 
 const fn kind(name: &'static str, needs: Needs, inflict: Inflict) -> Kind {
     Kind { name, needs, inflict }
@@ -64,7 +65,7 @@ pub(super) const KINDS: &[Kind] = &[
     kind("kill -9 of several nodes", Needs::Nothing, kill_several),
     kind("power failure", Needs::Links, cut_power),
     kind("SIGTERM", Needs::Nothing, |all, at| all.nodes[at.node].life = Life::Terminated),
-    kind("SIGSTOP", Needs::Nothing, |all, at| all.nodes[at.node].life = Life::Paused),
+    kind("SIGSTOP", Needs::Nothing, pause),
     kind("idle period", Needs::Nothing, |all, _| all.is_idle = true),
     kind("one slow disk", Needs::Disks, slow_disk),
     kind("all disks slow", Needs::Disks, slow_disks),
@@ -73,9 +74,9 @@ pub(super) const KINDS: &[Kind] = &[
     kind("slow names", Needs::Names, slow_names),
     kind("one wall clock set", Needs::WallClocks, set_wall_clock),
     kind("clocks at different rates", Needs::ClockRates, clock_rates),
-    kind("one node alone", Needs::Links, |all, at| all.cut(|a, b| a == at.node || b == at.node)),
-    kind("one node is not heard", Needs::Links, |all, at| all.cut(|from, _| from == at.node)),
-    kind("one node hears nothing", Needs::Links, |all, at| all.cut(|_, to| to == at.node)),
+    kind("one node alone", Needs::Links, isolate),
+    kind("one node is not heard", Needs::Links, mute),
+    kind("one node hears nothing", Needs::Links, deafen),
     kind("one node reaches one other", Needs::Links, reach_one),
     kind("two halves", Needs::Links, halves),
     kind("two halves and a bridge", Needs::Links, bridged_halves),
@@ -86,9 +87,25 @@ pub(super) const KINDS: &[Kind] = &[
     kind("loss", Needs::Links, loss),
 ];
 
+pub(super) fn pause(all: &mut Conditions, at: &mut Target<'_>) {
+    all.nodes[at.node].life = Life::Paused;
+}
+
+pub(super) fn isolate(all: &mut Conditions, at: &mut Target<'_>) {
+    all.isolate(at.node);
+}
+
+pub(super) fn mute(all: &mut Conditions, at: &mut Target<'_>) {
+    all.cut(|from, _| from == at.node);
+}
+
+pub(super) fn deafen(all: &mut Conditions, at: &mut Target<'_>) {
+    all.cut(|_, to| to == at.node);
+}
+
 /// No FIN and no RST reaches the others.
 fn cut_power(all: &mut Conditions, at: &mut Target<'_>) {
-    all.cut(|from, to| from == at.node || to == at.node);
+    all.isolate(at.node);
     all.nodes[at.node].life = Life::Killed;
     all.nodes[at.node].is_powerless = true;
 }

@@ -8,6 +8,7 @@ mod export;
 
 use std::collections::{BTreeMap, HashSet};
 use std::hash::Hash;
+use std::time::Duration;
 
 pub use export::History;
 
@@ -209,15 +210,18 @@ pub struct Held {
     pub until: u64,
 }
 
-/// Counts the pairs of clients that held one lock at the same time.
+/// Describes where two clients held one lock at the same time.
 #[must_use]
-pub fn shared_locks(held: &[Held]) -> usize {
+pub fn overlaps(held: &[Held]) -> Vec<String> {
     let mut held = held.to_vec();
     held.sort_by_key(|one| one.returned);
-    let overlap = |(place, one): (usize, &Held)| {
-        held[place + 1..].iter().filter(|other| other.returned < one.until).count()
+    let describe = |pair: &[Held]| {
+        let [first, until, second] =
+            [pair[0].returned, pair[0].until, pair[1].returned].map(Duration::from_nanos);
+        format!("two holders: one from {first:.3?} until {until:.3?}, one from {second:.3?}")
     };
-    held.iter().enumerate().map(overlap).sum()
+    // If any two overlap, two neighbours do.
+    held.windows(2).filter(|pair| pair[1].returned < pair[0].until).map(describe).collect()
 }
 
 /// A fencing token that a client received.
@@ -311,8 +315,8 @@ mod tests {
     #[test]
     fn two_holders_of_a_lock_are_seen() {
         let held = |returned, until| Held { called: returned - 1, returned, until };
-        assert_eq!(shared_locks(&[held(10, 20), held(21, 30)]), 0);
-        assert_eq!(shared_locks(&[held(10, 20), held(15, 30)]), 1);
+        assert_eq!(overlaps(&[held(10, 20), held(21, 30)]).len(), 0);
+        assert_eq!(overlaps(&[held(10, 20), held(15, 30)]).len(), 1);
     }
 
     #[test]

@@ -2,7 +2,8 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use holdfast_tests::client::{Client, Received};
@@ -10,11 +11,10 @@ use holdfast_tests::clock_rate::{self, Clock};
 use holdfast_tests::cluster::{Cluster, Node, Place};
 use holdfast_tests::netns::Net;
 use holdfast_tests::random::Random;
-use holdfast_tests::wait::TIME_LIMIT;
+use holdfast_tests::wait::{TIME_LIMIT, wait_until};
 use holdfast_tests::wire::Reply;
 use holdfast_tests::{skip, slow_disk, slow_names, wall_clock};
 
-use super::Plan;
 use super::conditions::{Conditions, Life, NodeFaults};
 use super::faults::Needs;
 use super::timeline::Timeline;
@@ -36,6 +36,8 @@ pub(super) struct Status {
 pub(super) struct Machines {
     /// Declared before `net`, so that the nodes end before their namespaces.
     pub(super) cluster: Cluster,
+    /// Nodes that never start. Clients run with their links and their wall clocks.
+    client_hosts: Vec<Node>,
     net: Option<Net>,
     /// The kinds of fault that this machine allows.
     pub(super) allows: Vec<Needs>,
@@ -56,10 +58,18 @@ pub(super) fn ask(node: &Node, line: &str, wait: Duration) -> Option<Reply> {
 }
 
 impl Machines {
-    /// Forms a cluster. Reports the faults that this machine does not allow.
-    pub(super) fn start(plan: &Plan) -> Self {
+    /// Prepares hosts for the `wanted` faults and for those of links, and lets `launch` start the
+    /// servers. Reports the faults that this machine does not allow.
+    pub(super) fn start(
+        servers: usize,
+        client_hosts: usize,
+        wanted: &[Needs],
+        launch: impl FnOnce(&[Place]) -> Cluster,
+    ) -> Self {
+        let hosts = servers + client_hosts;
         type Enable = fn(&mut Place);
-        let options: [(Needs, Enable); 4] = [
+        let options: [(Needs, Enable); 5] = [
+            (Needs::UnsyncedWrites, |place| place.loses_unsynced_writes = true),
             (Needs::Disks, |place| place.slow_disk = true),
             (Needs::Names, |place| place.slow_names = true),
             (Needs::WallClocks, |place| place.own_wall_clock = true),
@@ -69,26 +79,44 @@ impl Machines {
         for (needs, enable) in options {
             let mut alone = Place::default();
             enable(&mut alone);
-            if alone.is_possible() {
+            if wanted.contains(&needs) && alone.is_possible() {
                 enable(&mut place);
                 allows.push(needs);
             }
         }
-        let net = Net::new(plan.nodes)
-            .map_err(|why| skip::unsupported(&format!("faults of links: {why}")));
+        let net =
+            Net::new(hosts).map_err(|why| skip::unsupported(&format!("faults of links: {why}")));
         let net = net.ok();
         allows.extend(net.as_ref().map(|_| Needs::Links));
         let places =
-            net.as_ref().map_or_else(|| vec![place.clone(); plan.nodes], |net| net.places(&place));
-        let args: &[&str] = if plan.lease_reads { &["--raft-lease-reads", "yes"] } else { &[] };
-        let cluster = Cluster::with_groups(&places, plan.groups, args);
-        if plan.groups > 1 {
-            let _ = cluster.nodes[0].operate("RAFT.CLUSTER REBALANCE");
+            net.as_ref().map_or_else(|| vec![place.clone(); hosts], |net| net.places(&place));
+        let client_host = |place: &Place| {
+            let place = Place {
+                prefix: place.prefix.clone(),
+                own_wall_clock: place.own_wall_clock,
+                ..Place::default()
+            };
+            Node::unstarted(&place, &Vec::new())
+        };
+        Self {
+            cluster: launch(&places[..servers]),
+            client_hosts: places[servers..].iter().map(client_host).collect(),
+            net,
+            allows,
+            ids: (1..=servers as i64).collect(),
+            status: vec![Status::default(); servers],
+            conditions: Conditions::healthy(hosts),
         }
-        let ids = cluster.nodes.iter().map(Node::id).collect();
-        let (status, conditions) =
-            (vec![Status::default(); plan.nodes], Conditions::healthy(plan.nodes));
-        Self { cluster, net, allows, ids, status, conditions }
+    }
+
+    /// The conditions without any fault.
+    pub(super) fn healthy(&self) -> Conditions {
+        Conditions::healthy(self.conditions.nodes.len())
+    }
+
+    /// A command that runs `program` on a host of clients.
+    pub(super) fn client_command(&self, host: usize, program: &Path) -> Command {
+        self.client_hosts[host].command(program)
     }
 
     /// Changes the conditions. Does not wait for nodes that start or end.
@@ -99,7 +127,8 @@ impl Machines {
         let old = std::mem::replace(&mut self.conditions, new);
         for (at, old) in old.nodes.into_iter().enumerate() {
             let new = self.conditions.nodes[at];
-            impose_surroundings(self.cluster.nodes[at].dir(), old, new);
+            let host = self.cluster.nodes.iter().chain(&self.client_hosts).nth(at);
+            impose_surroundings(host.expect("a host").dir(), old, new);
             if let Some(net) = self.net.as_ref().filter(|_| new.is_powerless && !old.is_powerless) {
                 net.forget_connections(at);
             }
@@ -175,8 +204,34 @@ impl Machines {
         (0..self.ids.len()).filter(works).collect()
     }
 
-    /// Writes each node's logs to `dir`, under the last number of its address.
-    pub(super) fn save_logs(&self, dir: &Path) -> io::Result<()> {
+    /// Waits for the nodes that are starting.
+    pub(super) fn wait_loaded(&mut self, timeline: &Timeline) {
+        let failures = timeline.failures().len();
+        wait_until("the nodes have loaded", || {
+            self.watch(timeline);
+            assert!(
+                timeline.failures().len() == failures,
+                "the run cannot go on without that node"
+            );
+            self.status.iter().all(|status| status.loads_since.is_none())
+        });
+    }
+
+    /// If the run has failed, saves its timeline and the logs, and returns their directory.
+    pub(super) fn save_evidence(&self, seed: u64, timeline: &Timeline) -> Option<PathBuf> {
+        if timeline.failures().is_empty() {
+            return None;
+        }
+        let name = format!("holdfast-torture-{}-seed-{seed}", std::process::id());
+        let dir = std::env::temp_dir().join(name);
+        timeline.catch(|| self.save_logs(&dir, timeline).expect("saving the logs"))?;
+        Some(dir)
+    }
+
+    /// Each node's log is named by the last number of its address.
+    fn save_logs(&self, dir: &Path, timeline: &Timeline) -> io::Result<()> {
+        fs::create_dir_all(dir)?;
+        fs::write(dir.join("timeline.txt"), timeline.text())?;
         self.cluster.nodes.iter().enumerate().try_for_each(|(at, node)| {
             let earlier = fs::read_to_string(node.dir().join(EARLIER_LOGS)).unwrap_or_default();
             fs::write(dir.join(format!("host-{}.log", at + 1)), earlier + &node.log())

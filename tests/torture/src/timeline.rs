@@ -1,14 +1,13 @@
 //! The timeline of a run, and what went wrong in it.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-
-use super::Plan;
 
 /// Shared by all threads of a run.
 pub(super) struct Timeline {
     began: Instant,
-    /// Whether lines also go to standard error.
+    /// Whether lines also go to standard output.
     tells: bool,
     lines: Mutex<Vec<String>>,
     failures: Mutex<Vec<String>>,
@@ -24,9 +23,13 @@ pub(super) fn wall_time() -> Duration {
 }
 
 impl Timeline {
-    pub(super) fn new(plan: &Plan) -> Self {
+    pub(super) fn quiet() -> Self {
         let (lines, failures) = Default::default();
-        Self { began: Instant::now(), tells: plan.tells, lines, failures }
+        Self { began: Instant::now(), tells: false, lines, failures }
+    }
+
+    pub(super) fn printed() -> Self {
+        Self { tells: true, ..Self::quiet() }
     }
 
     pub(super) fn elapsed(&self) -> Duration {
@@ -40,7 +43,7 @@ impl Timeline {
         let (hour, minute, second) = (s / 3_600 % 24, s / 60 % 60, s % 60);
         let line = format!("{hour:02}:{minute:02}:{second:02}.{ms:03} {elapsed:>8.3}  {text}");
         if self.tells {
-            eprintln!("{line}");
+            println!("{line}");
         }
         locked(&self.lines).push(line);
     }
@@ -48,7 +51,17 @@ impl Timeline {
     /// Notes that the cluster has broken a promise.
     pub(super) fn fail(&self, text: &str) {
         self.note(&format!("FAILED: {text}"));
-        locked(&self.failures).push(format!("at {:.1?}: {text}", self.elapsed()));
+        locked(&self.failures).push(format!("{text} (at {:.1?})", self.elapsed()));
+    }
+
+    /// Runs checks that are assertions. A panic becomes a failure, and returns `None`.
+    pub(super) fn catch<T>(&self, checks: impl FnOnce() -> T) -> Option<T> {
+        let ended = catch_unwind(AssertUnwindSafe(checks));
+        if let Err(panic) = &ended {
+            let text = panic.downcast_ref::<String>().map(String::as_str);
+            self.fail(text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic"));
+        }
+        ended.ok()
     }
 
     pub(super) fn failures(&self) -> Vec<String> {

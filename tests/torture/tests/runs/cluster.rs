@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use holdfast_torture::{Plan, run};
+use holdfast_torture::cluster::{Plan, run};
 
 fn short_run(plan: &Plan) {
     let (report, seed) = (run(plan), plan.seed);

@@ -1,14 +1,18 @@
-//! Short runs of `lock-torture`. Without a mutant it must find no violation, with one it must.
+//! Short runs of the lock workload. Without a mutant it must find no violation, with one it must.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-/// Runs `lock-torture`, which must succeed and print `wanted`.
+use holdfast_tests::skip;
+
+/// Runs the lock workload, which must succeed and print `wanted`.
 fn torture(args: &str, wanted: &str) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_lock-torture"));
-    // Standard error tells what was skipped.
-    let output = command.args(args.split(' ')).stderr(Stdio::inherit()).output().unwrap();
-    let text = String::from_utf8_lossy(&output.stdout);
+    let mut command = Command::new(env!("CARGO_BIN_EXE_torture"));
+    let output = command.arg("locks").args(args.split(' ')).output().unwrap();
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(output.status.success() && text.contains(wanted), "{text}");
+    text.lines()
+        .filter_map(|line| line.strip_prefix("!!! SKIPPED: main: "))
+        .for_each(skip::unsupported);
 }
 
 #[test]

@@ -17,8 +17,8 @@ use holdfast_tests::wire::Reply;
 
 use super::caller::{Caller, Told, numbers, read_all, words};
 use super::clients::Shared;
-use super::timeline::locked;
 use super::{Plan, Report};
+use crate::timeline::locked;
 use history::{Pushed, Queue};
 
 const CONSUMERS: usize = 4;

@@ -9,7 +9,7 @@ use holdfast_tests::random::Random;
 use holdfast_tests::wire::Reply;
 
 use super::history::{Answer, Command, Key, Outcome, Step};
-use crate::caller::{REPLY_TIMEOUT, Told, words};
+use crate::cluster::caller::{REPLY_TIMEOUT, Told, words};
 
 /// The channel of all messages. Each is the number of a connection, that of a step, and [`now_us`], with colons between.
 pub(super) const CHANNEL: &str = "pipelines";

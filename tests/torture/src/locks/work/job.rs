@@ -50,12 +50,12 @@ fn wait_for(process: &Process, text: &str, count: usize) -> Result<(), String> {
 
 impl Job {
     /// Returns when the workers run.
-    pub(super) fn start(zones: &Zones, ttl: Duration) -> Result<Self, String> {
+    pub(super) fn start(zones: &Zones<'_>, ttl: Duration) -> Result<Self, String> {
         let (mut holder, mut successor) = (Process::new("holder"), Process::new("successor"));
         let (program, dir) = (program()?, holder.dir().to_owned());
         let command = |client, script| {
-            let mut command = zones.command(client, &program);
-            command.args(zones.node_args()).arg(format!("--ttl={}ms", ttl.as_millis()));
+            let mut command = zones.command(client, &program, &[]);
+            command.arg(format!("--ttl={}ms", ttl.as_millis()));
             command.args([LOCK, "--", "sh", "-c", script, "sh"]).arg(&dir);
             command
         };

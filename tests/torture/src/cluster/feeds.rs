@@ -15,8 +15,8 @@ use holdfast_tests::wire::Reply;
 
 use super::caller::{Caller, REPLY_TIMEOUT, Told, connect_any, read_all, words};
 use super::clients::Shared;
-use super::timeline::locked;
 use super::{FeedCounts, Plan, Report};
+use crate::timeline::locked;
 
 const READERS: usize = 2;
 

@@ -10,11 +10,13 @@ use holdfast_tests::random::Random;
 use holdfast_tests::wait::{TIME_LIMIT, is_true_within};
 
 use super::clients::Shared;
-use super::conditions::{Conditions, Life};
-use super::faults::{KINDS, Kind, Needs, Target};
 use super::judge::{Verdict, Views, judge, note_states};
-use super::machines::{Machines, ask};
+use super::time::Period;
 use super::{Plan, Report};
+use crate::conditions::{Conditions, Life};
+use crate::faults::{KINDS, Kind, Needs, Target};
+use crate::machines::{Machines, ask};
+use crate::timeline::locked;
 
 /// Most faults in force at once.
 const OVERLAP_MAX: usize = 3;
@@ -101,7 +103,7 @@ impl<'a> Nemesis<'a> {
         }
         // Without a verdict, the next change may come in the middle of an election.
         if self.random.below(4) == 0 || self.machines.conditions.is_idle {
-            return self.sleep(0, 300);
+            return self.random.sleep_ms(0, 300);
         }
         match self.judge() {
             Verdict::Served(_) => {}
@@ -113,13 +115,25 @@ impl<'a> Nemesis<'a> {
             }
             Verdict::NoMajority => {}
         }
-        self.sleep(100, 900);
+        self.random.sleep_ms(100, 900);
         // The judge is a client too, of every group.
         std::thread::sleep(self.plan.pause * self.plan.groups as u32 / 2);
     }
 
-    fn sleep(&mut self, least_ms: u64, most_ms: u64) {
-        std::thread::sleep(Duration::from_millis(self.random.between(least_ms, most_ms)));
+    /// Tells the judge of TIME what has happened since the last call. Must precede a change of the faults.
+    fn end_period(&self) {
+        let terms = self
+            .machines
+            .working()
+            .into_iter()
+            .map(|at| self.machines.cluster.nodes[at].number("raft_term"));
+        let period = Period {
+            term: terms.max().unwrap_or(0),
+            end: self.shared.timeline.elapsed(),
+            conditions: &self.machines.conditions,
+            has_outage: self.is_in_outage,
+        };
+        locked(&self.shared.time_judge).note_period(&period);
     }
 
     fn count(&mut self, name: &'static str, details: &str) {
@@ -136,6 +150,7 @@ impl<'a> Nemesis<'a> {
                     let faults = self.machines.conditions.describe(&self.machines.ids);
                     timeline.note(&format!("served after {wait:.2?} under [{faults}]"));
                 }
+                self.end_period();
                 self.is_in_outage = false;
                 self.report.waits.push(wait);
                 self.report.windows_with_faults += usize::from(!self.faults.is_empty());
@@ -147,6 +162,7 @@ impl<'a> Nemesis<'a> {
     }
 
     fn impose(&mut self) {
+        self.end_period();
         let mut all = Conditions::healthy(self.plan.nodes);
         self.faults.iter().for_each(|fault| all.overlay(&fault.conditions));
         let down = all.nodes.iter().filter(|node| node.life >= Life::Terminated).count();
@@ -234,7 +250,7 @@ impl<'a> Nemesis<'a> {
             self.machines.watch(&self.shared.timeline);
             let has_come = check(self);
             if !has_come {
-                self.sleep(50, 200);
+                self.random.sleep_ms(50, 200);
             }
             has_come
         });
@@ -352,14 +368,14 @@ impl<'a> Nemesis<'a> {
         let victim = self.random.index(self.plan.nodes);
         let mut conditions = Conditions::healthy(self.plan.nodes);
         match self.machines.allows.contains(&Needs::Links) && self.random.below(2) == 0 {
-            true => conditions.cut(|from, to| from == victim || to == victim),
+            true => conditions.isolate(victim),
             false => conditions.nodes[victim].life = Life::Killed,
         }
         self.shared
             .timeline
             .note(&format!("{line} under [{}]", conditions.describe(&self.machines.ids)));
         self.machines.impose(conditions, &mut self.random);
-        self.sleep(0, 2_000);
+        self.random.sleep_ms(0, 2_000);
         self.impose();
         self.require_all_loaded();
         self.require(&format!("{line} succeeds"), |it| {

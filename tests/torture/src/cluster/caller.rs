@@ -8,7 +8,7 @@ use holdfast_tests::random::Random;
 use holdfast_tests::wait::wait_until;
 use holdfast_tests::wire::Reply;
 
-use super::timeline::Timeline;
+use crate::timeline::Timeline;
 
 /// How long a client waits for a reply. Longer than `raft-wait-timeout`, so that it sees those errors.
 pub(super) const REPLY_TIMEOUT: Duration = Duration::from_secs(6);

@@ -22,8 +22,8 @@ pub(crate) struct Burst {
 impl Burst {
     /// # Errors
     /// If a task has failed, or the held lock was lost.
-    pub(crate) async fn run(self) -> Result<(), String> {
-        let builder = RedLock::builder().nodes(self.nodes);
+    pub(crate) async fn run(&self) -> Result<(), String> {
+        let builder = RedLock::builder().nodes(&self.nodes);
         let builder = if self.cluster { builder.cluster() } else { builder };
         let client = builder.build().map_err(|error| error.to_string())?;
         let held =

@@ -13,10 +13,11 @@ use holdfast_tests::random::Random;
 use holdfast_tests::wire::Reply;
 
 use super::caller::{Caller, REPLY_TIMEOUT, Told, words};
-use super::faults::CLOCK_PPM_MAX;
-use super::timeline::{Timeline, locked, wall_time};
+use super::time::TimeJudge;
 use super::{Plan, Report};
-use crate::history::{Event, Held, Op, Token, shared_locks, tokens_out_of_order, violations};
+use crate::faults::CLOCK_PPM_MAX;
+use crate::history::{Event, Held, Op, Token, overlaps, tokens_out_of_order, violations};
+use crate::timeline::{Timeline, locked, wall_time};
 
 /// Number of concurrent clients.
 const CLIENTS: u64 = 8;
@@ -28,8 +29,6 @@ const LOCK_TTLS_MS: [u64; 2] = [300, 3_000];
 const LOCK_WAIT_MS: u64 = 500;
 /// How much faster than the fastest node's a cluster's clock may run while it approaches wall time.
 const SLEW_PPM_MAX: u64 = 500;
-/// How far TIME may be from wall time: a second, and what elections and clocks at different rates add.
-const TIME_OFFSET_MAX: Duration = Duration::from_secs(3);
 /// How often each node is asked for the time, and how often idle clients look for work.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -41,7 +40,6 @@ struct Seen {
     tokens: BTreeMap<String, Vec<Token>>,
     refused: usize,
     time_readings: usize,
-    time_offset_max: Duration,
 }
 
 /// What the threads of a run share.
@@ -55,6 +53,7 @@ pub(super) struct Shared {
     pub(super) may_lag: AtomicBool,
     /// The last reply to TIME by each node; `None` while it is no member.
     times: Vec<Mutex<Option<Duration>>>,
+    pub(super) time_judge: Mutex<TimeJudge>,
     seen: Mutex<Seen>,
 }
 
@@ -84,8 +83,9 @@ pub(super) fn spawn<'a>(
 impl Shared {
     pub(super) fn new(plan: &Plan, addrs: Vec<SocketAddr>) -> Self {
         let times = addrs.iter().map(|_| Mutex::new(Some(Duration::ZERO))).collect();
-        let (ends, is_idle, may_lag, seen) = Default::default();
-        Self { addrs, timeline: Timeline::new(plan), ends, is_idle, may_lag, times, seen }
+        let (ends, is_idle, may_lag, time_judge, seen) = Default::default();
+        let timeline = if plan.tells { Timeline::printed() } else { Timeline::quiet() };
+        Self { addrs, timeline, ends, is_idle, may_lag, times, time_judge, seen }
     }
 
     pub(super) fn caller(&self, seeds: &mut Random) -> Caller<'_> {
@@ -131,16 +131,17 @@ impl Shared {
                 self.timeline.fail(&format!("TIME went back by {back:?} on host {}", node + 1));
             }
             *last = time;
-            let offset = asked.saturating_sub(time).max(time.saturating_sub(wall_time()));
-            let mut seen = locked(&self.seen);
-            seen.time_readings += 1;
-            let text = || format!("TIME is off by {offset:.2?} on host {}", node + 1);
-            if offset > TIME_OFFSET_MAX && !self.may_lag.swap(true, Relaxed) {
+            let wall = asked..wall_time();
+            locked(&self.seen).time_readings += 1;
+            let mut judge = locked(&self.time_judge);
+            let before = judge.greatest_offset();
+            let text =
+                || format!("TIME is off by {:.2?} on host {}", time.abs_diff(asked), node + 1);
+            if !judge.admits(time, wall) && !self.may_lag.swap(true, Relaxed) {
                 self.timeline.fail(&text());
-            } else if offset.as_secs() > seen.time_offset_max.as_secs() {
+            } else if judge.greatest_offset().as_secs() > before.as_secs() {
                 self.timeline.note(&text());
             }
-            seen.time_offset_max = seen.time_offset_max.max(offset);
         }
     }
 
@@ -154,7 +155,9 @@ impl Shared {
         report.keys = seen.events.iter().map(|event| &event.key).collect::<BTreeSet<_>>().len();
         report.locks = seen.held.values().map(Vec::len).sum();
         report.tokens = seen.tokens.values().map(Vec::len).sum();
-        (report.time_readings, report.time_offset_max) = (seen.time_readings, seen.time_offset_max);
+        report.time_readings = seen.time_readings;
+        let time_judge = locked(&self.time_judge);
+        report.time_offset_max = time_judge.greatest_offset();
         for key in violations(&seen.events) {
             self.timeline.fail(&format!("the history of {key} is not linearizable"));
             for event in seen.events.iter().filter(|event| event.key == key) {
@@ -163,14 +166,9 @@ impl Shared {
         }
         for (name, held) in &seen.held {
             let mut held = held.clone();
-            held.sort_by_key(|one| one.returned);
-            // If any two overlap, two neighbours do.
-            for pair in held.windows(2).filter(|pair| shared_locks(pair) > 0) {
-                let [first, until, second] =
-                    [pair[0].returned, pair[0].until, pair[1].returned].map(Duration::from_nanos);
-                self.timeline.fail(&format!(
-                    "{name} had two holders: one from {first:.3?} until {until:.3?}, one from {second:.3?}"
-                ));
+            held.retain(|held| name.starts_with("lock:") || !time_judge.may_shorten(held));
+            for overlap in overlaps(&held) {
+                self.timeline.fail(&format!("{name} had {overlap}"));
             }
         }
         for (name, tokens) in &seen.tokens {

@@ -6,10 +6,11 @@ use std::fs::{self, File};
 use std::io::{self, BufWriter};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use clap::{Parser, value_parser};
-use holdfast_torture::{GRACE, Plan, Report, run};
+use clap::{Parser, Subcommand, value_parser};
+use holdfast_torture::cluster::{GRACE, Plan, Report, run};
+use holdfast_torture::{fresh_seed, locks};
 
 /// What each further run adds to the default pause of all clients, so that the load stays the same.
 /// Twice as much with several groups, whose heartbeats leave less processor time.
@@ -21,8 +22,10 @@ const START_INTERVAL: Duration = Duration::from_secs(2);
 /// linearizable, a pipeline loses its order, a job is doubled or lost, a connected majority does not
 /// serve while a fault lasts, a lock or a TTL ends early, or TIME goes back or leaves wall time.
 #[derive(Parser)]
-#[command(name = "scripts/torture")]
+#[command(name = "scripts/torture", args_conflicts_with_subcommands = true)]
 struct Options {
+    #[command(subcommand)]
+    workload: Option<Workload>,
     /// Duration of each run
     #[arg(long, default_value = "1", value_parser = minutes)]
     minutes: Duration,
@@ -54,6 +57,12 @@ struct Options {
     export: Option<PathBuf>,
 }
 
+#[derive(Subcommand)]
+enum Workload {
+    /// Take locks through the lock library and holdfast-lock while servers, links and clients fail
+    Locks(locks::Options),
+}
+
 /// Creates the directory at once, so that a wrong path does not cost a whole run.
 fn directory(text: &str) -> io::Result<PathBuf> {
     fs::create_dir_all(text)?;
@@ -67,8 +76,7 @@ fn minutes(text: &str) -> Result<Duration, String> {
 
 impl Options {
     fn plans(&self) -> Vec<Plan> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let first_seed = self.seed.unwrap_or(now.as_secs() % 1_000_000 * 100);
+        let first_seed = self.seed.unwrap_or_else(fresh_seed);
         let per_run_ms = PAUSE_MS_PER_RUN * u64::from(self.groups.min(2));
         let pause_ms = self.pause_ms.unwrap_or(per_run_ms * u64::from(self.runs - 1));
         let plan = |(run, nodes): (u8, &u8)| Plan {
@@ -87,6 +95,9 @@ impl Options {
 
 fn main() -> ExitCode {
     let options = Options::parse();
+    if let Some(Workload::Locks(options)) = &options.workload {
+        return locks::run(options);
+    }
     let plans = options.plans();
     let mut reports: Vec<Report> = std::thread::scope(|scope| {
         let mut threads = Vec::new();

@@ -11,11 +11,16 @@ mod zones;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use holdfast_tests::random::Random;
 use holdfast_tests::skip;
 use holdfast_tests::wait::is_true_within;
 
-use crate::Plan;
-use crate::clock::Draw;
+use super::Options;
+use super::servers::{self, Storage};
+use crate::conditions::Life;
+use crate::faults::Needs;
+use crate::machines::Machines;
+use crate::timeline::Timeline;
 use job::{Job, LOCK, TIMEOUT};
 use zones::{Client, Zones};
 
@@ -39,34 +44,34 @@ const FAULTS: &[Fault] = &[
     Fault { name: "a burst of acquisitions", ttl: DEFAULT_TTL, inflict: run_burst },
 ];
 
-/// Inflicts every fault once, and then random ones until the time is over. Returns the violations.
-pub(crate) fn run(plan: &Plan, seed: u64) -> Vec<String> {
-    let is_wanted = |name: &str| plan.only.as_ref().is_none_or(|only| name.contains(only.as_str()));
-    let faults: Vec<_> = FAULTS.iter().filter(|fault| is_wanted(fault.name)).collect();
-    if faults.is_empty() {
-        return vec!["there is no such fault of the work".to_owned()];
+/// Returns the machines, for their logs.
+pub(super) fn run(options: &Options, mut random: Random, timeline: &Timeline) -> Machines {
+    let (mut machines, _) = servers::start(options, &[Needs::Disks], &mut random);
+    if machines.allows.contains(&Needs::Links) {
+        timeline.catch(|| {
+            run_rounds(&mut Zones { options, timeline, machines: &mut machines, random })
+        });
+    } else {
+        skip::unsupported("overlaps of the work, which need faults of links");
     }
-    let mut draw = Draw::new(seed);
-    let mut zones = match Zones::start(plan, &mut draw) {
-        Ok(zones) => zones,
-        Err(why) => {
-            skip::unsupported(&format!("overlaps of the work: {why}"));
-            return Vec::new();
+    machines
+}
+
+/// Inflicts every fault once, and then random ones until the time is over.
+fn run_rounds(zones: &mut Zones) {
+    let faults: Vec<_> = FAULTS.iter().filter(|fault| zones.options.wants(fault.name)).collect();
+    assert!(!faults.is_empty(), "there is no such fault of the work");
+    zones.heal();
+    let end = Instant::now() + Duration::from_secs(zones.options.seconds);
+    let mut random = zones.random.fork();
+    let further = std::iter::repeat_with(|| &faults[random.index(faults.len())]);
+    for fault in faults.iter().chain(further.take_while(|_| Instant::now() < end)) {
+        zones.timeline.note(fault.name);
+        if let Err(error) = round(zones, fault) {
+            zones.timeline.fail(&format!("{}: {error}", fault.name));
         }
-    };
-    println!("\nwork, with {} ms each way between the hosts", plan.delay_ms);
-    let (began, mut violations) = (Instant::now(), Vec::new());
-    let further = std::iter::repeat_with(|| &faults[draw.below(faults.len() as u64) as usize]);
-    for fault in
-        faults.iter().chain(further.take_while(|_| began.elapsed().as_secs() < plan.seconds))
-    {
-        let result = round(&mut zones, fault);
         zones.heal();
-        let verdict = if result.is_ok() { "sound" } else { "UNSOUND" };
-        println!("{:>5.1} s  {}: {verdict}", began.elapsed().as_secs_f32(), fault.name);
-        violations.extend(result.err().map(|error| format!("{}: {error}", fault.name)));
     }
-    violations
 }
 
 fn round(zones: &mut Zones, fault: &Fault) -> Result<(), String> {
@@ -76,7 +81,8 @@ fn round(zones: &mut Zones, fault: &Fault) -> Result<(), String> {
 }
 
 fn cut_link(zones: &mut Zones, job: &mut Job) -> Result<(), String> {
-    zones.cut_off(Client::Holder);
+    let host = usize::from(zones.options.nodes) + Client::Holder as usize;
+    zones.impose(|all| all.isolate(host));
     job.wait_for_sigterm()
 }
 
@@ -97,38 +103,47 @@ fn end_command(_: &mut Zones, job: &mut Job) -> Result<(), String> {
 }
 
 fn kill_server(zones: &mut Zones, job: &mut Job) -> Result<(), String> {
-    fail_over(zones, job, "KILL")
+    fail_over(zones, job, Life::Killed)
 }
 
 fn stop_server(zones: &mut Zones, job: &mut Job) -> Result<(), String> {
-    fail_over(zones, job, "STOP")
+    fail_over(zones, job, Life::Paused)
 }
 
 /// Takes a server away at the worst moment, just before a renewal.
-fn fail_over(zones: &mut Zones, job: &mut Job, signal: &str) -> Result<(), String> {
-    let Some((victim, survivor)) = zones.victim_and_survivor() else { return job.finish() };
-    let mut client = survivor.client();
+fn fail_over(zones: &mut Zones, job: &mut Job, life: Life) -> Result<(), String> {
+    let count = usize::from(zones.options.nodes);
+    if count < 3 {
+        // No majority would remain.
+        return job.finish();
+    }
+    let cluster = &mut zones.machines.cluster;
+    let victim = if zones.options.servers == Storage::Raft { cluster.leader() } else { 0 };
+    let mut client = cluster.nodes[(victim + 1) % count].client();
     let mut left =
         || Duration::from_millis(client.cmd(&["PTTL", LOCK]).text().parse().unwrap_or(0));
     sleep(left().saturating_sub(DEFAULT_TTL * 2 / 3 + Duration::from_millis(50)));
-    victim.signal(signal);
+    zones.impose(|all| all.nodes[victim].life = life);
     let began = Instant::now();
     if is_true_within(TIMEOUT, || job.got_sigterm() || left() > DEFAULT_TTL * 3 / 4)
         && !job.got_sigterm()
     {
-        println!("         renewed {} ms after the fault", began.elapsed().as_millis());
+        zones.timeline.note(&format!("    renewed after {:.2?}", began.elapsed()));
     }
     job.finish()
 }
 
 fn run_burst(zones: &mut Zones, job: &mut Job) -> Result<(), String> {
     let program = std::env::current_exe().map_err(|error| error.to_string())?;
-    let mut command = zones.command(Client::Holder, &program);
-    command.args(["burst", "--tasks", &zones.plan.burst.to_string()]).args(zones.node_args());
+    let args = ["locks", "burst", "--tasks", &zones.options.burst.to_string()];
+    let mut command = zones.command(Client::Holder, &program, &args);
     let output = command.output().map_err(|error| error.to_string())?;
     job.finish()?;
     match output.status.success() {
         true => Ok(()),
-        false => Err(format!("W3: {}", String::from_utf8_lossy(&output.stderr).trim())),
+        false => Err(format!(
+            "W3: {}",
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).trim()
+        )),
     }
 }

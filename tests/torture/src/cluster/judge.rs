@@ -7,9 +7,9 @@ use holdfast_tests::groups::Group;
 use holdfast_tests::progress::{key_in, key_with_slot, time_to_serve_through};
 use holdfast_tests::wait::TIME_LIMIT;
 
-use super::machines::{Machines, ask};
 use super::merges::stalled_slots;
-use super::timeline::Timeline;
+use crate::machines::{Machines, ask};
+use crate::timeline::Timeline;
 
 /// The groups as each working node knows them.
 pub(super) struct Views(BTreeMap<usize, Vec<Group>>);

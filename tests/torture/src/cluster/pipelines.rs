@@ -17,8 +17,8 @@ use holdfast_tests::wait::wait_until;
 
 use super::caller::{connect_any, numbers, read_all};
 use super::clients::{POLL_INTERVAL, Shared};
-use super::timeline::locked;
 use super::{Plan, Report};
+use crate::timeline::locked;
 use connection::{CHANNEL, Connection, End, Names, keys_of, now_us};
 use history::{Key, Outcome, Step, Values, Violation, check, check_messages};
 
