@@ -4,8 +4,8 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
+#[cfg(unix)]
 use std::os::unix::net::UnixStream;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crate::wire::{self, Protocol, Reply};
@@ -19,6 +19,7 @@ const SECOND_OPINION_BYTES_MAX: usize = 1 << 20;
 
 enum Stream {
     Tcp(TcpStream),
+    #[cfg(unix)]
     Unix(UnixStream),
 }
 
@@ -55,7 +56,8 @@ impl Client {
     ///
     /// # Errors
     /// Those of the operating system.
-    pub fn connect_unix(path: &Path) -> io::Result<Self> {
+    #[cfg(unix)]
+    pub fn connect_unix(path: &std::path::Path) -> io::Result<Self> {
         Ok(Self::over(Stream::Unix(UnixStream::connect(path)?)))
     }
 
@@ -68,6 +70,7 @@ impl Client {
     pub fn local_addr(&self) -> Option<SocketAddr> {
         match &self.stream {
             Stream::Tcp(s) => s.local_addr().ok(),
+            #[cfg(unix)]
             Stream::Unix(_) => None,
         }
     }
@@ -129,6 +132,7 @@ impl Client {
     pub fn send_raw(&mut self, bytes: &[u8]) -> io::Result<()> {
         match &mut self.stream {
             Stream::Tcp(s) => s.write_all(bytes),
+            #[cfg(unix)]
             Stream::Unix(s) => s.write_all(bytes),
         }
     }
@@ -212,6 +216,7 @@ impl Client {
     pub fn finish_sending(&mut self) {
         let _ = match &self.stream {
             Stream::Tcp(s) => s.shutdown(Shutdown::Write),
+            #[cfg(unix)]
             Stream::Unix(s) => s.shutdown(Shutdown::Write),
         };
     }
@@ -220,6 +225,7 @@ impl Client {
     pub fn set_write_timeout(&mut self, wait: Duration) {
         let _ = match &self.stream {
             Stream::Tcp(s) => s.set_write_timeout(Some(wait)),
+            #[cfg(unix)]
             Stream::Unix(s) => s.set_write_timeout(Some(wait)),
         };
     }
@@ -237,6 +243,7 @@ impl Client {
                 s.set_read_timeout(Some(left))?;
                 s.read(&mut chunk)?
             }
+            #[cfg(unix)]
             Stream::Unix(s) => {
                 s.set_read_timeout(Some(left))?;
                 s.read(&mut chunk)?

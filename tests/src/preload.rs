@@ -48,6 +48,7 @@ fn library(dir: &Path, name: &str, source: &str) -> Result<PathBuf, String> {
 }
 
 /// Compiles a program in `dir` and returns its path.
+#[cfg(unix)]
 pub(crate) fn program(dir: &Path, name: &str, source: &str) -> Result<PathBuf, String> {
     let program = dir.join(name);
     compile(source, &[], &program).map(|()| program)

@@ -116,8 +116,10 @@ impl Process {
             return false;
         }
         let Received::Reply(reply) = client.receive(Duration::from_secs(5)) else { return false };
-        // Who has not logged in is not told whether the server is still loading.
-        !reply.is_error("LOADING") && (!reply.is_error("NOAUTH") || self.log().contains(READY))
+        // Who has not logged in is not told whether the server is still loading. Under Wine, the log
+        // is that of a stand-in.
+        !reply.is_error("LOADING")
+            && (!reply.is_error("NOAUTH") || cfg!(windows) || self.log().contains(READY))
     }
 
     /// Its directory, which is deleted on drop.
@@ -154,6 +156,12 @@ impl Process {
         self.child.as_ref().expect("a process").id()
     }
 
+    /// Whether it was started, and has not been killed or awaited since.
+    #[must_use]
+    pub fn is_started(&self) -> bool {
+        self.child.is_some()
+    }
+
     /// Whether it is running.
     pub fn is_alive(&mut self) -> bool {
         self.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)))
@@ -173,21 +181,7 @@ impl Process {
     /// When there is no process.
     #[track_caller]
     pub fn signal(&self, name: &str) {
-        let pid = self.pid().to_string();
-        let sent = Command::new("kill").args([&format!("-{name}"), &pid]).status();
-        assert!(sent.is_ok_and(|status| status.success()), "signal {name} to {pid}");
-        if name == "STOP" {
-            // Its other threads go on serving until the one that got the signal has a processor.
-            wait_until("the process has stopped", || !self.may_run());
-        }
-    }
-
-    /// Whether one of its threads runs or can be woken. Without `/proc`, none does.
-    fn may_run(&self) -> bool {
-        let threads = fs::read_dir(format!("/proc/{}/task", self.pid())).into_iter().flatten();
-        threads
-            .filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("status")).ok())
-            .any(|status| status.contains("State:\tR") || status.contains("State:\tS"))
+        signal(self.pid(), name);
     }
 
     /// Ends it with SIGTERM. Returns its exit code.
@@ -249,6 +243,29 @@ impl Process {
             .expect(field)
             * 1024
     }
+}
+
+/// Like [`Process::signal`], for a process that the test has started in another way.
+///
+/// # Panics
+/// When there is no such process.
+#[track_caller]
+pub fn signal(pid: u32, name: &str) {
+    let sent = Command::new("kill").args([format!("-{name}"), pid.to_string()]).status();
+    assert!(sent.is_ok_and(|status| status.success()), "signal {name} to {pid}");
+    // Its other threads go on serving until the one that got the signal has a processor. Under Wine,
+    // `kill` has waited for them.
+    if cfg!(unix) && name == "STOP" {
+        wait_until("the process has stopped", || !may_run(pid));
+    }
+}
+
+/// Whether one of its threads runs or can be woken. Without `/proc`, none does.
+fn may_run(pid: u32) -> bool {
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten();
+    threads
+        .filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("status")).ok())
+        .any(|status| status.contains("State:\tR") || status.contains("State:\tS"))
 }
 
 impl Drop for Process {

@@ -29,7 +29,8 @@ const BLOCKS: u16 = (EPHEMERAL_PORT_MIN - RAFT_PORT_OFFSET - PORT_MIN) / BLOCK_L
 /// A process that runs many tests gives its oldest blocks back.
 const CLAIMS_MAX: usize = 50;
 const START_ATTEMPTS: usize = 5;
-pub(crate) const NOT_BUILT: &str =
+/// What a test says if it finds no `holdfast-server`.
+pub const NOT_BUILT: &str =
     "no server to test: run `cargo build --workspace --bins --tests`, or set HOLDFAST_SERVER_BIN";
 
 /// Which server to test.
@@ -145,7 +146,7 @@ impl Server {
         Self::start_with((kind, None), args, &[], environment)
     }
 
-    /// Like [`Server::start`], for one of [`other_releases`].
+    /// Like [`Server::start`], for any program, such as one of [`other_releases`].
     ///
     /// # Panics
     /// As [`Server::start`].
@@ -162,9 +163,10 @@ impl Server {
     ) -> Self {
         let is_usual = program.is_none();
         let program = program.or_else(|| kind.binary()).expect(NOT_BUILT);
+        let name = program.file_name().unwrap_or_default().display();
         let started = with_free_ports(|| {
             let port = free_port();
-            let mut process = Process::new(&format!("{} {port}", kind.name()));
+            let mut process = Process::new(&format!("{name} {port}"));
             process.enables_debug = is_usual;
             process.environment.clone_from(environment);
             for (name, bytes) in files {
@@ -173,9 +175,7 @@ impl Server {
             let mut server = Self { process, port, kind, program: program.clone() };
             server.start_again(args).map(|()| server)
         });
-        started.unwrap_or_else(|log| {
-            panic!("{} did not start with {args:?}; its log:\n{log}", kind.name())
-        })
+        started.unwrap_or_else(|log| panic!("{name} did not start with {args:?}; its log:\n{log}"))
     }
 
     /// Kills the process, as a crash would.
@@ -335,7 +335,13 @@ fn oracle() -> Option<PathBuf> {
     if let Some(path) = std::env::var_os("HOLDFAST_ORACLE_BIN") {
         return Some(PathBuf::from(path)).filter(|p| p.is_file());
     }
+    find("redis-server")
+}
+
+/// Looks for a program in `PATH`.
+#[must_use]
+pub fn find(name: &str) -> Option<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH")?)
-        .map(|dir| dir.join("redis-server"))
+        .map(|dir| dir.join(name))
         .find(|path| path.is_file())
 }

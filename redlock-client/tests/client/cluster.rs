@@ -4,22 +4,8 @@ use std::time::{Duration, Instant};
 
 use redlock_client::{Error, Guarantee, RedLock, Retry};
 
-use crate::common::server::{Server, binaries, our_binary};
+use crate::common::server::{Server, binaries, cluster};
 use crate::common::{BOUND, LONG, eventually_async};
-
-async fn cluster() -> Vec<Server> {
-    let binary = our_binary();
-    let mut servers = Vec::new();
-    for _ in 0..3 {
-        servers.push(Server::start(&binary, &["--raft", "yes"]).await);
-    }
-    assert!(servers[0].call("RAFT.CLUSTER INIT").await.starts_with('+'));
-    for server in &servers[1..] {
-        let join = format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", servers[0].port);
-        eventually_async("it joins", async || server.call(&join).await.starts_with('+')).await;
-    }
-    servers
-}
 
 fn client(servers: &[Server]) -> RedLock {
     RedLock::builder()
@@ -34,7 +20,7 @@ async fn leader(servers: &[Server]) -> usize {
     let mut found = None;
     eventually_async("a leader", async || {
         for (index, server) in servers.iter().enumerate() {
-            if server.is_running() && server.call("INFO raft").await.contains("raft_role:leader") {
+            if server.is_started() && server.call("INFO raft").await.contains("raft_role:leader") {
                 found = Some(index);
             }
         }
@@ -46,7 +32,7 @@ async fn leader(servers: &[Server]) -> usize {
 
 #[tokio::test]
 async fn a_lock_outlives_its_leader_and_tokens_grow() {
-    let mut servers = cluster().await;
+    let mut servers = cluster(3, 1).await;
     let redlock = client(&servers);
     let lock = redlock.lock("k", LONG);
     let first = lock.acquire_before(Instant::now() + BOUND).await.unwrap();
@@ -71,7 +57,7 @@ async fn a_lock_outlives_its_leader_and_tokens_grow() {
     assert!(next.token() > token);
     next.release().await.unwrap();
 
-    let rest = (0..3).find(|index| *index != head && servers[*index].is_running()).unwrap();
+    let rest = (0..3).find(|index| *index != head && servers[*index].is_started()).unwrap();
     servers[rest].kill();
     let error = redlock.lock("k", LONG).try_acquire().await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { .. }), "{error}");

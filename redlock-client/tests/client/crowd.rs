@@ -159,12 +159,12 @@ async fn a_waiter_asks_when_the_queues_cannot_give_a_majority() {
         servers[1].call("INFO locks").await.contains("locks_waiting:3\r\n")
     })
     .await;
-    servers[0].signal("-STOP");
+    servers[0].signal("STOP");
     let _ = guard.release().await;
     while let Some(waiting) = waiting.join_next().await {
         waiting.unwrap();
     }
-    servers[0].signal("-CONT");
+    servers[0].signal("CONT");
     nowhere(&servers, "k").await;
 }
 

@@ -6,12 +6,13 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use holdfast_tests::skip;
 use redlock_client::{Error, RedLock, Retry};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::common::fake::FakeNode;
-use crate::common::server::{ours, skipped};
+use crate::common::server::ours;
 use crate::common::{BOUND, LONG, eventually_async, patient};
 
 const README: &str = include_str!("../../README.md");
@@ -71,7 +72,9 @@ fn the_sql_refuses_a_former_holder() {
         Ok(output) => {
             assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         }
-        Err(error) => skipped(&format!("the SQL of README.md: cannot run python3: {error}")),
+        Err(error) => {
+            skip::missing_tool(&format!("the SQL of README.md: cannot run python3: {error}"))
+        }
     }
 }
 

@@ -99,8 +99,8 @@ fn no_error_about_a_url_shows_a_part_of_its_password() {
 
 #[tokio::test]
 async fn a_server_that_repeats_the_password_is_not_quoted() {
-    let Some(binary) = crate::common::server::find("redis-server") else {
-        return crate::common::server::skipped(
+    let Some(binary) = holdfast_tests::server::find("redis-server") else {
+        return holdfast_tests::skip::missing_tool(
             "no redis-server in PATH; no server repeats a password",
         );
     };

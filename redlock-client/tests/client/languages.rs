@@ -12,6 +12,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use holdfast_tests::process::signal;
+use holdfast_tests::skip;
 use redlock_client::{Error, Kept, RedLock};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
@@ -19,7 +21,7 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use crate::common::server::{Server, nowhere, our_binary, ours, signal, skipped};
+use crate::common::server::{Server, nowhere, our_binary, ours};
 use crate::common::{BOUND, LONG, eventually_async};
 
 const TTL_MS: u64 = 1000;
@@ -117,7 +119,9 @@ impl Program {
 fn programs() -> Vec<String> {
     let given = std::env::var("REDLOCK_PROGRAMS").unwrap_or_default();
     if given.is_empty() {
-        skipped("REDLOCK_PROGRAMS is not set; the packages for other languages were not tested");
+        skip::missing_tool(
+            "REDLOCK_PROGRAMS is not set; the packages for other languages were not tested",
+        );
     }
     let own = std::env::current_exe().unwrap();
     let own = format!(
@@ -155,28 +159,28 @@ async fn every_language_keeps_the_same_promises() {
         assert!(third > second, "{command}");
 
         // A holder that is paused past its lease knows that it has lost the lock.
-        program.signal("-STOP");
+        program.signal("STOP");
         let guard = lock.acquire_for(BOUND).await.unwrap();
         assert!(guard.token().unwrap() > third, "{command}");
-        program.signal("-CONT");
+        program.signal("CONT");
         assert_eq!(program.ask("owned").await, "no", "{command}");
         assert_eq!(program.ask("release").await, "lost", "{command}");
         guard.release().await.unwrap();
 
         // One silent server of three changes nothing. Two are too many, and that is no contention.
-        servers[0].signal("-STOP");
+        servers[0].signal("STOP");
         program.lock(TTL_MS, 5000).await;
         assert_eq!(program.ask("release").await, "released", "{command}");
-        servers[1].signal("-STOP");
+        servers[1].signal("STOP");
         for wait_ms in [0, 200] {
             let answer = program.ask(&format!("lock k 1000 {wait_ms}")).await;
             assert_eq!(answer, "unavailable", "{command}, after {wait_ms} ms");
         }
-        servers[..2].iter().for_each(|server| server.signal("-CONT"));
+        servers[..2].iter().for_each(|server| server.signal("CONT"));
 
         // The lock of a killed program ends with its lease.
         program.lock(TTL_MS, 5000).await;
-        program.signal("-KILL");
+        program.signal("KILL");
         drop(lock.acquire_for(BOUND).await.unwrap());
         nowhere(&servers, "k").await;
     }
@@ -247,10 +251,10 @@ async fn languages_exclude_one_another_while_servers_fail() {
     };
     for number in 0..servers.len() {
         let held_back = held_everywhere(&servers).await;
-        servers[number].signal("-STOP");
+        servers[number].signal("STOP");
         drop(held_back);
         sleep(fault).await;
-        servers[number].signal("-CONT");
+        servers[number].signal("CONT");
         sleep(recovery).await;
         let held_back = held_everywhere(&servers).await;
         servers[number].kill();

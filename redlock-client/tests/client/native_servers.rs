@@ -270,72 +270,6 @@ async fn a_holder_can_enter_again() {
     nowhere(&servers, "k").await;
 }
 
-/// The resource under the lock. A write with a token smaller than `newest` is refused.
-#[derive(Default)]
-struct Register {
-    newest: u64,
-    value: u64,
-}
-
-#[tokio::test]
-async fn no_acknowledged_write_is_lost_while_nodes_die_and_freeze() {
-    let mut servers = ours(5).await;
-    let register = Arc::new(Mutex::new(Register::default()));
-    let (acknowledged, refused) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
-    let done = Arc::new(AtomicUsize::new(0));
-    let mut workers = JoinSet::new();
-    for _ in 0..4 {
-        let redlock = quick(&servers);
-        let (register, done) = (Arc::clone(&register), Arc::clone(&done));
-        let (acknowledged, refused) = (Arc::clone(&acknowledged), Arc::clone(&refused));
-        workers.spawn(async move {
-            let lock = redlock.lock("k", Duration::from_secs(3));
-            while done.load(Ordering::SeqCst) == 0 {
-                let Ok(guard) = lock.acquire_before(Instant::now() + BOUND).await else { continue };
-                let token = guard.token().unwrap();
-                let value = register.lock().await.value;
-                tokio::time::sleep(Duration::from_millis(2)).await;
-                let mut register = register.lock().await;
-                if token < register.newest {
-                    refused.fetch_add(1, Ordering::SeqCst);
-                } else {
-                    assert!(token > register.newest || register.newest == 0, "a token twice");
-                    (register.newest, register.value) = (token, value + 1);
-                    acknowledged.fetch_add(1, Ordering::SeqCst);
-                }
-                drop(register);
-                let _ = guard.release().await;
-            }
-        });
-    }
-    let reached = async |count: u64| {
-        eventually_async("the work goes on", async || acknowledged.load(Ordering::SeqCst) >= count)
-            .await;
-        acknowledged.load(Ordering::SeqCst)
-    };
-    let count = reached(20).await;
-    servers[0].kill();
-    let count = reached(count + 20).await;
-    servers[1].signal("-STOP");
-    let count = reached(count + 20).await;
-    servers[1].signal("-CONT");
-    servers[0].start_again().await;
-    servers[2].kill();
-    let count = reached(count + 20).await;
-    servers[2].start_again().await;
-    reached(count + 20).await;
-    done.store(1, Ordering::SeqCst);
-    while let Some(worker) = workers.join_next().await {
-        worker.unwrap();
-    }
-    assert_eq!(
-        register.lock().await.value,
-        acknowledged.load(Ordering::SeqCst),
-        "a write was lost"
-    );
-    nowhere(&servers[3..], "k").await;
-}
-
 #[tokio::test]
 async fn a_node_that_forgot_its_locks_does_not_make_a_second_majority() {
     let mut servers = ours(3).await;
@@ -381,7 +315,7 @@ async fn one_frozen_node_of_five_costs_little() {
     let redlock = quick(&servers);
     let lock = redlock.lock("k", LONG);
     lock.acquire().await.unwrap().release().await.unwrap();
-    servers[0].signal("-STOP");
+    servers[0].signal("STOP");
     let start = Instant::now();
     for _ in 0..50 {
         let guard = lock.acquire().await.unwrap();
@@ -389,6 +323,6 @@ async fn one_frozen_node_of_five_costs_little() {
         guard.release().await.unwrap();
     }
     assert!(start.elapsed() < Duration::from_secs(10), "a timeout was waited for each time");
-    servers[0].signal("-CONT");
+    servers[0].signal("CONT");
     nowhere(&servers, "k").await;
 }

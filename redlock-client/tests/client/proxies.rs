@@ -1,20 +1,23 @@
 //! Servers behind an address that moves, and behind twemproxy.
 
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
+use holdfast_tests::process::Process;
+use holdfast_tests::server::{find, free_port};
+use holdfast_tests::skip;
 use redlock_client::{Error, Guarantee, RedLock};
 use tokio::net::TcpStream;
 
 use crate::common::fake::{Act, FakeNode};
 use crate::common::relay::Relay;
-use crate::common::server::{Server, find, free_port, nowhere, operate, skipped};
+use crate::common::server::{Server, nowhere, operate};
 use crate::common::{BOUND, LONG, all_clear, eventually, eventually_async, patient};
 
 #[tokio::test]
 async fn a_lock_follows_its_address_to_the_new_master() {
     let Some(redis) = find("redis-server") else {
-        return skipped("no redis-server in PATH; FAILOVER was not tested");
+        return skip::missing_tool("no redis-server in PATH; FAILOVER was not tested");
     };
     let old = Server::start(&redis, &["--repl-diskless-sync-delay", "0"]).await;
     let new = Server::start(&redis, &["--replicaof", "127.0.0.1", &old.port.to_string()]).await;
@@ -81,21 +84,14 @@ async fn one_broken_handshake_does_not_make_a_server_a_proxy() {
     assert_eq!(guard.guarantee(), Guarantee::FencedQuorum);
 }
 
-struct Twemproxy(Child);
-
-impl Drop for Twemproxy {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[tokio::test]
 async fn locks_exclude_one_another_behind_twemproxy_with_two_shards() {
     // Debian installs it outside the PATH of ordinary users.
     let proxy = find("nutcracker").or_else(|| find("/usr/sbin/nutcracker"));
     let (Some(redis), Some(proxy)) = (find("redis-server"), proxy) else {
-        return skipped("no redis-server or no nutcracker in PATH; twemproxy was not tested");
+        return skip::missing_tool(
+            "no redis-server or no nutcracker in PATH; twemproxy was not tested",
+        );
     };
     let (shards, port) = (Server::many(&redis, 2).await, free_port());
     let mut settings = format!(
@@ -106,7 +102,8 @@ async fn locks_exclude_one_another_behind_twemproxy_with_two_shards() {
     std::fs::write(&file, settings).unwrap();
     let mut command = Command::new(proxy);
     command.args(["-a", "127.0.0.1", "-s", &free_port().to_string(), "-c"]).arg(file);
-    let _proxy = Twemproxy(command.stderr(Stdio::null()).spawn().unwrap());
+    let mut twemproxy = Process::new("twemproxy");
+    twemproxy.spawn(&mut command);
     eventually_async("it listens", async || TcpStream::connect(("127.0.0.1", port)).await.is_ok())
         .await;
 

@@ -199,14 +199,14 @@ async fn a_stopped_process_neither_slows_nor_keeps_a_lock() {
         let redlock = client(&servers).silence_timeout(Duration::from_millis(500)).build().unwrap();
         redlock.lock("k", LONG).acquire().await.unwrap().release().await.unwrap();
         nowhere(&servers, "k").await;
-        servers[0].signal("-STOP");
+        servers[0].signal("STOP");
         let start = Instant::now();
         for _ in 0..10 {
             redlock.lock("k", LONG).acquire().await.unwrap().release().await.unwrap();
         }
         assert!(start.elapsed() < Duration::from_secs(5), "the node timeout was waited for");
         eventually_async("the silence is noticed", async || redlock.stats().disconnected > 0).await;
-        servers[0].signal("-CONT");
+        servers[0].signal("CONT");
         // The server now executes the requests that it received while stopped, including grants.
         nowhere(&servers, "k").await;
     }
@@ -282,9 +282,9 @@ async fn one_blackholed_node_of_five_at_most_doubles_p99() {
         let redlock = RedLock::builder().nodes(servers.iter().map(Server::url)).build().unwrap();
         p99_us(&redlock).await;
         let healthy = p99_us(&redlock).await;
-        servers[0].signal("-STOP");
+        servers[0].signal("STOP");
         let blackholed = p99_us(&redlock).await;
-        servers[0].signal("-CONT");
+        servers[0].signal("CONT");
         println!("{name}: p99 healthy {healthy} us, one of five blackholed {blackholed} us");
         assert!(blackholed <= 2 * healthy);
     }
@@ -426,11 +426,11 @@ async fn an_operator_sees_the_holder_and_can_take_the_lock_away() {
 #[tokio::test]
 async fn ipv6_is_reachable() {
     if std::net::TcpListener::bind("[::1]:0").is_err() {
-        crate::common::server::skipped("no IPv6 loopback; nothing was tested over IPv6");
+        holdfast_tests::skip::unsupported("no IPv6 loopback; nothing was tested over IPv6");
         return;
     }
-    let Some(binary) = crate::common::server::find("redis-server") else {
-        crate::common::server::skipped("no redis-server in PATH; nothing was tested over IPv6");
+    let Some(binary) = holdfast_tests::server::find("redis-server") else {
+        holdfast_tests::skip::missing_tool("no redis-server in PATH; nothing was tested over IPv6");
         return;
     };
     let server = Server::start(&binary, &["--bind", "127.0.0.1", "::1"]).await;

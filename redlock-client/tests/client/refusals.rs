@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use redlock_client::{Error, Guarantee, Guard, Lock, RedLock, Retry};
 
 use crate::common::fake::FakeNode;
-use crate::common::server::{Server, binaries, our_binary, ours};
-use crate::common::{BOUND, LONG, eventually_async, patient};
+use crate::common::server::{Server, binaries, cluster, ours};
+use crate::common::{BOUND, LONG, patient};
 
 /// The error of a lock that would be retried for ever if the error were transient.
 async fn refused(lock: Lock) -> Error {
@@ -99,13 +99,8 @@ async fn one_server_under_two_names_is_refused() {
 
 #[tokio::test]
 async fn members_of_one_cluster_are_not_independent() {
-    let binary = our_binary();
-    let first = Server::start(&binary, &["--raft", "yes"]).await;
-    let second = Server::start(&binary, &["--raft", "yes"]).await;
-    assert!(first.call("RAFT.CLUSTER INIT").await.starts_with('+'));
-    let join = format!("RAFT.CLUSTER JOIN 127.0.0.1:{}", first.port);
-    eventually_async("it joins", async || second.call(&join).await.starts_with('+')).await;
-    let urls = [first.url(), second.url()];
+    let servers = cluster(2, 1).await;
+    let urls = [servers[0].url(), servers[1].url()];
     let redlock = RedLock::builder().nodes(&urls).build().unwrap();
     let text = refused(redlock.lock("k", LONG)).await.to_string();
     assert!(text.contains("cluster") && urls.iter().all(|url| text.contains(url)), "{text}");

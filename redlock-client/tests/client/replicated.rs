@@ -2,13 +2,14 @@
 //! `redis-server` or `valkey-server`.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
+use std::process::Command;
 use std::time::Duration;
 
+use holdfast_tests::process::Process;
+use holdfast_tests::server::free_port;
 use redlock_client::{Builder, Error, Guarantee, RedLock, Retry};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
-use tokio::process::{Child, Command};
 
 use crate::common::server::{Server, binaries};
 use crate::common::{BOUND, LONG, eventually_async};
@@ -23,18 +24,17 @@ fn client(url: &str) -> Builder {
 }
 
 /// Starts a Sentinel that watches `master`. It is killed with the returned value.
-fn sentinel(binary: &Path, master: &Server) -> (Child, u16) {
-    // The ports of Raft, above those of the servers, are free.
-    let port = master.port + 10_000;
+fn sentinel(binary: &Path, master: &Server) -> (Process, u16) {
+    let port = free_port();
     let config = master.dir().join("sentinel.conf");
     let text = format!(
         "port {port}\nsentinel monitor main 127.0.0.1 {} 1\nsentinel failover-timeout main 5000\n",
         master.port
     );
     std::fs::write(&config, text).unwrap();
-    let mut command = Command::new(binary);
-    command.arg(config).arg("--sentinel").stdout(Stdio::null()).kill_on_drop(true);
-    (command.spawn().unwrap(), port)
+    let mut sentinel = Process::new("sentinel");
+    sentinel.spawn(Command::new(binary).arg(config).arg("--sentinel"));
+    (sentinel, port)
 }
 
 #[tokio::test]

@@ -75,14 +75,14 @@ async fn a_session_is_lost_with_the_majority() {
     let session = redlock.session(TTL).await.unwrap();
     let lock = session.keep(redlock.lock("k", TTL).acquire().await.unwrap()).await.unwrap();
     tied(&servers).await;
-    servers[0].signal("-STOP");
+    servers[0].signal("STOP");
     tokio::time::sleep(2 * TTL).await;
     assert!(lock.is_held(), "one of three servers is enough to lose it");
-    servers[1].signal("-STOP");
+    servers[1].signal("STOP");
     tokio::time::timeout(BOUND, session.lost()).await.unwrap();
     tokio::time::timeout(BOUND, lock.lost()).await.unwrap();
     assert!(matches!(session.close().await, Err(Error::Lost)));
-    servers.iter().for_each(|server| server.signal("-CONT"));
+    servers.iter().for_each(|server| server.signal("CONT"));
 }
 
 /// Three servers that restart empty, and grant locks at once.

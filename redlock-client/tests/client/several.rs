@@ -68,7 +68,7 @@ async fn nobody_starves_on_independent_servers() {
 #[tokio::test]
 async fn nobody_starves_beside_a_frozen_server() {
     let servers = ours(3).await;
-    servers[0].signal("-STOP");
+    servers[0].signal("STOP");
     nobody_starves(defaults(&servers)).await;
 }
 

@@ -1,8 +1,9 @@
 //! The lock lasts as long as the command's processes, and they last no longer than the lock.
 
+use holdfast_tests::process::signal;
+
 use super::shell::{Shell, state};
 use crate::common::eventually;
-use crate::common::server::signal;
 
 #[tokio::test]
 async fn a_job_that_cannot_renew_is_dead_before_its_lock_expires() {
@@ -38,7 +39,7 @@ async fn after_sigterm_the_lock_is_held_until_the_last_worker_ends() {
         let mut shell =
             Shell::detached(&format!("exec ./lock --ttl 4s job -- sh -c '{job}'")).await;
         shell.number("worker").await;
-        signal(shell.id(), "-TERM");
+        signal(shell.id(), "TERM");
         shell.shows("terminated").await;
         shell.assert_renewed().await;
         shell.end_workers();
@@ -64,8 +65,8 @@ async fn daemons_and_strangers_are_not_waited_for_nor_children_if_an_option_says
 #[tokio::test]
 async fn under_nohup_a_hangup_ends_nothing() {
     let mut shell = Shell::detached("exec nohup ./lock --ttl 4s job -- sh work").await;
-    signal(shell.number("worker").await, "-HUP");
-    signal(shell.id(), "-HUP");
+    signal(shell.number("worker").await, "HUP");
+    signal(shell.id(), "HUP");
     shell.assert_renewed().await;
     shell.end_workers();
     assert_eq!(shell.exit_code().await, Some(0));
@@ -79,7 +80,7 @@ async fn signals_reach_the_command() {
     let mut shell = Shell::detached(&format!("exec ./lock job -- sh -c '{job}'")).await;
     shell.number("worker").await;
     for name in names.split(' ') {
-        signal(shell.id(), &format!("-{name}"));
+        signal(shell.id(), name);
         shell.shows(&format!("got {name}")).await;
     }
     shell.end_workers();
@@ -91,10 +92,10 @@ async fn a_job_that_was_suspended_past_its_lease_never_runs_again() {
     let job = r#"trap "echo ran again" CONT TERM; echo $$ > worker; read line"#;
     let mut shell = Shell::detached(&format!("exec ./lock --ttl 3s job -- sh -c '{job}'")).await;
     let worker = shell.number("worker").await;
-    signal(shell.id(), "-TSTP");
+    signal(shell.id(), "TSTP");
     crate::common::server::nowhere(std::slice::from_ref(&shell.server), "job").await;
     assert_eq!(state(worker), Some('T'));
-    signal(shell.id(), "-CONT");
+    signal(shell.id(), "CONT");
     assert_eq!(shell.exit_code().await, Some(74));
     assert!(!shell.output().contains("ran again"));
 }

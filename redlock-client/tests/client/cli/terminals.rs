@@ -1,8 +1,9 @@
 //! On a terminal, under a shell with job control. Where `flock` is the model, it runs the test too.
 
+use holdfast_tests::process::signal;
+
 use super::shell::{Shell, state};
 use crate::common::eventually;
-use crate::common::server::signal;
 
 const BOTH: [&str; 2] = ["flock file", "./lock job --"];
 
@@ -61,7 +62,7 @@ async fn sigint_arrives_once_from_the_keyboard_and_from_kill() {
     let parent = shell.number("parent").await;
     shell.press("\x03");
     shell.shows("got 1").await;
-    signal(parent, "-INT");
+    signal(parent, "INT");
     shell.shows("got 2").await;
     shell.end_workers();
     assert_eq!(shell.number("count").await, 2);
@@ -74,7 +75,7 @@ async fn a_killed_program_takes_all_processes_along_but_no_daemon() {
     let shell = Shell::on_terminal(&format!("./lock job -- sh -c '{job}'")).await;
     let workers = [shell.number("worker").await, shell.number("orphan").await];
     let daemon = shell.number("daemon").await;
-    signal(shell.number("parent").await, "-KILL");
+    signal(shell.number("parent").await, "KILL");
     eventually("the workers are killed", || workers.map(state) == [None, None]).await;
     assert!(state(daemon).is_some() && shell.server.holds("job").await);
 }
