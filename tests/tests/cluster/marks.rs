@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
+use holdfast_tests::client::Received;
 use holdfast_tests::cluster::{Cluster, Place};
-use holdfast_tests::followers::{followers, in_one_packet, receive, until_blocked};
+use holdfast_tests::followers::{SOON, followers, in_one_packet, receive, until_blocked};
 use holdfast_tests::wait::wait_until;
 
 use super::upgrade::previous_release;
@@ -41,7 +42,15 @@ fn a_pipeline_whose_records_are_lost_runs_once_and_in_order() {
     assert_eq!(replies[7].text(), "2");
     in_one_packet(&mut client, &["INCR n", "PUBLISH news end"]);
     for message in ["once", "end"] {
-        assert_eq!(receive(&mut subscriber, "a message").texts(), ["message", "news", message]);
+        match subscriber.receive(SOON) {
+            Received::Reply(reply) => assert_eq!(reply.texts(), ["message", "news", message]),
+            // The election may take so long that the paused node cannot rule out a lost message.
+            Received::Closed => {
+                cluster.nodes[leader].wait_logged("may have missed a message");
+                break;
+            }
+            Received::Nothing => panic!("no message {message}"),
+        }
     }
     wait_until("it has dropped its records", || cluster.nodes[leader].number("raft_reloads") == 1);
 }
