@@ -37,7 +37,8 @@ pub(super) async fn answer(
             match bytes.first().copied() {
                 $(Some($name::NUMBER) => {
                     let $name $fields = Wire::decoded(bytes).map_err(refused)?;
-                    Ok(respond::<$name>($reply))
+                    // A box for each, or every read would move the tens of kilobytes that a backup needs.
+                    Box::pin(async { Ok(respond::<$name>($reply)) }).await
                 })*
                 _ => Err(refused(Malformed("Message")).into()),
             }

@@ -209,10 +209,10 @@ async fn answer(cluster: &Cluster, group: &LocalGroup, request: Request) -> Resp
             }
             Err(refusal) => Response::Refused(refusal),
         },
-        // Boxed, so that the frequent requests need not move their bytes.
-        Request::Groups(bytes) => Box::pin(numbered::answer(cluster, group, &bytes))
-            .await
-            .unwrap_or_else(RpcError::into_response),
+        Request::Groups(bytes) => {
+            numbered::answer(cluster, group, &bytes).await.unwrap_or_else(RpcError::into_response)
+        }
+        // Boxed, so that the frequent requests need not move its bytes.
         request => Box::pin(answer_rare(group, request)).await.unwrap_or_else(Response::Refused),
     }
 }
