@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::pin::Pin;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
@@ -14,14 +15,13 @@ use futures_util::{Stream, StreamExt};
 use openraft::OptionalSend;
 use openraft::errors::RPCError;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
-use tokio::time::Instant;
+use tokio::time::{Instant, Sleep};
 
-use super::frame::Connection;
+use super::frame::{COPIED_LEN_MAX, Connection};
 use super::message as msg;
 use super::peer::{Peer, broken, unexpected, unreachable};
 use super::trunks::Traffic;
-use crate::runtime::threads::SHORT_COPY_MAX;
-use crate::types::Types;
+use crate::types::{LogId, Types};
 use crate::{extra_time, wire};
 
 /// An append without an answer for this long ends the stream. A slow disk answers within this time.
@@ -52,6 +52,10 @@ pub(super) struct Appends<'s, S: Stream> {
     pending: VecDeque<Pending>,
     /// A request that only announces a commit, and when it must be sent.
     held: Option<(S::Item, Instant)>,
+    /// For the earlier of that time and the first deadline. Moving it costs less than a new one.
+    timer: Pin<Box<Sleep>>,
+    /// The last entry that this stream has sent and the member has acknowledged.
+    acknowledged: Option<LogId>,
     over: bool,
 }
 
@@ -66,13 +70,24 @@ impl<'s, C: Types, S> Appends<'s, S>
 where
     S: Stream<Item = AppendEntriesRequest<C>> + OptionalSend + Unpin + 'static,
 {
-    pub(super) fn new(peer: &'s mut Peer, input: S) -> Self {
-        let pending = VecDeque::new();
-        Self { peer, connection: None, input, input_ended: false, pending, held: None, over: false }
+    pub(super) fn new(peer: &'s mut Peer, input: S) -> Box<Self> {
+        Box::new(Self {
+            peer,
+            connection: None,
+            input,
+            input_ended: false,
+            pending: VecDeque::new(),
+            held: None,
+            timer: Box::pin(tokio::time::sleep(ACK_DEADLINE)),
+            acknowledged: None,
+            over: false,
+        })
     }
 
     /// Returns the next answer, and the stream that follows it.
-    pub(super) async fn step(mut self) -> Option<(Result<AppendResult<C>, RPCError<C>>, Self)> {
+    pub(super) async fn step(
+        mut self: Box<Self>,
+    ) -> Option<(Result<AppendResult<C>, RPCError<C>>, Box<Self>)> {
         if self.over {
             return None;
         }
@@ -108,7 +123,7 @@ where
         let deadline = Instant::now() + ACK_DEADLINE + extra_time(under_way);
         let writer = &mut connection.writer;
         let sent = async {
-            if len > SHORT_COPY_MAX {
+            if len > COPIED_LEN_MAX {
                 return Box::pin(writer.send_parts(msg::APPEND, &msg::append_parts(request))).await;
             }
             writer.send(msg::APPEND, |out| msg::put_append(out, request)).await
@@ -160,9 +175,10 @@ where
         }
     }
 
-    /// Notes the answer to the oldest unanswered append.
-    fn note_answer(&mut self, answer: &AppendResult<C>) {
-        let Some(Pending { sent, .. }) = self.pending.pop_front() else { return };
+    /// Notes the answer to the oldest unanswered append. Returns whether it tells openraft anything: the answer to a
+    /// mere commit repeats the one before, and would cost a turn of the core with all its metrics.
+    fn note_answer(&mut self, answer: &AppendResult<C>) -> bool {
+        let Some(Pending { len, sent, .. }) = self.pending.pop_front() else { return true };
         let Peer { network, target, traffic, .. } = &*self.peer;
         if let Some(sent) = sent {
             network.round_trips.note(*target, sent.elapsed());
@@ -175,6 +191,12 @@ where
         {
             network.reach.note_forgetful(*target);
         }
+        match *answer {
+            Ok(matching) if len > 0 => self.acknowledged = matching,
+            Ok(matching @ Some(_)) => return matching != self.acknowledged,
+            _ => {}
+        }
+        true
     }
 
     /// The next answer. `None` once all requests are sent and answered.
@@ -194,21 +216,23 @@ where
             let Some(Connection { reader, .. }) = &mut self.connection else { return Ok(None) };
             let late = self.pending.front().map(|sent| sent.deadline);
             let due = self.held.as_ref().map(|(_, due)| *due);
+            let first = due.into_iter().chain(late).min();
+            if let Some(first) = first.filter(|first| *first != self.timer.deadline()) {
+                self.timer.as_mut().reset(first);
+            }
             let next = tokio::select! {
                 biased;
                 answer = reader.next(), if !self.pending.is_empty() => Next::Response(answer),
                 request = self.input.next(), if takes_requests => Next::Request(request),
-                () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some()
-                    => Next::Due,
-                () = tokio::time::sleep_until(late.unwrap_or_else(Instant::now)), if late.is_some()
-                    => Next::Late,
+                () = &mut self.timer, if first.is_some() => if first == due { Next::Due } else { Next::Late },
             };
             match next {
                 Next::Request(request) => self.take(request).await?,
                 Next::Response(Ok(Some((msg::APPENDED, bytes)))) => {
                     let answer = msg::appended(&bytes).map_err(|error| broken(&error.into()))?;
-                    self.note_answer(&answer);
-                    return Ok(Some(answer));
+                    if self.note_answer(&answer) {
+                        return Ok(Some(answer));
+                    }
                 }
                 Next::Response(Ok(Some((kind, _)))) => return Err(broken(&unexpected(kind))),
                 Next::Response(Ok(None)) => {

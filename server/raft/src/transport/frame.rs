@@ -22,6 +22,9 @@ use crate::types::NodeId;
 /// Maximum length of a frame: the largest entry and what is sent with it.
 pub const FRAME_LEN_MAX: usize = crate::ENTRY_LEN_MAX + (8 << 20);
 
+/// A longer part of a frame goes to the socket from where it is, which costs less than a copy.
+pub(super) const COPIED_LEN_MAX: usize = 8 << 10;
+
 /// With TLS both halves share a state behind a lock. Without it they need none.
 #[derive(Debug)]
 enum Reading {
@@ -288,20 +291,29 @@ impl FrameWriter {
 
     /// Sends a long frame without a copy of all of it. Not cancel safe, as [`FrameWriter::flush`].
     pub(super) async fn send_parts(&mut self, kind: u8, parts: &[Bytes]) -> io::Result<()> {
+        /// Other tasks run after so many bytes.
+        const STEP_LEN: usize = SHORT_COPY_MAX / 4;
+
         let len = 1 + parts.iter().map(Bytes::len).sum::<usize>();
         if len > FRAME_LEN_MAX {
             return Err(too_long());
         }
         self.buffer.put_u32_le(len as u32);
         self.buffer.push(kind);
-        for chunk in parts.iter().flat_map(|part| part.chunks(SHORT_COPY_MAX / 4)) {
-            if self.buffer.len() >= SHORT_COPY_MAX / 4 {
-                self.flush().await?;
+        let mut since_yield = 0;
+        for chunk in parts.iter().flat_map(|part| part.chunks(STEP_LEN)) {
+            if since_yield >= STEP_LEN {
+                since_yield = 0;
                 tokio::task::yield_now().await;
             }
-            self.buffer.extend_from_slice(chunk);
+            since_yield += chunk.len();
+            if chunk.len() > COPIED_LEN_MAX || since_yield >= STEP_LEN {
+                self.flush_with(chunk).await?;
+            } else {
+                self.buffer.extend_from_slice(chunk);
+            }
         }
-        self.flush().await
+        if self.buffer.is_empty() { Ok(()) } else { self.flush().await }
     }
 
     fn note_buffer(&mut self) {
@@ -325,8 +337,20 @@ impl FrameWriter {
     /// # Errors
     /// When the connection fails.
     pub async fn flush(&mut self) -> io::Result<()> {
+        self.flush_with(&[]).await
+    }
+
+    async fn flush_with(&mut self, mut tail: &[u8]) -> io::Result<()> {
+        if !matches!(self.half, Writing::Plain(_)) {
+            self.buffer.extend_from_slice(std::mem::take(&mut tail));
+        }
         self.note_buffer();
         let sent = match &mut self.half {
+            Writing::Plain(half) if !tail.is_empty() => {
+                self.breaker
+                    .write(half.write_all_buf(&mut Buf::chain(&self.buffer[..], tail)))
+                    .await
+            }
             Writing::Plain(half) => self.breaker.write(write_in_parts(half, &self.buffer)).await,
             Writing::Tls(half) => {
                 match self.breaker.write(write_in_parts(half, &self.buffer)).await {
@@ -339,7 +363,7 @@ impl FrameWriter {
         };
         // The bytes of a channel are counted by its trunk.
         if !matches!(self.half, Writing::Channel(_)) {
-            links::count_sent(self.buffer.len());
+            links::count_sent(self.buffer.len() + tail.len());
         }
         self.buffer.clear();
         if self.buffer.capacity() > 1 << 20 {
