@@ -20,8 +20,7 @@ use holdfast_engine::effects::{Effects, EventClass};
 use holdfast_engine::error::CommandError;
 use holdfast_engine::handler::options::integer;
 use holdfast_engine::keyspace::{Edit, View, locks};
-use holdfast_engine::record::is_lock;
-use holdfast_engine::record::{Record, Value};
+use holdfast_engine::record::{Record, Value, is_lock};
 use holdfast_engine::reply::{CommandResult, Reply};
 use holdfast_engine::time::UnixMillis;
 use holdfast_engine::value::lock::{self, Full, Lock};
@@ -81,21 +80,6 @@ pub fn closed_until(record: &Record, now: UnixMillis) -> Option<Option<UnixMilli
         }
         Ok((_, expires_at)) => Some(Some(expires_at)),
     }
-}
-
-/// Whether `owner` is a holder of this lock.
-#[must_use]
-pub fn is_held_by(record: &Record, owner: &[u8], now: UnixMillis) -> bool {
-    lock_in(record).is_ok_and(|(lock, ends_at)| lock.find(owner, ends_at, now).is_some())
-}
-
-/// Whether a waiting client may get the lock once `owner` has released it.
-#[must_use]
-pub fn may_open(record: &Record, owner: &[u8], now: UnixMillis) -> bool {
-    let Ok((lock, ends_at)) = lock_in(record) else { return false };
-    let permits = matches!(lock.mode(), lock::Mode::Permits { .. });
-    lock.find(owner, ends_at, now).is_some()
-        && (permits || lock.holders(ends_at, now).nth(1).is_none())
 }
 
 /// The lock at `key`, if the key exists, and the record's expiry.

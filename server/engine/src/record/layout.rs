@@ -485,17 +485,6 @@ impl Record {
         fits
     }
 
-    /// The bytes of a string that is stored in the record, for changing them in place.
-    #[must_use]
-    pub fn string_mut(&mut self) -> Option<&mut [u8]> {
-        (self.kind() == KIND_STRING).then(|| self.value_bytes_mut())
-    }
-
-    /// Marks a string in the record as `raw`, as Redis does after a change in place.
-    pub fn mark_raw(&mut self) {
-        self.header_mut().meta |= u64::from(RAW_STRING);
-    }
-
     /// Whether OBJECT ENCODING is `raw` for this string in the record, whatever its length.
     #[must_use]
     pub fn is_raw(&self) -> bool {
