@@ -135,7 +135,7 @@ impl Engine {
     /// See [`Engine::load_script`].
     pub fn check_script(&self, body: &[u8]) -> Result<Sha, CommandError> {
         let sha = Sha::of(body);
-        if self.scripts.find(&sha).is_none() {
+        if !self.scripts.contains(&sha) {
             Shebang::parse(body)?;
             script::compile(self.keyspace.limits(), &sha, body)?;
         }

@@ -43,6 +43,12 @@ impl Scripts {
         self.by_sha.get(sha).map(|script| Arc::clone(&script))
     }
 
+    /// Whether [`Self::find`] would find it.
+    #[must_use]
+    pub fn contains(&self, sha: &Sha) -> bool {
+        self.by_sha.contains_key(sha)
+    }
+
     /// Every script, and whether SCRIPT LOAD has stored it. First those that it has stored, then
     /// the others, oldest first.
     #[must_use]

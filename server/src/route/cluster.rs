@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use holdfast_cluster::LocalGroup;
-use holdfast_cluster::entry::batch::{Items, Seen, Sender, Tag};
+use holdfast_cluster::entry::batch::{ArgList, Items, Seen, Sender, Tag};
 use holdfast_cluster::host::Memory;
 use holdfast_cluster::leader::admission::may_write;
 use holdfast_cluster::protocol::message::Publication;
@@ -136,7 +136,7 @@ pub fn needs_only_session(session: &Session, entry: &CommandEntry) -> bool {
 /// Whether a queue has commands for the engine or for what the members share, and EXEC will try to run them.
 fn has_steps(node: &Node, queue: &Queue) -> bool {
     let of_engine = |command: &Vec<Vec<u8>>| {
-        let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+        let args: ArgList<'_> = command.iter().map(Vec::as_slice).collect();
         table().resolve(&args).is_ok_and(|entry| {
             entry.is_of_engine()
                 || manages_cache(entry)
@@ -333,7 +333,7 @@ pub fn track(
 /// Calls `look` with each command between MULTI and EXEC.
 fn each_queued(session: &Session, mut look: impl FnMut(&'static CommandEntry, Args<'_>)) {
     for command in session.queue.iter().flat_map(|queue| &queue.commands) {
-        let args: Vec<&[u8]> = command.iter().map(Vec::as_slice).collect();
+        let args: ArgList<'_> = command.iter().map(Vec::as_slice).collect();
         if let Ok(entry) = table().resolve(&args) {
             look(entry, &args);
         }
@@ -446,7 +446,7 @@ fn with_body<'a>(
 /// Whether a command names a script that this node does not have.
 #[must_use]
 pub fn lacks_script(node: &Node, entry: &CommandEntry, args: Args<'_>) -> bool {
-    let is_known = |sha| node.replica.engine.scripts().find(&sha).is_some();
+    let is_known = |sha| node.replica.engine.scripts().contains(&sha);
     matches!(entry.row.script, ScriptName::Sha { .. }) && !Sha::parse(args[1]).is_some_and(is_known)
 }
 
@@ -465,7 +465,7 @@ pub fn names_unknown_script(
             _ => &[],
         };
         let mut names = names.iter().filter_map(|name| Sha::parse(name));
-        names.any(|sha| node.replica.engine.scripts().find(&sha).is_none())
+        names.any(|sha| !node.replica.engine.scripts().contains(&sha))
     };
     match kind {
         Kind::Read | Kind::Write => is_unknown(entry, args),

@@ -17,16 +17,16 @@ use holdfast_engine::handler::ScriptName;
 use holdfast_engine::time::DbIndex;
 use holdfast_engine::transaction::{Replies, Step, Watch};
 use holdfast_engine::{CommandError, Reply};
+use smallvec::SmallVec;
 
 use self::scripts::{Cache, Change};
 use super::admit::{IS_LOADING, discarded};
 use super::live::Live;
-use super::measure;
 use super::run::{Scratch, subscriber_pong};
 use super::table::{Answer, At, Call, CommandEntry, RunBy, table};
 use super::track::track_reads;
 use super::waiting::Waiting;
-use super::{cluster, deliver, libraries, memory, rights};
+use super::{cluster, deliver, libraries, measure, memory, rights};
 use crate::context;
 use crate::node::Node;
 use crate::session::tracking::{Reads, Tracked};
@@ -300,10 +300,9 @@ pub fn run(
 /// Appends a transaction to the proposals.
 pub fn propose(node: &Node, session: &Session, transaction: &Transaction, items: &mut Items) {
     let Transaction { commands, watches, .. } = transaction;
-    let steps: Vec<&Queued> = commands.iter().filter(|queued| queued.is_step()).collect();
-    let args: Vec<Vec<&[u8]>> = steps.iter().map(|queued| queued.step().1).collect();
-    let proposed: Vec<_> =
-        steps.iter().zip(&args).map(|(queued, args)| (queued.db, args.as_slice())).collect();
+    let steps = commands.iter().filter(|queued| queued.is_step());
+    let args: SmallVec<[_; 8]> = steps.map(|queued| (queued.db, queued.step().1)).collect();
+    let proposed: SmallVec<[_; 8]> = args.iter().map(|(db, args)| (*db, &args[..])).collect();
     items.bind(commands.iter().find_map(|queued| cluster::bounds(session, queued.entry)));
     items.transaction(session.db, session.touch, &proposed, watches);
     items.note(cluster::seen(node));

@@ -90,9 +90,14 @@ impl Member {
 
     /// Counts and sends the effects of an entry. `by` is the client that proposed them, if it is a
     /// tracking client of this node. `changes` names it if it is one of another node.
-    fn deliver_by(&self, effects: &mut Effects, by: Option<&Tracked>, changes: Changes) {
+    fn deliver_by(
+        &self,
+        effects: &mut Effects,
+        by: Option<&Tracked>,
+        changes: impl FnOnce() -> Changes,
+    ) {
         if let Some((cluster, raft)) = self.recorded()
-            && let Some(changes) = deliver::with_changed_keys(&effects.notices, changes)
+            && let Some(changes) = deliver::with_changed_keys(&effects.notices, changes())
         {
             cluster.multi.streams.keep_changes(raft, changes);
         }
@@ -120,7 +125,7 @@ impl TrackedClient for Proposer<'_> {
     }
 
     fn deliver(&self, effects: &mut Effects) {
-        self.member.deliver_by(effects, Some(&self.tracked), Changes::default());
+        self.member.deliver_by(effects, Some(&self.tracked), Changes::default);
     }
 }
 
@@ -145,7 +150,7 @@ impl TrackedClient for RemoteProposer<'_> {
     fn deliver(&self, effects: &mut Effects) {
         let client = Some((self.sender.node, self.sender.client));
         let used = std::mem::take(&mut *self.used.lock());
-        self.member.deliver_by(effects, None, Changes { client, used, ..Changes::default() });
+        self.member.deliver_by(effects, None, || Changes { client, used, ..Changes::default() });
     }
 }
 
@@ -219,6 +224,10 @@ impl holdfast_cluster::host::Host for Member {
         (Outcome::Reply { reply: read.reply, hits, misses, took_us }, read.lookups)
     }
 
+    fn is_read_only(&self) -> bool {
+        self.node.persist.is_read_only()
+    }
+
     fn memory(&self) -> Memory {
         memory::level(&self.node)
     }
@@ -259,7 +268,7 @@ impl holdfast_cluster::host::Host for Member {
     }
 
     fn deliver(&self, effects: &mut Effects) {
-        self.deliver_by(effects, None, Changes::default());
+        self.deliver_by(effects, None, Changes::default);
     }
 
     fn tracked_client(&self, sender: Sender) -> Option<Arc<dyn TrackedClient + '_>> {

@@ -219,7 +219,7 @@ impl Executor {
         if batch.sequence.is_some() {
             return Err(Refusal::MustRunAlone.into());
         }
-        if batch.items.iter().any(|item| item.script_hash(env.engine.table()).is_some())
+        if batch.items.iter().any(|item| item.script_hash(item.row(env.engine.table())).is_some())
             && !has_tenure
         {
             // What every member runs must not depend on the scripts that it knows.

@@ -65,8 +65,8 @@ impl Held {
                 return Err(Refusal::NotLeader);
             }
         }
-        outcomes.resize(self.count, NOT_RUN);
-        if let Some((nth, error)) = fatal.take() {
+        outcomes.extend((outcomes.len()..self.count).map(|_| NOT_RUN));
+        if let Some((nth, error)) = fatal.take().map(|fatal| *fatal) {
             // It must not be sent to the next leader.
             outcomes[nth] = error.into();
         }

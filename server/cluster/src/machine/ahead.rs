@@ -56,7 +56,7 @@ pub(crate) struct Ran {
     /// The last record that it may have seen.
     pub(crate) seen: u64,
     /// A proposal whose change cannot be logged, and its error.
-    pub(crate) fatal: Option<(usize, CommandError)>,
+    pub(crate) fatal: Option<Box<(usize, CommandError)>>,
     /// The keys that it has made ready, and whose waiters are not served yet.
     pub(crate) ready: Vec<Key>,
 }
@@ -94,7 +94,7 @@ impl Recorder<'_> {
     }
 
     /// Completes the pending record. Returns its number, and `None` if it fits into no entry.
-    fn fill(&self, notes: &Notes, mut held: Held) -> Option<u64> {
+    fn fill(&self, notes: &Notes, mut held: Option<Box<Held>>) -> Option<u64> {
         let mut pending = self.pending();
         let (number, mut record) = pending.record.take()?;
         if !notes.is_empty() {
@@ -103,9 +103,13 @@ impl Recorder<'_> {
         if record.len() > ENTRY_LEN_MAX - 1024 {
             return None;
         }
-        held.work = std::mem::take(&mut pending.work);
-        let is_needed = !held.notices.is_empty() || held.tracked.is_some() || !held.work.is_empty();
-        if self.tenure.fill(number, record, is_needed.then(|| Box::new(held))) {
+        if !pending.work.is_empty() {
+            held.get_or_insert_default().work = std::mem::take(&mut pending.work);
+        }
+        if let Some(tracked) = &notes.tracked {
+            held.get_or_insert_default().tracked = Some(tracked.clone());
+        }
+        if self.tenure.fill(number, record, held) {
             self.applied.access.filled.notify_one();
         }
         Some(number)
@@ -120,7 +124,7 @@ impl Log for Recorder<'_> {
     fn order(&self, context: &mut Context) {
         // A script that starts again may have removed expired keys.
         if self.has_record() {
-            self.fill(&Notes::default(), Held::default());
+            self.fill(&Notes::default(), None);
         }
         (context.now, context.sequence) = (self.tenure.now(), self.tenure.next_sequence());
         self.pending().sequence = context.sequence;
@@ -213,7 +217,7 @@ impl<'a> Ahead<'a> {
     fn give_up(&mut self, error: CommandError) {
         self.log.tenure.spoil();
         let last = self.ran.records.last().map_or(0, |(_, outcomes)| *outcomes);
-        self.ran.fatal = Some((self.ran.outcomes.len().max(last), error));
+        self.ran.fatal = Some(Box::new((self.ran.outcomes.len().max(last), error)));
     }
 
     fn run_all(&mut self, batch: &DecodedBatch<'_>, serve: Serve<'_>) {
@@ -238,14 +242,15 @@ impl<'a> Ahead<'a> {
             // A client may have begun to track, and read a key that this proposal changes.
             self.effects.want(node.wanted_events());
             let mut notes = Notes::default();
-            let outcome = match self.refusal(item) {
+            let row = item.row(node.engine().table());
+            let outcome = match self.refusal(item, row) {
                 Some(outcome) => outcome,
-                None => self.run_one(item, (header, &mut now_us), &mut notes),
+                None => self.run_one(item, row, (header, &mut now_us), &mut notes),
             };
             self.ran.replies_len += outcome.weight();
             let is_last = matches!(outcome, Outcome::Bounced(_)) || tenure.is_closed();
             let ready = self.take_ready_keys();
-            if !self.complete(outcome, notes, batch) {
+            if !self.complete(outcome, &mut notes, batch) {
                 return self.give_up(TOO_LARGE);
             }
             if !ready.is_empty() {
@@ -276,7 +281,7 @@ impl<'a> Ahead<'a> {
     }
 
     /// The outcome of a proposal that must not run: it lacks its script, memory, or room for its reply.
-    fn refusal(&mut self, item: &Item<'_>) -> Option<Outcome> {
+    fn refusal(&mut self, item: &Item<'_>, row: Option<&Command>) -> Option<Outcome> {
         let engine = self.node.engine();
         if self.ran.replies_len > REPLIES_LEN_MAX && !engine.keyspace().is_partial() {
             return Some(Outcome::Bounced(Bounce::NotRun));
@@ -289,10 +294,7 @@ impl<'a> Ahead<'a> {
         {
             return Some(error.into());
         }
-        engine
-            .scripts()
-            .find(&item.script_hash(engine.table())?)
-            .is_none()
+        (!engine.scripts().contains(&item.script_hash(row)?))
             .then_some(Outcome::Bounced(Bounce::NeedsScript))
     }
 
@@ -397,6 +399,7 @@ impl<'a> Ahead<'a> {
     fn run_one(
         &mut self,
         item: &Item<'_>,
+        row: Option<&'static Command>,
         (header, now_us): (Header, &mut u64),
         notes: &mut Notes,
     ) -> Outcome {
@@ -409,12 +412,12 @@ impl<'a> Ahead<'a> {
             return Outcome::Bounced(bounce);
         }
         let context = run.context(item.db, item.touch, tenure.next_sequence());
-        let row = (!args.is_empty()).then(|| run.row_of(args)).flatten();
+        let row = row.filter(|row| run.can_run(row, args));
         let new_script = |row: &Command, args: Args<'_>| {
             let has_text =
                 matches!((row.handler, row.script), (Handler::Script(_), ScriptName::Text));
             let sha = Sha::of(args.get(1).filter(|_| has_text)?);
-            engine.scripts().find(&sha).is_none().then(|| (sha, Bytes::copy_from_slice(args[1])))
+            (!engine.scripts().contains(&sha)).then(|| (sha, Bytes::copy_from_slice(args[1])))
         };
         let script = match &item.proposal {
             Proposal::Transaction { steps, .. } => {
@@ -477,7 +480,7 @@ impl<'a> Ahead<'a> {
             // The tokens that it has drawn are not taken back, so the other members must pass them too.
             if let Some(token) = Some(engine.keyspace().locks().token()).filter(|now| *now > token)
             {
-                log.fill(&Notes::default(), Held::default());
+                log.fill(&Notes::default(), None);
                 let items = Action::Adjust { limits: Vec::new(), token }.items();
                 let phase = batch::encode(header, std::iter::once(&items));
                 log.reserve(Kind::Phase, |out| out.extend(&phase));
@@ -485,7 +488,7 @@ impl<'a> Ahead<'a> {
             return Outcome::Bounced(why);
         }
         notes.tracked = run.take_tracked();
-        notes.script = script.filter(|of| engine.scripts().find(&of.0).is_some()).map(|of| of.1);
+        notes.script = script.filter(|of| engine.scripts().contains(&of.0)).map(|of| of.1);
         let has_reads = notes.tracked.as_ref().is_some_and(|of| !of.commands.is_empty());
         // What a reply has treated as expired must be expired for the next leader, too.
 
@@ -497,17 +500,18 @@ impl<'a> Ahead<'a> {
 
     /// Takes what must wait for the commit out of the effects. Clients that wait for keys are woken at
     /// once: their own replies wait like any other.
-    fn held(&mut self) -> Held {
-        let mut held = Held::default();
-        if !self.effects.notices.is_empty() {
-            let wakes = |of: &Notice| matches!(of, Notice::Ready(..) | Notice::ReadyDb(_));
-            (self.effects.notices, held.notices) = self.effects.notices.drain(..).partition(wakes);
+    fn held(&mut self) -> Option<Box<Held>> {
+        if self.effects.notices.is_empty() {
+            return None;
         }
-        held
+        let wakes = |of: &Notice| matches!(of, Notice::Ready(..) | Notice::ReadyDb(_));
+        let notices: Vec<_> =
+            self.effects.notices.extract_if(.., |notice| !wakes(notice)).collect();
+        (!notices.is_empty()).then(|| Box::new(Held { notices, ..Held::default() }))
     }
 
     /// Keeps an outcome, and completes its record if it has one. Returns whether that fits into the log.
-    fn complete(&mut self, outcome: Outcome, mut notes: Notes, batch: &DecodedBatch<'_>) -> bool {
+    fn complete(&mut self, outcome: Outcome, notes: &mut Notes, batch: &DecodedBatch<'_>) -> bool {
         self.ran.outcomes.push(outcome);
         if !self.log.has_record() {
             return true;
@@ -521,8 +525,8 @@ impl<'a> Ahead<'a> {
             .filter(|_| !waits_on)
             .map(|ticket| answers::of_record(ticket, batch, outcomes, logged));
         self.answered = self.ran.outcomes.len();
-        let held = Held { tracked: notes.tracked.clone(), ..self.held() };
-        let Some(number) = self.log.fill(&notes, held) else {
+        let held = self.held();
+        let Some(number) = self.log.fill(notes, held) else {
             self.ran.outcomes.pop();
             return false;
         };
@@ -533,7 +537,7 @@ impl<'a> Ahead<'a> {
     /// Appends a record that `write` encodes. To be called while the shards that it is about are locked.
     pub(crate) fn append(&self, kind: Kind, write: impl FnOnce(&mut Vec<u8>)) {
         self.log.reserve(kind, write);
-        self.log.fill(&Notes::default(), Held::default());
+        self.log.fill(&Notes::default(), None);
     }
 
     /// The time of commands.
@@ -542,7 +546,7 @@ impl<'a> Ahead<'a> {
     }
 
     /// Ends the batch.
-    pub(crate) fn end(mut self) -> Ran {
+    pub(crate) fn end(&mut self) -> Ran {
         let Recorder { applied, tenure, batch, .. } = self.log;
         self.ran.seen = tenure.appended();
         let has_records = tenure.finish(batch);
@@ -557,6 +561,6 @@ impl<'a> Ahead<'a> {
         }
         self.effects.notices.clear();
         self.node.deliver(&mut self.effects);
-        self.ran
+        std::mem::take(&mut self.ran)
     }
 }

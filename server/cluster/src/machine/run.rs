@@ -183,8 +183,11 @@ impl<'a> Run<'a> {
     /// The row that runs these arguments. A command that came with a later version of the protocol
     /// than the entry has does not exist here, as it does not on members of the last release.
     pub(super) fn row_of(&self, args: Args<'_>) -> Option<&'static Command> {
-        let row = self.node.engine().table().row_of(args)?;
-        (row.accepts(args.len()) && row.protocol <= self.header.protocol).then_some(row)
+        self.node.engine().table().row_of(args).filter(|row| self.can_run(row, args))
+    }
+
+    pub(super) fn can_run(&self, row: &Command, args: Args<'_>) -> bool {
+        row.accepts(args.len()) && row.protocol <= self.header.protocol
     }
 
     /// Bounces an action that was planned before a split or a merge.

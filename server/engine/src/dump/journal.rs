@@ -207,7 +207,7 @@ fn write_call(call: &Call<'_>, mut flags: u8, out: &mut Vec<u8>) {
     /// Enough for a short command, which would otherwise grow a new buffer three times.
     const USUAL_LEN: usize = 256;
     if out.capacity() == 0 {
-        out.reserve_exact(USUAL_LEN);
+        *out = Vec::with_capacity(USUAL_LEN);
     }
     write_number(call.db.0.into(), out);
     if call.seed.is_some() {

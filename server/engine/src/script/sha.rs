@@ -21,7 +21,9 @@ impl Sha {
     pub fn parse(text: &[u8]) -> Option<Self> {
         let mut hex: [u8; Self::LEN] = text.try_into().ok()?;
         hex.make_ascii_lowercase();
-        hex.iter().all(u8::is_ascii_hexdigit).then_some(Self(hex))
+        // Without an early exit the digits are checked sixteen at a time.
+        let is_digit = |byte: u8| (byte.wrapping_sub(b'0') < 10) | (byte.wrapping_sub(b'a') < 6);
+        hex.iter().fold(true, |all, byte| all & is_digit(*byte)).then_some(Self(hex))
     }
 
     /// The digits.
@@ -72,6 +74,10 @@ mod tests {
         assert_eq!(sha.as_str(), "da39a3ee5e6b4b0d3255bfef95601890afd80709");
         assert_eq!(Sha::parse(sha.as_str().to_uppercase().as_bytes()), Some(sha));
         assert_eq!(Sha::parse(b"da39"), None);
-        assert_eq!(Sha::parse(&[b'g'; 40]), None);
+        for byte in 0..=u8::MAX {
+            let mut text = *sha.as_bytes();
+            text[usize::from(byte) % Sha::LEN] = byte;
+            assert_eq!(Sha::parse(&text).is_some(), byte.is_ascii_hexdigit(), "{byte}");
+        }
     }
 }

@@ -145,7 +145,7 @@ impl ThroughLog {
         if self.batch.slots.is_empty() {
             self.batch.way = Way::Run(Access::Read);
         }
-        self.batch.slots.push(Slot::Known(reply));
+        self.batch.slots.push_back(Slot::Known(reply));
         self.after(Next::Commands)
     }
 

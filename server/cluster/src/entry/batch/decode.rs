@@ -301,6 +301,8 @@ impl<'a> Decoder<'a> {
     }
 
     fn transaction(&mut self, action: Option<&'a [u8]>) -> Result<Proposal<'a>, Malformed> {
+        const USUAL_COUNT: usize = 4;
+
         let mut watches = Vec::new();
         for _ in 0..self.count()? {
             let db = self.db()?;
@@ -309,10 +311,10 @@ impl<'a> Decoder<'a> {
             let key = self.take(len)?.to_vec();
             watches.push(Watch { db, key, version });
         }
-        let mut steps = Vec::new();
+        let mut steps = Vec::with_capacity(USUAL_COUNT);
         for _ in 0..self.count()? {
             let db = self.db()?;
-            let mut args = Vec::new();
+            let mut args = Vec::with_capacity(USUAL_COUNT);
             for _ in 0..self.arg_count()? {
                 args.push(self.arg()?);
             }

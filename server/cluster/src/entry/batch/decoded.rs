@@ -4,7 +4,7 @@ use holdfast_engine::CommandError;
 use holdfast_engine::command::Flags;
 use holdfast_engine::context::Touch;
 use holdfast_engine::engine::Engine;
-use holdfast_engine::handler::{CommandTable, ScriptName};
+use holdfast_engine::handler::{Command, CommandTable, ScriptName};
 use holdfast_engine::keyspace::{LockMode, Plan};
 use holdfast_engine::script::Sha;
 use holdfast_engine::time::DbIndex;
@@ -99,10 +99,17 @@ impl<'a> Item<'a> {
         )
     }
 
-    /// The script that it names by its hash.
-    pub(crate) fn script_hash(&self, table: &CommandTable) -> Option<Sha> {
-        let sha = Sha::parse(self.args.get(1).filter(|_| self.proposal == Proposal::Command)?)?;
-        matches!(table.row_of(&self.args)?.script, ScriptName::Sha { .. }).then_some(sha)
+    /// The row of its command, if it is a single one.
+    pub(crate) fn row(&self, table: &CommandTable) -> Option<&'static Command> {
+        matches!(self.proposal, Proposal::Command | Proposal::Once(_))
+            .then(|| table.row_of(&self.args))?
+    }
+
+    /// The script that it names by its hash, given its [`Self::row`].
+    pub(crate) fn script_hash(&self, row: Option<&Command>) -> Option<Sha> {
+        let is_by_hash =
+            matches!((row?.script, &self.proposal), (ScriptName::Sha { .. }, Proposal::Command));
+        Sha::parse(self.args.get(1).filter(|_| is_by_hash)?)
     }
 }
 

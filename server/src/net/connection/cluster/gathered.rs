@@ -1,5 +1,6 @@
 //! The commands that a connection has gathered for its next batch.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use holdfast_blocking::may_block;
@@ -67,7 +68,7 @@ pub(super) enum Next {
 #[derive(Default)]
 pub(super) struct Gathered {
     pub(super) items: Items,
-    pub(super) slots: Vec<Slot>,
+    pub(super) slots: VecDeque<Slot>,
     pub(super) publications: Vec<Publication>,
     pub(super) way: Way,
     /// How many slots there are up to the last command that may write.
@@ -147,12 +148,12 @@ impl Gathered {
             }
         };
         if let Err(reply) = added {
-            self.slots.push(Slot::Known(reply));
+            self.slots.push_back(Slot::Known(reply));
             return Next::Commands;
         }
         let (command, db, may_block) =
             (std::mem::take(&mut self.spare).refilled(args), session.db, next == Next::Batch);
-        self.slots.push(Slot::Sent(Sent {
+        self.slots.push_back(Slot::Sent(Sent {
             entry,
             command,
             db,

@@ -61,7 +61,7 @@ pub(super) fn look_up_in(
     for id in ids {
         let args: Args<'_> = &[b"xinfo", b"stream", id.stream];
         batch.items.command(db, Touch::No, args);
-        batch.slots.push(Slot::Sent(Sent {
+        batch.slots.push_back(Slot::Sent(Sent {
             entry,
             command: PackedCommand::default(),
             db,

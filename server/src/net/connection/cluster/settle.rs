@@ -1,5 +1,6 @@
 //! Turns the outcome of a command into its reply, and sends the messages that need no log.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ impl Connection {
         &mut self,
         cluster: &Arc<Cluster>,
         messages: Vec<Publication>,
-        slots: Vec<Slot>,
+        slots: VecDeque<Slot>,
     ) -> Result<bool, End> {
         let began_ns = self.scratch.tally.now_ns(&self.node);
         let behind = self.session.position.take_news();

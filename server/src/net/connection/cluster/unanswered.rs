@@ -91,7 +91,7 @@ impl Unanswered {
         if let Way::Run(access) = std::mem::take(&mut batch.way)
             && items.count() > 0
         {
-            let overlap = match batch.slots.last() {
+            let overlap = match batch.slots.back() {
                 _ if is_alone => Overlap::Alone,
                 Some(Slot::Sent(Sent { may_block: true, .. })) => {
                     waiter.map_or(Overlap::MayBlock, Overlap::MayQueue)
@@ -103,7 +103,11 @@ impl Unanswered {
         if batch.writes_until > 0 {
             self.writes_until = self.slots.len() + std::mem::take(&mut batch.writes_until);
         }
-        self.slots.extend(batch.slots.drain(..));
+        if self.slots.is_empty() {
+            std::mem::swap(&mut self.slots, &mut batch.slots);
+        } else {
+            self.slots.append(&mut batch.slots);
+        }
         batch.slots.shrink_to(SLOTS_KEPT);
         std::mem::swap(&mut batch.spare, &mut self.spare);
     }
@@ -202,6 +206,7 @@ impl Unanswered {
         self.slots.pop_front()
     }
 
+    #[inline(always)]
     fn answer_known(&mut self, connection: &mut Connection) {
         while matches!(self.slots.front(), Some(Slot::Known(_)))
             && let Some(Slot::Known(reply)) = self.pop()
