@@ -487,6 +487,14 @@ pub enum Scripts {
     ByText,
 }
 
+impl Scripts {
+    /// A script that this node lacks is asked for by its text, which fails unless it has come meanwhile.
+    #[must_use]
+    pub fn of(node: &Node, entry: &CommandEntry, args: Args<'_>) -> Self {
+        if lacks_script(node, entry, args) { Self::ByText } else { Self::ByHash }
+    }
+}
+
 /// Appends a command of the engine to the proposals.
 ///
 /// # Errors
@@ -500,9 +508,7 @@ pub fn propose(
 ) -> Result<(), CommandError> {
     let (mut body, expanded);
     let mut args = args;
-    if matches!(entry.row.script, ScriptName::Sha { .. })
-        && (scripts == Scripts::ByText || lacks_script(node, entry, args))
-    {
+    if scripts == Scripts::ByText && matches!(entry.row.script, ScriptName::Sha { .. }) {
         body = Vec::new();
         expanded = with_body(node, entry, args, &mut body)?;
         args = &expanded;

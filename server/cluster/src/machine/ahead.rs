@@ -16,7 +16,6 @@ use holdfast_engine::script::Sha;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::ENTRY_LEN_MAX;
-use holdfast_raft::runtime::tasks;
 use holdfast_raft::runtime::threads::{LongWork, run_copy};
 use smallvec::SmallVec;
 
@@ -223,7 +222,8 @@ impl<'a> Ahead<'a> {
     fn run_all(&mut self, batch: &DecodedBatch<'_>, serve: Serve<'_>) {
         let (node, applied, tenure) = (self.node, self.log.applied, self.log.tenure);
         let mut now_us = self.began_us;
-        let (seed, protocol) = (tasks::random(), applied.protocol());
+        let seed = tenure.seed;
+        let protocol = applied.protocol();
         let mut work = LongWork::new(now_us);
         let mut ticked_us = now_us;
         self.ran.replies_len = batch.sequence.as_ref().map_or(0, |state| state.replies_len);

@@ -14,6 +14,7 @@ use holdfast_alloc::buffers::{Buffer, Charge};
 use holdfast_engine::effects::Notice;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::extra_time;
+use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::LeaderId;
 use tokio::time::Instant;
 
@@ -93,6 +94,8 @@ struct Outbox {
 /// One leader's run of commands ahead of its log, within one term.
 pub(crate) struct Tenure {
     pub(crate) leader: LeaderId,
+    /// Mixed with the sequence number of a command, it seeds what that draws.
+    pub(crate) seed: u64,
     now_ms: AtomicI64,
     sequence: AtomicU64,
     /// The number of the last record.
@@ -118,6 +121,7 @@ impl Tenure {
     ) -> Self {
         Self {
             leader,
+            seed: tasks::random(),
             now_ms: AtomicI64::new(now.0),
             sequence: AtomicU64::new(sequence),
             appended: AtomicU64::new(records),

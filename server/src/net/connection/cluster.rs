@@ -275,8 +275,10 @@ impl ThroughLog {
             Kind::OnLeader => return Submitted::Wait(Wait::Leader),
             _ => {}
         }
+        let scripts = cluster::Scripts::of(node, entry, args);
         // A leader asks too, because it may not have applied its predecessor's entries yet.
         if !self.caught_up
+            && (scripts == cluster::Scripts::ByText || kind == Kind::Exec)
             && cluster::names_unknown_script(node, parts.session, (kind, entry), args)
         {
             return if is_busy { Submitted::Later } else { Submitted::Wait(Wait::Scripts) };
@@ -300,7 +302,7 @@ impl ThroughLog {
         let sender = cluster::track(node, parts.session, (kind, entry), args);
         self.batch.items.sent_by(sender);
         self.batch.is_alone |= !overlaps;
-        let next = self.batch.add(node, parts.session, (kind, entry), args);
+        let next = self.batch.add(node, parts.session, (kind, entry), args, scripts);
         self.after(next)
     }
 
@@ -352,7 +354,9 @@ impl Lane for ThroughLog {
         }
         if self.batch.publications.is_empty() {
             self.unanswered.push(&mut self.batch);
-            self.unanswered.answer(connection, until).await?;
+            let answered = self.unanswered.answer(connection, until).await;
+            connection.session.client.hold_pushes(false);
+            answered.inspect_err(|_| self.unanswered.abandon())?;
         } else {
             let batch = std::mem::take(&mut self.batch);
             let published = connection.publish(&self.cluster, batch.publications, batch.slots);

@@ -182,7 +182,14 @@ impl<'a> Decoder<'a> {
         Ok(DbIndex(u16::from_le_bytes([bytes[0], bytes[1]])))
     }
 
+    #[inline(always)]
     fn len(&mut self) -> Result<usize, Malformed> {
+        let [short @ ..0x80, ref rest @ ..] = *self.rest else { return self.long_len() };
+        self.rest = rest;
+        Ok(short.into())
+    }
+
+    fn long_len(&mut self) -> Result<usize, Malformed> {
         let mut value = 0u64;
         for shift in (0..35).step_by(7) {
             let byte = self.u8()?;

@@ -112,6 +112,7 @@ impl Gathered {
         session: &mut Session,
         (kind, entry): (Kind, &'static CommandEntry),
         args: &[&[u8]],
+        scripts: Scripts,
     ) -> Next {
         let (mut next, mut transaction) = (Next::Commands, None);
         let added = match kind {
@@ -123,7 +124,7 @@ impl Gathered {
                 if may_block(entry.row, args) {
                     next = Next::Batch;
                 }
-                cluster::propose(node, session, (entry, args), Scripts::ByHash, &mut self.items)
+                cluster::propose(node, session, (entry, args), scripts, &mut self.items)
                     .map_err(Reply::error)
             }
             Kind::Once => {

@@ -24,6 +24,7 @@ impl PackedCommand {
         self.0.capacity() <= LEN_MAX
     }
 
+    #[inline(always)]
     pub(super) fn args(&self) -> ArgList<'_> {
         let mut args = ArgList::new();
         let mut rest = &self.0[..];

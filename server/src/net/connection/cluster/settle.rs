@@ -109,9 +109,34 @@ impl Connection {
         // Later commands may have begun a transaction, or selected another database.
         let (queue, db) =
             (self.session.queue.take(), std::mem::replace(&mut self.session.db, sent.db));
-        match sent.transaction.take() {
-            Some(transaction) => self.answer_exec(sent, transaction, outcome).await?,
-            None => self.answer_command(cluster, sent, outcome, queued).await?,
+        let entry = sent.entry;
+        match (sent.transaction.take(), outcome) {
+            (Some(transaction), outcome) => self.answer_exec(sent, transaction, outcome).await?,
+            (None, Outcome::Reply { ref reply, hits, misses, took_us }) => {
+                let args = sent.command.args();
+                let Self { node, session, scratch, .. } = self;
+                scratch.tally.lookups(hits, misses);
+                scratch.tally.note(
+                    node,
+                    &session.client,
+                    (entry, &args),
+                    took_us * 1000,
+                    reply.is_error(),
+                );
+                self.note_reply(entry, &args, reply);
+                if entry.row.group == Group::Scripting || entry.at == At::Once {
+                    self.follow_script_change(entry, &args, reply).await?;
+                }
+                self.answer_in_order(entry, &args, reply);
+            }
+            (None, Outcome::Wait(wait)) => {
+                let timeout = wait.timeout_ms.map(Duration::from_millis);
+                let command = owned(&sent.command.args());
+                Box::pin(self.park(cluster, entry, command, timeout, queued)).await?;
+            }
+            (None, Outcome::Transaction(_) | Outcome::Bounced(_)) => {
+                self.reply_in_order(&Reply::error(CommandError::from(Refusal::Unknown)));
+            }
         }
         self.session.queue = queue;
         if db != sent.db {
@@ -148,38 +173,6 @@ impl Connection {
             node.monitors.show_client(node.now(), session, entry.row, &args);
         }
         self.answer_in_order(entry, &args, &reply);
-        Ok(())
-    }
-
-    async fn answer_command(
-        &mut self,
-        cluster: &Arc<Cluster>,
-        &Sent { entry, ref command, .. }: &Sent,
-        outcome: Outcome,
-        queued: Option<Queued>,
-    ) -> Result<(), End> {
-        match outcome {
-            Outcome::Reply { reply, hits, misses, took_us } => {
-                self.scratch.tally.lookups(hits, misses);
-                let args = command.args();
-                let (node, client) = (&self.node, &self.session.client);
-                let (took_ns, failed) = (took_us * 1000, reply.is_error());
-                self.scratch.tally.note(node, client, (entry, &args), took_ns, failed);
-                self.note_reply(entry, &args, &reply);
-                if entry.row.group == Group::Scripting || entry.at == At::Once {
-                    self.follow_script_change(entry, &args, &reply).await?;
-                }
-                self.answer_in_order(entry, &args, &reply);
-            }
-            Outcome::Wait(wait) => {
-                let timeout = wait.timeout_ms.map(Duration::from_millis);
-                Box::pin(self.park(cluster, entry, owned(&command.args()), timeout, queued))
-                    .await?;
-            }
-            Outcome::Transaction(_) | Outcome::Bounced(_) => {
-                self.reply_in_order(&Reply::error(CommandError::from(Refusal::Unknown)));
-            }
-        }
         Ok(())
     }
 

@@ -112,24 +112,8 @@ impl Unanswered {
         std::mem::swap(&mut batch.spare, &mut self.spare);
     }
 
-    /// Answers commands, and reads and writes meanwhile.
+    /// Answers commands, and reads and writes meanwhile. It may leave messages held back.
     pub(super) async fn answer(
-        &mut self,
-        connection: &mut Connection,
-        until: Until,
-    ) -> Result<(), End> {
-        let answered = self.answer_until(connection, until).await;
-        connection.session.client.hold_pushes(false);
-        if answered.is_err() {
-            self.abandon();
-        }
-        if self.is_empty() {
-            self.slots.shrink_to(SLOTS_KEPT);
-        }
-        answered
-    }
-
-    async fn answer_until(
         &mut self,
         connection: &mut Connection,
         mut until: Until,
@@ -142,11 +126,15 @@ impl Unanswered {
             if connection.has_unread_output() && self.pipeline.may_pause() {
                 Box::pin(connection.wait_for_reader()).await?;
             }
+            if self.is_empty() {
+                self.slots.shrink_to(SLOTS_KEPT);
+                return Ok(());
+            }
             let takes_more = until != Until::Answered
                 && connection.takes_commands()
                 && self.has_room()
                 && !connection.has_held_messages();
-            if self.is_empty() || takes_more && until == Until::Room {
+            if takes_more && until == Until::Room {
                 return Ok(());
             }
             if let Some(ends) =
@@ -299,7 +287,7 @@ impl Unanswered {
         !session.unrestricted && self.slots.iter().any(has_refused)
     }
 
-    fn abandon(&mut self) {
+    pub(super) fn abandon(&mut self) {
         self.abandon_with(Vec::new());
     }
 
