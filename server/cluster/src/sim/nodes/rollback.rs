@@ -142,7 +142,8 @@ fn what_a_node_remembers_from_before_a_repair_raises_no_second_doubt() {
         executor::resume(5);
         sleep(3 * SECOND).await;
         assert!(!cluster.node(2).home().peers().doubt().was_raised());
-        assert_eq!(numbers(&insist(&cluster, "incr count").await), [201]);
+        let reply = send_to(&cluster, 2, "incr count").await.expect("a majority");
+        assert_eq!(numbers(&reply), [201]);
     });
 }
 
