@@ -141,11 +141,6 @@ pub trait Host: Send + Sync {
         0
     }
 
-    /// Whether clients may not write, because the cluster replicates another server.
-    fn is_read_only(&self) -> bool {
-        false
-    }
-
     /// Disconnects the clients that wait for what this node may have missed.
     fn disconnect(&self, _missed: Missed) {}
 

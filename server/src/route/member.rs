@@ -224,10 +224,6 @@ impl holdfast_cluster::host::Host for Member {
         (Outcome::Reply { reply: read.reply, hits, misses, took_us }, read.lookups)
     }
 
-    fn is_read_only(&self) -> bool {
-        self.node.persist.is_read_only()
-    }
-
     fn memory(&self) -> Memory {
         memory::level(&self.node)
     }

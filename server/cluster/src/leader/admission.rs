@@ -13,7 +13,7 @@ use holdfast_raft::wire::Malformed;
 use crate::REQUEST_TARGET;
 use crate::entry::batch::{DecodedBatch, Proposal};
 use crate::entry::outcome::{Outcome, Refusal};
-use crate::host::{Environment, Memory};
+use crate::host::{Environment, Memory, Runner};
 use crate::protocol::requests::Origin;
 
 const NO_ROOM: &str = "MISCONF the Raft log cannot be written: No space left on the disks of a majority. Reads and \
@@ -67,7 +67,10 @@ pub(super) fn admit(
     }
     let (table, locks, memory) = (env.engine.table(), env.waiters.locks(), env.memory());
     let is_paused = env.pause.covers(PauseScope::Writes);
-    let is_read_only = env.is_read_only();
+    let keyspace = env.engine.keyspace();
+    // Only the keyspace of the first group is told that there may be a refusal.
+    let is_read_only = (keyspace.refuses_changes() || keyspace.is_partial())
+        && env.ask(Runner::ThisNode, |host| host.refusal()) == Some(CommandError::READ_ONLY);
     let (mut rejected, mut is_of_program) = (Vec::new(), false);
     for (nth, item) in batch.items.iter_mut().enumerate() {
         if matches!(
