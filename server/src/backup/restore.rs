@@ -270,6 +270,8 @@ impl<'a> Loader<'a> {
         let until = UnixMillis(self.until.0);
         let mut passes = Passes::new(&self.restore.manifest.position)?;
         while !passes.is_done() {
+            // The allocator would keep the pages of earlier groups for a while, beside those of this one.
+            holdfast_alloc::purge();
             let factory = NodeFactory(empty_node(about)?);
             let new_group = |group, applied| match group {
                 0 => Member::environment(&factory.0),
