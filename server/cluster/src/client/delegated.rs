@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::lost::{IssuedTicket, Missing, RETRY_MAX};
 use super::{LeaderClient, RETRY};
-use crate::entry::outcome::{Outcome, Refusal};
+use crate::entry::outcome::Refusal;
 use crate::entry::tickets::Ticket;
 use crate::peers::REPLY_TIMEOUT;
 use crate::peers::link::Line;
@@ -171,10 +171,8 @@ impl Drop for Queued {
             let Some(Executed { outcomes, .. }) = delegated.cancel().await else {
                 return delegated.give_up(command);
             };
-            if let [Outcome::Reply { reply, .. }] = &outcomes[..]
-                && let Some(undo) = command.undoing(reply)
-            {
-                delegated.client.given_up.give_back(undo);
+            if let [outcome] = &outcomes[..] {
+                delegated.client.given_up.give_back(&command, outcome);
             }
         });
     }

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a command counts as not run only if the log proves that it has not, and never will.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,13 +13,14 @@ use holdfast_raft::types::NodeId;
 use holdfast_raft::wire::Reader;
 use tokio::time::timeout;
 
-use super::given_up::GIVE_BACK_TIMEOUT;
 use super::{IfLost, LeaderClient, RETRY};
 use crate::entry::codec::Wire;
 use crate::entry::outcome::{Outcome, Refusal};
+use crate::entry::record::Answers;
 use crate::entry::tickets::{Open, Ticket, WriteOutcome};
 use crate::protocol::requests::{Executed, GetReadIndex, GetWriteOutcome};
-use crate::replica::Replica;
+use crate::replica::{Replica, receipts};
+use crate::state::given_up::GIVE_BACK_TIMEOUT;
 
 /// Thousands of commands may wait for a leader, so each asks less and less often.
 pub(super) const RETRY_MAX: Duration = Duration::from_millis(400);
@@ -29,6 +31,21 @@ pub(super) struct Missing {
     /// The position of the first one, if they are part of a sequence.
     pub(super) first: Option<u32>,
     pub(super) count: usize,
+}
+
+impl Missing {
+    /// The place among them of the command whose record has these answers. The records of a lone batch do not tell it.
+    fn place_of(self, answers: &Answers) -> Option<usize> {
+        match self.first {
+            Some(first) => Some(answers.total.checked_sub(first + 1)? as usize),
+            None => (answers.count as usize == self.count).then(|| self.count - 1),
+        }
+    }
+}
+
+fn outcomes_of(answers: &Answers) -> Option<Vec<Outcome>> {
+    let mut from = Reader::new(&answers.encoded);
+    (0..answers.count).map(|_| Outcome::read(&mut from).ok()).collect()
 }
 
 /// A ticket of this node for the present term. While it exists, the state machine keeps its outcomes.
@@ -88,12 +105,21 @@ impl IssuedTicket {
             if blocking.is_empty() {
                 return;
             }
-            let Ok(Executed { outcomes, .. }) = self.recover(missing).await else { return };
-            for (nth, command) in blocking {
-                if let Some(Outcome::Reply { reply, .. }) = outcomes.get(nth)
-                    && let Some(undo) = command.undoing(reply)
-                {
-                    self.client.given_up.give_back(undo);
+            let mut blocking = BTreeMap::from_iter(blocking);
+            let mut give_back = |place: usize, outcome: &Outcome| {
+                if let Some(command) = blocking.remove(&place) {
+                    self.client.given_up.give_back(&command, outcome);
+                }
+            };
+            if let Ok(Executed { outcomes, .. }) = self.recover(missing).await {
+                outcomes.iter().enumerate().for_each(|(place, outcome)| give_back(place, outcome));
+            } else if let Some(replica) = self.client.replica() {
+                for answers in receipts::of_ticket(replica, self.ticket()).await {
+                    if let Some(place) = missing.place_of(&answers)
+                        && let Some([.., outcome]) = outcomes_of(&answers).as_deref()
+                    {
+                        give_back(place, outcome);
+                    }
                 }
             }
         };
@@ -101,7 +127,7 @@ impl IssuedTicket {
     }
 
     /// The outcomes that this node has from the log so far.
-    fn logged(&self, Missing { first, count }: Missing) -> Result<Executed, Refusal> {
+    pub(super) fn logged(&self, Missing { first, count }: Missing) -> Result<Executed, Refusal> {
         let (next, parts) = match self.open.outcome() {
             WriteOutcome::Open => (0, Vec::new()),
             WriteOutcome::Recorded(next, parts) => (next, parts),
@@ -112,10 +138,7 @@ impl IssuedTicket {
         };
         let mut outcomes = Vec::new();
         for part in &parts {
-            let mut from = Reader::new(&part.encoded);
-            for _ in 0..part.count {
-                outcomes.push(Outcome::read(&mut from).map_err(|_| Refusal::Unknown)?);
-            }
+            outcomes.extend(outcomes_of(part).ok_or(Refusal::Unknown)?);
         }
         match (parts.last(), first) {
             (Some(last), Some(first)) => {

@@ -6,7 +6,6 @@
 //! Invariant: a request is sent again only if it certainly had no effect, or cannot have one.
 
 pub(crate) mod delegated;
-pub(crate) mod given_up;
 pub(crate) mod job;
 mod lost;
 pub mod read_points;
@@ -30,7 +29,6 @@ use holdfast_raft::extra_time;
 use holdfast_raft::types::{GroupId, NodeId};
 use tokio::time::{Instant, sleep};
 
-use self::given_up::GivenUp;
 use crate::entry::batch::Items;
 use crate::entry::outcome::{Outcome, Refusal};
 use crate::entry::tickets::Tickets;
@@ -42,6 +40,7 @@ use crate::protocol::requests::{GetReplication, Query, Replication, RunCommand};
 use crate::protocol::rpc::{Rpc, RpcError, RpcReply};
 use crate::replica::Replica;
 use crate::replica::known_leader::KnownLeader;
+use crate::state::given_up::GivenUp;
 
 /// A follower waits this much longer for the outcome of a proposal than the leader does.
 const ANSWER_MARGIN: Duration = Duration::from_secs(1);

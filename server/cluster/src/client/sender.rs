@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use holdfast_blocking::{BlockingCommand, may_block};
+use holdfast_blocking::BlockingCommand;
 use holdfast_raft::ENTRY_LEN_MAX;
 use holdfast_raft::types::NodeId;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
@@ -22,10 +22,11 @@ use super::delegated::{Delegated, Queued};
 use super::lost::{IssuedTicket, Missing};
 use super::{IfLost, LeaderClient, SUSPECTED};
 use crate::REQUEST_TARGET;
-use crate::entry::batch::{DecodedBatch, Item, Items, Proposal};
+use crate::entry::batch::{DecodedBatch, Items};
 use crate::entry::outcome::{End, NOT_RUN, Outcome, Refusal, is_bounced};
 use crate::entry::tickets::SequenceState;
 use crate::leader::uncommitted::Uncommitted;
+use crate::leader::waiter::if_blocking;
 use crate::peers::REPLY_TIMEOUT;
 use crate::peers::link::{Line, Link};
 use crate::peers::links::{LARGE_LEN, Target};
@@ -425,13 +426,7 @@ fn blocking_commands<'a>(
 ) -> Vec<(usize, BlockingCommand)> {
     let batches = batches.flat_map(|items| DecodedBatch::new(items.bytes(), None));
     let items = batches.flat_map(|batch| batch.items).enumerate();
-    let commands = items.filter(|(_, item)| item.proposal == Proposal::Command);
-    let blocking = commands.filter_map(|(nth, Item { args, db, touch, .. })| {
-        let row = holdfast_commands::table().row_of(&args).filter(|row| may_block(row, &args))?;
-        let args = args.iter().map(|arg| arg.to_vec()).collect();
-        Some((nth, BlockingCommand { row, args, db, touch }))
-    });
-    blocking.collect()
+    items.filter_map(|(nth, item)| Some((nth, if_blocking(&item)?))).collect()
 }
 
 /// Ends once the leader is deposed, or has neither answered batches of `len` bytes nor been at work on them for too long.

@@ -82,8 +82,8 @@ impl LocalGroup {
         let election = Arc::new(Election::new(&replica, &peers));
         let timekeeper =
             Arc::new(Timekeeper::new(&replica, home.map_or(&replica, |home| &home.replica)));
-        let leader = Arc::new(LeaderHandle::new(&replica, &operations));
         let given_up = home.map(|home| home.client.given_up()).unwrap_or_default();
+        let leader = Arc::new(LeaderHandle::new(&replica, &operations, &given_up));
         let client = Arc::new(LeaderClient::beside(&leader, given_up));
         Arc::new(Self {
             succession: Arc::new(Succession::new(&replica, &peers)),

@@ -17,9 +17,11 @@ use tokio::time::{sleep, timeout};
 
 use super::admission::{LogRoom, admit};
 use super::brake::Brake;
+use super::log::{Confirmation, Log};
 use super::mode::ExecutionMode;
 use super::sequence;
-use super::uncommitted::{Confirmation, Mark, Uncommitted};
+use super::taken::Taken;
+use super::uncommitted::{Mark, Uncommitted};
 use super::waiter::{closed_until, items_of};
 use crate::REQUEST_TARGET;
 use crate::entry::batch::{DecodedBatch, Item, Proposal};
@@ -30,6 +32,7 @@ use crate::machine::ahead::{Ahead, Ran};
 use crate::protocol::requests::Origin;
 use crate::state::access::{WriteAccess, WriteBarrier};
 use crate::state::applied::Applied;
+use crate::state::given_up::GivenUp;
 use crate::state::role::Role;
 use crate::state::snapshot::Store;
 use crate::state::tenure::Tenure;
@@ -39,15 +42,6 @@ const WAITING_LEN_MAX: usize = 64 << 20;
 /// Delay before a waiter is tried again that CLIENT PAUSE has held back.
 const PAUSED_RETRY_MS: i64 = 20;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-/// What a leader asks of the log that takes the records of its tenure, and commits them there.
-pub(crate) trait Log: Send + Sync {
-    /// What it can take now.
-    fn room(&self) -> Result<LogRoom, Refusal>;
-
-    /// Makes sure that this node still leads in that term.
-    fn confirm(self: Arc<Self>, term: u64) -> Confirmation;
-}
 
 /// Why a batch has not run. Except after a refusal, its caller waits for that and tries again.
 #[derive(Debug, PartialEq)]
@@ -84,6 +78,7 @@ pub(super) struct Leader {
     pub(super) snapshots: Arc<Store>,
     /// Those of this node, whose outcomes need not be logged.
     pub(super) tickets: Arc<Tickets>,
+    pub(super) given_up: Arc<GivenUp>,
     pub(super) brake: Arc<Brake>,
     pub(super) tenure: Arc<Tenure>,
     pub(super) log: Arc<dyn Log>,
@@ -179,7 +174,11 @@ impl Leader {
         let confirmation =
             (ran.records.is_empty() && ran.fatal.is_none()).then(|| self.confirm(ran.seen, batch));
         let commit = self.tenure.settled_within(ran.seen, limit);
+        // Another node gives back what was taken for its clients.
+        let taken = Taken::of(ran, batch, &self.log, &self.given_up)
+            .filter(|_| ticket.is_none_or(|number| self.tickets.is_open(number)));
         Some(Mark {
+            taken,
             tenure: Arc::clone(&self.tenure),
             commit,
             confirmation: confirmation.flatten(),

@@ -6,28 +6,31 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use holdfast_engine::CommandError;
 use holdfast_engine::time::UnixMillis;
 use holdfast_raft::extra_time;
 use holdfast_raft::runtime::threads::{park_while, run_copy};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::active::{Leader, Log, Obstacle, POLL_INTERVAL, Permit, must_park};
+use super::active::{Leader, Obstacle, POLL_INTERVAL, Permit, must_park};
 use super::admission::{LogRoom, admit};
 use super::brake::Brake;
+use super::log::{Confirmation, Log};
 use super::mode::ExecutionMode;
-use super::uncommitted::{Confirmation, Uncommitted};
+use super::uncommitted::Uncommitted;
 use crate::entry::batch::{DecodedBatch, Items};
 use crate::entry::outcome::{Bounce, Outcome, Refusal};
 use crate::entry::tickets::Ticket;
 use crate::error::OperationError;
 use crate::machine::ahead::{Ahead, Ran};
 use crate::protocol::requests::Origin;
-use crate::replica::Replica;
 use crate::replica::proposer::stamp;
 use crate::replica::running::Running;
+use crate::replica::{Replica, receipts};
 use crate::state::access::{WriteAccess, WriteBarrier};
 use crate::state::applied::Applied;
+use crate::state::given_up::GivenUp;
 use crate::state::operations::Operations;
 use crate::state::tenure::Tenure;
 use crate::sync::locked;
@@ -73,12 +76,17 @@ impl Log for Replica {
             if self.term() == term { Ok(()) } else { Err(Refusal::NotLeader) }
         })
     }
+
+    fn has_survived(&self, term: u64, record: u64) -> BoxFuture<'_, bool> {
+        Box::pin(receipts::has_survived(self, term, record))
+    }
 }
 
 /// Makes a [`Leader`] for each tenure of a replica, and takes batches past its obstacles.
 pub(crate) struct Executor {
     replica: Arc<Replica>,
     operations: Arc<Operations>,
+    given_up: Arc<GivenUp>,
     applied: Arc<Applied>,
     access: Arc<WriteAccess>,
     leader: Arc<Mutex<Option<Arc<Leader>>>>,
@@ -90,10 +98,15 @@ pub(crate) struct Executor {
 }
 
 impl Executor {
-    pub(crate) fn new(replica: &Arc<Replica>, operations: &Arc<Operations>) -> Self {
+    pub(crate) fn new(
+        replica: &Arc<Replica>,
+        operations: &Arc<Operations>,
+        given_up: &Arc<GivenUp>,
+    ) -> Self {
         Self {
             replica: Arc::clone(replica),
             operations: Arc::clone(operations),
+            given_up: Arc::clone(given_up),
             applied: Arc::clone(replica.applied()),
             access: Arc::clone(&replica.applied().access),
             leader: Arc::default(),
@@ -315,6 +328,7 @@ impl Executor {
             access: Arc::clone(&self.access),
             snapshots: Arc::clone(&running.snapshots),
             tickets: Arc::clone(self.replica.tickets()),
+            given_up: Arc::clone(&self.given_up),
             brake: Arc::clone(&self.brake),
             tenure: Arc::clone(&tenure),
             log: Arc::clone(&self.replica) as _,

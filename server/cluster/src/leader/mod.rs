@@ -19,9 +19,11 @@ pub(crate) mod delegated;
 pub(crate) mod digests;
 pub(crate) mod executor;
 pub(crate) mod expiry;
+mod log;
 pub(crate) mod mode;
 pub(crate) mod sequence;
 pub(crate) mod service;
+mod taken;
 #[cfg(test)]
 mod tests;
 pub(crate) mod uncommitted;
@@ -48,6 +50,7 @@ use crate::host::EvictionGoal;
 use crate::machine::ahead::Ahead;
 use crate::protocol::requests::{Evicted, Executed, Origin};
 use crate::replica::Replica;
+use crate::state::given_up::GivenUp;
 use crate::state::operations::Operations;
 
 /// What a replica does for clients while it leads. At any other time it refuses.
@@ -59,8 +62,12 @@ pub struct LeaderHandle {
 }
 
 impl LeaderHandle {
-    pub(crate) fn new(replica: &Arc<Replica>, operations: &Arc<Operations>) -> Self {
-        let executor = Arc::new(Executor::new(replica, operations));
+    pub(crate) fn new(
+        replica: &Arc<Replica>,
+        operations: &Arc<Operations>,
+        given_up: &Arc<GivenUp>,
+    ) -> Self {
+        let executor = Arc::new(Executor::new(replica, operations, given_up));
         let service = Arc::new(Service::new(replica, &executor));
         let delegations = Arc::new(Delegations::new(replica, &service));
         Self { replica: Arc::clone(replica), executor, service, delegations }

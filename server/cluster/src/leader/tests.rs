@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use holdfast_blocking::{BlockedClient, BlockingCommand, Progress, Waiter, WaiterOrigin};
 use holdfast_engine::command::Args;
 use holdfast_engine::context::Touch;
@@ -14,9 +15,10 @@ use holdfast_raft::types::LeaderId;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use super::active::{Leader, Log, Obstacle};
+use super::active::{Leader, Obstacle};
 use super::admission::LogRoom;
-use super::uncommitted::{Confirmation, Uncommitted};
+use super::log::{Confirmation, Log};
+use super::uncommitted::Uncommitted;
 use crate::entry::batch::{DecodedBatch, Items};
 use crate::entry::outcome::{NOT_RUN, Outcome, Refusal};
 use crate::protocol::requests::Origin;
@@ -45,6 +47,10 @@ impl Log for MemoryLog {
         locked(&self.unconfirmed).push(confirm);
         confirmed.map(|confirmed| confirmed.map_err(|_| Refusal::NotLeader)).boxed()
     }
+
+    fn has_survived(&self, _: u64, _: u64) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
 }
 
 struct Rig {
@@ -66,6 +72,7 @@ impl Rig {
             access: Arc::clone(&applied.access),
             snapshots: Store::open(dir.path()).expect("snapshots"),
             tickets: Arc::default(),
+            given_up: Arc::default(),
             brake: Arc::default(),
             tenure: Arc::new(Tenure::new(id, Arc::clone(&applied.role), (0, 0), NOW)),
             log: Arc::clone(&log) as _,

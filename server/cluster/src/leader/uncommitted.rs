@@ -13,6 +13,8 @@ use holdfast_blocking::Key;
 use holdfast_engine::effects::Wait;
 
 use super::admission::Rejections;
+use super::log::Confirmation;
+use super::taken::Taken;
 use crate::REQUEST_TARGET;
 use crate::entry::outcome::{NOT_RUN, Outcome, Refusal};
 use crate::machine::ahead::Ran;
@@ -22,9 +24,6 @@ use crate::state::tenure::Tenure;
 /// Ends once the waiters that a batch has woken are served, if its reply must wait for them.
 pub(crate) type Woken = Option<BoxFuture<'static, ()>>;
 
-/// Ends once a majority has followed the leader after this was first polled.
-pub(crate) type Confirmation = BoxFuture<'static, Result<(), Refusal>>;
-
 /// What the outcomes of a batch wait for.
 pub(super) struct Mark {
     pub(super) tenure: Arc<Tenure>,
@@ -32,10 +31,12 @@ pub(super) struct Mark {
     /// Only for a batch without a record, for which no commit proves that this node still leads.
     pub(super) confirmation: Option<Confirmation>,
     pub(super) ticket: Option<u64>,
+    /// It is given back if the outcomes are never released.
+    pub(super) taken: Option<Box<Taken>>,
 }
 
 /// Ends with one outcome for each proposal. After [`Refusal::Unknown`] any of them may have run; after the other errors
-/// none has.
+/// none has. After an error it may be polled again, because the commit may only have been late.
 pub(crate) struct Uncommitted(Box<Held>);
 
 /// Boxed, because it is moved many times on its way.
@@ -71,6 +72,14 @@ impl Held {
             outcomes[nth] = error.into();
         }
         Ok(())
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        if let Some(Mark { taken: Some(taken), tenure, .. }) = self.mark.take() {
+            taken.give_back(tenure, std::mem::take(&mut self.ran.outcomes));
+        }
     }
 }
 
@@ -125,15 +134,19 @@ impl Future for Uncommitted {
             // The commit of a later record is a confirmation, too.
             if let Some(confirmation) = &mut mark.confirmation
                 && mark.tenure.progress().committed <= this.ran.seen
+                && let Err(refusal) = ready!(confirmation.poll_unpin(context))
             {
-                ready!(confirmation.poll_unpin(context))?;
+                *confirmation = Box::pin(std::future::ready(Err(refusal.clone())));
+                return Poll::Ready(Err(refusal));
             }
             mark.confirmation = None;
             let progress = ready!(mark.commit.poll_unpin(context));
-            let Mark { tenure, ticket, .. } =
-                this.mark.take().expect("Invariant: it was just polled");
-            this.cut(&tenure, progress)?;
-            tracing::debug!(target: REQUEST_TARGET, ticket, "committed");
+            let mark = this.mark.take().expect("Invariant: it was just polled");
+            if let Err(refusal) = this.cut(&mark.tenure, progress) {
+                this.mark = Some(mark);
+                return Poll::Ready(Err(refusal));
+            }
+            tracing::debug!(target: REQUEST_TARGET, ticket = mark.ticket, "committed");
         }
         if let Some(woken) = &mut this.woken {
             ready!(woken.poll_unpin(context));

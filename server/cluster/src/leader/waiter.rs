@@ -1,6 +1,6 @@
 //! What the leader needs to know of a waiter's command.
 
-use holdfast_blocking::{BlockingCommand, Waiter, WaiterOrigin};
+use holdfast_blocking::{BlockingCommand, Waiter, WaiterOrigin, may_block};
 use holdfast_commands::lock;
 use holdfast_engine::command::Flags;
 use holdfast_engine::context::Touch;
@@ -8,7 +8,7 @@ use holdfast_engine::engine::Engine;
 use holdfast_engine::time::{DbIndex, UnixMillis};
 use holdfast_raft::types::NodeId;
 
-use crate::entry::batch::{Items, Sender};
+use crate::entry::batch::{Item, Items, Proposal, Sender};
 use crate::replica::Replica;
 
 /// `None` unless these are the arguments of a blocking command.
@@ -21,6 +21,15 @@ pub(crate) fn blocking_command(
     let row = replica.engine().table().row_of(slices.first().and(Some(&slices))?)?;
     let may_wait = row.accepts(args.len()) && row.flags.has(Flags::BLOCKING);
     may_wait.then_some(BlockingCommand { row, args, db, touch: Touch::Counts })
+}
+
+/// The command of a proposal, if it is one that may block.
+pub(crate) fn if_blocking(item: &Item<'_>) -> Option<BlockingCommand> {
+    let row = item.row(holdfast_commands::table())?;
+    (item.proposal == Proposal::Command && may_block(row, &item.args)).then(|| {
+        let args = item.args.iter().map(|arg| arg.to_vec()).collect();
+        BlockingCommand { row, args, db: item.db, touch: item.touch }
+    })
 }
 
 /// Until when a lock is certainly not available, see [`lock::closed_until`]. Usually it is still held, and looking at it

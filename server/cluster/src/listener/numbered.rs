@@ -23,7 +23,7 @@ use crate::multi::events::{GetEvents, RecordChanges};
 use crate::multi::program::drive::IsDriving;
 use crate::protocol::message::Response;
 use crate::protocol::read_point::GetReadPoint;
-use crate::protocol::requests::{Evict, GetWriteOutcome, Query};
+use crate::protocol::requests::{Evict, GetLastRecord, GetReceipts, GetWriteOutcome, Query};
 use crate::protocol::rpc::{RpcError, respond};
 
 /// Answers the content of a `Request::Groups`.
@@ -52,6 +52,8 @@ pub(super) async fn answer(
         GetWriteOutcome { number, term, from } => {
             recorded_answers(&own.leader, Ticket { number, term }, from).await?
         },
+        GetReceipts { ticket } => own.applied().receipts().of_ticket(ticket),
+        GetLastRecord { term } => own.applied().receipts().last_record_of(term),
         ShareNews { news } => gossip.note_news(news),
         ShareMap { views } => groups.learn(views),
         AwaitApplied { next } => groups.home().applied().reaches(next).await,
@@ -126,8 +128,10 @@ mod tests {
             AwaitApplied::NUMBER,
             GetReadPoint::NUMBER,
             SubmitBlocking::NUMBER,
+            GetReceipts::NUMBER,
+            GetLastRecord::NUMBER,
         ];
-        assert!(numbers.into_iter().eq((1..=7).chain(9..=28)));
+        assert!(numbers.into_iter().eq((1..=7).chain(9..=30)));
         assert_eq!(
             FetchPiece { id: 1, group: 2 }.to_request(),
             Request::Groups(vec![6, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0].into())

@@ -79,6 +79,12 @@ impl RecordApplier<'_> {
                 }
             }
         }
+        let mut receipts = self.applied.receipts();
+        receipts.note_last_record(mark.term, last);
+        // Members tell one another their progress only in the first group.
+        if !self.is_replay && !self.node.engine().keyspace().is_partial() {
+            receipts.note_records(id.index, &all);
+        }
         Ok(Some(Reached { records: last, sequence, floor: mark.floor }))
     }
 

@@ -64,6 +64,10 @@ numbered_requests! {
     13 => Evict { keys: u32 } -> Evicted;
     /// For the leader: the answers that its log has for a ticket, from this index on. There will be no more.
     18 => GetWriteOutcome { number: u64, term: u64, from: u64 } -> RecordedAnswers;
+    /// For any member: the answers for a ticket that it still has, see `state::receipts`.
+    29 => GetReceipts { ticket: u64 } -> Vec<Answers>;
+    /// For any member: the number of the last record of a term that it has applied, or 0 if it knows of none.
+    30 => GetLastRecord { term: u64 } -> u64;
 }
 
 /// For whom a batch runs.
@@ -134,6 +138,8 @@ pub struct LockHolders {
 pub(crate) type RecordedAnswers = Option<(u64, Vec<Answers>)>;
 
 impl EncodedReply for RecordedAnswers {}
+impl EncodedReply for Vec<Answers> {}
+impl EncodedReply for u64 {}
 reply_as!(Executed: [Self { next, outcomes }] = [Response::Done(next, outcomes)]);
 reply_as!(ReadIndex: [Self { next, now }] = [Response::ReadAt(next, now)]);
 reply_as!(Replication: [Self { index, followers }] = [Response::Acked(index, followers)]);

@@ -6,6 +6,7 @@ mod pacing;
 pub(crate) mod proposer;
 pub(crate) mod read_index;
 mod reads;
+pub(crate) mod receipts;
 pub(crate) mod rounds;
 pub mod running;
 pub(crate) mod start;

@@ -19,7 +19,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Router, WaitingClient};
 use crate::REQUEST_TARGET;
 use crate::client::delegated::{Delegated, News, Queued};
-use crate::client::given_up::GIVE_BACK_TIMEOUT;
 use crate::client::session::{Access, Attempts, Position};
 use crate::entry::batch::encode::Items;
 use crate::entry::outcome::{NOT_RUN, Outcome, Refusal};
@@ -28,26 +27,38 @@ use crate::leader::LeaderHandle;
 use crate::leader::waiter::items_of;
 use crate::protocol::delegate::Delegate;
 use crate::protocol::requests::{Executed, Origin};
+use crate::state::given_up::GIVE_BACK_TIMEOUT;
 
 /// Delay before a command queues again after a change of leader.
 const REQUEUE_DELAY: Duration = Duration::from_millis(20);
 /// A command that the leader has dismissed waits at most this long until this node has the leader's users.
 const USERS_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// After these errors a later attempt to give something back may succeed.
+const PASSING_ERRORS: [&str; 6] = ["CLUSTERDOWN", "TRYAGAIN", "UNKNOWN", "MISCONF", "OOM", "BUSY"];
+
 /// Runs `undo`, which gives back what a client that is gone has taken. See [`BlockingCommand::undoing`].
 pub fn give_back(router: &Arc<Router>, undo: BlockingCommand) {
     let (router, began) = (Arc::clone(router), Instant::now());
     tasks::spawn(async move {
+        // The write has a tag of RAFT.ONCE, so that it can be repeated if its own outcome is unknown. No user has an
+        // empty name.
+        let mut name = tasks::random().to_le_bytes();
+        let mut is_in_doubt = false;
         let why = loop {
             let mut items = Items::default();
-            items.command(undo.db, undo.touch, &undo.arg_slices());
+            items.once((undo.db, undo.touch), b"", (&name, 1), &undo.arg_slices());
             let error = match router.run_one(Access::Write, items).await {
                 Ok(Outcome::Reply { reply: Reply::Error(error), .. }) => *error,
                 Ok(_) => return,
                 Err(refusal) => refusal.into(),
             };
-            // After these nothing was done.
-            let may_retry = ["CLUSTERDOWN", "TRYAGAIN", "OOM", "BUSY"].contains(&error.code());
+            if error.code() == "BUSY" && !is_in_doubt {
+                // The tag may have remembered this reply.
+                name = tasks::random().to_le_bytes();
+            }
+            is_in_doubt |= error.code() == "UNKNOWN";
+            let may_retry = PASSING_ERRORS.contains(&error.code());
             if !may_retry || began.elapsed() > GIVE_BACK_TIMEOUT {
                 break error;
             }

@@ -19,6 +19,7 @@ use super::clock::Clock;
 use super::disturbances::Disturbances;
 use super::ledger::Ledger;
 use super::once::Once;
+use super::receipts::Receipts;
 use super::role::CurrentRole;
 use crate::host::Environment;
 
@@ -93,6 +94,7 @@ pub struct Applied {
     pub(crate) protocol: Arc<AtomicU8>,
     ledger: Mutex<Ledger>,
     once: Mutex<Once>,
+    receipts: Mutex<Receipts>,
     /// No later change of the data has an earlier time.
     floor_ms: AtomicI64,
     /// Whether the data is ahead of all this.
@@ -130,6 +132,7 @@ impl Default for Applied {
             protocol: AtomicU8::new(OURS.oldest).into(),
             ledger: Mutex::default(),
             once: Mutex::default(),
+            receipts: Mutex::default(),
             floor_ms: AtomicI64::default(),
             access: Arc::default(),
             comparisons: Comparisons::default(),
@@ -196,6 +199,10 @@ impl Applied {
     /// The replies of tagged commands.
     pub(crate) fn once(&self) -> MutexGuard<'_, Once> {
         locked(&self.once)
+    }
+
+    pub(crate) fn receipts(&self) -> MutexGuard<'_, Receipts> {
+        locked(&self.receipts)
     }
 
     pub(crate) fn try_once(&self) -> Option<MutexGuard<'_, Once>> {

@@ -14,8 +14,8 @@ use crate::election::hand_over::Succession;
 use crate::leader::digests::Rounds;
 use crate::leader::{LeaderHandle, expiry};
 use crate::membership::changes::MemberChanges;
-use crate::replica::Replica;
 use crate::replica::running::Running;
+use crate::replica::{Replica, receipts};
 
 /// How often the leader checks for expired keys.
 const TICK_EVERY: Duration = Duration::from_millis(50);
@@ -81,6 +81,7 @@ impl Upkeep {
             ticks.tick().await;
             let is_look = looked.elapsed() + TICK_EVERY > LOOK_EVERY;
             running.log.flush_commit();
+            receipts::forget_unneeded(node);
             running.log.keep_purged_for(node.env().settings.backup_hold());
             if is_look {
                 looked = Instant::now();

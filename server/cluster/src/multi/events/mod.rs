@@ -67,7 +67,6 @@ numbered_requests! {
 }
 
 impl EncodedReply for Page {}
-impl EncodedReply for u64 {}
 
 /// The state of `changes`.
 #[derive(Default)]

@@ -10,6 +10,7 @@ use std::time::Duration;
 use holdfast_blocking::BlockingCommand;
 use holdfast_raft::types::GroupId;
 
+use crate::entry::outcome::Outcome;
 use crate::entry::tickets::Ticket;
 use crate::sync::locked;
 
@@ -27,17 +28,17 @@ pub(crate) struct GivenUp {
 }
 
 /// A ticket that may still run, until this is dropped.
-pub(super) struct Unrevoked(Arc<GivenUp>, TicketId);
+pub(crate) struct Unrevoked(Arc<GivenUp>, TicketId);
 
 impl GivenUp {
-    pub(super) fn enter(self: &Arc<Self>, group: GroupId, ticket: Ticket) -> Unrevoked {
+    pub(crate) fn enter(self: &Arc<Self>, group: GroupId, ticket: Ticket) -> Unrevoked {
         let id = (group, ticket.term, ticket.number);
         locked(&self.unrevoked).insert(id);
         Unrevoked(Arc::clone(self), id)
     }
 
     /// Whether the leader of this term could still run one. A later leader cannot.
-    pub(super) fn may_run_in(&self, group: GroupId, term: u64) -> bool {
+    pub(crate) fn may_run_in(&self, group: GroupId, term: u64) -> bool {
         locked(&self.unrevoked).range((group, term, 0)..=(group, term, u64::MAX)).next().is_some()
     }
 
@@ -46,8 +47,14 @@ impl GivenUp {
         assert!(self.give_back.set(Box::new(run)).is_ok(), "Invariant: a node has one router");
     }
 
-    pub(super) fn give_back(&self, undo: BlockingCommand) {
-        self.give_back.get().expect("Invariant: clients come through the router")(undo);
+    /// Gives back what a command has taken, because its client will never get this committed outcome. The leader's own
+    /// clients and those of a follower both pass here.
+    pub(crate) fn give_back(&self, command: &BlockingCommand, outcome: &Outcome) {
+        if let Outcome::Reply { reply, .. } = outcome
+            && let Some(undo) = command.undoing(reply)
+        {
+            self.give_back.get().expect("Invariant: clients come through the router")(undo);
+        }
     }
 }
 
