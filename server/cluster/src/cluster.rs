@@ -121,6 +121,7 @@ impl Cluster {
                 cluster.multi.placement.open_replicas().await?;
             }
             tasks::spawn(Arc::clone(&cluster).follow_map());
+            tasks::spawn_urgent(probe::watch_for_outages(Arc::clone(&cluster.groups)));
             tasks::spawn_urgent(pulse::run(Arc::clone(&cluster.groups)));
             tasks::spawn(rollback.repair());
             Ok(cluster)

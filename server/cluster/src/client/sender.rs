@@ -329,11 +329,12 @@ impl Sender {
     async fn remains(
         mut self,
         mut reply: Result<Executed, Refusal>,
-        mut blocking: Vec<(usize, BlockingCommand)>,
+        blocking: Vec<(usize, BlockingCommand)>,
     ) -> Remains {
         let arrived = self.answered_at.map_or(self.sent[0].at, |at| at.max(self.sent[0].at));
         let is_remote = self.remote().is_some();
         let mut remains = Remains::default();
+        let mut failed = Vec::new();
         for nth in 0.. {
             let count = self.sent[nth].count;
             match reply {
@@ -342,11 +343,14 @@ impl Sender {
                     remains.ends.extend(outcomes.into_iter().map(Ok));
                 }
                 Ok(_) | Err(Refusal::Unknown) if is_remote => {
-                    blocking.retain(|(place, _)| *place >= remains.ends.len());
                     self.recover(&mut remains, arrived, blocking).await;
+                    // The connection looks whether its client is still there before anything is sent again.
+                    self.client.peers.outages().note_interruption();
+                    tokio::task::yield_now().await;
                     break;
                 }
                 reply => {
+                    failed.push((nth, remains.ends.len()));
                     let refusal = reply.err().unwrap_or(Refusal::Unknown);
                     let end = if refusal.is_passing() { Ok(NOT_RUN) } else { Err(refusal) };
                     remains.ends.extend(std::iter::repeat_n(end, count));
@@ -362,6 +366,14 @@ impl Sender {
                 break;
             }
             reply = poll_fn(|context| self.poll_nth(nth + 1, context)).await;
+        }
+        // A batch whose commit was late may have got it while later ones waited.
+        for (nth, first) in failed.into_iter().filter(|_| !is_remote) {
+            let reply = poll_fn(|context| self.poll_nth(nth, context)).await;
+            if let Ok(Executed { next, outcomes }) = reply {
+                remains.next = remains.next.max(next);
+                remains.ends.splice(first..first + outcomes.len(), outcomes.into_iter().map(Ok));
+            }
         }
         // A lone batch is counted with all its attempts.
         if is_remote && matches!(self.batches, Batches::OfConnection(_)) {
@@ -395,7 +407,7 @@ impl Sender {
         &mut self,
         remains: &mut Remains,
         arrived: Instant,
-        blocking: Vec<(usize, BlockingCommand)>,
+        mut blocking: Vec<(usize, BlockingCommand)>,
     ) {
         let Remote { issued, link, .. } = self.take_remote();
         let missing = Missing {
@@ -404,6 +416,12 @@ impl Sender {
         };
         let deadline = arrived + self.client.reply_limit(self.sent_len);
         let Ok(Ok(logged)) = timeout_at(deadline, issued.recover(missing)).await else {
+            // The log may have the first outcomes of a sequence. A lone batch fails as a whole.
+            if let (Some(_), Ok(logged)) = (missing.first, issued.logged(missing)) {
+                remains.ends.extend(logged.outcomes.into_iter().skip(remains.ends.len()).map(Ok));
+                remains.next = remains.next.max(logged.next);
+            }
+            blocking.retain(|(place, _)| *place >= remains.ends.len());
             issued.give_up(missing, blocking);
             return remains.ends.resize(missing.count, Err(Refusal::Unknown));
         };

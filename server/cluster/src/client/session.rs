@@ -118,6 +118,11 @@ impl Attempts {
         self.client.iter().for_each(|client| client.is_paused.store(true, Relaxed));
     }
 
+    /// Whether it must not be sent at all, see [`Presence::withhold`].
+    pub(crate) fn is_withheld(&self) -> bool {
+        self.client.as_ref().is_some_and(|client| client.is_withheld())
+    }
+
     /// Whether it must not be sent again. As in Redis, the end of its input ends a client that is blocked or paused.
     pub(crate) fn is_withdrawn(&self) -> bool {
         self.client.as_ref().is_some_and(|client| {
@@ -133,6 +138,7 @@ pub struct Presence {
     has_input_ended: AtomicBool,
     is_gone: AtomicBool,
     is_paused: AtomicBool,
+    is_withheld: AtomicBool,
 }
 
 impl Presence {
@@ -145,6 +151,25 @@ impl Presence {
     pub fn leave(&self) {
         self.end_input();
         self.is_gone.store(true, Relaxed);
+    }
+
+    /// Refuses its writes that have not run, because it may have left during an outage. They could undo what it has
+    /// written at another node since.
+    pub fn withhold(&self) {
+        self.is_withheld.store(true, Relaxed);
+    }
+
+    /// Lets its next writes run again, unless its input has ended.
+    #[inline]
+    pub fn stop_withholding(&self) {
+        self.is_withheld.store(self.is_withheld() && self.has_input_ended(), Relaxed);
+    }
+
+    /// Whether its writes are refused.
+    #[inline]
+    #[must_use]
+    pub fn is_withheld(&self) -> bool {
+        self.is_withheld.load(Relaxed)
     }
 
     /// Whether it sends nothing more.

@@ -66,12 +66,18 @@ impl LeaderClient {
         let mut arrived = attempts.since.unwrap_or_else(Instant::now);
         loop {
             let reply = match self.local_leader() {
+                // A client that is still there would only use up its retries while the outage lasts.
+                _ if attempts.is_withheld() && self.peers.outages().is_isolated() => {
+                    Err(Refusal::NotSent)
+                }
+                _ if attempts.is_withheld() => return Err(Refusal::NoQuorum),
                 Some(leader) => {
                     let issued = IssuedTicket::new(self, self.peers.id(), self.known.term());
                     leader.execute(items.bytes(), Some(issued.ticket()), origin).await
                 }
                 None => self.forward(items, origin, arrived, &mut attempts).await,
             };
+            let is_paused = matches!(reply, Err(Refusal::Paused));
             match reply {
                 Err(Refusal::Paused) => {
                     arrived = Instant::now();
@@ -84,6 +90,9 @@ impl LeaderClient {
             Box::pin(self.find_leader(arrived)).await?;
             if self.wait_left(arrived).is_zero() {
                 return Err(self.no_leader());
+            }
+            if !is_paused {
+                self.peers.outages().note_interruption();
             }
             sleep(self.retry_delay()).await;
             if attempts.is_withdrawn() {
@@ -104,7 +113,7 @@ impl LeaderClient {
         let len = items.len_bytes();
         if sender.open(len).is_none() {
             Box::pin(self.prepare(len)).await;
-            sender.open(len).ok_or(Refusal::NotSent)?;
+            sender.open(len).filter(|()| !attempts.is_withheld()).ok_or(Refusal::NotSent)?;
         }
         sender.send(items, None, arrived);
         let mut remains = match poll_fn(|context| sender.poll_reply(context)).await {

@@ -306,6 +306,22 @@ impl Prober {
     }
 }
 
+/// Notes the outages that the probes show, until the process ends.
+pub(crate) async fn watch_for_outages(groups: Arc<Groups>) {
+    let home = groups.home();
+    let peers = groups.peers();
+    loop {
+        sleep(peers.until_tick(peers.probe_period())).await;
+        // With several groups, some may serve without the majority of the first.
+        let reached = home.majority_reached().filter(|_| !home.is_partial());
+        peers.outages().note_connected_until(reached.map(|at| at + peers.lost_after()));
+        let leader = home.known().other_in(home.term());
+        if !home.has_quorum() || leader.is_some_and(|id| peers.is_out_of_reach(id)) {
+            peers.outages().note_interruption();
+        }
+    }
+}
+
 /// Probes every other member of group 0, until the process ends.
 pub(crate) async fn run(groups: Arc<Groups>) {
     let peers = groups.peers();

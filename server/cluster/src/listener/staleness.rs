@@ -32,7 +32,7 @@ impl Staleness {
     pub(super) async fn watch(&self, peers: &Peers, node: NodeId) {
         let mut heard = Instant::now();
         loop {
-            sleep_until(heard + peers.stale_after()).await;
+            sleep_until(heard + peers.lost_after()).await;
             match peers.reach().heard(node) {
                 Some(at) if at <= heard => break,
                 at => heard = at.unwrap_or_else(Instant::now),

@@ -3,6 +3,7 @@
 pub mod forwarded;
 pub(crate) mod link;
 pub(crate) mod links;
+pub mod outages;
 pub(crate) mod timers;
 
 use std::io;
@@ -26,6 +27,7 @@ use tokio::time::{Instant, timeout};
 use self::forwarded::Forwarded;
 use self::link::Link;
 use self::links::{Links, Target};
+use self::outages::Outages;
 use crate::error::OperationError;
 use crate::protocol::message::{Request, Response};
 use crate::protocol::rpc::{Rpc, RpcError, RpcReply};
@@ -50,6 +52,7 @@ pub struct Peers {
     trunks: Arc<Trunks>,
     links: Links,
     forwarded: Forwarded,
+    outages: Outages,
 }
 
 impl Peers {
@@ -74,6 +77,7 @@ impl Peers {
             trunks,
             links,
             forwarded,
+            outages: Outages::new(),
         }
     }
 
@@ -113,6 +117,13 @@ impl Peers {
     #[must_use]
     pub fn forwarded(&self) -> &Forwarded {
         &self.forwarded
+    }
+
+    /// When this node last could not serve.
+    #[inline]
+    #[must_use]
+    pub fn outages(&self) -> &Outages {
+        &self.outages
     }
 
     /// The cluster's secret.

@@ -72,11 +72,6 @@ impl Peers {
         self.settings.wait_timeout()
     }
 
-    /// A member that has been silent for this long will soon give up what it has sent.
-    pub(crate) fn stale_after(&self) -> Duration {
-        self.lost_after().max(self.wait_timeout() / 2)
-    }
-
     pub(crate) fn probe_period(&self) -> Duration {
         PERIOD_MIN.max(PERIOD_PER_NODE * self.addresses.count() as u32)
     }

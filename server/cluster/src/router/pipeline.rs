@@ -205,6 +205,7 @@ impl Pipeline {
         let home = &self.home;
         let may_overlap = !matches!(self.stage, Stage::Bounced)
             && !self.backlog.is_abandoned()
+            && !self.presence.is_withheld()
             && self.overlaps()
             && home.running().is_some()
             && home.held().is_none();
@@ -256,6 +257,7 @@ impl Pipeline {
     ) -> Poll<Vec<End>> {
         let Self { sender, backlog, .. } = self;
         while sender.in_flight() < self.window
+            && !self.presence.is_withheld()
             && let Some(batch) = backlog.next_of_sequence(sender.in_flight())
             && sender.takes(batch.items.len_bytes())
         {

@@ -5,6 +5,7 @@
 //! touch only the session run at once, and their replies keep their place. Other commands of the server run when all
 //! before them are answered. The session stays on this node, whichever node leads.
 
+mod client_watch;
 mod elsewhere;
 mod gathered;
 mod last_ids;
@@ -79,6 +80,8 @@ pub(super) struct ThroughLog {
     has_late_message: bool,
     /// Whether the `$` of the next command must be looked up before the batch is sent.
     needs_last_ids: bool,
+    /// Whether the last command waits outside the batches, and may be submitted again.
+    is_waiting: bool,
 }
 
 /// A node that looks for its cluster must not advise founding another one.
@@ -127,6 +130,7 @@ impl ThroughLog {
             caught_up,
             has_late_message: false,
             needs_last_ids: false,
+            is_waiting: false,
         }
     }
 
@@ -329,11 +333,13 @@ impl Lane for ThroughLog {
 
     fn begin(&mut self, connection: &mut Connection) {
         connection.session.client.shown.in_flight.store(true, Relaxed);
+        self.unanswered.watch_client();
         self.may_overlap = self.unanswered.may_overlap();
     }
 
     fn submit(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Wait> {
         let submitted = self.take(parts, args);
+        self.is_waiting = matches!(submitted, Submitted::Wait(_));
         self.until = self.until.max(match submitted {
             Submitted::Done => Until::Input,
             Submitted::Last => Until::Room,
@@ -363,6 +369,12 @@ impl Lane for ThroughLog {
             self.has_late_message = !Box::pin(published).await?;
         }
         connection.session.client.shown.in_flight.store(!self.is_idle(), Relaxed);
+        let has_more = std::mem::take(&mut self.is_waiting)
+            || !connection.aside.is_empty()
+            || !connection.input.is_empty();
+        if self.is_idle() && !has_more {
+            self.unanswered.stop_watching_client();
+        }
         Ok(has_commands && !connection.input.is_empty())
     }
 

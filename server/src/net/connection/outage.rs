@@ -1,8 +1,10 @@
 //! `raft-outage disconnect`: a node that cannot serve a command looks like a Redis that is down.
 //!
 //! Invariant: the client gets all replies before that of the failed command, and none after it.
+//! Invariant: a close never replaces the reply of a command that is known to have run. Libraries would send it again.
 
-use holdfast_cluster::Refusal;
+use holdfast_cluster::entry::outcome::End as CommandEnd;
+use holdfast_cluster::{Outcome, Refusal};
 use holdfast_config::settings::Outage;
 use holdfast_engine::{CommandError, Reply};
 
@@ -22,13 +24,31 @@ fn is_outage(error: &CommandError) -> bool {
         || *error == Refusal::Unknown.into()
 }
 
+/// How many of these commands are answered even in an outage: all up to the last one that has run.
+pub(super) fn owed_replies(ends: &[CommandEnd]) -> usize {
+    let has_run = |end: &CommandEnd| match end {
+        // An error that stands for a reply which was lost with the leader counts as a reply.
+        Ok(Outcome::Reply { reply: Reply::Error(error), .. }) => {
+            !error.text().ends_with("; nothing was done")
+        }
+        Ok(outcome) => matches!(outcome, Outcome::Reply { .. } | Outcome::Transaction(_)),
+        Err(_) => false,
+    };
+    ends.iter().rposition(has_run).map_or(0, |last| last + 1)
+}
+
 impl Connection {
+    /// Whether this client is disconnected when the node cannot serve it.
+    pub(super) fn closes_at_outage(&self) -> bool {
+        self.node.settings.raft_outage() == Outage::Disconnect && !self.is_console
+    }
+
     /// Ends the connection if that is to replace `reply`, which is then not written.
     #[inline]
     pub(super) fn close_at_outage(&mut self, reply: &Reply) {
         if let Reply::Error(error) = reply
-            && self.node.settings.raft_outage() == Outage::Disconnect
-            && !self.is_console
+            && self.closes_at_outage()
+            && !self.owes_reply
             && is_outage(error)
         {
             // Alerts count the errors, whether or not they are sent.

@@ -87,6 +87,8 @@ pub struct Connection {
     pub(super) is_console: bool,
     /// Whether a reply is missing, because of the output limit or an outage. No other may follow it.
     pub(super) has_dropped_reply: bool,
+    /// Whether the reply that is being written must be sent even in an outage, see `outage`.
+    pub(super) owes_reply: bool,
     /// Whether the last read has found that the client has closed its sending side.
     pub(super) has_input_ended: bool,
     /// Whether it has taken bytes after closing its sending side, without a reset.
@@ -128,6 +130,7 @@ impl Connection {
             has_come_early,
             is_console: false,
             has_dropped_reply: false,
+            owes_reply: false,
             has_input_ended: false,
             is_half_closed: false,
             must_be_durable: 0,

@@ -14,9 +14,11 @@ use holdfast_cluster::router::blocking::give_back;
 use holdfast_cluster::{Cluster, Outcome, Overlap, Pipeline, Position, Refusal};
 use holdfast_raft::runtime::tasks;
 
+use super::client_watch::ClientWatch;
 use super::gathered::{Gathered, Sent, Slot, Way};
 use super::last_ids;
 use super::packed::PackedCommand;
+use crate::net::connection::outage::owed_replies;
 use crate::net::connection::state::{Connection, End, Event, OwnedCommand, READ_AHEAD_MAX};
 use crate::route::{CommandEntry, rights};
 
@@ -45,6 +47,7 @@ pub(super) struct Unanswered {
     spare: PackedCommand,
     /// How many slots there are up to the last command that may write.
     writes_until: usize,
+    watch: Option<ClientWatch>,
 }
 
 impl Unanswered {
@@ -55,6 +58,7 @@ impl Unanswered {
             pipeline,
             slots: VecDeque::new(),
             writes_until: 0,
+            watch: None,
             spare: PackedCommand::default(),
         }
     }
@@ -78,6 +82,17 @@ impl Unanswered {
 
     pub(super) fn has_room(&self) -> bool {
         self.slots.len() < SLOTS_MAX && self.pipeline.has_room()
+    }
+
+    /// Notes that commands may have arrived, which an outage could delay.
+    pub(super) fn watch_client(&mut self) {
+        self.watch.get_or_insert_with(|| ClientWatch::begin(self.cluster.home().peers().outages()));
+    }
+
+    /// Notes that all commands are answered, so that the next one is new.
+    pub(super) fn stop_watching_client(&mut self) {
+        self.watch = None;
+        self.pipeline.presence().stop_withholding();
     }
 
     /// Appends a batch of commands on keys, and leaves an empty one.
@@ -161,6 +176,13 @@ impl Unanswered {
             connection.session.client.hold_pushes(true);
         }
         loop {
+            if let Some(watch) = &mut self.watch {
+                watch.check(
+                    self.cluster.home().peers().outages(),
+                    connection,
+                    self.pipeline.presence(),
+                );
+            }
             let ends = self.pipeline.poll_ends(context, &mut connection.session.position);
             connection.held_len = self.pipeline.held_len();
             if ends.is_pending() && connection.held_len > 0 {
@@ -208,8 +230,11 @@ impl Unanswered {
         connection: &mut Connection,
         ends: Vec<CommandEnd>,
     ) -> Result<(), End> {
+        // With several groups, the commands of a pipeline fail independently.
+        let owed = if self.may_overlap() { owed_replies(&ends) } else { 0 };
+        let unowed = ends.len() - owed;
         let mut ends = ends.into_iter();
-        while let Some(end) = ends.next() {
+        while let Some(mut end) = ends.next() {
             self.answer_known(connection);
             let Some(Slot::Sent(mut sent)) = self.pop() else {
                 unreachable!("Invariant: an end is that of a command")
@@ -218,6 +243,8 @@ impl Unanswered {
                 self.note_last_id(place, &end);
                 continue;
             }
+            let is_taken_back = sent.may_block && self.take_back(&sent, &mut end);
+            connection.owes_reply = ends.len() >= unowed + usize::from(is_taken_back);
             let is_wait = matches!(end, Ok(Outcome::Wait(_)));
             let presence = self.pipeline.presence();
             let is_gone = match &end {
@@ -233,6 +260,7 @@ impl Unanswered {
                     .answer(&self.cluster, &mut sent, end, self.pipeline.take_queued())
                     .await?;
             }
+            connection.owes_reply = false;
             if sent.command.is_short() {
                 self.spare = sent.command;
             }
@@ -253,6 +281,22 @@ impl Unanswered {
             }
         }
         Ok(())
+    }
+
+    /// Refuses a command that has taken a job or would wait for one, if its client may have been dropped unnoticed.
+    /// Returns whether it has done so.
+    fn take_back(&self, sent: &Sent, end: &mut CommandEnd) -> bool {
+        let presence = self.pipeline.presence();
+        if !presence.is_withheld() || presence.has_input_ended() {
+            return false;
+        }
+        match undo_of(sent, end) {
+            Some(undo) => give_back(&self.cluster.router, undo),
+            None if matches!(end, Ok(Outcome::Wait(_))) => {}
+            None => return false,
+        }
+        *end = Err(Refusal::NoQuorum);
+        true
     }
 
     /// Gives the next command of the client the id for which its `$` at this place stands.

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
 use holdfast_blocking::BlockingCommand;
+use holdfast_cluster::peers::outages::Outages;
 use holdfast_cluster::router::blocking::{BlockedCommand, KeyWait, WaitEnd};
-use holdfast_cluster::{Cluster, Queued};
+use holdfast_cluster::{Cluster, Queued, Refusal};
 use holdfast_engine::Reply;
 use tokio::time::Instant;
 
@@ -42,7 +44,12 @@ impl Connection {
             queued,
         };
         let mut wait = KeyWait::new(&cluster.router, blocked);
-        let WaitEnd { reply, blocked, was_remote } = match self.end_of(&mut wait, until).await {
+        // A load balancer drops the clients of an isolated node, and the partition may hide that. They must take no job.
+        let outages = cluster.home().peers().outages();
+        let began = outages.now();
+        let watched = Some(outages).filter(|_| self.closes_at_outage() && entry.row.is_write());
+        let ended = self.end_of(&mut wait, until, watched).await;
+        let WaitEnd { reply, blocked, was_remote } = match ended {
             Ok(end) => end,
             Err(end) => {
                 wait.abandon();
@@ -50,13 +57,19 @@ impl Connection {
             }
         };
         self.session.position = blocked.position;
+        let args = blocked.command.arg_slices();
+        let may_be_dropped = watched.is_some() && outages.was_isolated(began, outages.now());
         let reply = match reply {
+            Some(reply) if may_be_dropped && blocked.command.undoing(&reply).is_some() => {
+                self.give_back((entry.row, &args), db, &reply);
+                Reply::error(Refusal::NoQuorum.into())
+            }
             Some(reply) => reply,
+            None if may_be_dropped => Reply::error(Refusal::NoQuorum.into()),
             // It has not run, and its time may not be up.
             None if self.is_ending() => return Ok(()),
             None => Reply::NilArray,
         };
-        let args = blocked.command.arg_slices();
         if self.has_left() {
             self.give_back((entry.row, &args), db, &reply);
             return Err(End::Gone);
@@ -75,12 +88,19 @@ impl Connection {
         Ok(())
     }
 
-    /// Waits for the end of a wait, which the deadline or CLIENT UNBLOCK may hasten. Reads and writes meanwhile.
-    async fn end_of(&mut self, wait: &mut KeyWait, until: Option<Instant>) -> Result<WaitEnd, End> {
+    /// Waits for the end of a wait, which the deadline, CLIENT UNBLOCK or an isolation in `watched` may hasten. Reads and
+    /// writes meanwhile.
+    async fn end_of(
+        &mut self,
+        wait: &mut KeyWait,
+        until: Option<Instant>,
+        watched: Option<&Outages>,
+    ) -> Result<WaitEnd, End> {
         let ended = tokio::select! {
             biased;
             end = wait.end() => Ok(Some(end)),
             interrupted = self.wait_until(until) => interrupted.map(|()| None),
+            Some(()) = OptionFuture::from(watched.map(Outages::isolation)) => Ok(None),
         };
         let unblocked = self.session.client.end_block();
         if let Some(end) = ended? {
