@@ -1,8 +1,8 @@
-//! Handing leadership to another voter: on request, when the leader's disk stalls or is full, and when it
-//! reaches its majority only through relays.
+//! Handing leadership to another voter: on request, when the leader's disk stalls or is full, when it reaches its
+//! majority only through relays, and when nobody can connect to it.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -19,6 +19,7 @@ use crate::replica::Replica;
 use crate::replica::running::Running;
 use crate::replica::timers::STALLED_AFTER;
 use crate::state::role::Role;
+use crate::sync::locked;
 
 /// Maximum time until a new leader has taken over, besides what the network and the disks need.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -37,11 +38,18 @@ pub struct Succession {
     peers: Arc<Peers>,
     /// How fast the disk of this node has been lately.
     disk_pace: Pace,
+    /// The term in which no other node reaches this leader, and since when.
+    unreached_since: Mutex<Option<(u64, Instant)>>,
 }
 
 impl Succession {
     pub(crate) fn new(replica: &Arc<Replica>, peers: &Arc<Peers>) -> Self {
-        Self { replica: Arc::clone(replica), peers: Arc::clone(peers), disk_pace: Pace::default() }
+        Self {
+            replica: Arc::clone(replica),
+            peers: Arc::clone(peers),
+            disk_pace: Pace::default(),
+            unreached_since: Mutex::default(),
+        }
     }
 
     /// The other voters, from the best successor to the worst: those that answer and have room and their data,
@@ -156,6 +164,10 @@ impl Succession {
         let found = found.or_else(|| {
             Some((self.successor_with_links(running)?, "it reaches no majority directly"))
         });
+        let found = found.or_else(|| {
+            let why = "no other node can connect to it: check its firewall and its raft-announce";
+            Some((self.successor_within_reach(running)?, why))
+        });
         let Some((id, why)) = found.filter(|_| self.replica.applied().role.get() == Role::Leading)
         else {
             return;
@@ -222,14 +234,42 @@ impl Succession {
         let mut successors = self.successors(running);
         // If its relays are no members of the group, it may have a direct link to none of them.
         successors.sort_by_key(|id| !is_direct(&id));
-        successors.into_iter().find(|id| {
-            let is_fit = self.peers.reach().vitals(*id, |of| {
-                !of.is_in_doubt
-                    && Duration::from_micros(of.sync_us) < STALLED_AFTER
-                    && is_majority(voters.iter().filter(|id| !of.unreached.contains(id)).count())
-            });
-            is_fit == Some(true) && self.peers.answers_probes(*id)
-        })
+        successors.into_iter().find(|id| self.reaches_majority(*id, &voters))
+    }
+
+    /// A successor if this leader can call the others, but none of them can call it. Its heartbeats prevent an election,
+    /// although no follower can forward a command to it.
+    fn successor_within_reach(&self, running: &Running) -> Option<NodeId> {
+        // One node that reaches this one is a relay for the others.
+        let is_reached = self.peers.addresses().ids().into_iter().any(|id| {
+            let reaches =
+                self.peers.reach().vitals(id, |vitals| !vitals.unreached.contains(&running.id));
+            reaches == Some(true) && self.peers.answers_probes(id)
+        });
+        let mut unreached = locked(&self.unreached_since);
+        if is_reached {
+            *unreached = None;
+            return None;
+        }
+        let voters = running.voter_ids();
+        let successor =
+            self.successors(running).into_iter().find(|id| self.reaches_majority(*id, &voters));
+        let term = self.replica.term();
+        unreached.take_if(|(known_term, _)| *known_term != term || successor.is_none());
+        let (_, since) = unreached.get_or_insert((term, Instant::now()));
+        // After a partition or a restart, the others need a moment to connect.
+        successor.filter(|_| since.elapsed() > self.peers.answer_timeout())
+    }
+
+    /// Whether a node is fit to lead, and has direct links to a majority of these voters.
+    fn reaches_majority(&self, id: NodeId, voters: &[NodeId]) -> bool {
+        let is_fit = self.peers.reach().vitals(id, |vitals| {
+            let reached = voters.iter().filter(|id| !vitals.unreached.contains(id)).count();
+            !vitals.is_in_doubt
+                && Duration::from_micros(vitals.sync_us) < STALLED_AFTER
+                && reached > voters.len() / 2
+        });
+        is_fit == Some(true) && self.peers.answers_probes(id)
     }
 
     /// To be called once in a second.

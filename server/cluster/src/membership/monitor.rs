@@ -89,8 +89,12 @@ impl Monitor {
                 .silent_for(**id)
                 .is_some_and(|silent| silent < self.peers.lost_after())
         };
+        // A node that can only call out gets the reports, but no entry, job or message.
+        let is_called = self.replica.contacts().leader_silent_for(self.peers.started())
+            < self.peers.lost_after();
         // A learner that was removed calls no election, so only this tells it.
         self.replica.contacts().report(running.id).is_some()
+            && is_called
             && voters.iter().filter(answers).count() > voters.len() / 2
     }
 
