@@ -63,8 +63,6 @@ pub struct StateMachine {
     first_snapshot: Option<(SnapshotMeta, SnapshotFile)>,
     /// What openraft is told to be applied at a restart, before it is.
     survey: Option<survey::Survey>,
-    /// The users of the entries below this index were put in force ahead of them.
-    users_below: u64,
     /// A snapshot that was begun while no command ran ahead, until openraft asks for it.
     prepared: Option<Builder>,
     /// From where the data is loaded again. `None` if this replica never runs ahead.
@@ -134,7 +132,6 @@ impl StateMachine {
             applied,
             snapshots,
             survey: None,
-            users_below: 0,
             prepared: None,
             unrecorded_until: None,
             log: None,
@@ -320,12 +317,8 @@ impl StateMachine {
                     }
                     Some(reply(changed.map_or_else(Reply::error, |()| Reply::Ok)))
                 }
-                Proposal::User if id.index < self.users_below => {
-                    self.shared.note_user(&decoder.args);
-                    Some(reply(Reply::Ok))
-                }
                 Proposal::User => {
-                    let changed = run.node.change_user(&decoder.args);
+                    let changed = self.applied.users.change(id.index, &decoder.args, node);
                     match &changed {
                         Ok(()) => self.shared.note_user(&decoder.args),
                         Err(error) => shared::warn_of_user(decoder.args[0], error),

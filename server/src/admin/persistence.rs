@@ -295,7 +295,8 @@ pub(super) fn info(node: &Node, out: &mut String) {
     let report = node.persist.report();
     let journal = &node.persist.journal;
     let loading = node.persist.loading.is_active();
-    let is_forwarding = node.replica.log_time().is_some_and(|applied| applied.is_loading());
+    let is_forwarding =
+        !loading && node.replica.log_time().is_some_and(|applied| applied.is_loading());
     let running_s = |wanted: fn(Job) -> bool| match report.running {
         Some((job, since_us)) if wanted(job) => {
             (node.clock.monotonic_us().saturating_sub(since_us) / 1_000_000) as i64

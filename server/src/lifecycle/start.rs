@@ -1,17 +1,25 @@
 //! Creates a node, and loads its data.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::{Acquire, Release};
 use std::time::Duration;
 
+use futures_util::future::OptionFuture;
+use holdfast_cluster::groups::restart::Restart;
 use holdfast_cluster::state::marks;
 use holdfast_config::Config;
 use holdfast_store::claim::Claims;
+use tokio::time::timeout;
 
 use super::restart::{Files, restart};
 use super::{feeds, groups, import, limits, raft, saves};
 use crate::acl::Catalogue;
 use crate::node::{Node, random_u64};
 use crate::route::{memory, table};
+
+/// How often a member that catches up looks whether its Raft has stopped.
+const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Creates a node without clients. Its process has locked the directories in `claims`.
 #[must_use]
@@ -53,7 +61,7 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
     }
     started.map_err(|error| format!("Raft could not be started: {error}"))?;
     groups::start(node);
-    wait_for_data_or_leader(node);
+    tokio::runtime::Handle::current().block_on(catch_up(node));
     before_data();
     if has_peers && marks::is_returning(&raft::raft_dir(&node.settings)) {
         // Other files are backups, or from before the node's first membership.
@@ -70,20 +78,24 @@ pub fn load(node: &Arc<Node>, before_data: impl FnOnce()) -> Result<(), String> 
     Ok(())
 }
 
-/// A member that has neither its data nor a leader to forward to answers `LOADING`, as Redis does.
-fn wait_for_data_or_leader(node: &Node) {
-    const POLL_INTERVAL: Duration = Duration::from_millis(5);
-    let Some(raft) = node.replica.raft() else { return };
-    while raft.applied().is_restarting() && !raft.monitor.sees_quorum() {
+/// A member answers `LOADING`, as Redis does, until it has the cluster's data and settings. Clients can log in earlier.
+async fn catch_up(node: &Node) {
+    let returning = node.replica.raft().and_then(Restart::of);
+    let work = async {
+        OptionFuture::from(returning.as_ref().map(Restart::learn_users)).await;
+        node.replica.has_users.store(true, Release);
+        OptionFuture::from(returning.as_ref().map(Restart::catch_up)).await;
+    };
+    let mut work = pin!(work);
+    while timeout(FAILURE_POLL_INTERVAL, &mut work).await.is_err() {
         raft::end_if_stopped(node);
-        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Whether this member has not read the cluster's users yet, and knows only those of its own configuration.
+/// Whether this member has not learned the cluster's users yet, and knows only those of its own files.
 #[must_use]
 pub fn lacks_users(node: &Node) -> bool {
-    is_starting(node) && !node.replica.log_time().is_some_and(|applied| applied.has_users())
+    node.replica.log_time().is_some() && !node.replica.has_users.load(Acquire)
 }
 
 /// Whether Raft has not started on this member yet.

@@ -26,6 +26,8 @@ pub struct Replica {
     pub early_settings: tokio::sync::Mutex<Vec<(Vec<u8>, Vec<u8>)>>,
     /// Whether this start has applied the users or settings of a restored backup.
     pub has_restored_profile: AtomicBool,
+    /// Whether this member has learned the cluster's users since its start, or has found nobody to ask.
+    pub has_users: AtomicBool,
     /// The keys that clients have read here, until the leader is told.
     pub used: parking_lot::Mutex<Vec<(DbIndex, Vec<u8>)>>,
     /// The log's time, if it is replicated through Raft.
@@ -45,6 +47,7 @@ impl Replica {
             blocked,
             early_settings,
             has_restored_profile,
+            has_users: AtomicBool::default(),
             used,
             log_time,
             raft: OnceLock::new(),

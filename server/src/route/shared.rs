@@ -96,9 +96,11 @@ pub fn change_settings(node: &Node, pairs: &[&[u8]]) -> Result<(), CommandError>
         // The proposing node has checked that they may be changed.
         commands::set(&node.config, &others, Origin::Local)?;
     }
-    // Earlier releases have logged it.
-    if let Some(password) = password_in(pairs) {
-        node.config.note_requirepass(password);
+    // Earlier releases have logged it, before its user. In a replay, a later change of that user may be in force.
+    match password_in(pairs) {
+        Some(password) if node.persist.loading.is_active() => show_password(node, password),
+        Some(password) => node.config.note_requirepass(password),
+        None => {}
     }
     for [name, value] in others.as_chunks::<2>().0 {
         node.agreement.note_logged(&node.config, name);

@@ -11,6 +11,7 @@ pub mod map;
 pub mod orders;
 pub(crate) mod probe;
 pub(crate) mod pulse;
+pub mod restart;
 pub(crate) mod retry;
 pub(crate) mod rollback;
 pub mod table;

@@ -17,6 +17,7 @@ use crate::groups::gossip::{ShareMap, ShareNews};
 use crate::groups::local::LocalGroup;
 use crate::groups::orders::recover::{GetLogEnd, Revive};
 use crate::groups::orders::{HoldReplica, StepOrder};
+use crate::groups::restart::{GetUsers, users_of};
 use crate::groups::table::AwaitApplied;
 use crate::leader::write_outcome::recorded_answers;
 use crate::multi::events::{GetEvents, RecordChanges};
@@ -54,6 +55,7 @@ pub(super) async fn answer(
         },
         GetReceipts { ticket } => own.applied().receipts().of_ticket(ticket),
         GetLastRecord { term } => own.applied().receipts().last_record_of(term),
+        GetUsers {} => users_of(own).await?,
         ShareNews { news } => gossip.note_news(news),
         ShareMap { views } => groups.learn(views),
         AwaitApplied { next } => groups.home().applied().reaches(next).await,
@@ -130,8 +132,9 @@ mod tests {
             SubmitBlocking::NUMBER,
             GetReceipts::NUMBER,
             GetLastRecord::NUMBER,
+            GetUsers::NUMBER,
         ];
-        assert!(numbers.into_iter().eq((1..=7).chain(9..=30)));
+        assert!(numbers.into_iter().eq((1..=7).chain(9..=31)));
         assert_eq!(
             FetchPiece { id: 1, group: 2 }.to_request(),
             Request::Groups(vec![6, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0].into())

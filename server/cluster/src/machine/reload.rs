@@ -3,7 +3,7 @@
 //! A deposed leader has no undo: if its data has changes that the log lacks, it
 //! drops the data, and loads its snapshot and its log again.
 //!
-//! Meanwhile the node votes, stores the log and forwards its clients. Settings, users and scripts change
+//! Meanwhile that node votes, stores the log and forwards its clients. Settings, users and scripts change
 //! only at commits, so they stay as they are.
 
 use std::io;
@@ -210,9 +210,7 @@ impl StateMachine {
         applied.move_on(self.node.monotonic_us(), |place| {
             place.membership = survey.membership.clone()
         });
-        survey.shared.apply_users_to(&self.node);
-        applied.has_users.store(true, Release);
-        self.users_below = index_after(survey.last);
+        applied.users.replace(&survey.users(), &self.node);
         self.survey = Some(survey);
     }
 
@@ -220,16 +218,14 @@ impl StateMachine {
     pub(crate) async fn finish_restart(&mut self, log: &LogStore) -> io::Result<()> {
         let mut survey = self.survey.take().expect("Invariant: a restart has begun");
         let node = Arc::clone(&self.node);
+        let applied = Arc::clone(&self.applied);
         let mut load = Box::pin(self.load_until(survey.last, log));
         tokio::select! {
             biased;
             loaded = &mut load => loaded?,
-            () = survey.follow_users(log, &node) => load.as_mut().await?,
+            () = survey.follow_users(log, &applied.users, &node) => load.as_mut().await?,
         }
         drop(load);
-        self.users_below = index_after(survey.last);
-        // A replayed `requirepass` may be one that a later change of its user has ended.
-        survey.shared.apply_users_to(&self.node);
         self.applied.is_restarting.store(false, Release);
         if !self.applied.comparisons.differs() {
             self.applied.disturbances.end_replacement();

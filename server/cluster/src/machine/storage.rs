@@ -14,7 +14,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine, Snapshot};
 use openraft::{EntryPayload, OptionalSend};
 
 use super::StateMachine;
-use super::survey::Survey;
+use super::survey::{Survey, index_after};
 use crate::entry::batch;
 use crate::entry::outcome::Outcome;
 use crate::host::Missed;
@@ -56,7 +56,7 @@ impl StateMachine {
     fn install(&mut self, loaded: Loaded) -> io::Result<()> {
         let Loaded { position, once, mut shared, data } = loaded;
         let ledger = shared.group.take().map(|saved| saved.restore(self.node.engine().keyspace()));
-        // The snapshot of a restart is older than all clients and than the users in force, and its log follows.
+        // The snapshot of a restart is older than all clients, and its log follows.
         let is_news = !self.applied.is_restarting();
         if is_news {
             self.tickets.lose();
@@ -71,9 +71,9 @@ impl StateMachine {
         self.applied.comparisons.differs_before.store(0, std::sync::atomic::Ordering::SeqCst);
         *self.applied.ledger() = ledger.unwrap_or_default();
         self.shared.apply_settings_to(&self.node);
-        if is_news {
-            self.shared.apply_users_to(&self.node);
-        }
+        self.applied
+            .users
+            .replace(&self.shared.users_below(index_after(position.last)), &self.node);
         self.applied.move_on(self.node.monotonic_us(), |place| *place = position);
         if is_news {
             self.applied.disturbances.end_replacement();

@@ -1,4 +1,4 @@
-//! Lets a member that restarts run Raft before it has its data, so that it votes and forwards its clients meanwhile.
+//! Lets a member that restarts run Raft before it has its data, so that it votes and stores the log meanwhile.
 //!
 //! A survey of the snapshot's head and the committed entries finds the members and the users. openraft is told that
 //! all this is applied, and the state machine makes that true before it takes anything else.
@@ -15,7 +15,7 @@ use openraft::EntryPayload;
 use crate::entry::batch::{Decoder, Proposal};
 use crate::host::Environment;
 use crate::state::applied::Position;
-use crate::state::shared::Shared;
+use crate::state::shared::{Shared, Users, UsersInForce};
 
 /// How often a replica that loads looks for changes of users.
 const FOLLOW_EVERY: Duration = Duration::from_millis(20);
@@ -25,7 +25,7 @@ pub(crate) struct Survey {
     pub(super) last: Option<LogId>,
     pub(super) membership: StoredMembership,
     pub(super) protocol: u8,
-    pub(super) shared: Shared,
+    shared: Shared,
     has_new_users: bool,
     /// Whether there are or were several groups. Then only the replay tells which replicas this node has.
     pub(crate) has_groups: bool,
@@ -64,6 +64,10 @@ impl Survey {
         (self.last, self.membership.clone())
     }
 
+    pub(super) fn users(&self) -> Users {
+        self.shared.users_below(index_after(self.last))
+    }
+
     /// Takes in the next few MiB of committed entries. Returns whether there were any.
     fn read_on(&mut self, log: &LogStore) -> io::Result<bool> {
         let next = index_after(self.last);
@@ -76,11 +80,16 @@ impl Survey {
 
     /// Puts the users of new entries in force, so that a revoked password does not work for as long as the load takes.
     /// Ends at an entry that it cannot read.
-    pub(super) async fn follow_users(&mut self, log: &LogStore, node: &Environment) {
+    pub(super) async fn follow_users(
+        &mut self,
+        log: &LogStore,
+        users: &UsersInForce,
+        node: &Environment,
+    ) {
         loop {
             let read = self.read_on(log);
             if std::mem::take(&mut self.has_new_users) {
-                self.shared.apply_users_to(node);
+                users.replace(&self.users(), node);
             }
             match read {
                 Ok(true) => tokio::task::yield_now().await,

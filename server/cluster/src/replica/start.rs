@@ -31,7 +31,7 @@ use crate::machine::held::Guard;
 use crate::state::directory::{Directory, has_groups};
 use crate::state::snapshot::{Loaded, Store};
 
-/// A member whose data loads within this time starts with it. Otherwise it forwards its clients until it has it.
+/// A member whose data loads within this time starts with it. Otherwise it takes part in Raft while it loads.
 const SHORT_LOAD: Duration = Duration::from_millis(300);
 
 /// What a replica starts from.
@@ -198,7 +198,7 @@ impl Replica {
         });
         asked.await.map_err(io::Error::other)?;
         let Ok(loaded) = tokio::time::timeout(SHORT_LOAD, told).await else {
-            tracing::info!("this node forwards its clients while it loads its data");
+            tracing::info!("this node votes and stores the log while it loads its data");
             return Ok(());
         };
         loaded.map_err(io::Error::other)?

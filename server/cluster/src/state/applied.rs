@@ -21,6 +21,7 @@ use super::ledger::Ledger;
 use super::once::Once;
 use super::receipts::Receipts;
 use super::role::CurrentRole;
+use super::shared::UsersInForce;
 use crate::host::Environment;
 
 /// The recovery of a group begins an *era* of this many terms. Invariant: a log that lacks the beginning of an
@@ -108,8 +109,7 @@ pub struct Applied {
     pub(crate) installed: Mutex<Option<(u64, Instant)>>,
     /// Whether it is loading what it had before this process, see `machine::survey`.
     pub(crate) is_restarting: AtomicBool,
-    /// Whether the users were taken from its files ahead of the data.
-    pub(crate) has_users: AtomicBool,
+    pub(crate) users: UsersInForce,
     /// The messages of the entries below this index are older than any subscription on this node.
     muted_below: AtomicU64,
     /// What invalidates reads that are running.
@@ -140,7 +140,7 @@ impl Default for Applied {
             has_older_data: AtomicBool::default(),
             installed: Mutex::default(),
             is_restarting: AtomicBool::default(),
-            has_users: AtomicBool::default(),
+            users: UsersInForce::default(),
             muted_below: AtomicU64::default(),
             disturbances: Disturbances::default(),
         }
@@ -236,12 +236,6 @@ impl Applied {
     #[must_use]
     pub fn is_restarting(&self) -> bool {
         self.is_restarting.load(Acquire)
-    }
-
-    /// Whether the users were taken from this replica's files ahead of the data.
-    #[must_use]
-    pub fn has_users(&self) -> bool {
-        self.has_users.load(Acquire)
     }
 
     /// Keeps the messages of the entries below `next` from this node's subscribers.

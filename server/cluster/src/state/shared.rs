@@ -5,13 +5,16 @@
 //! every member, and are part of snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
 
+use bytes::Bytes;
 use holdfast_engine::CommandError;
 use holdfast_raft::wire::{self, Malformed, Reader};
 
 use super::ledger::Saved;
-use crate::entry::codec::Wire;
+use crate::entry::codec::{Wire, wire_struct};
 use crate::host::Environment;
+use crate::sync::locked;
 
 /// Logs that this node refuses a setting. If another member accepts it, the two run different
 /// releases, or have different files.
@@ -24,6 +27,56 @@ pub(crate) fn warn_of_setting(name: &[u8], error: &CommandError) {
 pub(crate) fn warn_of_user(name: &[u8], error: &CommandError) {
     let name = String::from_utf8_lossy(name);
     tracing::warn!("the cluster's user '{name}' cannot be made here: {error}");
+}
+
+/// The users that the entries below an index have changed.
+#[derive(Debug)]
+pub(crate) struct Users {
+    next: u64,
+    /// Each has a name, and then its rules.
+    lines: Vec<Vec<Bytes>>,
+}
+
+wire_struct!(Users: next, lines);
+
+/// Puts users in force. A restarted member learns them ahead of its log, and older entries must not set them back.
+#[derive(Debug, Default)]
+pub(crate) struct UsersInForce {
+    /// They have the changes of the entries below this index.
+    next: Mutex<u64>,
+}
+
+impl UsersInForce {
+    /// Applies these users to this node, unless it has later ones.
+    pub(crate) fn replace(&self, users: &Users, node: &Environment) {
+        let mut next = locked(&self.next);
+        if users.next <= *next {
+            return;
+        }
+        *next = users.next;
+        for line in &users.lines {
+            let words: Vec<&[u8]> = line.iter().map(Bytes::as_ref).collect();
+            if let Err(error) = node.change_user(&words) {
+                warn_of_user(words[0], &error);
+            }
+        }
+    }
+
+    /// Applies a change from the entry at `index`, unless this node has it already.
+    pub(crate) fn change(
+        &self,
+        index: u64,
+        name_and_rules: &[&[u8]],
+        node: &Environment,
+    ) -> Result<(), CommandError> {
+        let mut next = locked(&self.next);
+        if index < *next {
+            return Ok(());
+        }
+        // The entry may have further changes.
+        *next = index;
+        node.change_user(name_and_rules)
+    }
 }
 
 /// Settings and users by name. A user without rules was removed.
@@ -78,15 +131,12 @@ impl Shared {
         }
     }
 
-    /// Applies all users to this node.
-    pub(crate) fn apply_users_to(&self, node: &Environment) {
-        for (name, rules) in &self.users {
-            let words: Vec<&[u8]> =
-                std::iter::once(name.as_slice()).chain(rules.iter().map(Vec::as_slice)).collect();
-            if let Err(error) = node.change_user(&words) {
-                warn_of_user(name, &error);
-            }
-        }
+    /// Its users, given that it has all entries below `next`.
+    pub(crate) fn users_below(&self, next: u64) -> Users {
+        let lines = self.users.iter().map(|(name, rules)| {
+            std::iter::once(name).chain(rules).map(|word| Bytes::copy_from_slice(word)).collect()
+        });
+        Users { next, lines: lines.collect() }
     }
 
     pub(crate) fn put(&self, out: &mut Vec<u8>) {

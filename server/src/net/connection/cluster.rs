@@ -21,6 +21,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use holdfast_cluster::{Access, Cluster};
 use holdfast_engine::command::Flags;
 use holdfast_engine::{CommandError, Reply};
+use holdfast_raft::runtime::threads::park_while;
 
 use self::gathered::{Gathered, Next, Slot, Way};
 use self::unanswered::{Unanswered, Until};
@@ -420,6 +421,9 @@ impl Lane for ThroughLog {
             Wait::OldMessages => {
                 connection.aside.push_front(command);
                 self.caught_up = true;
+                // A member that is loading delivers no message of a script or transaction.
+                let node = Arc::clone(&connection.node);
+                connection.waiting_for(park_while(|| node.persist.loading.is_active())).await?;
                 connection.finishing(cluster.subscribers.skip_old_messages()).await?;
                 if has_stuck_replica(cluster) {
                     return Ok(());

@@ -22,7 +22,6 @@ use super::state::{
     COMMANDS_PER_TURN, Connection, End, Event, INPUT_KEPT_MAX, LARGE_LEN_MIN, OwnedCommand,
     READ_LEN, limits, log_in_by_certificate, owned,
 };
-use crate::lifecycle::is_starting;
 use crate::net::gather;
 use crate::node::Shutdown;
 
@@ -51,13 +50,10 @@ impl Connection {
         let mut end = Ok(Next::Lane);
         if self.has_come_early {
             self.has_come_early = false;
-            end = self.serve(Starting::BeforeUsers).await;
+            end = self.serve(Starting).await;
             // It came in by the users of this node's own files, which the log may have changed.
             self.session.log_out(&self.node.acl);
             log_in_by_certificate(&self.node, &self.stream, &mut self.session);
-        }
-        if matches!(end, Ok(Next::Lane)) && is_starting(&self.node) {
-            end = self.serve(Starting::BeforeRaft).await;
         }
         if matches!(end, Ok(Next::Lane)) {
             end = match self.node.groups.get().map(Arc::clone) {

@@ -1,4 +1,4 @@
-//! A client's connection until Raft runs on a member.
+//! A client's connection until Raft runs on a member, and that has the cluster's users.
 //!
 //! Invariant: what Redis takes while it loads is never refused, because libraries do not send it again. If it needs the
 //! cluster or its users, it waits for them.
@@ -10,7 +10,7 @@ use holdfast_engine::command::{Flags, Group};
 use super::lane::{Lane, Parts, Submitted};
 use super::state::{Connection, End, OwnedCommand};
 use crate::admin::info;
-use crate::lifecycle::{is_starting, lacks_users};
+use crate::lifecycle::lacks_users;
 use crate::route::admit::IS_LOADING;
 use crate::route::{self, At, CommandEntry, Flow, Waiting};
 
@@ -20,27 +20,19 @@ const SECTIONS: [&[u8]; 4] = [b"server", b"clients", b"memory", b"persistence"];
 /// How often a command that waits looks whether the node has come further.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How far the start of the member has come.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Starting {
-    /// No password can be checked.
-    BeforeUsers,
-    /// Clients can log in.
-    BeforeRaft,
-}
+/// The lane of a member that can check no password yet.
+pub(super) struct Starting;
 
-impl Starting {
-    /// Whether a command only changes its session, and can do so now.
-    fn prepares_session(self, entry: &CommandEntry) -> bool {
-        let row = entry.row;
-        // Of the commands that need no login, only QUIT and RESET are open to subscribers.
-        let logs_in = row.flags.has(Flags::NO_AUTH) && !row.flags.has(Flags::IN_SUBSCRIBER_MODE);
-        matches!(row.group, Group::Connection | Group::Transactions)
-            && matches!(entry.at, At::Here | At::Select)
-            && row.flags.has(Flags::LOADING)
-            && !row.flags.has(Flags::ADMIN)
-            && !(logs_in && self == Self::BeforeUsers)
-    }
+/// Whether a command only changes its session, and can do so now.
+fn prepares_session(entry: &CommandEntry) -> bool {
+    let row = entry.row;
+    // Of the commands that need no login, only QUIT and RESET are open to subscribers.
+    let logs_in = row.flags.has(Flags::NO_AUTH) && !row.flags.has(Flags::IN_SUBSCRIBER_MODE);
+    matches!(row.group, Group::Connection | Group::Transactions)
+        && matches!(entry.at, At::Here | At::Select)
+        && row.flags.has(Flags::LOADING)
+        && !row.flags.has(Flags::ADMIN)
+        && !logs_in
 }
 
 /// Operators and other members must hear at once that Raft does not run: on a damaged member it never will.
@@ -60,10 +52,7 @@ impl Lane for Starting {
     type Wait = Option<Box<Waiting>>;
 
     fn has_ended(&self, connection: &Connection) -> bool {
-        match self {
-            Self::BeforeUsers => !lacks_users(&connection.node),
-            Self::BeforeRaft => !is_starting(&connection.node),
-        }
+        !lacks_users(&connection.node)
     }
 
     fn begin(&mut self, _connection: &mut Connection) {}
@@ -71,7 +60,7 @@ impl Lane for Starting {
     fn submit(&mut self, parts: Parts<'_>, args: &[&[u8]]) -> Submitted<Self::Wait> {
         let Parts { node, session, scratch, output } = parts;
         let args = match route::table().resolve(args) {
-            Ok(entry) if self.prepares_session(entry) => args.to_vec(),
+            Ok(entry) if prepares_session(entry) => args.to_vec(),
             Ok(entry) if entry.row.is(&info::ROWS[0].row) && session.queue.is_none() => {
                 narrowed(args)
             }
