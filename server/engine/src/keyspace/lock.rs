@@ -272,11 +272,19 @@ impl Keyspace {
         const YIELDS: u32 = 20;
         const SLEEP_MAX: Duration = Duration::from_millis(1);
         let mut turn = Turn::new(&self.turns, Wanted::of(plan));
+        // The clock is allowed here: the time waited affects nothing that is stored, and no reply
+        // but `BUSY`.
+        #[allow(clippy::disallowed_methods)]
+        let began = Instant::now();
         for tries in 0..SPINS + YIELDS {
             if tries < SPINS {
                 std::hint::spin_loop();
-            } else {
+            } else if began.elapsed() < STALLED_AFTER {
                 std::thread::yield_now();
+            } else {
+                // On an overloaded machine each yield costs the time slices of other processes, and this
+                // thread's other tasks, which may be those of Raft, wait for all of them.
+                break;
             }
             if turn.may_try()
                 && let Some(done) = attempt()
@@ -284,8 +292,6 @@ impl Keyspace {
                 return Ok(done);
             }
         }
-        // The clock is allowed here: the time waited affects nothing that is stored, and no reply
-        // but `BUSY`.
         #[allow(clippy::disallowed_methods)]
         let since = Instant::now();
         let mut pause = Duration::from_micros(20);
@@ -320,7 +326,7 @@ impl Keyspace {
             pause = (pause * 2).min(SLEEP_MAX);
             host.waiting_for_lock(waited.as_micros() as u64).err().map(Err)
         };
-        while since.elapsed() < STALLED_AFTER {
+        while began.elapsed() < STALLED_AFTER {
             if let Some(end) = step() {
                 return end;
             }
