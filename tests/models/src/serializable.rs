@@ -23,6 +23,8 @@ pub struct Transaction {
     pub called: usize,
     /// When it was answered.
     pub returned: usize,
+    /// If its outcome is unknown: by when it has run, or never will. `None` sets no bound.
+    pub settled: Option<usize>,
     /// The lists that it appends to.
     pub appends: Vec<usize>,
     /// The lists whose lengths it reads.
@@ -41,7 +43,14 @@ impl Transaction {
                 if below(3) == 0 { &mut reads } else { &mut appends }.push(list);
             }
         }
-        Self { called, returned: called, appends, reads, lens: Err(Failure::Unknown) }
+        Self {
+            called,
+            returned: called,
+            settled: None,
+            appends,
+            reads,
+            lens: Err(Failure::Unknown),
+        }
     }
 
     /// Its commands, on the keys `list0`, `list1` and so on.
@@ -88,7 +97,10 @@ pub fn check(all: &[Transaction], lists: &[Vec<usize>], ticks: usize) {
         edges.push((one.called, node));
         match &one.lens {
             Err(Failure::Refused) => assert!(found.is_empty(), "refused, but it ran: {one:?}"),
-            Err(Failure::Unknown) => assert!([0, count].contains(&found.len()), "half of {one:?}"),
+            Err(Failure::Unknown) => {
+                assert!([0, count].contains(&found.len()), "half of {one:?}");
+                edges.extend(one.settled.map(|tick| (node, tick)));
+            }
             Ok(lens) => {
                 assert_eq!(found, lens[..count], "lost or moved: {one:?}");
                 edges.push((node, one.returned));
@@ -132,10 +144,25 @@ mod tests {
         let one = |nth| Transaction {
             called: nth,
             returned: nth + 2,
+            settled: None,
             appends: vec![nth],
             reads: vec![1 - nth],
             lens: Ok(vec![1, 0]),
         };
         check(&[one(0), one(1)], &[vec![0], vec![1]], 4);
+    }
+
+    #[test]
+    #[should_panic(expected = "no serial order")]
+    fn an_unknown_outcome_excuses_no_late_write() {
+        let one = |called, lens| Transaction {
+            called,
+            returned: called + 1,
+            settled: Some(called + 1),
+            appends: vec![0],
+            reads: Vec::new(),
+            lens,
+        };
+        check(&[one(0, Err(Failure::Unknown)), one(2, Ok(vec![1]))], &[vec![2, 0]], 4);
     }
 }

@@ -4,14 +4,16 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use holdfast_tests::client::Client;
+use holdfast_tests::client::{Client, Received};
 use holdfast_tests::cluster::{Cluster, Place};
 use holdfast_tests::followers::{
-    followers, in_one_packet, insist, receive, send, until_parked, with_three,
+    followers, in_one_packet, insist, receive, send, until_blocked, until_parked, with_three,
 };
 use holdfast_tests::netns::Link;
 use holdfast_tests::rig::Rig;
-use holdfast_tests::wait::{is_true_within, wait_until};
+use holdfast_tests::slow_disk;
+use holdfast_tests::wait::{TIME_LIMIT, is_true_within, wait_until};
+use holdfast_tests::wire::Reply;
 
 /// After a cut of seven seconds, TCP sends its old packets again within this time.
 const RETRANSMISSION_MAX: Duration = Duration::from_secs(8);
@@ -132,4 +134,115 @@ fn a_large_job_reaches_its_worker_although_the_leader_dies_after_the_commit() {
     let reply = receive(&mut worker, "BRPOP");
     assert!(!reply.is_any_error(), "{reply:?}");
     assert!(reply.texts() == ["jobs", &job]);
+}
+
+#[test]
+fn what_workers_have_taken_while_all_disks_stall_is_given_back() {
+    let place = Place { slow_disk: true, ..Place::default() };
+    let Some(Rig { mut cluster, .. }) = Rig::on_loopback(3, 1, &place) else { return };
+    for node in [cluster.leader(), followers(&mut cluster)[0]] {
+        let mut pusher = cluster.client();
+        assert_eq!(insist(&mut pusher, "ZADD backlog 1 a 2 b 3 c").int(), 3);
+        let mut workers = sending(&cluster, node, 20, "BRPOP jobs 3");
+        until_blocked(&cluster.nodes[node], 20);
+        cluster.nodes.iter().for_each(|node| slow_disk::stall(node.dir()));
+        workers.extend(sending(&cluster, node, 2, "BZPOPMIN backlog 0"));
+        workers.extend(sending(&cluster, node, 1, "LOCK.ACQUIRE lock me 600000 BLOCK 1"));
+        assert!(pusher.line(&format!("LPUSH jobs{}", " job".repeat(30))).is_error("UNKNOWN"));
+        for worker in &mut workers {
+            let reply = receive(worker, "a pop without a commit");
+            assert!(reply.is_any_error() || reply.is_nil(), "{reply:?}");
+        }
+        cluster.nodes.iter().for_each(|node| slow_disk::set_delay(node.dir(), 0));
+        wait_until("all is given back", || {
+            ["LLEN jobs", "ZCARD backlog", "EXISTS lock"]
+                .map(|line| insist(&mut pusher, line).int())
+                == [30, 3, 0]
+        });
+        assert_eq!(insist(&mut pusher, "DEL jobs backlog").int(), 2);
+    }
+}
+
+/// Longer than a load balancer needs to drop a node, and shorter than `raft-wait-timeout`.
+const PARTITION: Duration = Duration::from_millis(2500);
+
+#[test]
+fn the_delayed_write_of_a_client_that_has_closed_does_not_undo_its_next_one() {
+    let Some(mut rig) = Rig::in_namespaces(3, 1, &Place::default()) else { return };
+    for (after_leader, is_paused) in [(1, false), (0, false), (1, true)] {
+        let node = (rig.cluster.leader() + after_leader) % 3;
+        let mut observer = rig.cluster.nodes[node].client();
+        let pipelines =
+            [&["SET k old"][..], &["SET other 1", "WATCH k", "MULTI", "SET k old", "EXEC"]];
+        let mut clients = sending(&rig.cluster, node, pipelines.len(), "CLIENT SETNAME leaving");
+        clients.iter_mut().for_each(|client| assert!(client.read().is_ok()));
+        if is_paused {
+            rig.cluster.nodes[node].signal("STOP")
+        } else {
+            cut_off(&mut rig, node)
+        }
+        clients
+            .into_iter()
+            .zip(pipelines)
+            .for_each(|(mut client, lines)| in_one_packet(&mut client, lines));
+        assert!(insist(&mut rig.cluster.nodes[(node + 1) % 3].client(), "SET k new").is_ok());
+        sleep(PARTITION);
+        rig.cluster.nodes[node].signal("CONT");
+        rig.net().unwrap().heal();
+        wait_until("the clients are gone", || {
+            !observer.line("CLIENT LIST NODE MYSELF").text().contains("leaving")
+        });
+        rig.wait_served(node);
+        assert_eq!(insist(&mut observer, "GET k").text(), "new", "{after_leader}, {is_paused}");
+    }
+}
+
+/// The test's clients stay, which to the node looks the same as a close that the partition has hidden.
+#[test]
+fn with_disconnect_nothing_acts_for_the_clients_that_a_load_balancer_may_have_dropped() {
+    let Some(mut rig) = Rig::in_namespaces(3, 1, &Place::default()) else { return };
+    for after_leader in [1, 0] {
+        let node = (rig.cluster.leader() + after_leader) % 3;
+        let mut idle = rig.cluster.nodes[node].client();
+        let mut other = rig.cluster.nodes[(node + 1) % 3].client();
+        assert!(idle.line("CONFIG SET raft-outage disconnect").is_ok());
+        assert!(other.line("CONFIG SET raft-outage error").is_ok());
+        let mut dropped = sending(&rig.cluster, node, 2, "BRPOP jobs 0");
+        until_blocked(&rig.cluster.nodes[node], 2);
+        cut_off(&mut rig, node);
+        dropped.extend(sending(&rig.cluster, node, 1, "SET k old"));
+        assert!(!insist(&mut other, "LPUSH jobs job").is_any_error());
+        sleep(PARTITION);
+        assert!(insist(&mut other, "SET k new").is_ok());
+        rig.net().unwrap().heal();
+        dropped
+            .iter_mut()
+            .for_each(|client| assert_eq!(client.receive(TIME_LIMIT), Received::Closed));
+        assert_eq!(other.line("BRPOP jobs 10").texts(), ["jobs", "job"]);
+        rig.wait_served(node);
+        assert_eq!(idle.line("GETDEL k").text(), "new");
+    }
+}
+
+#[test]
+fn with_disconnect_a_lost_reply_does_not_cost_the_replies_behind_it() {
+    let Some(mut rig) = Rig::in_namespaces(3, 1, &Place::default()) else { return };
+    let (leader, follower) = (rig.cluster.leader(), followers(&mut rig.cluster)[0]);
+    let mut observer = rig.cluster.client();
+    let mut client = rig.cluster.nodes[follower].client();
+    let value = "v".repeat(3000);
+    assert!(client.line("CONFIG SET raft-outage disconnect").is_ok());
+    assert!(client.cmd(&["SET", "large", &value]).is_ok());
+    rig.net()
+        .unwrap()
+        .set_links(|from, to| if (from, to) == (leader, follower) { Link::CUT } else { Link::UP });
+    in_one_packet(&mut client, &["GET large", "RPUSH jobs job", "GETEX large EX 600"]);
+    wait_until("the job is committed", || observer.line("LLEN jobs").int() == 1);
+    rig.cluster.nodes[leader].kill();
+    // On a busy machine a relay may have brought the values.
+    let is_true = |reply: Reply, code| reply.is_error(code) || reply.text() == value;
+    assert!(is_true(receive(&mut client, "GET"), "TRYAGAIN"));
+    assert_eq!(receive(&mut client, "RPUSH").int(), 1);
+    assert!(is_true(receive(&mut client, "GETEX"), "UNKNOWN"));
+    assert_eq!(client.line("LLEN jobs").int(), 1);
 }

@@ -6,6 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use holdfast_tests::client::{Client, Received, encode};
 use holdfast_tests::cluster::{Cluster, Node, Place};
@@ -77,7 +78,7 @@ fn logged_in(node: &Node) -> Client {
 
 /// The load lasts as long as the test wants, because it ends with a sync of the snapshot.
 #[test]
-fn a_member_serves_while_it_loads_and_shows_nothing_of_the_past() {
+fn a_member_that_restarts_shows_nothing_of_the_past() {
     let place = Place { slow_disk: true, ..Place::default() };
     if !place.is_possible() {
         return;
@@ -88,10 +89,12 @@ fn a_member_serves_while_it_loads_and_shows_nothing_of_the_past() {
     let publish = |text| ["EVAL", "return redis.call('PUBLISH', 'news', ARGV[1])", "0", text];
     assert!(writer.line("SET a 1").is_ok());
     assert!(writer.line("ACL SETUSER app on >old ~* +@all").is_ok());
+    assert!(writer.line(&format!("REPLICAOF 127.0.0.1 {}", free_port())).is_ok());
     let node = &mut cluster.nodes[follower];
     let before = node.number("raft_snapshot_index");
     assert!(!node.client().line("BGREWRITEAOF").is_any_error());
     wait_until("it has a snapshot", || node.number("raft_snapshot_index") > before);
+    assert!(writer.line("REPLICAOF NO ONE").is_ok());
     writer.cmd(&publish("in its log"));
     assert_eq!(writer.line("ACL DELUSER app").int(), 1);
     assert!(writer.line("ACL SETUSER app on >new >revoked ~* &* +@all").is_ok());
@@ -105,35 +108,34 @@ fn a_member_serves_while_it_loads_and_shows_nothing_of_the_past() {
     node.spawn();
     wait_until("it listens", || Client::connect(node.addr()).is_ok());
 
-    let [mut subscriber, mut reader, mut client] = [(); 3].map(|()| logged_in(node));
-    assert!(node.client().line("AUTH app old").is_error("WRONGPASS"));
-    assert_eq!(subscriber.line("SUBSCRIBE news").elements()[0].text(), "subscribe");
-    wait_until("it forwards", || !client.line("PING").is_error("LOADING"));
-    assert_eq!(client.line("GET a").text(), "2");
-    assert_eq!(client.line("PUBLISH news first").int(), 1);
-    assert_eq!(subscriber.read().elements()[2].text(), "first");
-    assert_eq!(client.line("INCR a").int(), 3);
-    let sha = client.cmd(&["SCRIPT", "LOAD", "return 7"]).text();
-    assert_eq!(client.cmd(&["SCRIPT", "EXISTS", &sha]).elements()[0].int(), 1);
-    assert_eq!(client.cmd(&["EVALSHA", &sha, "0"]).int(), 7);
-    for (wait, push) in [("XREAD BLOCK 0 STREAMS s $", "XADD s * f v"), ("BRPOP l 0", "LPUSH l v")]
-    {
-        reader.send_raw(format!("{wait}\r\n").as_bytes()).unwrap();
-        wait_until_blocked(&mut client, 1);
-        assert!(!writer.line(push).is_any_error());
-        assert!(!reader.read().elements().is_empty(), "{wait}");
+    for password in ["revoked", "old"] {
+        assert!(node.client().cmd(&["AUTH", "app", password]).is_error("WRONGPASS"), "{password}");
     }
-    wait_until("it has the latest users", || {
-        node.client().line("AUTH app revoked").is_error("WRONGPASS")
-    });
-    assert_eq!(client.info("persistence", "async_loading"), "1");
+    let [mut subscriber, mut client] = [(); 2].map(|()| logged_in(node));
+    subscriber.send(&["SUBSCRIBE", "news"]).unwrap();
+    assert_eq!(writer.line("WAIT 2 0").int(), 2, "it stores the log meanwhile");
+    for line in ["PING", "GET a", "INCR a"] {
+        assert!(client.line(line).is_error("LOADING"), "{line}");
+    }
+    assert_eq!(client.info("persistence", "loading"), "1");
     assert_eq!(client.info("raft", "raft_caught_up"), "no");
+    assert_eq!(subscriber.receive(Duration::from_millis(200)), Received::Nothing);
 
     slow_disk::set_delay(node.dir(), 0);
-    wait_until("it has caught up", || client.info("raft", "raft_caught_up") == "yes");
-    writer.cmd(&publish("second"));
-    assert_eq!(subscriber.read().elements()[2].text(), "second");
+    wait_until("it serves", || {
+        let reply = client.line("INCR a");
+        assert!(reply.is_error("LOADING") || reply == Reply::Int(3), "{reply:?}");
+        !reply.is_any_error()
+    });
+    assert_eq!(subscriber.read().elements()[0].text(), "subscribe");
+    writer.cmd(&publish("new"));
+    assert_eq!(subscriber.read().elements()[2].text(), "new");
     cluster.assert_alike();
+
+    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    let node = &mut cluster.nodes[follower];
+    node.start();
+    assert_eq!(logged_in(node).info("raft", "raft_quorum"), "no", "an operator can log in");
 }
 
 /// The file `skipped` without any entry.

@@ -20,6 +20,9 @@ const PACKETS_MAX: usize = 256;
 /// A packet is long from this many bytes on, which no probe has.
 const LONG_LEN: usize = 1000;
 
+/// The longest silence of a connection while [`Network::is_late`] is set.
+pub const LATE_MAX: Duration = Duration::from_secs(10);
+
 /// The network of this thread's simulation.
 #[derive(Default)]
 pub struct Network {
@@ -89,14 +92,13 @@ pub fn hold_back(part: &'static [u8], time: Duration) {
 
 /// How long a packet holds up its connection.
 fn lateness(packet: &[u8]) -> Option<Duration> {
-    const LATE_MS_MAX: u64 = 10_000;
     let has = |part: &[u8]| packet.windows(part.len()).any(|window| window == part);
     let held = with(|network| network.held_back.iter().copied().find(|(part, _)| has(part)));
     if let Some((_, until)) = held {
         return Some(until - Instant::now());
     }
     (with(|network| network.is_late) && below(300) == 0)
-        .then(|| Duration::from_millis(below(LATE_MS_MAX)))
+        .then(|| Duration::from_millis(below(LATE_MAX.as_millis() as u64)))
 }
 
 /// Tells whether a node has lost power since this call.

@@ -1,5 +1,6 @@
 //! Links that are cut or slow, and slow names.
 
+use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
@@ -74,6 +75,22 @@ fn the_hub_of_a_star_serves_while_all_hear_the_old_leader() {
 fn a_majority_serves_while_it_hears_a_leader_that_hears_nobody() {
     for groups in GROUPS {
         serves_in_graph(3, groups, "the leader hears nobody", |_, to| to != LEADER);
+    }
+}
+
+#[test]
+fn a_majority_serves_while_nobody_can_call_the_leader() {
+    for groups in GROUPS {
+        let Some(mut rig) = Rig::in_namespaces(3, groups, &Place::default()) else { return };
+        let leader = rig.cluster.leader();
+        let port = rig.cluster.nodes[leader].raft_port.to_string();
+        let space = rig.net().unwrap().space(leader);
+        let rule = ["-n", &space, "rule", "add", "ipproto", "tcp", "sport", &port, "blackhole"];
+        assert!(Command::new("ip").args(rule).status().unwrap().success());
+        wait_until("the old leader says that it cannot serve", || {
+            rig.cluster.nodes[leader].info("raft_quorum").as_deref() == Some("no")
+        });
+        assert_hub_serves(&rig, leader, "nobody can call the leader");
     }
 }
 

@@ -14,12 +14,14 @@ use holdfast_engine::context::Touch;
 use holdfast_engine::time::DbIndex;
 use holdfast_models::serializable::{self, Failure, Transaction};
 use holdfast_raft::sim::executor::{OUTSIDE, below, on, sleep_below};
+use holdfast_raft::sim::network;
 use holdfast_raft::types::NodeId;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::cluster::Nodes;
 use crate::entry::batch::Items;
-use crate::{Access, Outcome, Refusal};
+use crate::{Access, Cluster, Outcome, Refusal};
 
 const CLIENTS: usize = 3;
 const LISTS: u64 = 8;
@@ -30,8 +32,13 @@ const LOCKS: usize = 3;
 /// Every command must be answered within this time, whatever the faults.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
+/// With one group, a write of unknown outcome has run within this time of its error, or never does.
+const LATE_WRITE_LIMIT: Duration = Duration::from_secs(2);
+
 #[derive(Default)]
 struct History {
+    /// The transactions of unknown outcome, each with the time by which it has settled.
+    unsettled: Vec<(usize, Instant)>,
     ticks: usize,
     transactions: Vec<Transaction>,
     /// The greatest token that a client has got for each lock.
@@ -139,9 +146,12 @@ impl Clients {
     }
 
     fn tick(&self) -> usize {
-        let mut history = self.history();
-        history.ticks += 1;
-        history.ticks - 1
+        let History { ticks, unsettled, transactions, .. } = &mut *self.history();
+        for (nth, _) in unsettled.extract_if(.., |(_, due)| *due <= Instant::now()) {
+            transactions[nth].settled = Some(*ticks);
+        }
+        *ticks += 1;
+        *ticks - 1
     }
 
     async fn work(self: Arc<Self>, kinds: u64) {
@@ -159,10 +169,25 @@ impl Clients {
     async fn transact(&self) -> Result<(), Failure> {
         let mut one = Transaction::random(self.tick(), LISTS, below);
         let lines = if below(3) == 0 { one.script() } else { one.commands().join(";") };
+        let was_late = network::with(|network| network.is_late);
         let reply = send(&self.cluster, &lines).await;
         (one.returned, one.lens) = (self.tick(), reply.as_ref().map(numbers).map_err(|why| *why));
-        self.history().transactions.push(one);
+        let mut history = self.history();
+        // Work across groups goes on whenever all of them serve again.
+        if reply == Err(Failure::Unknown) && self.has_always_had_one_group() {
+            let is_late = was_late || network::with(|network| network.is_late);
+            let delay = if is_late { network::LATE_MAX } else { Duration::ZERO };
+            let nth = history.transactions.len();
+            history.unsettled.push((nth, Instant::now() + LATE_WRITE_LIMIT + delay));
+        }
+        history.transactions.push(one);
         reply.map(drop)
+    }
+
+    fn has_always_had_one_group(&self) -> bool {
+        let nodes = self.cluster.running();
+        let is_whole = |node: &Arc<Cluster>| !node.home().engine().keyspace().was_divided();
+        nodes.len() > self.cluster.ids().len() / 2 && nodes.values().all(is_whole)
     }
 
     async fn other(&self) -> Result<(), Failure> {

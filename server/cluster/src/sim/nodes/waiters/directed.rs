@@ -24,7 +24,7 @@ use crate::peers::links::Target;
 use crate::router::blocking::KeyWait;
 use crate::{Access, Position};
 
-const ONE_WAY: Duration = Duration::from_millis(20);
+pub(super) const ONE_WAY: Duration = Duration::from_millis(20);
 /// With the millisecond that the simulated network adds on average.
 const ROUND_TRIP: Duration = Duration::from_millis(42);
 /// Longer than an election, and far shorter than the turns of a frozen node would take.
@@ -48,44 +48,44 @@ impl BlockedClient for Client {
 }
 
 #[derive(Debug)]
-enum Leave {
+pub(super) enum Leave {
     TimesOut,
     HangsUp,
 }
 
 /// A client whose command has its place.
-struct Waiter {
+pub(super) struct Waiter {
     end: oneshot::Receiver<Option<Reply>>,
     leave: Option<oneshot::Sender<Leave>>,
 }
 
 impl Waiter {
-    fn leave(&mut self, how: Leave) {
+    pub(super) fn leave(&mut self, how: Leave) {
         self.leave.take().expect("it leaves once").send(how).expect("it waits");
     }
 
-    async fn end(&mut self) -> Option<Reply> {
+    pub(super) async fn end(&mut self) -> Option<Reply> {
         timeout(SOON, &mut self.end).await.expect("the wait ends").expect("no crash")
     }
 
-    async fn jobs(&mut self) -> Vec<usize> {
+    pub(super) async fn jobs(&mut self) -> Vec<usize> {
         jobs(&self.end().await.expect("a reply"))
     }
 
-    fn is_waiting(&mut self) -> bool {
+    pub(super) fn is_waiting(&mut self) -> bool {
         self.end.try_recv().is_err()
     }
 }
 
-struct Three {
-    nodes: Arc<Nodes>,
-    leader: NodeId,
-    followers: [NodeId; 2],
+pub(super) struct Three {
+    pub(super) nodes: Arc<Nodes>,
+    pub(super) leader: NodeId,
+    pub(super) followers: [NodeId; 2],
 }
 
 impl Three {
     /// The leader is that of the keys with the tag `{k}`.
-    async fn form(groups: usize) -> Self {
+    pub(super) async fn form(groups: usize) -> Self {
         let nodes = Nodes::form_with_logs(3, groups, 1 << 20).await;
         nodes.settle().await;
         network::with(|network| network.delays.extend([1, 2, 3].map(|id| (id, ONE_WAY))));
@@ -100,7 +100,7 @@ impl Three {
     }
 
     /// Starts one batch of the commands between `;`.
-    fn send(&self, id: NodeId, lines: &str) -> oneshot::Receiver<Vec<Reply>> {
+    pub(super) fn send(&self, id: NodeId, lines: &str) -> oneshot::Receiver<Vec<Reply>> {
         let (node, items) = (self.nodes.node(id), batch(&lines.split(';').collect::<Vec<_>>()));
         on(id, async move {
             let ends = node.router.run(&mut Position::default(), Access::Write, &items).await;
@@ -113,23 +113,23 @@ impl Three {
     }
 
     /// Returns the last reply.
-    async fn run(&self, id: NodeId, lines: &str) -> Reply {
+    pub(super) async fn run(&self, id: NodeId, lines: &str) -> Reply {
         self.send(id, lines).await.expect("no crash").pop().expect("a reply")
     }
 
-    fn cut_off(&self, id: NodeId) {
+    pub(super) fn cut_off(&self, id: NodeId) {
         let ways = self.nodes.ids().into_iter().flat_map(|other| [(id, other), (other, id)]);
         network::with(|network| network.cut.extend(ways));
     }
 
     /// The jobs in the list `k`, once all faults are over and all old packets have arrived.
-    async fn jobs_left(&self) -> Vec<usize> {
+    pub(super) async fn jobs_left(&self) -> Vec<usize> {
         self.nodes.heal().await;
         sleep(Duration::from_secs(30)).await;
         jobs(&self.run(self.leader, "lrange k 0 -1").await)
     }
 
-    async fn block(&self, id: NodeId, line: &str) -> Waiter {
+    pub(super) async fn block(&self, id: NodeId, line: &str) -> Waiter {
         let (node, client) = (self.nodes.node(id), Arc::<Client>::default());
         let (blocked, (leave, leaves)) =
             (blocked(line, Arc::clone(&client) as _, ""), oneshot::channel());
@@ -157,7 +157,9 @@ impl Three {
     }
 }
 
-fn play<F: Future<Output = ()> + Send + 'static>(case: impl FnOnce(Three) -> F + Send + 'static) {
+pub(super) fn play<F: Future<Output = ()> + Send + 'static>(
+    case: impl FnOnce(Three) -> F + Send + 'static,
+) {
     executor::run(1, async { case(Three::form(1).await).await });
 }
 

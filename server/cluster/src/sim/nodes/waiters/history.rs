@@ -16,8 +16,8 @@ pub(super) enum End {
     Served(usize),
     /// It has timed out or been refused, and its command has not run.
     Nothing,
-    /// It has hung up, after so many crashes.
-    Left { crashes: u64 },
+    /// It has hung up.
+    Left,
     /// Its command may have run.
     Unknown,
 }
@@ -26,6 +26,8 @@ pub(super) enum End {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Visit {
     pub(super) node: NodeId,
+    /// When the process of that node was started.
+    pub(super) process: Option<Instant>,
     pub(super) is_queued: bool,
     pub(super) is_running: bool,
     /// Whether its node has got a reply for it, even after it has left.
@@ -56,14 +58,20 @@ impl History {
         })
     }
 
-    /// Each job is taken once or is `left`, and nobody waits while one is. Each visit that `may_lose` one excuses one.
-    pub(super) fn check_jobs(&self, left: &[usize], may_lose: impl Fn(&Visit) -> bool) {
+    /// Each job is taken once, is `pending` for a consumer that got no reply, or is `left` while nobody waits. Each visit
+    /// that `may_lose` one excuses one.
+    pub(super) fn check_jobs(
+        &self,
+        left: &[usize],
+        pending: &[usize],
+        may_lose: impl Fn(&Visit) -> bool,
+    ) {
         assert!(
             left.is_empty() || self.count(End::Waits) == 0,
             "a lost wake-up: {left:?} are left in {self:?}"
         );
         let mut seen = BTreeSet::new();
-        for job in self.served().chain(left.iter().copied()) {
+        for job in self.served().chain(left.iter().chain(pending).copied()) {
             assert!(seen.insert(job), "job {job} has doubled: {self:?}");
             assert_ne!(self.pushes[job], Err(Failure::Refused), "job {job} was refused: {self:?}");
         }
@@ -95,11 +103,10 @@ impl History {
         let ranks = self.visits.iter().filter_map(|visit| match visit.end {
             End::Served(number) => Some(number),
             End::Waits => Some(usize::MAX),
-            End::Nothing | End::Left { .. } | End::Unknown => None,
+            End::Nothing | End::Left | End::Unknown => None,
         });
         // A job that was given back comes late. No other may, and no waiter may be passed.
-        let has_given_back =
-            |visit: &&Visit| matches!(visit.end, End::Left { .. }) && visit.has_reply;
+        let has_given_back = |visit: &&Visit| visit.end == End::Left && visit.has_reply;
         let (mut late, mut last) = (self.visits.iter().filter(has_given_back).count(), 0);
         for rank in ranks {
             if rank < last {

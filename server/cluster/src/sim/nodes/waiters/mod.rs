@@ -3,6 +3,7 @@
 
 pub(super) mod batches;
 mod directed;
+mod given_back;
 mod history;
 
 use std::collections::BTreeSet;
@@ -148,7 +149,7 @@ impl Client {
         }
         cluster.count("left");
         wait.abandon();
-        Err(End::Left { crashes: crashes(cluster) })
+        Err(End::Left)
     }
 
     async fn visit(self: Arc<Self>, node: Arc<Cluster>) {
@@ -208,6 +209,7 @@ impl Scene {
                 Arc::new(Client { scene: Arc::clone(self), nth: self.history().visits.len() });
             self.history().visits.push(Visit {
                 node: id,
+                process: Some(node.groups.peers().started()),
                 sent: Some(Instant::now()),
                 ..Visit::default()
             });
@@ -262,7 +264,7 @@ impl Scene {
         };
         until(limit, is_done).await;
         // A job that is given back may be on its way, and then serve a waiter.
-        sleep(CALM_LIMIT).await;
+        sleep(if weather == Weather::Calm { CALM_LIMIT } else { network::LATE_MAX }).await;
         until(limit, is_done).await;
         let key = &self.key;
         let rest = match self.kind {
@@ -273,16 +275,21 @@ impl Scene {
             ),
         };
         let left = BTreeSet::from_iter(jobs(&insist(&self.cluster, &rest).await));
-        // The entry of a consumer stays pending. A job is given back by the client's node, with a write like any other.
-        let may_lose = |visit: &Visit| match visit.end {
-            End::Unknown => true,
-            End::Left { crashes: before } => {
-                crashes(&self.cluster) > before
-                    || visit.has_reply && (self.kind == Kind::Stream || weather == Weather::Faulty)
+        let has_no_reply = |visit: &Visit| matches!(visit.end, End::Unknown | End::Left);
+        let visits = self.history().visits.clone();
+        let mut pending = Vec::new();
+        for (nth, visit) in visits.iter().enumerate() {
+            if self.kind == Kind::Stream && has_no_reply(visit) {
+                let line = format!("xreadgroup group all c{nth} streams {key} 0");
+                pending.extend(jobs(&insist(&self.cluster, &line).await));
             }
-            _ => false,
+        }
+        // A client's node gives a popped job back. Only its crash in the same round excuses a loss.
+        let may_lose = |visit: &Visit| {
+            let process = self.cluster.node(visit.node).groups.peers().started();
+            self.kind == Kind::List && has_no_reply(visit) && visit.process != Some(process)
         };
-        self.history().check_jobs(&Vec::from_iter(left), may_lose);
+        self.history().check_jobs(&Vec::from_iter(left), &pending, may_lose);
     }
 
     /// Without faults the order is judged, too.
@@ -314,10 +321,6 @@ impl Scene {
     }
 }
 
-fn crashes(cluster: &Nodes) -> u64 {
-    cluster.counts().get("crashes").copied().unwrap_or(0)
-}
-
 async fn until(limit: Duration, is_reached: impl Fn() -> bool) {
     let began = Instant::now();
     while !is_reached() && began.elapsed() < limit {
@@ -346,7 +349,7 @@ async fn disturb(cluster: &Nodes) {
         sleep_below(500).await;
         let id = cluster.leader_of(0).filter(|_| below(2) == 0).unwrap_or_else(|| cluster.any_id());
         let Some(node) = cluster.running().get(&id).map(Arc::clone) else { continue };
-        match below(7) {
+        match below(8) {
             0 => cluster.crash(id),
             1 => executor::hang(id),
             2 => network::with(|network| {
@@ -357,10 +360,14 @@ async fn disturb(cluster: &Nodes) {
             3 => drop(on(id, async move { node.home().succession.hand_over(None).await })),
             4 => cluster.cut_power(id),
             5 => network::with(|network| network.is_late = true),
+            6 => {
+                cluster.ids().into_iter().for_each(|id| executor::slow_down_disk(id, Duration::MAX))
+            }
             _ => _ = pause_leaders(cluster),
         }
     }
-    sleep_below(2500).await;
+    // Some faults outlast `raft-wait-timeout`, so that outcomes stay unknown.
+    sleep_below(if below(3) == 0 { 15_000 } else { 2500 }).await;
     cluster.heal().await;
 }
 
