@@ -41,11 +41,6 @@ const CHANGES_LEN_MAX: usize = 1020 << 20;
 const TOO_MANY_CHANGES: CommandError = CommandError::known(
     "ERR the writes of one script may have up to 1020 MiB of arguments: divide the work among several scripts",
 );
-/// So much fits into a script's record however full memory is, beside the script's own arguments.
-const CHANGES_LEN_MIN: usize = 8 << 20;
-const NO_ROOM_FOR_CHANGES: CommandError = CommandError::known(
-    "OOM the writes of this script are too large for 'maxmemory': divide the work among several scripts, or raise the limit",
-);
 const WRONG_ARITY: CommandError =
     CommandError::known("ERR Wrong number of args calling Redis command from script");
 
@@ -185,9 +180,10 @@ impl Run<'_> {
             )
             .into());
         }
-        if flags.is_some_and(|flags| !flags.allow_oom && !flags.no_writes)
-            && host.is_out_of_memory()
-        {
+        // A transaction that has begun to write runs to its end. What every member runs must end as
+        // it does in earlier releases.
+        let must_finish = view.wrote() && host.is_origin();
+        if flags.is_some_and(ScriptFlags::needs_memory) && !must_finish && host.is_out_of_memory() {
             return Err(CommandError::known(
                 "OOM allow-oom flag is not set on the script, can not run it when used memory > \
                  'maxmemory'",
@@ -216,7 +212,6 @@ impl Run<'_> {
             reach: self.reach,
             read_only,
             may_exceed_memory: flags.is_some_and(|flags| flags.allow_oom),
-            record_len_max: None,
             followed: host.follows_scripts(),
             limited: host.limits_scripts(),
             published: false,
@@ -263,8 +258,6 @@ struct ScriptCaller<'a, 'k> {
     reach: &'a Reach,
     read_only: bool,
     may_exceed_memory: bool,
-    /// The bytes of its record for which memory has room. Set on first use.
-    record_len_max: Option<usize>,
     /// Whether to report each call to the host before it runs.
     followed: bool,
     /// Whether the user's ACL rules restrict which commands the script may call.
@@ -387,23 +380,14 @@ impl ScriptCaller<'_, '_> {
         Ok(Callee::Engine(row))
     }
 
-    /// Refuses a write with which the script's record would be too large for the log or for memory.
-    fn check_record_len(&mut self, args: Args<'_>) -> Result<(), CommandError> {
-        let len_of = |args: Args<'_>| args.iter().map(|arg| arg.len()).sum::<usize>();
-        let Some(len) = self.view.recorded_len().map(|before| before + len_of(args)) else {
-            return Ok(());
-        };
-        if len > CHANGES_LEN_MAX {
-            return Err(TOO_MANY_CHANGES);
+    /// Refuses a write with which the script's record would be too large for the log. Memory must
+    /// not be a reason, because the script may have removed what it is about to store elsewhere.
+    fn check_record_len(&self, args: Args<'_>) -> Result<(), CommandError> {
+        let len = || args.iter().map(|arg| arg.len()).sum::<usize>();
+        match self.view.recorded_len() {
+            Some(before) if before + len() > CHANGES_LEN_MAX => Err(TOO_MANY_CHANGES),
+            _ => Ok(()),
         }
-        if len <= CHANGES_LEN_MIN || self.may_exceed_memory {
-            return Ok(());
-        }
-        let len_max = *self.record_len_max.get_or_insert_with(|| {
-            let room = self.view.host().record_len_max().unwrap_or(CHANGES_LEN_MAX);
-            room.max(CHANGES_LEN_MIN) + len_of(self.args)
-        });
-        if len > len_max { Err(NO_ROOM_FOR_CHANGES) } else { Ok(()) }
     }
 
     /// Refuses a command on other slots than those of the script's declared keys. Only these are

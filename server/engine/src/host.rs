@@ -89,11 +89,6 @@ pub trait Host: Sync {
         None
     }
 
-    /// The bytes of a script's record for which memory has room; `None` without a limit.
-    fn record_len_max(&self) -> Option<usize> {
-        None
-    }
-
     /// Whether other nodes run the same commands and must reach the same state. Then nothing that
     /// differs between nodes may affect what is written.
     fn is_replica(&self) -> bool;

@@ -3,7 +3,7 @@
 
 use smallvec::SmallVec;
 
-use crate::command::{Args, Flags};
+use crate::command::{Args, Flags, ScriptFlags};
 use crate::context::Context;
 use crate::effects::{Effects, Straying};
 use crate::engine::{CommandOutcome, Engine, feeds};
@@ -107,7 +107,7 @@ impl Engine {
     /// changed or a condition does not hold. A step that fails does not stop the others.
     ///
     /// # Errors
-    /// `BUSY …` if the shards could not be locked.
+    /// `BUSY …` if the shards could not be locked, and `EXECABORT …` if a script needs memory and there is none.
     pub fn transaction(
         &self,
         steps: &[Step<'_>],
@@ -138,7 +138,19 @@ impl Engine {
         let mut view = View::lock(self.keyspace(), &plan, mode, context, host)?;
         view.hold_feeds(|all, places| add_feed_shards(all, steps, places))?;
         let mut scripts = steps.iter().filter(|of| matches!(of.row.handler, Handler::Script(_)));
-        if effects.straying == Straying::Allowed && scripts.clone().next().is_some() {
+        let has_scripts = scripts.clone().next().is_some();
+        let needs_memory = |step: &Step<'_>| {
+            self.promises(step.row, step.args).is_some_and(ScriptFlags::needs_memory)
+        };
+        // Otherwise only the script would be refused, and the other steps would run without it.
+        if has_scripts
+            && host.is_origin()
+            && host.is_out_of_memory()
+            && scripts.clone().any(needs_memory)
+        {
+            return Err(CommandError::EXEC_OUT_OF_MEMORY);
+        }
+        if effects.straying == Straying::Allowed && has_scripts {
             let is_trusted = scripts.all(|of| self.trusts(of.row, of.args));
             view.begin_undo(if is_trusted { Copies::Small } else { Copies::All }, effects);
         }

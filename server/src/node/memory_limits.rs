@@ -50,15 +50,6 @@ impl MemoryLimit {
         is_short.then_some((self.bytes / KEPT_PARTS) as usize)
     }
 
-    /// The largest record of a script that fits into a container, which is given a third more than the limit.
-    #[must_use]
-    pub fn record_len_max(self) -> usize {
-        /// The values themselves, and the record's copies on the way to the disk and to other members.
-        const COPIES: u64 = 6;
-        let container = self.bytes.saturating_add(self.bytes / 3);
-        (container.saturating_sub(holdfast_alloc::counted_memory()) / COPIES) as usize
-    }
-
     /// Whether keys are evicted for it.
     #[must_use]
     pub fn evicts(self) -> bool {

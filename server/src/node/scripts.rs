@@ -156,7 +156,8 @@ impl Scripts {
             running
         });
         running.wrote.store(wrote, Release);
-        if running.kill.load(Acquire) {
+        // The order to kill it rests on its last report, and it may have written since.
+        if running.kill.load(Acquire) && !wrote {
             return Err(CommandError::known(match kind {
                 ScriptKind::Script => "ERR Script killed by user with SCRIPT KILL...",
                 ScriptKind::Function => "ERR Script killed by user with FUNCTION KILL...",

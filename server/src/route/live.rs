@@ -158,12 +158,6 @@ impl Host for Live<'_> {
         self.node.memory_limit()?.feeds_len_max()
     }
 
-    fn record_len_max(&self) -> Option<usize> {
-        // A replica must run whatever its source has run.
-        let limit = self.node.memory_limit().filter(|_| self.sender == Sender::Client)?;
-        Some(limit.record_len_max())
-    }
-
     fn is_origin(&self) -> bool {
         true
     }

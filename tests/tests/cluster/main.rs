@@ -57,3 +57,4 @@ mod undeclared;
 mod upgrade;
 mod users;
 mod waiters;
+mod whole_scripts;

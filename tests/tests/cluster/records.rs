@@ -27,7 +27,7 @@ fn mixed_cluster(args: &[&str]) -> Cluster {
 }
 
 /// Runs `check` on one server, which then replays its journal, and at the leader of a cluster, which is returned.
-fn in_every_mode(check: impl Fn(&mut Client)) -> Cluster {
+pub(super) fn in_every_mode(check: impl Fn(&mut Client)) -> Cluster {
     let mut server = Server::start(Kind::Ours, JOURNAL);
     check(&mut server.client());
     let digest = server.client().line("DEBUG DIGEST").text();
@@ -137,17 +137,16 @@ fn a_script_that_rewrites_its_keys_is_recorded_by_their_values() {
 }
 
 #[test]
-fn no_script_takes_a_node_a_third_above_maxmemory() {
+fn rewriting_a_key_takes_no_node_a_third_above_maxmemory() {
     let mut cluster = Cluster::new(3, &["--maxmemory", "200mb"]);
     let mut client = cluster.client();
-    for (calls, fits) in [
-        ("for i = 1, 400 do redis.call('set', 'k', ARGV[1]) end", true),
-        ("local v = ARGV[1]:rep(5) for i = 1, 70 do redis.call('set', 'k', v) end", true),
-        ("for i = 1, 70 do redis.call('setrange', 'r', 5e6, 'x') redis.call('del', 'r') end", true),
-        ("for i = 1, 400 do redis.call('set', i, ARGV[1]) end", false),
+    for calls in [
+        "for i = 1, 400 do redis.call('set', 'k', ARGV[1]) end",
+        "local v = ARGV[1]:rep(5) for i = 1, 70 do redis.call('set', 'k', v) end",
+        "for i = 1, 70 do redis.call('setrange', 'r', 5e6, 'x') redis.call('del', 'r') end",
     ] {
         let reply = client.cmd(&["EVAL", calls, "0", &"v".repeat(MIB)]);
-        assert!(if fits { reply.is_nil() } else { reply.is_error("OOM") }, "{calls}: {reply:?}");
+        assert!(reply.is_nil(), "{calls}: {reply:?}");
         cluster.assert_alike();
         for node in &cluster.nodes {
             let peak_mib = node.peak_rss_bytes() >> 20;

@@ -120,10 +120,6 @@ impl Host for CommandHost<'_> {
         self.server()?.feeds_len_max()
     }
 
-    fn record_len_max(&self) -> Option<usize> {
-        self.server()?.record_len_max()
-    }
-
     fn is_out_of_memory(&self) -> bool {
         self.seen.is_full || self.server().is_some_and(Host::is_out_of_memory)
     }

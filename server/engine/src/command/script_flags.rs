@@ -36,6 +36,12 @@ impl ScriptFlags {
         true
     }
 
+    /// Whether the script may not start while memory is full.
+    #[must_use]
+    pub fn needs_memory(self) -> bool {
+        !self.allow_oom && !self.no_writes
+    }
+
     /// The names of the flags that are set, in the order of FUNCTION LIST.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         [

@@ -375,10 +375,10 @@ impl<'k> View<'k> {
         self.host
     }
 
-    /// The error for write commands while changes are refused.
+    /// The error for write commands while changes are refused. What has begun to write may finish.
     #[must_use]
     pub fn refusal(&self) -> Option<CommandError> {
-        if self.hooks & hooks::REFUSE == 0 { None } else { self.host.refusal() }
+        if self.hooks & hooks::REFUSE == 0 || self.wrote { None } else { self.host.refusal() }
     }
 
     /// Whether anything was changed through this view.
