@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
+use holdfast_cluster::events::liveness::ask_all;
 use holdfast_cluster::protocol::requests::RunCommand;
-use holdfast_cluster::protocol::rpc::RpcError;
+use holdfast_cluster::protocol::rpc::{Rpc, RpcError};
 use holdfast_engine::{CommandError, Reply};
 use holdfast_raft::types::NodeId;
 
@@ -17,7 +18,7 @@ use crate::session::ids::may_belong_to;
 #[derive(Default)]
 pub(super) struct Members {
     pub(super) ids: Vec<NodeId>,
-    /// Whether one that does not answer is left out. Otherwise it is an error.
+    /// Whether one that is down is left out. Otherwise it is an error.
     skips_silent: bool,
 }
 
@@ -70,6 +71,12 @@ impl Members {
         let raft = call.node.replica.raft().filter(|_| !self.ids.is_empty()).map(Arc::clone);
         let Some(raft) = raft else { return own.into() };
         let request = RunCommand(call.args.iter().map(|arg| arg.to_vec()).collect());
+        if self.skips_silent {
+            return ask(call, self.ids, request, |replies| {
+                // A node without the client answers "No such client".
+                replies.into_iter().filter(|reply| !reply.is_error()).fold(own, merged)
+            });
+        }
         let patience = peers::patience(call.node);
         Answer::Wait(Waiting::Later(Later(Box::pin(async move {
             let answers =
@@ -78,7 +85,6 @@ impl Members {
             for (id, answer) in self.ids.iter().zip(answers) {
                 match answer {
                     Ok(other) if !other.is_error() => reply = merged(reply, other),
-                    _ if self.skips_silent => {}
                     Ok(_) | Err(RpcError::Refused(_) | RpcError::Failed(_)) => {
                         return Reply::error(CommandError::new(format!(
                             "ERR node {id} refuses this command from another node: connect to it"
@@ -96,7 +102,23 @@ impl Members {
     }
 }
 
-fn others(call: &Call<'_>) -> Vec<NodeId> {
+/// Answers with what `merge` makes of the replies of these nodes, unless those are only a part.
+pub(super) fn ask<Q: Rpc + Send + Sync + 'static>(
+    call: &Call<'_>,
+    ids: Vec<NodeId>,
+    request: Q,
+    merge: impl FnOnce(Vec<Q::Reply>) -> Reply + Send + 'static,
+) -> Answer {
+    let Some(cluster) = call.node.groups.get().filter(|_| !ids.is_empty()).map(Arc::clone) else {
+        return merge(Vec::new()).into();
+    };
+    Answer::Wait(Waiting::Later(Later(Box::pin(async move {
+        ask_all(&cluster.groups, &ids, &request).await.map_or_else(Reply::error, merge)
+    }))))
+}
+
+/// The other members.
+pub(super) fn others(call: &Call<'_>) -> Vec<NodeId> {
     // A command that another member has passed on goes no further.
     let Some(cluster) = call.node.groups.get().filter(|_| !call.session.client.is_stand_in())
     else {

@@ -6,8 +6,8 @@ use holdfast_engine::handler::Command;
 use holdfast_engine::host::ScriptKind;
 use holdfast_engine::{CommandError, Reply};
 
+use super::remote_clients;
 use crate::route::exec::scripts::{Cache, SHOW, is_flush};
-use crate::route::waiting::{Later, Waiting};
 use crate::route::{Answer, At, Call, ServerCommand};
 
 /// `SCRIPT LOAD script`: keeps a script and answers its SHA1.
@@ -45,14 +45,13 @@ fn kill(call: &mut Call<'_>) -> Answer {
 
 /// In a cluster a script runs at the leader of its keys, whichever node its client has reached.
 fn kill_elsewhere(call: &Call<'_>) -> Answer {
-    let may_ask = !call.in_transaction && !call.session.client.is_stand_in();
-    let Some(raft) = call.node.replica.raft().filter(|_| may_ask).cloned() else {
+    if call.in_transaction {
         return CommandError::NOT_BUSY.into();
-    };
+    }
     let request = RunCommand(call.args.iter().map(|arg| arg.to_vec()).collect());
-    Answer::Wait(Waiting::Later(Later(Box::pin(async move {
+    remote_clients::ask(call, remote_clients::others(call), request, |answers| {
         let mut reply = Reply::error(CommandError::NOT_BUSY);
-        for answer in raft.call_others(&request).await {
+        for answer in answers {
             match answer {
                 Reply::Ok => return Reply::Ok,
                 Reply::Error(error) if error.code() == "UNKILLABLE" => {
@@ -62,7 +61,7 @@ fn kill_elsewhere(call: &Call<'_>) -> Answer {
             }
         }
         reply
-    }))))
+    })
 }
 
 /// `SCRIPT DEBUG YES|SYNC|NO`: there is no debugger. A client that asks for it sends its script

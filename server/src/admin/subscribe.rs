@@ -1,18 +1,20 @@
 //! SUBSCRIBE, PSUBSCRIBE, SSUBSCRIBE, their counterparts for unsubscribing, and PUBSUB.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use bytes::Bytes;
+use holdfast_cluster::events::liveness::{CUT_OFF, is_cut_off};
 use holdfast_cluster::protocol::message::Listeners;
 use holdfast_cluster::protocol::requests::{GetSubscriptions, Subscriptions as Found};
 use holdfast_engine::command::{Access, Flags, Group, KeySpec};
 use holdfast_engine::effects::Audience;
 use holdfast_engine::handler::{Channels, Command};
+use holdfast_engine::value::glob::Glob;
 use holdfast_engine::{CommandError, Reply};
 
+use super::remote_clients;
+use crate::pubsub::census::Elsewhere;
 use crate::route::forwarded::look_for_listeners;
-use crate::route::waiting::Later;
 use crate::route::{Answer, At, Call, ServerCommand, Waiting, census};
 
 /// The three kinds of subscription.
@@ -152,21 +154,44 @@ fn wrong_count(name: &[u8]) -> CommandError {
     ))
 }
 
-/// Collects the subscriptions on all nodes: this node's answer and those of the members that answer
-/// in time. Inside a transaction only this node is asked.
+/// Collects the subscriptions on all nodes. A script or transaction cannot wait, so it gets what the
+/// other nodes have last reported.
 fn everywhere(
     call: &Call<'_>,
     asked: Listeners,
     told: impl FnOnce(Vec<Found>) -> Reply + Send + 'static,
 ) -> Answer {
     let own = look_for_listeners(call.node, &asked);
-    let raft = call.node.replica.raft().filter(|_| !call.in_transaction).map(Arc::clone);
-    let Some(raft) = raft else { return told(vec![own]).into() };
-    Answer::Wait(Waiting::Later(Later(Box::pin(async move {
-        let mut found = raft.call_others(&GetSubscriptions(asked)).await;
-        found.insert(0, own);
-        told(found)
-    }))))
+    if !call.in_transaction {
+        return remote_clients::ask(
+            call,
+            remote_clients::others(call),
+            GetSubscriptions(asked),
+            |mut found| {
+                found.push(own);
+                told(found)
+            },
+        );
+    }
+    // An error would end a script halfway, and its reply needs a majority anyway.
+    let is_script = call.session.client.is_stand_in();
+    if !is_script && call.node.groups.get().is_some_and(|cluster| is_cut_off(&cluster.groups)) {
+        return CUT_OFF.into();
+    }
+    told(vec![own, reported(call.node.pubsub.elsewhere(), &asked)]).into()
+}
+
+fn reported(elsewhere: &Elsewhere, asked: &Listeners) -> Found {
+    match asked {
+        Listeners::Channels(audience, pattern) => {
+            let glob = pattern.as_ref().map(|pattern| Glob::new(pattern));
+            Found::Names(elsewhere.channels(*audience, glob.as_ref()))
+        }
+        Listeners::Counts(audience, channels) => Found::Counts(
+            channels.iter().map(|name| elsewhere.subscribers(*audience, name)).collect(),
+        ),
+        Listeners::Patterns => Found::Names(elsewhere.patterns()),
+    }
 }
 
 /// The names in all answers, without duplicates.

@@ -1,13 +1,14 @@
 //! Carries the reports about subscribers ([`crate::pubsub::census`]) between the nodes of a cluster.
 //!
 //! Invariant: a client gets the confirmation of a subscription only after every node that answers
-//! has counted it, or after [`patience`].
+//! promptly has counted it, or after [`patience`].
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use holdfast_cluster::Cluster;
+use holdfast_cluster::events::liveness::until_overdue;
 use holdfast_cluster::protocol::requests::RunCommand;
 use holdfast_engine::Reply;
 use holdfast_raft::types::NodeId;
@@ -41,10 +42,21 @@ pub async fn run(node: Arc<Node>, groups: Arc<Cluster>) {
 /// node to wait for.
 #[must_use]
 pub fn counted(node: &Arc<Node>) -> Option<Later<()>> {
-    let groups = node.groups.get()?;
+    let cluster = node.groups.get()?;
+    let wait_for = |(id, unsent): (NodeId, Arc<Unsent>)| {
+        let cluster = Arc::clone(cluster);
+        let settled = unsent.settled();
+        async move {
+            tokio::select! {
+                biased;
+                () = settled => {}
+                () = until_overdue(&cluster.groups, id) => {}
+            }
+        }
+    };
     let answering =
-        others(node, groups).into_iter().filter(|(id, unsent)| answers(groups, *id, unsent));
-    let settled: Vec<_> = answering.map(|(_, unsent)| unsent.settled()).collect();
+        others(node, cluster).into_iter().filter(|(id, unsent)| answers(cluster, *id, unsent));
+    let settled: Vec<_> = answering.map(wait_for).collect();
     if settled.is_empty() {
         return None;
     }

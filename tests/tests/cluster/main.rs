@@ -50,6 +50,7 @@ mod secrets;
 mod sentinel;
 mod sessions;
 mod settings;
+mod silent_nodes;
 mod snapshots;
 mod stalls;
 mod start_and_end;

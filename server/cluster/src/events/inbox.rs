@@ -2,8 +2,8 @@
 //! ones.
 //!
 //! Invariant: a subscriber gets the messages of one publisher in order and without a gap, or is
-//! disconnected. Usually the sender reports a gap (`outbox`). A sender that has died cannot, so a
-//! node also looks for the times at which one may have gone on without it.
+//! disconnected. Usually the sender reports a gap (`outbox`). If it has died, its witnesses do
+//! (`witness`). They may die too, so a node also looks back at the times when it was out of touch.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -14,6 +14,7 @@ use holdfast_raft::runtime::tasks;
 use holdfast_raft::types::{GroupId, NodeId};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::liveness::{self, GetUptime};
 use super::outbox::{Delivery, LATE_AFTER};
 use crate::client::read_points::ReadPoint;
 use crate::groups::gossip::Gossip;
@@ -22,7 +23,6 @@ use crate::groups::map::Route;
 use crate::groups::table::Groups;
 use crate::host::{Changes, Missed};
 use crate::protocol::message::Publication;
-use crate::protocol::rpc::numbered_requests;
 use crate::sync::locked;
 
 /// Messages wait this long for the log entries that their client wrote before.
@@ -42,11 +42,6 @@ const SERVED_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The run and the number of a node's last request. Locked while one is delivered.
 type Inbox = tokio::sync::Mutex<(u64, u64)>;
-
-numbered_requests! {
-    /// For any node: for how many milliseconds it has been running.
-    12 => GetUptime {} -> i64;
-}
 
 /// The events of groups of which this node may hold no replica. Every node holds group 0.
 pub(crate) trait RemoteEvents: Send + Sync {
@@ -138,6 +133,8 @@ impl Subscribers {
     /// Looks for messages that nobody will report as missed, until the process ends.
     pub fn watch_for_missed_messages(self: Arc<Self>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
+            let groups = Arc::clone(&self.groups);
+            tasks::spawn(async move { liveness::measure_silence(groups.peers()).await });
             let mut looked_at = Instant::now();
             let (mut connected_at, mut is_cut_off) = (looked_at, false);
             let mut released_at = looked_at;
@@ -153,7 +150,11 @@ impl Subscribers {
                 }
                 self.relieve_stuck_replicas(&mut invalidated_at);
                 let home = self.groups.home();
-                if home.running().is_none() || home.monitor.sees_quorum() && home.held().is_none() {
+                let is_alone = liveness::is_cut_off(&self.groups);
+                is_cut_off |= is_alone;
+                if home.running().is_none()
+                    || !is_alone && home.monitor.sees_quorum() && home.held().is_none()
+                {
                     if std::mem::take(&mut is_cut_off) {
                         tasks::spawn(Arc::clone(&self).look_back(connected_at, now));
                     }
@@ -255,6 +256,19 @@ impl Subscribers {
             }
             *locked(&self.current_at) = Some(Instant::now());
         })
+    }
+
+    /// Ends if the leader stops answering. This node then cannot catch up until the next one is
+    /// elected, while messages past the log still arrive.
+    pub async fn until_leader_is_overdue(&self) {
+        let home = self.groups.home();
+        match home.known().last_leader() {
+            // A node that loads would deliver the messages of its whole log.
+            Some((id, _)) if id != self.groups.id() && !home.applied().is_loading() => {
+                liveness::until_overdue(&self.groups, id).await;
+            }
+            _ => std::future::pending().await,
+        }
     }
 
     /// A load takes too long to wait for. What was committed before the first subscription is for nobody.

@@ -19,8 +19,11 @@ use holdfast_raft::types::{GroupId, NodeId};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use super::queue::{Outbox, Waiting};
+use super::liveness::unless_down;
+use super::queue::{Backlog, Outbox, Waiting};
+use super::witness::{self, ReportMissed};
 use crate::entry::codec::{Wire, wire_struct};
+use crate::entry::outcome::Refusal;
 use crate::groups::gossip::Gossip;
 use crate::groups::table::Groups;
 use crate::peers::links::Target;
@@ -64,8 +67,6 @@ wire_struct!(Delivery: from, run, number, missed_ms, behind, messages);
 numbered_requests! {
     /// For any node: messages for its subscribers. Answered with the number of receivers of each.
     10 => Deliver { delivery: Delivery } -> Vec<u64>;
-    /// For any node: tell `node` that it has missed messages, the last one `ms` ago.
-    11 => ReportMissed { node: NodeId, ms: u64 } -> ();
 }
 
 /// What the other nodes have answered to messages.
@@ -90,29 +91,61 @@ impl Publisher {
 
     /// Sends messages to the subscribers of all other nodes, after those of the log entries below
     /// the indices in `behind`. They are sent whether or not the result is awaited.
+    ///
+    /// # Errors
+    /// [`Refusal::Unknown`] if a node may miss them without ever learning of it.
     pub fn publish_elsewhere(
         self: &Arc<Self>,
         behind: &[(GroupId, u64)],
         messages: &[Publication],
-    ) -> BoxFuture<'static, Receipts> {
-        let (mut answers, mut missing) = (Vec::new(), 0);
+    ) -> BoxFuture<'static, Result<Receipts, Refusal>> {
+        let mut answers = Vec::new();
         for id in self.groups.nodes().into_keys().filter(|id| *id != self.groups.id()) {
             let (outbox, (tell, told)) = (self.outbox(id), oneshot::channel());
             let (behind, messages) = (behind.to_vec(), messages.to_vec());
-            missing += 1;
-            if !outbox.is_late.load(Relaxed) {
-                answers.push(timeout(LATE_AFTER, told));
-            }
-            outbox.push(Waiting { behind, messages, counts: Some(tell) });
+            let count = outbox.push(Waiting { behind, messages, counts: Some(tell) });
+            let backlog = Backlog { from: self.groups.id(), run: outbox.run, count };
+            answers.push(Arc::clone(self).wait_for_counts(id, outbox, backlog, told));
         }
-        let mut sums = vec![0; messages.len()];
+        let mut receipts = Receipts { counts: vec![0; messages.len()], is_complete: true };
         Box::pin(async move {
-            for counts in join_all(answers).await.into_iter().flatten().flatten() {
-                sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
-                missing -= 1;
+            for counts in join_all(answers).await {
+                match counts? {
+                    Some(counts) => receipts
+                        .counts
+                        .iter_mut()
+                        .zip(counts)
+                        .for_each(|(sum, count)| *sum += count),
+                    None => receipts.is_complete = false,
+                }
             }
-            Receipts { counts: sums, is_complete: missing == 0 }
+            Ok(receipts)
         })
+    }
+
+    /// The receivers at a node; `None` if the publisher may go on without its answer.
+    async fn wait_for_counts(
+        self: Arc<Self>,
+        id: NodeId,
+        outbox: Arc<Outbox>,
+        backlog: Backlog,
+        mut told: oneshot::Receiver<Vec<u64>>,
+    ) -> Result<Option<Vec<u64>>, Refusal> {
+        let peers = self.groups.peers();
+        let mut answer = None;
+        if !outbox.is_late.load(Relaxed) {
+            answer = timeout(LATE_AFTER, unless_down(peers, id, &mut told)).await.ok().flatten();
+        }
+        if !matches!(answer, Some(Ok(_)))
+            && Box::pin(witness::announce(&self.groups, id, backlog)).await
+        {
+            return Ok(None);
+        }
+        if answer.is_none() {
+            // There are too few witnesses, as in a cluster of two.
+            answer = unless_down(peers, id, told).await;
+        }
+        answer.and_then(Result::ok).map(Some).ok_or(Refusal::Unknown)
     }
 
     /// Sends a message of a log entry to a node that does not apply that entry.
@@ -124,7 +157,7 @@ impl Publisher {
     pub(crate) fn outbox(self: &Arc<Self>, id: NodeId) -> Arc<Outbox> {
         let mut outboxes = locked(&self.outboxes);
         Arc::clone(outboxes.entry(id).or_insert_with(|| {
-            let outbox = Arc::<Outbox>::default();
+            let outbox = Arc::new(Outbox::new());
             tasks::spawn(Arc::clone(self).send_all(id, Arc::clone(&outbox)));
             outbox
         }))
@@ -132,18 +165,22 @@ impl Publisher {
 
     /// Empties a node's queue, until that node is removed.
     async fn send_all(self: Arc<Self>, id: NodeId, outbox: Arc<Outbox>) {
-        let (run, mut number) = (tasks::random(), 0);
+        let (run, mut number) = (outbox.run, 0);
         // The last loss that the other nodes do not know of, and when they were last asked.
         let (mut lost_at, mut asked_at) = (None, None::<Instant>);
         loop {
             let (mut batch, missed_at) = outbox.take();
-            let mut pause = IDLE;
+            // The publisher of this batch may have come from a node that has died with its earlier messages.
+            let missed_at =
+                missed_at.max(witness::find_lost(self.groups.peers(), id, &outbox).await);
+            let mut pause = if outbox.watched().is_empty() { IDLE } else { RETRY };
             if !batch.is_empty() || missed_at.is_some() {
                 number += 1;
                 let (from, missed_ms) = (self.groups.id(), missed_at.map(ms_since));
                 let (behind, messages) = Default::default();
                 let delivery = Delivery { from, run, number, missed_ms, behind, messages };
                 if self.send_batch((id, &outbox), delivery, &mut batch).await.is_some() {
+                    outbox.settle();
                     lost_at = None;
                     continue;
                 }

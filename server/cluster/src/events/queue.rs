@@ -1,13 +1,15 @@
 //! The messages that wait for one other node.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use holdfast_raft::types::GroupId;
+use holdfast_raft::runtime::tasks;
+use holdfast_raft::types::{GroupId, NodeId};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
+use crate::entry::codec::{Wire, wire_struct};
 use crate::protocol::message::Publication;
 
 /// A queue that has grown beyond this many bytes is dropped.
@@ -31,17 +33,37 @@ impl Waiting {
     }
 }
 
+/// The first `count` elements of a queue at the node `from`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Backlog {
+    pub(crate) from: NodeId,
+    pub(crate) run: u64,
+    pub(crate) count: u64,
+}
+
+wire_struct!(Backlog: from, run, count);
+
 #[derive(Default)]
 struct Queue {
     waiting: VecDeque<Waiting>,
     len_bytes: usize,
     /// When the node last missed a message, unless it has been told.
     missed_at: Option<Instant>,
+    /// How many elements were ever pushed.
+    pushed: u64,
+    /// How many of them had left the queue at the last [`Outbox::take`].
+    taken: u64,
+    /// How many of them the node has got, or knows to have missed.
+    settled: u64,
+    /// The backlogs of other senders for the same node, by sender and run, and when each last grew.
+    watched: BTreeMap<(NodeId, u64), (Backlog, Instant)>,
 }
 
 /// What waits for one node.
 #[derive(Default)]
 pub(crate) struct Outbox {
+    /// Differs after a restart of this node.
+    pub(crate) run: u64,
     queue: Mutex<Queue>,
     pub(crate) wakeup: Notify,
     /// Whether publishers go on without its answer.
@@ -49,6 +71,10 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
+    pub(crate) fn new() -> Self {
+        Self { run: tasks::random(), ..Self::default() }
+    }
+
     fn queue(&self) -> MutexGuard<'_, Queue> {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -57,14 +83,19 @@ impl Outbox {
         !self.queue().waiting.is_empty()
     }
 
-    pub(crate) fn push(&self, waiting: Waiting) {
+    /// Returns how many elements were ever pushed.
+    pub(crate) fn push(&self, waiting: Waiting) -> u64 {
         let mut queue = self.queue();
         if queue.len_bytes > QUEUE_LEN_MAX {
-            *queue = Queue { missed_at: Some(Instant::now()), ..Queue::default() };
+            queue.waiting = VecDeque::new();
+            queue.len_bytes = 0;
+            queue.missed_at = Some(Instant::now());
         }
         queue.len_bytes += waiting.len_bytes();
         queue.waiting.push_back(waiting);
+        queue.pushed += 1;
         self.wakeup.notify_one();
+        queue.pushed
     }
 
     /// Lets the node know that it may have missed a message that was published until `at`.
@@ -88,6 +119,38 @@ impl Outbox {
             batch.push(waiting);
         }
         queue.len_bytes -= len;
+        queue.taken = queue.pushed - queue.waiting.len() as u64;
         (batch, queue.missed_at.take())
+    }
+
+    /// Notes that the node has answered that request.
+    pub(crate) fn settle(&self) {
+        let mut queue = self.queue();
+        queue.settled = queue.taken;
+    }
+
+    /// Answers `GetSettled`.
+    pub(crate) fn settled(&self) -> Vec<u64> {
+        vec![self.run, self.queue().settled]
+    }
+
+    /// Answers `WatchBacklog`. The requests of several publishers may arrive out of order.
+    pub(crate) fn watch(&self, mut backlog: Backlog) {
+        let key = (backlog.from, backlog.run);
+        let mut queue = self.queue();
+        match queue.watched.get(&key) {
+            Some((known, _)) => backlog.count = backlog.count.max(known.count),
+            None => self.wakeup.notify_one(),
+        }
+        queue.watched.insert(key, (backlog, Instant::now()));
+    }
+
+    pub(crate) fn watched(&self) -> Vec<(Backlog, Instant)> {
+        self.queue().watched.values().copied().collect()
+    }
+
+    /// Forgets a backlog, unless it has grown.
+    pub(crate) fn unwatch(&self, backlog: Backlog) {
+        self.queue().watched.retain(|_, (known, _)| *known != backlog);
     }
 }

@@ -11,8 +11,9 @@ use crate::entry::codec::Wire;
 use crate::entry::outcome::Refusal;
 use crate::entry::tickets::Ticket;
 use crate::error::refused;
-use crate::events::inbox::GetUptime;
-use crate::events::outbox::{Deliver, ReportMissed};
+use crate::events::liveness::GetUptime;
+use crate::events::outbox::Deliver;
+use crate::events::witness::{GetSettled, ReportMissed, WatchBacklog};
 use crate::groups::gossip::{ShareMap, ShareNews};
 use crate::groups::local::LocalGroup;
 use crate::groups::orders::recover::{GetLogEnd, Revive};
@@ -57,6 +58,8 @@ pub(super) async fn answer(
         AwaitApplied { next } => groups.home().applied().reaches(next).await,
         Deliver { delivery } => cluster.subscribers.receive(delivery).await,
         ReportMissed { node, ms } => cluster.publisher.tell_missed(node, ms),
+        WatchBacklog { node, backlog } => cluster.publisher.outbox(node).watch(backlog),
+        GetSettled { node } => cluster.publisher.outbox(node).settled(),
         GetUptime {} => groups.peers().started().elapsed().as_millis() as i64,
         GetReport {} => own.operations.report().clone(),
         GetOutgrown {} => cluster.group_sizes.outgrown(),

@@ -99,6 +99,11 @@ impl Peers {
         silent.is_some_and(|silent| silent > RENEW_AFTER && silent > self.probe_timeout(id))
     }
 
+    /// Whether a node has been silent for so long that no client waits for it. See `events::liveness`.
+    pub(crate) fn is_down(&self, id: NodeId) -> bool {
+        self.reach.silence(id).duration > RENEW_AFTER.max(self.probe_timeout(id))
+    }
+
     /// The time until the next multiple of `period` since the start, at which the node's other timers fire too.
     pub(crate) fn until_tick(&self, period: Duration) -> Duration {
         period

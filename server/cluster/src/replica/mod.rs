@@ -391,7 +391,7 @@ impl Replica {
         }
     }
 
-    /// Asks every other member. Returns the replies that arrive in time.
+    /// Asks every other member that is not down. Returns the replies that arrive in time.
     pub async fn call_others<Q: Rpc>(&self, request: &Q) -> Vec<Q::Reply> {
         let responses = self.exchange_with_others(request.to_request()).await.into_iter();
         responses.filter_map(|response| Q::Reply::from_response(response).ok()).collect()
@@ -400,7 +400,8 @@ impl Replica {
     fn exchange_with_others(&self, request: Request) -> BoxFuture<'_, Vec<Response>> {
         let members = self.running().map(|running| running.voters().1).unwrap_or_default();
         let (peers, limit) = (&self.peers, self.peers.answer_timeout());
-        let calls = members.into_keys().filter(|id| *id != peers.id()).map(|id| {
+        let others = members.into_keys().filter(|id| *id != peers.id() && !peers.is_down(*id));
+        let calls = others.map(|id| {
             let to = Target::Replica(id, self.group);
             let response = timeout(limit, peers.exchange(to, request.clone(), limit));
             async move { response.await.inspect_err(|_| peers.note_silence(to)).ok()?.ok() }
@@ -411,14 +412,18 @@ impl Replica {
     /// Asks one other member, once.
     ///
     /// # Errors
-    /// If it is no member, does not answer within `limit`, or refuses.
+    /// If it is no member, is down, does not answer within `limit`, or refuses.
     pub async fn call<Q: Rpc>(
         &self,
         id: NodeId,
         request: &Q,
         limit: Duration,
     ) -> Result<Q::Reply, RpcError> {
-        self.peers.addresses().of(id).ok_or(RpcError::NotSent)?;
+        self.peers
+            .addresses()
+            .of(id)
+            .filter(|_| !self.peers.is_down(id))
+            .ok_or(RpcError::NotSent)?;
         let reply =
             timeout(limit, self.peers.call_within(Target::Replica(id, self.group), request, limit));
         reply.await.unwrap_or(Err(RpcError::NoReply))

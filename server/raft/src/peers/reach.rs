@@ -28,6 +28,15 @@ const WALL_ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 /// A wall time that was told longer ago is not used: the clock may have been set since.
 const WALL_AGE_MAX: Duration = Duration::from_secs(10);
 
+/// What this node has observed since it last heard another one.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Silence {
+    /// For how long it has listened. Its own pauses do not count.
+    pub duration: Duration,
+    /// Whether a request has taken much longer than a round trip.
+    pub is_overdue: bool,
+}
+
 #[derive(Debug, Default)]
 struct Peer {
     /// The node through which connections go, with its address.
@@ -42,6 +51,7 @@ struct Peer {
     vitals: Option<Vitals>,
     /// When those arrived.
     heard: Option<Instant>,
+    silence: Silence,
     /// The mark of its previous process, kept until the current one knows it.
     earlier: Option<Mark>,
     breakers: Vec<Weak<Breaker>>,
@@ -204,6 +214,7 @@ impl Reach {
             }
             peer.vitals = Some(vitals);
             peer.heard = Some(Instant::now());
+            peer.silence = Silence::default();
             peer.backoff = Backoff::Answered;
         });
     }
@@ -233,6 +244,21 @@ impl Reach {
     /// When a probe of a node, or its answer to one, last arrived.
     pub fn heard(&self, id: NodeId) -> Option<Instant> {
         self.peers().get(&id)?.heard
+    }
+
+    /// What was observed since then.
+    pub fn silence(&self, id: NodeId) -> Silence {
+        self.peers().get(&id).map(|peer| peer.silence).unwrap_or_default()
+    }
+
+    /// Notes that this node has listened for another one for some more time.
+    pub fn add_silence(&self, id: NodeId, duration: Duration) {
+        self.change(id, |peer| peer.silence.duration += duration);
+    }
+
+    /// Notes that a node's answer is overdue.
+    pub fn note_overdue(&self, id: NodeId) {
+        self.change(id, |peer| peer.silence.is_overdue = true);
     }
 
     /// When a node last answered a probe.

@@ -57,6 +57,7 @@ pub(super) enum Wait {
     /// submitted again.
     OwnWrites,
     /// As `OwnWrites`, and until this node has delivered the messages that were committed before.
+    /// It ends early if the leader does not answer.
     OldMessages,
     /// As `OwnWrites`, and until the changes of groups on other nodes arrive here.
     Changes,
@@ -231,7 +232,13 @@ impl ThroughLog {
                 return Submitted::Wait(Wait::OldMessages);
             }
             if !self.caught_up && must_catch_up(&self.cluster, parts.session, entry) {
-                return Submitted::Wait(Wait::OwnWrites);
+                let is_pubsub =
+                    entry.row.flags.has(Flags::PUBSUB) && parts.session.tracking.is_none();
+                return Submitted::Wait(if is_pubsub {
+                    Wait::OldMessages
+                } else {
+                    Wait::OwnWrites
+                });
             }
             self.caught_up = false;
             // What was delivered since the connection last looked comes before the reply.
@@ -408,11 +415,7 @@ impl Lane for ThroughLog {
             Wait::OldMessages => {
                 connection.aside.push_front(command);
                 self.caught_up = true;
-                connection.finishing(cluster.subscribers.skip_old_messages()).await?;
-                if has_stuck_replica(cluster) {
-                    return Ok(());
-                }
-                connection.catch_up(cluster).await
+                connection.finishing(skip_old_messages(cluster)).await
             }
             Wait::Clock => {
                 match connection.finishing(raft.timekeeper.learn_time()).await? {
@@ -439,6 +442,25 @@ fn must_catch_up(cluster: &Cluster, session: &Session, entry: &CommandEntry) -> 
         && !entry.row.flags.has(Flags::NOT_QUEUED)
         && cluster.subscribers.is_behind()
         && (session.tracking.is_some() || !has_stuck_replica(cluster))
+}
+
+/// See [`Wait::OldMessages`].
+async fn skip_old_messages(cluster: &Cluster) {
+    let subscribers = &cluster.subscribers;
+    let caught_up = async {
+        if subscribers.may_have_old_messages() {
+            subscribers.skip_old_messages().await;
+        }
+        if !has_stuck_replica(cluster) {
+            let _ =
+                tokio::time::timeout(elsewhere::CATCH_UP_PATIENCE, subscribers.catch_up()).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = caught_up => {}
+        () = subscribers.until_leader_is_overdue() => {}
+    }
 }
 
 /// Whether catching up would take long. Only a tracking client must wait for it then.

@@ -47,6 +47,13 @@ impl Counts {
         }
     }
 
+    fn channels(&self, audience: Audience) -> &HashMap<Bytes, u64> {
+        match audience {
+            Audience::Channel => &self.channels,
+            Audience::Shard => &self.shard_channels,
+        }
+    }
+
     fn is_empty(&self) -> bool {
         self.channels.is_empty() && self.shard_channels.is_empty() && self.patterns.is_empty()
     }
@@ -70,6 +77,29 @@ impl Elsewhere {
         let nodes = self.0.read();
         let each = nodes.values().map(|remote| remote.counts.receivers(audience, channel));
         each.fold(0, u64::saturating_add)
+    }
+
+    /// Number of clients on other nodes that have subscribed to `channel` by its name.
+    #[must_use]
+    pub fn subscribers(&self, audience: Audience, channel: &[u8]) -> u64 {
+        let nodes = self.0.read();
+        let each =
+            nodes.values().filter_map(|remote| remote.counts.channels(audience).get(channel));
+        each.copied().fold(0, u64::saturating_add)
+    }
+
+    /// The matching channels that have subscribers, once for each node.
+    #[must_use]
+    pub fn channels(&self, audience: Audience, glob: Option<&Glob>) -> Vec<Bytes> {
+        let nodes = self.0.read();
+        let names = nodes.values().flat_map(|remote| remote.counts.channels(audience).keys());
+        names.filter(|name| glob.is_none_or(|glob| glob.matches(name))).cloned().collect()
+    }
+
+    /// The patterns that have subscribers, once for each node.
+    #[must_use]
+    pub fn patterns(&self) -> Vec<Bytes> {
+        self.0.read().values().flat_map(|remote| remote.counts.patterns.keys()).cloned().collect()
     }
 
     /// Takes a report. Returns `false`, and changes nothing, if it neither begins a series nor

@@ -20,7 +20,7 @@ use crate::session::client::Unblock;
 /// How often WAIT checks how far the followers are.
 const WAIT_STEP: Duration = Duration::from_millis(2);
 /// Limit on the wait until this node has applied what the leader had.
-const CATCH_UP_PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const CATCH_UP_PATIENCE: Duration = Duration::from_secs(5);
 
 impl Connection {
     /// WATCH. If a group cannot be read, the next EXEC fails.

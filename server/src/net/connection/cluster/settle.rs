@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use holdfast_cluster::events::liveness;
 use holdfast_cluster::protocol::message::Publication;
 use holdfast_cluster::{Cluster, Outcome, Queued, Refusal};
 use holdfast_engine::command::{Args, Group};
@@ -27,6 +28,10 @@ impl Connection {
         messages: Vec<Publication>,
         slots: VecDeque<Slot>,
     ) -> Result<bool, End> {
+        if liveness::is_cut_off(&cluster.groups) {
+            self.refuse_messages(slots, Refusal::NoQuorum);
+            return Ok(false);
+        }
         let began_ns = self.scratch.tally.now_ns(&self.node);
         let behind = self.session.position.take_news();
         let elsewhere =
@@ -34,7 +39,13 @@ impl Connection {
         // This node comes last, so that a client that receives its own message gets the reply
         // first. Its subscribers get the messages even if the publisher has gone.
         let mut counts = cluster.subscribers.publish_here(&behind, messages).await;
-        let elsewhere = elsewhere?;
+        let elsewhere = match elsewhere? {
+            Ok(receipts) => receipts,
+            Err(refusal) => {
+                self.refuse_messages(slots, refusal);
+                return Ok(false);
+            }
+        };
         counts.iter_mut().zip(elsewhere.counts).for_each(|(count, more)| *count += more);
         let took_ns = self.scratch.tally.elapsed_ns(&self.node, began_ns);
         let share_ns = took_ns / counts.len().max(1) as u64;
@@ -56,6 +67,13 @@ impl Connection {
             }
         }
         Ok(elsewhere.is_complete)
+    }
+
+    fn refuse_messages(&mut self, slots: VecDeque<Slot>, refusal: Refusal) {
+        let error = Reply::error(refusal.into());
+        for slot in &slots {
+            self.reply_in_order(if let Slot::Known(reply) = slot { reply } else { &error });
+        }
     }
 
     /// Waits until this node has the events of what a tracking client has just written, and with them has

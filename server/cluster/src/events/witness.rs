@@ -1,0 +1,72 @@
+//! Lets other nodes report the messages that die with their sender.
+//!
+//! A publisher does not wait for a late node, so its messages may be only in the queue of its own
+//! node. The other nodes are told of that backlog first. They ask about it before each delivery of
+//! their own, and report a gap if its sender is gone.
+//!
+//! Invariant: PUBLISH succeeds only once each node has the message, or a majority knows that it may not.
+
+use futures_util::future::join_all;
+use holdfast_raft::types::NodeId;
+use tokio::time::Instant;
+
+use super::liveness::{is_majority, unless_down};
+use super::queue::{Backlog, Outbox};
+use crate::groups::table::Groups;
+use crate::peers::Peers;
+use crate::protocol::rpc::{RpcError, numbered_requests};
+
+numbered_requests! {
+    /// For any node: tell `node` that it has missed messages, the last one `ms` ago.
+    11 => ReportMissed { node: NodeId, ms: u64 } -> ();
+    /// For any node: tell `node` if this backlog is lost.
+    40 => WatchBacklog { node: NodeId, backlog: Backlog } -> ();
+    /// For any node: the run of its queue for `node`, and how many elements of it are settled.
+    41 => GetSettled { node: NodeId } -> Vec<u64>;
+}
+
+/// Tells the other nodes of this one's backlog for `node`. Returns whether a majority knows of it.
+pub(super) async fn announce(groups: &Groups, node: NodeId, backlog: Backlog) -> bool {
+    let peers = groups.peers();
+    let tell = |id| async move {
+        let answer = match peers.call(id, &WatchBacklog { node, backlog }).await {
+            // A release that cannot watch it must assume the worst.
+            Err(RpcError::Failed(_)) => peers.call(id, &ReportMissed { node, ms: 0 }).await,
+            answer => answer,
+        };
+        answer.ok().map(|()| id)
+    };
+    let others = groups.nodes().into_keys().filter(|id| ![node, groups.id()].contains(id));
+    let told = join_all(others.map(|id| unless_down(peers, id, tell(id)))).await;
+    is_majority(groups, |id| told.contains(&Some(Some(id))))
+}
+
+/// Asks about the backlogs that other nodes have for `node`. Returns the time of the last lost message.
+pub(super) async fn find_lost(peers: &Peers, node: NodeId, outbox: &Outbox) -> Option<Instant> {
+    let mut lost_at = None;
+    for (backlog, announced_at) in outbox.watched() {
+        let request = GetSettled { node };
+        let answer = unless_down(peers, backlog.from, peers.call(backlog.from, &request)).await;
+        match answer.and_then(Result::ok).as_deref() {
+            Some(&[run, settled]) if run == backlog.run && settled < backlog.count => continue,
+            Some(&[run, _]) if run == backlog.run => {}
+            _ => lost_at = lost_at.max(Some(announced_at)),
+        }
+        outbox.unwatch(backlog);
+    }
+    lost_at
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::entry::codec::Wire;
+
+    #[test]
+    fn requests_are_frozen() {
+        let backlog = Backlog { from: 2, run: 3, count: 4 };
+        let fields = [1, 2, 3, 4].map(u64::to_le_bytes).concat();
+        assert_eq!(WatchBacklog { node: 1, backlog }.encoded(), [&[40], &fields[..]].concat());
+        assert_eq!(GetSettled { node: 1 }.encoded(), [&[41], &fields[..8]].concat());
+    }
+}
