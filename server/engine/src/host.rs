@@ -112,6 +112,7 @@ pub trait Host: Sync {
     ///
     /// # Errors
     /// `BUSY …` if a script has been running for too long.
+    /// `waited_us` is 0 until the wait has first slept.
     fn waiting_for_lock(&self, waited_us: u64) -> Result<(), CommandError>;
 
     /// Called when a script begins, every few thousand instructions, and when it ends. An error

@@ -34,6 +34,7 @@ mod notices;
 mod one_address;
 mod order;
 mod outage;
+mod overload;
 mod peers;
 mod pipelines;
 mod pollers;

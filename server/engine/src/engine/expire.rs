@@ -31,8 +31,8 @@ impl SimpleHost for Sweeper<'_> {
         true
     }
 
-    fn waiting_for_lock(&self, _: u64) -> Result<(), CommandError> {
-        Err(CommandError::BUSY_SCRIPT)
+    fn waiting_for_lock(&self, waited_us: u64) -> Result<(), CommandError> {
+        if waited_us == 0 { Ok(()) } else { Err(CommandError::BUSY_SCRIPT) }
     }
 }
 

@@ -30,6 +30,8 @@ const INSIST_FOR: Duration = Duration::from_micros(500);
 
 /// A wait that has lasted this long is not for an ordinary command.
 const STALLED_AFTER: Duration = Duration::from_millis(1);
+/// A wait makes so many attempts before it first gives up the processor.
+const SPINS: u32 = 200;
 
 pub(super) enum Guard<'k> {
     Read(RwLockReadGuard<'k, Table>),
@@ -258,7 +260,7 @@ impl Keyspace {
     }
 
     /// Retries until `attempt` succeeds: without a pause for about as long as an ordinary command
-    /// takes, then with short sleeps, and once with a brief claim. After each sleep the host may end the wait. The thread does
+    /// takes, then with short sleeps, and once with a brief claim. Before each yield and after each sleep the host may end the wait. The thread does
     /// not block on the lock, because a script may hold it for seconds, and the wait must then be
     /// able to end with `BUSY`.
     #[cold]
@@ -268,7 +270,6 @@ impl Keyspace {
         host: &dyn Host,
         mut attempt: impl FnMut() -> Option<T>,
     ) -> Result<T, CommandError> {
-        const SPINS: u32 = 200;
         const YIELDS: u32 = 20;
         const SLEEP_MAX: Duration = Duration::from_millis(1);
         let mut turn = Turn::new(&self.turns, Wanted::of(plan));
@@ -280,6 +281,7 @@ impl Keyspace {
             if tries < SPINS {
                 std::hint::spin_loop();
             } else if began.elapsed() < STALLED_AFTER {
+                host.waiting_for_lock(0)?;
                 std::thread::yield_now();
             } else {
                 // On an overloaded machine each yield costs the time slices of other processes, and this
@@ -492,6 +494,17 @@ mod tests {
         for plan in [Plan::One(PLACE), Plan::All] {
             assert!(gets_its_turn(&plan, Duration::ZERO, CLAIM_AFTER), "{plan:?}");
         }
+    }
+
+    #[test]
+    fn a_wait_that_the_host_refuses_never_gives_up_the_processor() {
+        let keyspace = Keyspace::new(1, 0);
+        let mut attempts = 0;
+        let ended = keyspace.wait(&Plan::One(PLACE), &Strict(&keyspace, Duration::ZERO), || {
+            attempts += 1;
+            None::<()>
+        });
+        assert!(ended.is_err() && attempts <= SPINS + 1, "{attempts} attempts");
     }
 
     #[test]
