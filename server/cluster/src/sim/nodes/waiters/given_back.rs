@@ -65,13 +65,15 @@ fn after_its_node_has_caught_up_by_a_snapshot() {
             let id = (three.leader + after_leader - 1) % 3 + 1;
             let others = [id % 3 + 1, (id + 1) % 3 + 1];
             three.run(id, "rpush k <job1> <job2>").await;
-            let _waiter = three.block(id, "blpop awaited 0").await;
+            let mut waiter = three.block(id, "blpop awaited 0").await;
             network::with(|network| network.cut.extend(others.map(|other| (other, id))));
             pop_twice(&three, id);
             let node = three.nodes.node(id);
             on(id, async move {
                 node.router.run_one(Access::Write, batch(&["rpush awaited <job3>"])).await
             });
+            sleep(4 * ONE_WAY).await;
+            waiter.leave(Leave::TimesOut);
             sleep(OUTAGE).await;
             assert_eq!(three.run(others[0], "exists k awaited").await, Reply::Integer(0));
             for other in others {
