@@ -100,18 +100,18 @@ fn invalidations_reach_a_client_of_another_node_or_it_is_disconnected() {
 }
 
 #[test]
-fn a_member_of_the_previous_release_keeps_its_clients_to_itself() {
+fn the_clients_of_a_member_of_the_previous_release_are_found() {
     let Some(program) = previous_release() else { return };
     let old = Place { program: Some(program), ..Place::default() };
     let mut cluster = Cluster::at(&[old.clone(), Place::default(), old], &STANDALONE);
     cluster.catch_up();
     let _all: Vec<Client> = cluster.nodes.iter().map(worker).collect();
     let client = &mut cluster.nodes[1].client();
-    assert_eq!(workers(client, ""), 1);
+    assert_eq!(workers(client, ""), 3);
     for nth in [0, 2] {
         let (_listener, redirect) = listener(&cluster.nodes[nth]);
-        assert!(client.line(&redirect).is_error("ERR node"));
-        assert!(client.line(&format!("CLIENT LIST NODE {}", nth + 1)).is_error("ERR node"));
+        run(client, &format!("{redirect};CLIENT TRACKING OFF"));
+        assert_eq!(workers(client, &format!("NODE {}", nth + 1)), 1);
     }
     assert_eq!(client.line("CLIENT KILL NAME worker").int(), 3);
 }
