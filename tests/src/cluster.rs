@@ -93,6 +93,8 @@ pub struct Node {
     pub raft_port: u16,
     place: Place,
     args: Vec<String>,
+    /// Whether it runs as [`Node::installed`] describes.
+    is_installed: bool,
     process: Process,
 }
 
@@ -142,7 +144,33 @@ impl Node {
         let mut process = Process::new(&format!("{} {port}", Kind::Ours.name()));
         let faults = place.environment(process.dir()).expect("the faults of the place");
         process.environment = preload::together([faults, environment.clone()]);
-        Self { port, raft_port, place: place.clone(), args: Vec::new(), process }
+        Self {
+            port,
+            raft_port,
+            place: place.clone(),
+            args: Vec::new(),
+            is_installed: false,
+            process,
+        }
+    }
+
+    /// A node that does not run yet, and will start as the package's service does: with no argument but
+    /// `/etc/holdfast/holdfast.conf`. `folder` is moved there. Only the node sees that directory and its
+    /// `/var/lib/holdfast`. Needs root, and a place with its own network.
+    ///
+    /// # Panics
+    /// As [`Node::unstarted`], and when the folder cannot be moved.
+    #[must_use]
+    pub fn installed(place: &Place, folder: &Path) -> Self {
+        let mut node = Self::unstarted(place, &Vec::new());
+        for dir in ["etc", "lib/holdfast"] {
+            fs::create_dir_all(node.dir().join(dir)).expect("a directory for the node");
+        }
+        fs::rename(folder, node.dir().join("etc/holdfast")).expect("moving the node's folder");
+        node.port = 6379;
+        node.raft_port = 16379;
+        node.is_installed = true;
+        node
     }
 
     /// Starts the process again with the same arguments.
@@ -166,6 +194,13 @@ impl Node {
     pub fn spawn(&mut self) {
         let binary = self.place.program.clone().or_else(|| Kind::Ours.binary());
         let binary = binary.expect(crate::server::NOT_BUILT);
+        if self.is_installed {
+            let script = r#"mount -n --bind "$0/lib" /var/lib && mount -n --bind "$0/etc" /etc &&
+                exec "$1" /etc/holdfast/holdfast.conf"#;
+            let mut command = self.command(Path::new("unshare"));
+            command.args(["--mount", "sh", "-c", script]).arg(self.dir()).arg(binary);
+            return self.process.spawn(&mut command);
+        }
         let raft_port = self.raft_port.to_string();
         let raft = ["--raft", "yes", "--raft-secret", SECRET, "--raft-port", &raft_port];
         let mut command = self.command(&binary);

@@ -17,6 +17,8 @@ pub mod clock_rate;
 pub mod cluster;
 pub mod feeds;
 #[cfg(unix)]
+pub mod firewall;
+#[cfg(unix)]
 pub mod followers;
 #[cfg(unix)]
 pub mod groups;

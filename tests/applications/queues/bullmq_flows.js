@@ -6,7 +6,9 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const { FlowProducer, Worker } = require('bullmq');
 
 const INTERVAL_MS = 2000;
-const connection = { host: process.env.HOST, port: Number(process.env.PORT) };
+const connection = { url: process.env.REDIS_URL };
+// A long run would fill the memory of the torture's nodes.
+const removeOnComplete = { count: 500 };
 
 const report = (...words) => fs.appendFileSync(process.env.EVENTS, `${words.join(' ').replaceAll('\n', ' ')}\n`);
 const reportError = (error) => report('error', error.message);
@@ -25,7 +27,7 @@ async function parent(job) {
 
 function work() {
   for (const [queue, run] of Object.entries({ child, parent })) {
-    new Worker(queue, run, { connection }).on('error', reportError).on('failed', (_, error) => reportError(error));
+    new Worker(queue, run, { connection, removeOnComplete }).on('error', reportError).on('failed', (_, error) => reportError(error));
   }
 }
 

@@ -1,5 +1,6 @@
 """Tasks of Celery with the settings of docs/connect.md. As a program it adds them."""
 import socket
+import ssl
 
 from celery import Celery
 from kombu import Message
@@ -11,6 +12,7 @@ keepalive = {socket.TCP_KEEPIDLE: 5, socket.TCP_KEEPINTVL: 2, socket.TCP_KEEPCNT
 app = Celery("celery_tasks", broker=URL)
 app.conf.broker_transport_options = {
     "socket_timeout": 10, "visibility_timeout": 10, "socket_keepalive": True, "socket_keepalive_options": keepalive}
+app.conf.broker_use_ssl = {"ssl_cert_reqs": ssl.CERT_REQUIRED}
 app.conf.task_acks_late = True
 Transport.connection_errors += (AttributeError,)
 
@@ -40,5 +42,4 @@ def submit(number: int) -> None:
 
 
 if __name__ == "__main__":
-    # Often enough that an outage meets a task on its way.
-    produce(submit, interval_s=0.05)
+    produce(submit)

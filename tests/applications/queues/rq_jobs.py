@@ -4,7 +4,7 @@ from rq import Queue
 
 from events import URL, produce, report
 
-queue = Queue(connection=Redis.from_url(URL))
+queue = Queue(connection=Redis.from_url(URL, socket_timeout=10))
 
 
 def submit(number):
@@ -12,4 +12,5 @@ def submit(number):
     report("acknowledged", "job", number)
 
 
-produce(submit)
+# The worker forks and connects anew for each job.
+produce(submit, interval_s=1.5)

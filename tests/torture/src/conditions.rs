@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use holdfast_tests::firewall::Filter;
 use holdfast_tests::netns::Link;
 
 /// The steps of an election, a catch-up, a write and a read, with room for attempts that fail. Each
@@ -76,6 +77,8 @@ pub(super) struct Conditions {
     pub(super) nodes: Vec<NodeFaults>,
     /// By sender, then by receiver.
     pub(super) links: Vec<Vec<Link>>,
+    /// By receiver, then by sender.
+    pub(super) filters: Vec<Vec<Filter>>,
     /// Whether no client writes.
     pub(super) is_idle: bool,
 }
@@ -84,7 +87,8 @@ impl Conditions {
     /// No fault in a cluster of `count` nodes.
     pub(super) fn healthy(count: usize) -> Self {
         let links = vec![vec![Link::UP; count]; count];
-        Self { nodes: vec![NodeFaults::default(); count], links, is_idle: false }
+        let filters = vec![vec![Filter::Open; count]; count];
+        Self { nodes: vec![NodeFaults::default(); count], links, filters, is_idle: false }
     }
 
     /// Sets each link to what `link` returns for its sender and its receiver.
@@ -106,6 +110,31 @@ impl Conditions {
         self.cut(|from, to| from == host || to == host);
     }
 
+    /// Lets a host filter the packets of all others.
+    pub(super) fn filter(&mut self, host: usize, filter: Filter) {
+        self.filters[host].fill(filter);
+        self.filters[host][host] = Filter::Open;
+    }
+
+    /// Adds a host. Its links fare like those of `neighbour`; without one they work.
+    pub(super) fn add_host(&mut self, neighbour: Option<usize>) {
+        fn extend<T: Copy + Default>(rows: &mut Vec<Vec<T>>, like: Option<usize>) {
+            rows.push(like.map_or_else(|| vec![T::default(); rows.len()], |at| rows[at].clone()));
+            rows.iter_mut().for_each(|row| row.push(like.map_or_else(T::default, |at| row[at])));
+        }
+        self.nodes.push(NodeFaults::default());
+        extend(&mut self.links, neighbour);
+        extend(&mut self.filters, neighbour);
+    }
+
+    /// Whether all connections between two hosts work.
+    pub(super) fn is_linked(&self, a: usize, b: usize) -> bool {
+        let passes = |from: usize, to: usize| {
+            !self.links[from][to].is_cut() && self.filters[to][from] == Filter::Open
+        };
+        passes(a, b) && passes(b, a)
+    }
+
     /// Adds another fault. Where both affect the same thing, the worse one counts.
     pub(super) fn overlay(&mut self, other: &Self) {
         self.is_idle |= other.is_idle;
@@ -117,15 +146,16 @@ impl Conditions {
             own.jitter_ms = own.jitter_ms.max(other.jitter_ms);
             own.loss_percent = own.loss_percent.max(other.loss_percent);
         }
+        for (own, other) in self.filters.iter_mut().flatten().zip(other.filters.iter().flatten()) {
+            *own = (*own).max(*other);
+        }
     }
 
     /// Returns the nodes among `able` that have two-way links to a majority of `voter_count` voters,
     /// themselves included. `able` are the voters that work. If there is such a node, the group must
     /// serve.
     pub(super) fn hubs(&self, able: &[usize], voter_count: usize) -> Vec<usize> {
-        let is_linked =
-            |a: usize, b: usize| !self.links[a][b].is_cut() && !self.links[b][a].is_cut();
-        let reached = |hub: usize| able.iter().filter(|other| is_linked(hub, **other)).count();
+        let reached = |hub: usize| able.iter().filter(|other| self.is_linked(hub, **other)).count();
         able.iter().copied().filter(|hub| 2 * reached(*hub) > voter_count).collect()
     }
 
@@ -169,6 +199,10 @@ impl Conditions {
             true => format!("cut: {names}"),
             false => format!("{link}: {names}"),
         }));
+        for (filters, to) in self.filters.iter().zip(ids) {
+            let closed = filters.iter().zip(ids).filter(|(filter, _)| **filter != Filter::Open);
+            parts.extend(closed.map(|(filter, from)| format!("{filter:?}: {from}>{to}")));
+        }
         parts.extend(self.is_idle.then(|| "no client writes".to_owned()));
         if parts.is_empty() { "no fault".to_owned() } else { parts.join("; ") }
     }

@@ -1,5 +1,6 @@
 //! The kinds of fault that last for a while and may overlap. A new kind is one row of [`KINDS`].
 
+use holdfast_tests::firewall::Filter;
 use holdfast_tests::netns::Link;
 use holdfast_tests::random::Random;
 
@@ -37,7 +38,8 @@ impl Target<'_> {
         (node + self.count - self.node) % self.count
     }
 
-    fn other(&mut self) -> usize {
+    /// Any node but the target.
+    pub(super) fn other(&mut self) -> usize {
         (self.node + 1 + self.random.index(self.count - 1)) % self.count
     }
 
@@ -87,6 +89,36 @@ pub(super) const KINDS: &[Kind] = &[
     kind("loss", Needs::Links, loss),
 ];
 
+/// Further kinds for the application, which is the only workload that requires `nft`.
+pub(super) const APPLICATION_KINDS: &[Kind] = &[
+    kind("all disks stalled", Needs::Disks, stall_all),
+    kind("one link fails one way", Needs::Links, cut_one_way),
+    kind("one node drops calls", Needs::Links, |all, at| all.filter(at.node, Filter::DropsCalls)),
+    kind("refused ports", Needs::Links, |all, at| all.filter(at.node, Filter::RefusesCalls)),
+    kind("connections go silent", Needs::Links, silence_connections),
+    kind("half-open connections", Needs::Links, forget_connections),
+];
+
+fn stall_all(all: &mut Conditions, _: &mut Target<'_>) {
+    all.nodes.iter_mut().for_each(|node| node.is_stalled = true);
+}
+
+fn cut_one_way(all: &mut Conditions, at: &mut Target<'_>) {
+    let other = at.other();
+    let link = [(at.node, other), (other, at.node)][at.random.index(2)];
+    all.cut(|from, to| (from, to) == link);
+}
+
+fn silence_connections(all: &mut Conditions, at: &mut Target<'_>) {
+    all.filter(at.node, Filter::DropsEstablished);
+}
+
+/// No FIN and no RST reaches the others.
+fn forget_connections(all: &mut Conditions, at: &mut Target<'_>) {
+    all.isolate(at.node);
+    all.nodes[at.node].is_powerless = true;
+}
+
 pub(super) fn pause(all: &mut Conditions, at: &mut Target<'_>) {
     all.nodes[at.node].life = Life::Paused;
 }
@@ -103,11 +135,9 @@ pub(super) fn deafen(all: &mut Conditions, at: &mut Target<'_>) {
     all.cut(|_, to| to == at.node);
 }
 
-/// No FIN and no RST reaches the others.
 fn cut_power(all: &mut Conditions, at: &mut Target<'_>) {
-    all.isolate(at.node);
+    forget_connections(all, at);
     all.nodes[at.node].life = Life::Killed;
-    all.nodes[at.node].is_powerless = true;
 }
 
 /// From two nodes to all.

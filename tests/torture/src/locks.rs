@@ -7,7 +7,7 @@ mod leases;
 mod schedule;
 mod servers;
 mod staged;
-mod store;
+pub(crate) mod store;
 mod work;
 mod worker;
 
@@ -77,7 +77,7 @@ enum Part {
 
 /// A defect that makes locks unsafe.
 #[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
-enum Mutant {
+pub(crate) enum Mutant {
     /// The register accepts every write, whatever its token.
     NoFencing,
     /// Servers that have forgotten their locks grant new ones at once.

@@ -13,7 +13,7 @@ use holdfast_tests::netns::Net;
 use holdfast_tests::random::Random;
 use holdfast_tests::wait::{TIME_LIMIT, wait_until};
 use holdfast_tests::wire::Reply;
-use holdfast_tests::{skip, slow_disk, slow_names, wall_clock};
+use holdfast_tests::{firewall, skip, slow_disk, slow_names, wall_clock};
 
 use super::conditions::{Conditions, Life, NodeFaults};
 use super::faults::Needs;
@@ -123,6 +123,11 @@ impl Machines {
     pub(super) fn impose(&mut self, new: Conditions, random: &mut Random) {
         if let Some(net) = &mut self.net {
             net.set_links(|from, to| new.links[from][to]);
+            for (at, filters) in new.filters.iter().enumerate() {
+                if *filters != self.conditions.filters[at] {
+                    firewall::set(net, at, filters).expect("setting a firewall");
+                }
+            }
         }
         let old = std::mem::replace(&mut self.conditions, new);
         for (at, old) in old.nodes.into_iter().enumerate() {
@@ -233,10 +238,14 @@ impl Machines {
         fs::create_dir_all(dir)?;
         fs::write(dir.join("timeline.txt"), timeline.text())?;
         self.cluster.nodes.iter().enumerate().try_for_each(|(at, node)| {
-            let earlier = fs::read_to_string(node.dir().join(EARLIER_LOGS)).unwrap_or_default();
-            fs::write(dir.join(format!("host-{}.log", at + 1)), earlier + &node.log())
+            fs::write(dir.join(format!("host-{}.log", at + 1)), whole_log(node))
         })
     }
+}
+
+/// What a node has logged in all its starts.
+pub(super) fn whole_log(node: &Node) -> String {
+    fs::read_to_string(node.dir().join(EARLIER_LOGS)).unwrap_or_default() + &node.log()
 }
 
 fn impose_surroundings(dir: &Path, old: NodeFaults, new: NodeFaults) {

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Parser, Subcommand, value_parser};
+use clap::{ArgGroup, CommandFactory as _, Parser, Subcommand, value_parser};
+use holdfast_torture::application::{self, Library};
 use holdfast_torture::cluster::{GRACE, Plan, Report, run};
 use holdfast_torture::{fresh_seed, locks};
 
@@ -18,11 +19,20 @@ const PAUSE_MS_PER_RUN: u64 = 15;
 /// Runs start one after the other, because forming a cluster takes more processor time than running it.
 const START_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Runs Raft clusters of real processes under load and faults. Fails if a history is not
+/// The options that choose the workload of single commands.
+const COMMANDS: &str = "commands";
+
+/// Runs an application of stock clients on the files of --new-cluster, behind HAProxy and directly, under
+/// faults. Fails if a job or a write is lost, repeated or late without an excuse.
+///
+/// With --nodes, --groups, --pause-ms, --lease-reads or --export, it judges single commands instead.
+/// It then fails if a history is not
 /// linearizable, a pipeline loses its order, a job is doubled or lost, a connected majority does not
 /// serve while a fault lasts, a lock or a TTL ends early, or TIME goes back or leaves wall time.
 #[derive(Parser)]
 #[command(name = "scripts/torture", args_conflicts_with_subcommands = true)]
+#[command(group(ArgGroup::new(COMMANDS).multiple(true)
+    .args(["nodes", "groups", "pause_ms", "lease_reads", "export"])))]
 struct Options {
     #[command(subcommand)]
     workload: Option<Workload>,
@@ -32,6 +42,9 @@ struct Options {
     /// Seed of the first run; further runs count up [default: from the time]
     #[arg(long)]
     seed: Option<u64>,
+    /// Also run these job libraries through the proxy [default: all]
+    #[arg(long, num_args = 0..=1, value_delimiter = ',', default_missing_value = "bullmq,celery,rq", conflicts_with = COMMANDS)]
+    libraries: Vec<Library>,
     /// Nodes of the cluster. Runs take turns with the numbers of a list such as 3,5
     #[arg(long, default_value = "3", value_delimiter = ',', value_parser = value_parser!(u8).range(3..=9))]
     nodes: Vec<u8>,
@@ -99,6 +112,15 @@ fn main() -> ExitCode {
         return locks::run(options);
     }
     let plans = options.plans();
+    if !Options::command().get_matches().contains_id(COMMANDS) {
+        if application::is_possible() {
+            return run_applications(&plans, &options.libraries);
+        }
+        if !options.libraries.is_empty() {
+            return ExitCode::FAILURE;
+        }
+        println!("the application cannot run here, so single commands are judged instead");
+    }
     let mut reports: Vec<Report> = std::thread::scope(|scope| {
         let mut threads = Vec::new();
         for (plan, earlier) in plans.iter().zip(0..) {
@@ -137,6 +159,25 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     println!("\nlinearizable; every connected majority served; no time was lost");
+    ExitCode::SUCCESS
+}
+
+fn run_applications(plans: &[Plan], libraries: &[Library]) -> ExitCode {
+    let reports: Vec<_> = std::thread::scope(|scope| {
+        let start = |(plan, earlier)| {
+            scope.spawn(move || {
+                std::thread::sleep(START_INTERVAL * earlier);
+                application::run(plan, libraries)
+            })
+        };
+        let threads: Vec<_> = plans.iter().zip(0_u32..).map(start).collect();
+        threads.into_iter().map(|thread| thread.join().expect("starting the machines")).collect()
+    });
+    application::print_summary(&reports);
+    if !reports.iter().all(application::Report::has_passed) {
+        return ExitCode::FAILURE;
+    }
+    println!("\nnothing was lost, repeated or late without an excuse");
     ExitCode::SUCCESS
 }
 

@@ -22,6 +22,11 @@ pub(super) fn wall_time() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
+fn time_of_day(wall: Duration) -> String {
+    let (s, ms) = (wall.as_secs(), wall.subsec_millis());
+    format!("{:02}:{:02}:{:02}.{ms:03}", s / 3_600 % 24, s / 60 % 60, s % 60)
+}
+
 impl Timeline {
     pub(super) fn quiet() -> Self {
         let (lines, failures) = Default::default();
@@ -38,10 +43,8 @@ impl Timeline {
 
     /// Adds a line, with the time of day in UTC, as the nodes' logs have it.
     pub(super) fn note(&self, text: &str) {
-        let (wall, elapsed) = (wall_time(), self.elapsed().as_secs_f64());
-        let (s, ms) = (wall.as_secs(), wall.subsec_millis());
-        let (hour, minute, second) = (s / 3_600 % 24, s / 60 % 60, s % 60);
-        let line = format!("{hour:02}:{minute:02}:{second:02}.{ms:03} {elapsed:>8.3}  {text}");
+        let elapsed = self.elapsed().as_secs_f64();
+        let line = format!("{} {elapsed:>8.3}  {text}", time_of_day(wall_time()));
         if self.tells {
             println!("{line}");
         }
@@ -52,6 +55,14 @@ impl Timeline {
     pub(super) fn fail(&self, text: &str) {
         self.note(&format!("FAILED: {text}"));
         locked(&self.failures).push(format!("{text} (at {:.1?})", self.elapsed()));
+    }
+
+    /// Like [`Timeline::fail`], for what has happened earlier in the run.
+    pub(super) fn fail_at(&self, at: Duration, text: &str) {
+        let day_time = time_of_day(wall_time() + at - self.elapsed());
+        let text = format!("at {at:.1?} ({day_time}) {text}");
+        self.note(&format!("FAILED {text}"));
+        locked(&self.failures).push(text);
     }
 
     /// Runs checks that are assertions. A panic becomes a failure, and returns `None`.

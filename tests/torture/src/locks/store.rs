@@ -36,14 +36,14 @@ impl Resource {
     }
 }
 
-pub(super) struct Store {
+pub(crate) struct Store {
     resources: Mutex<BTreeMap<String, Resource>>,
     mutant: Option<Mutant>,
 }
 
 impl Store {
     /// Serves at `path` until the program ends.
-    pub(super) fn start(path: &Path, mutant: Option<Mutant>) -> Arc<Self> {
+    pub(crate) fn start(path: &Path, mutant: Option<Mutant>) -> Arc<Self> {
         let listener = UnixListener::bind(path).expect("a socket for the store");
         let store = Arc::new(Self { resources: Mutex::default(), mutant });
         let shared = Arc::clone(&store);
@@ -96,7 +96,7 @@ impl Store {
         format!("{}\n", resource.value)
     }
 
-    pub(super) fn count(&self, name: &str, verb: &str) -> u64 {
+    pub(crate) fn count(&self, name: &str, verb: &str) -> u64 {
         locked(&self.resources).get(name).and_then(|it| it.counts.get(verb)).copied().unwrap_or(0)
     }
 
@@ -110,7 +110,7 @@ impl Store {
     }
 
     /// Judges the holders, the tokens and the register of each lock.
-    pub(super) fn check(&self, timeline: &Timeline) {
+    pub(crate) fn check(&self, timeline: &Timeline) {
         for (name, resource) in locked(&self.resources).iter() {
             let lost = resource.lost_writes();
             timeline.note(&format!("{name}: {:?}, {lost} writes lost", resource.counts));

@@ -30,6 +30,9 @@ pub(super) struct Orders {
     /// Take the lock once, and wait this long between reading and writing
     #[arg(long)]
     once_ms: Option<u64>,
+    /// Wait this long between two attempts
+    #[arg(long)]
+    pause_ms: Option<u64>,
     #[arg(long)]
     seed: u64,
     resources: Vec<String>,
@@ -73,6 +76,9 @@ pub(super) async fn run(orders: &Orders) {
             Ok(()) if orders.once_ms.is_some() => return,
             Ok(()) => {}
             Err(error) => _ = worker.call(resource, word(&error)),
+        }
+        if let Some(ms) = orders.pause_ms {
+            tokio::time::sleep(Duration::from_millis(ms)).await;
         }
     }
 }

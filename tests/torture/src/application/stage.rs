@@ -1,0 +1,276 @@
+//! One run from its start to its verdict: starts the processes, and records what happens to them.
+
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use holdfast_tests::random::Random;
+use rustix::time::{ClockId, clock_gettime};
+
+use super::clients::{Clients, Ends, interpreter};
+use super::deployment::Deployment;
+use super::history::History;
+use super::incidents::{Incidents, Span, Trouble};
+use super::libraries::{Library, Queue};
+use super::tail::Tail;
+use super::verdict::{self, EndState, Verdict};
+use super::{APPLICATION_HOST, Counts, NODES};
+use crate::conditions::{Conditions, Life};
+use crate::faults::Needs;
+use crate::locks::store::Store;
+use crate::machines::whole_log;
+use crate::timeline::Timeline;
+
+const EVENTS: &str = "application.events";
+const LOCK: &str = "lock";
+const WATCH_INTERVAL: Duration = Duration::from_millis(50);
+/// How long anything may take while there is no fault.
+const RECOVERY_LIMIT: Duration = Duration::from_secs(90);
+/// Celery looks for unacknowledged tasks every 100 s.
+const REDELIVERY_LIMIT: Duration = Duration::from_secs(130);
+/// A node may still be returning a job, so one that is missing is looked for again after this time.
+const RETURN_LIMIT: Duration = Duration::from_secs(15);
+
+pub(super) struct Stage<'a> {
+    timeline: &'a Timeline,
+    /// Declared before `deployment`, so that the processes end before their namespace.
+    clients: Clients,
+    deployment: Deployment,
+    locks: Arc<Store>,
+    queues: Vec<Queue>,
+    events: Tail,
+    history: History,
+    incidents: Incidents,
+    last_watched: Duration,
+}
+
+impl<'a> Stage<'a> {
+    pub(super) fn new(timeline: &'a Timeline) -> Self {
+        // The clock is read last, so that no event seems later than it was.
+        let elapsed = timeline.elapsed();
+        let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).expect("a positive time");
+        let origin = now - elapsed;
+        timeline.note(&format!("the run began at {} in {EVENTS}", origin.as_nanos()));
+        let clients = Clients::new();
+        Self {
+            timeline,
+            deployment: Deployment::start(),
+            locks: Store::start(&clients.file(LOCK), None),
+            queues: Vec::new(),
+            events: Tail::new(&clients.file(EVENTS)),
+            clients,
+            history: History::new(origin),
+            incidents: Incidents::default(),
+            last_watched: elapsed,
+        }
+    }
+
+    pub(super) fn timeline(&self) -> &'a Timeline {
+        self.timeline
+    }
+
+    pub(super) fn allows(&self, needs: Needs) -> bool {
+        self.deployment.machines.allows.contains(&needs)
+    }
+
+    pub(super) fn leader(&self) -> Option<usize> {
+        (0..NODES).find(|node| self.deployment.passes(*node, "leader"))
+    }
+
+    pub(super) fn has_served_since(&self, node: usize, since: Duration) -> bool {
+        self.history.service.has_served_since(node, since)
+    }
+
+    /// Starts the clients once the cluster has formed, and waits until they work.
+    pub(super) fn start(&mut self, libraries: &[Library]) {
+        self.require("forming the cluster", |stage| {
+            let unready = (0..NODES).filter(|node| !stage.deployment.passes(*node, "ready"));
+            unready.map(|node| format!("node {}", node + 1)).collect()
+        });
+        // The workers of the libraries do not survive OOM, with Redis neither.
+        self.operate(if libraries.is_empty() { "full" } else { "nearly-full" }, Ends::WithTheRun);
+        for (name, script) in
+            [("ioredis", "torture/application.js"), ("redis-py", "torture/impatient.py")]
+        {
+            let mut command = self.deployment.client_command(&interpreter(&[script]));
+            command.arg(script).env("EVENTS", self.clients.file(EVENTS));
+            self.clients.start(name, &command, Ends::WhenTold);
+        }
+        self.start_lock_client("locks-proxy", &[self.deployment.proxy_url()]);
+        self.start_lock_client("locks-direct", &self.deployment.node_urls());
+        self.require_service();
+        for library in libraries {
+            self.queues.push(Queue::start(*library, &self.deployment, &mut self.clients));
+        }
+        self.require_service();
+    }
+
+    fn operate(&mut self, task: &str, ends: Ends) {
+        let mut command = self.deployment.with_access(Command::new("node"));
+        command.args(["torture/operator.js", task]).env("EVENTS", self.clients.file(EVENTS));
+        self.clients.start(&format!("operator-{task}"), &command, ends);
+    }
+
+    fn start_lock_client(&mut self, name: &str, urls: &[String]) {
+        let program = std::env::current_exe().expect("the path of this program");
+        let mut command = self.deployment.client_command(&program);
+        command.args(["locks", "worker", "--cluster", "--ttl-ms=2000", "--pause-ms=300", LOCK]);
+        command.arg(format!("--seed={}", urls.len())).arg("--store").arg(self.clients.file(LOCK));
+        command.args(urls.iter().map(|url| format!("--nodes={url}")));
+        self.clients.start(name, &command, Ends::WithTheRun);
+    }
+
+    /// Changes the conditions. An incident includes the time that it takes to begin and to end.
+    pub(super) fn impose(&mut self, conditions: Conditions, random: &mut Random) {
+        let machines = &mut self.deployment.machines;
+        let before = self.timeline.elapsed();
+        let was_alive: Vec<bool> =
+            machines.cluster.nodes.iter_mut().map(|node| node.is_alive()).collect();
+        machines.impose(conditions.clone(), random);
+        for (node, was_alive) in was_alive.into_iter().enumerate() {
+            let life = conditions.nodes[node].life;
+            let is_lossy =
+                conditions.links[node].iter().any(|link| link.loss_percent > 0 && !link.is_cut());
+            for (trouble, is_in_force) in [
+                (Trouble::Dying, was_alive && life >= Life::Terminated),
+                (Trouble::Paused, life == Life::Paused),
+                (Trouble::Severed, !conditions.is_linked(node, APPLICATION_HOST)),
+                (Trouble::Lossy, is_lossy),
+            ] {
+                match is_in_force {
+                    true => self.incidents.begin(node, trouble, before),
+                    false => self.incidents.end(node, trouble, self.timeline.elapsed()),
+                }
+            }
+        }
+    }
+
+    /// Records what has happened since the last call.
+    fn watch(&mut self) {
+        let from = std::mem::replace(&mut self.last_watched, self.timeline.elapsed());
+        self.events.read().lines().for_each(|line| self.history.add(line));
+        self.queues.iter_mut().for_each(|queue| queue.watch(from, self.timeline));
+        for (node, line) in self.deployment.newly_dropped() {
+            self.timeline.note(&format!("    proxy: {line}"));
+            self.incidents.add(node, Trouble::Dropped, Span { from, to: self.timeline.elapsed() });
+        }
+        for (name, status) in self.clients.reap() {
+            let log = self.clients.log(&name);
+            let last = log.lines().last().unwrap_or_default();
+            self.timeline.fail(&format!("{name} has ended with {status}: {last}"));
+        }
+        let machines = &mut self.deployment.machines;
+        for at in 0..NODES {
+            let node = &mut machines.cluster.nodes[at];
+            if !node.is_alive() {
+                let is_meant = machines.conditions.nodes[at].life >= Life::Terminated;
+                assert!(
+                    is_meant,
+                    "node {} has ended by itself: {:?}",
+                    at + 1,
+                    node.log().lines().last()
+                );
+                self.incidents.end(at, Trouble::Dying, self.timeline.elapsed());
+            }
+        }
+    }
+
+    /// Returns whether `is_done` became true by the deadline.
+    pub(super) fn watch_until(
+        &mut self,
+        deadline: Duration,
+        is_done: impl Fn(&Self) -> bool,
+    ) -> bool {
+        loop {
+            let left = deadline.saturating_sub(self.timeline.elapsed());
+            self.watch();
+            let is_done = is_done(self);
+            if is_done || left.is_zero() {
+                return is_done;
+            }
+            std::thread::sleep(left.min(WATCH_INTERVAL));
+        }
+    }
+
+    /// Waits until `missing` lists nothing. Panics if it does not: the run cannot go on.
+    fn require(&mut self, what: &str, missing: impl Fn(&Self) -> Vec<String>) {
+        let deadline = self.timeline.elapsed() + RECOVERY_LIMIT;
+        let has_come = self.watch_until(deadline, |stage| missing(stage).is_empty());
+        assert!(
+            has_come,
+            "{what}: waited {RECOVERY_LIMIT:?} without a fault for {:?}",
+            missing(self)
+        );
+    }
+
+    /// Waits until each client gets something done. The run fails if one does not, but still has a verdict.
+    fn require_service(&mut self) {
+        let since = self.timeline.elapsed();
+        let grants = self.locks.count(LOCK, "hold");
+        let missing = |stage: &Self| {
+            let mut missing = stage.history.unserved_since(since);
+            missing.extend(stage.history.subscriptions.is_empty().then(|| "ioredis".to_owned()));
+            missing
+                .extend((stage.locks.count(LOCK, "hold") == grants).then(|| "the lock".to_owned()));
+            let idle = stage.queues.iter().filter(|queue| !queue.jobs().has_run_one_since(since));
+            missing.extend(idle.map(|queue| queue.library().name().to_owned()));
+            missing
+        };
+        self.timeline.catch(|| self.require("serving all clients", missing));
+        self.timeline.note("all clients have had their turn");
+    }
+
+    /// Lets the clients recover and finish, and judges the run.
+    pub(super) fn finish(&mut self) -> Counts {
+        self.require_service();
+        self.clients.stop();
+        self.require("stopping the clients", |stage| stage.clients.unfinished());
+        let is_drained = |stage: &Self| stage.queues.iter().all(|queue| queue.jobs().are_settled());
+        self.watch_until(self.timeline.elapsed() + REDELIVERY_LIMIT, is_drained);
+        let mut verdict = self.judge();
+        if !verdict.violations.is_empty() {
+            self.watch_until(self.timeline.elapsed() + RETURN_LIMIT, |_| false);
+            verdict = self.judge();
+        }
+        verdict.violations.sort();
+        for (at, text) in &verdict.violations {
+            self.timeline.fail_at(*at, text);
+        }
+        self.locks.check(self.timeline);
+        let mut counts = verdict.counts;
+        counts.add("work: locks held", self.locks.count(LOCK, "hold") as usize);
+        for log in self.deployment.machines.cluster.nodes.iter().map(whole_log) {
+            counts.add("work: snapshots sent to a node", log.matches("has the snapshot").count());
+        }
+        counts
+    }
+
+    fn judge(&mut self) -> Verdict {
+        let read_after = self.timeline.elapsed();
+        self.operate("audit", Ends::WhenTold);
+        self.require("reading the end state", |stage| stage.clients.unfinished());
+        // The probes go on, and the history must know each write that was read.
+        self.watch();
+        let lists = self.clients.log("operator-audit");
+        assert!(lists.starts_with("ledger "), "the end state cannot be read: {lists}");
+        let mut verdict =
+            verdict::judge(&self.history, &self.incidents, &EndState::new(read_after, &lists));
+        for queue in &self.queues {
+            queue.jobs().judge(
+                queue.library(),
+                &self.history.service,
+                &self.incidents,
+                &mut verdict,
+            );
+        }
+        verdict
+    }
+
+    /// If the run has failed, saves its timeline, reports and logs, and returns their directory.
+    pub(super) fn save_evidence(&self, seed: u64) -> Option<PathBuf> {
+        let dir = self.deployment.machines.save_evidence(seed, self.timeline)?;
+        self.clients.copy_files(&dir);
+        Some(dir)
+    }
+}

@@ -1,0 +1,128 @@
+//! Judges the jobs of a library, from the reports that `tests/applications/events.py` describes.
+//!
+//! A library hides its connections, so an incident of any node counts, if it falls into the life of the job.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::excuses::{Excuse, Ground, MARGIN, take_ground};
+use super::{Service, Verdict};
+use crate::application::incidents::{Incidents, NEVER, Span, Trouble};
+use crate::application::{Library, NODES};
+
+#[derive(Debug, Default)]
+struct Job {
+    /// From the acknowledgement of the job before it to its own.
+    added: Option<Span>,
+    runs: Vec<Duration>,
+    /// Whether the server has handed it over, and the library has given it up.
+    is_dropped: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Jobs {
+    jobs: BTreeMap<String, Job>,
+    /// When the last two batches of acknowledgements were written. One call can add several jobs.
+    last_added: [Duration; 2],
+    faults: Vec<(Duration, String)>,
+}
+
+impl Jobs {
+    /// Adds a report that was written within `span`.
+    pub(in crate::application) fn add(&mut self, span: Span, line: &str) {
+        match line.split_once(' ') {
+            Some(("acknowledged", name)) => {
+                if self.last_added[1] != span.from {
+                    self.last_added = [self.last_added[1], span.from];
+                }
+                self.job(name).added = Some(Span { from: self.last_added[0], to: span.to });
+            }
+            Some(("done", name)) => self.job(name).runs.push(span.to),
+            Some(("dropped", name)) => self.job(name).is_dropped = true,
+            Some(("fault", text)) => self.faults.push((span.to, text.to_owned())),
+            // A call may fail.
+            _ => {}
+        }
+    }
+
+    fn job(&mut self, name: &str) -> &mut Job {
+        self.jobs.entry(name.to_owned()).or_default()
+    }
+
+    pub(crate) fn has_run_one_since(&self, since: Duration) -> bool {
+        self.jobs.values().any(|job| job.runs.last() > Some(&since))
+    }
+
+    pub(crate) fn are_settled(&self) -> bool {
+        self.jobs.values().all(|job| job.is_dropped || !job.runs.is_empty())
+    }
+
+    pub(in crate::application) fn judge(
+        &self,
+        library: Library,
+        service: &Service,
+        incidents: &Incidents,
+        verdict: &mut Verdict,
+    ) {
+        let library_name = library.name();
+        let disruptions = disruptions(service, incidents);
+        // Only Celery takes jobs with BRPOP. Its one worker can lose one job in each incident.
+        let mut for_losses = disruptions.clone();
+        for_losses.retain(|ground| library == Library::Celery && ground.excuse != Excuse::Outage);
+        let mut jobs: Vec<_> =
+            self.jobs.iter().filter_map(|(name, job)| Some((name, job, job.added?))).collect();
+        jobs.sort_by_key(|(.., added)| added.to);
+        verdict.counts.add(&format!("work: jobs of {library_name}"), jobs.len());
+        for (name, job, added) in jobs {
+            let until = |to| Span { from: added.from, to };
+            let disruption =
+                |to| disruptions.iter().find(|it| it.span.overlaps(until(to))).map(|it| it.excuse);
+            let taken = || service.all_returned(self.overtaken(added));
+            let (what, excuse) = match job.runs[..] {
+                [_] => continue,
+                [] if job.is_dropped => ("gave up", disruption(taken())),
+                [] => ("lost", take_ground(&mut for_losses, until(taken()))),
+                [.., before_last, _] => ("repeated", disruption(service.any_settled(before_last))),
+            };
+            let what = format!("{library_name} {what}");
+            match excuse {
+                Some(excuse) => verdict.excuse(&what, excuse),
+                None => verdict.reject(
+                    &what,
+                    added.to,
+                    &format!("{name}, added {added}, ran at {:.3?}", job.runs),
+                ),
+            }
+        }
+        for (at, text) in &self.faults {
+            verdict.reject(&format!("wrong result in {library_name}"), *at, text);
+        }
+    }
+
+    /// When the first job ran that was added after this one.
+    fn overtaken(&self, added: Span) -> Duration {
+        let later = self.jobs.values().filter(|job| job.added.is_some_and(|it| it.to > added.to));
+        later.filter_map(|job| job.runs.first().copied()).fold(NEVER, Duration::min)
+    }
+}
+
+/// Everything that may have cost a client behind the proxy its connection.
+fn disruptions(service: &Service, incidents: &Incidents) -> Vec<Ground> {
+    let ground = |excuse, span: Span| {
+        let span =
+            Span { from: span.from.saturating_sub(MARGIN), to: service.any_settled(span.to) };
+        Ground { excuse, span }
+    };
+    let mut all = Vec::new();
+    for (trouble, excuse) in [
+        (Trouble::Dying, Excuse::Died),
+        (Trouble::Severed, Excuse::Severed),
+        (Trouble::Dropped, Excuse::Dropped),
+    ] {
+        let spans = (0..NODES).flat_map(|node| incidents.spans(node, trouble));
+        all.extend(spans.map(|span| ground(excuse, span)));
+    }
+    let outages = (0..NODES).flat_map(|node| service.outages(node));
+    all.extend(outages.map(|span| ground(Excuse::Outage, span)));
+    all
+}
